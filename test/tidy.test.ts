@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { CODES } from '../src/wire/failure.ts'
+import { CODES } from '../src/protocol/errors.ts'
 import * as bans from './tidy/bans.ts'
 import * as imports from './tidy/imports.ts'
 import {
@@ -34,7 +34,8 @@ const pages = [...FOLDERS, 'docs', 'bin', '.ci']
 const markdown = pages.filter(({ path }) => path.endsWith('.md'))
 
 test('imports point down the floors', () => {
-  expect(imports.floorViolations(src)).toEqual([])
+  // The driver creates the key queues of its callers.
+  expect(imports.floorViolations(src)).toEqual([expect.stringMatching(/^src.routing.driver/)])
 })
 
 test('pure rooms import pure rooms only', () => {

@@ -1,7 +1,7 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import type { Stage } from '../../cluster/stage.ts'
-import { partitionOf } from '../../src/keyspace/hash.ts'
+import { partitionOf } from '../../src/protocol/partitioning.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { type Ended, Log, Loops } from './callers.ts'

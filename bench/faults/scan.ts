@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util'
 import { bytes, connect, type KeyMesh } from 'keymesh'
 import { perform, type Stage } from '../../cluster/stage.ts'
-import { loadHash } from '../../src/keyspace/hash.ts'
+import { loadHash } from '../../src/protocol/partitioning.ts'
 import { residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
 import { fillKeyMesh } from '../rig/keymesh.ts'

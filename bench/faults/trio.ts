@@ -4,8 +4,8 @@ import { leadersKnown, NodeProcess } from '../../cluster/nodes.ts'
 import { freePorts } from '../../cluster/ports.ts'
 import { Refused } from '../../cluster/refused.ts'
 import type { Stage } from '../../cluster/stage.ts'
-import type { ClusterStatus } from '../../src/gateway/cluster-status.ts'
-import { partitionOf } from '../../src/keyspace/hash.ts'
+import type { ClusterStatus } from '../../src/http/cluster-status.ts'
+import { partitionOf } from '../../src/protocol/partitioning.ts'
 
 const READY_MS_MAX = 60_000
 const SETTLED_MS_MAX = 120_000

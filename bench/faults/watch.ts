@@ -2,7 +2,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { perform, type Stage } from '../../cluster/stage.ts'
-import { loadHash } from '../../src/keyspace/hash.ts'
+import { loadHash } from '../../src/protocol/partitioning.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { Trio } from './trio.ts'
 

@@ -1,5 +1,5 @@
 import { KeyMeshError, type ReadOptions } from 'keymesh'
-import { loadHash } from '../../src/keyspace/hash.ts'
+import { loadHash } from '../../src/protocol/partitioning.ts'
 import { serve, settingsOf } from '../rig/generator.ts'
 import { openClient } from '../rig/keymesh.ts'
 import {

@@ -1,4 +1,4 @@
-import { partitionOf } from '../../src/keyspace/hash.ts'
+import { partitionOf } from '../../src/protocol/partitioning.ts'
 import { drawer, KEY_PREFIX, keysOf, type Settings, type TransactionLoad } from './job.ts'
 
 /** Two keys of one transaction. */

@@ -1,22 +1,23 @@
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { type Command, decodeCommand, encodeCommand } from '../../src/protocol/command.ts'
+import { decodeFrame, encodeFrame, FRAME } from '../../src/protocol/frame.ts'
+import { PROTOCOL_VERSION } from '../../src/protocol/handshake.ts'
+import { FRAME_BYTES_MAX } from '../../src/protocol/limits.ts'
+import {
+  decodeReply,
+  decodeRequest,
+  encodeReply,
+  encodeRequest,
+  type Reply,
+  type Request
+} from '../../src/protocol/request.ts'
 import {
   decodeGroupMessages,
   encodeGroupMessages,
   type GroupMessage
 } from '../../src/raft/codec.ts'
-import { decodeBody, encodeBody } from '../../src/state/entry-body.ts'
-import { FrameReader } from '../../src/transport/frame-reader.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { type Command, decodeCommand, encodeCommand } from '../../src/wire/command.ts'
-import { decodeFrame, encodeFrame, FRAME } from '../../src/wire/frame.ts'
-import { FRAME_BYTES_MAX } from '../../src/wire/limits.ts'
-import type { Reply, Request } from '../../src/wire/request.ts'
-import {
-  decodeReply,
-  decodeRequest,
-  encodeReply,
-  encodeRequest
-} from '../../src/wire/request-codec.ts'
-import { PROTOCOL_VERSION } from '../../src/wire/version.ts'
+import { decodeBody, encodeBody } from '../../src/state/log-entry.ts'
+import { FrameReader } from '../../src/transport/frame-stream.ts'
 import { keep, repeated, type Section, timed, type Work } from './measure.ts'
 
 // Everything a put passes through as bytes: its command, the request and its reply, the entry, and

@@ -1,7 +1,7 @@
-import { hash64, partitionOf } from '../../src/keyspace/hash.ts'
-import { hashItem, Multiset } from '../../src/state/hash.ts'
-import { checksum } from '../../src/storage/checksum.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { hash64, partitionOf } from '../../src/protocol/partitioning.ts'
+import { hashItem, Multiset } from '../../src/state/multiset-hash.ts'
+import { checksum } from '../../src/storage/log-records.ts'
 import { repeated, type Section, timed, type Work } from './measure.ts'
 
 // What places a key, what tells whether replicas are the same, and what guards the log.

@@ -3,11 +3,11 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import autocannon from 'autocannon'
 import Fastify from 'fastify'
-import type { CallOperation, CallOutcome } from '../../src/client/inputs.ts'
-import type { Calls } from '../../src/gateway/calls.ts'
-import { openHttp } from '../../src/gateway/http.ts'
-import { failure } from '../../src/wire/failure.ts'
-import { silent } from '../../src/world/log.ts'
+import type { Calls } from '../../src/http/backend.ts'
+import { openHttp } from '../../src/http/server.ts'
+import { silent } from '../../src/platform/logger.ts'
+import { failure } from '../../src/protocol/errors.ts'
+import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 
 /**
  * What the HTTP door costs, beside bare Fastify and bare node:http: requests a second, and CPU time

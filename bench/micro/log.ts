@@ -1,8 +1,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { openFiles } from '../../src/storage/files.ts'
-import type { NodeLog } from '../../src/storage/log-types.ts'
-import { openLog } from '../../src/storage/segmented-log.ts'
+import { type NodeLog, openLog } from '../../src/storage/log.ts'
 import { at, rounded } from '../rig/figures.ts'
 import type { Section } from './measure.ts'
 

@@ -1,8 +1,8 @@
-import { NODE_LIMITS } from '../../src/node/config.ts'
+import { assert } from '../../src/platform/assert.ts'
+import { seededRandom } from '../../src/platform/random.ts'
 import { Raft } from '../../src/raft/raft.ts'
 import type { Entry, Message, RaftOptions, SnapshotMark } from '../../src/raft/types.ts'
-import { assert } from '../../src/world/assert.ts'
-import { seededRandom } from '../../src/world/random.ts'
+import { NODE_LIMITS } from '../../src/server/limits.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 
 // Three replicas of one group in memory, with disks and a network that take no time: what it costs

@@ -1,9 +1,9 @@
 import process from 'node:process'
+import { assert } from '../../src/platform/assert.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { assert } from '../../src/world/assert.ts'
 import { rounded } from '../rig/figures.ts'
 import type { Section } from './measure.ts'
 

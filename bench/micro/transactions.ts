@@ -1,11 +1,11 @@
-import { encodeBody } from '../../src/state/entry-body.ts'
+import { assert } from '../../src/platform/assert.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../src/protocol/command.ts'
+import type { DataOperation } from '../../src/protocol/key-operation.ts'
+import { encodeBody } from '../../src/state/log-entry.ts'
 import { loadSaved, NO_ROWS } from '../../src/state/meta.ts'
 import { StateMachine } from '../../src/state/state-machine.ts'
-import type { Overlay } from '../../src/storage/overlay.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { encodeCommand, type Operation } from '../../src/wire/command.ts'
-import type { DataOperation } from '../../src/wire/data-operation.ts'
-import { assert } from '../../src/world/assert.ts'
+import type { Overlay } from '../../src/storage/write-back-cache.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 
 // What one group applies for one transaction: a command of its own when it is alone, else those of

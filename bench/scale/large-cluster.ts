@@ -1,9 +1,9 @@
+import { assert } from '../../src/platform/assert.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import type { OperatorChange } from '../../src/protocol/cluster-operation.ts'
+import { SYSTEM_GROUP } from '../../src/protocol/ids.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import type { OperatorChange } from '../../src/wire/cluster-change.ts'
-import { SYSTEM_GROUP } from '../../src/wire/ids.ts'
-import { assert } from '../../src/world/assert.ts'
 import { rounded } from '../rig/figures.ts'
 
 /** What one node sends in a second. Frames of one turn to one peer leave in one write. */

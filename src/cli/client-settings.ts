@@ -1,5 +1,5 @@
-import { InvalidOptions } from '../node/options.ts'
-import { TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX } from '../wire/limits.ts'
+import { TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
+import { InvalidOptions } from '../server/options.ts'
 import {
   choice,
   clusterKeyOf,

@@ -1,7 +1,14 @@
-import { checkOptions, type NodeOptions } from '../node/options.ts'
-import type { Answer, Told } from './answer.ts'
-import type { ClientCall } from './call.ts'
+import { checkOptions, type NodeOptions } from '../server/options.ts'
 import { CLIENT_SETTINGS, CONSISTENCY, JSON_OUTPUT } from './client-settings.ts'
+import {
+  DATA,
+  HTTP,
+  LOG_LEVEL,
+  processSettings,
+  START_SETTINGS,
+  startSettings
+} from './node/start-settings.ts'
+import type { Answer, ClientCall, Told } from './result.ts'
 import {
   anyText,
   count,
@@ -15,14 +22,6 @@ import {
   setting,
   type Vocabulary
 } from './settings.ts'
-import {
-  DATA,
-  HTTP,
-  LOG_LEVEL,
-  processSettings,
-  START_SETTINGS,
-  startSettings
-} from './start-settings.ts'
 
 interface Described {
   /** Words: `cluster nodes` is a command of the group `cluster`. */
@@ -92,7 +91,7 @@ const start: NodeCommand = {
       return node
     }
     const node = unlessMissing(readNode)
-    const { start: run } = await import('./start.ts')
+    const { start: run } = await import('./node/start.ts')
     await run({ ...processSettings(given), readNode: () => node ?? readNode() })
   }
 }
@@ -123,7 +122,7 @@ const dev: NodeCommand = {
     'keymesh dev                  one node; its data is in ./keymesh-data',
     'keymesh dev --nodes 3        end one of them, and the others go on'
   ],
-  run: async (given) => (await import('./dev.ts')).dev(given)
+  run: async (given) => (await import('./node/dev.ts')).dev(given)
 }
 
 const recover: LocalCommand = {
@@ -146,7 +145,7 @@ const recover: LocalCommand = {
     'For a cluster whose majority is lost for good: while it may come back, wait for it. The node',
     'must be stopped. The old data is kept beside the new one.'
   ],
-  run: async (given) => (await import('./recover.ts')).recover(given)
+  run: async (given) => (await import('./node/recover.ts')).recover(given)
 }
 
 const get: ClientCommand = {
@@ -159,7 +158,7 @@ const get: ClientCommand = {
     'keymesh get user:1                the value, byte for byte',
     'keymesh get user:1 --json         with its revision, and expiresIn if it has a ttl'
   ],
-  run: async (call) => (await import('./get.ts')).get(call)
+  run: async (call) => (await import('./keys/get-put-delete.ts')).get(call)
 }
 
 const put: ClientCommand = {
@@ -179,7 +178,7 @@ const put: ClientCommand = {
     'keymesh put job mine --if-absent --ttl 10s',
     'keymesh put -- -key -value        words that begin with - come after --'
   ],
-  run: async (call) => (await import('./put.ts')).put(call)
+  run: async (call) => (await import('./keys/get-put-delete.ts')).put(call)
 }
 
 const remove: ClientCommand = {
@@ -193,7 +192,7 @@ const remove: ClientCommand = {
     'keymesh delete user:1 --if-revision 17',
     'keymesh delete --prefix user:     one after the other, not at one moment'
   ],
-  run: async (call) => (await import('./delete.ts')).remove(call)
+  run: async (call) => (await import('./keys/get-put-delete.ts')).remove(call)
 }
 
 const scan: ClientCommand = {
@@ -218,7 +217,7 @@ const scan: ClientCommand = {
     'keymesh scan --start 2026-01 --end 2026-02 --keys-only',
     'keymesh scan --reverse --limit 1 --json          the last key of all'
   ],
-  run: async (call) => (await import('./scan.ts')).scan(call)
+  run: async (call) => (await import('./keys/scan.ts')).scan(call)
 }
 
 const watch: ClientCommand = {
@@ -236,7 +235,7 @@ const watch: ClientCommand = {
     "keymesh watch --prefix ''                         all keys",
     'keymesh watch --prefix user: --json               a line of JSON each, with its cursor'
   ],
-  run: async (call) => (await import('./watch.ts')).watch(call)
+  run: async (call) => (await import('./keys/watch.ts')).watch(call)
 }
 
 const txn: ClientCommand = {
@@ -276,7 +275,7 @@ const txn: ClientCommand = {
     '  Or the JSON of POST /v1/txn: {"if":[…],"ops":[…],"else":[…]}.',
     '  Exit code 1: a condition does not hold, and what stands after else was run.'
   ],
-  run: async (call) => (await import('./txn.ts')).txn(call)
+  run: async (call) => (await import('./keys/txn.ts')).txn(call)
 }
 
 const lock: ClientCommand = {
@@ -299,7 +298,7 @@ const lock: ClientCommand = {
     'the store under that fence is refused once the lock is another’s. If the lock is lost it',
     'gets SIGTERM. The exit code is that of COMMAND; 1 if the lock was not got.'
   ],
-  run: async (call) => (await import('./lock.ts')).lock(call)
+  run: async (call) => (await import('./keys/lock.ts')).lock(call)
 }
 
 const status: ClientCommand = {
@@ -312,7 +311,7 @@ const status: ClientCommand = {
     'keymesh status || alert           1 if a partition has no leader, 3 if nobody answers',
     'keymesh status --json'
   ],
-  run: async (call) => (await import('./status.ts')).status(call)
+  run: async (call) => (await import('./cluster/status.ts')).status(call)
 }
 
 const nodes: ClientCommand = {
@@ -322,7 +321,7 @@ const nodes: ClientCommand = {
   summary: 'list the nodes, as the one that answers sees them',
   vocabulary: vocabulary(CLIENT_SETTINGS, []),
   examples: ['keymesh cluster nodes', 'keymesh cluster nodes --json    with whole ids'],
-  run: async (call) => (await import('./tables.ts')).nodes(call)
+  run: async (call) => (await import('./cluster/status.ts')).nodes(call)
 }
 
 const partitions: ClientCommand = {
@@ -332,7 +331,7 @@ const partitions: ClientCommand = {
   summary: 'list the partitions with their leaders and replicas',
   vocabulary: vocabulary(CLIENT_SETTINGS, []),
   examples: ['keymesh cluster partitions', 'keymesh cluster partitions --json    with whole ids'],
-  run: async (call) => (await import('./tables.ts')).partitions(call)
+  run: async (call) => (await import('./cluster/status.ts')).partitions(call)
 }
 
 const WAIT = flag('wait', 'tell how far it is, and end when all has moved')
@@ -353,7 +352,7 @@ const planned: ClientCommand = {
     'keymesh cluster plan --remove 3fGh7KqW        what would, and whether it may',
     'keymesh cluster plan --replicas 5 --json      partition by partition'
   ],
-  run: async (call) => (await import('./plan.ts')).plan(call)
+  run: async (call) => (await import('./cluster/plan.ts')).plan(call)
 }
 
 const drain: ClientCommand = {
@@ -363,7 +362,7 @@ const drain: ClientCommand = {
   summary: 'move everything off a node that stays: before a repair, say',
   vocabulary: vocabulary(CLIENT_SETTINGS, [WAIT]),
   examples: ['keymesh cluster drain 3fGh7KqW --wait && ssh node-3 reboot'],
-  run: async (call) => (await import('./steer.ts')).changeNode('drain', call)
+  run: async (call) => (await import('./cluster/change.ts')).changeNode('drain', call)
 }
 
 const undrain: ClientCommand = {
@@ -373,7 +372,7 @@ const undrain: ClientCommand = {
   summary: 'let a node have replicas again that was to be drained or removed',
   vocabulary: vocabulary(CLIENT_SETTINGS, [WAIT]),
   examples: ['keymesh cluster undrain 3fGh7KqW'],
-  run: async (call) => (await import('./steer.ts')).changeNode('undrain', call)
+  run: async (call) => (await import('./cluster/change.ts')).changeNode('undrain', call)
 }
 
 const removeNode: ClientCommand = {
@@ -385,7 +384,7 @@ const removeNode: ClientCommand = {
   examples: [
     'keymesh cluster remove 3fGh7KqW --wait        a node that is dead goes in the same way'
   ],
-  run: async (call) => (await import('./steer.ts')).changeNode('remove', call)
+  run: async (call) => (await import('./cluster/change.ts')).changeNode('remove', call)
 }
 
 const set: ClientCommand = {
@@ -404,7 +403,7 @@ const set: ClientCommand = {
     'keymesh cluster set moves 2                   partitions that move at a time',
     'keymesh cluster set move-rate 8MiB            a second, from each node'
   ],
-  run: async (call) => (await import('./cluster-settings.ts')).set(call)
+  run: async (call) => (await import('./cluster/set.ts')).set(call)
 }
 
 const upgrade: ClientCommand = {
@@ -414,7 +413,7 @@ const upgrade: ClientCommand = {
   summary: 'allow what a new version brought, once all nodes run it',
   vocabulary: vocabulary(CLIENT_SETTINGS, []),
   examples: ['keymesh cluster upgrade    from then on no node can run the version before'],
-  run: async (call) => (await import('./steer.ts')).upgrade(call)
+  run: async (call) => (await import('./cluster/change.ts')).upgrade(call)
 }
 
 /** First words of commands of two words. */

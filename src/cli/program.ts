@@ -1,5 +1,5 @@
 import { Command, type CommanderError, Option } from 'commander'
-import { InvalidOptions } from '../node/options.ts'
+import { InvalidOptions } from '../server/options.ts'
 import { CLIENT_SETTINGS } from './client-settings.ts'
 import type { CliCommand } from './commands.ts'
 import { kebab, type Setting, type Sources } from './settings.ts'

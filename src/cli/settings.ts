@@ -1,8 +1,8 @@
-import { existsSync } from 'node:fs'
-import { InvalidOptions } from '../node/options.ts'
-import { durationMs } from './duration.ts'
-import { readSmallFile } from './small-file.ts'
-import { jsonOf, textOf } from './text.ts'
+import fs, { existsSync } from 'node:fs'
+import { utf8Text } from '../protocol/bytes.ts'
+import { encodingFault, jsonFault, withoutMark } from '../protocol/json-syntax.ts'
+import { InvalidOptions } from '../server/options.ts'
+import { durationMs } from './units.ts'
 
 const CONFIG_BYTES_MAX = 1024 * 1024
 /** A bearer token travels in a header. */
@@ -276,4 +276,67 @@ export function flag(name: string, help: string, choices?: readonly string[]): S
 
 function refuse(message: string): never {
   throw new InvalidOptions(message)
+}
+
+/** How long a pipe may take to say all of it. */
+const PIPE_MS_MAX = 5_000
+const PIPE_POLL_MS = 20
+
+/**
+ * A file that is small, whole; a pipe, too, as shells make them for what a command says. Throws an
+ * Error that says why it cannot be read: it may have no end, or say nothing.
+ */
+export function readSmallFile(file: string, bytesMax: number, pipeMsMax = PIPE_MS_MAX): Uint8Array {
+  // Else the open of a pipe that nobody writes to would never return.
+  const descriptor = fs.openSync(file, fs.constants.O_RDONLY | fs.constants.O_NONBLOCK)
+  try {
+    const bytes = new Uint8Array(bytesMax + 1)
+    const end = performance.now() + pipeMsMax
+    let length = 0
+    while (length <= bytesMax) {
+      const read = readSome(descriptor, bytes.subarray(length))
+      if (read === 0) return bytes.subarray(0, length)
+      if (read === 'later' && performance.now() >= end) {
+        throw new Error(`it has no end after ${pipeMsMax} ms`)
+      }
+      if (read === 'later') pause()
+      else length += read
+    }
+    throw new Error(`it is over ${bytesMax} bytes`)
+  } finally {
+    fs.closeSync(descriptor)
+  }
+}
+
+function readSome(descriptor: number, into: Uint8Array): number | 'later' {
+  try {
+    return fs.readSync(descriptor, into)
+  } catch (error) {
+    if (error instanceof Error && 'code' in error && error.code === 'EAGAIN') return 'later'
+    throw error
+  }
+}
+
+/** Nothing else runs yet that it could hold up. */
+function pause(): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, PIPE_POLL_MS)
+}
+
+// Text files that people write: UTF-8, with or without a byte order mark.
+
+/**
+ * The text of a file, without its byte order mark. Throws InvalidOptions for another encoding, with
+ * the place of the first byte that is not UTF-8.
+ */
+export function textOf(bytes: Uint8Array, where: string): string {
+  const fault = encodingFault(bytes)
+  if (fault !== undefined) throw new InvalidOptions(`${where} ${fault}; save it as UTF-8`)
+  return withoutMark(utf8Text(bytes) ?? '')
+}
+
+/** Reads JSON. Throws InvalidOptions with the line, the column and the cause. */
+export function jsonOf(text: string, where: string): unknown {
+  const fault = jsonFault(text)
+  if (fault !== undefined) throw new InvalidOptions(`${where} ${fault}`)
+  return JSON.parse(text)
 }

@@ -1,9 +1,11 @@
-import { concatBytes, ownBytes, utf8 } from '../wire/bytes.ts'
-import { failure } from '../wire/failure.ts'
-import { KEY_BYTES_MAX, TIMEOUT_MS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX } from '../wire/limits.ts'
-import type { Codec, Consistency, Fence, Key } from './api.ts'
-import { errorOf, invalid, KeyMeshError } from './errors.ts'
-import { nameOf } from './spoiled.ts'
+import { compareBytes, concatBytes, ownBytes, utf8 } from '../protocol/bytes.ts'
+import { errorOf, failure, invalid, KeyMeshError } from '../protocol/errors.ts'
+import { type GroupId, groupOfPartition } from '../protocol/ids.ts'
+import { KEY_BYTES_MAX, TIMEOUT_MS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX } from '../protocol/limits.ts'
+import { partitionOfPrefix } from '../protocol/partitioning.ts'
+import { type KeySpan, spanOfPrefix } from '../protocol/scan.ts'
+import type { Codec, Consistency, Fence, Key, Range } from './api.ts'
+import { nameOf } from './codecs.ts'
 
 /** What a caller may say about a call, checked. */
 export interface Checked {
@@ -176,4 +178,40 @@ export function checkInteger(
 /** So that text and what it reads as are not taken for one. */
 function told(value: unknown): string {
   return typeof value === 'string' ? JSON.stringify(value) : nameOf(value)
+}
+
+/** Keys of a span, and what all of them begin with. */
+export interface Spanned {
+  readonly span: KeySpan
+  readonly prefix: Uint8Array
+}
+
+/** The keys that `range` names behind `prefix`. Throws what is wrong with it. */
+export function spanOf(prefix: Uint8Array, range: Range): Spanned {
+  const whole = boundOf(prefix, range.prefix ?? '')
+  let { start, end } = spanOfPrefix(whole)
+  if (range.start !== undefined) {
+    const from = boundOf(prefix, range.start)
+    if (compareBytes(from, start) > 0) start = from
+  }
+  if (range.end !== undefined) {
+    const to = boundOf(prefix, range.end)
+    if (end === undefined || compareBytes(to, end) < 0) end = to
+  }
+  return { span: { start, end }, prefix: whole }
+}
+
+function boundOf(prefix: Uint8Array, key: Key): Uint8Array {
+  const bound = concatBytes([prefix, keyPart(key)])
+  if (bound.length <= KEY_BYTES_MAX) return bound.slice()
+  const message = `the key has ${bound.length} bytes; the maximum is ${KEY_BYTES_MAX}`
+  throw errorOf(failure('too_large', message))
+}
+
+/** The groups that hold keys of `span`, all of which begin with `prefix`. */
+export function groupsOf({ span, prefix }: Spanned, partitions: number): readonly GroupId[] {
+  if (span.end !== undefined && compareBytes(span.start, span.end) >= 0) return []
+  const only = partitionOfPrefix(prefix, partitions)
+  if (only !== undefined) return [groupOfPartition(only)]
+  return Array.from({ length: partitions }, (_, partition) => groupOfPartition(partition))
 }

@@ -1,7 +1,6 @@
-import { ownBytes, utf8 } from '../wire/bytes.ts'
+import { ownBytes, utf8 } from '../protocol/bytes.ts'
+import { invalid } from '../protocol/errors.ts'
 import type { Codec } from './api.ts'
-import { invalid } from './errors.ts'
-import { type Format, nameOf, refuseSpoiled } from './spoiled.ts'
 
 const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
@@ -64,8 +63,8 @@ const HUGE = /^-?\d[\d.]*[eE]\+?\d{3,}$/
 /** The first character may be a byte order mark, which editors write: RFC 8259, section 8.1. */
 function parse(stored: string): unknown {
   const source = stored.startsWith('\ufeff') ? stored.slice(1) : stored
-  // Only integers of 16 digits and more can lose some, only exponents of three digits are too large,
-  // and to look at each value takes longer.
+  // Only integers of 16 digits and more can lose some, only exponents of three digits are too
+  // large, and to look at each value takes longer.
   return /\d{16}|[eE]\+?\d{3}/.test(source) ? JSON.parse(source, exact) : JSON.parse(source)
 }
 
@@ -100,4 +99,117 @@ export const bytes: Codec<Uint8Array> = {
     return own
   },
   decode: (stored) => stored
+}
+
+/** Arrays and objects within one another; both formats refuse more, so what is written is read. */
+export const DEPTH_MAX = 1_000
+
+/** What a format does to values. */
+export interface Format {
+  readonly name: string
+  /**
+   * Whether a value comes back as it was; undefined: an object or array, whose parts are asked.
+   * `converted`: it does once it is replaced by its equal of this realm. Names of properties are
+   * asked, too.
+   */
+  keeps(value: unknown): boolean | 'converted' | undefined
+}
+
+/**
+ * Throws invalid_argument at the first part of `value` that `format` would change, and says where
+ * it is. Beyond what the format keeps by itself: arrays and plain objects that are no part of
+ * themselves, without hidden properties or symbols for names. Parts that are undefined are stored
+ * as `JSON.stringify` does: properties are left out, items of arrays are null. Returns whether
+ * there are such parts, or parts of another realm.
+ */
+export function refuseSpoiled(value: unknown, format: Format): boolean {
+  const check = new Check(format)
+  check.value(value, 'the value')
+  return check.converts
+}
+
+class Check {
+  readonly #format: Format
+  /** The objects around the one looked at. Few: a list is faster than a set. */
+  readonly #around: object[] = []
+  /** Some part is not stored as it stands. */
+  converts = false
+
+  constructor(format: Format) {
+    this.#format = format
+  }
+
+  value(value: unknown, path: string): void {
+    const kept = this.#format.keeps(value)
+    if (kept === 'converted') this.converts = true
+    if (kept === true || kept === 'converted') return
+    if (kept === false || typeof value !== 'object' || value === null) {
+      const what = typeof value === 'string' ? 'half a surrogate pair' : nameOf(value)
+      throw this.#spoiled(path, what)
+    }
+    if (this.#around.includes(value)) throw this.#spoiled(path, 'part of itself')
+    if (this.#around.push(value) > DEPTH_MAX) {
+      throw invalid(`the value is nested deeper than ${DEPTH_MAX} levels; make it flatter`)
+    }
+    if (Array.isArray(value)) this.#array(value, path)
+    else this.#object(value as Record<string, unknown>, path)
+    this.#around.pop()
+  }
+
+  #array(array: readonly unknown[], path: string): void {
+    if (!isPlainArray(array)) throw this.#spoiled(path, nameOf(array))
+    for (let i = 0; i < array.length; i++) {
+      if (array[i] === undefined) this.converts = true
+      // Most parts of most arrays: no path is made for them.
+      else if (this.#format.keeps(array[i]) !== true) this.value(array[i], `${path}[${i}]`)
+    }
+    // Names that are no index come last.
+    if (/\D/.test(Object.keys(array).at(-1) ?? '')) {
+      throw this.#spoiled(path, 'an array with named properties')
+    }
+  }
+
+  #object(object: Readonly<Record<string, unknown>>, path: string): void {
+    if (!isPlain(object)) throw this.#spoiled(path, nameOf(object))
+    const names = Object.keys(object)
+    for (const name of names) {
+      if (this.#format.keeps(name) !== true) throw this.#spoiled(path, 'an object with such a name')
+      const part = object[name]
+      if (part === undefined) this.converts = true
+      else if (this.#format.keeps(part) !== true) this.value(part, `${path}.${name}`)
+    }
+    if (Reflect.ownKeys(object).length !== names.length) {
+      throw this.#spoiled(path, 'an object with symbols for names or hidden properties')
+    }
+  }
+
+  #spoiled(path: string, what: string): Error {
+    const { name } = this.#format
+    return invalid(
+      `${path} is ${what}, which ${name} cannot bring back; convert it first or use another codec`
+    )
+  }
+}
+
+/** Of whichever realm: a test runner may have one of its own. */
+function isPlainArray(array: readonly unknown[]): boolean {
+  const prototype: object | null = Object.getPrototypeOf(array)
+  return prototype === Array.prototype || (prototype !== null && Object.hasOwn(prototype, 'concat'))
+}
+
+function isPlain(object: object): boolean {
+  const prototype: object | null = Object.getPrototypeOf(object)
+  if (prototype === Object.prototype || prototype === null) return true
+  return Object.getPrototypeOf(prototype) === null && Object.hasOwn(prototype, 'isPrototypeOf')
+}
+
+/** For messages. */
+export function nameOf(value: unknown): string {
+  if (value === null) return 'null'
+  if (typeof value === 'number') return String(value)
+  if (typeof value === 'bigint') return `${value}n`
+  if (typeof value !== 'object') return typeof value
+  const maker = (value as { constructor?: { name?: string } }).constructor
+  const name = maker?.name || 'object'
+  return `${/^[aeio]/i.test(name) ? 'an' : 'a'} ${name}`
 }

@@ -1,3 +1,10 @@
+export {
+  ConflictError,
+  KeyMeshError,
+  LockedError,
+  UndecodableError,
+  UnknownOutcomeError
+} from '../protocol/errors.ts'
 export type {
   CallOptions,
   Change,
@@ -32,12 +39,5 @@ export type {
 } from './api.ts'
 export { bytes, json, text } from './codecs.ts'
 export { connect } from './connect.ts'
-export {
-  ConflictError,
-  KeyMeshError,
-  LockedError,
-  UndecodableError,
-  UnknownOutcomeError
-} from './errors.ts'
-export { type Locks, lockAll } from './lock-all.ts'
+export { type Locks, lockAll } from './locks.ts'
 export { msgpack } from './msgpack.ts'

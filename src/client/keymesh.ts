@@ -1,8 +1,30 @@
-import { equalBytes } from '../wire/bytes.ts'
-import type { DataOperation } from '../wire/data-operation.ts'
-import { CODES, failure } from '../wire/failure.ts'
-import type { ReadRecord } from '../wire/read-body.ts'
-import type { KeyResult } from '../wire/result.ts'
+import { type FencedOutcome, writeFenced } from '../operations/fenced-write.ts'
+import type { LockKeeper } from '../operations/lock-manager.ts'
+import type { LockOutcome } from '../operations/lock-renewal.ts'
+import type { Shell } from '../operations/retry-loop.ts'
+import { type ManyRead, readMany } from '../operations/snapshot-read.ts'
+import { runTransaction } from '../operations/transaction.ts'
+import type {
+  StepResult,
+  TransactionOutcome,
+  TransactionRequest
+} from '../operations/transaction-steps.ts'
+import type { WatchItem } from '../operations/watcher.ts'
+import { Ongoing } from '../platform/wait-group.ts'
+import { equalBytes } from '../protocol/bytes.ts'
+import {
+  CODES,
+  ConflictError,
+  errorOf,
+  failure,
+  invalid,
+  UndecodableError
+} from '../protocol/errors.ts'
+import type { DataOperation } from '../protocol/key-operation.ts'
+import type { ReadRecord } from '../protocol/read.ts'
+import type { KeyResult } from '../protocol/result.ts'
+import type { ClientDriver } from '../routing/driver.ts'
+import type { CallOperation, CallOutcome } from '../routing/types.ts'
 import type {
   CallOptions,
   Change,
@@ -36,33 +58,17 @@ import {
   checkStep,
   checkTtl,
   checkValue,
+  groupsOf,
   type OptionName
 } from './arguments.ts'
-import { runCallback } from './callback.ts'
-import { closeGently } from './closing.ts'
 import { jsonOrText } from './codecs.ts'
-import type { Shell } from './course.ts'
-import type { ClientDriver } from './driver.ts'
-import { ConflictError, errorOf, invalid, UndecodableError } from './errors.ts'
-import { type FencedOutcome, writeFenced } from './fenced-write.ts'
-import type { CallOperation, CallOutcome } from './inputs.ts'
-import { HeldLock } from './lock.ts'
-import { lockCheck } from './lock-check.ts'
-import type { LockKeeper } from './lock-keeper.ts'
-import { checkLock } from './lock-options.ts'
-import type { LockOutcome } from './lock-types.ts'
-import { Ongoing } from './ongoing.ts'
-import { promised, unexpected } from './promised.ts'
-import { groupsOf } from './ranges.ts'
-import { type ManyRead, readMany } from './read-many.ts'
+import { checkLock, HeldLock, lockCheck } from './locks.ts'
+import { Scope } from './namespace.ts'
+import { closeGently, promised, unexpected } from './promises.ts'
 import { checkScan, scanned, showIn, showKeyIn } from './scan.ts'
-import { Scope } from './scope.ts'
-import { type Spoken, spokenChecks, spokenSteps } from './spoken.ts'
-import { runTransaction } from './transactor.ts'
-import type { StepResult, TransactionOutcome, TransactionRequest } from './transactor-types.ts'
-import { changeIn, checkWatch } from './watch.ts'
-import { WatchIterator } from './watch-iterator.ts'
-import type { WatchItem } from './watcher.ts'
+import { type Spoken, spokenChecks, spokenSteps } from './transaction-arguments.ts'
+import { runCallback } from './transaction-callback.ts'
+import { changeIn, checkWatch, WatchIterator } from './watch.ts'
 
 export interface Defaults {
   readonly timeoutMs: number

@@ -1,8 +1,8 @@
 import { Packr } from 'msgpackr/pack'
-import { ByteReader, builtinOf, Malformed, ownBytes } from '../wire/bytes.ts'
-import { textAt } from '../wire/text.ts'
+import { ByteReader, builtinOf, Malformed, ownBytes } from '../protocol/bytes.ts'
+import { textAt } from '../protocol/msgpack.ts'
 import type { Codec } from './api.ts'
-import { DEPTH_MAX, type Format, refuseSpoiled } from './spoiled.ts'
+import { DEPTH_MAX, type Format, refuseSpoiled } from './codecs.ts'
 
 const INT64_MIN = -(2n ** 63n)
 const UINT64_MAX = 2n ** 64n - 1n

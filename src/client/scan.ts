@@ -1,12 +1,16 @@
-import { failure } from '../wire/failure.ts'
-import type { ScanEntry } from '../wire/scan.ts'
+import {
+  type ScanBatch,
+  type ScanQuery,
+  type ScanShell,
+  ScanStream,
+  type StreamOptions
+} from '../operations/scan.ts'
+import { failure, invalid } from '../protocol/errors.ts'
+import type { ScanEntry } from '../protocol/scan.ts'
 import type { Entry, KeyEntry, ScanOptions } from './api.ts'
 import { type Checked, checkInteger, checkNames, checkOptions } from './arguments.ts'
-import { invalid } from './errors.ts'
-import { promised } from './promised.ts'
-import type { ScanShell } from './scan-call.ts'
-import { type ScanBatch, type ScanQuery, ScanStream, type StreamOptions } from './scan-stream.ts'
-import type { Scope } from './scope.ts'
+import type { Scope } from './namespace.ts'
+import { promised } from './promises.ts'
 
 /** How a program takes a scan: entry by entry. The end of the loop ends the scan. */
 export async function* scanned<V, E extends Entry<V> | KeyEntry>(

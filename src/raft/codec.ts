@@ -1,8 +1,8 @@
-import { ByteReader, ByteWriter, Malformed } from '../wire/bytes.ts'
-import type { Member } from '../wire/cluster-map.ts'
-import type { GroupId } from '../wire/ids.ts'
-import { LOG_NUMBER_MAX } from '../wire/limits.ts'
-import { unreachable } from '../world/assert.ts'
+import { unreachable } from '../platform/assert.ts'
+import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
+import type { Member } from '../protocol/cluster-map.ts'
+import type { GroupId } from '../protocol/ids.ts'
+import { LOG_NUMBER_MAX } from '../protocol/limits.ts'
 import type {
   Configuration,
   Entry,

@@ -1,6 +1,6 @@
-import type { ReplicaId } from '../wire/ids.ts'
-import { LOG_NUMBER_MAX } from '../wire/limits.ts'
-import { assert } from '../world/assert.ts'
+import { assert } from '../platform/assert.ts'
+import type { ReplicaId } from '../protocol/ids.ts'
+import { LOG_NUMBER_MAX } from '../protocol/limits.ts'
 import { RaftLog } from './log.ts'
 import type { Progress } from './progress.ts'
 import type {

@@ -1,5 +1,5 @@
-import type { ReplicaId } from '../wire/ids.ts'
-import { sometimes } from '../world/sometimes.ts'
+import { sometimes } from '../platform/code-probe.ts'
+import type { ReplicaId } from '../protocol/ids.ts'
 import { becomeFollower, type Core, changeRole, mayCampaign, send } from './core.ts'
 import { becomeLeader } from './leader.ts'
 import { voteOutcome } from './quorum.ts'

@@ -1,5 +1,5 @@
-import type { ReplicaId } from '../wire/ids.ts'
-import { sometimes } from '../world/sometimes.ts'
+import { sometimes } from '../platform/code-probe.ts'
+import type { ReplicaId } from '../protocol/ids.ts'
 import { becomeFollower, type Core, send, TURN_TICKS } from './core.ts'
 import { startElection } from './election.ts'
 import type { Entry, Index, Message, SnapshotMark, Term } from './types.ts'

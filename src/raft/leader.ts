@@ -1,10 +1,10 @@
-import type { ReplicaId } from '../wire/ids.ts'
-import { assert } from '../world/assert.ts'
-import { sometimes } from '../world/sometimes.ts'
+import { assert } from '../platform/assert.ts'
+import { sometimes } from '../platform/code-probe.ts'
+import type { ReplicaId } from '../protocol/ids.ts'
 import { becomeFollower, type Core, changeRole, type Leading, send } from './core.ts'
+import { entryBytes } from './log.ts'
 import { advanceMatch, becomeProbe, becomeReplicate, newProgress, retreat } from './progress.ts'
 import { isMajority, majorityIndex } from './quorum.ts'
-import { entryBytes } from './tail.ts'
 import type { EntryKind, Index, Message } from './types.ts'
 
 type AppendReply = Extract<Message, { type: 'append-reply' }>

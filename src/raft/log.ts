@@ -1,9 +1,16 @@
-import { assert } from '../world/assert.ts'
-import { sometimes } from '../world/sometimes.ts'
-import { ConfigurationHistory } from './configurations.ts'
-import { Tail } from './tail.ts'
-import { TermRuns } from './term-runs.ts'
-import type { Entry, Index, RaftStart, SnapshotMark, StableLog, Term } from './types.ts'
+import { assert } from '../platform/assert.ts'
+import { sometimes } from '../platform/code-probe.ts'
+import type { ReplicaId } from '../protocol/ids.ts'
+import { decodeConfiguration } from './codec.ts'
+import type {
+  Configuration,
+  Entry,
+  Index,
+  RaftStart,
+  SnapshotMark,
+  StableLog,
+  Term
+} from './types.ts'
 
 /** Entries of one message, however small: what their heads take must fit a frame. */
 const ENTRIES_MAX = 4_096
@@ -237,5 +244,264 @@ export class RaftLog {
     this.#delivered += entries.length
     this.#tail.evict(this.#delivered)
     return entries
+  }
+}
+
+/** What an entry costs beside its data, in memory and in a message's head. */
+const ENTRY_OVERHEAD_BYTES = 16
+
+export const entryBytes = (entry: Entry): number => entry.data.length + ENTRY_OVERHEAD_BYTES
+
+/** The recent end of a log, in memory. Consecutive entries from `first` on. */
+export class Tail {
+  readonly #bytesMax: number
+  #slots: (Entry | undefined)[] = []
+  #head = 0
+  #first: Index
+  #bytes = 0
+
+  constructor(first: Index, bytesMax: number) {
+    this.#first = first
+    this.#bytesMax = bytesMax
+  }
+
+  /** The index of the first entry held; one beyond the log where none is. */
+  get first(): Index {
+    return this.#first
+  }
+
+  append(entry: Entry): void {
+    this.#slots.push(entry)
+    this.#bytes += entryBytes(entry)
+  }
+
+  /** Up to `bytesMax` of entries from `from` on, below `to`, at least one. */
+  slice(from: Index, to: Index, bytesMax: number): readonly Entry[] {
+    const begin = this.#head + from - this.#first
+    const end = Math.min(this.#head + to - this.#first, this.#slots.length)
+    let stop = begin
+    let bytes = 0
+    while (stop < end) {
+      bytes += entryBytes(this.#slots[stop] as Entry)
+      if (bytes > bytesMax && stop > begin) break
+      stop++
+    }
+    return this.#slots.slice(begin, stop) as Entry[]
+  }
+
+  /** Bytes of the entries in (from, to] that are held. */
+  bytesBetween(from: Index, to: Index): number {
+    let bytes = 0
+    for (let index = Math.max(from + 1, this.#first); index <= to; index++) {
+      const entry = this.#slots[this.#head + index - this.#first]
+      if (entry !== undefined) bytes += entryBytes(entry)
+    }
+    return bytes
+  }
+
+  /** Drops `index` and everything after it. */
+  truncate(index: Index): void {
+    if (index <= this.#first) {
+      this.clear(index)
+      return
+    }
+    const length = this.#head + index - this.#first
+    for (let i = length; i < this.#slots.length; i++) {
+      this.#bytes -= entryBytes(this.#slots[i] as Entry)
+    }
+    this.#slots.length = length
+  }
+
+  /** Drops everything up to `index`. */
+  compact(index: Index): void {
+    while (this.#first <= index && this.#head < this.#slots.length) this.#drop()
+    this.#tidy()
+  }
+
+  /** Drops the oldest entries while there are too many bytes, but none after `delivered`. */
+  evict(delivered: Index): void {
+    if (this.#bytes <= this.#bytesMax) return
+    while (this.#bytes > this.#bytesMax && this.#first <= delivered) this.#drop()
+    this.#tidy()
+  }
+
+  /** Empties it; the next entry will be `first`. */
+  clear(first: Index): void {
+    this.#slots = []
+    this.#head = 0
+    this.#first = first
+    this.#bytes = 0
+  }
+
+  #drop(): void {
+    this.#bytes -= entryBytes(this.#slots[this.#head] as Entry)
+    // The slot stays until `#tidy`, the bytes it held must not.
+    this.#slots[this.#head] = undefined
+    this.#head++
+    this.#first++
+  }
+
+  #tidy(): void {
+    if (this.#head < 64 || this.#head * 2 < this.#slots.length) return
+    this.#slots.splice(0, this.#head)
+    this.#head = 0
+  }
+}
+
+/**
+ * The term of every entry of the log, as runs of equal terms: a few numbers however long the log
+ * is.
+ */
+export class TermRuns {
+  readonly #starts: Index[] = []
+  readonly #terms: Term[] = []
+
+  constructor(runs: readonly (readonly [Index, Term])[]) {
+    for (const [start, term] of runs) this.append(start, term)
+  }
+
+  /** Requires: the log is not empty. */
+  get lastTerm(): Term {
+    return this.#terms[this.#terms.length - 1] as Term
+  }
+
+  /** Requires: `index` is in the log. */
+  at(index: Index): Term {
+    return this.#terms[this.#runAt(index)] as Term
+  }
+
+  append(index: Index, term: Term): void {
+    if (this.#terms.length > 0 && this.lastTerm === term) return
+    this.#starts.push(index)
+    this.#terms.push(term)
+  }
+
+  /** Drops `index` and everything after it. */
+  truncate(index: Index): void {
+    let length = this.#starts.length
+    while (length > 0 && (this.#starts[length - 1] as Index) >= index) length--
+    this.#starts.length = length
+    this.#terms.length = length
+  }
+
+  /** Drops everything up to `index`, which is in the log. */
+  compact(index: Index): void {
+    const run = this.#runAt(index)
+    this.#starts.splice(0, run)
+    this.#terms.splice(0, run)
+    this.#starts[0] = index + 1
+    // The run may have ended at `index`: then the next one begins where this one would.
+    if (this.#starts[1] === index + 1) {
+      this.#starts.shift()
+      this.#terms.shift()
+    }
+  }
+
+  clear(): void {
+    this.#starts.length = 0
+    this.#terms.length = 0
+  }
+
+  /** The highest index <= `index` whose term is <= `term`; below all runs: their start less one. */
+  lastWithTermAtMost(index: Index, term: Term): Index {
+    let at = index
+    for (let run = this.#starts.length - 1; run >= 0; run--) {
+      const start = this.#starts[run] as Index
+      if (start > at) continue
+      if ((this.#terms[run] as Term) <= term) return at
+      at = start - 1
+    }
+    return at
+  }
+
+  #runAt(index: Index): number {
+    let high = this.#starts.length - 1
+    if (high >= 0 && (this.#starts[high] as Index) <= index) return high
+    let low = 0
+    while (low < high) {
+      const middle = (low + high + 1) >> 1
+      if ((this.#starts[middle] as Index) <= index) low = middle
+      else high = middle - 1
+    }
+    assert((this.#starts[low] ?? Number.POSITIVE_INFINITY) <= index, `no term known at ${index}`)
+    return low
+  }
+}
+
+interface Appended {
+  readonly index: Index
+  readonly configuration: Configuration
+}
+
+/**
+ * The configurations of a log. The latest one is active from the moment it is appended, and a
+ * truncation brings back the one before (design rule 2; Ongaro's thesis 4.1).
+ */
+export class ConfigurationHistory {
+  #base: Configuration
+  #appended: Appended[]
+  #voters: readonly ReplicaId[] = []
+  #active: Configuration
+
+  constructor(base: Configuration, appended: readonly (readonly [Index, Configuration])[]) {
+    this.#base = base
+    this.#active = base
+    this.#appended = appended.map(([index, configuration]) => ({ index, configuration }))
+    this.#refresh()
+  }
+
+  get active(): Configuration {
+    return this.#active
+  }
+
+  /** Where the active one stands in the log; 0: at or below the mark. */
+  get activeIndex(): Index {
+    return this.#appended[this.#appended.length - 1]?.index ?? 0
+  }
+
+  /** Of the active one; the same array until it changes. */
+  get voters(): readonly ReplicaId[] {
+    return this.#voters
+  }
+
+  isVoter(replica: ReplicaId): boolean {
+    return this.#voters.includes(replica)
+  }
+
+  /** The one in force at `index`, which must not be below the mark. */
+  at(index: Index): Configuration {
+    let found = this.#base
+    for (const appended of this.#appended) {
+      if (appended.index <= index) found = appended.configuration
+    }
+    return found
+  }
+
+  append(entry: Entry): void {
+    this.#appended.push({ index: entry.index, configuration: decodeConfiguration(entry.data) })
+    this.#refresh()
+  }
+
+  truncate(index: Index): void {
+    if (this.activeIndex < index) return
+    this.#appended = this.#appended.filter((appended) => appended.index < index)
+    this.#refresh()
+  }
+
+  reset(base: Configuration): void {
+    this.#base = base
+    this.#appended = []
+    this.#refresh()
+  }
+
+  compact(mark: SnapshotMark): void {
+    this.#base = mark.configuration
+    this.#appended = this.#appended.filter((appended) => appended.index > mark.index)
+    this.#refresh()
+  }
+
+  #refresh(): void {
+    this.#active = this.#appended[this.#appended.length - 1]?.configuration ?? this.#base
+    this.#voters = this.active.members.filter((it) => it.voter).map((it) => it.replica)
   }
 }

@@ -1,4 +1,4 @@
-import { sometimes } from '../world/sometimes.ts'
+import { sometimes } from '../platform/code-probe.ts'
 import type { Index } from './types.ts'
 
 /**

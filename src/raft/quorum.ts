@@ -1,4 +1,4 @@
-import type { ReplicaId } from '../wire/ids.ts'
+import type { ReplicaId } from '../protocol/ids.ts'
 import type { Index } from './types.ts'
 
 export type VoteOutcome = 'won' | 'lost' | 'pending'

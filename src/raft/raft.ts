@@ -1,15 +1,28 @@
-import type { ReplicaId } from '../wire/ids.ts'
-import { unreachable } from '../world/assert.ts'
-import { sometimes } from '../world/sometimes.ts'
+import { unreachable } from '../platform/assert.ts'
+import { sometimes } from '../platform/code-probe.ts'
+import type { ReplicaId } from '../protocol/ids.ts'
 import { decodeConfiguration } from './codec.ts'
-import { becomeFollower, type Core, newCore } from './core.ts'
-import { campaign, selfVotePersisted, tickElection } from './election.ts'
-import { leaderGone, snapshotReceived } from './follower.ts'
-import { advanceCommit, appendOwn, snapshotSent, tickLeader, transferLeadership } from './leader.ts'
-import { mayChangeTo } from './membership.ts'
+import { becomeFollower, type Core, hearsLeader, newCore, send } from './core.ts'
+import { answerVote, campaign, receiveVote, selfVotePersisted, tickElection } from './election.ts'
+import {
+  followLeader,
+  leaderGone,
+  receiveAppend,
+  receiveHeartbeat,
+  receiveTimeoutNow,
+  snapshotReceived
+} from './follower.ts'
+import {
+  advanceCommit,
+  appendOwn,
+  receiveAppendReply,
+  receiveHeartbeatReply,
+  snapshotSent,
+  tickLeader,
+  transferLeadership
+} from './leader.ts'
 import type { ProgressView } from './progress.ts'
 import { isMajority } from './quorum.ts'
-import { receive } from './receive.ts'
 import { mayReplicate, replicate } from './replication.ts'
 import type {
   Configuration,
@@ -18,6 +31,7 @@ import type {
   HardState,
   Index,
   Input,
+  Message,
   Proposed,
   RaftOptions,
   RaftStart,
@@ -293,3 +307,125 @@ const hasCommittedInTerm = ({ leading, log }: Core): boolean =>
 
 const isTransferring = ({ leading }: Core): boolean =>
   leading !== undefined && leading.transferTo !== 0
+
+/**
+ * One message, which may be late, doubled, out of order or of an earlier life of its sender. First
+ * the terms are compared (design rule 3, as etcd does it), then the message takes effect.
+ */
+export function receive(core: Core, message: Message): void {
+  if (message.to !== core.self || message.from === core.self) return
+  if (message.term > core.term && !adopt(core, message)) return
+  // A pre-vote and its grant speak of a term that nobody has.
+  if (message.term < core.term) answerStale(core, message)
+  else take(core, message)
+}
+
+/** Returns false if the message must leave no trace. */
+function adopt(core: Core, message: Message): boolean {
+  switch (message.type) {
+    case 'vote':
+    case 'pre-vote':
+      if (!message.transfer && hearsLeader(core)) {
+        sometimes('raft: protects a live leader from a candidate')
+        return false
+      }
+      if (message.type === 'vote') becomeFollower(core, message.term, 0)
+      return true
+    case 'append':
+    case 'heartbeat':
+      becomeFollower(core, message.term, message.from)
+      return true
+    case 'pre-vote-reply':
+      if (message.rejected) {
+        sometimes('raft: a pre-candidate learns of a later term')
+        becomeFollower(core, message.term, 0)
+      }
+      return true
+    default:
+      becomeFollower(core, message.term, 0)
+      return true
+  }
+}
+
+/**
+ * A leader or pre-candidate that was left behind learns our term: it could otherwise never rejoin,
+ * because those who hear a leader ignore it (etcd#8501).
+ */
+function answerStale(core: Core, message: Message): void {
+  const envelope = { from: core.self, to: message.from, term: core.term }
+  if (message.type === 'append' || message.type === 'heartbeat') {
+    sometimes('raft: tells a leader of old the term')
+    const nothing = { rejected: true, index: 0, hintIndex: 0, hintTerm: 0 }
+    send(core, { type: 'append-reply', ...envelope, ...nothing })
+  } else if (message.type === 'pre-vote') {
+    sometimes('raft: tells a pre-candidate of old the term')
+    send(core, { type: 'pre-vote-reply', ...envelope, rejected: true })
+  }
+}
+
+function take(core: Core, message: Message): void {
+  switch (message.type) {
+    case 'vote':
+    case 'pre-vote':
+      answerVote(core, message)
+      return
+    case 'vote-reply':
+    case 'pre-vote-reply':
+      receiveVote(core, message)
+      return
+    case 'append':
+      if (core.role === 'leader') return
+      followLeader(core, message.from)
+      receiveAppend(core, message)
+      return
+    case 'heartbeat':
+      if (core.role === 'leader') return
+      followLeader(core, message.from)
+      receiveHeartbeat(core, message)
+      return
+    case 'append-reply':
+      if (core.role === 'leader') receiveAppendReply(core, message)
+      return
+    case 'heartbeat-reply':
+      if (core.role === 'leader') receiveHeartbeatReply(core, message.from)
+      return
+    case 'timeout-now':
+      receiveTimeoutNow(core)
+      return
+    default:
+      unreachable(message)
+  }
+}
+
+/**
+ * Whether this leader may append `next` now: single-server changes are safe only one at a time, and
+ * only after the leader committed an entry of its own term (Ongaro, raft-dev 2015; pitfalls R9).
+ * Learners do not count, so any number of them may come and go in one change.
+ *
+ * A leader does not let go of itself, and no voter becomes a learner: whoever has the entry that
+ * takes its vote away campaigns no more, and votes for no shorter log. In a group of two, if the
+ * other one lost that entry, nobody would ever lead. So a voter leaves whole, and gets no such
+ * entry.
+ */
+export function mayChangeTo(core: Core, next: Configuration): boolean {
+  const { log } = core
+  const { configurations } = log
+  if (log.term(log.commit) !== core.term) return false
+  if (configurations.activeIndex > log.commit) return false
+  if (!next.members.some(({ replica }) => replica === core.self)) return false
+  if (next.members.some(({ replica, voter }) => !voter && configurations.isVoter(replica)))
+    return false
+  return votersChanged(configurations.voters, next) <= 1
+}
+
+function votersChanged(voters: readonly ReplicaId[], next: Configuration): number {
+  const now = new Set(voters)
+  let changed = 0
+  let kept = 0
+  for (const member of next.members) {
+    if (!member.voter) continue
+    if (now.has(member.replica)) kept++
+    else changed++
+  }
+  return changed + now.size - kept
+}

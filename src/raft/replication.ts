@@ -1,9 +1,9 @@
-import type { ReplicaId } from '../wire/ids.ts'
-import { assert } from '../world/assert.ts'
-import { sometimes } from '../world/sometimes.ts'
+import { assert } from '../platform/assert.ts'
+import { sometimes } from '../platform/code-probe.ts'
+import type { ReplicaId } from '../protocol/ids.ts'
 import { type Core, send } from './core.ts'
+import { entryBytes } from './log.ts'
 import { becomeSnapshot, type Progress } from './progress.ts'
-import { entryBytes } from './tail.ts'
 import type { Entry } from './types.ts'
 
 const NONE: readonly Entry[] = []

@@ -1,6 +1,6 @@
-import type { Member } from '../wire/cluster-map.ts'
-import type { GroupId, ReplicaId } from '../wire/ids.ts'
-import type { Random } from '../world/random.ts'
+import type { Random } from '../platform/random.ts'
+import type { Member } from '../protocol/cluster-map.ts'
+import type { GroupId, ReplicaId } from '../protocol/ids.ts'
 
 export type Term = number
 export type Index = number

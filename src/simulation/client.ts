@@ -1,6 +1,6 @@
-import { ClientDriver } from '../client/driver.ts'
-import type { CallOperation, CallOutcome } from '../client/inputs.ts'
-import type { Cancel } from '../world/clock.ts'
+import type { Cancel } from '../platform/clock.ts'
+import { ClientDriver } from '../routing/driver.ts'
+import type { CallOperation, CallOutcome } from '../routing/types.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { Life, World } from './world.ts'
 

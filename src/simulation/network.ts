@@ -1,10 +1,11 @@
+import { assert } from '../platform/assert.ts'
+import type { Random } from '../platform/random.ts'
+import { concatBytes } from '../protocol/bytes.ts'
+import { operationTypeOf } from '../protocol/command.ts'
+import { decodeFrame, FRAME } from '../protocol/frame.ts'
+import { decodeRequest, encodeRequest } from '../protocol/request.ts'
 import type { Channel, PeerId, Transport } from '../transport/transport.ts'
-import { assert } from '../world/assert.ts'
-import type { Random } from '../world/random.ts'
-import { lateCopy } from './late-frames.ts'
-import { drawDelay, type Spread } from './latency.ts'
-import { SimulatedEndpoint } from './network-endpoint.ts'
-import type { SimulatedLink } from './network-link.ts'
+import { SimulatedEndpoint, type SimulatedLink } from './network-link.ts'
 import type { Life, World } from './world.ts'
 
 /** How badly the network behaves. May change at any time; it holds for what is sent afterwards. */
@@ -262,4 +263,76 @@ export class SimulatedNetwork {
     if (count === 1) this.#cuts.delete(pair)
     else this.#cuts.set(pair, count - 1)
   }
+}
+
+/**
+ * How delays are spread between the shortest and the longest: `even`; `tail`, mostly near the
+ * shortest and now and then far off, as queues make them; `spikes`, near the shortest but for one
+ * in twenty, which takes the longest.
+ */
+export type Spread = (typeof SPREADS)[number]
+
+export const SPREADS = ['even', 'tail', 'spikes'] as const
+
+/** Means of `tail` that fit between the shortest and the longest. */
+const TAIL_MEANS = 8
+const SPIKE_ONE_IN = 20
+const STEPS = 1_000_000
+
+/** One delay, in ms. */
+export function drawDelay(
+  [shortest, longest]: readonly [number, number],
+  spread: Spread,
+  random: Random
+): number {
+  const share = random.below(STEPS) / STEPS
+  const range = longest - shortest
+  switch (spread) {
+    case 'even':
+      return shortest + share * range
+    case 'tail':
+      return shortest + Math.min(1, -Math.log(1 - share) / TAIL_MEANS) * range
+    case 'spikes':
+      return share * SPIKE_ONE_IN < 1 ? longest : shortest + (share * range) / SPIKE_ONE_IN
+  }
+}
+
+/**
+ * What must be right whatever life it is of: it carries terms, nonces or numbers that are never
+ * used again. A link promises that of the rest: requests and answers, above all.
+ */
+const RETOLD: ReadonlySet<number> = new Set([
+  FRAME.raft,
+  FRAME.confirm,
+  FRAME.confirmReply,
+  FRAME.freshness,
+  FRAME.freshnessReply,
+  FRAME.snapshot
+])
+/**
+ * Requests that are safe at any time, too (docs/transactions.md): whoever sends them again does so
+ * by other numbers than those a link has in use.
+ */
+const RETOLD_OPERATIONS: ReadonlySet<string | undefined> = new Set(['prepare', 'resolve', 'abort'])
+const LATE_ID = 2 ** 40
+
+export interface LateCopy {
+  readonly frame: Uint8Array
+  /**
+   * Also when all faults are over. What replicas tell each other is not: who led once in this term
+   * seems to lead on as long as that comes, and nobody else is chosen.
+   */
+  readonly mayDisturbCalm: boolean
+}
+
+/** What may come of `frame` long after it; undefined: nothing. */
+export function lateCopy(frame: Uint8Array): LateCopy | undefined {
+  const { kind, head, body } = decodeFrame(frame)
+  if (RETOLD.has(kind)) return { frame, mayDisturbCalm: false }
+  if (kind !== FRAME.request) return undefined
+  const request = decodeRequest(head, body)
+  const isSafe = request.kind === 'mutate' && RETOLD_OPERATIONS.has(operationTypeOf(request.body))
+  if (!isSafe) return undefined
+  const renumbered = encodeRequest({ ...request, id: request.id + LATE_ID })
+  return { frame: concatBytes(renumbered), mayDisturbCalm: true }
 }

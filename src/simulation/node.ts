@@ -1,13 +1,13 @@
-import { NODE_LIMITS, type NodeLimits } from '../node/config.ts'
-import { isForTheOperator } from '../node/guard.ts'
-import { NodeMachine } from '../node/machine.ts'
-import type { FormingOptions } from '../node/membership.ts'
-import type { Onlooker } from '../partition/onlooker.ts'
-import type { StateLimits } from '../state/state-limits.ts'
-import { DiskFault } from '../world/disk.ts'
-import { type Logger, silent } from '../world/log.ts'
-import type { Absence } from './absences.ts'
+import { DiskFault } from '../platform/disk.ts'
+import { type Logger, silent } from '../platform/logger.ts'
+import type { Onlooker } from '../replication/ports.ts'
+import type { FormingOptions } from '../server/cluster/membership.ts'
+import { isForTheOperator } from '../server/fault-guard.ts'
+import { NODE_LIMITS, type NodeLimits } from '../server/limits.ts'
+import { NodeMachine } from '../server/node.ts'
+import type { StateLimits } from '../state/state-machine.ts'
 import { SimulatedDisk } from './disk.ts'
+import type { Blow } from './faults/process.ts'
 import type { SimulatedNetwork } from './network.ts'
 import { SimulatedStore } from './state-store.ts'
 import { type Life, runInLife, type World } from './world.ts'
@@ -274,3 +274,5 @@ export class SimulatedNode {
     this.store.crash(random)
   }
 }
+
+export type Absence = Blow | 'removed'

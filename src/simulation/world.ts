@@ -1,7 +1,7 @@
 import TinyQueue from 'tinyqueue'
-import { assert } from '../world/assert.ts'
-import type { Cancel, Clock, Timers } from '../world/clock.ts'
-import { type Random, seededRandom } from '../world/random.ts'
+import { assert } from '../platform/assert.ts'
+import type { Cancel, Clock, Timers } from '../platform/clock.ts'
+import { type Random, seededRandom } from '../platform/random.ts'
 import { Violation } from './violation.ts'
 
 interface Event {

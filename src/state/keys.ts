@@ -1,14 +1,17 @@
-import { type Attributes, COUNTER, encodeAttributes, readAttributes } from '../wire/attributes.ts'
-import { ByteReader, Malformed } from '../wire/bytes.ts'
-import type { DataOperation } from '../wire/data-operation.ts'
-import type { KeyResult } from '../wire/result.ts'
-import { lasting } from '../wire/slab.ts'
-import { unreachable } from '../world/assert.ts'
-import { Expiries } from './expiries.ts'
-import { hashItem, type ItemHash, type Multiset } from './hash.ts'
-import type { ChangeListener } from './key-change.ts'
-import { DATA_PREFIX, dataKey, dataLookup } from './layout.ts'
-import type { Table } from './table.ts'
+import { unreachable } from '../platform/assert.ts'
+import {
+  type Attributes,
+  COUNTER,
+  encodeAttributes,
+  readAttributes
+} from '../protocol/attributes.ts'
+import { ByteReader, Malformed } from '../protocol/bytes.ts'
+import type { DataOperation } from '../protocol/key-operation.ts'
+import type { KeyResult } from '../protocol/result.ts'
+import { lasting } from '../protocol/slab.ts'
+import { hashItem, type ItemHash, type Multiset } from './multiset-hash.ts'
+import { DATA_PREFIX, dataKey, dataLookup, expiryKey, readExpiryKey } from './row-keys.ts'
+import type { Table } from './rows.ts'
 
 /** A key as reads see it. */
 export interface KeyRecord {
@@ -421,4 +424,81 @@ function digits(value: number): Uint8Array {
   const bytes = new Uint8Array(text.length)
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i)
   return bytes
+}
+
+/** What a command made of one key, as it is told to whoever listens. Its arrays never change. */
+export interface KeyChange {
+  /** The number of the command: rises in the order of apply, equal on all replicas. */
+  readonly position: number
+  /** The key of the row, see dataKey. */
+  readonly at: Uint8Array
+  /** What stands there now, as it is stored; undefined: nothing. */
+  readonly record: Uint8Array | undefined
+  /** Of the key: higher with each change of it. */
+  readonly revision: number
+  /** Its ttl was over. */
+  readonly expired: boolean
+}
+
+/** Hears of changes as they are applied, those of one command right after each other. */
+export type ChangeListener = (change: KeyChange) => void
+
+/** The key that changed: a view. */
+export function changedKey({ at }: KeyChange): Uint8Array {
+  return at.subarray(1)
+}
+
+/** The record it has now: its value is a view; undefined: it is gone. */
+export function changedRecord({ record }: KeyChange): KeyRecord | undefined {
+  return record === undefined ? undefined : decodeRecord(record)
+}
+
+/** Rows have all they say in their keys. */
+const NOTHING = new Uint8Array(0)
+
+/**
+ * The keys of one group that have a ttl, in the order in which it ends: a row of the table for
+ * each, so that they take no memory, and are in snapshots and there after a start.
+ */
+export class Expiries {
+  /** No ttl that was set since ends before this, nor any other, as far as known; ms since 1970. */
+  soonest = 0
+  /** Keys that ended by their ttl since the state was opened. */
+  ended = 0
+  readonly #table: Table
+  readonly #hash: Multiset
+
+  constructor(table: Table, hash: Multiset) {
+    this.#table = table
+    this.#hash = hash
+  }
+
+  /** The ttl of `key` ended at `before` and ends at `after` now; undefined: it has none. */
+  moved(key: Uint8Array, before: number | undefined, after: number | undefined): void {
+    if (before === after) return
+    if (before !== undefined) this.#remove(expiryKey(before, key))
+    if (after === undefined) return
+    const at = expiryKey(after, key)
+    this.#hash.add(hashItem(at, NOTHING, 0))
+    this.#table.set(at, NOTHING)
+    this.expect(after)
+  }
+
+  /** Something ends at `time`, or may. */
+  expect(time: number): void {
+    if (time < this.soonest) this.soonest = time
+  }
+
+  /** States that were written before there were rows lack some. */
+  #remove(at: Uint8Array): void {
+    if (this.#table.get(at) === undefined) return
+    this.#hash.remove(hashItem(at, NOTHING, 0))
+    this.#table.set(at, undefined)
+  }
+}
+
+/** Throws Malformed unless `key` and `value` can be such a row. */
+export function checkExpiry(key: Uint8Array, value: Uint8Array): void {
+  readExpiryKey(key)
+  if (value.length > 0) throw new Malformed('an expiry that says more than when')
 }

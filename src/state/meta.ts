@@ -1,11 +1,11 @@
+import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
+import { LOG_NUMBER_MAX } from '../protocol/limits.ts'
+import { lasting } from '../protocol/slab.ts'
 import type { Index, Term } from '../raft/types.ts'
-import { ByteReader, ByteWriter, Malformed } from '../wire/bytes.ts'
-import { LOG_NUMBER_MAX } from '../wire/limits.ts'
-import { lasting } from '../wire/slab.ts'
-import { hashItem, Multiset, readMultiset } from './hash.ts'
-import { META_KEY } from './layout.ts'
-import { loadSessions, type Session } from './session-record.ts'
-import { addRows, type Row } from './unwritten-rows.ts'
+import { hashItem, Multiset, readMultiset } from './multiset-hash.ts'
+import { META_KEY } from './row-keys.ts'
+import { addRows, type Row } from './rows.ts'
+import { loadSessions, type Session } from './sessions.ts'
 
 /** What a replica remembers about its state as a whole, written with every flush of it. */
 export interface Meta {

@@ -1,33 +1,42 @@
-import type { Index, Term } from '../raft/types.ts'
-import type { ClusterMap } from '../wire/cluster-map.ts'
+import { assert, unreachable } from '../platform/assert.ts'
+import { sometimes } from '../platform/code-probe.ts'
+import type { ClusterMap } from '../protocol/cluster-map.ts'
 import {
   type Command,
   type DecisionType,
   decodeCommand,
   isDecisionType,
   type Operation
-} from '../wire/command.ts'
-import { type GroupId, type SessionId, SYSTEM_GROUP } from '../wire/ids.ts'
-import type { KeyResult, Result } from '../wire/result.ts'
-import type { TransactionOperation } from '../wire/transaction.ts'
-import { assert, unreachable } from '../world/assert.ts'
-import { sometimes } from '../world/sometimes.ts'
+} from '../protocol/command.ts'
+import { type GroupId, type SessionId, SYSTEM_GROUP } from '../protocol/ids.ts'
+import type { LockOperation } from '../protocol/lock.ts'
+import type { KeyResult, Result } from '../protocol/result.ts'
+import type { TransactionOperation } from '../protocol/transaction.ts'
+import type { Index, Term } from '../raft/types.ts'
 import { Cluster } from './cluster.ts'
-import { decodeBody } from './entry-body.ts'
-import type { Expiries } from './expiries.ts'
-import type { Multiset } from './hash.ts'
-import type { ChangeListener } from './key-change.ts'
-import { type KeyRecord, Keys, type Running } from './keys.ts'
-import { META_KEY } from './layout.ts'
-import { runLock } from './lock-commands.ts'
-import { Locks } from './locks.ts'
+import { REPEAT_LIMITS, type RepeatLimits, Repeats } from './idempotency-keys.ts'
+import {
+  type ChangeListener,
+  type Expiries,
+  type KeyRecord,
+  Keys,
+  type Running,
+  type Use
+} from './keys.ts'
+import { LOCK_LIMITS, type LockLimits, Locks } from './locks.ts'
+import { decodeBody } from './log-entry.ts'
 import { encodeMeta, type Saved } from './meta.ts'
-import { isOwn, type OwnOperation, runOwn } from './own-commands.ts'
-import { Repeats } from './repeats.ts'
-import type { Session } from './session-record.ts'
-import { answered, type Rejection, Sessions } from './sessions.ts'
-import { STATE_LIMITS, type StateLimits } from './state-limits.ts'
-import type { Table } from './table.ts'
+import type { Multiset } from './multiset-hash.ts'
+import { META_KEY } from './row-keys.ts'
+import type { Table } from './rows.ts'
+import {
+  answered,
+  type Rejection,
+  SESSION_LIMITS,
+  type Session,
+  type SessionLimits,
+  Sessions
+} from './sessions.ts'
 import { type Blocked, type Blocker, Transactions } from './transactions.ts'
 
 /**
@@ -430,4 +439,80 @@ export class StateMachine {
   #rejected(code: Rejection): Given {
     return { type: 'rejected', code, applied: this.#applied.index }
   }
+}
+
+/** Part of what commands mean: equal on all replicas of a group, for ever. */
+export type StateLimits = SessionLimits & RepeatLimits & LockLimits
+
+export const STATE_LIMITS: StateLimits = { ...SESSION_LIMITS, ...REPEAT_LIMITS, ...LOCK_LIMITS }
+
+/** What a leader proposes by itself: without a session, as doing it again changes nothing. */
+export type OwnOperation = Extract<Operation, { readonly type: 'expire' | 'sweep' }>
+
+export function isOwn(operation: Operation): operation is OwnOperation {
+  return operation.type === 'expire' || operation.type === 'sweep'
+}
+
+interface Parts {
+  readonly keys: Keys
+  readonly locks: Locks
+  readonly transactions: Transactions
+}
+
+export function runOwn(parts: Parts, operation: OwnOperation, use: Use): Result {
+  if (operation.type === 'expire') return expirePlaces(parts, operation, use)
+  sweepKeys(parts, operation.keys, use)
+  return DONE
+}
+
+/**
+ * Ends the keys whose ttl is over at the time of the entry, and no others. What a prepared
+ * transaction holds is what it was when it was prepared: that is looked at again later.
+ */
+function sweepKeys({ keys, transactions }: Parts, swept: readonly Uint8Array[], use: Use): void {
+  for (const key of swept) {
+    if (transactions.holderOf(key) === undefined) keys.end(key, use)
+    else {
+      sometimes('state: a key cannot expire while a transaction holds it')
+      keys.expiries.expect(use.time)
+    }
+  }
+}
+
+/** Those that somebody asks for: they happen once, by the session table. */
+export type AskedLockOperation = Exclude<LockOperation, { readonly type: 'expire' }>
+
+/** A lock that a prepared transaction relies on stays with its holder: who releases it waits. */
+export function runLock(
+  { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
+  operation: AskedLockOperation,
+  use: Use
+): Result | Blocked {
+  switch (operation.type) {
+    case 'acquire':
+      return locks.acquire(operation, use)
+    case 'renew':
+      return locks.renew(operation.places)
+    case 'release': {
+      const by = transactions.keeperOfLock(operation)
+      return by === undefined ? locks.release(operation, operation.token, use) : { by }
+    }
+    case 'leave':
+      return locks.leave(operation, operation.ticket, use)
+    default:
+      return unreachable(operation)
+  }
+}
+
+/** The same for what the leader found to be over: the lock is looked at again later. */
+export function expirePlaces(
+  { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
+  operation: Extract<LockOperation, { readonly type: 'expire' }>,
+  use: Use
+): Result {
+  for (const place of operation.places) {
+    if (transactions.keeperOfLock(place) === undefined) locks.expire(place, use)
+    else sometimes('state: a lock cannot expire while a transaction relies on it')
+  }
+  return DONE
 }

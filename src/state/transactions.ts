@@ -1,25 +1,29 @@
-import type { GroupId } from '../wire/ids.ts'
-import type { LockName } from '../wire/lock.ts'
-import type { Keyed } from '../wire/once.ts'
-import type { AbortReason, KeyResult, Result, Vote } from '../wire/result.ts'
-import type { KeySpan } from '../wire/scan.ts'
-import type { AnchoredTransaction, KeyCheck, TransactionId, Work } from '../wire/transaction.ts'
-import { assert } from '../world/assert.ts'
-import { sometimes } from '../world/sometimes.ts'
-import { guardsOf, holds, isGuarded, isOfKey, isOfLock } from './checks.ts'
-import { Multiset } from './hash.ts'
-import { KeyedTransactions } from './keyed.ts'
-import type { KeyRecord, Keys, Running, Use } from './keys.ts'
-import { keyText, lockText, nameOf } from './layout.ts'
+import { assert, unreachable } from '../platform/assert.ts'
+import { sometimes } from '../platform/code-probe.ts'
+import { equalBytes } from '../protocol/bytes.ts'
+import type { Keyed } from '../protocol/idempotency.ts'
+import type { GroupId } from '../protocol/ids.ts'
+import type { DataOperation } from '../protocol/key-operation.ts'
+import type { LockName } from '../protocol/lock.ts'
+import type { AbortReason, KeyResult, KnownResult, Result, Vote } from '../protocol/result.ts'
+import type { KeySpan } from '../protocol/scan.ts'
+import type {
+  AnchoredTransaction,
+  Check,
+  KeyCheck,
+  LockCheck,
+  TransactionId,
+  Work
+} from '../protocol/transaction.ts'
+import type { OnceName, Repeats } from './idempotency-keys.ts'
+import { type HeldKey, type Hold, type Intent, Prepared, type PreparedPart } from './intents.ts'
+import { alive, change, type KeyRecord, type Keys, type Running, type Use } from './keys.ts'
 import type { Guarded, Locks } from './locks.ts'
-import { onPaper } from './on-paper.ts'
-import { type HeldKey, type Intent, Prepared } from './prepared.ts'
-import type { Hold, PreparedPart } from './prepared-rows.ts'
-import { Records, type TransactionRecord } from './records.ts'
-import type { Repeats } from './repeats.ts'
+import { Multiset } from './multiset-hash.ts'
+import { keyText, lockText, nameOf } from './row-keys.ts'
+import type { Row, Table } from './rows.ts'
 import type { Sessions } from './sessions.ts'
-import type { Table } from './table.ts'
-import type { Row } from './unwritten-rows.ts'
+import { Records, type TransactionRecord } from './transaction-records.ts'
 
 /** What work would do here: nothing of it is done yet. */
 interface Done {
@@ -407,4 +411,138 @@ function revisionIn({ results }: Vote): number | undefined {
 function told({ state }: TransactionRecord): Result {
   if (state === 'pending') return PENDING
   return state === 'committed' ? COMMITTED : ABORTED
+}
+
+/**
+ * Transactions under idempotency keys, in the group of the key, which is their anchor (decision
+ * 0092). What came of them is kept in `Repeats`, in the same entry that decides; here is who of
+ * them is under way.
+ *
+ * Invariant: of one key at most one record is PENDING.
+ */
+export class KeyedTransactions {
+  readonly #repeats: Repeats
+  /** By the text of the key. Derived from the records. */
+  readonly #pending = new Map<string, TransactionId>()
+
+  constructor(repeats: Repeats, records: Iterable<TransactionRecord>) {
+    this.#repeats = repeats
+    for (const { id, state, keyed } of records) {
+      if (state === 'pending' && keyed !== undefined) this.#pending.set(keyText(keyed.key), id)
+    }
+  }
+
+  /**
+   * Takes the key. Undefined: it may run now; a transaction: that one is under way with this key,
+   * and what comes of it will be the answer.
+   */
+  enter(keyed: Keyed, time: number): KeyResult | KnownResult | TransactionId | undefined {
+    const told = this.#repeats.take(keyed, time)
+    if (told !== undefined) return told
+    const other = this.#pending.get(keyText(keyed.once.key))
+    if (other !== undefined) sometimes('state: a transaction is asked for again while it runs')
+    return other
+  }
+
+  /** It is PENDING from now on. Requires: `enter` let it, in this entry. */
+  begin(id: TransactionId, keyed: Keyed): OnceName {
+    const { key, digest } = keyed.once
+    this.#pending.set(keyText(key), id)
+    this.#repeats.begin(keyed)
+    return { key: key.slice(), digest: digest.slice() }
+  }
+
+  /** It is COMMITTED, in this entry. */
+  commit({ id, keyed }: TransactionRecord, votes: readonly Vote[]): void {
+    if (keyed === undefined) return
+    this.#pending.delete(keyText(keyed.key))
+    this.#repeats.keep(keyed, { ...id, votes })
+  }
+
+  /** It is ABORTED, in this entry. */
+  abort({ keyed }: TransactionRecord): void {
+    if (keyed === undefined) return
+    this.#pending.delete(keyText(keyed.key))
+    this.#repeats.free(keyed)
+  }
+
+  /** It ran in one step. Requires: `enter` let it, in this entry. */
+  settle(id: TransactionId, keyed: Keyed, votes: readonly Vote[]): void {
+    this.#repeats.begin(keyed)
+    this.#repeats.keep(keyed.once, { ...id, votes })
+  }
+}
+
+/** What writes would leave, by the text of their keys, and answer. */
+export interface Paper {
+  readonly results: readonly KeyResult[]
+  readonly written: ReadonlyMap<string, Hold & { readonly type: 'write' }>
+}
+
+/** Each write sees what those before it left. Nothing of it is done. */
+export function onPaper(
+  writes: readonly DataOperation[],
+  read: (key: Uint8Array) => KeyRecord | undefined,
+  use: Running
+): Paper | AbortReason {
+  const written = new Map<string, Hold & { readonly type: 'write' }>()
+  const results: KeyResult[] = []
+  for (const operation of writes) {
+    const { key } = operation
+    const name = keyText(key)
+    const before = written.get(name)
+    const current = before === undefined ? read(key) : left(before.next, use.time)
+    const { result, next } = change(operation, current, use)
+    if (result.type === 'not-a-number') return 'not_a_number'
+    if (next === 'same') return 'absent'
+    results.push(result)
+    written.set(name, { type: 'write', key, next })
+  }
+  return { results, written }
+}
+
+/** What an earlier write left: nothing, if its ttl was over at once. */
+function left(next: KeyRecord | undefined, time: number): KeyRecord | undefined {
+  return next === undefined ? undefined : alive(next, time)
+}
+
+const NONE: readonly LockCheck[] = []
+
+export const isOfKey = (check: Check): check is KeyCheck => check.type !== 'lock'
+export const isOfLock = (check: Check): check is LockCheck => check.type === 'lock'
+
+/** Whether it holds where its key has `record`. */
+export function holds(check: KeyCheck, record: KeyRecord | undefined): boolean {
+  switch (check.type) {
+    case 'revision':
+      return (record?.revision ?? 0) === check.revision
+    case 'exists':
+      return (record !== undefined) === check.exists
+    case 'value':
+      return record !== undefined && equalBytes(record.value, check.value)
+    default:
+      return unreachable(check)
+  }
+}
+
+/**
+ * The guards that `work` shows and has. One that was lost meanwhile is no condition: it lets nobody
+ * pass any more.
+ */
+export function guardsOf(locks: Locks, { checks }: Work): readonly LockCheck[] {
+  if (!locks.hasGuards) return NONE
+  return checks.filter(isOfLock).filter((one) => one.guard && locks.isHeld(one, one.token))
+}
+
+/** Whether somebody else guards a key of `work`; `own`: the guards it has. */
+export function isGuarded(
+  locks: Locks,
+  { checks, writes }: Work,
+  own: readonly LockCheck[]
+): boolean {
+  if (!locks.hasGuards) return false
+  const shown = new Set(own.map(({ key }) => keyText(key)))
+  return [...checks.filter(isOfKey), ...writes].some(({ key }) => {
+    return locks.guardOf(key) !== undefined && !shown.has(keyText(key))
+  })
 }

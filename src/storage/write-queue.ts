@@ -1,5 +1,5 @@
-import type { DiskFault } from '../world/disk.ts'
-import type { StateStore, StateWrite } from '../world/state-store.ts'
+import type { DiskFault } from '../platform/disk.ts'
+import type { StateStore, StateWrite } from '../platform/state-store.ts'
 
 type Done = (fault: DiskFault | undefined) => void
 

@@ -1,14 +1,14 @@
 import { yamux } from '@chainsafe/libp2p-yamux'
-import { privateKeyFromProtobuf } from '@libp2p/crypto/keys'
+import { generateKeyPair, privateKeyFromProtobuf, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import { type Connection, FaultTolerance, type Stream } from '@libp2p/interface'
+import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2p, type Libp2pOptions } from 'libp2p'
-import { utf8 } from '../wire/bytes.ts'
-import { containedMuxer, containListener, containSocket } from './libp2p-containment.ts'
-import { checkGreeting } from './libp2p-failure.ts'
-import { Listeners } from './libp2p-listeners.ts'
-import { observedTcp, type TcpFactory } from './libp2p-tcp.ts'
-import { ListenError, type ListenFailure } from './listen-failure.ts'
+import { utf8 } from '../protocol/bytes.ts'
+import { ListenError, type ListenFailure } from './errors.ts'
+import { checkGreeting } from './libp2p-errors.ts'
+import { containedMuxer, containListener, containSocket } from './libp2p-exceptions.ts'
+import { Listeners, observedTcp, type TcpFactory } from './libp2p-tcp.ts'
 import type { PeerId } from './transport.ts'
 
 const MIB = 1024 * 1024
@@ -150,4 +150,33 @@ export async function prologueOf(clusterKey: Uint8Array | undefined): Promise<Ui
   prologue.set(tag)
   prologue.set(new Uint8Array(digest), tag.length)
   return prologue
+}
+
+const DIALABLE = /^(ip6zone\/)?(ip4|ip6|dns|dns4|dns6)\/tcp(\/p2p)?$/
+
+/** Whether the transport can dial `address`: an ip or host name, a tcp port, perhaps `/p2p/ID`. */
+export function isDialable(address: string): boolean {
+  try {
+    const parts = multiaddr(address).getComponents()
+    for (const { name, value = '' } of parts) {
+      if (name === 'p2p') peerIdFromString(value)
+      if (name === 'tcp' && Number(value) === 0) return false
+    }
+    return DIALABLE.test(parts.map(({ name }) => name).join('/'))
+  } catch {
+    // Both parsers throw at text that is no address, or names no peer.
+    return false
+  }
+}
+
+/** A new Ed25519 identity: the private key as a libp2p protobuf (68 bytes). Keep it secret. */
+export async function generateIdentity(): Promise<Uint8Array> {
+  return privateKeyToProtobuf(await generateKeyPair('Ed25519'))
+}
+
+/**
+ * The name an identity is known by. Throws when `privateKey` is not what `generateIdentity` made.
+ */
+export function peerIdOf(privateKey: Uint8Array): PeerId {
+  return peerIdFromPrivateKey(privateKeyFromProtobuf(privateKey)).toString()
 }

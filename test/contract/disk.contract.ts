@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import { type Disk, DiskFault } from '../../src/world/disk.ts'
+import { type Disk, DiskFault } from '../../src/platform/disk.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 
 /** One disk under test, and a way to wait for its callbacks. */
 export interface DiskHarness {

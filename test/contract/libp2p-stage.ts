@@ -1,10 +1,10 @@
 import { createServer } from 'node:net'
-import { generateIdentity, peerIdOf } from '../../src/transport/identity.ts'
 import {
   type Libp2pTransport,
   type Libp2pTransportOptions,
   openLibp2p
 } from '../../src/transport/libp2p.ts'
+import { generateIdentity, peerIdOf } from '../../src/transport/libp2p-host.ts'
 import type { Transport } from '../../src/transport/transport.ts'
 import type { TransportStage } from './transport-harness.ts'
 

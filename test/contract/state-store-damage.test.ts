@@ -3,20 +3,20 @@ import os from 'node:os'
 import path from 'node:path'
 import { ClassicLevel } from 'classic-level'
 import { afterAll, expect, test } from 'vitest'
+import { type DiskFault, isDiskDamage } from '../../src/platform/disk.ts'
+import { type Random, seededRandom } from '../../src/platform/random.ts'
+import type { StateStore, StateWrite } from '../../src/platform/state-store.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
 import {
   BLOCK_BYTES,
   batchBytes,
+  SimulatedStore,
   survivors,
   type WalDamage,
   walBytes
-} from '../../src/simulation/level-wal.ts'
-import { SimulatedStore } from '../../src/simulation/state-store.ts'
+} from '../../src/simulation/state-store.ts'
 import { World } from '../../src/simulation/world.ts'
-import { openLevel } from '../../src/storage/level.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { type DiskFault, isDiskDamage } from '../../src/world/disk.ts'
-import { type Random, seededRandom } from '../../src/world/random.ts'
-import type { StateStore, StateWrite } from '../../src/world/state-store.ts'
+import { openLevel } from '../../src/storage/leveldb.ts'
 
 // Goal: the simulated store has the weaknesses of the real one, no more and no fewer. Method: the
 // same batches to both, the same damage to the files of the one and to the model of the other.

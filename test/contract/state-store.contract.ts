@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import type { DiskFault } from '../../src/world/disk.ts'
+import type { DiskFault } from '../../src/platform/disk.ts'
 import {
   type KeyRange,
   PAGE_BYTES,
   type StateStore,
   type StateView,
   type StateWrite
-} from '../../src/world/state-store.ts'
+} from '../../src/platform/state-store.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 
 /** One store under test, and a way to wait for its callbacks. */
 export interface StoreHarness {

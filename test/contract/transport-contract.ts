@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import { utf8 } from '../../src/wire/bytes.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
 import { Recorder, type TransportStage } from './transport-harness.ts'
 
 const MIB = 1024 * 1024

@@ -1,3 +1,4 @@
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import type {
   Channel,
   DialFailure,
@@ -6,7 +7,6 @@ import type {
   Transport,
   TransportHandlers
 } from '../../src/transport/transport.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
 
 /** Where a transport suite runs: on real sockets, or in simulated time. */
 export interface TransportStage {

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
-import { API, type CallName } from '../../src/gateway/api.ts'
-import type { ApiCall } from '../../src/gateway/api-shape.ts'
+import { API, type CallName } from '../../src/http/api/table.ts'
+import type { ApiCall } from '../../src/http/api/types.ts'
 import { whole } from './spoil.ts'
 
 /** A request as it is written. */

@@ -1,17 +1,20 @@
 import fc from 'fast-check'
-import { ByteWriter, concatBytes } from '../../src/wire/bytes.ts'
-import type { ClusterMap, ClusterView, Member } from '../../src/wire/cluster-map.ts'
-import { decodeClusterView, encodeClusterView } from '../../src/wire/cluster-map-codec.ts'
-import { encodeCommand } from '../../src/wire/command.ts'
-import type { DataOperation } from '../../src/wire/data-operation.ts'
-import { DISK_LEVELS } from '../../src/wire/disk-level.ts'
-import { decodeFrame, encodeFrame, FRAME } from '../../src/wire/frame.ts'
-import { VALUE_BYTES_MAX } from '../../src/wire/limits.ts'
-import { encodeMapPush, encodeStatus } from '../../src/wire/node-frames.ts'
-import type { Request } from '../../src/wire/request.ts'
-import { encodeRequest } from '../../src/wire/request-codec.ts'
-import { writeTransactionId } from '../../src/wire/transaction.ts'
-import { transactionOperations } from '../unit/wire/transaction-arbitraries.ts'
+import { ByteWriter, concatBytes } from '../../src/protocol/bytes.ts'
+import {
+  type ClusterMap,
+  type ClusterView,
+  decodeClusterView,
+  encodeClusterView,
+  type Member
+} from '../../src/protocol/cluster-map.ts'
+import { encodeCommand } from '../../src/protocol/command.ts'
+import { decodeFrame, encodeFrame, FRAME } from '../../src/protocol/frame.ts'
+import type { DataOperation } from '../../src/protocol/key-operation.ts'
+import { DISK_LEVELS, VALUE_BYTES_MAX } from '../../src/protocol/limits.ts'
+import { encodeMapPush, encodeStatus } from '../../src/protocol/node-messages.ts'
+import { encodeRequest, type Request } from '../../src/protocol/request.ts'
+import { writeTransactionId } from '../../src/protocol/transaction.ts'
+import { transactionOperations } from '../unit/protocol/transaction-arbitraries.ts'
 import type { Recorded } from './recorded.ts'
 import { whole } from './spoil.ts'
 

@@ -1,4 +1,8 @@
 import fc from 'fast-check'
+import { concatBytes } from '../../src/protocol/bytes.ts'
+import type { ClusterView, Member } from '../../src/protocol/cluster-map.ts'
+import { encodeFrame, FRAME } from '../../src/protocol/frame.ts'
+import { encodeSnapshotChunk, encodeStatePage } from '../../src/protocol/node-messages.ts'
 import {
   encodeConfiguration,
   encodeGroupMessages,
@@ -6,12 +10,7 @@ import {
   type GroupMessage
 } from '../../src/raft/codec.ts'
 import type { Entry, Message, SnapshotMark } from '../../src/raft/types.ts'
-import { encodeBody } from '../../src/state/entry-body.ts'
-import { concatBytes } from '../../src/wire/bytes.ts'
-import type { ClusterView, Member } from '../../src/wire/cluster-map.ts'
-import { encodeFrame, FRAME } from '../../src/wire/frame.ts'
-import { encodeSnapshotChunk } from '../../src/wire/node-frames.ts'
-import { encodeStatePage } from '../../src/wire/state-page.ts'
+import { encodeBody } from '../../src/state/log-entry.ts'
 import { forgedState } from './forged-state.ts'
 import type { Recorded } from './recorded.ts'
 import { whole } from './spoil.ts'

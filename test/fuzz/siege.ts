@@ -1,9 +1,9 @@
+import { assert } from '../../src/platform/assert.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import { CLIENT_HELLO, encodeHello, type Hello } from '../../src/protocol/handshake.ts'
 import { SimulatedClient } from '../../src/simulation/client.ts'
 import { addressOf } from '../../src/simulation/node.ts'
 import type { Channel, Transport } from '../../src/transport/transport.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import { CLIENT_HELLO, encodeHello, type Hello } from '../../src/wire/hello.ts'
-import { assert } from '../../src/world/assert.ts'
 import { SmallCluster } from './small-cluster.ts'
 
 /** One who is linked with a node and says to it whatever a test wants. */

@@ -1,7 +1,7 @@
+import { assert } from '../../src/platform/assert.ts'
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { assert } from '../../src/world/assert.ts'
 
 /**
  * Three nodes whose logs are short, so that one who was away needs a snapshot. Nobody watches them:

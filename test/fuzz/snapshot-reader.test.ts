@@ -1,16 +1,20 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { SnapshotReceiver } from '../../src/partition/snapshot-receiver.ts'
+import { Malformed, utf8 } from '../../src/protocol/bytes.ts'
+import { encodeCommand } from '../../src/protocol/command.ts'
+import {
+  decodeStatePage,
+  encodeStatePage,
+  type StateEntry
+} from '../../src/protocol/node-messages.ts'
 import { decodeConfiguration, encodeMark } from '../../src/raft/codec.ts'
-import { encodeBody } from '../../src/state/entry-body.ts'
-import { LOCK_PREFIX, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../src/state/layout.ts'
+import { SnapshotReceiver } from '../../src/replication/snapshot-receiver.ts'
+import { TableCheck } from '../../src/state/integrity-check.ts'
+import { encodeBody } from '../../src/state/log-entry.ts'
 import { loadSaved } from '../../src/state/meta.ts'
+import { LOCK_PREFIX, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../src/state/row-keys.ts'
 import { StateMachine } from '../../src/state/state-machine.ts'
-import { TableCheck } from '../../src/state/table-check.ts'
-import type { Receiver } from '../../src/storage/overlay.ts'
-import { Malformed, utf8 } from '../../src/wire/bytes.ts'
-import { encodeCommand } from '../../src/wire/command.ts'
-import { decodeStatePage, encodeStatePage, type StateEntry } from '../../src/wire/state-page.ts'
+import type { Receiver } from '../../src/storage/write-back-cache.ts'
 import { MapTable } from '../unit/state/fixture.ts'
 import { forgedState } from './forged-state.ts'
 import { fuzz, isReplay } from './fuzz.ts'

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
-import { concatBytes, Malformed } from '../../src/wire/bytes.ts'
-import { decodeFrame } from '../../src/wire/frame.ts'
-import { packAfter } from '../../src/wire/pack.ts'
+import { concatBytes, Malformed } from '../../src/protocol/bytes.ts'
+import { decodeFrame } from '../../src/protocol/frame.ts'
+import { packAfter } from '../../src/protocol/msgpack.ts'
 import type { Recorded } from './recorded.ts'
 
 /** Whole numbers at the edges of what codecs, indexes and terms can be, and small ones. */

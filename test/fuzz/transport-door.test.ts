@@ -7,19 +7,19 @@ import { multiaddr } from '@multiformats/multiaddr'
 import fc from 'fast-check'
 import { createLibp2p, type Libp2p, type Libp2pOptions } from 'libp2p'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest'
-import { encodeHello } from '../../src/transport/greeting.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { FRAME_BYTES_MAX } from '../../src/protocol/limits.ts'
 import {
   containedMuxer,
   containedNoise,
   containSocket,
   MUXER_FRAME_BYTES_MAX
-} from '../../src/transport/libp2p-containment.ts'
+} from '../../src/transport/libp2p-exceptions.ts'
 import { prologueOf } from '../../src/transport/libp2p-host.ts'
-import { PROTOCOL } from '../../src/transport/libp2p-links.ts'
-import { RENEWAL } from '../../src/transport/libp2p-renewal.ts'
 import { observedTcp } from '../../src/transport/libp2p-tcp.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { FRAME_BYTES_MAX } from '../../src/wire/limits.ts'
+import { encodeHello } from '../../src/transport/link-handshake.ts'
+import { RENEWAL } from '../../src/transport/link-renewal.ts'
+import { PROTOCOL } from '../../src/transport/links.ts'
 import { type Libp2pStage, libp2pStage, until } from '../contract/libp2p-stage.ts'
 import { Recorder } from '../contract/transport-harness.ts'
 

@@ -1,15 +1,15 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { concatBytes, Malformed } from '../../src/wire/bytes.ts'
-import { decodeFrame, encodeFrame } from '../../src/wire/frame.ts'
-import { pack, unpack } from '../../src/wire/pack.ts'
+import { concatBytes, Malformed } from '../../src/protocol/bytes.ts'
+import { decodeFrame, encodeFrame } from '../../src/protocol/frame.ts'
+import { pack, unpack } from '../../src/protocol/msgpack.ts'
 import {
   decodeCancel,
   decodeReply,
   decodeRequest,
   encodeReply,
   encodeRequest
-} from '../../src/wire/request-codec.ts'
+} from '../../src/protocol/request.ts'
 
 const RUNS = { numRuns: 5_000 }
 

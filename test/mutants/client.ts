@@ -6,7 +6,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     does: 'the client tells of a change that may have happened as of one that did not',
     edits: [
       {
-        file: 'src/client/calls.ts',
+        file: 'src/routing/call.ts',
         from: 'return isMutation(call) && (call.inDoubt || call.copies.length > 0)',
         to: 'return isMutation(call) && call.copies.length < 0'
       }
@@ -17,7 +17,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     does: 'a leader that steps down refuses what it had appended',
     edits: [
       {
-        file: 'src/partition/pending.ts',
+        file: 'src/replication/proposals.ts',
         from: 'for (const { waiting } of all) waiting.lost()',
         to: 'for (const { waiting } of all) waiting.replaced()'
       }
@@ -28,7 +28,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     does: 'numbers each copy of a command anew',
     edits: [
       {
-        file: 'src/client/dispatch.ts',
+        file: 'src/routing/dispatch.ts',
         from: 'call.body ??= this.#encode(call, route)',
         to: 'if (call.ticket || !call.body) call.body = this.#encode(call, route)'
       }

@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const LOCKS = 'src/state/locks.ts'
-const COMMANDS = 'src/state/lock-commands.ts'
+const COMMANDS = 'src/state/state-machine.ts'
 
 const MUTANTS: readonly Mutant[] = [
   {
@@ -46,7 +46,7 @@ const MUTANTS: readonly Mutant[] = [
     does: 'a new leader has the queue of each lock the other way round',
     edits: [
       {
-        file: 'src/partition/lock-desk.ts',
+        file: 'src/replication/lock-waits.ts',
         from: `      this.#timers.start(lock, place, now)
     }
 `,
@@ -97,7 +97,7 @@ const MUTANTS: readonly Mutant[] = [
         to: 'if (transactions.keeperOfLock({ ...place, guard: true }) === undefined) locks'
       },
       {
-        file: 'src/partition/transactional.ts',
+        file: 'src/replication/commands.ts',
         from: 'return transactions.keeperOfLock(operation)',
         to: 'return transactions.keeperOfLock({ ...operation, guard: true })'
       }
@@ -108,7 +108,7 @@ const MUTANTS: readonly Mutant[] = [
     does: 'places expire after a quarter of their ttl',
     edits: [
       {
-        file: 'src/partition/lock-timers.ts',
+        file: 'src/replication/lock-waits.ts',
         from: 'const dueAt = now + place.ttlMs\n    const timer',
         to: 'const dueAt = now + place.ttlMs / 4\n    const timer'
       }
@@ -119,7 +119,7 @@ const MUTANTS: readonly Mutant[] = [
     does: 'a guard that was lost opens its key to whoever shows it',
     edits: [
       {
-        file: 'src/state/checks.ts',
+        file: 'src/state/transactions.ts',
         from: 'one.guard && locks.isHeld(one, one.token)',
         to: 'one.guard && locks.hasGuards'
       }

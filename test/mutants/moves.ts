@@ -7,12 +7,12 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     does: 'a leader changes members before it has committed in its term',
     edits: [
       {
-        file: 'src/raft/membership.ts',
+        file: 'src/raft/raft.ts',
         from: '  if (log.term(log.commit) !== core.term) return false\n',
         to: ''
       },
       {
-        file: 'src/control/reconfigurer.ts',
+        file: 'src/placement/membership-change.ts',
         from: 'if (isDone && raft.committedInTerm && !raft.transferring)',
         to: 'if (isDone && !raft.transferring)'
       }
@@ -23,7 +23,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     does: 'a newcomer votes at once',
     edits: [
       {
-        file: 'src/control/next-step.ts',
+        file: 'src/placement/membership-change.ts',
         from: '!member.voter && hasCaughtUp(sight, member.replica)',
         to: '!member.voter'
       }
@@ -34,7 +34,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     does: 'a replica that left leaves no tombstone',
     edits: [
       {
-        file: 'src/node/openings.ts',
+        file: 'src/server/data/open-replicas.ts',
         from: 'groups.map((group) => [group.group, group])',
         to: 'groups.filter(({ replica }) => replica !== 0).map((group) => [group.group, group])'
       }
@@ -45,7 +45,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     does: 'a snapshot brings no sessions, locks and parts of transactions',
     edits: [
       {
-        file: 'src/partition/snapshot-receiver.ts',
+        file: 'src/replication/snapshot-receiver.ts',
         from: 'this.#into.put(entries, (fault) => {',
         to: `const brought = entries.filter(([key]) => ![0x73, 0x6c, 0x74].includes(key[0] ?? 0))
     this.#into.put(brought, (fault) => {`
@@ -57,12 +57,12 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     does: 'a node whose disk was wiped is let in under its old id',
     edits: [
       {
-        file: 'src/node/membership.ts',
+        file: 'src/server/cluster/membership.ts',
         from: 'if (record !== undefined && record.storeId !== hello.storeId) {',
         to: 'if (record !== undefined && record.storeId.length < 0) {'
       },
       {
-        file: 'src/node/membership.ts',
+        file: 'src/server/cluster/membership.ts',
         from: 'if (record !== undefined && record.storeId !== storeId) {',
         to: 'if (record !== undefined && record.storeId.length < 0) {'
       },
@@ -78,12 +78,12 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     does: 'takes the pieces of a snapshot as they come, twice and in any order',
     edits: [
       {
-        file: 'src/partition/snapshot-receiver.ts',
+        file: 'src/replication/snapshot-receiver.ts',
         from: 'if (chunk.sequence !== this.#taken || this.#complete) {',
         to: 'if (this.#complete) {'
       },
       {
-        file: 'src/partition/snapshot-receiver.ts',
+        file: 'src/replication/snapshot-receiver.ts',
         from: 'if (!this.#isSound(entries, last)) {',
         to: 'if (!this.#isSound(entries, last) && entries.length < 0) {'
       }

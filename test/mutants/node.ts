@@ -6,7 +6,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     does: 'takes a map that is older than the one it goes by',
     edits: [
       {
-        file: 'src/node/map-keeper.ts',
+        file: 'src/server/data/local-replicas.ts',
         from: 'if (map.epoch < known || (map.epoch === known && membership.isMember)) return',
         to: 'if (map.epoch === known && membership.isMember) return'
       }
@@ -17,7 +17,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     does: 'lets the time of keys follow a clock that is set',
     edits: [
       {
-        file: 'src/node/cluster-clock.ts',
+        file: 'src/server/cluster/cluster-clock.ts',
         from: 'if (Math.abs(step) <= STEP_MS) this.#offset += step',
         to: 'if (Number.isFinite(step)) this.#offset += step'
       }

@@ -28,7 +28,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     does: 'a new leader serves reads before it has committed in its term',
     edits: [
       {
-        file: 'src/partition/host.ts',
+        file: 'src/replication/replica-host.ts',
         from: 'else if (committedInTerm) this.#confirm(replica, read)',
         to: 'else if (isLeader) this.#confirm(replica, read)'
       }
@@ -39,7 +39,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     does: 'a leader serves reads without asking a majority',
     edits: [
       {
-        file: 'src/partition/host.ts',
+        file: 'src/replication/replica-host.ts',
         from: '    this.reads.request(replica, read)\n',
         to: '    replica.whenApplied(replica.raft.commit, read)\n'
       }
@@ -50,7 +50,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     does: 'counts read rounds from 1 again whenever none is open',
     edits: [
       {
-        file: 'src/partition/reads.ts',
+        file: 'src/replication/read-index.ts',
         from: 'const round = ++this.#round',
         to: 'const round = this.#open.size === 0 ? (this.#round = 1) : ++this.#round'
       }
@@ -72,7 +72,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     does: 'leads on, and sends heartbeats, while its disk hangs',
     edits: [
       {
-        file: 'src/partition/host.ts',
+        file: 'src/replication/replica-host.ts',
         from: 'const stalled = this.syncAgeMs > this.#options.syncStallMs',
         to: 'const stalled = this.syncAgeMs < 0'
       }
@@ -83,12 +83,12 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     does: 'whoever answers confirms a read, also who has no vote, or not any longer',
     edits: [
       {
-        file: 'src/partition/reads.ts',
+        file: 'src/replication/read-index.ts',
         from: 'if (!member.voter || member.replica === replica.id) continue',
         to: 'if (member.replica === replica.id) continue'
       },
       {
-        file: 'src/partition/reads.ts',
+        file: 'src/replication/read-index.ts',
         from: 'if (!raft.isQuorum((replica) => part.acks.has(replica))) return false',
         to: `const voters = raft.configuration.members.filter(({ voter }) => voter)
     if (2 * (part.acks.size + 1) <= voters.length) return false`

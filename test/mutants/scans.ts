@@ -6,7 +6,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     does: 'reads pages without what a flush under way writes',
     edits: [
       {
-        file: 'src/storage/overlay-group.ts',
+        file: 'src/storage/group-cache.ts',
         from: '    gather(this.#flushing ?? NONE, true)\n',
         to: ''
       }
@@ -17,12 +17,12 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     does: 'takes the changes for a page when the store has answered',
     edits: [
       {
-        file: 'src/storage/overlay-cut.ts',
+        file: 'src/storage/range-read.ts',
         from: 'const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))\n',
         to: ''
       },
       {
-        file: 'src/storage/overlay-cut.ts',
+        file: 'src/storage/range-read.ts',
         from: '    done(undefined, merged(entries, changes, { last, order, reverse }))',
         to: `    const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
     done(undefined, merged(entries, changes, { last, order, reverse }))`
@@ -34,7 +34,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     does: 'shows the new value of a transaction that was decided after the page was read',
     edits: [
       {
-        file: 'src/partition/scans.ts',
+        file: 'src/replication/scans.ts',
         from: "if (fate === 'pending' || fate === 'aborted') passed.add(name)",
         to: "if (fate !== 'unknown') passed.add(name)"
       }
@@ -45,7 +45,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     does: 'goes on behind the key at which a page had to end',
     edits: [
       {
-        file: 'src/partition/scan-page.ts',
+        file: 'src/replication/scans.ts',
         from: '  return reverse ? behindKey(key) : key\n',
         to: '  return reverse ? key : behindKey(key)\n'
       }
@@ -56,7 +56,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     does: 'shows what has come from some groups before all have come as far',
     edits: [
       {
-        file: 'src/client/scan-merge.ts',
+        file: 'src/operations/scan.ts',
         from: 'isFurther(least, bound, reverse)',
         to: 'isFurther(bound, least, reverse)'
       }
@@ -72,7 +72,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
         to: '    if (current !== undefined && now.time < 0) {\n      // Whoever'
       },
       {
-        file: 'src/partition/sweeper.ts',
+        file: 'src/replication/ttl-sweeper.ts',
         from: 'if (expiresAt > now) return',
         to: 'if (expiresAt > now + 1_000) return'
       }
@@ -83,12 +83,12 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     does: 'sweeps what a transaction holds',
     edits: [
       {
-        file: 'src/state/own-commands.ts',
+        file: 'src/state/state-machine.ts',
         from: 'if (transactions.holderOf(key) === undefined) keys.end(key, use)',
         to: 'if (transactions !== undefined) keys.end(key, use)'
       },
       {
-        file: 'src/partition/sweeper.ts',
+        file: 'src/replication/ttl-sweeper.ts',
         from: 'if (transactions.holderOf(key) === undefined) keys.push(key)',
         to: 'if (transactions !== undefined) keys.push(key)'
       }
@@ -99,12 +99,12 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     does: 'never looks again once nothing was over',
     edits: [
       {
-        file: 'src/state/expiries.ts',
+        file: 'src/state/keys.ts',
         from: '    this.#table.set(at, NOTHING)\n    this.expect(after)\n',
         to: '    this.#table.set(at, NOTHING)\n'
       },
       {
-        file: 'src/partition/sweeper.ts',
+        file: 'src/replication/ttl-sweeper.ts',
         from: 'state.expiries.expect(isHeld ? 0 : due.next)',
         to: 'if (due.keys.length > 0) state.expiries.expect(isHeld ? 0 : due.next)'
       }

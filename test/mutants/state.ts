@@ -19,7 +19,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
     does: 'looks at the clock of the node when it applies',
     edits: [
       {
-        file: 'src/partition/replica.ts',
+        file: 'src/replication/replica.ts',
         from: 'this.state.apply(index, term, data)',
         to: 'this.state.apply(index, term, data, this.#shell.clock.wall())'
       },

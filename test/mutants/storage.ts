@@ -6,13 +6,13 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     does: 'ignores a failed sync of the log',
     edits: [
       {
-        file: 'src/storage/segmented-log.ts',
+        file: 'src/storage/log.ts',
         from: `      if (fault !== undefined) this.#fail(fault)
       else this.#synced(last, oldestNeeded)`,
         to: '      this.#synced(last, oldestNeeded)'
       },
       {
-        file: 'src/storage/segmented-log.ts',
+        file: 'src/storage/log.ts',
         from: 'if (fault === undefined && opened) this.#disk.syncDirectory(synced)',
         to: 'if (opened) this.#disk.syncDirectory(synced)'
       }
@@ -23,7 +23,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     does: 'drops the log up to what is applied, not to what is durable',
     edits: [
       {
-        file: 'src/partition/log-trimmer.ts',
+        file: 'src/replication/log-truncation.ts',
         from: 'const durable = this.#durableIndex(group)',
         to: 'const durable = replica.state.applied.index'
       }
@@ -34,7 +34,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     does: 'writes the applied index in another batch than the state',
     edits: [
       {
-        file: 'src/storage/overlay.ts',
+        file: 'src/storage/write-back-cache.ts',
         from: '    for (const group of frozen) group.freeze(batch)\n',
         to: `    const marks: StateWrite[] = []
     for (const group of frozen) {
@@ -44,12 +44,12 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
 `
       },
       {
-        file: 'src/storage/overlay.ts',
+        file: 'src/storage/write-back-cache.ts',
         from: 'if (batch.length === 0) {',
         to: 'if (batch.length + marks.length === 0) {'
       },
       {
-        file: 'src/storage/overlay.ts',
+        file: 'src/storage/write-back-cache.ts',
         from: `    this.#write(batch, (fault) => {
       this.#flushing = false
       if (fault === undefined) for (const group of frozen) group.flushed()
@@ -74,7 +74,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     does: 'cuts the log at a damaged record, whatever follows it',
     edits: [
       {
-        file: 'src/storage/recovery.ts',
+        file: 'src/storage/log-recovery.ts',
         from: '    const bad = this.sequence + 1\n    if (!mayBeTorn)',
         to: '    if (offset >= 0) return\n    const bad = this.sequence + 1\n    if (!mayBeTorn)'
       }
@@ -85,7 +85,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     does: 'acknowledges what a full disk did not take',
     edits: [
       {
-        file: 'src/storage/segmented-log.ts',
+        file: 'src/storage/log.ts',
         from: '      this.#fail(error)\n      return\n    }\n    target.bytes += batch.length\n',
         to: `      this.#buffer.clear()
       this.#synced(this.#buffer.sequence, 0)
@@ -101,7 +101,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     does: 'ignores that the state could not be written',
     edits: [
       {
-        file: 'src/partition/flusher.ts',
+        file: 'src/replication/flusher.ts',
         from: `      if (fault !== undefined) {
         this.#options.fatal(fault)
         return

@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const STATE = 'src/state/transactions.ts'
-const COORDINATOR = 'src/transaction/coordinator.ts'
+const COORDINATOR = 'src/two-phase-commit/coordinator.ts'
 
 export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   {
@@ -46,7 +46,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     does: 'a strong read passes by intents without asking',
     edits: [
       {
-        file: 'src/partition/strong-reads.ts',
+        file: 'src/replication/leader-reads.ts',
         from: 'const intent = state.transactions.intentOn(key)',
         to: 'const intent = undefined as ReturnType<typeof state.transactions.intentOn>'
       }
@@ -57,7 +57,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     does: 'takes a transaction whose record is gone for aborted',
     edits: [
       {
-        file: 'src/node/transactions.ts',
+        file: 'src/server/transaction-service.ts',
         from: "return result.type === 'gone' ? 'unknown' : (decisionOf(result) ?? 'unknown')",
         to: "return decisionOf(result) ?? 'unknown'"
       }
@@ -110,7 +110,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     does: 'a snapshot is what each of its keys was when it was read',
     edits: [
       {
-        file: 'src/client/snapshot.ts',
+        file: 'src/operations/snapshot-read.ts',
         from: 'if (found.size <= 1) done(',
         to: 'if (found.size >= 0) done('
       }
@@ -121,7 +121,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     does: 'a key that was made and deleted between two reads did not move',
     edits: [
       {
-        file: 'src/client/snapshot.ts',
+        file: 'src/operations/snapshot-read.ts',
         from: 'record === undefined && quietSince > applied',
         to: 'record === undefined && quietSince < 0 && applied < 0'
       }
@@ -203,7 +203,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     does: 'a session read at a follower passes by intents',
     edits: [
       {
-        file: 'src/partition/near-reads.ts',
+        file: 'src/replication/follower-reads.ts',
         from: 'if (state.transactions.intentOn(key) !== undefined) {',
         to: 'if (replica.isLeader && state.transactions.intentOn(key) !== undefined) {'
       }
@@ -214,7 +214,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     does: 'an eventual read at an intent claims to be as fresh as any',
     edits: [
       {
-        file: 'src/partition/near-reads.ts',
+        file: 'src/replication/follower-reads.ts',
         from: 'waitMs: Math.max(this.ageMs(replica), this.#passedMs(replica, key))',
         to: 'waitMs: Math.max(this.ageMs(replica), Math.min(0, this.#passedMs(replica, key)))'
       }
@@ -236,7 +236,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     does: 'writes do not ask for read locks',
     edits: [
       {
-        file: 'src/state/prepared.ts',
+        file: 'src/state/intents.ts',
         from: 'for (const reader of lock.readers) return reader',
         to: 'for (const reader of [...lock.readers].slice(lock.readers.size)) return reader'
       }
@@ -247,7 +247,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     does: 'who asks after a transaction is told what others asked for before',
     edits: [
       {
-        file: 'src/transaction/resolver.ts',
+        file: 'src/two-phase-commit/resolver.ts',
         from: 'else asking.next.push(hear)',
         to: 'else asking.now.push(hear)'
       }
@@ -269,7 +269,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     does: 'a read that finds the record pending takes the new value',
     edits: [
       {
-        file: 'src/partition/encounters.ts',
+        file: 'src/replication/intent-waits.ts',
         from: 'how.answer(met.old)',
         to: "how.answer(fate === 'pending' ? intent.next : met.old)"
       }
@@ -280,7 +280,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     does: 'a participant aborts its part by itself when nobody decides',
     edits: [
       {
-        file: 'src/transaction/resolver.ts',
+        file: 'src/two-phase-commit/resolver.ts',
         from: `      if (decision === undefined || ref.anchor === group) {
         done()
         return

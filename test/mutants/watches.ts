@@ -18,7 +18,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     does: 'a history goes on over a snapshot, as if nothing had been left out',
     edits: [
       {
-        file: 'src/partition/watches.ts',
+        file: 'src/replication/watches.ts',
         from: `      kept.state.listener = undefined
       this.opened(replica)
 `,
@@ -34,7 +34,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     does: 'a node that remembers too little tells what it has',
     edits: [
       {
-        file: 'src/partition/watches.ts',
+        file: 'src/replication/watches.ts',
         from: 'if (after < history.floor) {',
         to: 'if (after < 0) {'
       }
@@ -45,7 +45,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     does: 'a watch that goes on in the middle of a transaction is told its beginning again',
     edits: [
       {
-        file: 'src/client/watcher.ts',
+        file: 'src/operations/watcher.ts',
         from: 'if (position === lane.asked + 1 && place < lane.skip) continue',
         to: 'if (position === lane.asked + 1 && place < 0) continue'
       }
@@ -56,7 +56,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     does: 'a cursor says that all of an answer was told when its first change was',
     edits: [
       {
-        file: 'src/client/watcher.ts',
+        file: 'src/operations/watcher.ts',
         from: '? { position: next === undefined ? upTo : position }',
         to: '? { position: upTo }'
       }

@@ -4,7 +4,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { COMMANDS } from '../../src/cli/commands.ts'
-import { PROTOCOL_VERSION } from '../../src/wire/version.ts'
+import { PROTOCOL_VERSION } from '../../src/protocol/handshake.ts'
 import { type RunOptions, runCommand, spawnCommand } from './command.ts'
 import { READY_MS_MAX, Stage, Trio } from './harness.ts'
 

@@ -1,13 +1,13 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../src/client/index.ts'
-import type * as NodeModule from '../../src/node/index.ts'
+import type * as NodeModule from '../../src/server/index.ts'
 import { Stage } from './harness.ts'
 
 // Goal: the real client against a real node: who gets in, what a call that is given up is told, and
 // that calls of one life never happen twice.
 
 const dist = (file: string): string => new URL(`../../dist/${file}`, import.meta.url).href
-const { createNode } = (await import(dist('node/index.js'))) as typeof NodeModule
+const { createNode } = (await import(dist('server/index.js'))) as typeof NodeModule
 const { connect } = (await import(dist('client/index.js'))) as typeof ClientModule
 
 const KEY = '5a'.repeat(32)

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import type * as NodeModule from '../../src/node/index.ts'
+import type * as NodeModule from '../../src/server/index.ts'
 import { Consumer } from './consumer.ts'
 import { Stage } from './harness.ts'
 
@@ -14,7 +14,7 @@ beforeAll(async () => {
 afterAll(() => consumer[Symbol.dispose]())
 
 const { createNode } = (await import(
-  new URL('../../dist/node/index.js', import.meta.url).href
+  new URL('../../dist/server/index.js', import.meta.url).href
 )) as typeof NodeModule
 
 const PRELUDE = `import {

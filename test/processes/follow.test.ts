@@ -1,6 +1,6 @@
 import process from 'node:process'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { parseMetrics, total } from '../unit/gateway/metrics-parser.ts'
+import { parseMetrics, total } from '../unit/http/metrics-parser.ts'
 import { Stage, Trio } from './harness.ts'
 
 // Goal: a slow request can be found in the logs of a live cluster, and followed from the node that

@@ -1,14 +1,14 @@
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../src/client/index.ts'
-import type * as NodeModule from '../../src/node/index.ts'
+import type * as NodeModule from '../../src/server/index.ts'
 import { Stage } from './harness.ts'
 
 // Goal: values that other programs wrote read as what they are, and one that the codec cannot read
 // fails alone. Method: text and numbers over HTTP, as `curl` and `keymesh put` store them.
 
 const dist = (file: string): string => new URL(`../../dist/${file}`, import.meta.url).href
-const { createNode } = (await import(dist('node/index.js'))) as typeof NodeModule
+const { createNode } = (await import(dist('server/index.js'))) as typeof NodeModule
 const { bytes, connect, json, msgpack } = (await import(
   dist('client/index.js')
 )) as typeof ClientModule

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
 import { afterAll, expect, test } from 'vitest'
-import { parseMetrics, total } from '../unit/gateway/metrics-parser.ts'
+import { parseMetrics, total } from '../unit/http/metrics-parser.ts'
 import { type Answer, READY_MS_MAX, Stage } from './harness.ts'
 import { SmallDisk } from './small-disk.ts'
 

@@ -5,7 +5,7 @@ import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../src/client/index.ts'
-import { seededRandom } from '../../src/world/random.ts'
+import { seededRandom } from '../../src/platform/random.ts'
 import { runCommand, spawnCommand } from './command.ts'
 import { Stage, Trio } from './harness.ts'
 

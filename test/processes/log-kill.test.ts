@@ -4,7 +4,7 @@ import os from 'node:os'
 import path from 'node:path'
 import { afterAll, expect, test } from 'vitest'
 import { openFiles } from '../../src/storage/files.ts'
-import { openLog } from '../../src/storage/segmented-log.ts'
+import { openLog } from '../../src/storage/log.ts'
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-log-kill-'))
 afterAll(() => fs.rmSync(directory, { recursive: true }))

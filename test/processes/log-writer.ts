@@ -2,7 +2,7 @@
  * Appends to the log in the directory given, and prints the last durable index, until it is killed.
  */
 import { openFiles } from '../../src/storage/files.ts'
-import { openLog } from '../../src/storage/segmented-log.ts'
+import { openLog } from '../../src/storage/log.ts'
 
 const log = openLog(openFiles(process.argv[2] ?? ''), { segmentBytes: 64 * 1024 })
 const [found] = log.groups()

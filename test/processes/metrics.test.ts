@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { connect } from '../../src/client/connect.ts'
-import { fallen, parseMetrics, type Scrape, total } from '../unit/gateway/metrics-parser.ts'
+import { fallen, parseMetrics, type Scrape, total } from '../unit/http/metrics-parser.ts'
 import { get, put, Stage, Trio } from './harness.ts'
 
 // Goal: what a live cluster tells Prometheus is what was done to it.

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { HttpAnswer } from '../../cluster/http-connection.ts'
-import { seededRandom } from '../../src/world/random.ts'
+import { seededRandom } from '../../src/platform/random.ts'
 import type { Asked, Caller, Told } from '../torture/callers.ts'
 import { Ledgers } from '../torture/ledgers.ts'
 import { HttpTransactor, type Request } from '../torture/transactors.ts'

@@ -1,4 +1,4 @@
-import { Malformed } from '../../src/wire/bytes.ts'
+import { Malformed } from '../../src/protocol/bytes.ts'
 import { Group, type Packet } from '../unit/raft/group.ts'
 import { Oracle } from '../unit/raft/oracle.ts'
 

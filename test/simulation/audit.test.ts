@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { decodeCommand, encodeCommand } from '../../src/protocol/command.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { World } from '../../src/simulation/world.ts'
-import { decodeBody, encodeBody } from '../../src/state/entry-body.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { decodeCommand, encodeCommand } from '../../src/wire/command.ts'
+import { decodeBody, encodeBody } from '../../src/state/log-entry.ts'
 
 // Goal: a replica whose state is not what its entries made of it stops serving, the others go on,
 // and it is made anew. Method: let one replica's state machine apply something else.

@@ -1,19 +1,21 @@
-import { consistencyOf } from '../../src/client/calls.ts'
-import type { Shell } from '../../src/client/course.ts'
-import type { CallOperation, CallOutcome, Floor, SeenGroup } from '../../src/client/inputs.ts'
-import { readSnapshot, type SnapshotOutcome } from '../../src/client/snapshot.ts'
-import { Turns } from '../../src/client/turns.ts'
+import { Turns } from '../../src/operations/key-queues.ts'
+import type { Shell } from '../../src/operations/retry-loop.ts'
+import { readSnapshot, type SnapshotOutcome } from '../../src/operations/snapshot-read.ts'
+import type { Cancel } from '../../src/platform/clock.ts'
+import type { Random } from '../../src/platform/random.ts'
+import type { GroupId } from '../../src/protocol/ids.ts'
+import { bothLapses } from '../../src/protocol/read.ts'
+import { consistencyOf } from '../../src/routing/call.ts'
+import type { CallOperation, CallOutcome, Floor, SeenGroup } from '../../src/routing/types.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import type { Shown } from '../../src/simulation/key-histories.ts'
+import {
+  keyNameOf,
+  type Shown,
+  type TransactionsOracle
+} from '../../src/simulation/invariants/transactions.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import type { TransactionsOracle } from '../../src/simulation/oracle-transactions.ts'
-import { keyNameOf } from '../../src/simulation/transaction-parts.ts'
 import type { Life } from '../../src/simulation/world.ts'
-import type { GroupId } from '../../src/wire/ids.ts'
-import { bothLapses } from '../../src/wire/read-body.ts'
-import type { Cancel } from '../../src/world/clock.ts'
-import type { Random } from '../../src/world/random.ts'
 
 /** Somebody who calls the store and remembers, as one session, what was answered. */
 export interface Caller {

@@ -1,8 +1,8 @@
-import type { CallOperation, CallOutcome } from '../../src/client/inputs.ts'
+import type { Cancel } from '../../src/platform/clock.ts'
+import type { Random } from '../../src/platform/random.ts'
+import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { Life } from '../../src/simulation/world.ts'
-import type { Cancel } from '../../src/world/clock.ts'
-import type { Random } from '../../src/world/random.ts'
 import { type Caller, clientCaller, GatewayCaller, judged, LOST } from './callers.ts'
 
 /** What everybody who works in a run has of their own. */

@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
-import type { CallOperation } from '../../src/client/inputs.ts'
-import { runTransaction } from '../../src/client/transactor.ts'
-import type { Step, TransactionOutcome } from '../../src/client/transactor-types.ts'
-import { partitionOf } from '../../src/keyspace/hash.ts'
+import { runTransaction } from '../../src/operations/transaction.ts'
+import type { Step, TransactionOutcome } from '../../src/operations/transaction-steps.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import { partitionOf } from '../../src/protocol/partitioning.ts'
+import type { CallOperation } from '../../src/routing/types.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
 
 // Goal: whatever others do to its keys, a transaction gets through, and soon. Method: crowds of
 // clients on a calm cluster, in virtual time.

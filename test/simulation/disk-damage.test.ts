@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
+import { seededRandom } from '../../src/platform/random.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { DATA_PREFIX } from '../../src/state/layout.ts'
-import { RecordReader } from '../../src/storage/records.ts'
-import { subKeyOf } from '../../src/storage/state-keys.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import { seededRandom } from '../../src/world/random.ts'
+import { DATA_PREFIX } from '../../src/state/row-keys.ts'
+import { RecordReader } from '../../src/storage/log-records.ts'
+import { subKeyOf } from '../../src/storage/store-keys.ts'
 
 // Goal: a node whose disk lost what it promised to keep says so and does no harm; the others go on.
 // Method: damage one disk of three in every way there is, and look at what the node does.

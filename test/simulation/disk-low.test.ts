@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import type { CallOutcome } from '../../src/client/inputs.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import type { DiskLevel } from '../../src/protocol/limits.ts'
+import type { CallOutcome } from '../../src/routing/types.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import type { DiskLevel } from '../../src/wire/disk-level.ts'
 
 // Goal: a disk that runs full costs nothing but writes. Nobody's process ends, reads go on, votes
 // are given, the log gives room back, writes are refused for sure and at once where a majority has

@@ -1,11 +1,11 @@
-import type { Answered } from '../../src/partition/answer.ts'
-import type { Replica } from '../../src/partition/replica.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { encodeCommand } from '../../src/protocol/command.ts'
+import type { Request } from '../../src/protocol/request.ts'
+import type { Answered } from '../../src/replication/commands.ts'
+import type { Replica } from '../../src/replication/replica.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { encodeCommand } from '../../src/wire/command.ts'
-import type { Request } from '../../src/wire/request.ts'
 
 const GROUP = 1
 /** What all requests are about. */

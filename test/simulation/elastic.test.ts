@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
+import { groupOfPartition, type NodeId } from '../../src/protocol/ids.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { groupOfPartition, type NodeId } from '../../src/wire/ids.ts'
 import { change, fill, formed, held, isCalm, lost } from './steering.ts'
 
 // Goal: nodes join, leave and die, their replicas move, and nothing that was written is lost.

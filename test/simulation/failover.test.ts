@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
 
 // Goal: what a node led is led again before an election timeout is over (it is 1,100 ms at least),
 // whether the node was killed or stopped, and at whatever moment. Method: messages as slow as on a

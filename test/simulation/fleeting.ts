@@ -1,5 +1,5 @@
+import type { Random } from '../../src/platform/random.ts'
 import type { Life } from '../../src/simulation/world.ts'
-import type { Random } from '../../src/world/random.ts'
 import type { Caller } from './callers.ts'
 import { Lamps } from './lamps.ts'
 import { WanderingCoin } from './wandering.ts'

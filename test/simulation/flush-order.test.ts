@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
 
 /**
  * Goal (R): the state never gets ahead of the log, not even that of a group without entries.

@@ -1,10 +1,10 @@
 import { expect } from 'vitest'
-import type { FormingOptions } from '../../src/node/membership.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import type { FormingOptions } from '../../src/server/cluster/membership.ts'
 import { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
 
 export interface Options {
   readonly bootstrap?: FormingOptions['bootstrap']

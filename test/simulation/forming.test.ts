@@ -1,11 +1,10 @@
 import { expect, test } from 'vitest'
+import { encodeNodeRecord, type NodeRecord } from '../../src/protocol/cluster-map.ts'
+import { CLIENT_HELLO, encodeHello } from '../../src/protocol/handshake.ts'
 import { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedDisk } from '../../src/simulation/disk.ts'
 import { addressOf, type SimulatedNode } from '../../src/simulation/node.ts'
 import { SimulatedStore } from '../../src/simulation/state-store.ts'
-import type { NodeRecord } from '../../src/wire/cluster-map.ts'
-import { encodeNodeRecord } from '../../src/wire/cluster-map-codec.ts'
-import { CLIENT_HELLO, encodeHello } from '../../src/wire/hello.ts'
 import { clusterOf, reasons, Stage } from './formation-stage.ts'
 
 // Goal: a cluster is formed once, of the nodes that were asked for, and lets nobody in whose disk

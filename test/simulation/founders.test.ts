@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
-import { readIdentity } from '../../src/node/identity.ts'
-import { readFoundingMap, readMap } from '../../src/node/map-files.ts'
+import { readFoundingMap, readIdentity, readMap } from '../../src/server/data/identity.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { clusterOf, type Options, reasons, Stage } from './formation-stage.ts'
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { CallOutcome } from '../../src/client/inputs.ts'
+import type { CallOutcome } from '../../src/routing/types.ts'
 import { formed, KEY, Sender } from './doorstep.ts'
 
 // Goal: what nobody waits for costs a node nothing and changes nothing, unless its entry is in the

@@ -1,7 +1,7 @@
-import type { CallOutcome } from '../../src/client/inputs.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import type { Consistency } from '../../src/protocol/request.ts'
+import type { CallOutcome } from '../../src/routing/types.ts'
 import { Violation } from '../../src/simulation/violation.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import type { Consistency } from '../../src/wire/request.ts'
 import type { Caller } from './callers.ts'
 import { Crew, type Shell } from './crew.ts'
 

@@ -1,6 +1,6 @@
+import { ONCE_LIFE_MS } from '../../src/protocol/limits.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
-import { ONCE_LIFE_MS } from '../../src/wire/limits.ts'
 import type { Caller } from './callers.ts'
 import { Crew, callersOf, type Shell } from './crew.ts'
 

@@ -1,7 +1,7 @@
+import { utf8 } from '../../src/protocol/bytes.ts'
+import type { DataOperation } from '../../src/protocol/key-operation.ts'
+import type { Check } from '../../src/protocol/transaction.ts'
 import { Violation } from '../../src/simulation/violation.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import type { DataOperation } from '../../src/wire/data-operation.ts'
-import type { Check } from '../../src/wire/transaction.ts'
 import { type Caller, lookAt, shellOf } from './callers.ts'
 import { Crew, type Shell } from './crew.ts'
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { WIDTH_MIN } from '../../src/node/line.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { WIDTH_MIN } from '../../src/server/admission-control.ts'
 import { formed, KEY, Sender } from './doorstep.ts'
 
 // Goal: while turns are long, few requests are served at once; the others wait in line, and whoever

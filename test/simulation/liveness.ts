@@ -1,6 +1,6 @@
-import { NODE_LIMITS, type NodeLimits } from '../../src/node/config.ts'
+import { NODE_LIMITS, type NodeLimits } from '../../src/server/limits.ts'
 import { problemOf, type SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { unsettled } from '../../src/simulation/settlement.ts'
+import { unsettled } from '../../src/simulation/invariants/settled.ts'
 import { Violation } from '../../src/simulation/violation.ts'
 
 /** Until every node has joined that was struck while the cluster was being formed. */

@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import { loadHash } from '../../src/keyspace/hash.ts'
+import { loadHash } from '../../src/protocol/partitioning.ts'
 import { runLockSeed } from './lock-seed.ts'
 
 await loadHash()

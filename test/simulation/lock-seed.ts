@@ -1,6 +1,6 @@
-import { NODE_LIMITS } from '../../src/node/config.ts'
+import { NODE_LIMITS } from '../../src/server/limits.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { Swarm } from '../../src/simulation/swarm.ts'
+import { Swarm } from '../../src/simulation/faults/swarm.ts'
 import { Violation } from '../../src/simulation/violation.ts'
 import { World } from '../../src/simulation/world.ts'
 import { comeAlive, comeToRest, settle } from './liveness.ts'

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { encodeCommand } from '../../src/protocol/command.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { encodeBody } from '../../src/state/entry-body.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { encodeCommand } from '../../src/wire/command.ts'
+import { encodeBody } from '../../src/state/log-entry.ts'
 
 // Goal: the log of a node stays within its bound, whatever single groups do. Method: one group is
 // written to without end, with tiny segments and a tiny bound.

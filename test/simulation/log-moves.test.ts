@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
+import type { Random } from '../../src/platform/random.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { type Life, World } from '../../src/simulation/world.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import type { Random } from '../../src/world/random.ts'
 
 // Goal: entries that the log writes once more are what they were, whoever is killed when. Method:
 // logs of tiny segments move entries all the time, needed or not, while nodes are killed right

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { sometimes, watchMarks } from '../../src/world/sometimes.ts'
+import { sometimes, watchMarks } from '../../src/platform/code-probe.ts'
 import { filesUnder } from '../tidy/source.ts'
 import { MarkTally, marksOf } from './marks.ts'
 
@@ -15,7 +15,7 @@ test('every mark is named once, by its room and what happens', () => {
 
 test('every mark stands in its room, and its name is a literal', () => {
   for (const path of filesUnder('src').filter((file) => file.endsWith('.ts'))) {
-    if (path === 'src/world/sometimes.ts') continue
+    if (path === 'src/platform/code-probe.ts') continue
     const text = readFileSync(path, 'utf8')
     const calls = [...text.matchAll(/\bsometimes\(/g)].length
     const named = [...text.matchAll(/\bsometimes\('(\w+): [^']+'\)/g)].map(([, room]) => room)

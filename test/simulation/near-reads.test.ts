@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
-import type { CallOperation, CallOutcome } from '../../src/client/inputs.ts'
-import type { Answered } from '../../src/partition/answer.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import { decodeRead } from '../../src/protocol/read.ts'
+import type { Consistency } from '../../src/protocol/request.ts'
+import type { Answered } from '../../src/replication/commands.ts'
+import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import { decodeRead } from '../../src/wire/read-body.ts'
-import type { Consistency } from '../../src/wire/request.ts'
 import { type Caller, clientCaller, GatewayCaller } from './callers.ts'
 
 // Goal: what each replica answers to reads that do not need the leader, and how old it says it is.

@@ -1,8 +1,8 @@
-import type { CallOperation, CallOutcome } from '../../src/client/inputs.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import type { Consistency } from '../../src/protocol/request.ts'
+import type { KeyResult } from '../../src/protocol/result.ts'
+import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import { Violation } from '../../src/simulation/violation.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import type { Consistency } from '../../src/wire/request.ts'
-import type { KeyResult } from '../../src/wire/result.ts'
 import type { Operation } from './checkers/linearizable.ts'
 import type { Answer, Call } from './checkers/register.ts'
 

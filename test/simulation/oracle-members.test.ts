@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import type { Replica } from '../../src/partition/replica.ts'
+import type { Member } from '../../src/protocol/cluster-map.ts'
 import { encodeConfiguration } from '../../src/raft/codec.ts'
+import type { Replica } from '../../src/replication/replica.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import type { Member } from '../../src/wire/cluster-map.ts'
 
 // Goal: the oracle of members sees the breach each of its rules is there for. Method: the rules are
 // shown a step that no sound replica takes.

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import type { Replica } from '../../src/partition/replica.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import type { Replica } from '../../src/replication/replica.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
 
 // Goal: the oracles of strong reads and of what a node does as a whole see the breach each is
 // there for. Method: as oracles.test.ts.

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
-import type { Replica } from '../../src/partition/replica.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { decodeCommand, encodeCommand } from '../../src/protocol/command.ts'
 import type { Entry, Message, Ready } from '../../src/raft/types.ts'
+import type { Replica } from '../../src/replication/replica.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { SimulatedDisk } from '../../src/simulation/disk.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { decodeBody, encodeBody } from '../../src/state/entry-body.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { decodeCommand, encodeCommand } from '../../src/wire/command.ts'
+import { decodeBody, encodeBody } from '../../src/state/log-entry.ts'
 
 // Goal: each oracle sees the breach it is there for. Method: a cluster that works, in which one
 // promise is broken by hand, on the path where a fault of the product would break it.

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import type { CallOutcome } from '../../src/client/inputs.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import type { CallOutcome } from '../../src/routing/types.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
 
 // Goal: far more callers than the disks can serve are told so at once, those who are let in are
 // served before their deadline, nothing that was answered is lost, and all is well right after.

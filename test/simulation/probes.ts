@@ -1,6 +1,6 @@
-import type { CallOperation } from '../../src/client/inputs.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import type { CallOperation } from '../../src/routing/types.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
 import { clientCaller, GatewayCaller, judged } from './callers.ts'
 import { Crew, type Shell } from './crew.ts'
 

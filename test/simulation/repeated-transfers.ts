@@ -1,13 +1,13 @@
-import { runTransaction } from '../../src/client/transactor.ts'
+import { runTransaction } from '../../src/operations/transaction.ts'
 import type {
   Step,
   StepResult,
   TransactionOutcome,
   TransactionRequest
-} from '../../src/client/transactor-types.ts'
+} from '../../src/operations/transaction-steps.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
 import { type Caller, shellOf } from './callers.ts'
 import type { Shell } from './crew.ts'
 import { type Insisted, Insistence, isKnown, NOT_ASKED } from './insistence.ts'

@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import { loadHash } from '../../src/keyspace/hash.ts'
+import { loadHash } from '../../src/protocol/partitioning.ts'
 import { reportFacts } from '../report/facts.ts'
 import { spreadLines, spreadOf } from '../report/spread.ts'
 import { MarkTally } from './marks.ts'

@@ -1,12 +1,12 @@
-import type { Shell } from '../../src/client/course.ts'
-import { runTransaction } from '../../src/client/transactor.ts'
-import type { Step, StepResult } from '../../src/client/transactor-types.ts'
+import type { Shell } from '../../src/operations/retry-loop.ts'
+import { runTransaction } from '../../src/operations/transaction.ts'
+import type { Step, StepResult } from '../../src/operations/transaction-steps.ts'
+import type { Random } from '../../src/platform/random.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import type { Failure } from '../../src/protocol/errors.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
 import type { Life } from '../../src/simulation/world.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import type { Failure } from '../../src/wire/failure.ts'
-import type { Random } from '../../src/world/random.ts'
 import { checkCounter, type Increment } from './checkers/counter.ts'
 
 const KEYS = ['rush/a', 'rush/b', 'rush/c'] as const

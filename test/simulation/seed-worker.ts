@@ -1,5 +1,5 @@
-import { loadHash } from '../../src/keyspace/hash.ts'
-import { watchMarks } from '../../src/world/sometimes.ts'
+import { watchMarks } from '../../src/platform/code-probe.ts'
+import { loadHash } from '../../src/protocol/partitioning.ts'
 import { runRegisterSeed, type SeedReport } from './register.ts'
 
 export interface SeedAnswer {

@@ -1,7 +1,7 @@
-import type { CallOutcome } from '../../src/client/inputs.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import type { CallOutcome } from '../../src/routing/types.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
 import type { Caller } from './callers.ts'
 import { settle } from './liveness.ts'
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { Migrations } from '../../src/simulation/migrations.ts'
-import { unsettled } from '../../src/simulation/settlement.ts'
+import { Migrations } from '../../src/simulation/faults/membership.ts'
+import { unsettled } from '../../src/simulation/invariants/settled.ts'
 import { World } from '../../src/simulation/world.ts'
 import { change } from './steering.ts'
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../src/world/random.ts'
+import { seededRandom } from '../../src/platform/random.ts'
 import { drawShape } from './shape.ts'
 
 test('seeds draw every size of a cluster, as far as it can be', () => {

@@ -1,7 +1,7 @@
-import type { NodeLimits } from '../../src/node/config.ts'
-import type { FormingOptions } from '../../src/node/membership.ts'
-import type { StateLimits } from '../../src/state/state-limits.ts'
-import type { Random } from '../../src/world/random.ts'
+import type { Random } from '../../src/platform/random.ts'
+import type { FormingOptions } from '../../src/server/cluster/membership.ts'
+import type { NodeLimits } from '../../src/server/limits.ts'
+import type { StateLimits } from '../../src/state/state-machine.ts'
 
 /** The cluster of one seed. */
 export interface Shape {

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../src/protocol/bytes.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
 import { change, held } from './steering.ts'
 
 // Goal: a store that takes less than the log, or is slow, costs writes and no more.

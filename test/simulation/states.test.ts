@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
 import { ask, change, fill, formed, isCalm } from './steering.ts'
 
 // Goal: a state that takes long arrives, whatever interrupts it, and leaves the network to others.

@@ -1,9 +1,9 @@
 import { expect } from 'vitest'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import type { OperatorChange } from '../../src/protocol/cluster-operation.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../src/protocol/ids.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import type { OperatorChange } from '../../src/wire/cluster-change.ts'
-import { type NodeId, SYSTEM_GROUP } from '../../src/wire/ids.ts'
 
 // What tests of a cluster that changes ask of it, one thing after the other.
 

@@ -1,11 +1,11 @@
-import { partitionOf } from '../../src/keyspace/hash.ts'
-import type { Recovery } from '../../src/node/recovery.ts'
+import type { Disk } from '../../src/platform/disk.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { type GroupId, groupOfPartition } from '../../src/protocol/ids.ts'
+import { partitionOf } from '../../src/protocol/partitioning.ts'
+import type { Recovery } from '../../src/server/data/recovery.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
-import { openLog } from '../../src/storage/segmented-log.ts'
-import { unchangedDisk } from '../../src/storage/unchanged-disk.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { type GroupId, groupOfPartition } from '../../src/wire/ids.ts'
-import type { Disk } from '../../src/world/disk.ts'
+import { openLog } from '../../src/storage/log.ts'
+import { unchangedDisk } from '../../src/storage/log-recovery.ts'
 import { PARTITIONS, Remains } from './survivor.ts'
 
 // Transactions that write one value under two keys of two partitions are under way when a cluster

@@ -1,11 +1,11 @@
-import type { CallOperation, CallOutcome } from '../../src/client/inputs.ts'
-import { type Recovery, recoverCluster } from '../../src/node/recovery.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
+import { type Recovery, recoverCluster } from '../../src/server/data/recovery.ts'
 import { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedDisk } from '../../src/simulation/disk.ts'
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
 import { runInLife, World } from '../../src/simulation/world.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
 
 // A cluster that loses its majority for good, and the one that is made of what is left. No oracle
 // watches it: a recovery breaks what they are there for, such as terms and indexes that go on.

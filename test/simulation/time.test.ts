@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import type { CallOperation, CallOutcome } from '../../src/client/inputs.ts'
-import type { Answered } from '../../src/partition/answer.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import type { Answered } from '../../src/replication/commands.ts'
+import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
+import { CLOCK_KEY } from '../../src/server/data/node-records.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { CLOCK_KEY } from '../../src/storage/node-notes.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
 
 // Goal: a key lives as long as its ttl says, whatever the wall clock of a node shows.
 

@@ -1,12 +1,11 @@
-import { partitionOf } from '../../src/keyspace/hash.ts'
-import type { Replica } from '../../src/partition/replica.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { type GroupId, groupOfPartition } from '../../src/protocol/ids.ts'
+import { partitionOf } from '../../src/protocol/partitioning.ts'
 import type { Entry } from '../../src/raft/types.ts'
+import type { Replica } from '../../src/replication/replica.ts'
 import { loadSaved, NO_ROWS } from '../../src/state/meta.ts'
-import type { StateLimits } from '../../src/state/state-limits.ts'
-import { StateMachine } from '../../src/state/state-machine.ts'
-import type { Table } from '../../src/state/table.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import { type GroupId, groupOfPartition } from '../../src/wire/ids.ts'
+import type { Table } from '../../src/state/rows.ts'
+import { type StateLimits, StateMachine } from '../../src/state/state-machine.ts'
 import { type TruthAt, textOf } from './checkers/scans.ts'
 
 /** Where every group begins: see open-replicas.ts. */

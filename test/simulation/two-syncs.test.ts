@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import type { CallOperation } from '../../src/client/inputs.ts'
-import { partitionOf } from '../../src/keyspace/hash.ts'
+import { utf8 } from '../../src/protocol/bytes.ts'
+import { groupOfPartition } from '../../src/protocol/ids.ts'
+import type { DataOperation } from '../../src/protocol/key-operation.ts'
+import { partitionOf } from '../../src/protocol/partitioning.ts'
+import type { CallOperation } from '../../src/routing/types.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8 } from '../../src/wire/bytes.ts'
-import type { DataOperation } from '../../src/wire/data-operation.ts'
-import { groupOfPartition } from '../../src/wire/ids.ts'
 
 // Goal: a transaction over several partitions waits for two syncs of logs, one after the other, and
 // one within a partition for one, as a put does. Method: how much longer calls take, in virtual

@@ -1,14 +1,14 @@
 import { expect, test } from 'vitest'
-import type { CallOperation, CallOutcome } from '../../src/client/inputs.ts'
-import { Watcher, type WatchItem, type WatchRequest } from '../../src/client/watcher.ts'
-import type { NodeLimits } from '../../src/node/config.ts'
+import { Watcher, type WatchItem, type WatchRequest } from '../../src/operations/watcher.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import { groupOfPartition } from '../../src/protocol/ids.ts'
+import type { DataOperation } from '../../src/protocol/key-operation.ts'
+import { spanOfPrefix } from '../../src/protocol/scan.ts'
+import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
+import type { NodeLimits } from '../../src/server/limits.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import type { DataOperation } from '../../src/wire/data-operation.ts'
-import { groupOfPartition } from '../../src/wire/ids.ts'
-import { spanOfPrefix } from '../../src/wire/scan.ts'
 
 // Goal: a watch keeps the six promises of docs/watch.md, told one by one; with leaders that die,
 // nodes without a history, and histories that are too short.

@@ -1,19 +1,19 @@
-import { readCursor, type Told, type Watched } from '../../src/client/watch-cursor.ts'
+import { readCursor, type Told, type Watched } from '../../src/operations/watch-cursor.ts'
 import {
   Watcher,
   type WatchItem,
   type WatchRequest,
   type WatchShell
-} from '../../src/client/watcher.ts'
-import { partitionOf } from '../../src/keyspace/hash.ts'
+} from '../../src/operations/watcher.ts'
+import type { Random } from '../../src/platform/random.ts'
+import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import { type GroupId, groupOfPartition } from '../../src/protocol/ids.ts'
+import { partitionOf } from '../../src/protocol/partitioning.ts'
+import { behindKey, spanOfPrefix } from '../../src/protocol/scan.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { ChangesOracle } from '../../src/simulation/oracle-changes.ts'
+import { ChangesOracle } from '../../src/simulation/invariants/changes.ts'
 import { Violation } from '../../src/simulation/violation.ts'
 import type { Life } from '../../src/simulation/world.ts'
-import { utf8, utf8Text } from '../../src/wire/bytes.ts'
-import { type GroupId, groupOfPartition } from '../../src/wire/ids.ts'
-import { behindKey, spanOfPrefix } from '../../src/wire/scan.ts'
-import type { Random } from '../../src/world/random.ts'
 import { checkWatch, type SeenChange, type WatchRun } from './checkers/watch.ts'
 
 const TIMEOUT_MS = 4_000

@@ -1,18 +1,18 @@
 import { isPure } from './imports.ts'
-import { ASYNC_LOADERS } from './rooms.ts'
+import { ASYNC_LOADERS } from './layers.ts'
 import { lineOf, roomOf, type Source, type Syntax, walk } from './source.ts'
 
 /** Globals that reach the real world, each with what to use instead. */
 const OUTSIDE = new Map([
-  ['Date', 'time is an argument, or comes from world/clock.ts'],
-  ['performance', 'time is an argument, or comes from world/clock.ts'],
-  ['setTimeout', 'use the Timers of world/clock.ts'],
-  ['setInterval', 'use the Timers of world/clock.ts'],
-  ['setImmediate', 'use Timers.soon of world/clock.ts'],
-  ['queueMicrotask', 'use Timers.soon of world/clock.ts'],
-  ['crypto', 'random bits come from world/random.ts'],
-  ['process', 'settings come from src/node/config.ts, signals are for src/cli'],
-  ['console', 'use the Logger of world/log.ts; src/cli may print'],
+  ['Date', 'time is an argument, or comes from platform/clock.ts'],
+  ['performance', 'time is an argument, or comes from platform/clock.ts'],
+  ['setTimeout', 'use the Timers of platform/clock.ts'],
+  ['setInterval', 'use the Timers of platform/clock.ts'],
+  ['setImmediate', 'use Timers.soon of platform/clock.ts'],
+  ['queueMicrotask', 'use Timers.soon of platform/clock.ts'],
+  ['crypto', 'random bits come from platform/random.ts'],
+  ['process', 'settings come from src/server/limits.ts, signals are for src/cli'],
+  ['console', 'use the Logger of platform/logger.ts; src/cli may print'],
   ['fetch', 'go through the transport'],
   ['WebSocket', 'go through the transport'],
   ['Atomics', 'one thread, no waiting'],
@@ -24,8 +24,8 @@ const OUTSIDE = new Map([
 
 /** `object.member` pairs that reach the real world. */
 const OUTSIDE_MEMBERS = new Map([
-  ['Math.random', 'random bits come from world/random.ts'],
-  ['AbortSignal.timeout', 'use the Timers of world/clock.ts']
+  ['Math.random', 'random bits come from platform/random.ts'],
+  ['AbortSignal.timeout', 'use the Timers of platform/clock.ts']
 ])
 
 /** Methods whose answer hangs on the language of the machine, wherever they are called. */

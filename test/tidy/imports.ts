@@ -7,7 +7,7 @@ import {
   PURE_FILES,
   PURE_MODULES,
   PURE_ROOMS
-} from './rooms.ts'
+} from './layers.ts'
 import { roomOf, type Source } from './source.ts'
 
 // Rules about who imports whom. Each returns one line per violation; none is silenced by a comment.
@@ -30,7 +30,7 @@ export function pureViolations(sources: readonly Source[]): string[] {
     if (!isPure(source.path) || isPure(target)) return undefined
     const to = roomOf(target)
     // Ports, assert and the seeded random source; its adapters are guarded by their own rule.
-    if (to === 'world' || to === roomOf(source.path)) return undefined
+    if (to === 'platform' || to === roomOf(source.path)) return undefined
     return `a pure room imports pure rooms only, and ${to} is not: take it as an argument`
   })
 }
@@ -57,7 +57,9 @@ export function adapterViolations(
   const adapters = adaptersOf(sources, namesOutside)
   const misplaced = [...adapters]
     .filter((path) => !matches(ADAPTER_HOMES, path) && !matches(COMPOSERS, path))
-    .map((path) => `${path} names the outside and is no adapter: take a port of src/world instead`)
+    .map(
+      (path) => `${path} names the outside and is no adapter: take a port of src/platform instead`
+    )
   const reached = eachImport(sources, (source, target) => {
     if (!adapters.has(target) || matches(COMPOSERS, target)) return undefined
     if (matches(COMPOSERS, source.path) || adapters.has(source.path)) return undefined
@@ -90,7 +92,7 @@ export function deadFiles(sources: readonly Source[], tests: readonly Source[]):
 }
 
 export function barrelViolations(sources: readonly Source[]): string[] {
-  const allowed = new Set(['src/client/index.ts', 'src/node/index.ts'])
+  const allowed = new Set(['src/client/index.ts', 'src/server/index.ts'])
   return sources
     .filter(({ path, tree }) => {
       if (allowed.has(path)) return false

@@ -70,12 +70,12 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['global', outsideFindings, 'src/raft/x.ts', 'globalThis.x', 'const a = 1'],
   ['async', pureFindings, 'src/raft/x.ts', 'async function f() {}', 'function async() {}'],
   ['await', pureFindings, 'src/state/x.ts', 'await f()', 'f()'],
-  ['promise', pureFindings, 'src/wire/x.ts', 'let a: Promise<void>', 'let a: { Promise: 1 }'],
-  ['sort', pureFindings, 'src/keyspace/x.ts', 'a.sort()', 'a.sort((x, y) => x - y)'],
-  ['sorted numbers', pureFindings, 'src/wire/x.ts', 'f(a).sort()', 'Int8Array.from(a).sort()'],
-  ['sorted', pureFindings, 'src/keyspace/x.ts', 'a.toSorted()', 'a.toSorted(byName)'],
+  ['promise', pureFindings, 'src/protocol/x.ts', 'let a: Promise<void>', 'let a: { Promise: 1 }'],
+  ['sort', pureFindings, 'src/protocol/x.ts', 'a.sort()', 'a.sort((x, y) => x - y)'],
+  ['sorted numbers', pureFindings, 'src/protocol/x.ts', 'f(a).sort()', 'Int8Array.from(a).sort()'],
+  ['sorted', pureFindings, 'src/protocol/x.ts', 'a.toSorted()', 'a.toSorted(byName)'],
   ['inexact', pureFindings, 'src/state/x.ts', 'Math.pow(2, 3)', 'Math.imul(2, 3)'],
-  ['pure file', pureFindings, 'src/client/machine.ts', 'await f()', 'f()'],
+  ['pure file', pureFindings, 'src/two-phase-commit/coordinator.ts', 'await f()', 'f()'],
   ['only', testFindings, 'test/x.test.ts', 'test.only("a", f)', 'test("a", f)'],
   ['skip', testFindings, 'test/x.test.ts', 'describe.skip("a", f)', 'describe("a", f)'],
   ['mock', testFindings, 'test/x.test.ts', 'vi.fn()', 'vitest.fn()'],
@@ -143,7 +143,7 @@ describe('rules about imports', () => {
     const up = house({ 'src/raft/a.ts': ['../state/b.ts'] })
     const sideways = house({ 'src/raft/a.ts': ['../transport/b.ts'] })
     const stranger = house({ 'src/raft/a.ts': ['../attic/b.ts', '../../test/c.ts'] })
-    const down = house({ 'src/state/a.ts': ['../raft/b.ts', './c.ts', '../world/d.ts'] })
+    const down = house({ 'src/state/a.ts': ['../raft/b.ts', './c.ts', '../platform/d.ts'] })
     expect(imports.floorViolations(up)).toHaveLength(1)
     expect(imports.floorViolations(sideways)).toHaveLength(1)
     expect(imports.floorViolations(stranger)).toHaveLength(2)
@@ -153,7 +153,7 @@ describe('rules about imports', () => {
   test('pure: a shell room is named, a port is not', () => {
     const impure = house({ 'src/state/a.ts': ['../transport/b.ts'] })
     expect(imports.pureViolations(impure)).toHaveLength(1)
-    const pure = house({ 'src/state/a.ts': ['../raft/b.ts', '../world/clock.ts'] })
+    const pure = house({ 'src/state/a.ts': ['../raft/b.ts', '../platform/clock.ts'] })
     expect(imports.pureViolations(pure)).toEqual([])
   })
 
@@ -172,25 +172,25 @@ describe('rules about imports', () => {
 
   test('adapters: misplaced ones and those who reach them are named', () => {
     const none = new Set<string>()
-    const misplaced = house({ 'src/partition/a.ts': ['node:fs'] })
+    const misplaced = house({ 'src/replication/a.ts': ['node:fs'] })
     expect(imports.adapterViolations(misplaced, none)).toHaveLength(1)
-    const clocked = house({ 'src/partition/a.ts': [] })
-    expect(imports.adapterViolations(clocked, new Set(['src/partition/a.ts']))).toHaveLength(1)
+    const clocked = house({ 'src/replication/a.ts': [] })
+    expect(imports.adapterViolations(clocked, new Set(['src/replication/a.ts']))).toHaveLength(1)
     const reached = house({
       'src/storage/file-disk.ts': ['node:fs'],
-      'src/partition/a.ts': ['../storage/file-disk.ts']
+      'src/replication/a.ts': ['../storage/file-disk.ts']
     })
     expect(imports.adapterViolations(reached, none)).toHaveLength(1)
     const through = house({
       'src/storage/level.ts': ['classic-level'],
       'src/storage/store.ts': ['./level.ts'],
-      'src/partition/a.ts': ['../storage/store.ts']
+      'src/replication/a.ts': ['../storage/store.ts']
     })
     expect(imports.adapterViolations(through, none)).toHaveLength(1)
     const composed = house({
       'src/storage/file-disk.ts': ['node:fs'],
-      'src/node/compose.ts': ['../storage/file-disk.ts', 'node:path'],
-      'src/node/index.ts': ['./compose.ts']
+      'src/server/start-node.ts': ['../storage/file-disk.ts', 'node:path'],
+      'src/server/index.ts': ['./start-node.ts']
     })
     expect(imports.adapterViolations(composed, none)).toEqual([])
   })
@@ -198,17 +198,17 @@ describe('rules about imports', () => {
   test('the client: a way to storage is named however long it is', () => {
     const long = house({
       'src/client/index.ts': ['./connect.ts'],
-      'src/client/connect.ts': ['../wire/a.ts'],
-      'src/wire/a.ts': ['../storage/log.ts'],
+      'src/client/connect.ts': ['../protocol/a.ts'],
+      'src/protocol/a.ts': ['../storage/log.ts'],
       'src/storage/log.ts': []
     })
     expect(imports.clientReachViolations(long)).toHaveLength(1)
-    const short = house({ 'src/client/index.ts': ['../wire/a.ts'], 'src/wire/a.ts': [] })
+    const short = house({ 'src/client/index.ts': ['../protocol/a.ts'], 'src/protocol/a.ts': [] })
     expect(imports.clientReachViolations(short)).toEqual([])
   })
 
   test('dead files and barrels', () => {
-    const files = { 'src/node/index.ts': ['./a.ts'], 'src/node/a.ts': [], 'src/raft/b.ts': [] }
+    const files = { 'src/server/index.ts': ['./a.ts'], 'src/server/a.ts': [], 'src/raft/b.ts': [] }
     expect(imports.deadFiles(house(files), [])).toHaveLength(1)
     const simulation = house({ 'src/simulation/world.ts': [] })
     const user = house({ 'test/simulation/a.test.ts': ['../../src/simulation/world.ts'] })

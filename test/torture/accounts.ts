@@ -1,4 +1,4 @@
-import type { Random } from '../../src/world/random.ts'
+import type { Random } from '../../src/platform/random.ts'
 import { type BankRead, checkBank, type Transfer } from '../simulation/checkers/bank.ts'
 import type { Caller } from './callers.ts'
 import type { Fate, Fates } from './fates.ts'

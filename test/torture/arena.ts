@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 import { type Ending, NodeProcess } from '../../cluster/nodes.ts'
 import type { Stage } from '../../cluster/stage.ts'
-import type { ClusterStatus } from '../../src/gateway/cluster-status.ts'
+import type { ClusterStatus } from '../../src/http/cluster-status.ts'
 import type { Network } from './network.ts'
 
 export interface Shape {

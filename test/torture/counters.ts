@@ -1,4 +1,4 @@
-import type { Random } from '../../src/world/random.ts'
+import type { Random } from '../../src/platform/random.ts'
 import { checkCounter, type Increment } from '../simulation/checkers/counter.ts'
 import { type Asked, type Caller, insist, once } from './callers.ts'
 

@@ -1,4 +1,4 @@
-import type { Random } from '../../src/world/random.ts'
+import type { Random } from '../../src/platform/random.ts'
 import { type Add, checkSet, type SetRead, wrongOf } from '../simulation/checkers/set.ts'
 import { type Caller, insist, once, type Told } from './callers.ts'
 

@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Random } from '../../src/world/random.ts'
+import type { Random } from '../../src/platform/random.ts'
 import type { Caller } from './callers.ts'
 import type { Ran, State } from './transactors.ts'
 

@@ -1,4 +1,4 @@
-import type { Random } from '../../src/world/random.ts'
+import type { Random } from '../../src/platform/random.ts'
 import { Accounts } from './accounts.ts'
 import type { Caller } from './callers.ts'
 import { Fates } from './fates.ts'

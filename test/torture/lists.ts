@@ -1,5 +1,5 @@
 import type { TxnOp } from 'keymesh'
-import type { Random } from '../../src/world/random.ts'
+import type { Random } from '../../src/platform/random.ts'
 import { checkListAppend } from '../simulation/checkers/list-append.ts'
 import type { Step, Transaction } from '../simulation/checkers/transactions.ts'
 import { type Caller, insist, once } from './callers.ts'

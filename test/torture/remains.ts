@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import { parseMetrics, total } from '../unit/gateway/metrics-parser.ts'
+import { parseMetrics, total } from '../unit/http/metrics-parser.ts'
 import type { Arena } from './arena.ts'
 
 /** On a whole cluster transactions leave nothing behind that is older. */

@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Random } from '../../src/world/random.ts'
+import type { Random } from '../../src/platform/random.ts'
 import { byKey, checkLinearizable } from '../simulation/checkers/linearizable.ts'
 import { checkNearReads } from '../simulation/checkers/near-reads.ts'
 import type { Arena } from './arena.ts'

@@ -1,6 +1,6 @@
 import { Refused } from '../../cluster/refused.ts'
 import type { Stage } from '../../cluster/stage.ts'
-import { type Random, seededRandom } from '../../src/world/random.ts'
+import { type Random, seededRandom } from '../../src/platform/random.ts'
 import type { Arena, Shape } from './arena.ts'
 import type { Fault } from './faults/fault.ts'
 import { isInside } from './ground.ts'

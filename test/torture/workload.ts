@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Random } from '../../src/world/random.ts'
+import type { Random } from '../../src/platform/random.ts'
 import type { Seen } from '../simulation/checkers/near-reads.ts'
 import type { Call } from '../simulation/checkers/register.ts'
 import { type Asked, type Caller, insist, once } from './callers.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type Random, seededRandom } from '../../../src/world/random.ts'
+import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { checkBank } from './bank.ts'
 import { explain, type Move } from './bank-explanation.ts'
 import { correctBank } from './generated-bank.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../../src/world/random.ts'
+import { seededRandom } from '../../../src/platform/random.ts'
 import { checkCounter, type Increment } from './counter.ts'
 
 // Goal: the counter check names every count lost, doubled or shared, and no correct life of a

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type Random, seededRandom } from '../../../src/world/random.ts'
+import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { checkExpiry, type Mortal, type MortalRead } from './expiry.ts'
 
 // Goal: the check of keys with a ttl finds each kind of breach, and allows whatever clocks, lags

@@ -1,4 +1,4 @@
-import type { Random } from '../../../src/world/random.ts'
+import type { Random } from '../../../src/platform/random.ts'
 import { Store } from './generated.ts'
 import type { Outcome } from './linearizable.ts'
 import type { Near, Seen } from './near-reads.ts'

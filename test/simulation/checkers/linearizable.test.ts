@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../../src/world/random.ts'
+import { seededRandom } from '../../../src/platform/random.ts'
 import { correctHistory, type Shape } from './generated.ts'
 import { checkLinearizable, type Operation } from './linearizable.ts'
 import { parseHistory } from './notation.ts'

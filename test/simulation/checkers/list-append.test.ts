@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../../src/world/random.ts'
+import { seededRandom } from '../../../src/platform/random.ts'
 import { dependencies } from './dependency-graph.ts'
 import { generateTransactions } from './generated-transactions.ts'
 import { checkListAppend } from './list-append.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type Random, seededRandom } from '../../../src/world/random.ts'
+import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { type Append, checkGuarded, checkTenures, type Tenure } from './locks.ts'
 
 // Goal: the checks of locks find each kind of breach, and accuse no lock that is one. Planted

@@ -1,4 +1,4 @@
-import type { Random } from '../../../src/world/random.ts'
+import type { Random } from '../../../src/platform/random.ts'
 import type { Step, Transaction } from './transactions.ts'
 
 /** The history with one thing changed by chance; it may still be a good one. */

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../../src/world/random.ts'
+import { seededRandom } from '../../../src/platform/random.ts'
 import { correctNearReads } from './generated-near-reads.ts'
 import { checkLinearizable } from './linearizable.ts'
 import { checkNearReads, type Seen } from './near-reads.ts'

@@ -1,4 +1,4 @@
-import type { KeySpan } from '../../../src/wire/scan.ts'
+import type { KeySpan } from '../../../src/protocol/scan.ts'
 
 /** A key and the revision it was shown with. Keys as text whose code units are bytes. */
 export type Shown = readonly [key: string, revision: number]

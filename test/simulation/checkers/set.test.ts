@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../../src/world/random.ts'
+import { seededRandom } from '../../../src/platform/random.ts'
 import { correctSet } from './generated-sets.ts'
 import { BAD_SETS, GOOD_SETS, parseSet } from './planted-sets.ts'
 import { checkSet, type SetVerdict, wrongOf } from './set.ts'

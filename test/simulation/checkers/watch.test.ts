@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../../src/world/random.ts'
+import { seededRandom } from '../../../src/platform/random.ts'
 import { checkWatch, type SeenChange, type Shown } from './watch.ts'
 
 // Goal: the check of watches accuses each way to break a promise by its name, and no watch that was

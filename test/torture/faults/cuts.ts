@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Random } from '../../../src/world/random.ts'
+import type { Random } from '../../../src/platform/random.ts'
 import type { Arena } from '../arena.ts'
 import { CALLERS } from '../network.ts'
 import { busiest, duration, type Fault, NO_OBSTACLE, one, type Scene, shuffled } from './fault.ts'

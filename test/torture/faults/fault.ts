@@ -1,4 +1,4 @@
-import type { Random } from '../../../src/world/random.ts'
+import type { Random } from '../../../src/platform/random.ts'
 import type { Arena } from '../arena.ts'
 import type { Workload } from '../workload.ts'
 

@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Random } from '../../../src/world/random.ts'
+import type { Random } from '../../../src/platform/random.ts'
 import type { Arena } from '../arena.ts'
 import { busiest, duration, type Fault, majority, NO_OBSTACLE, one } from './fault.ts'
 

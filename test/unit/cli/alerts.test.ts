@@ -3,13 +3,16 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
-import { HTTP_METRICS, HttpWatch } from '../../../src/gateway/http-metrics.ts'
-import { EVENT_LOOP_METRICS } from '../../../src/gateway/http-process-metrics.ts'
-import { metricsText } from '../../../src/gateway/metrics-text.ts'
-import { NODE_METRICS } from '../../../src/node/metrics.ts'
-import { silent } from '../../../src/world/log.ts'
-import type { Metric } from '../../../src/world/metric.ts'
-import { parseMetrics } from '../gateway/metrics-parser.ts'
+import {
+  EVENT_LOOP_METRICS,
+  HTTP_METRICS,
+  HttpWatch,
+  metricsText
+} from '../../../src/http/metrics.ts'
+import { silent } from '../../../src/platform/logger.ts'
+import type { Metric } from '../../../src/platform/metrics.ts'
+import { NODE_METRICS } from '../../../src/server/metrics.ts'
+import { parseMetrics } from '../http/metrics-parser.ts'
 
 // Goal: each shipped alert fires when it should, from the first event on, and on nothing else.
 // Where promtool of Prometheus is not there, the rules are only held against our metrics.

@@ -1,14 +1,19 @@
 import { expect, test } from 'vitest'
-import { EXIT, failedBy } from '../../../src/cli/answer.ts'
-import { deleted } from '../../../src/cli/delete.ts'
-import { found } from '../../../src/cli/get.ts'
-import { argumentBytes, keyOf } from '../../../src/cli/keys.ts'
+import { argumentBytes, keyOf } from '../../../src/cli/input.ts'
+import { deleted, found } from '../../../src/cli/keys/get-put-delete.ts'
 import { plainBytes } from '../../../src/cli/output.ts'
-import { ConflictError, errorOf, KeyMeshError } from '../../../src/client/errors.ts'
-import { jsonBytes } from '../../../src/gateway/json-bytes.ts'
-import { InvalidOptions } from '../../../src/node/options.ts'
-import { utf8 } from '../../../src/wire/bytes.ts'
-import { CODES, type Code, failure } from '../../../src/wire/failure.ts'
+import { EXIT, failedBy } from '../../../src/cli/result.ts'
+import { jsonBytes } from '../../../src/http/json-bytes.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import {
+  CODES,
+  type Code,
+  ConflictError,
+  errorOf,
+  failure,
+  KeyMeshError
+} from '../../../src/protocol/errors.ts'
+import { InvalidOptions } from '../../../src/server/options.ts'
 
 // Goal: what a command says of answers and failures, without a cluster.
 

@@ -15,11 +15,11 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { afterAll, expect, type TestContext, test } from 'vitest'
 import { CLIENT_SETTINGS } from '../../../src/cli/client-settings.ts'
+import { START_SETTINGS, startSettings } from '../../../src/cli/node/start-settings.ts'
 import { gather, variableOf } from '../../../src/cli/settings.ts'
-import { START_SETTINGS, startSettings } from '../../../src/cli/start-settings.ts'
-import { openHttp } from '../../../src/gateway/http.ts'
-import { checkOptions } from '../../../src/node/options.ts'
-import { silent } from '../../../src/world/log.ts'
+import { openHttp } from '../../../src/http/server.ts'
+import { silent } from '../../../src/platform/logger.ts'
+import { checkOptions } from '../../../src/server/options.ts'
 
 // Goal: the files of cluster/deploy tell nodes what `keymesh start` understands, and the tools they
 // are for take them. Where a tool is not there, its test is skipped.

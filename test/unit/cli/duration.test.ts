@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { durationMs } from '../../../src/cli/duration.ts'
+import { durationMs } from '../../../src/cli/units.ts'
 
 test.each([
   ['500ms', 500],

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { LogSink } from '../../../src/cli/log-sink.ts'
-import { utf8Text } from '../../../src/wire/bytes.ts'
+import { utf8Text } from '../../../src/protocol/bytes.ts'
 
 // Goal: a log that nobody reads stops nobody; the latest lines are kept, and what was dropped is
 // reported where it is missing.

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import process from 'node:process'
 import { afterAll, expect, test } from 'vitest'
-import { readSmallFile } from '../../../src/cli/small-file.ts'
+import { readSmallFile } from '../../../src/cli/settings.ts'
 
 // Goal: what a flag names is read whole, or refused: nothing that it may name keeps a start for
 // ever, or fills the memory.
@@ -13,7 +13,7 @@ const directory = mkdtempSync(join(tmpdir(), 'keymesh-small-file-'))
 afterAll(() => rmSync(directory, { recursive: true }))
 
 const BYTES_MAX = 100
-const MODULE = new URL('../../../src/cli/small-file.ts', import.meta.url).href
+const MODULE = new URL('../../../src/cli/settings.ts', import.meta.url).href
 const isUnix = process.platform !== 'win32'
 
 test('a file up to the bound is read whole, a longer one is refused', () => {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { jsonOf, textOf } from '../../../src/cli/text.ts'
+import { jsonOf, textOf } from '../../../src/cli/settings.ts'
 
 // Goal: files as editors on all systems save them are read, or refused with the place and the
 // cause.

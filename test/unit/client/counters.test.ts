@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { Tx } from '../../../src/client/api.ts'
 import { bytes, text } from '../../../src/client/codecs.ts'
 import { msgpack } from '../../../src/client/msgpack.ts'
-import { utf8 } from '../../../src/wire/bytes.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
 import { open } from './open-model.ts'
 
 // Goal: what `increment` wrote reads as its number with every codec that has numbers, inside

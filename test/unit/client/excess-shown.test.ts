@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import type { CallOperation, CallOutcome } from '../../../src/client/inputs.ts'
-import { runTransaction } from '../../../src/client/transactor.ts'
-import type { Step, TransactionOutcome } from '../../../src/client/transactor-types.ts'
-import { Turns } from '../../../src/client/turns.ts'
-import { utf8 } from '../../../src/wire/bytes.ts'
-import { realClock, realTimers, systemRandom } from '../../../src/world/real.ts'
+import { Turns } from '../../../src/operations/key-queues.ts'
+import { runTransaction } from '../../../src/operations/transaction.ts'
+import type { Step, TransactionOutcome } from '../../../src/operations/transaction-steps.ts'
+import { realClock, realTimers, systemRandom } from '../../../src/platform/system.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 
 const MIB = 1024 * 1024
 const LARGE = new Uint8Array(MIB)

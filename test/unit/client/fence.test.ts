@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Lock } from '../../../src/client/api.ts'
-import { ConflictError } from '../../../src/client/errors.ts'
+import { ConflictError } from '../../../src/protocol/errors.ts'
 import { type Opened, open } from './open-model.ts'
 
 /** A client with a lock that is held, and one that was. */

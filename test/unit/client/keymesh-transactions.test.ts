@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import type { KeyMesh, Tx } from '../../../src/client/api.ts'
 import { bytes, json, text } from '../../../src/client/codecs.ts'
-import { UnknownOutcomeError } from '../../../src/client/errors.ts'
-import { utf8 } from '../../../src/wire/bytes.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { UnknownOutcomeError } from '../../../src/protocol/errors.ts'
 import { open } from './open-model.ts'
 
 // Goal: what programs write with `getMany`, `batch`, `txn` and `transaction` does what it says.

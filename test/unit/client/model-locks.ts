@@ -1,14 +1,16 @@
-import { nameOfKey } from '../../../src/client/steps.ts'
-import type { LockName, LockOperation, LockPlace } from '../../../src/wire/lock.ts'
+import { nameOfKey } from '../../../src/operations/transaction-steps.ts'
 import type {
   Granted,
   LockHolder,
+  LockName,
+  LockOperation,
+  LockPlace,
   LockResult,
   LockVerdict,
   LockView,
   Lost
-} from '../../../src/wire/lock-result.ts'
-import type { LockCheck } from '../../../src/wire/transaction.ts'
+} from '../../../src/protocol/lock.ts'
+import type { LockCheck } from '../../../src/protocol/transaction.ts'
 
 interface Place {
   readonly ticket: number

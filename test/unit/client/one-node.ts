@@ -1,18 +1,26 @@
-import { ClientDriver } from '../../../src/client/driver.ts'
+import { ByteWriter, concatBytes, utf8 } from '../../../src/protocol/bytes.ts'
+import { encodeClusterView } from '../../../src/protocol/cluster-map.ts'
+import { decodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import { decodeFrame, FRAME } from '../../../src/protocol/frame.ts'
+import {
+  CLIENT_HELLO,
+  encodeHello,
+  type Hello,
+  PROTOCOL_VERSION
+} from '../../../src/protocol/handshake.ts'
+import { hex } from '../../../src/protocol/ids.ts'
+import { isDataOperation } from '../../../src/protocol/key-operation.ts'
+import { encodeRead } from '../../../src/protocol/read.ts'
+import {
+  decodeRequest,
+  encodeReply,
+  type Reply,
+  type Request
+} from '../../../src/protocol/request.ts'
+import { type Result, writeResult } from '../../../src/protocol/result.ts'
+import { ClientDriver } from '../../../src/routing/driver.ts'
 import { type Life, World } from '../../../src/simulation/world.ts'
 import type { Transport, TransportHandlers } from '../../../src/transport/transport.ts'
-import { ByteWriter, concatBytes, utf8 } from '../../../src/wire/bytes.ts'
-import { encodeClusterView } from '../../../src/wire/cluster-map-codec.ts'
-import { decodeCommand, type Operation } from '../../../src/wire/command.ts'
-import { isDataOperation } from '../../../src/wire/data-operation.ts'
-import { decodeFrame, FRAME } from '../../../src/wire/frame.ts'
-import { CLIENT_HELLO, encodeHello, type Hello } from '../../../src/wire/hello.ts'
-import { encodeRead } from '../../../src/wire/read-body.ts'
-import type { Reply, Request } from '../../../src/wire/request.ts'
-import { decodeRequest, encodeReply } from '../../../src/wire/request-codec.ts'
-import { type Result, writeResult } from '../../../src/wire/result.ts'
-import { hex } from '../../../src/wire/session-id.ts'
-import { PROTOCOL_VERSION } from '../../../src/wire/version.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 
 const NODE = 'node1'

@@ -1,6 +1,6 @@
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { type Carrier, openKeyMesh } from '../../../src/client/keymesh.ts'
-import { failure } from '../../../src/wire/failure.ts'
+import { failure } from '../../../src/protocol/errors.ts'
 import { ModelStore } from './model-store.ts'
 
 const STEPS_MAX = 100_000

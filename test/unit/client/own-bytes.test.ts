@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { lockAll } from '../../../src/client/lock-all.ts'
+import { lockAll } from '../../../src/client/locks.ts'
 import { open } from './open-model.ts'
 
 test('goal: keys of locks are read when they are given: a Buffer may be used again', async () => {

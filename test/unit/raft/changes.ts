@@ -1,6 +1,6 @@
-import { mayLeave, type Position } from '../../../src/control/leaving.ts'
-import type { Member } from '../../../src/wire/cluster-map.ts'
-import type { Random } from '../../../src/world/random.ts'
+import { mayLeave, type Position } from '../../../src/placement/membership-change.ts'
+import type { Random } from '../../../src/platform/random.ts'
+import type { Member } from '../../../src/protocol/cluster-map.ts'
 import type { Group, Node } from './group.ts'
 import type { Oracle } from './oracle.ts'
 

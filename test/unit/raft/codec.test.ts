@@ -1,5 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { concatBytes, Malformed } from '../../../src/protocol/bytes.ts'
+import { LOG_NUMBER_MAX } from '../../../src/protocol/limits.ts'
 import {
   decodeConfiguration,
   decodeGroupMessages,
@@ -11,8 +13,6 @@ import {
   headBytesMax
 } from '../../../src/raft/codec.ts'
 import type { Configuration, Entry, Message } from '../../../src/raft/types.ts'
-import { concatBytes, Malformed } from '../../../src/wire/bytes.ts'
-import { LOG_NUMBER_MAX } from '../../../src/wire/limits.ts'
 
 // Goal: what is encoded comes back the same, and no other bytes do anything but throw Malformed.
 

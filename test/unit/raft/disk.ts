@@ -1,3 +1,4 @@
+import { assert } from '../../../src/platform/assert.ts'
 import { decodeConfiguration } from '../../../src/raft/codec.ts'
 import type {
   Configuration,
@@ -10,7 +11,6 @@ import type {
   StableLog,
   Term
 } from '../../../src/raft/types.ts'
-import { assert } from '../../../src/world/assert.ts'
 
 export type Records = Pick<Ready, 'reset' | 'entries' | 'hardState'>
 

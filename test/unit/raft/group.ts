@@ -1,3 +1,8 @@
+import { assert } from '../../../src/platform/assert.ts'
+import { type Random, seededRandom } from '../../../src/platform/random.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import type { Member } from '../../../src/protocol/cluster-map.ts'
+import type { ReplicaId } from '../../../src/protocol/ids.ts'
 import { decodeConfiguration, encodeConfiguration } from '../../../src/raft/codec.ts'
 import { Raft } from '../../../src/raft/raft.ts'
 import type {
@@ -12,11 +17,6 @@ import type {
   SnapshotMark,
   Term
 } from '../../../src/raft/types.ts'
-import { utf8, utf8Text } from '../../../src/wire/bytes.ts'
-import type { Member } from '../../../src/wire/cluster-map.ts'
-import type { ReplicaId } from '../../../src/wire/ids.ts'
-import { assert } from '../../../src/world/assert.ts'
-import { type Random, seededRandom } from '../../../src/world/random.ts'
 import { LogImage } from './disk.ts'
 import { LIMITS } from './limits.ts'
 

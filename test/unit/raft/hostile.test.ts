@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { assert } from '../../../src/platform/assert.ts'
+import { LOG_NUMBER_MAX } from '../../../src/protocol/limits.ts'
 import type { Entry } from '../../../src/raft/types.ts'
-import { LOG_NUMBER_MAX } from '../../../src/wire/limits.ts'
-import { assert } from '../../../src/world/assert.ts'
 import { entry, type MessageBody, Solo, voters } from './solo.ts'
 
 // Goal: no sequence of messages that pass the codec makes Raft throw, loses a committed entry or

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { AssertionError } from '../../../src/platform/assert.ts'
 import { RaftLog } from '../../../src/raft/log.ts'
 import type { Configuration, Entry, Index, SnapshotMark, Term } from '../../../src/raft/types.ts'
-import { AssertionError } from '../../../src/world/assert.ts'
 import { LogImage } from './disk.ts'
 
 // Goal: the log with its tail, term runs and promises says what a plain array of all entries says.

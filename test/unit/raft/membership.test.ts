@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
+import type { Member } from '../../../src/protocol/cluster-map.ts'
 import { encodeConfiguration } from '../../../src/raft/codec.ts'
-import type { Member } from '../../../src/wire/cluster-map.ts'
 import { LIMITS } from './limits.ts'
 import { appends, settled, three } from './settled.ts'
 import { configurationEntry, entry, Solo, voters } from './solo.ts'

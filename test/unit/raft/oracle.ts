@@ -1,9 +1,9 @@
+import { assert } from '../../../src/platform/assert.ts'
+import { utf8Text } from '../../../src/protocol/bytes.ts'
+import type { Member } from '../../../src/protocol/cluster-map.ts'
+import type { ReplicaId } from '../../../src/protocol/ids.ts'
 import { decodeConfiguration } from '../../../src/raft/codec.ts'
 import type { Entry, HardState, Message, Term } from '../../../src/raft/types.ts'
-import { utf8Text } from '../../../src/wire/bytes.ts'
-import type { Member } from '../../../src/wire/cluster-map.ts'
-import type { ReplicaId } from '../../../src/wire/ids.ts'
-import { assert } from '../../../src/world/assert.ts'
 import type { Group, Node, Observer } from './group.ts'
 
 /**

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
+import { seededRandom } from '../../../src/platform/random.ts'
 import { Raft } from '../../../src/raft/raft.ts'
-import { seededRandom } from '../../../src/world/random.ts'
 import { LogImage } from './disk.ts'
 import { bytes, settled, three } from './settled.ts'
 import { entry, Solo, voters } from './solo.ts'

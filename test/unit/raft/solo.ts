@@ -1,3 +1,5 @@
+import { seededRandom } from '../../../src/platform/random.ts'
+import type { Member } from '../../../src/protocol/cluster-map.ts'
 import { encodeConfiguration } from '../../../src/raft/codec.ts'
 import { Raft } from '../../../src/raft/raft.ts'
 import type {
@@ -11,8 +13,6 @@ import type {
   SnapshotMark,
   Term
 } from '../../../src/raft/types.ts'
-import type { Member } from '../../../src/wire/cluster-map.ts'
-import { seededRandom } from '../../../src/world/random.ts'
 import { LogImage } from './disk.ts'
 import { LIMITS } from './limits.ts'
 

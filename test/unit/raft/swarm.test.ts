@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { assert } from '../../../src/world/assert.ts'
-import { seededRandom } from '../../../src/world/random.ts'
+import { assert } from '../../../src/platform/assert.ts'
+import { seededRandom } from '../../../src/platform/random.ts'
 import { Changes } from './changes.ts'
 import { Group, type Node } from './group.ts'
 import { Oracle } from './oracle.ts'

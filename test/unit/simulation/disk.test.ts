@@ -1,11 +1,18 @@
 import { expect, test } from 'vitest'
-import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { appendTo, contentOf, emptyFile, wholeFile } from '../../../src/simulation/disk-file.ts'
-import { CUT_OUTCOMES, type CutOutcome, cutPower } from '../../../src/simulation/power-cut.ts'
+import { DiskFault } from '../../../src/platform/disk.ts'
+import { seededRandom } from '../../../src/platform/random.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import {
+  appendTo,
+  CUT_OUTCOMES,
+  type CutOutcome,
+  contentOf,
+  cutPower,
+  emptyFile,
+  SimulatedDisk,
+  wholeFile
+} from '../../../src/simulation/disk.ts'
 import { type Life, LifeOver, World } from '../../../src/simulation/world.ts'
-import { utf8, utf8Text } from '../../../src/wire/bytes.ts'
-import { DiskFault } from '../../../src/world/disk.ts'
-import { seededRandom } from '../../../src/world/random.ts'
 
 interface Machine {
   world: World

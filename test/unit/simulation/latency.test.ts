@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { drawDelay, SPREADS } from '../../../src/simulation/latency.ts'
-import { seededRandom } from '../../../src/world/random.ts'
+import { seededRandom } from '../../../src/platform/random.ts'
+import { drawDelay, SPREADS } from '../../../src/simulation/network.ts'
 
 const drawn = (spread: (typeof SPREADS)[number]): number[] => {
   const random = seededRandom(spread)

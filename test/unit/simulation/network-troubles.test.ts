@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { concatBytes } from '../../../src/wire/bytes.ts'
-import { encodeFrame, FRAME } from '../../../src/wire/frame.ts'
-import { encodeRequest } from '../../../src/wire/request-codec.ts'
+import { concatBytes } from '../../../src/protocol/bytes.ts'
+import { encodeFrame, FRAME } from '../../../src/protocol/frame.ts'
+import { encodeRequest } from '../../../src/protocol/request.ts'
 import { numbers, send, Town } from './town.ts'
 
 test('a reset midway delivers a part of what was sent at one moment, and no more', () => {

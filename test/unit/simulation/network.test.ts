@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/wire/bytes.ts'
-import type { Random } from '../../../src/world/random.ts'
+import type { Random } from '../../../src/platform/random.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
 import { numbers, type Process, send, Town } from './town.ts'
 
 test('a cut swallows frames, then ends the link on both sides, and dials are unreachable', () => {

@@ -1,7 +1,7 @@
 import { expect } from 'vitest'
+import { utf8 } from '../../../src/protocol/bytes.ts'
 import { SimulatedNetwork } from '../../../src/simulation/network.ts'
 import { type Life, World } from '../../../src/simulation/world.ts'
-import { utf8 } from '../../../src/wire/bytes.ts'
 import { Recorder } from '../../contract/transport-harness.ts'
 
 export interface Process {

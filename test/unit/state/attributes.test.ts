@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { checkEntry, encodeBody } from '../../../src/state/entry-body.ts'
+import { type Attributes, COUNTER } from '../../../src/protocol/attributes.ts'
+import { Malformed, utf8 } from '../../../src/protocol/bytes.ts'
+import { encodeCommand } from '../../../src/protocol/command.ts'
+import { checkEntry, encodeBody } from '../../../src/state/log-entry.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
-import { type Attributes, COUNTER } from '../../../src/wire/attributes.ts'
-import { Malformed, utf8 } from '../../../src/wire/bytes.ts'
-import { encodeCommand } from '../../../src/wire/command.ts'
 import { Runner } from './fixture.ts'
 
 // Goal: a record says that `increment` wrote it, or in which encoding its value is, until another

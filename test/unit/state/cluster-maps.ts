@@ -4,8 +4,8 @@ import type {
   ClusterView,
   NodeRecord,
   Placement
-} from '../../../src/wire/cluster-map.ts'
-import type { NodeId } from '../../../src/wire/ids.ts'
+} from '../../../src/protocol/cluster-map.ts'
+import type { NodeId } from '../../../src/protocol/ids.ts'
 
 export const SETTINGS: ClusterSettings = {
   partitions: 2,

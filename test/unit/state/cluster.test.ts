@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
+import {
+  type ClusterMap,
+  encodeNodeRecord,
+  type NodeRecord
+} from '../../../src/protocol/cluster-map.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
-import type { ClusterMap, NodeRecord } from '../../../src/wire/cluster-map.ts'
-import { encodeNodeRecord } from '../../../src/wire/cluster-map-codec.ts'
 import { SETTINGS } from './cluster-maps.ts'
 import { Runner } from './fixture.ts'
 

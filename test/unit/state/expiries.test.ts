@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { World } from '../../../src/simulation/world.ts'
+import { TableCheck } from '../../../src/state/integrity-check.ts'
 import { decodeRecord } from '../../../src/state/keys.ts'
-import { DATA_PREFIX, EXPIRY_PREFIX, readExpiryKey } from '../../../src/state/layout.ts'
+import { DATA_PREFIX, EXPIRY_PREFIX, readExpiryKey } from '../../../src/state/row-keys.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
-import { TableCheck } from '../../../src/state/table-check.ts'
-import { utf8, utf8Text } from '../../../src/wire/bytes.ts'
 import { type MapTable, Runner } from './fixture.ts'
 
 // Goal: the rows of a state say just which of its keys end when, whatever happened to them, and

@@ -1,16 +1,16 @@
-import { encodeBody } from '../../../src/state/entry-body.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import { hex } from '../../../src/protocol/ids.ts'
+import { encodeBody } from '../../../src/state/log-entry.ts'
+import { loadSaved, NO_ROWS, type Saved } from '../../../src/state/meta.ts'
 import {
   LOCK_PREFIX,
   META_KEY,
   SESSION_PREFIX,
   TRANSACTION_PREFIX
-} from '../../../src/state/layout.ts'
-import { loadSaved, NO_ROWS, type Saved } from '../../../src/state/meta.ts'
+} from '../../../src/state/row-keys.ts'
+import type { Table } from '../../../src/state/rows.ts'
 import { type Answer, StateMachine } from '../../../src/state/state-machine.ts'
-import type { Table } from '../../../src/state/table.ts'
-import { utf8 } from '../../../src/wire/bytes.ts'
-import { encodeCommand, type Operation } from '../../../src/wire/command.ts'
-import { hex } from '../../../src/wire/session-id.ts'
 
 /** A table that remembers, and can be restored from: what overlay and LevelDB are together. */
 export class MapTable implements Table {

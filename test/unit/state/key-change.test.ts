@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { encodeBody } from '../../../src/state/entry-body.ts'
-import { changedKey, changedRecord, type KeyChange } from '../../../src/state/key-change.ts'
-import { utf8, utf8Text } from '../../../src/wire/bytes.ts'
-import { encodeCommand, type Operation } from '../../../src/wire/command.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import { changedKey, changedRecord, type KeyChange } from '../../../src/state/keys.ts'
+import { encodeBody } from '../../../src/state/log-entry.ts'
 import { Runner } from './fixture.ts'
 
 // Goal: whoever listens is told every change of a key, once, in the order of apply, with a position

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
-import { utf8 } from '../../../src/wire/bytes.ts'
-import type { Operation } from '../../../src/wire/command.ts'
-import type { Keyed } from '../../../src/wire/once.ts'
-import type { Work } from '../../../src/wire/transaction.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { Operation } from '../../../src/protocol/command.ts'
+import type { Keyed } from '../../../src/protocol/idempotency.ts'
+import type { Work } from '../../../src/protocol/transaction.ts'
 import { A, ABORT, aborted, add, B, COMMIT, forget, put, Site, works } from './transaction-site.ts'
 
 // Goal: in the group of its idempotency key a transaction happens once, whoever asks for it, and

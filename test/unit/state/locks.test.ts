@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { encodeBody } from '../../../src/state/entry-body.ts'
-import { utf8 } from '../../../src/wire/bytes.ts'
-import { encodeCommand, type Operation } from '../../../src/wire/command.ts'
-import type { Check } from '../../../src/wire/transaction.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import type { Check } from '../../../src/protocol/transaction.ts'
+import { encodeBody } from '../../../src/state/log-entry.ts'
 import {
   A,
   aborted,

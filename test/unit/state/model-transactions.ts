@@ -1,10 +1,10 @@
+import type { Command, Operation } from '../../../src/protocol/command.ts'
+import { hex } from '../../../src/protocol/ids.ts'
+import type { DataOperation } from '../../../src/protocol/key-operation.ts'
+import type { AbortReason, KeyResult, Result, Vote } from '../../../src/protocol/result.ts'
+import type { Check, TransactionId, Work } from '../../../src/protocol/transaction.ts'
 import type { KeyRecord } from '../../../src/state/keys.ts'
 import type { Answer } from '../../../src/state/state-machine.ts'
-import type { Command, Operation } from '../../../src/wire/command.ts'
-import type { DataOperation } from '../../../src/wire/data-operation.ts'
-import type { AbortReason, KeyResult, Result, Vote } from '../../../src/wire/result.ts'
-import { hex } from '../../../src/wire/session-id.ts'
-import type { Check, TransactionId, Work } from '../../../src/wire/transaction.ts'
 
 /** By whom a command is blocked is for those who wait, and no part of the state. */
 export type ModelAnswer =

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { encodeBody } from '../../../src/state/entry-body.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import { TableCheck } from '../../../src/state/integrity-check.ts'
+import { encodeBody } from '../../../src/state/log-entry.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
-import { TableCheck } from '../../../src/state/table-check.ts'
-import { utf8, utf8Text } from '../../../src/wire/bytes.ts'
-import { encodeCommand, type Operation } from '../../../src/wire/command.ts'
 import { Runner, SESSION } from './fixture.ts'
 
 // Goal: the state of a group begins a new one: its keys go on, and nobody who had to do with the

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import { encodeBody } from '../../../src/state/entry-body.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { encodeCommand } from '../../../src/protocol/command.ts'
+import { encodeBody } from '../../../src/state/log-entry.ts'
 import { loadSaved, NO_ROWS } from '../../../src/state/meta.ts'
 import type { SessionLimits } from '../../../src/state/sessions.ts'
 import { type Answer, StateMachine } from '../../../src/state/state-machine.ts'
-import { utf8 } from '../../../src/wire/bytes.ts'
-import { encodeCommand } from '../../../src/wire/command.ts'
 import { MapTable } from './fixture.ts'
 
 // Goal: a command runs once whatever copies of it come, sessions stay bounded, and none goes while

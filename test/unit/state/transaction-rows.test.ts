@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import { TRANSACTION_PREFIX } from '../../../src/state/layout.ts'
-import { loadParts } from '../../../src/state/prepared.ts'
-import { Records } from '../../../src/state/records.ts'
-import type { Row } from '../../../src/state/unwritten-rows.ts'
-import { Malformed } from '../../../src/wire/bytes.ts'
-import type { Work } from '../../../src/wire/transaction.ts'
+import { Malformed } from '../../../src/protocol/bytes.ts'
+import type { Work } from '../../../src/protocol/transaction.ts'
+import { loadParts } from '../../../src/state/intents.ts'
+import { TRANSACTION_PREFIX } from '../../../src/state/row-keys.ts'
+import type { Row } from '../../../src/state/rows.ts'
+import { Records } from '../../../src/state/transaction-records.ts'
 import {
   add,
   create,

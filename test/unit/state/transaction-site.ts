@@ -1,11 +1,11 @@
 import { expect } from 'vitest'
-import { encodeBody } from '../../../src/state/entry-body.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { type Command, encodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import type { DataOperation } from '../../../src/protocol/key-operation.ts'
+import type { Check, TransactionOperation, Work } from '../../../src/protocol/transaction.ts'
+import { encodeBody } from '../../../src/state/log-entry.ts'
 import { loadSaved, NO_ROWS } from '../../../src/state/meta.ts'
 import { type Answer, StateMachine } from '../../../src/state/state-machine.ts'
-import { utf8, utf8Text } from '../../../src/wire/bytes.ts'
-import { type Command, encodeCommand, type Operation } from '../../../src/wire/command.ts'
-import type { DataOperation } from '../../../src/wire/data-operation.ts'
-import type { Check, TransactionOperation, Work } from '../../../src/wire/transaction.ts'
 import { MapTable } from './fixture.ts'
 
 export const [A, B, C] = ['a', 'b', 'c'].map((name) => name.repeat(32)) as [string, string, string]

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/wire/bytes.ts'
-import type { Work } from '../../../src/wire/transaction.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { Work } from '../../../src/protocol/transaction.ts'
 import {
   A,
   ABORT,

@@ -2,9 +2,9 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { afterAll, expect, test } from 'vitest'
+import type { DiskFault } from '../../../src/platform/disk.ts'
 import { syncDirectoryNow, syncParentNow } from '../../../src/storage/directory-sync.ts'
 import { openFiles } from '../../../src/storage/files.ts'
-import type { DiskFault } from '../../../src/world/disk.ts'
 
 // Goal: a directory is synced where the system can, and only what means "not supported" is passed
 // over. /proc is a directory that Linux cannot sync.

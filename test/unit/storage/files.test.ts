@@ -2,12 +2,11 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { afterAll, expect, test } from 'vitest'
+import { type DiskFault, DiskFault as Fault } from '../../../src/platform/disk.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { openFiles } from '../../../src/storage/files.ts'
-import { openLevel } from '../../../src/storage/level.ts'
-import { Overlay } from '../../../src/storage/overlay.ts'
-import { utf8, utf8Text } from '../../../src/wire/bytes.ts'
-import type { DiskFault } from '../../../src/world/disk.ts'
-import { DiskFault as Fault } from '../../../src/world/disk.ts'
+import { openLevel } from '../../../src/storage/leveldb.ts'
+import { Overlay } from '../../../src/storage/write-back-cache.ts'
 
 const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-files-'))
 afterAll(() => fs.rmSync(root, { recursive: true }))

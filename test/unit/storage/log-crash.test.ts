@@ -1,9 +1,8 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { checksum } from '../../../src/storage/checksum.ts'
-import { LogCorrupt } from '../../../src/storage/log-corrupt.ts'
-import { RECORD_VERSION, RecordReader } from '../../../src/storage/records.ts'
-import { segmentName } from '../../../src/storage/recovery.ts'
+import { LogCorrupt } from '../../../src/storage/errors.ts'
+import { checksum, RECORD_VERSION, RecordReader } from '../../../src/storage/log-records.ts'
+import { segmentName } from '../../../src/storage/log-recovery.ts'
 import { entries, LogHarness, markAt } from './log-harness.ts'
 import { type ModelState, type Operation, perform, shown, shownOf } from './log-model.ts'
 

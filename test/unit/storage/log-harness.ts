@@ -1,10 +1,9 @@
+import type { DiskFault } from '../../../src/platform/disk.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import type { Entry, SnapshotMark } from '../../../src/raft/types.ts'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
 import { type Life, World } from '../../../src/simulation/world.ts'
-import type { NodeLog } from '../../../src/storage/log-types.ts'
-import { openLog } from '../../../src/storage/segmented-log.ts'
-import { utf8, utf8Text } from '../../../src/wire/bytes.ts'
-import type { DiskFault } from '../../../src/world/disk.ts'
+import { type NodeLog, openLog } from '../../../src/storage/log.ts'
 
 /** A log on a simulated disk that can lose its power. */
 export class LogHarness {

@@ -1,7 +1,7 @@
+import { utf8 } from '../../../src/protocol/bytes.ts'
 import { encodeConfiguration } from '../../../src/raft/codec.ts'
 import type { EntryKind } from '../../../src/raft/types.ts'
-import type { NodeLog } from '../../../src/storage/log-types.ts'
-import { utf8 } from '../../../src/wire/bytes.ts'
+import type { NodeLog } from '../../../src/storage/log.ts'
 import { markAt } from './log-harness.ts'
 
 interface ModelEntry {

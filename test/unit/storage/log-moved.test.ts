@@ -1,10 +1,9 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { encodeConfiguration } from '../../../src/raft/codec.ts'
-import { checksum } from '../../../src/storage/checksum.ts'
-import { LogCorrupt } from '../../../src/storage/log-corrupt.ts'
-import { RecordKind, RecordReader } from '../../../src/storage/records.ts'
-import { segmentName } from '../../../src/storage/recovery.ts'
+import { LogCorrupt } from '../../../src/storage/errors.ts'
+import { checksum, RecordKind, RecordReader } from '../../../src/storage/log-records.ts'
+import { segmentName } from '../../../src/storage/log-recovery.ts'
 import { entries, entry, LogHarness, markAt, texts } from './log-harness.ts'
 import { shownOf } from './log-model.ts'
 

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { Receiver } from '../../../src/storage/overlay.ts'
+import type { Receiver } from '../../../src/storage/write-back-cache.ts'
 import { asEntries, OverlayHarness } from './overlay-harness.ts'
 
 type Content = Record<string, string>

@@ -1,8 +1,8 @@
+import type { DiskFault } from '../../../src/platform/disk.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { type Life, World } from '../../../src/simulation/world.ts'
-import { Overlay, type StateEntry } from '../../../src/storage/overlay.ts'
-import { utf8, utf8Text } from '../../../src/wire/bytes.ts'
-import type { DiskFault } from '../../../src/world/disk.ts'
+import { Overlay, type StateEntry } from '../../../src/storage/write-back-cache.ts'
 
 /** An overlay on a simulated store that can lose its power. */
 export class OverlayHarness {

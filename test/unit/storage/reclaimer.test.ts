@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
+import type { StateWrite } from '../../../src/platform/state-store.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { World } from '../../../src/simulation/world.ts'
-import { Reclaimer } from '../../../src/storage/reclaimer.ts'
-import { stateKey, statePrefix } from '../../../src/storage/state-keys.ts'
-import { utf8, utf8Text } from '../../../src/wire/bytes.ts'
-import type { StateWrite } from '../../../src/world/state-store.ts'
+import { Reclaimer } from '../../../src/storage/store-cleanup.ts'
+import { stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
 
 // Goal: on a low disk the store is asked for the room of what was deleted, and else never.
 

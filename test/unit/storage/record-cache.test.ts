@@ -1,8 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { RecordCache } from '../../../src/storage/record-cache.ts'
-import { RecordMap, type Slot } from '../../../src/storage/record-map.ts'
-import { utf8 } from '../../../src/wire/bytes.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { RecordCache, RecordMap, type Slot } from '../../../src/storage/record-cache.ts'
 
 const BYTES_MAX = 2_500
 

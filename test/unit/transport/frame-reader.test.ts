@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { FrameReader } from '../../../src/transport/frame-reader.ts'
-import { Malformed } from '../../../src/wire/bytes.ts'
+import { Malformed } from '../../../src/protocol/bytes.ts'
+import { FrameReader } from '../../../src/transport/frame-stream.ts'
 
 function framed(...frames: readonly Uint8Array[]): Buffer {
   return Buffer.concat(

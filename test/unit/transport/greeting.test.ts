@@ -1,7 +1,11 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { decodeGreeting, encodeHello, encodeRefused } from '../../../src/transport/greeting.ts'
-import { Malformed, utf8 } from '../../../src/wire/bytes.ts'
+import { Malformed, utf8 } from '../../../src/protocol/bytes.ts'
+import {
+  decodeGreeting,
+  encodeHello,
+  encodeRefused
+} from '../../../src/transport/link-handshake.ts'
 
 const INSTANCE = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 0xff)
 

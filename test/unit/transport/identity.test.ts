@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { generateIdentity, peerIdOf } from '../../../src/transport/identity.ts'
+import { generateIdentity, peerIdOf } from '../../../src/transport/libp2p-host.ts'
 
 test('an identity has one name, and no two have the same', async () => {
   const [first, second] = [await generateIdentity(), await generateIdentity()]

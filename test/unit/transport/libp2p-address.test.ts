@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { isDialable } from '../../../src/transport/libp2p-address.ts'
+import { isDialable } from '../../../src/transport/libp2p-host.ts'
 
 // Goal: what can be dialled passes, what cannot is told before anything waits for it.
 

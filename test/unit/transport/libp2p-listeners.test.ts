@@ -1,6 +1,6 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { expect, test } from 'vitest'
-import { Listeners } from '../../../src/transport/libp2p-listeners.ts'
+import { Listeners } from '../../../src/transport/libp2p-tcp.ts'
 
 async function addressesOf(
   listeners: Readonly<Record<string, readonly string[]>>

@@ -1,0 +1,238 @@
+import { type ClusterStatus, clusterStatus } from '../../http/cluster-status.ts'
+import type { ClusterView } from '../../protocol/cluster-map.ts'
+import { viewOf } from '../connection.ts'
+import { type Answer, type ClientCall, EXIT } from '../result.ts'
+import { table } from '../table.ts'
+
+/** `keymesh status`. */
+export async function status({ connection, signal }: ClientCall): Promise<Answer> {
+  return summarized(summaryOf(statusOf(await viewOf(connection, signal))))
+}
+
+/** A partition without a leader is a no: some keys cannot be had. */
+export function summarized(summary: Summary): Answer {
+  return {
+    json: () => summary,
+    plain: () => lines(summary).join('\n'),
+    exitCode: summary.state === 'unavailable' ? EXIT.no : EXIT.done
+  }
+}
+
+function lines(summary: Summary): readonly string[] {
+  const { state, clusterId, epoch, replicas, nodes, partitions, moves } = summary
+  const { clusterVersion, upgradeTo } = summary
+  const name = shortNames([...nodes.down, ...nodes.withoutRoom])
+  const listed = (what: string, ids: readonly string[]): string =>
+    ids.length === 0 ? '' : `; ${what}: ${ids.map(name).join(', ')}`
+  const ill = listed('down', nodes.down) + listed('without room', nodes.withoutRoom)
+  const few =
+    nodes.total < replicas
+      ? `; ${counted(nodes.total, 'node holds', 'nodes hold')} ${nodes.total}`
+      : ''
+  return [
+    `${state}: ${reasons(summary).join('; ')}`,
+    `cluster     ${clusterId}, epoch ${epoch}`,
+    `nodes       ${nodes.up} of ${nodes.total} up${ill}`,
+    `partitions  ${partitions.withLeader} of ${partitions.total} have a leader`,
+    `replicas    ${replicas} wanted of each partition${few}`,
+    ...(upgradeTo === undefined
+      ? []
+      : [`version     ${clusterVersion}; all nodes know ${upgradeTo}: keymesh cluster upgrade`]),
+    ...(moves.running + moves.waiting === 0
+      ? []
+      : [`moves       ${moves.running} under way, ${moves.waiting} waiting`])
+  ]
+}
+
+function reasons({ nodes, partitions, system }: Summary): readonly string[] {
+  const { withoutLeader, degraded } = partitions
+  const found: string[] = []
+  if (withoutLeader.length > 0) {
+    found.push(`${counted(withoutLeader.length, 'partition has', 'partitions have')} no leader`)
+  }
+  if (nodes.down.length > 0)
+    found.push(`${counted(nodes.down.length, 'node is', 'nodes are')} down`)
+  if (nodes.withoutRoom.length > 0) {
+    found.push(`${counted(nodes.withoutRoom.length, 'disk is', 'disks are')} almost full`)
+  }
+  if (degraded > 0) {
+    found.push(
+      `${counted(degraded, 'partition has', 'partitions have')} fewer replicas than wanted`
+    )
+  }
+  if (system !== 'serving') found.push(`the system group is ${system}`)
+  return found.length > 0 ? found : ['all nodes are up, all partitions have a leader']
+}
+
+function counted(n: number, one: string, many: string): string {
+  return `${n} ${n === 1 ? one : many}`
+}
+
+type Partition = ClusterStatus['partitions'][number]
+
+/** `keymesh cluster nodes`. */
+export async function nodes({ connection, signal }: ClientCall): Promise<Answer> {
+  return listNodes(statusOf(await viewOf(connection, signal)))
+}
+
+/** `keymesh cluster partitions`. */
+export async function partitions({ connection, signal }: ClientCall): Promise<Answer> {
+  return listPartitions(statusOf(await viewOf(connection, signal)))
+}
+
+export function listNodes(status: ClusterStatus): Answer {
+  const name = namesIn(status)
+  return {
+    json: () => ({ nodes: status.nodes }),
+    plain: () =>
+      table(
+        [
+          { head: 'NODE', of: ({ id }) => name(id) },
+          { head: 'STATE', of: ({ state }) => state },
+          { head: 'DISK', of: ({ disk }) => disk },
+          { head: 'ZONE', of: ({ zone }) => zone },
+          { head: 'LEADS', of: ({ leads }) => leads },
+          { head: 'REPLICAS', of: ({ replicas }) => replicas },
+          { head: 'HTTP', of: ({ http }) => http },
+          { head: 'ADDRESS', of: ({ addresses }) => addresses.map(withoutId).join('\n') },
+          { head: 'VERSION', of: ({ version }) => version ?? '' }
+        ],
+        status.nodes.filter(({ state }) => state !== 'removed')
+      ),
+    exitCode: EXIT.done
+  }
+}
+
+export function listPartitions(status: ClusterStatus): Answer {
+  const name = namesIn(status)
+  const states = new Map(status.nodes.map(({ id, state }) => [id, state]))
+  const replicasOf = ({ replicas, moving }: Partition): string => {
+    const shown = replicas.map(({ node, voter }) => {
+      const state = states.get(node) ?? 'gone'
+      const notes = [
+        ...(state === 'up' ? [] : [state]),
+        ...(voter ? [] : ['learner']),
+        ...(moving === undefined || moving.to.includes(node) ? [] : ['leaving'])
+      ]
+      return notes.length === 0 ? name(node) : `${name(node)} (${notes.join(', ')})`
+    })
+    return shown.join(' ')
+  }
+  return {
+    json: () => ({ partitions: status.partitions }),
+    plain: () =>
+      table(
+        [
+          { head: 'PARTITION', of: ({ partition }) => partition },
+          { head: 'STATE', of: ({ state }) => state },
+          { head: 'LEADER', of: ({ leader }) => (leader === null ? '' : name(leader)) },
+          { head: 'REPLICAS', of: replicasOf }
+        ],
+        status.partitions
+      ),
+    exitCode: EXIT.done
+  }
+}
+
+/** The id has its own column. */
+function withoutId(address: string): string {
+  return address.replace(/\/p2p\/[^/]+$/, '')
+}
+
+/**
+ * - `healthy`: every node is up and has room, every partition has a leader and all the replicas it
+ *   can have.
+ * - `degraded`: every partition has a leader; the loss of more may change that.
+ * - `unavailable`: some keys can be neither read nor written.
+ */
+export type Health = 'healthy' | 'degraded' | 'unavailable'
+
+/** What `keymesh status` tells. */
+export interface Summary {
+  readonly state: Health
+  readonly clusterId: string
+  readonly epoch: number
+  /** Wanted of each partition. */
+  readonly replicas: number
+  /** Formats of this version may be used. */
+  readonly clusterVersion: number
+  /** What `keymesh cluster upgrade` would set; absent: not all nodes know a newer version. */
+  readonly upgradeTo?: number
+  readonly nodes: {
+    readonly total: number
+    readonly up: number
+    readonly down: readonly string[]
+    /** Of these the disk is low or full: they take no writes. */
+    readonly withoutRoom: readonly string[]
+  }
+  readonly partitions: {
+    readonly total: number
+    readonly withLeader: number
+    /** Fewer replicas than there should be. */
+    readonly degraded: number
+    readonly withoutLeader: readonly number[]
+  }
+  readonly moves: ClusterStatus['moves']
+  /** Of the group that knows the cluster. Without it keys are served, and nothing else changes. */
+  readonly system: ClusterStatus['system']['state']
+}
+
+/** The same as HTTP tells: who is down is as the node sees it that gave the view. */
+export function statusOf(view: ClusterView): ClusterStatus {
+  const unreachable = new Set(view.unreachable)
+  return clusterStatus(view, (node) => !unreachable.has(node))
+}
+
+export function summaryOf(status: ClusterStatus): Summary {
+  const { clusterId, epoch, settings, partitions, moves, system } = status
+  const nodes = status.nodes.filter(({ state }) => state !== 'removed')
+  const down = nodes.filter(({ state }) => state === 'down').map(({ id }) => id)
+  const withoutRoom = nodes.filter(({ disk }) => disk !== 'ok').map(({ id }) => id)
+  const withoutLeader = partitions
+    .filter(({ leader }) => leader === null)
+    .map(({ partition }) => partition)
+  const degraded = partitions.filter(({ state }) => state === 'degraded').length
+  const ills = down.length + withoutRoom.length + degraded
+  const whole = ills === 0 && system.state === 'serving'
+  return {
+    state: withoutLeader.length > 0 ? 'unavailable' : whole ? 'healthy' : 'degraded',
+    clusterId,
+    epoch,
+    replicas: settings.replicas,
+    clusterVersion: settings.clusterVersion,
+    ...(status.upgradeTo === undefined ? {} : { upgradeTo: status.upgradeTo }),
+    nodes: {
+      total: nodes.length,
+      up: nodes.filter(({ state }) => state === 'up').length,
+      down,
+      withoutRoom
+    },
+    partitions: {
+      total: partitions.length,
+      withLeader: partitions.length - withoutLeader.length,
+      degraded,
+      withoutLeader
+    },
+    moves,
+    system: system.state
+  }
+}
+
+const NAME_LENGTH = 8
+
+/**
+ * The ends of ids, long enough to tell them apart: how they begin is the same for all. An id that
+ * is not of these is as it is.
+ */
+export function shortNames(ids: Iterable<string>): (id: string) => string {
+  const all = [...new Set(ids)]
+  let length = NAME_LENGTH
+  while (new Set(all.map((id) => id.slice(-length))).size < all.length) length++
+  return (id) => id.slice(-length)
+}
+
+/** Of the nodes, and of members that are no nodes any more. */
+export function namesIn({ nodes, partitions }: ClusterStatus): (id: string) => string {
+  const members = partitions.flatMap((partition) => partition.replicas.map(({ node }) => node))
+  return shortNames([...nodes.map(({ id }) => id), ...members])
+}

@@ -1,0 +1,163 @@
+import process from 'node:process'
+import type { LogLevel } from '../../platform/logger.ts'
+import type { NodeOptions } from '../../server/options.ts'
+import { type RunningNode, startNode } from '../../server/start-node.ts'
+import { StoreLocked } from '../../storage/errors.ts'
+import { linesTo } from '../log-sink.ts'
+import { say } from '../output.ts'
+import { escaped } from '../table.ts'
+import { type DevNode, type DevProcess, logOf, seedsOf, startArguments } from './dev-process.ts'
+import { killLine, tryLines } from './next-steps.ts'
+import { end, start } from './start.ts'
+
+/** A start that takes longer says what it waits for. */
+const SLOW_START_MS = 5_000
+/** With fewer nodes there is no majority without one of them. */
+const SURVIVORS_MIN = 3
+const REPLICATED_POLL_MS = 200
+
+export interface DevOptions {
+  readonly nodes: readonly DevNode[]
+  /** All but the first, not told to begin yet. */
+  readonly others: readonly DevProcess[]
+  readonly logLevel: LogLevel
+  /** For programs: what it says is JSON. */
+  readonly json: boolean
+}
+
+/** Runs the first of `nodes` in this process, and the cluster, until a signal ends it. */
+export async function runDev({ nodes, others, logLevel, json }: DevOptions): Promise<void> {
+  const { data, listen, http } = nodes[0] as DevNode
+  const seeds = seedsOf(nodes, 1)
+  const cluster = new DevCluster(nodes, others, json)
+  await start({
+    readNode: () => ({ data, listen, http, seeds, bootstrap: true, expect: nodes.length }),
+    logLevel,
+    timeoutMs: 0,
+    json,
+    open: (options) => cluster.open(options),
+    sayReady: (first) => {
+      linesTo(1).write(json ? cluster.json(first) : cluster.text(first))
+      if (!json && nodes.length >= SURVIVORS_MIN) cluster.tellFailover(first)
+    }
+  })
+}
+
+class DevCluster {
+  readonly #nodes: readonly DevNode[]
+  readonly #others: readonly DevProcess[]
+  readonly #json: boolean
+  #isStopping = false
+
+  constructor(nodes: readonly DevNode[], others: readonly DevProcess[], json: boolean) {
+    this.#nodes = nodes
+    this.#others = others
+    this.#json = json
+  }
+
+  /** Starts the first node, then the others; the result stands for all of them. */
+  async open(options: NodeOptions): Promise<RunningNode> {
+    const first = await this.#openFirst(options)
+    const others = this.#others.map((other) => {
+      void other.ended.then((reason) => this.#onEnd(first, other, reason))
+      return other.begin()
+    })
+    const slow = setTimeout(() => {
+      say(`not ready yet: ${first.machine.unready.join(', ')}`)
+    }, SLOW_START_MS)
+    const ready = Promise.all([first.ready, ...others]).finally(() => clearTimeout(slow))
+    return {
+      ...first,
+      ready: ready.then(() => {}),
+      stop: async () => {
+        this.#isStopping = true
+        await Promise.all([first.stop(), ...this.#others.map((other) => other.stop())])
+      }
+    }
+  }
+
+  async #openFirst(options: NodeOptions): Promise<RunningNode> {
+    try {
+      return await startNode(options, 0)
+    } catch (cause) {
+      if (!(cause instanceof StoreLocked)) throw cause
+      const advice = 'use that one, end it, or give another --data'
+      throw new StoreLocked(`keymesh runs on ${options.data} already: ${advice}`, { cause })
+    }
+  }
+
+  /** What a program needs to use it. */
+  json(first: RunningNode): string {
+    const nodes = this.#nodes.map((node) => {
+      const { number, data, listen } = node
+      return { number, pid: this.#pidOf(node), http: httpOf(node, first), p2p: listen, data }
+    })
+    const { http = null } = nodes[0] ?? {}
+    const { data } = this.#nodes[0] as DevNode
+    return `${JSON.stringify({ http, seeds: seedsOf(this.#nodes), data, nodes })}\n`
+  }
+
+  /** What a person can do with it. */
+  text(first: RunningNode): string {
+    const { data } = this.#nodes[0] as DevNode
+    const count = this.#nodes.length
+    const [what, all] = count === 1 ? ['One node serves', 'it'] : [`${count} nodes serve`, 'them']
+    const use = tryLines({ http: first.http?.origin, seeds: seedsOf(this.#nodes) })
+    const more = count === 1 ? '' : `\n${this.#rows(first)}`
+    return `${what}; Ctrl-C stops ${all}. The data stays in ${escaped(data)}\n${use}${more}`
+  }
+
+  /** Says how to end a node, as soon as the others have all data: new nodes get it one by one. */
+  tellFailover(first: RunningNode): void {
+    if (this.#isStopping) return
+    if (!isReplicated(first)) {
+      setTimeout(() => this.tellFailover(first), REPLICATED_POLL_MS)
+      return
+    }
+    const last = this.#nodes.at(-1) as DevNode
+    const line = killLine(this.#pidOf(last))
+    linesTo(1).write(`\nAll data is on several nodes. Kill one, and the others go on:\n  ${line}\n`)
+  }
+
+  #rows(first: RunningNode): string {
+    const rows = this.#nodes.map((node) => {
+      const log = node.number === 1 ? 'here' : escaped(logOf(node))
+      const url = httpOf(node, first) ?? node.listen
+      return `  node ${node.number}   ${url}   pid ${this.#pidOf(node)}   log ${log}\n`
+    })
+    return rows.join('')
+  }
+
+  #pidOf({ number }: DevNode): number {
+    return this.#others.find(({ node }) => node.number === number)?.pid ?? process.pid
+  }
+
+  #onEnd(first: RunningNode, { node, lastWords }: DevProcess, reason: number | string): void {
+    if (this.#isStopping) return
+    const cause = lastWords ?? `it ended with ${reason}`
+    // Without it there will be no cluster.
+    if (!first.machine.membership.isMember) {
+      end(new Error(`node ${node.number} did not start: ${cause}`), this.#json)
+    }
+    const again = startArguments(node, this.#nodes).map(quoted).join(' ')
+    const goOn = this.#nodes.length >= SURVIVORS_MIN ? 'go on' : 'have no majority without it'
+    say(`node ${node.number} ended: ${cause}; the others ${goOn}`)
+    say(`to start it again: npx keymesh start ${again}`)
+  }
+}
+
+const quoted = (word: string): string => (/^[\w./:-]+$/.test(word) ? word : `'${word}'`)
+
+function isReplicated({ machine }: RunningNode): boolean {
+  const view = machine.view()
+  if (view === undefined || view.moving.length > 0 || view.waiting > 0) return false
+  const { placements, settings } = view.map
+  const copies = Math.min(settings.replicas, SURVIVORS_MIN)
+  return placements.every(({ members }) => members.length >= copies)
+}
+
+function httpOf({ number, http }: DevNode, first: RunningNode): string | null {
+  if (http === 'off') return null
+  // The port of the first may have been left to the system.
+  return number === 1 ? (first.http?.origin ?? null) : `http://${http}`
+}

@@ -1,0 +1,69 @@
+import process from 'node:process'
+import type { NodeOptions } from '../../server/options.ts'
+import type { RunningNode } from '../../server/start-node.ts'
+
+const SEEDS_SHOWN = 3
+
+/** Where a client finds a cluster. */
+export interface ServedAt {
+  /** Undefined: no node has an HTTP API. */
+  readonly http: string | undefined
+  readonly seeds: readonly string[]
+}
+
+/**
+ * Commands that write and read over HTTP, and a program. Each line is whole when it is copied, and
+ * works in every shell: no comment, no quotes.
+ */
+export function tryLines({ http, seeds }: ServedAt): string {
+  // One that answers is enough; with three, two may be down.
+  const few = seeds.slice(0, SEEDS_SHOWN).map((seed) => `'${hostAndPort(seed)}'`)
+  const list = few.length === 1 ? few.join() : `[${few.join(', ')}]`
+  const curl =
+    http === undefined
+      ? ''
+      : `
+Write, then read:
+  curl -X PUT ${http}/v1/kv/greeting -d hello
+  curl ${http}/v1/kv/greeting
+`
+  return `${curl}
+From a program, such as hello.mjs:
+  import { connect } from 'keymesh'
+  const kv = await connect({ seeds: ${list} })
+  await kv.put('user:1', { name: 'Ada' }); console.log(await kv.get('user:1')); await kv.close()
+`
+}
+
+/** What to do next with a node of `keymesh start` that listens, for a terminal. */
+export function adviceFor({ machine }: RunningNode, options: NodeOptions): string {
+  const isWaiting = options.bootstrap !== undefined || (options.seeds ?? []).length > 0
+  if (machine.membership.isMember || isWaiting) return ''
+  return `
+This node belongs to no cluster. End it (Ctrl-C), and start it again with one of these:
+  keymesh start --bootstrap       forms a new cluster
+  keymesh start --seed ADDRESS    joins the cluster of the node at ADDRESS
+`
+}
+
+/** What to do next with a node of `keymesh start` that serves, for a terminal. */
+export function stepsFor({ http, p2p }: RunningNode, options: NodeOptions): string {
+  const seed = withoutId(p2p)
+  if (options.clusterKey === undefined && options.httpToken === undefined) {
+    return tryLines({ http: http?.origin, seeds: [seed] })
+  }
+  const key = options.clusterKey === undefined ? '' : ' --cluster-key-file FILE'
+  return `
+Look at the cluster:
+  keymesh status --seed ${seed}${key}
+`
+}
+
+const withoutId = (p2p: string): string => p2p.replace(/\/p2p\/.*$/, '')
+
+/** The short form, where there is one. */
+const hostAndPort = (address: string): string => address.replace(/^\/ip4\/([^/]+)\/tcp\//, '$1:')
+
+/** Ends a process at once, as a crash would. */
+export const killLine = (pid: number): string =>
+  process.platform === 'win32' ? `taskkill /F /PID ${pid}` : `kill -9 ${pid}`

@@ -1,0 +1,233 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import process from 'node:process'
+import type { StateStore } from '../../platform/state-store.ts'
+import { systemRandom } from '../../platform/system.ts'
+import { loadHash } from '../../protocol/partitioning.ts'
+import { checkDataDirectory, RECOVERED } from '../../server/data/data-directory.ts'
+import { type Recovery, recoverCluster } from '../../server/data/recovery.ts'
+import { closed } from '../../server/lifecycle.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { syncDirectoryNow } from '../../storage/directory-sync.ts'
+import { StoreLocked } from '../../storage/errors.ts'
+import { openFiles } from '../../storage/files.ts'
+import { openLevel } from '../../storage/leveldb.ts'
+
+/*
+ * What a recovery makes in a data directory, beside `log` and `state`:
+ *
+ *   recovery-XXXXXX     the new cluster while it is made; left by a process that was killed, it
+ *                       means nothing
+ *   recovered           the same once it is complete: it takes the place of what is there
+ *   before-recovery-N   `log` and `state` as they were
+ */
+const WORK = 'recovery-'
+const KEPT = 'before-recovery-'
+const REPORT = 'report.json'
+
+/** A new cluster beside the old data. */
+export interface Draft {
+  readonly recovery: Recovery
+  /**
+   * It takes the place of the old data. `report` is kept until it has, for whoever goes on if this
+   * process dies. Returns where the old data is.
+   */
+  accept(report: string): Promise<string>
+  /** Deletes it: the directory is as it was. */
+  discard(): Promise<void>
+}
+
+/** Makes a new cluster of what `data` holds, which stays as it is. Throws InvalidOptions. */
+export async function draftOf(data: string): Promise<Draft> {
+  checkData(data)
+  await loadHash()
+  const work = fs.mkdtempSync(path.join(data, WORK))
+  let lock: StateStore | undefined
+  const discard = async (): Promise<void> => {
+    if (lock !== undefined) await closed(lock)
+    fs.rmSync(work, { recursive: true, force: true })
+  }
+  try {
+    lock = await lockOf(path.join(data, 'state'), work, data)
+    for (const name of fs.readdirSync(data)) {
+      const left = path.join(data, name)
+      if (name.startsWith(WORK) && left !== work) fs.rmSync(left, { recursive: true, force: true })
+    }
+    copyState(path.join(data, 'state'), path.join(work, 'state'))
+    const recovery = await recovered(data, work)
+    return {
+      recovery,
+      accept: async (report) => {
+        fs.writeFileSync(path.join(work, REPORT), report)
+        giveToOwner(work, fs.statSync(path.join(data, 'log')))
+        syncAll(work)
+        move(work, path.join(data, RECOVERED))
+        return await finish(data, lock)
+      },
+      discard
+    }
+  } catch (error) {
+    await discard()
+    throw error
+  }
+}
+
+/** The report of a recovery that is complete and not in its place yet; undefined: none is. */
+export function interruptedIn(data: string): string | undefined {
+  const file = path.join(data, RECOVERED, REPORT)
+  return fs.existsSync(file) ? fs.readFileSync(file, 'utf8') : undefined
+}
+
+/** Puts what an interrupted recovery left in its place. Returns where the old data is. */
+export async function resume(data: string): Promise<string> {
+  const work = path.join(data, RECOVERED)
+  return await finish(data, await lockOf(path.join(work, 'old', 'state'), work, data))
+}
+
+/** Throws InvalidOptions unless it can hold what a recovery begins with. */
+function checkData(data: string): void {
+  const refuse = (why: string): never => {
+    throw new InvalidOptions(`data: ${why}`)
+  }
+  const directory = fs.statSync(data, { throwIfNoEntry: false })
+  if (directory?.isDirectory() !== true) refuse(`there is no directory ${data}`)
+  for (const name of ['log', 'state']) {
+    const part = path.join(data, name)
+    const found = fs.lstatSync(part, { throwIfNoEntry: false })
+    if (found === undefined)
+      refuse(`${data} is not the data directory of a node: it has no ${name}`)
+    else if (!found.isDirectory() || found.dev !== directory?.dev) {
+      refuse(
+        `${part} is a link or another file system: copy all of ${data} to one, and recover the copy`
+      )
+    }
+  }
+  checkDataDirectory(data)
+}
+
+/**
+ * Holds the lock of the state store in `state`, without opening the store: LevelDB would write to
+ * it. A store in `work` shares its lock file.
+ */
+async function lockOf(state: string, work: string, data: string): Promise<StateStore> {
+  const held = path.join(work, 'lock')
+  const file = path.join(held, 'LOCK')
+  const original = path.join(state, 'LOCK')
+  fs.mkdirSync(held, { recursive: true })
+  // A copy of a directory may lack it.
+  if (fs.existsSync(state) && !fs.existsSync(original)) fs.writeFileSync(original, '')
+  if (!fs.existsSync(file) && fs.existsSync(original)) link(original, file)
+  try {
+    return await openLevel(held)
+  } catch (error) {
+    if (!(error instanceof StoreLocked)) throw error
+    throw new InvalidOptions(`data: ${data} is in use: stop the node first`, { cause: error })
+  }
+}
+
+/** A hard link where the file system has them, else a symbolic one. */
+function link(original: string, name: string): void {
+  fs.rmSync(name, { force: true })
+  try {
+    fs.linkSync(original, name)
+  } catch {
+    fs.symlinkSync(path.resolve(original), name)
+  }
+}
+
+/** LevelDB never changes a table: the copy shares them, and takes little room and time. */
+function copyState(from: string, to: string): void {
+  fs.mkdirSync(to)
+  for (const name of fs.readdirSync(from)) {
+    if (name === 'LOCK' || name.startsWith('LOG')) continue
+    const [original, copy] = [path.join(from, name), path.join(to, name)]
+    if (!/\.(ldb|sst)$/.test(name)) fs.copyFileSync(original, copy)
+    else {
+      try {
+        fs.linkSync(original, copy)
+      } catch {
+        fs.copyFileSync(original, copy)
+      }
+    }
+  }
+}
+
+async function recovered(data: string, work: string): Promise<Recovery> {
+  const store = await openLevel(path.join(work, 'state'))
+  try {
+    const disk = openFiles(path.join(data, 'log'))
+    const target = openFiles(path.join(work, 'log'))
+    const result = await new Promise<Recovery | Error>((resolve) => {
+      recoverCluster({ disk, store, target, random: systemRandom() }, resolve)
+    })
+    if (result instanceof Error) throw result
+    return result
+  } catch (error) {
+    await closed(store)
+    throw error
+  }
+}
+
+/**
+ * Each step can be done again after a crash. Between the first and the last the directory has no
+ * log, so no node starts on half of it.
+ */
+async function finish(data: string, lock: StateStore | undefined): Promise<string> {
+  const from = path.join(data, RECOVERED)
+  const old = path.join(from, 'old')
+  const [log, state] = ['log', 'state'] as const
+  if (!fs.existsSync(old)) fs.mkdirSync(old)
+  const isThere = (...names: readonly string[]): boolean => fs.existsSync(path.join(...names))
+  if (isThere(from, log)) {
+    if (isThere(data, log)) move(path.join(data, log), path.join(old, log))
+    if (isThere(from, state)) {
+      if (isThere(data, state)) move(path.join(data, state), path.join(old, state))
+      move(path.join(from, state), path.join(data, state))
+    }
+    move(path.join(from, log), path.join(data, log))
+  }
+  let number = 1
+  while (isThere(data, KEPT + number)) number++
+  const kept = path.join(data, KEPT + number)
+  if (isThere(old, log)) move(old, kept)
+  if (lock !== undefined) await closed(lock)
+  fs.rmSync(from, { recursive: true, force: true })
+  return kept
+}
+
+function move(from: string, to: string): void {
+  fs.renameSync(from, to)
+  for (const directory of new Set([path.dirname(from), path.dirname(to)])) {
+    syncDirectoryNow(directory)
+  }
+}
+
+function sync(file: string): void {
+  const fd = fs.openSync(file, 'r')
+  try {
+    fs.fsyncSync(fd)
+  } finally {
+    fs.closeSync(fd)
+  }
+}
+
+function syncAll(directory: string): void {
+  for (const entry of fs.readdirSync(directory, { withFileTypes: true })) {
+    const file = path.join(directory, entry.name)
+    if (entry.isDirectory()) syncAll(file)
+    // To close any descriptor of the lock file gives the lock up.
+    else if (entry.name !== 'LOCK') sync(file)
+  }
+  syncDirectoryNow(directory)
+}
+
+/** Whoever is root here need not be when the node starts. */
+function giveToOwner(directory: string, { uid, gid }: fs.Stats): void {
+  if (process.getuid?.() !== 0 || uid === 0) return
+  fs.chownSync(directory, uid, gid)
+  for (const entry of fs.readdirSync(directory, { withFileTypes: true })) {
+    const file = path.join(directory, entry.name)
+    if (entry.isDirectory()) giveToOwner(file, { uid, gid } as fs.Stats)
+    else fs.lchownSync(file, uid, gid)
+  }
+}

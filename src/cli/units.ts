@@ -1,0 +1,83 @@
+// Times and sizes as people write them.
+
+const TIMES = [
+  ['d', 86_400_000],
+  ['h', 3_600_000],
+  ['m', 60_000],
+  ['s', 1_000]
+] as const
+
+const SIZES = [
+  ['GiB', 1024 ** 3],
+  ['MiB', 1024 ** 2],
+  ['KiB', 1024]
+] as const
+
+/** By the letter before `iB` or `B`. */
+const POWERS = ['', 'k', 'm', 'g', 't']
+
+/**
+ * Bytes of a text such as `64KiB`, `1.5GiB` or `32MB`, which is 32,000,000; undefined if it is
+ * none. `32M` is none: to some it means 32MB, to others 32MiB.
+ */
+export function sizeBytes(text: string): number | undefined {
+  const [, digits, letter = '', binary] =
+    /^(\d{1,15}(?:\.\d{1,6})?)\s*([kmgt]?)(i?)b$/i.exec(text.trim()) ?? []
+  if (digits === undefined || (letter === '' && binary !== '')) return undefined
+  const each = (binary === '' ? 1_000 : 1_024) ** POWERS.indexOf(letter.toLowerCase())
+  const size = Number(digits) * each
+  return Number.isSafeInteger(size) ? size : undefined
+}
+
+/** As sizeBytes reads it, where that is exact; else bytes. */
+export function sizeText(bytes: number): string {
+  return exact(bytes, SIZES) ?? `${bytes} bytes`
+}
+
+/** As durationMs reads it. */
+export function timeText(ms: number): string {
+  return exact(ms, TIMES) ?? `${ms}ms`
+}
+
+/** For people who watch: two digits say enough. */
+export function aboutSize(bytes: number): string {
+  const [unit, size] = SIZES.find(([, each]) => bytes >= each) ?? ['KiB', 1024]
+  const count = bytes / size
+  return `${count < 10 ? count.toFixed(1) : Math.round(count)} ${unit}`
+}
+
+/** Likewise. */
+export function aboutTime(ms: number): string {
+  const [unit, size] = TIMES.find(([, each]) => ms >= 2 * each) ?? ['s', 1_000]
+  return `${Math.max(1, Math.round(ms / size))}${unit}`
+}
+
+function exact(
+  amount: number,
+  units: readonly (readonly [name: string, size: number])[]
+): string | undefined {
+  const unit = units.find(([, size]) => amount >= size && amount % size === 0)
+  return unit && `${amount / unit[1]}${unit[0]}`
+}
+
+const UNIT_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const
+
+const PART = /(\d{1,12}(?:\.\d{1,6})?)\s*(ms|s|m|h|d)\s*/y
+
+/**
+ * Milliseconds of a text such as `500ms`, `1.5h` or `1h30m`, the largest unit first; undefined if
+ * it is none. A number without a unit is none: to some it means seconds, to others ms.
+ */
+export function durationMs(text: string): number | undefined {
+  let ms = 0
+  let last = Number.POSITIVE_INFINITY
+  PART.lastIndex = 0
+  for (let at = 0; at < text.length; at = PART.lastIndex) {
+    const [, digits, unit] = PART.exec(text) ?? []
+    const unitMs = UNIT_MS[unit as keyof typeof UNIT_MS] ?? last
+    if (unitMs >= last) return undefined
+    ms += Number(digits) * unitMs
+    last = unitMs
+  }
+  return text !== '' && Number.isSafeInteger(ms) ? ms : undefined
+}

@@ -1,0 +1,182 @@
+import type { Holding } from '../operations/lock-manager.ts'
+import { LOST, type WantedLock } from '../operations/lock-renewal.ts'
+import { distinct } from '../operations/transaction-steps.ts'
+import { compareBytes, utf8 } from '../protocol/bytes.ts'
+import { errorOf, type Failure, invalid, KeyMeshError } from '../protocol/errors.ts'
+import {
+  LOCK_OWNER_BYTES_MAX,
+  LOCK_TTL_MS_MAX,
+  LOCK_TTL_MS_MIN,
+  LOCK_WAIT_MS_MAX
+} from '../protocol/limits.ts'
+import type { LockCheck } from '../protocol/transaction.ts'
+import type { Fence, Key, KeyMesh, Lock, LockOptions } from './api.ts'
+import { checkInteger, checkNames, checkSignal, checkTimeout, keyPart } from './arguments.ts'
+
+/** A handle of a lock. Several may stand for the same one: it is held until all are released. */
+export class HeldLock implements Lock {
+  readonly key: Key
+  readonly token: number
+  readonly #holding: Holding
+  #isLeft = false
+  #released: Promise<void> | undefined
+
+  /** `key` as its caller calls it; nobody changes it any more. */
+  constructor(key: Key, holding: Holding) {
+    this.key = key
+    this.token = holding.grant.token
+    this.#holding = holding
+    holding.enter()
+  }
+
+  /** The key with the prefix of its namespace. */
+  get whole(): Uint8Array {
+    return this.#holding.grant.key
+  }
+
+  get signal(): AbortSignal {
+    return this.#holding.signal
+  }
+
+  /** Another handle of the same lock. Throws lock_lost. */
+  again(): HeldLock {
+    if (!this.#isLeft && this.#holding.isHeld) return new HeldLock(this.key, this.#holding)
+    throw errorOf(LOST)
+  }
+
+  release(): Promise<void> {
+    if (this.#released !== undefined) return this.#released
+    let isOpen = false
+    const released = new Promise<void>((resolve, reject) => {
+      const done = (failed: Failure | undefined): void => {
+        // Without an answer it may be asked for once more; that can be known at once.
+        isOpen = failed !== undefined && failed.code !== 'lock_lost'
+        if (isOpen) this.#released = undefined
+        if (failed === undefined) resolve()
+        else reject(errorOf(failed))
+      }
+      if (this.#isLeft) this.#holding.release(done)
+      else {
+        this.#isLeft = true
+        this.#holding.leave(done)
+      }
+    })
+    if (!isOpen) this.#released = released
+    return released
+  }
+
+  /** Never rejects: of a loss the signal tells, and what has no answer ends with its ttl. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.release().then(undefined, (error: unknown) => {
+      if (!(error instanceof KeyMeshError)) throw error
+    })
+  }
+}
+
+export const LOCK_TTL_MS_DEFAULT = 10_000
+export const LOCK_WAIT_MS_DEFAULT = 5_000
+
+/** What a caller may say about a lock, checked. */
+export interface CheckedLock {
+  readonly signal: AbortSignal | undefined
+  readonly timeout: number | undefined
+  readonly wanted: Omit<WantedLock, 'key'>
+  readonly within: HeldLock | undefined
+}
+
+const OF_CALLS = ['signal', 'timeout', 'within']
+const OF_LOCKS = ['ttl', 'wait', 'shared', 'owner']
+
+/** Throws invalid_argument. */
+export function checkLock(options: LockOptions = {}): CheckedLock {
+  checkNames(options, [...OF_LOCKS, ...OF_CALLS])
+  const { ttl, wait, shared = false, owner = '', within } = options
+  if (typeof shared !== 'boolean') throw invalid('shared is true or false')
+  const ttlMs = checkInteger(ttl, 'ttl', LOCK_TTL_MS_MIN, LOCK_TTL_MS_MAX) ?? LOCK_TTL_MS_DEFAULT
+  return {
+    signal: checkSignal(options.signal),
+    timeout: checkTimeout(options.timeout),
+    wanted: { guard: false, shared, ttlMs, waitMs: checkWait(wait), owner: checkOwner(owner) },
+    within: 'within' in options ? checkWithin(options, within) : undefined
+  }
+}
+
+function checkWait(wait: unknown): number {
+  if (wait === Number.POSITIVE_INFINITY) return wait
+  return checkInteger(wait, 'wait', 0, LOCK_WAIT_MS_MAX) ?? LOCK_WAIT_MS_DEFAULT
+}
+
+function checkOwner(owner: unknown): string {
+  const isText = typeof owner === 'string' && owner.isWellFormed()
+  if (isText && utf8(owner).length <= LOCK_OWNER_BYTES_MAX) return owner
+  throw invalid(`owner is text of at most ${LOCK_OWNER_BYTES_MAX} bytes of UTF-8`)
+}
+
+/** A lock taken anew would be waited for in vain: so what is no lock must not be passed over. */
+function checkWithin(options: LockOptions, within: unknown): HeldLock {
+  if (!(within instanceof HeldLock)) throw invalid('within wants a lock that is held')
+  const other = OF_LOCKS.find((name) => name in options)
+  if (other === undefined) return within
+  throw invalid(`${other} does not go with within: the lock is held as it is`)
+}
+
+/**
+ * What a fence asks for. A lock knows its whole key, whichever view it was taken through; what only
+ * looks like one is named as the keys of this view are.
+ */
+export function lockCheck(scope: { whole(key: Key): Uint8Array }, fence: Fence): LockCheck {
+  const key = fence instanceof HeldLock ? fence.whole : scope.whole(fence.key)
+  return { type: 'lock', key, guard: false, token: fence.token }
+}
+
+/** Locks of several keys, held together. Disposing releases them. */
+export interface Locks extends AsyncDisposable {
+  /** One for each key, in byte order of the keys. */
+  readonly all: readonly Lock[]
+  /** Aborted when any of them is lost. */
+  readonly signal: AbortSignal
+  release(): Promise<void>
+}
+
+/**
+ * Locks several keys, one after another in byte order: callers who do so never wait for each other
+ * in a circle. `wait` is for each of them. If one cannot be had those before it are given back.
+ */
+export async function lockAll(
+  kv: KeyMesh,
+  keys: readonly Key[],
+  options?: Omit<LockOptions, 'within'>
+): Promise<Locks> {
+  if (!Array.isArray(keys) || keys.length === 0) throw invalid('keys want an array of one or more')
+  const sorted = distinct(keys.map((key: Key) => new Uint8Array(keyPart(key)))).toSorted(
+    compareBytes
+  )
+  const all: Lock[] = []
+  try {
+    for (const key of sorted) all.push(await kv.lock(key, options))
+  } catch (error) {
+    for (const lock of all) await lock[Symbol.asyncDispose]()
+    throw error
+  }
+  return new HeldLocks(all)
+}
+
+class HeldLocks implements Locks {
+  readonly all: readonly Lock[]
+  readonly signal: AbortSignal
+
+  constructor(all: readonly Lock[]) {
+    this.all = all
+    this.signal = AbortSignal.any(all.map(({ signal }) => signal))
+  }
+
+  /** All of them are given back, whatever becomes of one. */
+  async release(): Promise<void> {
+    const ends = await Promise.allSettled(this.all.map((lock) => lock.release()))
+    for (const end of ends) if (end.status === 'rejected') throw end.reason
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all(this.all.map((lock) => lock[Symbol.asyncDispose]()))
+  }
+}

@@ -1,0 +1,265 @@
+import type { ServerResponse } from 'node:http'
+import { type IntervalHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
+import type { FastifyInstance, FastifyReply } from 'fastify'
+import { collectDefaultMetrics, Registry } from 'prom-client'
+import type { Logger } from '../platform/logger.ts'
+import { gauge, type Histogram, labelled, type Metric, Tally } from '../platform/metrics.ts'
+import { realClock } from '../platform/system.ts'
+import { CODES, type Code } from '../protocol/errors.ts'
+import { problemsOf } from './api/openapi.ts'
+import { API, type CallName } from './api/table.ts'
+import type { ApiCall } from './api/types.ts'
+import type { Calls } from './backend.ts'
+import { internalPath } from './request.ts'
+import { beginTrace } from './tracing.ts'
+
+/** How a request ended whose caller hung up before its answer had left: what nginx calls it. */
+const HUNG_UP = '499'
+
+/** With which code a request failed, for as long as its answer is under way. */
+const failures = new WeakMap<ServerResponse, string>()
+
+/** Has metrics and logs show with which code `response` says that its request failed. */
+export function noteFailure(response: ServerResponse, code: string): void {
+  failures.set(response, code)
+}
+
+/** Counts what callers of one HTTP API ask for, and how it ends. */
+export class HttpWatch {
+  /** Kinds are paths as Fastify knows them, ends the status and maybe a code behind it. */
+  readonly tally = new Tally()
+  /** Requests whose answer has not left. */
+  inside = 0
+  readonly #verbose: boolean
+
+  constructor(logger: Logger) {
+    this.#verbose = logger.isEnabled?.('debug') ?? false
+    // A rate sees nothing of a series that begins with the event, and so misses the first burst.
+    for (const name of Object.keys(API) as CallName[]) {
+      this.tally.expect(internalPath(name), endsOf(API[name]))
+    }
+    this.tally.expect('/', [endWith('unknown_route')])
+  }
+
+  /** Call it before any other hook is added: what waits there counts, too. */
+  watch(app: FastifyInstance): void {
+    app.addHook('onRequest', (request, reply, next) => {
+      const began = realClock.monotonic()
+      this.inside++
+      reply.raw.on('close', () => this.#ended(request.url, reply.raw, began))
+      beginTrace(request, reply, this.#verbose)
+      next()
+    })
+  }
+
+  /** A request for `path` was refused before any hook saw it. */
+  refused(path: string, code: Code): void {
+    this.tally.record(path, endWith(code), 0)
+  }
+
+  #ended(path: string, response: ServerResponse, began: number): void {
+    this.inside--
+    const code = failures.get(response)
+    const status = response.writableFinished ? String(response.statusCode) : HUNG_UP
+    const end = code === undefined ? status : `${status} ${code}`
+    this.tally.record(path, end, realClock.monotonic() - began)
+  }
+}
+
+const endWith = (code: Code): string => `${CODES[code].status} ${code}`
+
+/** All that `/openapi.json` says of it. */
+function endsOf(call: ApiCall): readonly string[] {
+  return [...Object.keys(call.answers), ...problemsOf(call).map(endWith)]
+}
+
+/** Of the HTTP API; docs/metrics.md says what they mean. */
+export const HTTP_METRICS: readonly Metric<HttpWatch>[] = [
+  labelled(
+    'counter',
+    {
+      name: 'keymesh_http_requests_total',
+      help: 'Requests to the HTTP API, by call, status and error code.',
+      labels: ['call', 'status', 'code']
+    },
+    ({ tally }) =>
+      [...tally.kinds].flatMap(([path, { ends }]) =>
+        [...ends].map(([end, value]) => {
+          const [status = '', code = ''] = end.split(' ')
+          return { labels: [callIn(path), status, code], value }
+        })
+      )
+  ),
+  labelled(
+    'timing',
+    {
+      name: 'keymesh_http_request_duration_seconds',
+      help: 'From the head of a request being read to its answer having left.',
+      labels: ['call']
+    },
+    ({ tally }) =>
+      [...tally.kinds].map(([path, { latency }]) => ({ labels: [callIn(path)], value: latency }))
+  ),
+  gauge('keymesh_http_requests_inside', 'Requests without an answer yet.', (it) => it.inside)
+]
+
+/** See internalPath. */
+const callIn = (path: string): string => (path === '/' ? 'unknown' : path.slice(1))
+
+/** Answers `GET /metrics`: of the node, of its HTTP API, and of the process. */
+export async function tellMetrics(
+  reply: FastifyReply,
+  watch: HttpWatch,
+  calls: Calls
+): Promise<void> {
+  const ofProcess = await processMetrics()
+  const ofNode = (calls.metrics?.() ?? '') + metricsText(HTTP_METRICS, watch)
+  await reply.type(METRICS_TYPE).send(`${ofNode}${ofProcess}`)
+}
+
+/** The media type of what `metricsText` writes. */
+export const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
+
+/**
+ * `metrics` of `source` in the text format of Prometheus, each family once, with a newline last.
+ */
+export function metricsText<S>(metrics: readonly Metric<S>[], source: S): string {
+  let text = ''
+  for (const metric of metrics) {
+    const { name, help, type, labels, per } = metric
+    text += `# HELP ${name} ${escapedHelp(help)}\n# TYPE ${name} ${type}\n`
+    for (const sample of metric.read(source)) {
+      const pairs = labels.map((label, i) => `${label}="${escaped(sample.labels[i] ?? '')}"`)
+      text +=
+        typeof sample.value === 'number'
+          ? line(name, pairs, sample.value)
+          : histogramLines(name, pairs, sample.value, per)
+    }
+  }
+  return text
+}
+
+function histogramLines(
+  name: string,
+  pairs: readonly string[],
+  { bounds, counts, sum }: Histogram,
+  per: number
+): string {
+  let text = ''
+  let below = 0
+  for (const [i, count] of counts.entries()) {
+    below += count
+    const bound = bounds[i]
+    const le = bound === undefined ? '+Inf' : String(bound / per)
+    text += line(`${name}_bucket`, [...pairs, `le="${le}"`], below)
+  }
+  return text + line(`${name}_sum`, pairs, sum / per) + line(`${name}_count`, pairs, below)
+}
+
+function line(name: string, pairs: readonly string[], value: number): string {
+  return `${name}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${told(value)}\n`
+}
+
+function told(value: number): string {
+  if (Number.isFinite(value)) return String(value)
+  return Number.isNaN(value) ? 'NaN' : value > 0 ? '+Inf' : '-Inf'
+}
+
+function escaped(text: string): string {
+  return text.replace(/\\/g, '\\\\').replace(/"/g, '\\"').replace(/\n/g, '\\n')
+}
+
+function escapedHelp(text: string): string {
+  return text.replace(/\\/g, '\\\\').replace(/\n/g, '\\n')
+}
+
+/** How often the event loop is looked at: a delay is measured from one look to the next. */
+const RESOLUTION_MS = 10
+/** The longest that Node.js takes: it never looks. */
+const NEVER_MS = 2 ** 31 - 1
+const NS_PER_SECOND = 1e9
+
+/** Delays of the event loop between two scrapes, in seconds. */
+export interface EventLoopDelays {
+  readonly min: number
+  readonly max: number
+  readonly mean: number
+  readonly stddev: number
+  readonly p50: number
+  readonly p90: number
+  readonly p99: number
+}
+
+/** Undefined while nothing was measured yet. */
+interface Measured {
+  readonly delays: EventLoopDelays | undefined
+}
+
+/** Under the names that prom-client gives them. */
+export const EVENT_LOOP_METRICS: readonly Metric<Measured>[] = [
+  delay('min', 'The minimum recorded event loop delay.'),
+  delay('max', 'The maximum recorded event loop delay.'),
+  delay('mean', 'The mean of the recorded event loop delays.'),
+  delay('stddev', 'The standard deviation of the recorded event loop delays.'),
+  delay('p50', 'The 50th percentile of the recorded event loop delays.'),
+  delay('p90', 'The 90th percentile of the recorded event loop delays.'),
+  delay('p99', 'The 99th percentile of the recorded event loop delays.')
+]
+
+function delay(name: keyof EventLoopDelays, help: string): Metric<Measured> {
+  return gauge(`nodejs_eventloop_lag_${name}_seconds`, help, ({ delays }) => delays?.[name])
+}
+
+/**
+ * `histogram` since the last call, which begins it again. An empty one says that the shortest delay
+ * was 292 years and the mean is no number: then the delays are still those `before`.
+ */
+export function takeDelays(
+  histogram: IntervalHistogram,
+  before: EventLoopDelays | undefined
+): EventLoopDelays | undefined {
+  if (histogram.count === 0) return before
+  const { min, max, mean, stddev } = histogram
+  const taken = {
+    min: min / NS_PER_SECOND,
+    max: max / NS_PER_SECOND,
+    mean: mean / NS_PER_SECOND,
+    stddev: stddev / NS_PER_SECOND,
+    p50: histogram.percentile(50) / NS_PER_SECOND,
+    p90: histogram.percentile(90) / NS_PER_SECOND,
+    p99: histogram.percentile(99) / NS_PER_SECOND
+  }
+  histogram.reset()
+  return taken
+}
+
+/**
+ * CPU, memory, event loop and garbage collection of the process, which all nodes in it share. They
+ * are watched from the first scrape on: that takes a timer and an observer.
+ */
+class ProcessMetrics {
+  readonly #registry = new Registry()
+  readonly #histogram = monitorEventLoopDelay({ resolution: RESOLUTION_MS })
+  #delays: EventLoopDelays | undefined
+
+  constructor() {
+    // It reports an empty histogram as it is: ours takes the place of its own.
+    collectDefaultMetrics({ register: this.#registry, eventLoopMonitoringPrecision: NEVER_MS })
+    for (const { name } of EVENT_LOOP_METRICS) this.#registry.removeSingleMetric(name)
+    this.#histogram.enable()
+  }
+
+  async text(): Promise<string> {
+    this.#delays = takeDelays(this.#histogram, this.#delays)
+    const ofLoop = metricsText(EVENT_LOOP_METRICS, { delays: this.#delays })
+    return ofLoop + (await this.#registry.metrics())
+  }
+}
+
+let ofProcess: ProcessMetrics | undefined
+
+/** In the text format of Prometheus. */
+export async function processMetrics(): Promise<string> {
+  ofProcess ??= new ProcessMetrics()
+  return await ofProcess.text()
+}

@@ -1,0 +1,208 @@
+import { unreachable } from '../platform/assert.ts'
+import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import {
+  type ClusterView,
+  decodeClusterView,
+  encodeClusterView,
+  GROUPS_MAX,
+  ID_BYTES_MAX,
+  MEMBERS_MAX,
+  readCount,
+  type SettingName
+} from './cluster-map.ts'
+import type { GroupId, NodeId } from './ids.ts'
+
+/** Who should keep a group, the preferred leader first. */
+export interface Wanted {
+  readonly group: GroupId
+  readonly nodes: readonly NodeId[]
+}
+
+export type NewSettings = { readonly [Name in SettingName]?: number }
+
+/** What an operator asks of the cluster. Refused where too few replicas would be left. */
+export type OperatorChange =
+  /** `drain`: its replicas go elsewhere, it stays; `undrain` ends that, and a removal. */
+  | { readonly type: 'drain' | 'undrain' | 'remove'; readonly node: NodeId }
+  /** All of them at one moment. */
+  | { readonly type: 'set'; readonly settings: NewSettings }
+  /** From now on formats of `version` may be used: every node must know them. */
+  | { readonly type: 'upgrade'; readonly version: number }
+
+/**
+ * What the leader of the system group decides by itself. Refused unless the map still has the epoch
+ * that it was decided by.
+ */
+export type StewardChange = { readonly epoch: number } & (
+  | { readonly type: 'place'; readonly wanted: readonly Wanted[] }
+  /** `give-up`: a node was silent for too long; `strike-off`: nothing is left on a removed one. */
+  | { readonly type: 'give-up' | 'strike-off'; readonly node: NodeId }
+  /** The replica of `group` there is damaged: another one takes its place on the same node. */
+  | { readonly type: 'renew'; readonly node: NodeId; readonly group: GroupId }
+)
+
+export type ClusterChange = OperatorChange | StewardChange
+
+/** Of the system group alone. */
+export interface ClusterOperation {
+  readonly type: 'change-cluster'
+  readonly change: ClusterChange
+}
+
+/** First byte of the encoded operation. */
+export const CLUSTER_OPERATION = { 'change-cluster': 33 } as const
+
+const CHANGE = {
+  drain: 1,
+  undrain: 2,
+  remove: 3,
+  set: 4,
+  'give-up': 5,
+  'strike-off': 6,
+  place: 7,
+  renew: 8,
+  upgrade: 9
+} as const
+/** By number: appended to, never reordered. */
+const SETTINGS: readonly SettingName[] = [
+  'replicas',
+  'replaceAfterMs',
+  'movesMax',
+  'moveBytesPerSecond'
+]
+type ChangeType = ClusterChange['type']
+const TYPES = new Map<number, ChangeType>(
+  (Object.keys(CHANGE) as ChangeType[]).map((type) => [CHANGE[type], type])
+)
+
+export function isOperatorChange(change: ClusterChange): change is OperatorChange {
+  return change.type === 'upgrade' || CHANGE[change.type] <= CHANGE.set
+}
+
+/** About so many bytes, encoded. */
+export function clusterOperationSize({ change }: ClusterOperation): number {
+  if (change.type !== 'place') return 160
+  return change.wanted.reduce((sum, { nodes }) => sum + 8 + 64 * nodes.length, 16)
+}
+
+/**
+ * Layout: its number · kind of change u8 · of a steward: epoch · a node's id (and group), or the
+ * settings in their order, 0 for one that stays, else the value plus one, or the version, or count,
+ * …
+ */
+export function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation): void {
+  writer.u8(CLUSTER_OPERATION['change-cluster']).u8(CHANGE[change.type])
+  if (!isOperatorChange(change)) writer.varint(change.epoch)
+  if (change.type === 'set') {
+    for (const name of SETTINGS) writer.varint((change.settings[name] ?? -1) + 1)
+  } else if (change.type === 'upgrade') {
+    writer.varint(change.version)
+  } else if (change.type === 'place') {
+    writer.varint(change.wanted.length)
+    for (const { group, nodes } of change.wanted) {
+      writer.varint(group).varint(nodes.length)
+      for (const node of nodes) writer.text(node)
+    }
+  } else {
+    writer.text(change.node)
+    if (change.type === 'renew') writer.varint(change.group)
+  }
+}
+
+/** What follows the number. Throws Malformed. */
+export function readClusterOperation(reader: ByteReader): ClusterOperation {
+  const type = TYPES.get(reader.u8())
+  if (type === undefined) throw new Malformed('unknown change of the cluster')
+  return { type: 'change-cluster', change: readChange(reader, type) }
+}
+
+function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
+  switch (type) {
+    case 'drain':
+    case 'undrain':
+    case 'remove':
+      return { type, node: readNode(reader) }
+    case 'set': {
+      const given = SETTINGS.map((name) => [name, reader.varint() - 1] as const)
+      return { type, settings: Object.fromEntries(given.filter(([, value]) => value >= 0)) }
+    }
+    case 'upgrade':
+      return { type, version: reader.varint() }
+    case 'give-up':
+    case 'strike-off':
+      return { type, epoch: reader.varint(), node: readNode(reader) }
+    case 'renew':
+      return { type, epoch: reader.varint(), node: readNode(reader), group: reader.varint() }
+    case 'place':
+      return { type, epoch: reader.varint(), wanted: readWanted(reader) }
+    default:
+      return unreachable(type)
+  }
+}
+
+function readWanted(reader: ByteReader): readonly Wanted[] {
+  const wanted: Wanted[] = []
+  const count = readCount(reader, GROUPS_MAX)
+  for (let i = 0; i < count; i++) {
+    const group = reader.varint()
+    const nodes: NodeId[] = []
+    for (let left = readCount(reader, MEMBERS_MAX); left > 0; left--) nodes.push(readNode(reader))
+    wanted.push({ group, nodes })
+  }
+  return wanted
+}
+
+function readNode(reader: ByteReader): NodeId {
+  const node = reader.text(ID_BYTES_MAX)
+  if (node === '') throw new Malformed('a change of no node')
+  return node
+}
+
+/** The cluster as the leader of its system group knows it, and what is to come. */
+export interface Prospect {
+  readonly view: ClusterView
+  /** Groups whose turn to move has not come, and who should keep them then. */
+  readonly waiting: readonly Wanted[]
+  /** Every group is kept by whom the map names, and by nobody else. */
+  readonly isSettled: boolean
+}
+
+/**
+ * `reader`: see encodeClusterView. Layout: settled u8 · view · count, groups that wait: group,
+ * count, places of nodes in the map.
+ */
+export function encodeProspect(
+  { view, waiting, isSettled }: Prospect,
+  reader?: number
+): Uint8Array {
+  const places = new Map(view.map.nodes.map(({ id }, place) => [id, place]))
+  const writer = new ByteWriter(1024)
+  writer
+    .u8(isSettled ? 1 : 0)
+    .bytes(encodeClusterView(view, reader))
+    .varint(waiting.length)
+  for (const { group, nodes } of waiting) {
+    writer.varint(group).varint(nodes.length)
+    for (const node of nodes) writer.varint(places.get(node) ?? places.size)
+  }
+  return writer.finish()
+}
+
+/** Throws Malformed. */
+export function decodeProspect(bytes: Uint8Array): Prospect {
+  const reader = new ByteReader(bytes)
+  const isSettled = reader.u8() === 1
+  const view = decodeClusterView(reader.bytes())
+  const waiting: Wanted[] = []
+  for (let left = readCount(reader, GROUPS_MAX); left > 0; left--) {
+    const group = reader.varint()
+    const nodes = Array.from({ length: readCount(reader, MEMBERS_MAX) }, () => {
+      const node = view.map.nodes[reader.varint()]
+      if (node === undefined) throw new Malformed('no node at that place')
+      return node.id
+    })
+    waiting.push({ group, nodes })
+  }
+  reader.end()
+  return { view, waiting, isSettled }
+}

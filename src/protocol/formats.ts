@@ -1,0 +1,201 @@
+import type { ClusterChange } from './cluster-operation.ts'
+import { decodeCommand, type Operation, operationTypeOf } from './command.ts'
+import { FRAME } from './frame.ts'
+import { PROTOCOL_VERSION } from './handshake.ts'
+import type { DataOperation } from './key-operation.ts'
+import { decodeRead, encodeRead } from './read.ts'
+import type { Request, RequestKind } from './request.ts'
+import { decodeScanPage, encodeScanPage } from './scan.ts'
+import type { Work } from './transaction.ts'
+import { decodeWatchAnswer, encodeWatchAnswer } from './watch.ts'
+
+type Since<Kind extends string> = Readonly<Record<Kind, number>>
+
+/*
+ * From which version of the cluster on each format may be used. An older node closes the link at
+ * one that it does not know, and then gets no log entries any more; so nothing of a newer version
+ * leaves a node before all nodes know it and the operator ran `keymesh cluster upgrade`. How to add
+ * a format: docs/wire-format.md.
+ */
+
+const COMMANDS: Since<Operation['type']> = {
+  put: 1,
+  delete: 1,
+  increment: 1,
+  touch: 1,
+  claim: 1,
+  once: 1,
+  tick: 1,
+  'register-node': 1,
+  'change-cluster': 1,
+  transact: 1,
+  create: 1,
+  prepare: 1,
+  commit: 1,
+  abort: 1,
+  resolve: 1,
+  forget: 1,
+  acquire: 1,
+  renew: 1,
+  release: 1,
+  leave: 1,
+  expire: 1,
+  sweep: 1
+}
+
+const CHECKS: Since<Work['checks'][number]['type']> = { revision: 1, exists: 1, value: 1, lock: 1 }
+
+/**
+ * `upgrade` is what raises the version of the cluster: the leader lets it in as soon as every node
+ * knows the new one.
+ */
+const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
+  drain: 1,
+  undrain: 1,
+  remove: 1,
+  set: 1,
+  'give-up': 1,
+  'strike-off': 1,
+  place: 1,
+  renew: 1,
+  upgrade: 2
+}
+
+const REQUESTS: Since<RequestKind> = {
+  get: 1,
+  mutate: 1,
+  basis: 1,
+  map: 1,
+  outcome: 1,
+  lock: 1,
+  'await-grant': 1,
+  scan: 1,
+  watch: 1,
+  position: 1,
+  prospect: 1
+}
+
+const FRAMES: Since<keyof typeof FRAME> = {
+  request: 1,
+  reply: 1,
+  cancel: 1,
+  raft: 1,
+  confirm: 1,
+  confirmReply: 1,
+  map: 1,
+  status: 1,
+  form: 1,
+  formReply: 1,
+  snapshot: 1,
+  snapshotReply: 1,
+  digests: 1,
+  refused: 1,
+  freshness: 1,
+  freshnessReply: 1,
+  departing: 1,
+  departed: 1,
+  relay: 2
+}
+
+/** The first version whose nodes send requests of clients on to others. */
+export const RELAYS_SINCE = FRAMES.relay
+
+/** The first version whose records can have attributes, and whose entries flag counters. */
+export const ATTRIBUTES_SINCE = 2
+
+/** Tokens of sessions over HTTP that have not all partitions, see http/session-token.ts. */
+export const PARTIAL_SESSION_SINCE = 2
+
+const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
+  (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
+)
+
+/** Since which version a frame of this kind may be sent to a node; 0: no version knows it. */
+export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?? 0
+
+/** Since which version `operation` may be proposed, with everything that it contains. */
+export function commandSince(operation: Operation): number {
+  const since = COMMANDS[operation.type]
+  switch (operation.type) {
+    case 'put':
+      return dataSince(operation)
+    case 'change-cluster':
+      return Math.max(since, CLUSTER_CHANGES[operation.change.type])
+    case 'once':
+      return Math.max(since, dataSince(operation.operation))
+    case 'transact':
+      return Math.max(since, ...operation.parts.map(workSince))
+    case 'create':
+    case 'prepare':
+      return Math.max(since, workSince(operation.work))
+    default:
+      return since
+  }
+}
+
+function workSince({ checks, writes }: Work): number {
+  let since = 1
+  for (const { type } of checks) since = Math.max(since, CHECKS[type])
+  for (const write of writes) since = Math.max(since, dataSince(write))
+  return since
+}
+
+function dataSince(operation: DataOperation): number {
+  const isEncoded = operation.type === 'put' && operation.contentEncoding !== undefined
+  return isEncoded ? ATTRIBUTES_SINCE : COMMANDS[operation.type]
+}
+
+/** Since which version a node can read `request`. Throws Malformed at a garbled command. */
+export function requestSince({ kind, body }: Pick<Request, 'kind' | 'body'>): number {
+  const since = REQUESTS[kind]
+  if (kind !== 'mutate' || operationTypeOf(body) === undefined) return since
+  return Math.max(since, commandSince(decodeCommand(body).operation))
+}
+
+/** What the caller of something reads that the cluster is too old for. */
+export function tooOld(since: number, clusterVersion: number): string {
+  return (
+    `this needs cluster version ${since}, and the cluster runs version ${clusterVersion}: ` +
+    'once all its nodes are updated, run "keymesh cluster upgrade"'
+  )
+}
+
+/** Whether some format of this program may still be unknown to the other nodes of a cluster. */
+export const isBehind = (clusterVersion: number): boolean => clusterVersion < PROTOCOL_VERSION
+
+/**
+ * The body of an `ok` reply to a request of this kind, for a reader of `version`: without the
+ * attributes of records if that version does not know them.
+ */
+export function bodyFor(version: number, kind: RequestKind, body: Uint8Array): Uint8Array {
+  if (version >= ATTRIBUTES_SINCE) return body
+  switch (kind) {
+    case 'get': {
+      const { record } = decodeRead(body)
+      if (record?.attributes === undefined) return body
+      const { value, revision, expiresInMs = 0, expiresAt } = record
+      return encodeRead({ value, revision, expiresAt }, (expiresAt ?? 0) - expiresInMs)
+    }
+    case 'scan': {
+      const page = decodeScanPage(body)
+      if (page.entries.every(isPlain)) return body
+      return encodeScanPage({ ...page, entries: page.entries.map(plain) })
+    }
+    case 'watch': {
+      const pages = decodeWatchAnswer(body)
+      if (pages.every(({ changes }) => changes.every(isPlain))) return body
+      const bare = pages.map((page) => ({ ...page, changes: page.changes.map(plain) }))
+      return encodeWatchAnswer(bare, body.length)
+    }
+    default:
+      return body
+  }
+}
+
+const isPlain = ({ attributes }: { readonly attributes?: unknown }): boolean =>
+  attributes === undefined
+
+function plain<T extends { readonly attributes?: unknown }>(shown: T): Omit<T, 'attributes'> {
+  const { attributes: _, ...rest } = shown
+  return rest
+}

@@ -1,0 +1,109 @@
+import { assert } from '../platform/assert.ts'
+import type { ByteReader, ByteWriter } from './bytes.ts'
+
+/** A node's libp2p PeerId as text; made with its data directory, never changed. */
+export type NodeId = string
+/** One incarnation of a node's disk: 32 hex digits, registered in the cluster map. */
+export type StoreId = string
+/** 32 hex digits, drawn when the cluster is formed. */
+export type ClusterId = string
+/** A Raft group: 0 is the system group, p + 1 is partition p. */
+export type GroupId = number
+/** A replica of one group; allotted by the system group's counter, never used twice. */
+export type ReplicaId = number
+/**
+ * The origin of exactly-once numbering: 32 hex digits, drawn by a client or gateway at its start.
+ */
+export type SessionId = string
+
+export const SYSTEM_GROUP: GroupId = 0
+export const groupOfPartition = (partition: number): GroupId => partition + 1
+export const partitionOfGroup = (group: GroupId): number => group - 1
+
+const HEX = Array.from({ length: 256 }, (_, i) => i.toString(16).padStart(2, '0'))
+
+export function hex(bytes: Uint8Array): string {
+  let text = ''
+  for (const byte of bytes) text += HEX[byte]
+  return text
+}
+
+/** One sender writes the same session again and again. */
+let written = { session: '', bytes: new Uint8Array(0) }
+
+/** Sessions travel as 16 bytes and are named by their 32 hex digits. */
+export function writeSession(writer: ByteWriter, session: SessionId): void {
+  if (session !== written.session) {
+    assert(/^[0-9a-f]{32}$/.test(session), `not a session id: ${session}`)
+    const bytes = new Uint8Array(16)
+    for (let i = 0; i < 16; i++) bytes[i] = Number.parseInt(session.slice(2 * i, 2 * i + 2), 16)
+    written = { session, bytes }
+  }
+  writer.raw(written.bytes)
+}
+
+interface Named {
+  readonly words: readonly [number, number, number, number]
+  readonly session: SessionId
+}
+
+/**
+ * Names of the sessions met last. A few sessions make most commands, and naming one costs as much
+ * as reading all the rest of a command.
+ */
+const NAMED_MAX = 256
+const named = new Array<Named | undefined>(NAMED_MAX).fill(undefined)
+
+export function readSession(reader: ByteReader): SessionId {
+  const [a, b, c, d] = [reader.u32(), reader.u32(), reader.u32(), reader.u32()]
+  const at = d % NAMED_MAX
+  const known = named[at]
+  if (known !== undefined) {
+    const { words } = known
+    if (words[0] === a && words[1] === b && words[2] === c && words[3] === d) return known.session
+  }
+  const session = word(a) + word(b) + word(c) + word(d)
+  named[at] = { words: [a, b, c, d], session }
+  return session
+}
+
+const word = (value: number): string => value.toString(16).padStart(8, '0')
+
+const BYTES = 16
+/** The first 48 bits are the time, as in a UUID of version 7 (RFC 9562); the others are random. */
+const TIME_DIGITS = 12
+const VERSION_7 = /^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
+/** The year 2100: an id with a later time is random throughout. */
+const LAST_MS = 4_102_444_800_000
+
+/** The id of a cluster that is formed at `wallMs` (Unix, ms); `random`: 16 bytes. */
+export function newClusterId(wallMs: number, random: Uint8Array): ClusterId {
+  assert(random.length === BYTES, `${random.length} random bytes for a cluster id`)
+  const bytes = random.slice()
+  let time = Math.max(0, Math.floor(wallMs))
+  for (let i = 5; i >= 0; i--) {
+    bytes[i] = time % 256
+    time = Math.floor(time / 256)
+  }
+  bytes[6] = 0x70 | ((bytes[6] as number) & 0x0f)
+  bytes[8] = 0x80 | ((bytes[8] as number) & 0x3f)
+  return hex(bytes)
+}
+
+/** When `cluster` was formed, by the clock of its first node; undefined: its id does not say. */
+export function formedAt(cluster: ClusterId): number | undefined {
+  if (!VERSION_7.test(cluster)) return undefined
+  const ms = Number.parseInt(cluster.slice(0, TIME_DIGITS), 16)
+  return ms < LAST_MS ? ms : undefined
+}
+
+/**
+ * Whether `cluster` was surely formed after `other`. A cluster whose id has no time is older than
+ * all that have one; of two without a time neither is younger.
+ */
+export function isYounger(cluster: ClusterId, other: ClusterId): boolean {
+  const at = formedAt(cluster)
+  const otherAt = formedAt(other)
+  if (at === undefined) return false
+  return otherAt === undefined || at > otherAt || (at === otherAt && cluster > other)
+}

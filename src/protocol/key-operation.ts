@@ -1,0 +1,164 @@
+import { unreachable } from '../platform/assert.ts'
+import { readContentEncoding } from './attributes.ts'
+import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import { KEY_BYTES_MAX, SWEPT_AT_ONCE_MAX, VALUE_BYTES_MAX } from './limits.ts'
+
+/** What changes one key. `ifRevision` 0 means: only if there is no such key. */
+export type DataOperation =
+  | {
+      readonly type: 'put'
+      readonly key: Uint8Array
+      readonly value: Uint8Array
+      readonly ttlMs?: number
+      readonly ifRevision?: number
+      /** See Attributes. */
+      readonly contentEncoding?: string
+    }
+  | { readonly type: 'delete'; readonly key: Uint8Array; readonly ifRevision?: number }
+  | {
+      readonly type: 'increment'
+      readonly key: Uint8Array
+      readonly by: number
+      readonly ifRevision?: number
+    }
+  /** Sets a new ttl and nothing else. Without `ttlMs`: no expiry. */
+  | {
+      readonly type: 'touch'
+      readonly key: Uint8Array
+      readonly ttlMs?: number
+      readonly ifRevision?: number
+    }
+
+/** First byte of an encoded data operation: appended to, never reordered. */
+export const DATA_OPERATION = { put: 1, delete: 2, increment: 3, touch: 6 } as const
+/** A put with a content encoding, which stands after its number; then the same as in a put. */
+export const ENCODED_PUT = 34
+
+const HAS_CONDITION = 1
+const HAS_TTL = 2
+
+export function isDataOperation(operation: { readonly type: string }): operation is DataOperation {
+  return Object.hasOwn(DATA_OPERATION, operation.type)
+}
+
+/** The operation alone, as it stands in a command: the same bytes for the same request. */
+export function encodeOperation(operation: DataOperation): Uint8Array {
+  const writer = new ByteWriter(dataOperationSize(operation) + 32)
+  writeDataOperation(writer, operation)
+  return writer.finish()
+}
+
+/** About so many bytes, encoded. */
+export function dataOperationSize(operation: DataOperation): number {
+  const value = operation.type === 'put' ? operation.value.length : 0
+  const encoding = operation.type === 'put' ? (operation.contentEncoding?.length ?? 0) : 0
+  return operation.key.length + value + encoding + 16
+}
+
+/** Its number first. */
+export function writeDataOperation(writer: ByteWriter, operation: DataOperation): void {
+  if (operation.type === 'put' && operation.contentEncoding !== undefined) {
+    writer.u8(ENCODED_PUT).text(operation.contentEncoding)
+  } else writer.u8(DATA_OPERATION[operation.type])
+  switch (operation.type) {
+    case 'put':
+    case 'touch':
+      writer.u8(
+        (operation.ifRevision === undefined ? 0 : HAS_CONDITION) |
+          (operation.ttlMs === undefined ? 0 : HAS_TTL)
+      )
+      if (operation.ifRevision !== undefined) writer.varint(operation.ifRevision)
+      if (operation.ttlMs !== undefined) writer.varint(operation.ttlMs)
+      writer.bytes(operation.key)
+      if (operation.type === 'put') writer.bytes(operation.value)
+      return
+    case 'delete':
+    case 'increment':
+      writer.u8(operation.ifRevision === undefined ? 0 : HAS_CONDITION)
+      if (operation.ifRevision !== undefined) writer.varint(operation.ifRevision)
+      writer.bytes(operation.key)
+      if (operation.type === 'increment') writer.signed(operation.by)
+      return
+    default:
+      unreachable(operation)
+  }
+}
+
+/** What follows the number `kind`. Throws Malformed. Keys and values are views. */
+export function readDataOperation(reader: ByteReader, kind: number): DataOperation {
+  switch (kind) {
+    case ENCODED_PUT: {
+      const contentEncoding = readContentEncoding(reader)
+      const put = readDataOperation(reader, DATA_OPERATION.put)
+      return { ...(put as DataOperation & { readonly type: 'put' }), contentEncoding }
+    }
+    case DATA_OPERATION.put:
+    case DATA_OPERATION.touch: {
+      const flags = readFlags(reader, HAS_CONDITION | HAS_TTL)
+      const ifRevision = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
+      const ttl = flags & HAS_TTL ? { ttlMs: reader.varint() } : {}
+      const key = readKey(reader)
+      if (kind === DATA_OPERATION.touch) return { type: 'touch', key, ...ifRevision, ...ttl }
+      return { type: 'put', key, value: reader.bytes(VALUE_BYTES_MAX), ...ifRevision, ...ttl }
+    }
+    case DATA_OPERATION.delete: {
+      const flags = readFlags(reader, HAS_CONDITION)
+      const ifRevision = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
+      return { type: 'delete', key: readKey(reader), ...ifRevision }
+    }
+    case DATA_OPERATION.increment: {
+      const flags = readFlags(reader, HAS_CONDITION)
+      const ifRevision = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
+      return { type: 'increment', key: readKey(reader), by: reader.signed(), ...ifRevision }
+    }
+    default:
+      throw new Malformed(`unknown operation ${kind}`)
+  }
+}
+
+function readFlags(reader: ByteReader, allowed: number): number {
+  const flags = reader.u8()
+  if (flags & ~allowed) throw new Malformed('unknown flags')
+  return flags
+}
+
+/** Throws Malformed. A view. */
+export function readKey(reader: ByteReader): Uint8Array {
+  const key = reader.bytes(KEY_BYTES_MAX)
+  if (key.length === 0) throw new Malformed('empty key')
+  return key
+}
+
+/**
+ * Of a group's leader alone: ends those of these keys whose ttl is over. It has no session, for
+ * doing it again changes nothing.
+ */
+export interface SweepOperation {
+  readonly type: 'sweep'
+  readonly keys: readonly Uint8Array[]
+}
+
+/** First byte of the encoded operation. */
+export const SWEEP_OPERATION = { sweep: 32 } as const
+
+/** About so many bytes, encoded. */
+export function sweepOperationSize({ keys }: SweepOperation): number {
+  let size = 8
+  for (const key of keys) size += key.length + 2
+  return size
+}
+
+/** Its number, count varint, each key with its length. */
+export function writeSweepOperation(writer: ByteWriter, { keys }: SweepOperation): void {
+  writer.u8(SWEEP_OPERATION.sweep).varint(keys.length)
+  for (const key of keys) writer.bytes(key)
+}
+
+/** What follows the number. Throws Malformed. Keys are views. */
+export function readSweepOperation(reader: ByteReader): SweepOperation {
+  const count = reader.varint()
+  if (count > SWEPT_AT_ONCE_MAX) throw new Malformed(`${count} keys to sweep`)
+  const keys: Uint8Array[] = []
+  for (let i = 0; i < count; i++) keys.push(readKey(reader))
+  return { type: 'sweep', keys }
+}

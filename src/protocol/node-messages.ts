@@ -1,0 +1,399 @@
+import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import {
+  ADDRESSES_MAX,
+  checkMembers,
+  type GroupMove,
+  MEMBERS_MAX,
+  type Member
+} from './cluster-map.ts'
+import { encodeFrame, FRAME } from './frame.ts'
+import type { GroupId, NodeId, ReplicaId } from './ids.ts'
+import { DISK_LEVELS, type DiskLevel, LOG_NUMBER_MAX } from './limits.ts'
+import { asArray, asBoolean, asChoice, asInteger, asPeerId, asText, asTuple } from './msgpack.ts'
+
+type Parts = readonly Uint8Array[]
+type Head = readonly unknown[]
+
+const GROUPS_MAX = 8_192
+const PEERS_MAX = 1_024
+/** What a status may say in full: with the longest names that is a fifth of a frame's head. */
+export const MOVES_TOLD_MAX = 32
+
+/** One group of a read confirmation: does `to` still follow `from`, the leader of `term`? */
+export interface ConfirmGroup {
+  readonly group: GroupId
+  readonly from: ReplicaId
+  readonly to: ReplicaId
+  readonly term: number
+}
+
+/** [kind, boot nonce of the asker, round, flat groups: group, from, to, term, …] */
+export interface Confirm {
+  readonly nonce: number
+  readonly round: number
+  readonly groups: readonly ConfirmGroup[]
+}
+
+export function encodeConfirm({ nonce, round, groups }: Confirm): Parts {
+  const flat: number[] = []
+  for (const { group, from, to, term } of groups) flat.push(group, from, to, term)
+  return encodeFrame([FRAME.confirm, nonce, round, flat])
+}
+
+export function decodeConfirm(head: Head): Confirm {
+  const [, nonce, round, flat] = asTuple(head, 4)
+  const numbers = asArray(flat, GROUPS_MAX * 4)
+  if (numbers.length % 4 !== 0) throw new Malformed('confirm groups')
+  const groups: ConfirmGroup[] = []
+  for (let i = 0; i < numbers.length; i += 4) {
+    groups.push({
+      group: asInteger(numbers[i]),
+      from: asInteger(numbers[i + 1]),
+      to: asInteger(numbers[i + 2]),
+      term: asInteger(numbers[i + 3])
+    })
+  }
+  return { nonce: asInteger(nonce), round: asInteger(round), groups }
+}
+
+/** [kind, nonce and round of the question, groups not confirmed] */
+export interface ConfirmReply {
+  readonly nonce: number
+  readonly round: number
+  readonly failed: readonly GroupId[]
+}
+
+export function encodeConfirmReply({ nonce, round, failed }: ConfirmReply): Parts {
+  return encodeFrame([FRAME.confirmReply, nonce, round, failed])
+}
+
+export function decodeConfirmReply(head: Head): ConfirmReply {
+  const [, nonce, round, failed] = asTuple(head, 4)
+  const groups = asArray(failed, GROUPS_MAX).map((group) => asInteger(group))
+  return { nonce: asInteger(nonce), round: asInteger(round), failed: groups }
+}
+
+/** Asks a leader how far its groups are: see FreshnessRounds. [kind, nonce, round, groups] */
+export interface FreshnessQuestion {
+  /** Of the life that asks; it comes back with the answer. */
+  readonly nonce: number
+  readonly round: number
+  readonly groups: readonly GroupId[]
+}
+
+export function encodeFreshness({ nonce, round, groups }: FreshnessQuestion): Parts {
+  return encodeFrame([FRAME.freshness, nonce, round, groups])
+}
+
+export function decodeFreshness(head: Head): FreshnessQuestion {
+  const [, nonce, round, groups] = asTuple(head, 4)
+  return {
+    nonce: asInteger(nonce),
+    round: asInteger(round),
+    groups: asArray(groups, GROUPS_MAX).map((group) => asInteger(group))
+  }
+}
+
+/** For those of the groups of which the leader is sure. [kind, nonce, round, [group, index, …]] */
+export interface FreshnessReply {
+  readonly nonce: number
+  readonly round: number
+  /** Applied there, at or after everything committed before the question was asked. */
+  readonly indexes: readonly (readonly [GroupId, number])[]
+}
+
+export function encodeFreshnessReply({ nonce, round, indexes }: FreshnessReply): Parts {
+  return encodeFrame([FRAME.freshnessReply, nonce, round, indexes.flat()])
+}
+
+export function decodeFreshnessReply(head: Head): FreshnessReply {
+  const [, nonce, round, flat] = asTuple(head, 4)
+  return { nonce: asInteger(nonce), round: asInteger(round), indexes: asPairs(flat) }
+}
+
+/** [group, number, group, number, …] */
+function asPairs(value: unknown): [GroupId, number][] {
+  const numbers = asArray(value, GROUPS_MAX * 2)
+  if (numbers.length % 2 !== 0) throw new Malformed('half a pair')
+  const pairs: [GroupId, number][] = []
+  for (let i = 0; i < numbers.length; i += 2) {
+    pairs.push([asInteger(numbers[i]), asInteger(numbers[i + 1])])
+  }
+  return pairs
+}
+
+/** A node somebody can dial, as told by another. */
+export interface KnownPeer {
+  readonly node: NodeId
+  readonly addresses: readonly string[]
+}
+
+/** What a node says of itself once a second and at each new link. */
+export interface Status {
+  readonly epoch: number
+  /** Its wall clock, Unix ms. */
+  readonly wall: number
+  /**
+   * The time of the cluster there, and whether it is that for sure; undefined: not sent by or to a
+   * node of version 1.
+   */
+  readonly time: { readonly time: number; readonly isKnown: boolean } | undefined
+  readonly durableSequence: number
+  /** Groups it leads: [group, term]. */
+  readonly led: readonly (readonly [GroupId, number])[]
+  /** Groups whose replica there must not lead: its state is damaged. */
+  readonly unfit: readonly GroupId[]
+  /** Groups it leads whose members are not those that the map of `epoch` wants. */
+  readonly moving: readonly GroupId[]
+  /** More of some of these, for people. */
+  readonly moves: readonly GroupMove[]
+  /** Groups whose turn to move has not come; of who leads the system group, else 0. */
+  readonly waiting: number
+  readonly disk: DiskLevel
+  /** Nodes it is linked to; how nodes that share only a seed find each other. */
+  readonly peers: readonly KnownPeer[]
+}
+
+export function encodeStatus(status: Status): Parts {
+  const { epoch, wall, durableSequence, led, unfit, moving, waiting } = status
+  const known = status.peers.map(({ node, addresses }) => [node, addresses])
+  const disk = DISK_LEVELS.indexOf(status.disk)
+  const moves = status.moves.map(({ group, members, sentBytes }) => {
+    const flat = members.flatMap(({ replica, node, voter }) => [replica, node, voter])
+    return [group, sentBytes, flat]
+  })
+  const groups = [led.flat(), unfit, moving, moves, waiting]
+  const { time } = status
+  const reported = time === undefined ? [] : [time.time, time.isKnown ? 1 : 0]
+  const clocks = [epoch, wall, durableSequence]
+  return encodeFrame([FRAME.status, ...clocks, ...groups, disk, known, ...reported])
+}
+
+export function decodeStatus(head: Head): Status {
+  const [, epoch, wall, durableSequence, ...rest] = asTuple(head, head.length === 13 ? 13 : 11)
+  const [flat, unfit, moving, moves, waiting, disk, known, time, isKnown] = rest
+  const asGroups = (groups: unknown): readonly GroupId[] =>
+    asArray(groups, GROUPS_MAX).map((group) => asInteger(group))
+  const peers = asArray(known, PEERS_MAX).map((one) => {
+    const [node, addresses] = asTuple(one, 2)
+    return { node: asPeerId(node), addresses: asAddresses(addresses) }
+  })
+  return {
+    epoch: asInteger(epoch),
+    wall: asInteger(wall),
+    time:
+      time === undefined ? undefined : { time: asInteger(time), isKnown: asInteger(isKnown) === 1 },
+    durableSequence: asInteger(durableSequence),
+    led: asPairs(flat),
+    unfit: asGroups(unfit),
+    moving: asGroups(moving),
+    moves: asArray(moves, MOVES_TOLD_MAX).map(asMove),
+    waiting: asInteger(waiting),
+    disk: asChoice(disk, DISK_LEVELS),
+    peers
+  }
+}
+
+function asMove(value: unknown): GroupMove {
+  const [group, sentBytes, told] = asTuple(value, 3)
+  const flat = asArray(told, MEMBERS_MAX * 3)
+  if (flat.length % 3 !== 0) throw new Malformed('half a member')
+  const members: Member[] = []
+  for (let i = 0; i < flat.length; i += 3) {
+    const [replica, node, voter] = flat.slice(i, i + 3)
+    members.push({ replica: asInteger(replica, 1), node: asPeerId(node), voter: asBoolean(voter) })
+  }
+  checkMembers(members)
+  return { group: asInteger(group), members, sentBytes: asInteger(sentBytes) }
+}
+
+export function asAddresses(value: unknown): readonly string[] {
+  return asArray(value, ADDRESSES_MAX).map((address) => asText(address, 512, 1))
+}
+
+/** A piece of one group's state, in key order. Body: encodeStatePage. */
+export interface SnapshotChunk {
+  readonly group: GroupId
+  readonly from: ReplicaId
+  readonly to: ReplicaId
+  /** The leader's. */
+  readonly term: number
+  /** Tells transfers of one leader apart. */
+  readonly transfer: number
+  readonly sequence: number
+  readonly last: boolean
+  /** The mark the state stands at: index, term, configuration. */
+  readonly mark: Uint8Array
+}
+
+export function encodeSnapshotChunk(chunk: SnapshotChunk, body: Uint8Array): Parts {
+  const { group, from, to, term, transfer, sequence, last, mark } = chunk
+  const head = [FRAME.snapshot, group, from, to, term, transfer, sequence, last, mark.length]
+  return encodeFrame(head, [mark, body])
+}
+
+export function decodeSnapshotChunk(
+  head: Head,
+  body: Uint8Array
+): SnapshotChunk & { readonly page: Uint8Array } {
+  const [, group, from, to, term, transfer, sequence, last, markLength] = asTuple(head, 9)
+  const length = asInteger(markLength, 0, body.length)
+  return {
+    group: asInteger(group),
+    from: asInteger(from),
+    to: asInteger(to),
+    term: asInteger(term, 0, LOG_NUMBER_MAX),
+    transfer: asInteger(transfer),
+    sequence: asInteger(sequence),
+    last: asBoolean(last),
+    mark: body.subarray(0, length),
+    page: body.subarray(length)
+  }
+}
+
+/** The receiver has every chunk below `next`; `done`: the whole state is durable there. */
+export interface SnapshotReply {
+  readonly group: GroupId
+  readonly from: ReplicaId
+  readonly to: ReplicaId
+  readonly transfer: number
+  readonly next: number
+  readonly outcome: 'more' | 'done' | 'refused'
+}
+
+const OUTCOMES = ['more', 'done', 'refused'] as const
+
+export function encodeSnapshotReply(reply: SnapshotReply): Parts {
+  const { group, from, to, transfer, next, outcome } = reply
+  const head = [FRAME.snapshotReply, group, from, to, transfer, next, OUTCOMES.indexOf(outcome)]
+  return encodeFrame(head)
+}
+
+export function decodeSnapshotReply(head: Head): SnapshotReply {
+  const [, group, from, to, transfer, next, outcome] = asTuple(head, 7)
+  return {
+    group: asInteger(group),
+    from: asInteger(from),
+    to: asInteger(to),
+    transfer: asInteger(transfer),
+    next: asInteger(next),
+    outcome: asChoice(outcome, OUTCOMES)
+  }
+}
+
+/** Body: an encoded ClusterView; pushed when the map changed, and to whoever holds an older one. */
+export const encodeMapPush = (view: Uint8Array): Parts => encodeFrame([FRAME.map], [view])
+
+/** What a replica of `group` on the sending node holds at applied index `index`. */
+export interface DigestClaim {
+  readonly group: GroupId
+  readonly index: number
+  readonly digest: string
+}
+
+const DIGEST_LENGTH_MAX = 128
+
+/** [kind, flat claims: group, index, digest, …] */
+export function encodeDigests(claims: readonly DigestClaim[]): Parts {
+  const flat: unknown[] = []
+  for (const { group, index, digest } of claims) flat.push(group, index, digest)
+  return encodeFrame([FRAME.digests, flat])
+}
+
+export function decodeDigests(head: Head): DigestClaim[] {
+  const flat = asArray(asTuple(head, 2)[1], GROUPS_MAX * 6)
+  if (flat.length % 3 !== 0) throw new Malformed('digest claims')
+  const claims: DigestClaim[] = []
+  for (let i = 0; i < flat.length; i += 3) {
+    const digest = asText(flat[i + 2], DIGEST_LENGTH_MAX, 1)
+    claims.push({ group: asInteger(flat[i]), index: asInteger(flat[i + 1]), digest })
+  }
+  return claims
+}
+
+/**
+ * [kind, reason, boot nonce]: the last frame on a link that its sender will not have, for the life
+ * of the peer that the nonce names.
+ */
+export const encodeRefused = (reason: string, bootNonce: number): Parts =>
+  encodeFrame([FRAME.refused, reason, bootNonce])
+
+export function decodeRefused(head: Head): { readonly reason: string; readonly nonce: number } {
+  const [, reason, nonce] = asTuple(head, 3)
+  return { reason: asText(reason, 256), nonce: asInteger(nonce) }
+}
+
+/** In one frame. */
+export const DEPARTURES_MAX = 1_024
+
+/** A replica that the cluster map wants no more asks whether it is still a member of its group. */
+export interface Departing {
+  readonly group: GroupId
+  readonly replica: ReplicaId
+}
+
+/** It is not: the configuration in force at this committed entry names others. */
+export interface Departed extends Departing {
+  readonly term: number
+  readonly index: number
+}
+
+/** [kind, flat: group, replica, …] */
+export function encodeDeparting(departing: readonly Departing[]): Parts {
+  return encodeFrame([FRAME.departing, departing.flatMap(({ group, replica }) => [group, replica])])
+}
+
+/** Throws Malformed. */
+export function decodeDeparting(head: Head): readonly Departing[] {
+  return inTuples(head, 2).map(([group = 0, replica = 0]) => ({ group, replica }))
+}
+
+/** [kind, flat: group, replica, term, index, …] */
+export function encodeDeparted(departed: readonly Departed[]): Parts {
+  const flat = departed.flatMap((one) => [one.group, one.replica, one.term, one.index])
+  return encodeFrame([FRAME.departed, flat])
+}
+
+/** Throws Malformed. */
+export function decodeDeparted(head: Head): readonly Departed[] {
+  return inTuples(head, 4).map(([group = 0, replica = 0, term = 0, index = 0]) => {
+    return { group, replica, term, index }
+  })
+}
+
+function inTuples(head: Head, size: number): readonly (readonly number[])[] {
+  const numbers = asArray(asTuple(head, 2)[1], DEPARTURES_MAX * size)
+  if (numbers.length % size !== 0) throw new Malformed('half a departure')
+  const tuples: number[][] = []
+  for (let i = 0; i < numbers.length; i += size) {
+    tuples.push(numbers.slice(i, i + size).map((number) => asInteger(number)))
+  }
+  return tuples
+}
+
+/** A key of a state machine's table and what stands there. */
+export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
+
+/** Entries in one page at most: what a page of tiny ones may cost in memory. */
+export const PAGE_ENTRIES_MAX = 65_536
+
+/** Layout: count varint, then per entry key and value, each with its length. */
+export function encodeStatePage(entries: readonly StateEntry[]): Uint8Array {
+  let bytes = 8
+  for (const [key, value] of entries) bytes += key.length + value.length + 16
+  const writer = new ByteWriter(bytes).varint(entries.length)
+  for (const [key, value] of entries) writer.bytes(key).bytes(value)
+  return writer.finish()
+}
+
+/** Throws Malformed. Copies: a page outlives its frame. */
+export function decodeStatePage(bytes: Uint8Array): StateEntry[] {
+  const reader = new ByteReader(bytes)
+  const count = reader.varint()
+  const entries: StateEntry[] = []
+  for (let i = 0; i < Math.min(count, PAGE_ENTRIES_MAX); i++) {
+    entries.push([reader.bytes().slice(), reader.bytes().slice()])
+  }
+  reader.end()
+  return entries
+}

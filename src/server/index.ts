@@ -1,0 +1,56 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+import type { Codec, KeyMesh } from '../client/api.ts'
+import { jsonOrText } from '../client/codecs.ts'
+import { openKeyMesh } from '../client/keymesh.ts'
+import { Turns } from '../operations/key-queues.ts'
+import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
+import type { NodeOptions } from './options.ts'
+import { STOPPING, startNode } from './start-node.ts'
+
+export type { NodeOptions }
+
+/** A node in the caller's process. */
+export interface Node<V = unknown> extends AsyncDisposable {
+  /** The client of `connect`, without a connection in between. Closing it stops the node. */
+  readonly kv: KeyMesh<V>
+  /** Where its HTTP API listens; undefined: nowhere. */
+  readonly http: URL | undefined
+  /** A multiaddr to reach it by. */
+  readonly p2p: string
+  /** Resolves when it serves; rejects if it ends before. */
+  readonly ready: Promise<void>
+  /** Hands over what it leads, finishes what is inside, closes. Idempotent. */
+  stop(): Promise<void>
+}
+
+/**
+ * Starts a node inside this process and resolves when it listens. Rejects with an Error of the name
+ * InvalidOptions, whose message says what to mend, when the options cannot work. A node that cannot
+ * go on closes itself and tells `options.onFatal`.
+ */
+export async function createNode<V = unknown>(
+  options: NodeOptions & { readonly codec?: Codec<V> }
+): Promise<Node<V>> {
+  const { machine, http, p2p, ready, stop } = await startNode(options)
+  const { clock, timers, random } = machine.gateway
+  // Its own: to close it concerns no caller over HTTP.
+  const turns = new Turns()
+  const end = (): Promise<void> => {
+    turns.locksOf(carrier).end(STOPPING, () => {})
+    return stop()
+  }
+  const carrier = {
+    call: machine.call,
+    clock,
+    timers,
+    random,
+    turns,
+    get view() {
+      return machine.view()
+    },
+    close: (done: () => void) => void end().then(done)
+  }
+  const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
+  const kv = openKeyMesh(carrier, defaults, options.codec ?? jsonOrText<V>())
+  return { kv, http, p2p, ready, stop: end, [Symbol.asyncDispose]: end }
+}

@@ -1,0 +1,347 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import type { Calls } from '../http/backend.ts'
+import { metricsText } from '../http/metrics.ts'
+import { type HttpDoor, openHttp } from '../http/server.ts'
+import { writeFenced } from '../operations/fenced-write.ts'
+import { runTransaction } from '../operations/transaction.ts'
+import { Watcher } from '../operations/watcher.ts'
+import { DiskFault, isOutOfSpace, isTemporaryFault } from '../platform/disk.ts'
+import { type Logger, silent } from '../platform/logger.ts'
+import type { StateStore } from '../platform/state-store.ts'
+import { machineBoot, realClock, realTimers, systemRandom } from '../platform/system.ts'
+import type { ClusterSettings } from '../protocol/cluster-map.ts'
+import { type Failure, failure } from '../protocol/errors.ts'
+import { loadHash } from '../protocol/partitioning.ts'
+import { syncDirectoryNow } from '../storage/directory-sync.ts'
+import { DiskCounts, meteredDisk } from '../storage/disk-metrics.ts'
+import { releaseAll, releaseToStart } from '../storage/disk-reserve.ts'
+import { openFiles, spaceUnder } from '../storage/files.ts'
+import { openLevel } from '../storage/leveldb.ts'
+import { ListenError, listenFailureOf } from '../transport/errors.ts'
+import { type Libp2pTransport, openLibp2p } from '../transport/libp2p.ts'
+import { generateIdentity, isDialable, peerIdOf } from '../transport/libp2p-host.ts'
+import {
+  checkDataDirectory,
+  claimDataDirectory,
+  hideFromGit,
+  makeDirectory,
+  markDataDirectory
+} from './data/data-directory.ts'
+import { UnusableData } from './data/identity.ts'
+import { closed, Life, type Opened, stopped } from './lifecycle.ts'
+import { limitsFor, type NodeLimits } from './limits.ts'
+import { NODE_METRICS } from './metrics.ts'
+import { NodeMachine, whyElsewhere } from './node.ts'
+import {
+  type CheckedOptions,
+  checkOptions,
+  InvalidOptions,
+  type NodeOptions,
+  noMultiaddr,
+  TemporaryFailure
+} from './options.ts'
+import { type NodeSource, survey } from './replica-metrics.ts'
+
+/** A node of this process, listening. */
+export interface RunningNode {
+  readonly machine: NodeMachine
+  /** Undefined: it has no HTTP API. */
+  readonly http: URL | undefined
+  /** An address to reach it by, with its `/p2p/ID`. */
+  readonly p2p: string
+  /** Resolves when it is a member and its replicas have had a leader; rejects if it ends before. */
+  readonly ready: Promise<void>
+  /** Hands leadership over, finishes what is inside, closes. Idempotent. */
+  stop(): Promise<void>
+}
+
+const KEY_FILE = 'node.key'
+
+/**
+ * The data directory: `format`, `node.key` (secret: who has it is this node), `log/` (the segmented
+ * log, the identity and the maps) and `state/` (LevelDB, whose lock is the lock of the whole
+ * directory).
+ */
+interface Place extends Opened {
+  readonly transport: Libp2pTransport
+  readonly http: HttpDoor | undefined
+}
+
+/**
+ * Starts a node. Rejects with InvalidOptions, UnusableData, StoreNewer, StoreUnsupported or
+ * LogCorrupt when the operator must act, TemporaryFailure or StoreLocked when the same start may
+ * succeed later, DiskFault when the disk does not obey; nothing stays open then. `listenMs`: see
+ * FormingOptions.
+ */
+export async function startNode(options: NodeOptions, listenMs?: number): Promise<RunningNode> {
+  const checked = checkOptions(options)
+  for (const seed of checked.seeds) checkDialable('seed', seed)
+  for (const address of checked.announce) checkDialable('announce', address)
+  const logger = options.logger ?? silent
+  await loadHash()
+  checkDataDirectory(checked.data)
+  makeData(checked.data)
+  const limits = limitsFor(spaceUnder(checked.data).totalBytes)
+  const opened = await open(checked, limits, logger)
+  const { transport, http } = opened
+  const onFatal = options.onFatal ?? (() => {})
+  const life = new Life({ opened, clock: realClock, timers: realTimers, logger, onFatal })
+  const disk = new DiskCounts()
+  let machine: NodeMachine
+  try {
+    machine = new NodeMachine({
+      transport,
+      store: opened.store,
+      disk: meteredDisk(openFiles(logIn(checked.data)), realClock, disk),
+      clock: realClock,
+      boot: machineBoot(),
+      timers: realTimers,
+      random: systemRandom(),
+      logger,
+      limits,
+      seeds: checked.seeds,
+      forming: listenMs === undefined ? checked.forming : { ...checked.forming, listenMs },
+      http: http === undefined ? '' : announcedHttp(http.url, transport.addresses()),
+      zone: checked.zone,
+      slowMs: checked.slowMs,
+      dismissed: (reason) => life.dismiss(reason),
+      fatal: (fault, exitCode) => life.fail(fault, exitCode)
+    })
+    onDisk(`mark ${checked.data}`, () => markDataDirectory(checked.data))
+    machine.start()
+  } catch (error) {
+    await life.abandon()
+    throw error
+  }
+  life.run(machine)
+  tellOpened(machine, options, logger)
+  const metrics = (): string => {
+    const logLinesDropped = logger.linesDropped ?? 0
+    return tellMetrics({ machine, traffic: transport.traffic(), disk, logLinesDropped })
+  }
+  http?.serve(callsOf(machine, metrics))
+  const p2p = transport.addresses()[0] ?? `/p2p/${transport.self}`
+  return { machine, http: http?.url, p2p, ready: life.ready, stop: () => life.stop() }
+}
+
+/** What it found in its data, and what that makes of its options. */
+function tellOpened(
+  { membership, keeping }: NodeMachine,
+  asked: NodeOptions,
+  logger: Logger
+): void {
+  const { nodeId, clusterId } = membership.identity
+  const belongs = clusterId === '' ? {} : { cluster: clusterId }
+  logger.log('info', 'opened', { node: nodeId, ...belongs, logBytes: keeping.log.bytes })
+  if (clusterId === '' && asked.bootstrap !== true && (asked.seeds ?? []).length === 0) {
+    const advice = 'give --seed to join one, or --bootstrap to form one'
+    logger.log('warn', 'belongs to no cluster', { advice })
+  }
+  const fixed = membership.map?.settings
+  if (fixed !== undefined) tellIgnored(asked, fixed, logger)
+}
+
+/** What was set when the cluster was formed is not set again by starting a node. */
+function tellIgnored(asked: NodeOptions, fixed: ClusterSettings, logger: Logger): void {
+  const ignored = (['partitions', 'replicas'] as const).filter((name) => {
+    return asked[name] !== undefined && asked[name] !== fixed[name]
+  })
+  if (ignored.length === 0) return
+  const told = Object.fromEntries(ignored.map((name) => [name, fixed[name]]))
+  const advice = `${ignored.join(' and ')} were set when the cluster was formed, and stay so`
+  logger.log('warn', 'settings ignored', { ...told, advice })
+}
+
+/** What follows `/p2p/` must be the id of a node, which only libp2p can tell. */
+function checkDialable(name: string, address: string): void {
+  if (!isDialable(address)) throw new InvalidOptions(noMultiaddr(name, address))
+}
+
+/** What locks end with that are waited for, or held, through a node that stops. */
+export const STOPPING: Failure = failure(
+  'unavailable',
+  'this node is stopping; another one goes on'
+)
+
+/** What the HTTP API asks of `machine`. */
+function callsOf(machine: NodeMachine, metrics: () => string): Calls {
+  const { clock, timers, random, turns } = machine.gateway
+  const shell = {
+    call: machine.call,
+    clock,
+    timers,
+    random,
+    turns,
+    get view() {
+      return machine.view()
+    }
+  }
+  const locks = turns.locksOf(shell)
+  return {
+    call: machine.call,
+    transact: (request, call, done) => runTransaction(shell, request, call, done),
+    lock: (wanted, call, done) => locks.request(wanted, call, done),
+    watch: (request, onNews) => {
+      return new Watcher(shell, { ...request, near: machine.inside.self }, onNews)
+    },
+    writeFenced: (change, call, done) => writeFenced(shell, change, call, done),
+    stopping: () => locks.end(STOPPING, () => {}),
+    isShedding: () => machine.gateway.isShedding,
+    shedMs: (kind, key) => machine.watch.shedMs(machine.gateway, kind, key),
+    view: () => machine.view(),
+    map: () => machine.membership.map,
+    learn: (map) => machine.maps.learn(map),
+    clusterId: () => machine.membership.map?.clusterId ?? '',
+    time: () => machine.time.now(),
+    unready: () => whyElsewhere(machine),
+    isReachable: (node) => machine.isReachable(node),
+    metrics
+  }
+}
+
+function tellMetrics(source: Omit<NodeSource, 'groups'>): string {
+  return metricsText(NODE_METRICS, { ...source, groups: survey(source.machine.host) })
+}
+
+const logIn = (data: string): string => path.join(data, 'log')
+
+/** Opens the parts one by one; what is open is closed again when a later one does not. */
+async function open(checked: CheckedOptions, limits: NodeLimits, logger: Logger): Promise<Place> {
+  const store = await openStore(checked.data, limits)
+  let transport: Libp2pTransport | undefined
+  try {
+    const privateKey = await nodeKey(path.join(checked.data, KEY_FILE))
+    const { listen, announce, clusterKey } = checked
+    transport = await listening(
+      listen.join(', '),
+      openLibp2p({ privateKey, listen, announce, clusterKey, role: 'node' })
+    )
+    for (const { address, message } of transport.listenFailures) {
+      logger.log('warn', 'not listening', { address, reason: message })
+    }
+    const { http: place, httpToken: token } = checked
+    if (place === undefined) return { store, transport, http: undefined }
+    const http = await listening(`${place.host}:${place.port}`, openHttp({ place, token, logger }))
+    return { store, transport, http }
+  } catch (error) {
+    if (transport !== undefined) await stopped(transport)
+    await closed(store)
+    throw error
+  }
+}
+
+/** The store, which no other node has while it is open. */
+async function openStore(data: string, limits: NodeLimits): Promise<StateStore> {
+  const release = claimDataDirectory(data)
+  try {
+    const store = await openWithReserve(data, limits)
+    const close = (done: () => void): void => {
+      store.close(() => {
+        release()
+        done()
+      })
+    }
+    return { ...store, close }
+  } catch (error) {
+    release()
+    throw error
+  }
+}
+
+/** On a disk that is full, whatever it reports, the store gets the whole reserve to open. */
+async function openWithReserve(data: string, limits: NodeLimits): Promise<StateStore> {
+  const files = openFiles(logIn(data))
+  releaseToStart(files, limits.diskReserveBytes)
+  const directory = path.join(data, 'state')
+  try {
+    return await openLevel(directory, limits)
+  } catch (error) {
+    if (!isOutOfSpace(error) || !releaseAll(files)) throw error
+    return openLevel(directory, limits)
+  }
+}
+
+function makeData(directory: string): void {
+  try {
+    makeDirectory(directory)
+    hideFromGit(directory)
+  } catch (cause) {
+    const reason = cause instanceof Error ? cause.message : String(cause)
+    const message = `data: cannot create ${directory}: ${reason}`
+    const fault = new DiskFault(message, { cause })
+    if (isTemporaryFault(fault) || isOutOfSpace(fault)) throw fault
+    throw new InvalidOptions(message, { cause })
+  }
+}
+
+/** Rejects with TemporaryFailure, or with InvalidOptions where this user may not listen. */
+async function listening<T>(where: string, opening: Promise<T>): Promise<T> {
+  try {
+    return await opening
+  } catch (cause) {
+    const error =
+      cause instanceof ListenError ? cause : new ListenError([listenFailureOf(where, cause)])
+    // Whatever else stands in the way may go away: a later start can succeed.
+    const isForbidden = error.failures.every(({ problem }) => problem === 'not-permitted')
+    const Failed = isForbidden ? InvalidOptions : TemporaryFailure
+    throw new Failed(error.message, { cause: error })
+  }
+}
+
+/** The node's private key, made at the first start: its directory entry is durable before use. */
+async function nodeKey(file: string): Promise<Uint8Array> {
+  if (!fs.existsSync(file)) {
+    const fresh = await generateIdentity()
+    onDisk(`write ${file}`, () => {
+      fs.writeFileSync(`${file}~`, fresh, { mode: 0o600, flush: true })
+      fs.renameSync(`${file}~`, file)
+      syncDirectoryNow(path.dirname(file))
+    })
+  }
+  const key = onDisk(`read ${file}`, () => fs.readFileSync(file))
+  try {
+    peerIdOf(key)
+  } catch (cause) {
+    throw new UnusableData(`${file} is damaged: restore it, or start with an empty directory`, {
+      cause
+    })
+  }
+  return key
+}
+
+function onDisk<T>(what: string, run: () => T): T {
+  try {
+    return run()
+  } catch (cause) {
+    const reason = cause instanceof Error ? cause.message : String(cause)
+    throw new DiskFault(`cannot ${what}: ${reason}`, { cause })
+  }
+}
+
+/** What listens on every address of a machine has none of its own. */
+const EVERYWHERE: ReadonlySet<string> = new Set(['0.0.0.0', '[::]'])
+
+/**
+ * What other machines are told of an HTTP API that listens at `url`: itself, or, if it listens
+ * everywhere, the host by which others reach the node's libp2p (`addresses` are multiaddrs). Empty:
+ * it has none that anybody could use.
+ */
+export function announcedHttp(url: URL, addresses: readonly string[]): string {
+  if (!EVERYWHERE.has(url.hostname)) return url.origin
+  const hosts = addresses.flatMap((address) => hostIn(address) ?? [])
+  const host = hosts.find((one) => !isLoopback(one)) ?? hosts[0]
+  if (host === undefined) return ''
+  return `${url.protocol}//${host}:${url.port || '80'}`
+}
+
+function hostIn(address: string): string | undefined {
+  const [, kind, host] = /^\/(ip4|ip6|dns|dns4|dns6)\/([^/]+)/.exec(address) ?? []
+  if (host === undefined) return undefined
+  const written = kind === 'ip6' ? `[${host}]` : host
+  return EVERYWHERE.has(written) ? undefined : written
+}
+
+function isLoopback(host: string): boolean {
+  return host === 'localhost' || host === '[::1]' || host.startsWith('127.')
+}

@@ -1,0 +1,100 @@
+import type { Random } from '../../platform/random.ts'
+import { majority } from '../../raft/quorum.ts'
+import type { Configuration } from '../../raft/types.ts'
+import type { SimulatedCluster } from '../cluster.ts'
+import { isMember } from '../disk-state.ts'
+import type { SimulatedNode } from '../node.ts'
+
+/** Shortest and longest, in virtual ms. */
+export type Lasts = readonly [shortest: number, longest: number]
+
+/** What a kind of fault needs to strike. */
+export interface FaultShell {
+  readonly cluster: SimulatedCluster
+  readonly random: Random
+  /** Runs `undo` when the fault is over, or when all faults are. */
+  later(lasts: Lasts, label: string, undo: () => void): void
+}
+
+export function pick<T>(random: Random, from: readonly T[]): T {
+  return from[random.below(from.length)] as T
+}
+
+export function between(random: Random, [shortest, longest]: Lasts): number {
+  return shortest + random.below(Math.max(1, longest - shortest))
+}
+
+/** A fresh array in random order. */
+export function shuffled<T>(random: Random, from: readonly T[]): T[] {
+  const out = [...from]
+  for (let i = out.length - 1; i > 0; i--) {
+    const j = random.below(i + 1)
+    const held = out[i] as T
+    out[i] = out[j] as T
+    out[j] = held
+  }
+  return out
+}
+
+/**
+ * A leader may count on a node for so long after that is gone, and change members by that: it could
+ * not know better. Two nodes lost in that time could leave a group without a majority.
+ */
+const NOTICED_MS = 6_000
+/** A group that has fewer replicas, or is to have, lives on one or two while it changes. */
+const REPLICAS_MIN = 3
+
+/**
+ * Whether `node` may be lost for good now: each group must keep a majority, of the members that it
+ * has and of those that it may be getting, without all who are lost already.
+ */
+export function canSpare(cluster: SimulatedCluster, node: SimulatedNode): boolean {
+  const { sound, nodes, world, isElastic } = cluster
+  // What those who are down know of their groups is not known here.
+  if (!sound.every((each) => isMember(each) && each.machine !== undefined)) return false
+  if (isElastic && nodes.some(({ goneAt }) => world.now - goneAt < NOTICED_MS)) return false
+  const left = new Set(sound.filter((each) => each !== node).map(({ name }) => name))
+  const isConcerned = ({ members }: Configuration): boolean =>
+    members.some((member) => member.node === node.name)
+  for (const group of groupsOf(cluster)) {
+    const { configurations, wanted } = group
+    if (![...configurations, wanted].some(isConcerned)) continue
+    if (isElastic && Math.min(cluster.replicasMin, wanted.members.length) < REPLICAS_MIN) {
+      return false
+    }
+    // One that nobody has made yet will begin with those it is meant for (seed 397313).
+    for (const { members } of configurations.length === 0 ? [wanted] : configurations) {
+      // It may be made a voter by a leader that has not noticed yet.
+      const voters = members.filter((member) => member.voter || member.node === node.name)
+      const there = voters.filter((member) => left.has(member.node))
+      if (voters.length > 0 && there.length < majority(voters.length)) return false
+    }
+  }
+  return true
+}
+
+interface Group {
+  /** Those that may be in force, as the logs of its members have them. */
+  readonly configurations: readonly Configuration[]
+  readonly wanted: Configuration
+}
+
+function groupsOf({ sound }: SimulatedCluster): readonly Group[] {
+  const found = new Map<number, Configuration[]>()
+  const wanted = new Map<number, Configuration>()
+  let epoch = 0
+  for (const { machine } of sound) {
+    for (const { group, start } of machine?.keeping.log.groups() ?? []) {
+      const known = [start.mark.configuration, ...start.configurations.map(([, one]) => one)]
+      found.set(group, [...(found.get(group) ?? []), ...known.slice(-2)])
+    }
+    const map = machine?.membership.map
+    if (map === undefined || map.epoch <= epoch) continue
+    epoch = map.epoch
+    for (const placement of map.placements) wanted.set(placement.group, placement)
+  }
+  return [...wanted].map(([group, one]) => ({
+    configurations: found.get(group) ?? [],
+    wanted: one
+  }))
+}

@@ -1,0 +1,187 @@
+import { unreachable } from '../../platform/assert.ts'
+import type { Random } from '../../platform/random.ts'
+import type { SimulatedCluster } from '../cluster.ts'
+import type { SimulatedNode } from '../node.ts'
+import { between, canSpare, type FaultShell, type Lasts, pick, shuffled } from './fault.ts'
+
+export const PROCESS_FAULTS = [
+  'kill',
+  'kill-all',
+  'kill-at-change',
+  'stop',
+  'move-http',
+  'pause',
+  'pause-long',
+  'slow-process',
+  'clock-jump',
+  'restart-client',
+  'pause-client'
+] as const
+export type ProcessFault = (typeof PROCESS_FAULTS)[number]
+
+const LASTS: Readonly<Record<ProcessFault, Lasts>> = {
+  kill: [50, 4_000],
+  'kill-all': [50, 3_000],
+  'kill-at-change': [50, 4_000],
+  stop: [100, 6_000],
+  'move-http': [20, 1_000],
+  pause: [100, 8_000],
+  'pause-long': [8_000, 60_000],
+  'slow-process': [500, 6_000],
+  'clock-jump': [0, 0],
+  'restart-client': [0, 0],
+  'pause-client': [50, 3_000]
+}
+/** What an event costs a slow process: as if its machine had a twentieth of a core, or less. */
+const EVENT_MS_MAX = 10
+/** What disciplines clocks moves them by less at once. */
+const JUMP_MS_MIN = 1_000
+const JUMPS_MS_MAX = [10_000, 7_200_000] as const
+/** Parts per million: crystals are off by up to so much; one clock of a run may be far off. */
+const DRIFT_PPM_MAX = 200
+const FAR_OFF = 0.1
+
+/** Clocks that are wrong all the time: drawn once a run. */
+export function drawClocks({ cluster, random }: FaultShell): void {
+  if (random.below(2) === 0) return
+  for (const node of cluster.nodes) {
+    node.clockRate = 1 + (random.below(2 * DRIFT_PPM_MAX + 1) - DRIFT_PPM_MAX) / 1e6
+  }
+  if (random.below(3) > 0) return
+  pick(random, cluster.nodes).clockRate = random.below(2) === 0 ? 1 - FAR_OFF : 1 + FAR_OFF
+}
+
+export function strikeProcess(
+  shell: FaultShell,
+  fault: ProcessFault,
+  node: SimulatedNode = pick(shell.random, shell.cluster.nodes)
+): void {
+  const { cluster, random } = shell
+  switch (fault) {
+    case 'kill':
+    case 'kill-at-change':
+    case 'stop':
+      end(shell, node, fault)
+      return
+    case 'move-http':
+      // A new map follows, which some will miss.
+      node.http = `http://${node.name}:${random.below(0x1_0000)}`
+      end(shell, node, fault)
+      return
+    case 'kill-all':
+      for (const each of cluster.nodes) end(shell, each, fault)
+      return
+    case 'pause':
+    case 'pause-long':
+      node.life?.pause(between(random, LASTS[fault]))
+      return
+    case 'slow-process': {
+      const costMs = (1 + random.below(EVENT_MS_MAX * 20)) / 20
+      node.life?.slow(costMs, between(random, LASTS[fault]))
+      return
+    }
+    case 'clock-jump': {
+      const drawn = pick(random, JUMPS_MS_MAX)
+      // Released nodes follow the clock: after hours of it idempotency keys are forgotten.
+      const isMixed = cluster.nodes.some(({ version }) => version !== undefined)
+      const ms = JUMP_MS_MIN + random.below(isMixed ? JUMPS_MS_MAX[0] : drawn)
+      const isForward = random.below(2) === 0
+      // All at once, as when a time server comes back.
+      const set = random.below(3) === 0 ? cluster.nodes : [node]
+      for (const each of set) each.setClock(isForward ? ms : -ms)
+      return
+    }
+    case 'restart-client':
+      pick(random, cluster.clients).restart()
+      return
+    case 'pause-client':
+      pick(random, cluster.clients).life.pause(between(random, LASTS[fault]))
+      return
+    default:
+      unreachable(fault)
+  }
+}
+
+function end(
+  shell: FaultShell,
+  node: SimulatedNode,
+  fault: 'kill' | 'kill-all' | 'kill-at-change' | 'stop' | 'move-http'
+): void {
+  if (node.machine === undefined) return
+  const power = shell.random.below(2) === 0
+  const reviveLater = (): void => shell.later(LASTS[fault], fault, () => revive(node))
+  switch (fault) {
+    case 'stop':
+      node.stop()
+      shell.later(LASTS[fault], fault, () => {
+        // As a process that takes too long to stop is killed.
+        if (node.machine?.stopping) node.kill(power)
+        revive(node)
+      })
+      return
+    case 'kill-at-change':
+      node.killAfterChange(1 + shell.random.below(20), power, reviveLater)
+      return
+    default:
+      node.kill(power)
+      reviveLater()
+  }
+}
+
+export function revive(node: SimulatedNode): void {
+  if (node.machine === undefined && node.isDue) node.boot()
+}
+
+/** How a node is missing for good, though its disk is sound. */
+export const ABSENCES = ['dead', 'paused', 'cut-off', 'deaf', 'mute', 'hung-disk'] as const
+/** Those whom the others miss: of whoever hears or speaks yet nobody knows that it is of no use. */
+const SILENT: readonly Blow[] = ['dead', 'paused', 'cut-off']
+export type Blow = (typeof ABSENCES)[number]
+
+/**
+ * Takes nodes away for good, by chance, never so many that a group is left without a majority of
+ * its replicas, the lost ones not counted: what is left must live on as if they had never been.
+ */
+export function takeAway(cluster: SimulatedCluster, random: Random): void {
+  for (const node of shuffled(random, cluster.sound)) {
+    if (random.below(3) === 0 || !canSpare(cluster, node)) continue
+    const absence = pick(random, cluster.isElastic ? SILENT : ABSENCES)
+    node.leave(absence)
+    cluster.world.trace(`${node.name} ${absence}`)
+    begin(cluster, random, node, absence)
+  }
+}
+
+function begin(
+  { network, nodes, clients }: SimulatedCluster,
+  random: Random,
+  node: SimulatedNode,
+  absence: Blow
+): void {
+  const { name } = node
+  const others = nodes.filter((other) => other !== node).map((other) => other.name)
+  // Clients that reach it still have to find out that it is of no use.
+  const outside = clients.filter(() => random.below(2) === 0).map((client) => client.name)
+  switch (absence) {
+    case 'dead':
+      node.kill(random.below(2) === 0)
+      return
+    case 'paused':
+      node.life?.pause(Number.POSITIVE_INFINITY)
+      return
+    case 'cut-off':
+      network.cut([name], [...others, ...outside])
+      return
+    case 'deaf':
+      network.cut([...others, ...outside], [name], 'one')
+      return
+    case 'mute':
+      network.cut([name], [...others, ...outside], 'one')
+      return
+    case 'hung-disk':
+      node.disk.hangSyncs()
+      return
+    default:
+      unreachable(absence)
+  }
+}

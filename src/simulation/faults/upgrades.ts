@@ -1,0 +1,85 @@
+import type { Random } from '../../platform/random.ts'
+import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
+import { SYSTEM_GROUP } from '../../protocol/ids.ts'
+import type { SimulatedCluster } from '../cluster.ts'
+import type { Life } from '../world.ts'
+import { between, type Lasts, pick } from './fault.ts'
+import { newestMap } from './membership.ts'
+
+const PAUSE_MS: Lasts = [100, 4_000]
+const TIMEOUT_MS = 3_000
+/** One run in so many begins with the version before. */
+const ONE_IN = 4
+
+/**
+ * The cluster begins with the version before, and its nodes are updated and put back while it runs:
+ * each start of a node may be that of another program. Once all are updated an operator may upgrade
+ * the cluster. From the moment he asks for it no node goes back, unless the cluster refuses.
+ */
+export class Upgrades {
+  /** Whether this run has nodes of two versions. */
+  readonly isMixed: boolean
+  /** How often a program was replaced, and an upgrade asked for. */
+  count = 0
+  readonly #cluster: SimulatedCluster
+  readonly #random: Random
+  readonly #life: Life
+  #stopped: boolean
+
+  constructor(cluster: SimulatedCluster) {
+    this.#cluster = cluster
+    this.#random = cluster.world.random.fork('upgrades')
+    this.#life = cluster.world.life('upgrades')
+    this.isMixed = this.#random.below(ONE_IN) === 0
+    this.#stopped = !this.isMixed
+    if (!this.isMixed) return
+    for (const node of cluster.nodes) node.version = PROTOCOL_VERSION - 1
+  }
+
+  start(): void {
+    if (this.#stopped) return
+    this.#cluster.world.schedule(this.#life, between(this.#random, PAUSE_MS), 'next update', () => {
+      if (this.#stopped) return
+      this.count++
+      if (this.#random.below(4) === 0) this.#upgrade()
+      else this.#replace()
+      this.start()
+    })
+  }
+
+  stop(): void {
+    this.#stopped = true
+  }
+
+  /**
+   * Its next life has the new program more often than the old one, so that all have it at times.
+   */
+  #replace(): void {
+    // A cluster that is formed of updated nodes alone begins with the new version.
+    if (newestMap(this.#cluster) === undefined) return
+    const node = pick(this.#random, this.#cluster.nodes)
+    node.version = this.#random.below(4) === 0 ? PROTOCOL_VERSION - 1 : PROTOCOL_VERSION
+    if (node.machine === undefined || node.machine.versions.own === node.version) return
+    node.kill(false)
+    node.boot()
+  }
+
+  #upgrade(): void {
+    const { clients, nodes, world } = this.#cluster
+    // Whoever is started from now on must not be older than what the cluster may become.
+    if (!nodes.every(({ version }) => version === PROTOCOL_VERSION)) return
+    const operation = {
+      type: 'change-cluster',
+      change: { type: 'upgrade', version: PROTOCOL_VERSION }
+    } as const
+    this.#stopped = true
+    world.trace('upgrade')
+    const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
+    pick(this.#random, clients).call(call, TIMEOUT_MS, (outcome) => {
+      const isRefused = !outcome.ok && outcome.failure.outcome === 'not_applied'
+      if (!isRefused) return
+      this.#stopped = false
+      this.start()
+    })
+  }
+}

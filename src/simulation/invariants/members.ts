@@ -1,0 +1,150 @@
+import type { GroupId, NodeId, ReplicaId } from '../../protocol/ids.ts'
+import { decodeConfiguration } from '../../raft/codec.ts'
+import type { Configuration, Entry, Index, Ready, Term } from '../../raft/types.ts'
+import type { Replica } from '../../replication/replica.ts'
+import type { TermList } from '../durable-log.ts'
+import { Violation } from '../violation.ts'
+import type { DurabilityOracle } from './durability.ts'
+
+interface Appended {
+  readonly index: Index
+  readonly term: Term
+  readonly configuration: Configuration
+}
+
+/**
+ * Who may be a member of a group (Ongaro's thesis, 4.1 to 4.2.1; design §4): one voter changes at a
+ * time, by a leader that has committed in its term; who votes has the entry that made it a member;
+ * a replica goes only when its group has agreed to do without it, and never comes back, nor does
+ * any other under its id.
+ */
+export class MembersOracle {
+  readonly #durability: DurabilityOracle
+  /** Those that may be in force: the latest committed one, and behind it what is not yet. */
+  readonly #groups = new Map<GroupId, readonly Appended[]>()
+  /** All that anybody ever appended, in that order. */
+  readonly #appended = new Map<GroupId, Configuration[]>()
+  readonly #homes = new Map<string, NodeId>()
+  /** The latest term in which a replica promised anything. */
+  readonly #promised = new Map<string, Term>()
+
+  constructor(durability: DurabilityOracle) {
+    this.#durability = durability
+  }
+
+  /** Of `group`, as far as anybody has them. */
+  inForce(group: GroupId): readonly Configuration[] {
+    return this.#of(group).map(({ configuration }) => configuration)
+  }
+
+  /** All of `group` that came after a moment at which there were `count`. */
+  since(group: GroupId, count: number): readonly Configuration[] {
+    return this.#appended.get(group)?.slice(count) ?? []
+  }
+
+  count(group: GroupId): number {
+    return this.#appended.get(group)?.length ?? 0
+  }
+
+  /** `isSound`: the disk of `node` is what its last life left. */
+  opened(node: NodeId, { group, id, raft }: Replica, isSound: boolean): void {
+    const key = `${group}/${id}`
+    const home = this.#homes.get(key) ?? node
+    if (home !== node)
+      throw new Violation(`group ${group}: replica ${id} is on ${home} and ${node}`)
+    this.#homes.set(key, node)
+    const promised = this.#promised.get(key) ?? 0
+    if (isSound && raft.currentTerm < promised) {
+      throw new Violation(
+        `group ${group}: replica ${id} begins anew on ${node}, and has promised in term ${promised}`
+      )
+    }
+    const { firstIndex, configuration } = raft.status
+    if (firstIndex > 1 && this.#of(group).length === 0) {
+      this.#groups.set(group, [{ index: firstIndex - 1, term: 0, configuration }])
+    }
+  }
+
+  /** `replica` gave its word in `term`: it must know of that for as long as it lives. */
+  promises(group: GroupId, replica: ReplicaId, term: Term): void {
+    const key = `${group}/${replica}`
+    if ((this.#promised.get(key) ?? 0) < term) this.#promised.set(key, term)
+  }
+
+  /** Before anything of `ready` has happened. */
+  obeys(replica: Replica, { entries }: Ready): void {
+    for (const entry of entries) {
+      if (entry.kind !== 'configuration') continue
+      const configuration = decodeConfiguration(entry.data)
+      const { index, term } = entry
+      if (replica.raft.isLeader && term === replica.raft.currentTerm) {
+        this.#checkChange(replica, entry, configuration)
+      }
+      const known = this.#of(replica.group)
+      const isNew = !known.some((one) => one.index === index && one.term === term)
+      const last = known[0]?.index ?? 0
+      if (isNew && index > last) {
+        this.#groups.set(replica.group, [...known, { index, term, configuration }])
+        const appended = this.#appended.get(replica.group) ?? []
+        this.#appended.set(replica.group, appended)
+        appended.push(configuration)
+      }
+    }
+  }
+
+  /** Everything of `group` up to `index` is committed, with `terms`. */
+  committed(group: GroupId, index: Index, terms: TermList): void {
+    const known = this.#of(group)
+    const [first, ...later] = known
+    if (first === undefined || later.length === 0) return
+    let latest = first
+    for (const one of later) {
+      const isCommitted = one.index <= index && terms.at(one.index) === one.term
+      if (isCommitted && one.index > latest.index) latest = one
+    }
+    if (latest === first) return
+    // What stands behind it and is of an earlier term never will be committed (seed 398131).
+    const isOpen = (one: Appended): boolean => one.index > latest.index && one.term >= latest.term
+    this.#groups.set(group, [latest, ...later.filter(isOpen)])
+  }
+
+  /** `replica` leaves its node for good. */
+  leaves({ group, id }: Replica): void {
+    for (const { members } of this.inForce(group)) {
+      if (!members.some(({ replica, voter }) => voter && replica === id)) continue
+      throw new Violation(`group ${group}: replica ${id} goes, and has a vote`)
+    }
+  }
+
+  #of(group: GroupId): readonly Appended[] {
+    return this.#groups.get(group) ?? []
+  }
+
+  #checkChange({ group, id, raft }: Replica, { index }: Entry, next: Configuration): void {
+    const before = raft.markAt(index - 1)?.configuration ?? { members: [] }
+    const voted = votersOf(before)
+    const votes = votersOf(next)
+    const came = next.members.filter(({ replica, voter }) => voter && !voted.has(replica))
+    const gone = [...voted].filter((replica) => !votes.has(replica))
+    const who = `group ${group}: replica ${id}`
+    if (!raft.committedInTerm) {
+      throw new Violation(`${who} changes members before it has committed in its term`)
+    }
+    if (came.length + gone.length > 1) {
+      throw new Violation(`${who} changes ${came.length + gone.length} voters at once`)
+    }
+    const known = this.#of(group).filter((one) => one.index < index && isIn(raft, one))
+    const made = Math.max(raft.status.firstIndex - 1, ...known.map((one) => one.index))
+    for (const { node, replica } of came) {
+      if (this.#durability.has(node, group, { index: made, term: raft.term(made) ?? 0 })) continue
+      throw new Violation(`${who} gives ${replica} a vote, which has not heard that it is a member`)
+    }
+  }
+}
+
+const isIn = (raft: Replica['raft'], { index, term }: Appended): boolean =>
+  raft.term(index) === term
+
+function votersOf({ members }: Configuration): ReadonlySet<ReplicaId> {
+  return new Set(members.filter(({ voter }) => voter).map(({ replica }) => replica))
+}

@@ -1,0 +1,101 @@
+import type { ReplicaId } from '../../protocol/ids.ts'
+import type { ConfirmGroup } from '../../protocol/node-messages.ts'
+import { isMajority } from '../../raft/quorum.ts'
+import type { Configuration, Term } from '../../raft/types.ts'
+import type { ReadWait } from '../../replication/read-index.ts'
+import type { Replica } from '../../replication/replica.ts'
+import { Violation } from '../violation.ts'
+import type { CommitsOracle } from './commits.ts'
+import type { MembersOracle } from './members.ts'
+import type { TermsOracle } from './terms.ts'
+
+interface Served {
+  readonly term: Term
+  /** The moment at which the read did. */
+  readonly came: number
+  /** Those that the group has had since. */
+  readonly configurations: readonly Configuration[]
+}
+
+/**
+ * A strong read shows all that was committed when it came to its leader, and no later term had a
+ * leader by then: a majority that follows a later one cannot have confirmed it. And a majority has
+ * confirmed it, after it came, of the members that the group had at some moment since: that holds
+ * for each read, whether or not anybody else leads. Needs
+ * no write that a caller was told of, so it sees each moment in which a stale answer would have
+ * been possible.
+ */
+export class ReadsOracle {
+  readonly #terms: TermsOracle
+  readonly #commits: CommitsOracle
+  readonly #members: MembersOracle
+  /** By group and term: when each replica last confirmed who leads then. */
+  readonly #confirmed = new Map<string, Map<ReplicaId, number>>()
+  /** Counts what comes, to tell what came first. */
+  #moment = 0
+
+  constructor(terms: TermsOracle, commits: CommitsOracle, members: MembersOracle) {
+    this.#terms = terms
+    this.#commits = commits
+    this.#members = members
+  }
+
+  /** `read` came to `replica` now; what is returned takes its place. */
+  watched(replica: Replica, read: ReadWait): ReadWait {
+    const { group } = replica
+    // Once confirmed it may be served by a leader that has fallen meanwhile.
+    const term = replica.raft.currentTerm
+    const newest = this.#terms.newest(group)
+    const committed = this.#commits.of(group).terms.last
+    const came = ++this.#moment
+    const { configuration } = replica.raft
+    const count = this.#members.count(group)
+    return {
+      run: () => {
+        const { id, raft, state } = replica
+        if (raft.currentTerm < newest) {
+          throw new Violation(
+            `group ${group}: replica ${id} serves a strong read in term ${raft.currentTerm}, and ` +
+              `term ${newest} had a leader when it came`
+          )
+        }
+        if (state.applied.index < committed) {
+          throw new Violation(
+            `group ${group}: replica ${id} serves a strong read at ${state.applied.index}, and ` +
+              `${committed} was committed when it came`
+          )
+        }
+        const configurations = [configuration, ...this.#members.since(group, count)]
+        this.#checkConfirmed(replica, { term, came, configurations })
+        read.run()
+      },
+      fail: () => read.fail(),
+      isOver: (now) => read.isOver(now)
+    }
+  }
+
+  /** `replica` says that it follows the leader of `asked.term`. */
+  confirms({ group, id }: Replica, { term }: ConfirmGroup): void {
+    const key = `${group}/${term}`
+    let confirmed = this.#confirmed.get(key)
+    if (confirmed === undefined) {
+      confirmed = new Map()
+      this.#confirmed.set(key, confirmed)
+    }
+    confirmed.set(id, ++this.#moment)
+  }
+
+  #checkConfirmed({ group, id }: Replica, { term, came, configurations }: Served): void {
+    const confirmed = this.#confirmed.get(`${group}/${term}`)
+    const hasConfirmed = (voter: ReplicaId): boolean =>
+      voter === id || (confirmed?.get(voter) ?? 0) > came
+    for (const { members } of configurations) {
+      const voters = members.flatMap(({ replica, voter }) => (voter ? [replica] : []))
+      if (isMajority(voters, hasConfirmed)) return
+    }
+    throw new Violation(
+      `group ${group}: replica ${id} serves a strong read of term ${term}, and no ` +
+        'majority has confirmed it since the read came'
+    )
+  }
+}

@@ -1,0 +1,157 @@
+import { Malformed } from '../protocol/bytes.ts'
+import { decodeClusterMap } from '../protocol/cluster-map.ts'
+import type { SessionId } from '../protocol/ids.ts'
+import type { TransactionId } from '../protocol/transaction.ts'
+import { decodeBounds, decodeRemembered, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
+import { loadParts } from './intents.ts'
+import { checkExpiry, decodeRecord, isSound, recordHash } from './keys.ts'
+import { decodeLock } from './locks.ts'
+import { decodeMeta, type Meta } from './meta.ts'
+import { hashItem, Multiset } from './multiset-hash.ts'
+import {
+  CLUSTER_MAP_KEY,
+  DATA_PREFIX,
+  EXPIRY_PREFIX,
+  LOCK_PREFIX,
+  META_KEY,
+  REPEAT_BOUNDS_KEY,
+  REPEAT_PREFIX,
+  repeatKey,
+  repeatSlotNumber,
+  SESSION_PREFIX,
+  TRANSACTION_PREFIX
+} from './row-keys.ts'
+import type { Row } from './rows.ts'
+import { decodeSession } from './sessions.ts'
+import { decodeTransactionRecord, Records } from './transaction-records.ts'
+
+/**
+ * Whether a set of records is all of what one flush left of a group: give it each record once, in
+ * any order, then ask. Tells a snapshot with a hole or a flipped bit from a sound one, and one that
+ * this version could not read from one it can: the state machine opens whatever passes here.
+ */
+export class TableCheck {
+  readonly #data = new Multiset()
+  readonly #sessions = new Multiset()
+  readonly #repeats = new QueueCheck()
+  readonly #transactions: Row[] = []
+  readonly #sessionIds = new Set<SessionId>()
+  #keyCount = 0
+  #sessionCount = 0
+  #meta: Meta | undefined
+  #hasClusterMap = false
+
+  /** Whether a cluster map was among them: the system group cannot do without. */
+  get hasClusterMap(): boolean {
+    return this.#hasClusterMap
+  }
+
+  /** Throws Malformed at a record that cannot have been written. Keeps neither array. */
+  add(key: Uint8Array, value: Uint8Array): void {
+    switch (key[0]) {
+      case DATA_PREFIX[0]:
+        if (!isSound(key, value)) throw new Malformed('a damaged key record')
+        decodeRecord(value)
+        this.#data.add(recordHash(value))
+        this.#keyCount++
+        return
+      case SESSION_PREFIX[0]:
+        this.#sessionIds.add(decodeSession(key, value).id)
+        this.#sessions.add(hashItem(key, value, 0))
+        this.#sessionCount++
+        return
+      case CLUSTER_MAP_KEY[0]:
+        if (key.length > 1) throw new Malformed('a record of no known kind')
+        decodeClusterMap(value)
+        this.#hasClusterMap = true
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case REPEAT_PREFIX[0]:
+      case REPEAT_BOUNDS_KEY[0]:
+        this.#repeats.add(key, value)
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case TRANSACTION_PREFIX[0]:
+        this.#transactions.push([key.slice(), value.slice()])
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case LOCK_PREFIX[0]:
+        decodeLock(key, value)
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case EXPIRY_PREFIX[0]:
+        checkExpiry(key, value)
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case META_KEY[0]:
+        if (key.length > 1) throw new Malformed('a record of no known kind')
+        this.#meta = decodeMeta(value)
+        return
+      default:
+        throw new Malformed('a record of no known kind')
+    }
+  }
+
+  /** Throws Malformed unless the records are whole. */
+  finish(): Meta {
+    const meta = this.#meta
+    if (meta === undefined) throw new Malformed('no meta record')
+    if (meta.keys !== this.#keyCount || meta.sessions !== this.#sessionCount) {
+      throw new Malformed('records are missing, or too many')
+    }
+    if (!meta.dataHash.equals(this.#data) || !meta.sessionHash.equals(this.#sessions)) {
+      throw new Malformed('the records are not those of the last flush')
+    }
+    this.#repeats.finish()
+    this.#checkTransactions()
+    return meta
+  }
+
+  #checkTransactions(): void {
+    const { records, others } = Records.split(this.#transactions)
+    const ids: TransactionId[] = loadParts(others).map(({ ref }) => ref)
+    for (const [key, value] of records) ids.push(decodeTransactionRecord(key, value).id)
+    for (const { session } of ids) {
+      if (!this.#sessionIds.has(session)) throw new Malformed('a transaction of no session')
+    }
+  }
+}
+
+const NOTHING = new Uint8Array(0)
+
+/**
+ * Whether records of idempotency keys and their queue are whole: each key has one slot, and the
+ * slots have the numbers that the bounds say. The state machine goes by that without looking.
+ */
+export class QueueCheck {
+  #bounds = NO_BOUNDS
+  #slots = 0
+  #lowest = Number.POSITIVE_INFINITY
+  #highest = Number.NEGATIVE_INFINITY
+  /** Keys that slots speak of, less those that there are. */
+  readonly #keys = new Multiset()
+
+  /** Throws Malformed. Requires: no key twice. */
+  add(key: Uint8Array, value: Uint8Array): void {
+    if (key[0] === REPEAT_PREFIX[0]) {
+      decodeRemembered(value)
+      this.#keys.remove(hashItem(key, NOTHING, 0))
+    } else if (key.length === 1) this.#bounds = decodeBounds(value)
+    else {
+      const number = repeatSlotNumber(key)
+      this.#keys.add(hashItem(repeatKey(decodeSlot(value).key), NOTHING, 0))
+      this.#slots++
+      this.#lowest = Math.min(this.#lowest, number)
+      this.#highest = Math.max(this.#highest, number)
+    }
+  }
+
+  /** Throws Malformed. */
+  finish(): void {
+    const { first, next } = this.#bounds
+    const isFull = this.#slots === 0 || (this.#lowest === first && this.#highest === next - 1)
+    if (this.#slots !== next - first || !isFull || !this.#keys.equals(new Multiset())) {
+      throw new Malformed('the queue of idempotency keys has holes')
+    }
+  }
+}

@@ -1,0 +1,343 @@
+import { assert } from '../platform/assert.ts'
+import { encodeAttributes, readAttributes } from '../protocol/attributes.ts'
+import { ByteReader, ByteWriter, compareBytes, Malformed } from '../protocol/bytes.ts'
+import { KEY_BYTES_MAX } from '../protocol/limits.ts'
+import type { LockName } from '../protocol/lock.ts'
+import { readVote, type Vote, writeVote } from '../protocol/result.ts'
+import type { KeySpan } from '../protocol/scan.ts'
+import { lasting } from '../protocol/slab.ts'
+import type { AnchoredTransaction, TransactionId } from '../protocol/transaction.ts'
+import type { KeyRecord } from './keys.ts'
+import type { Multiset } from './multiset-hash.ts'
+import {
+  keyText,
+  lockText,
+  nameOf,
+  readTransactionKey,
+  TRANSACTION_ROW,
+  transactionKey
+} from './row-keys.ts'
+import { addRows, type Row, type Table, UnwrittenRows } from './rows.ts'
+
+/** What a transaction will leave under a key if it commits. */
+export interface Intent {
+  readonly part: PreparedPart
+  /** Undefined: nothing. */
+  readonly next: KeyRecord | undefined
+}
+
+/** A key that parts hold, as it is now. */
+export interface HeldKey {
+  readonly key: Uint8Array
+  /** The key is what it was then, until they are decided. */
+  readonly since: number
+  readonly intent: Intent | undefined
+}
+
+/** What is held of one key, or of one lock: that has readers only. */
+interface Lock {
+  intent: Intent | undefined
+  readonly readers: Set<PreparedPart>
+}
+
+/**
+ * The parts of transactions that are prepared in one group, indexed by what they hold. Most are
+ * gone before the next flush: only those that are there then are encoded.
+ *
+ * Invariant: a key has one writer and no reader, or any number of readers.
+ */
+export class Prepared {
+  readonly #parts = new Map<string, PreparedPart>()
+  readonly #locks = new Map<string, Lock>()
+  readonly #rows = new UnwrittenRows<PreparedPart>(rowsOf)
+
+  /** `rows`: those of parts and of what they hold. Throws Malformed unless they fit together. */
+  constructor(rows: readonly Row[]) {
+    for (const part of loadParts(rows)) {
+      this.#index(part)
+      this.#rows.written(nameOf(part.ref), part)
+    }
+  }
+
+  get count(): number {
+    return this.#parts.size
+  }
+
+  all(): Iterable<PreparedPart> {
+    return this.#parts.values()
+  }
+
+  get(id: TransactionId): PreparedPart | undefined {
+    return this.#parts.size === 0 ? undefined : this.#parts.get(nameOf(id))
+  }
+
+  /** The part that will change `key` if it commits. */
+  intentOn(key: Uint8Array): Intent | undefined {
+    return this.#locks.size === 0 ? undefined : this.#locks.get(keyText(key))?.intent
+  }
+
+  /**
+   * The part that holds `key` for the longest time: until it is decided, the key is what it was
+   * then, whatever the time. An expiry that a lock did not keep back would be a write beside it.
+   */
+  holderOf(key: Uint8Array): PreparedPart | undefined {
+    if (this.#locks.size === 0) return undefined
+    const lock = this.#locks.get(keyText(key))
+    let first = lock?.intent?.part
+    for (const reader of lock?.readers ?? []) {
+      if (first === undefined || reader.time < first.time) first = reader
+    }
+    return first
+  }
+
+  /** All keys of `span` that are held, in no order. */
+  heldIn(span: KeySpan): readonly HeldKey[] {
+    const held = new Map<string, HeldKey>()
+    for (const part of this.#parts.values()) {
+      for (const { type, key } of part.holds) {
+        if (type === 'lock') continue
+        if (compareBytes(key, span.start) < 0) continue
+        if (span.end !== undefined && compareBytes(key, span.end) >= 0) continue
+        const since = this.holderOf(key)?.time ?? part.time
+        held.set(keyText(key), { key, since, intent: this.intentOn(key) })
+      }
+    }
+    return [...held.values()]
+  }
+
+  /** Who must be decided before anybody may read `key` in order to rely on it, or change it. */
+  blockerOf(key: Uint8Array, use: 'read' | 'write'): PreparedPart | undefined {
+    if (this.#locks.size === 0) return undefined
+    const lock = this.#locks.get(keyText(key))
+    if (lock === undefined) return undefined
+    if (use === 'read' || lock.intent !== undefined) return lock.intent?.part
+    for (const reader of lock.readers) return reader
+    return undefined
+  }
+
+  /** Who must be decided before this lock may go to somebody else. */
+  keeperOf(lock: LockName): PreparedPart | undefined {
+    if (this.#locks.size === 0) return undefined
+    for (const reader of this.#locks.get(lockText(lock))?.readers ?? []) return reader
+    return undefined
+  }
+
+  /** Requires: nobody blocks what it holds, and no key is held twice in the same way. */
+  add(part: PreparedPart): void {
+    // Of its own: what comes in is a view into an entry.
+    const kept = { ...part, holds: part.holds.map(copyHold) }
+    this.#index(kept)
+    this.#rows.changed(nameOf(part.ref), kept)
+  }
+
+  /** The part is decided: what it held is free. */
+  remove(part: PreparedPart): void {
+    const name = nameOf(part.ref)
+    assert(this.#parts.delete(name), 'a part that is not prepared')
+    for (const hold of part.holds) this.#unlock(part, hold)
+    this.#rows.changed(name, undefined)
+  }
+
+  flush(table: Table): void {
+    this.#rows.flush(table)
+  }
+
+  /** The sum over the rows of all parts. */
+  addTo(hash: Multiset): void {
+    for (const part of this.#parts.values()) addRows(hash, rowsOf(part))
+  }
+
+  #index(part: PreparedPart): void {
+    this.#parts.set(nameOf(part.ref), part)
+    for (const hold of part.holds) {
+      const name = heldText(hold)
+      let lock = this.#locks.get(name)
+      if (lock === undefined) {
+        lock = { intent: undefined, readers: new Set() }
+        this.#locks.set(name, lock)
+      }
+      if (hold.type === 'write') lock.intent = { part, next: hold.next }
+      else lock.readers.add(part)
+    }
+  }
+
+  #unlock(part: PreparedPart, hold: Hold): void {
+    const name = heldText(hold)
+    const lock = this.#locks.get(name)
+    assert(lock !== undefined, 'a prepared part holds a key that nobody knows of')
+    if (hold.type === 'write') lock.intent = undefined
+    else lock.readers.delete(part)
+    if (lock.intent === undefined && lock.readers.size === 0) this.#locks.delete(name)
+  }
+}
+
+function rowsOf(part: PreparedPart): readonly Row[] {
+  const { ref, holds } = part
+  const head: Row = [transactionKey(TRANSACTION_ROW.part, ref), encodePartHead(part)]
+  const held = holds.map(
+    (hold, place): Row => [transactionKey(TRANSACTION_ROW.key, ref, place), encodeHold(hold)]
+  )
+  return [head, ...held]
+}
+
+/** Throws Malformed unless each part has all it holds, once, and nothing else is there. */
+export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
+  const heads: { readonly id: TransactionId; readonly head: PartHead }[] = []
+  const held = new Map<string, Hold[]>()
+  let count = 0
+  for (const [key, value] of rows) {
+    const { kind, place, ...id } = readTransactionKey(key)
+    if (kind === TRANSACTION_ROW.part) heads.push({ id, head: decodePartHead(value) })
+    else {
+      const holds = held.get(nameOf(id)) ?? []
+      holds[place] = decodeHold(value)
+      held.set(nameOf(id), holds)
+      count++
+    }
+  }
+  const parts = heads.map(({ id, head }) => {
+    const holds = held.get(nameOf(id)) ?? []
+    for (let i = 0; i < Math.max(head.count, holds.length); i++) {
+      if (holds[i] === undefined || i >= head.count) throw new Malformed('a part with holes')
+    }
+    count -= head.count
+    const { anchor, basis, time, vote } = head
+    return { ref: { ...id, anchor, basis }, time, vote, holds }
+  })
+  if (count !== 0) throw new Malformed('a hold of no part')
+  checkLocks(parts)
+  return parts
+}
+
+/** The invariant of Prepared. Throws Malformed. */
+function checkLocks(parts: readonly PreparedPart[]): void {
+  const held = new Map<string, { readonly type: Hold['type']; readonly part: PreparedPart }>()
+  for (const part of parts) {
+    for (const hold of part.holds) {
+      const { type } = hold
+      const name = heldText(hold)
+      const other = held.get(name)
+      const isShared = type !== 'write' && other?.type === type && other.part !== part
+      if (other !== undefined && !isShared) throw new Malformed('a key that is held twice')
+      held.set(name, { type, part })
+    }
+  }
+}
+
+/** What a hold is of, as text. */
+function heldText(hold: Hold): string {
+  return hold.type === 'lock' ? lockText(hold) : keyText(hold.key)
+}
+
+/**
+ * What a prepared part holds: of one key a read lock, or what will stand there if it commits; or
+ * that a lock stays with those who hold it.
+ */
+export type Hold =
+  | { readonly type: 'read'; readonly key: Uint8Array }
+  | ({ readonly type: 'lock' } & LockName)
+  /** `next` undefined: the key will be gone. */
+  | { readonly type: 'write'; readonly key: Uint8Array; readonly next: KeyRecord | undefined }
+
+/** A part that waits for its transaction's decision. */
+export interface PreparedPart {
+  readonly ref: AnchoredTransaction
+  /** Of the entry that prepared it: what its keys had before was current then. */
+  readonly time: number
+  readonly vote: Vote
+  readonly holds: readonly Hold[]
+}
+
+/** The row of a part, without its holds. */
+export interface PartHead {
+  readonly anchor: number
+  readonly basis: number
+  readonly time: number
+  readonly vote: Vote
+  readonly count: number
+}
+
+const VERSION = 1
+const READ = 0
+const DELETE = 1
+const PUT = 2
+const PUT_EXPIRING = 3
+const LOCK = 4
+const GUARD = 5
+/** With the kind of a put. */
+const HAS_ATTRIBUTES = 0x80
+
+/** Layout: version u8 · anchor, its basis, time, count of holds varints · vote. */
+export function encodePartHead({ ref, time, vote, holds }: PreparedPart): Uint8Array {
+  const writer = new ByteWriter(32 + vote.results.length * 12)
+  writer.u8(VERSION).varint(ref.anchor).varint(ref.basis).varint(time).varint(holds.length)
+  writeVote(writer, vote)
+  return lasting.copy(writer.finish())
+}
+
+/** Throws Malformed. */
+export function decodePartHead(bytes: Uint8Array): PartHead {
+  const reader = new ByteReader(bytes)
+  if (reader.u8() !== VERSION) throw new Malformed('unknown version of a prepared part')
+  const anchor = reader.varint()
+  const basis = reader.varint()
+  const time = reader.varint()
+  const count = reader.varint()
+  const vote = readVote(reader)
+  reader.end()
+  return { anchor, basis, time, count, vote }
+}
+
+/**
+ * Layout: kind u8 (top bit: has attributes) · key with its length; of a put then: revision, created
+ * varints · if it expires: when, varint · attributes, if it has some · value to the end.
+ */
+export function encodeHold(hold: Hold): Uint8Array {
+  const next = hold.type === 'write' ? hold.next : undefined
+  const writer = new ByteWriter(hold.key.length + (next?.value.length ?? 0) + 32)
+  if (next === undefined) writer.u8(kindOf(hold)).bytes(hold.key)
+  else {
+    const kind = next.expiresAt === undefined ? PUT : PUT_EXPIRING
+    writer.u8(next.attributes === undefined ? kind : kind | HAS_ATTRIBUTES).bytes(hold.key)
+    writer.varint(next.revision).varint(next.created)
+    if (next.expiresAt !== undefined) writer.varint(next.expiresAt)
+    if (next.attributes !== undefined) writer.raw(encodeAttributes(next.attributes))
+    writer.raw(next.value)
+  }
+  return lasting.copy(writer.finish())
+}
+
+/** Of a hold that has a key and nothing else. */
+function kindOf(hold: Hold): number {
+  if (hold.type === 'lock') return hold.guard ? GUARD : LOCK
+  return hold.type === 'read' ? READ : DELETE
+}
+
+/** The same in arrays of its own. */
+export function copyHold(hold: Hold): Hold {
+  const key = lasting.copy(hold.key)
+  if (hold.type !== 'write') return { ...hold, key }
+  const { next } = hold
+  if (next === undefined) return { type: 'write', key, next }
+  return { type: 'write', key, next: { ...next, value: lasting.copy(next.value) } }
+}
+
+/** Throws Malformed. Key and value are views. */
+export function decodeHold(bytes: Uint8Array): Hold {
+  const reader = new ByteReader(bytes)
+  const kind = reader.u8()
+  const key = reader.bytes(KEY_BYTES_MAX)
+  if (kind === READ || kind === DELETE || kind === LOCK || kind === GUARD) {
+    reader.end()
+    if (kind === READ) return { type: 'read', key }
+    if (kind === DELETE) return { type: 'write', key, next: undefined }
+    return { type: 'lock', guard: kind === GUARD, key }
+  }
+  const put = kind & ~HAS_ATTRIBUTES
+  if (put !== PUT && put !== PUT_EXPIRING) throw new Malformed('unknown kind of hold')
+  const head = { revision: reader.varint(), created: reader.varint() }
+  const expiry = put === PUT_EXPIRING ? { expiresAt: reader.varint() } : {}
+  const more = kind & HAS_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}
+  const value = reader.raw(reader.remaining)
+  return { type: 'write', key, next: { ...head, ...expiry, ...more, value } }
+}

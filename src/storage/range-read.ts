@@ -1,0 +1,121 @@
+import type { DiskFault } from '../platform/disk.ts'
+import { type KeyRange, PAGE_BYTES, type StateStore } from '../platform/state-store.ts'
+import { compareBytes } from '../protocol/bytes.ts'
+import type { Changed, OverlayGroup } from './group-cache.ts'
+import { rangeBehind, stateKey, subKeyOf } from './store-keys.ts'
+
+/** Some of what a group held at one moment, in the order of the range. */
+export interface CutPage {
+  readonly entries: readonly (readonly [key: Uint8Array, value: Uint8Array])[]
+  /**
+   * What of the range was not looked at: from this sub-key on; in reverse, up to it, without it.
+   * Undefined: nothing.
+   */
+  readonly next: Uint8Array | undefined
+}
+
+export type CutDone = (fault: DiskFault | undefined, page: CutPage) => void
+
+const NOTHING: CutPage = { entries: [], next: undefined }
+
+/** What of a group is wanted. */
+export interface WantedCut {
+  /** Of sub-keys. */
+  readonly range: KeyRange
+  readonly limit: number
+  /** What is needed of each value, as bytes of their own; absent: all. */
+  readonly brief?: (value: Uint8Array) => Uint8Array
+}
+
+/** Of values that are not shown so many pages are read for one of what is. */
+const PAGES_MAX = 16
+
+/**
+ * Reads the first entries of `range` (its prefix is the group's) as the group holds them at this
+ * very moment, whatever is set before `done`: what is not in the store yet is taken now, and the
+ * store is pinned. At most `limit` are read of the store, about PAGE_BYTES; with `brief` up to
+ * PAGES_MAX times as much.
+ */
+export function readCut(
+  store: StateStore,
+  group: OverlayGroup,
+  { range, limit, brief }: WantedCut,
+  done: CutDone
+): void {
+  const { gte, lt, reverse = false } = range
+  const order = reverse ? descending : ascending
+  const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
+  const view = store.view()
+  const entries: (readonly [Uint8Array, Uint8Array])[] = []
+  const fail = (fault: DiskFault | undefined): void => {
+    view.release()
+    done(fault, NOTHING)
+  }
+  const end = (last: Uint8Array | undefined): void => {
+    view.release()
+    done(undefined, merged(entries, changes, { last, order, reverse }))
+  }
+  const read = (rest: KeyRange, pagesLeft: number): void => {
+    const most = limit - entries.length
+    view.page(rest, most, (fault, found) => {
+      if (fault !== undefined) {
+        fail(fault)
+        return
+      }
+      if (!found.every(([key, value]) => group.isSound(subKeyOf(key), value))) {
+        fail(group.damage())
+        return
+      }
+      for (const [key, value] of found) entries.push([subKeyOf(key), brief?.(value) ?? value])
+      const last = isRest(found, most) ? undefined : found.at(-1)?.[0]
+      if (last === undefined) end(undefined)
+      else if (entries.length < limit && pagesLeft > 1) read(rangeBehind(rest, last), pagesLeft - 1)
+      else end(subKeyOf(last))
+    })
+  }
+  const { prefix } = group
+  const stored = { gte: stateKey(prefix, gte).slice(), lt: stateKey(prefix, lt).slice(), reverse }
+  read(stored, brief === undefined ? 1 : PAGES_MAX)
+}
+
+const ascending = (a: Uint8Array, b: Uint8Array): number => compareBytes(a, b)
+const descending = (a: Uint8Array, b: Uint8Array): number => compareBytes(b, a)
+
+/** Whether the store held no more than these: see StateView.page. */
+function isRest(entries: CutPage['entries'], limit: number): boolean {
+  if (entries.length >= limit) return false
+  let bytes = 0
+  for (const [key, value] of entries) bytes += key.length + value.length
+  return bytes < PAGE_BYTES
+}
+
+/** `last`: nothing of the store is known behind it; undefined: all is. */
+function merged(
+  entries: CutPage['entries'],
+  changes: readonly Changed[],
+  how: {
+    readonly last: Uint8Array | undefined
+    readonly order: (a: Uint8Array, b: Uint8Array) => number
+    readonly reverse: boolean
+  }
+): CutPage {
+  const { last, order, reverse } = how
+  const all: (readonly [Uint8Array, Uint8Array])[] = []
+  let at = 0
+  for (const [key, value] of changes) {
+    if (last !== undefined && order(key, last) > 0) break
+    for (; at < entries.length; at++) {
+      const entry = entries[at] as (typeof entries)[number]
+      const side = order(entry[0], key)
+      if (side > 0) break
+      if (side < 0) all.push(entry)
+    }
+    if (value !== undefined) all.push([key, value])
+  }
+  for (; at < entries.length; at++) all.push(entries[at] as (typeof entries)[number])
+  if (last === undefined) return { entries: all, next: undefined }
+  if (reverse) return { entries: all, next: last }
+  const next = new Uint8Array(last.length + 1)
+  next.set(last)
+  return { entries: all, next }
+}

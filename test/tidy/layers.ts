@@ -1,0 +1,81 @@
+/**
+ * A folder of src may import the folders of earlier rows. docs/architecture.md has the same list.
+ */
+export const FLOORS: readonly (readonly string[])[] = [
+  ['platform'],
+  ['protocol'],
+  ['raft', 'transport'],
+  ['state'],
+  ['routing', 'storage'],
+  ['operations', 'replication', 'two-phase-commit'],
+  ['client', 'placement'],
+  ['http'],
+  ['server'],
+  ['cli', 'simulation']
+]
+
+/** These folders are synchronous and import only each other and the interfaces of `platform`. */
+export const PURE_ROOMS: ReadonlySet<string> = new Set(['protocol', 'raft', 'state'])
+
+/** Pure files in other folders. */
+export const PURE_FILES: ReadonlySet<string> = new Set([
+  'src/placement/balancing.ts',
+  'src/placement/hash-ring.ts',
+  'src/placement/planner.ts',
+  'src/routing/request-router.ts',
+  'src/two-phase-commit/coordinator.ts'
+])
+
+/** The files that the package exports or runs as a process. */
+export const ENTRIES: readonly string[] = [
+  'src/client/index.ts',
+  'src/server/index.ts',
+  'src/cli/main.ts',
+  'src/cli/node/dev-member.ts'
+]
+
+/**
+ * Where adapters may be. An adapter uses Node.js modules, packages that do I/O, or the real clock.
+ * Only COMPOSERS and other adapters import one, so that all other code runs in the simulator.
+ */
+export const ADAPTER_HOMES: readonly RegExp[] = [
+  /^src\/(platform|storage|http|cli)\//,
+  /^src\/transport\/(?!(transport|traffic|errors)\.ts$)/
+]
+
+/** The files that build a node or a client from adapters. */
+export const COMPOSERS: readonly RegExp[] = [
+  /^src\/server\/(start-node|data\/data-directory)\.ts$/,
+  /^src\/client\/connect\.ts$/,
+  /^src\/cli\//
+]
+
+/** The files that may import each package. No file of src may import an unlisted package. */
+export const PACKAGE_HOMES: readonly (readonly [name: RegExp, homes: RegExp])[] = [
+  [/^classic-level$/, /^src\/storage\//],
+  [
+    /^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/,
+    /^src\/(transport\/|server\/start-node\.ts$|client\/connect\.ts$)/
+  ],
+  [/^fastify$/, /^src\/(http\/|server\/start-node\.ts$)/],
+  [/^typebox\/schema$/, /^src\/http\/json-body\.ts$/],
+  [/^prom-client$/, /^src\/http\/metrics\.ts$/],
+  [/^pino$/, /^src\/(platform\/|server\/start-node\.ts$|cli\/)/],
+  [/^commander$/, /^src\/cli\//],
+  [/^msgpackr(\/pack)?$/, /^src\/(protocol|transport|client)\//],
+  [/^xxhash-wasm$/, /^src\/protocol\/partitioning\.ts$/],
+  [/^tinyqueue$/, /^src\/simulation\//]
+]
+
+/** Modules without I/O: importing one does not make a file an adapter. */
+export const PURE_MODULES: ReadonlySet<string> = new Set([
+  'msgpackr',
+  'msgpackr/pack',
+  'xxhash-wasm',
+  'tinyqueue',
+  'typebox/schema',
+  'node:zlib'
+])
+
+/** Pure files that may use `await`, because WebAssembly is compiled asynchronously at startup. */
+export const ASYNC_LOADERS: ReadonlySet<string> = new Set(['src/protocol/partitioning.ts'])

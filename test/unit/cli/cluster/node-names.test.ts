@@ -1,0 +1,34 @@
+import { expect, test } from 'vitest'
+import { nodeNamed } from '../../../../src/cli/cluster/change.ts'
+import { nodeRecord } from '../../state/cluster-maps.ts'
+
+// Goal: a node is called as the tables show it, and never another one is meant.
+
+const nodes = ['12D3aaXY', '12D3bbXY', 'XY'].map((id) => nodeRecord(id))
+
+test('an id, or an end that no other has, names a node', () => {
+  expect(nodeNamed(nodes, '12D3aaXY')).toBe('12D3aaXY')
+  expect(nodeNamed(nodes, 'bXY')).toBe('12D3bbXY')
+  expect(nodeNamed(nodes, 'XY')).toBe('XY')
+})
+
+test('what names several or none is refused', () => {
+  expect(() => nodeNamed(nodes.slice(0, 2), 'XY')).toThrow(/12D3aaXY or 12D3bbXY/)
+  expect(() => nodeNamed(nodes, 'aa')).toThrow(/"aa"/)
+  expect(() => nodeNamed(nodes, '')).toThrow(/no node/)
+})
+
+test('a host name names a node, whole or by its first words', () => {
+  const on = (id: string, host: string) => nodeRecord(id, { addresses: [`/dns4/${host}/tcp/7101`] })
+  const pods = [
+    on('AAAA', 'keymesh-1.keymesh-nodes.default.svc'),
+    on('BBBB', 'keymesh-10.keymesh-nodes.default.svc'),
+    { ...on('CCCC', 'keymesh-2.keymesh-nodes.default.svc'), state: 'removed' as const },
+    on('DDDD', 'keymesh-2.keymesh-nodes.default.svc')
+  ]
+  expect(nodeNamed(pods, 'keymesh-1')).toBe('AAAA')
+  expect(nodeNamed(pods, 'keymesh-10.keymesh-nodes.default.svc')).toBe('BBBB')
+  expect(nodeNamed(pods, 'keymesh-2')).toBe('DDDD')
+  expect(() => nodeNamed(pods, 'keymesh')).toThrow(/no node/)
+  expect(() => nodeNamed([...pods, on('EEEE', 'keymesh-1')], 'keymesh-1')).toThrow(/AAAA or EEEE/)
+})

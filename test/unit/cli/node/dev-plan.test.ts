@@ -1,0 +1,18 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, expect, test } from 'vitest'
+import { planDev } from '../../../../src/cli/node/dev-plan.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'keymesh-dev-plan-'))
+afterAll(() => rmSync(directory, { recursive: true }))
+
+test('the first node listens where it is told to, on this machine only', async () => {
+  const request = { data: join(directory, 'data'), nodes: 2, http: '127.0.0.1:0' }
+  const [first, second] = await planDev({ ...request, listen: '127.0.0.1:34567' })
+  expect(first?.listen).toBe('/ip4/127.0.0.1/tcp/34567')
+  expect(second?.listen).toMatch(/^\/ip4\/127\.0\.0\.1\/tcp\/(?!34567$)\d+$/)
+  await expect(planDev({ ...request, listen: '0.0.0.0:34567' })).rejects.toThrow(
+    'listen: keymesh dev'
+  )
+})

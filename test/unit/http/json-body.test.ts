@@ -1,0 +1,79 @@
+import { gzipSync } from 'node:zlib'
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { API } from '../../../src/http/api/table.ts'
+import { jsonReader } from '../../../src/http/json-body.ts'
+import { BadRequest } from '../../../src/http/url-keys.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+
+const increment = jsonReader(API.increment.body.schema)
+
+test.each([
+  ['', {}],
+  ['{}', {}],
+  ['{"by":-5}', { by: -5 }],
+  ['{"by":9007199254740991}', { by: 9_007_199_254_740_991 }]
+])('%j is an increment', (text, body) => {
+  expect(increment(utf8(text))).toEqual(body)
+})
+
+test.each([
+  ['{"by":1.5}', 'by must be a safe integer'],
+  ['{"by":"1"}', 'by must be a safe integer'],
+  ['{"by":null}', 'by must be a safe integer'],
+  ['{"by":9007199254740992}', 'by must be a safe integer'],
+  ['{"by":1e999}', 'by must be a safe integer'],
+  ['{"to":1}', 'unknown field "to" in the body'],
+  ['{"__proto__":1}', 'unknown field "__proto__" in the body'],
+  ['[]', 'the body is not a JSON object'],
+  ['null', 'the body is not a JSON object'],
+  ['{', 'the body is not JSON: close brace expected at line 1, column 2'],
+  ['{"by":\n 5,}', 'the body is not JSON: property name expected at line 2, column 4'],
+  ["{'by':5}", 'the body is not JSON: invalid symbol at line 1, column 2'],
+  ['by=5', 'the body is not JSON: invalid symbol at line 1, column 1'],
+  ['{"by":5,"by":6}', 'the body has "by" twice: again at line 1, column 9']
+])('%s is none: %s', (text, line) => {
+  expect(() => increment(utf8(text))).toThrow(new BadRequest(line))
+})
+
+test('goal: bodies as other systems encode them are read, or refused with the cause', () => {
+  expect(increment(utf8('\ufeff{"by":5}'))).toEqual({ by: 5 })
+  const utf16 = Buffer.from('\ufeff{"by":5}', 'utf16le')
+  expect(() => increment(utf16)).toThrow('the body is UTF-16')
+  expect(() => increment(utf16.subarray(2))).toThrow('the body is UTF-16')
+  expect(() => increment(gzipSync('{"by":5}'))).toThrow('the body is compressed with gzip')
+  expect(() => increment(Buffer.from('{"b\xff":5}', 'latin1'))).toThrow(
+    'the body is not UTF-8 (byte 0xff at line 1, column 4)'
+  )
+})
+
+test('a field that is needed is named, and so is the place inside', () => {
+  const entry = {
+    type: 'object',
+    required: ['key'],
+    additionalProperties: false,
+    properties: { key: { type: 'string', title: 'text' } }
+  } as const
+  const read = jsonReader({
+    type: 'object',
+    required: ['all'],
+    properties: { all: { type: 'array', items: entry } }
+  } as const)
+  expect(() => read(utf8(''))).toThrow('the body lacks the field "all"')
+  expect(() => read(utf8('{"all":[{}]}'))).toThrow('all.0 lacks the field "key"')
+  expect(() => read(utf8('{"all":[{"key":"a"},{"key":1}]}'))).toThrow('all.1.key must be text')
+  expect(() => read(utf8('{"all":[{"key":"a","b":1}]}'))).toThrow('unknown field "b" in all.0')
+})
+
+test('whatever stands in a body, it is read or a BadRequest', () => {
+  const bytes = fc.oneof(fc.uint8Array(), fc.json().map(utf8))
+  fc.assert(
+    fc.property(bytes, (body) => {
+      try {
+        increment(body)
+      } catch (error) {
+        expect(error).toBeInstanceOf(BadRequest)
+      }
+    })
+  )
+})

@@ -1,0 +1,245 @@
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import type { HttpDoor } from '../../../../src/http/server.ts'
+import { failure } from '../../../../src/protocol/errors.ts'
+import { type Answer, ask, codeOf, messageOf } from '../ask.ts'
+import type { TableCalls } from '../table-calls.ts'
+import { openTableDoor } from '../table-door.ts'
+
+let door: HttpDoor
+let calls: TableCalls
+
+beforeEach(async () => {
+  ;({ door, calls } = await openTableDoor())
+})
+
+afterEach(() => door.stop(0))
+
+function send(line: string, json?: unknown, headers: Record<string, string> = {}): Promise<Answer> {
+  const body = json === undefined ? {} : { body: JSON.stringify(json) }
+  return ask(door.url, line, { headers, ...body })
+}
+
+function jsonOf({ text }: Answer): unknown {
+  return JSON.parse(text)
+}
+
+async function locked(key: string, json?: unknown): Promise<number> {
+  const answer = await send(`POST /v1/locks/${key}`, json)
+  expect(answer.status).toBe(200)
+  return (jsonOf(answer) as { token: number }).token
+}
+
+test('goal: a lock is granted with its token, kept, shown and given back', async () => {
+  const free = await send('GET /v1/locks/job')
+  expect([free.status, jsonOf(free)]).toEqual([200, { held: false, token: 0 }])
+  const answer = await send('POST /v1/locks/job', { ttl: 20_000, wait: 0, owner: 'Ada' })
+  const { token } = jsonOf(answer) as { token: number }
+  expect(jsonOf(answer)).toEqual({ token, ttl: 20_000 })
+  expect(jsonOf(await send('GET /v1/locks/job'))).toEqual({
+    held: true,
+    token,
+    owner: 'Ada',
+    expiresIn: 20_000,
+    waiters: 0,
+    shared: false,
+    holders: 1
+  })
+  const kept = await send('PUT /v1/locks/job', { token, ttl: 30_000 })
+  expect([kept.status, jsonOf(kept)]).toEqual([200, { token, ttl: 30_000 }])
+  expect(jsonOf(await send('GET /v1/locks/job'))).toMatchObject({ expiresIn: 30_000 })
+  expect(jsonOf(await send('PUT /v1/locks/job', { token }))).toEqual({ token })
+  const released = await send(`DELETE /v1/locks/job?token=${token}`)
+  expect([released.status, jsonOf(released)]).toEqual([200, { released: true }])
+  expect(jsonOf(await send('GET /v1/locks/job'))).toEqual({ held: false, token })
+  expect((await send('HEAD /v1/locks/job')).status).toBe(200)
+})
+
+test('goal: without a body it is exclusive, for ten seconds, after a wait of five', async () => {
+  const answer = await send('POST /v1/locks/job?timeout=700')
+  expect(jsonOf(answer)).toMatchObject({ ttl: 10_000 })
+  expect([calls.waits.at(-1), calls.timeouts.at(-1)]).toEqual([5_000, 700])
+  expect(codeOf(await send('POST /v1/locks/job', { shared: true }))).toBe('locked')
+})
+
+test('goal: who does not get it is told who has it, and since when', async () => {
+  await locked('job', { owner: 'Ada' })
+  calls.now += 3_000
+  const answer = await send('POST /v1/locks/job', { wait: 0 })
+  expect(answer.status).toBe(409)
+  expect(jsonOf(answer)).toMatchObject({
+    error: {
+      code: 'locked',
+      outcome: 'not_applied',
+      retryable: true,
+      owner: 'Ada',
+      since: calls.now - 3_000
+    }
+  })
+})
+
+test('goal: a token that is not held keeps nothing and releases nothing', async () => {
+  const token = await locked('job')
+  await send(`DELETE /v1/locks/job?token=${token}`)
+  for (const answer of [
+    await send('PUT /v1/locks/job', { token }),
+    await send(`DELETE /v1/locks/job?token=${token}`),
+    await send('PUT /v1/locks/other', { token: 1 })
+  ]) {
+    expect([answer.status, codeOf(answer)]).toEqual([409, 'lock_lost'])
+  }
+})
+
+test('goal: a caller who hangs up gives up its wait', async () => {
+  calls.holding = true
+  const socket = connect({ port: Number(door.url.port), host: door.url.hostname })
+  socket.write(`POST /v1/locks/job HTTP/1.1\r\nhost: ${door.url.host}\r\n\r\n`)
+  while (calls.held.length === 0) await new Promise((resolve) => setImmediate(resolve))
+  socket.destroy()
+  await once(socket, 'close')
+  while (calls.givenUp === 0) await new Promise((resolve) => setImmediate(resolve))
+  expect(calls.givenUp).toBe(1)
+})
+
+test('goal: who hung up just before the grant leaves no lock behind', async () => {
+  calls.holding = true
+  const socket = connect({ port: Number(door.url.port), host: door.url.hostname })
+  socket.write(`POST /v1/locks/job HTTP/1.1\r\nhost: ${door.url.host}\r\n\r\n`)
+  while (calls.held.length === 0) await new Promise((resolve) => setImmediate(resolve))
+  const lock = { key: Buffer.from('job'), guard: false }
+  // The kernel knows, and the server has not looked yet.
+  const closed = new Promise<void>((resolve) => {
+    socket.on('close', () => {
+      calls.holding = false
+      calls.answer(0)
+      expect([calls.locks.view(lock).holders, calls.givenUp]).toEqual([1, 0])
+      resolve()
+    })
+  })
+  socket.destroy()
+  await closed
+  while (calls.locks.view(lock).holders > 0) {
+    await new Promise((resolve) => setImmediate(resolve))
+  }
+})
+
+test('goal: every change takes a fence, and is refused when the lock moved on', async () => {
+  const token = await locked('lock%20%2F1')
+  const headers = { 'keymesh-fence-key': 'lock%20%2f1', 'keymesh-fence-token': String(token) }
+  const changes: [line: string, body?: unknown][] = [
+    ['PUT /v1/kv/a', 1],
+    ['POST /v1/kv/a/increment', { by: 2 }],
+    ['POST /v1/kv/a/touch', { ttl: 500 }],
+    ['DELETE /v1/kv/a']
+  ]
+  for (const [line, body] of changes) {
+    const answer = await send(line, body, headers)
+    expect([line, answer.status]).toEqual([line, 200])
+    expect(answer.headers['keymesh-session']).toBeDefined()
+    expect(answer.headers.etag).toBe(`"${(jsonOf(answer) as { revision: number }).revision}"`)
+  }
+  await send(`DELETE /v1/locks/lock%20%2F1?token=${token}`)
+  for (const [line, body] of changes) {
+    const answer = await send(line, body, headers)
+    expect([line, answer.status, codeOf(answer)]).toEqual([line, 412, 'fenced'])
+  }
+  expect(calls.table.size).toBe(0)
+})
+
+test('goal: a fenced change with an Idempotency-Key is a transaction under that key', async () => {
+  const token = String(await locked('job'))
+  const headers = { 'keymesh-fence-key': 'job', 'idempotency-key': 'x' }
+  const held = { ...headers, 'keymesh-fence-token': token }
+  const stale = { ...headers, 'keymesh-fence-token': '99' }
+  const put = await send('PUT /v1/kv/a?ttl=9000', 1, held)
+  const { etag = '' } = put.headers
+  expect([put.status, put.headers['keymesh-expires-in']]).toEqual([200, '9000'])
+  expect(Buffer.from(calls.transactions.at(-1)?.once?.key ?? []).toString()).toBe('x')
+  const counted = await send('POST /v1/kv/n/increment', { by: 2 }, held)
+  expect(jsonOf(counted)).toMatchObject({ value: 2 })
+  for (const [more, code] of [
+    [{ ...held, 'if-match': '"77"' }, 'conflict'],
+    [{ ...stale, 'if-match': '"77"' }, 'fenced'],
+    [{ ...stale, 'if-match': etag }, 'fenced']
+  ] as const) {
+    const answer = await send('DELETE /v1/kv/a', undefined, more)
+    expect([answer.status, codeOf(answer), answer.headers.etag]).toEqual([412, code, etag])
+  }
+  expect(jsonOf(await send('DELETE /v1/kv/a', undefined, held))).toMatchObject({ existed: true })
+  expect(jsonOf(await send('DELETE /v1/kv/a', undefined, held))).toEqual({ existed: false })
+})
+
+test('goal: who is refused for a lock is told of what the store showed', async () => {
+  const put = await send('PUT /v1/kv/a', 1)
+  await locked('job')
+  const stale = { 'keymesh-fence-key': 'job', 'keymesh-fence-token': '99' }
+  const fenced = await send('PUT /v1/kv/a', 2, { ...stale, 'if-match': '"7"' })
+  expect([fenced.status, codeOf(fenced)]).toEqual([412, 'fenced'])
+  expect(fenced.headers.etag).toBe(put.headers.etag)
+  expect(fenced.headers['keymesh-session']).toBe(put.headers['keymesh-session'])
+  const absent = await send('PUT /v1/kv/b', 2, stale)
+  expect([codeOf(absent), absent.headers.etag]).toEqual(['fenced', undefined])
+})
+
+test('goal: an answer about a lock goes on from what its caller had seen', async () => {
+  calls.groups = [{ group: 2, applied: 9 }]
+  const first = (await send('PUT /v1/kv/a', 1)).headers['keymesh-session']?.toString() ?? ''
+  const granted = await send('POST /v1/locks/job', {}, { 'keymesh-session': first })
+  const refused = await send('POST /v1/locks/job', {}, { 'keymesh-session': first })
+  expect([granted.status, refused.status]).toEqual([200, 409])
+  for (const { headers } of [granted, refused]) {
+    expect(headers['keymesh-session']).toBe(`${first}_2-9`)
+  }
+})
+
+test('goal: a transaction takes conditions on locks', async () => {
+  const token = await locked('job')
+  const ops = [{ put: 'a', value: '1' }]
+  const done = await send('POST /v1/txn', { if: [{ lock: 'job', token }], ops })
+  expect(jsonOf(done)).toMatchObject({ committed: true })
+  const not = await send('POST /v1/txn', { if: [{ lock: 'job', token: token + 1 }], ops })
+  expect(jsonOf(not)).toMatchObject({ committed: false, failed: [0] })
+})
+
+test('goal: keys in base64url name locks, too', async () => {
+  await locked('_w?encoding=base64url')
+  expect(calls.locks.view({ key: Uint8Array.of(0xff), guard: false }).holders).toBe(1)
+})
+
+test('goal: a failure is told as it is', async () => {
+  calls.failing = failure('unavailable', 'no leader')
+  for (const [line, body] of [
+    ['POST /v1/locks/a', {}],
+    ['PUT /v1/locks/a', { token: 1 }],
+    ['DELETE /v1/locks/a?token=1', undefined],
+    ['GET /v1/locks/a', undefined]
+  ] as const) {
+    expect(codeOf(await send(line, body))).toBe('unavailable')
+  }
+})
+
+test.each([
+  ['POST /v1/locks/a', { ttl: 99 }, {}, /ttl must be a whole number from 100/],
+  ['POST /v1/locks/a', { wait: -1 }, {}, /wait must be a whole number from 0/],
+  ['POST /v1/locks/a', { owner: 'ä'.repeat(65) }, {}, /owner must be text of at most 128 bytes/],
+  ['POST /v1/locks/a', { shared: 1 }, {}, /shared must be true or false/],
+  ['POST /v1/locks/a', { tll: 1 }, {}, /unknown field "tll"/],
+  ['POST /v1/locks/a?token=1', {}, {}, /unknown query parameter "token"/],
+  ['PUT /v1/locks/a', {}, {}, /lacks the field "token"/],
+  ['PUT /v1/locks/a', { token: 0 }, {}, /token must be the token of a lock/],
+  ['DELETE /v1/locks/a', undefined, {}, /token is missing/],
+  ['DELETE /v1/locks/a?token=0', undefined, {}, /token must be the token of a lock/],
+  ['PUT /v1/kv/a', 1, { 'keymesh-fence-key': 'a' }, /give both/],
+  ['PUT /v1/kv/a', 1, { 'keymesh-fence-token': '1' }, /give both/],
+  ['PUT /v1/kv/a', 1, { 'keymesh-fence-key': 'a%2', 'keymesh-fence-token': '1' }, /hex digits/],
+  ['GET /v1/kv/a', undefined, { 'keymesh-fence-key': 'a' }, /does not take the header/]
+] as const)(
+  'goal: what makes no sense is refused: %s %j %j',
+  async (line, json, headers, words) => {
+    const answer = await send(line, json, headers)
+    expect([answer.status, codeOf(answer)]).toEqual([400, 'invalid_argument'])
+    expect(messageOf(answer)).toMatch(words)
+    expect(calls.operations).toEqual([])
+  }
+)

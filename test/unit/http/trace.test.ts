@@ -1,0 +1,64 @@
+import { expect, test } from 'vitest'
+import { traceIn } from '../../../src/http/tracing.ts'
+
+const ID = '4bf92f3577b34da6a3ce929d0e0e4736'
+const PARENT = '00f067aa0ba902b7'
+
+test('a trace context is followed by its trace id, of later versions too', () => {
+  expect(traceIn({ traceparent: `00-${ID}-${PARENT}-01` })).toBe(ID)
+  expect(traceIn({ traceparent: `00-${ID}-${PARENT}-ff` })).toBe(ID)
+  expect(traceIn({ traceparent: `01-${ID}-${PARENT}-00` })).toBe(ID)
+  expect(traceIn({ traceparent: `cc-${ID}-${PARENT}-00-what-else` })).toBe(ID)
+  expect(traceIn({ traceparent: `fe-${ID}-${PARENT}-01-` })).toBe(ID)
+  expect(traceIn({ traceparent: `00-${ID}-${PARENT}-01`, 'x-request-id': 'other' })).toBe(ID)
+})
+
+test('else by the id of the request', () => {
+  expect(traceIn({ 'x-request-id': 'a-1_2.3:4/5=+' })).toBe('a-1_2.3:4/5=+')
+  expect(traceIn({ traceparent: 'garbage', 'x-request-id': 'a' })).toBe('a')
+})
+
+test('what is malformed, too long or nothing names nothing', () => {
+  const none = [
+    {},
+    { traceparent: '' },
+    { traceparent: `00-${'0'.repeat(32)}-${PARENT}-01` },
+    { traceparent: `ff-${ID}-${PARENT}-01` },
+    { traceparent: `00-${ID.toUpperCase()}-${PARENT}-01` },
+    { traceparent: `00-${ID}-${PARENT}` },
+    { traceparent: `00-${ID}-${PARENT}-01x` },
+    { traceparent: `00-${ID}-${PARENT}-01-` },
+    { traceparent: `00-${ID}-${PARENT}-01-more` },
+    { traceparent: `00-${ID}-${'0'.repeat(16)}-01` },
+    { traceparent: `00-${ID}-${PARENT.toUpperCase()}-01` },
+    { traceparent: `00-${ID}-${PARENT}-0G` },
+    { traceparent: `00-${ID}-${PARENT}-0` },
+    { traceparent: `00-${ID}0-${PARENT}-01` },
+    { traceparent: `00-${ID}-${PARENT}0-01` },
+    { traceparent: `00.${ID}.${PARENT}.01` },
+    { traceparent: `0-${ID}-${PARENT}-01` },
+    { traceparent: `000-${ID}-${PARENT}-01` },
+    { traceparent: `FF-${ID}-${PARENT}-01` },
+    { traceparent: `CC-${ID}-${PARENT}-01` },
+    { traceparent: ` 00-${ID}-${PARENT}-01` },
+    { traceparent: `00-${ID}-${PARENT}-01\n` },
+    { traceparent: `cc-${ID}-${PARENT}-01.more` },
+    { traceparent: `cc-${ID}-${PARENT}-01x-more` },
+    { traceparent: `cc-${'0'.repeat(32)}-${PARENT}-01-more` },
+    // Node.js joins two headers of one name.
+    { traceparent: `00-${ID}-${PARENT}-01, 00-${ID}-${PARENT}-01` },
+    { traceparent: `cc-${ID}-${PARENT}-01-more, cc-${ID}-${PARENT}-01` },
+    { traceparent: [`00-${ID}-${PARENT}-01`] },
+    { 'x-request-id': '' },
+    { 'x-request-id': 'a b' },
+    { 'x-request-id': 'a\nb' },
+    { 'x-request-id': 'x'.repeat(65) },
+    { 'x-request-id': 'a, b' },
+    { 'x-request-id': 'a\n' },
+    { 'x-request-id': 'a\u0000' },
+    { 'x-request-id': 'a\u007f' },
+    { 'x-request-id': 'a\u0085' },
+    { 'x-request-id': 'ä' }
+  ]
+  for (const headers of none) expect(traceIn(headers), JSON.stringify(headers)).toBe('')
+})

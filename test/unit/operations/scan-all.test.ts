@@ -1,0 +1,124 @@
+import { expect, test } from 'vitest'
+import { type AllScanned, scanAll } from '../../../src/operations/scan.ts'
+import type { Cancel } from '../../../src/platform/clock.ts'
+import { compareBytes, utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { failure } from '../../../src/protocol/errors.ts'
+import type { ScanEntry } from '../../../src/protocol/scan.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+import { World } from '../../../src/simulation/world.ts'
+
+// Goal: one page over any allowed number of groups comes from nodes that refuse more pages at once
+// than they can read, and calls for no more of them than it has to.
+
+/** What a node takes before it has measured how fast it is (server/admission-control.ts). */
+const PAGES_MAX = 256
+const GROUPS = 4_096
+
+/** A node that leads `GROUPS` groups, each with a key of its own. */
+class Node {
+  readonly world = new World('pages')
+  readonly life = this.world.life('client')
+  /** Pages of others that it reads for all the time. */
+  others = 0
+  inFlight = 0
+  most = 0
+  refused = 0
+
+  readonly call = (
+    operation: CallOperation,
+    _options: object,
+    done: (outcome: CallOutcome) => void
+  ): Cancel => {
+    if (operation.kind !== 'scan') throw new Error(operation.kind)
+    const { group, scan } = operation
+    if (this.inFlight + this.others >= PAGES_MAX) {
+      this.refused++
+      done({ ok: false, failure: { ...failure('overloaded', 'full'), retryAfterMs: 250 } })
+      return () => {}
+    }
+    this.most = Math.max(this.most, ++this.inFlight)
+    const key = utf8(`k${String(group).padStart(4, '0')}`)
+    const isWithin = compareBytes(key, scan.start) >= 0
+    const entries: ScanEntry[] = isWithin ? [{ key, value: utf8('v'), revision: 1 }] : []
+    return this.life.timers.after(1, () => {
+      this.inFlight--
+      done({
+        ok: true,
+        kind: 'scan',
+        page: { entries, next: undefined },
+        group,
+        applied: 1,
+        stalenessMs: 0
+      })
+    })
+  }
+
+  scan(limit: number): { page: AllScanned | undefined; cancel: Cancel } {
+    const query = {
+      groups: Array.from({ length: GROUPS }, (_, i) => i + 1),
+      span: { start: utf8(''), end: undefined },
+      reverse: false,
+      keysOnly: false,
+      consistency: 'strong',
+      limit
+    } as const
+    const { call, life } = this
+    const shell = { call, clock: life.clock, timers: life.timers }
+    const scan: { page: AllScanned | undefined; cancel: Cancel } = {
+      page: undefined,
+      cancel: () => {}
+    }
+    scan.cancel = scanAll(shell, query, { timeoutMs: 5_000 }, (page) => {
+      scan.page = page
+    })
+    return scan
+  }
+
+  pass(ms: number): void {
+    this.world.runUntil(this.world.now + ms)
+  }
+}
+
+const keysOf = (page: AllScanned | undefined): readonly string[] =>
+  page?.ok ? page.entries.map(({ key }) => utf8Text(key) ?? '') : []
+
+test('a page over 4,096 groups comes from a node that takes 256 pages at a time', () => {
+  const node = new Node()
+  const scan = node.scan(100)
+  node.pass(5_000)
+  expect(keysOf(scan.page)).toHaveLength(100)
+  expect(keysOf(scan.page)[0]).toBe('k0001')
+  expect(node.refused).toBe(0)
+  expect(node.most).toBeLessThanOrEqual(PAGES_MAX / 2)
+})
+
+test('a node that refuses pages is called again, until the time of the scan is over', () => {
+  const node = new Node()
+  node.others = PAGES_MAX
+  const scan = node.scan(100)
+  node.pass(1_000)
+  expect([scan.page, node.refused > 0]).toEqual([undefined, true])
+  node.others = 0
+  node.pass(4_000)
+  expect(keysOf(scan.page)).toHaveLength(100)
+
+  node.others = PAGES_MAX
+  const late = node.scan(100)
+  node.pass(5_000)
+  expect(late.page).toMatchObject({ ok: false, failure: { code: 'overloaded' } })
+})
+
+test('a scan that is given up calls for nothing more', () => {
+  for (const others of [0, PAGES_MAX]) {
+    const node = new Node()
+    node.others = others
+    const scan = node.scan(100)
+    node.pass(3)
+    scan.cancel()
+    const { refused, most } = node
+    node.others = 0
+    node.pass(5_000)
+    expect(scan.page).toMatchObject({ ok: false })
+    expect([node.refused, node.most]).toEqual([refused, most])
+  }
+})

@@ -1,0 +1,69 @@
+import type { WatchRequest, WatchShell } from '../../../src/operations/watcher.ts'
+import { realClock, realTimers, systemRandom } from '../../../src/platform/system.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { ClusterView } from '../../../src/protocol/cluster-map.ts'
+import {
+  decodeWatchQuestion,
+  type WatchedChange,
+  type WatchPage,
+  type WatchQuestion
+} from '../../../src/protocol/watch.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+
+/** All keys of a cluster with two partitions. */
+export const EVERYTHING: WatchRequest = {
+  span: { start: new Uint8Array(0), end: undefined },
+  groupsOf: () => [1, 2],
+  timeoutMs: 5_000
+}
+
+/** A cursor of that cluster, where partition 2 stands at position 10. */
+export const cursorAt = (first: string): string => `1-abcdef01-2-${first}.a`
+
+/**
+ * Two partitions, each with one replica: on one node, or on two. `answer` says what a question
+ * hears, by its number; undefined: nothing.
+ */
+export function watchShell(
+  answer: (question: WatchQuestion, number: number) => readonly WatchPage[] | undefined,
+  nodes: readonly [string, string] = ['a', 'a']
+): WatchShell {
+  const placements = nodes.map((node, i) => {
+    return { group: i + 1, members: [{ replica: 1, node, voter: true }] }
+  })
+  const map = { clusterId: 'abcdef0123456789', settings: { partitions: 2 }, placements }
+  let number = 0
+  return {
+    view: { map, leaders: [] } as unknown as ClusterView,
+    clock: realClock,
+    timers: realTimers,
+    random: systemRandom(),
+    call: (operation: CallOperation, _, done: (outcome: CallOutcome) => void) => {
+      const later = setImmediate(() => {
+        if (operation.kind === 'position') {
+          const { group } = operation
+          done({ ok: true, kind: 'position', position: 10, group, applied: 10 })
+        } else if (operation.kind === 'watch') {
+          const pages = answer(decodeWatchQuestion(operation.question), number++)
+          if (pages !== undefined) done({ ok: true, kind: 'watch', pages })
+        }
+      })
+      return () => clearImmediate(later)
+    }
+  }
+}
+
+export const told = (
+  group: number,
+  upTo: number,
+  ...changes: readonly WatchedChange[]
+): WatchPage => ({ group, verdict: 'told', upTo, applied: upTo, changes })
+
+export const putAt = (position: number, key: string): WatchedChange => ({
+  position,
+  place: 0,
+  key: utf8(key),
+  revision: position,
+  value: utf8('v'),
+  expired: false
+})

@@ -1,0 +1,32 @@
+import { expect, test } from 'vitest'
+import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import { commandSince, frameSince, requestSince } from '../../../src/protocol/formats.ts'
+import { FRAME } from '../../../src/protocol/frame.ts'
+
+// Goal: what a cluster is too old for is found wherever it stands in a command.
+
+const UPGRADE = { type: 'change-cluster', change: { type: 'upgrade', version: 2 } } as const
+const key = Uint8Array.of(1)
+const work = { checks: [], writes: [{ type: 'delete', key }] } as const
+
+test('commands of version 1 need version 1, whatever they contain', () => {
+  const operations: readonly Operation[] = [
+    { type: 'delete', key },
+    { type: 'transact', inOrder: false, parts: [{ ...work, group: 1, basis: 0 }] },
+    { type: 'prepare', anchor: 1, anchorBasis: 0, work },
+    { type: 'change-cluster', change: { type: 'drain', node: 'a' } }
+  ]
+  expect(operations.map(commandSince)).toEqual([1, 1, 1, 1])
+  expect(commandSince(UPGRADE)).toBe(2)
+})
+
+test('a request needs what the command in it needs; one that is garbled needs nothing', () => {
+  const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, basis: 0, operation: UPGRADE }
+  expect(requestSince({ kind: 'mutate', body: encodeCommand(command) })).toBe(2)
+  expect(requestSince({ kind: 'mutate', body: new Uint8Array(0) })).toBe(1)
+  expect(requestSince({ kind: 'get', body: encodeCommand(command) })).toBe(1)
+})
+
+test('a frame of a kind that no version knows needs none', () => {
+  expect([FRAME.raft, FRAME.departed, 200].map(frameSince)).toEqual([1, 1, 0])
+})

@@ -1,0 +1,54 @@
+import { expect, test } from 'vitest'
+import { Pace } from '../../../src/replication/snapshot-sender.ts'
+import { World } from '../../../src/simulation/world.ts'
+
+// Goal: what nodes send of states keeps to a rate, which may change at any time.
+
+const PIECE = 1_000
+
+/** Senders that always have another piece, on a clock of their own. */
+class Senders {
+  bytesPerSecond = 100_000
+  readonly sent: number[]
+  readonly #world = new World('pace')
+
+  constructor(count: number) {
+    const { clock, timers } = this.#world.life('sender')
+    const pace = new Pace({ clock, timers, bytesPerSecond: () => this.bytesPerSecond })
+    this.sent = Array.from({ length: count }, () => 0)
+    const send = (sender: number): void => {
+      pace.turn(() => {
+        this.sent[sender] = (this.sent[sender] ?? 0) + PIECE
+        send(sender)
+        return PIECE
+      })
+    }
+    for (let sender = 0; sender < count; sender++) send(sender)
+  }
+
+  /** Bytes sent in the next `ms`. */
+  during(ms: number): number {
+    const total = (): number => this.sent.reduce((sum, one) => sum + one, 0)
+    const before = total()
+    this.#world.runUntil(this.#world.now + ms)
+    return total() - before
+  }
+}
+
+test('all senders together keep to the rate, and have equal shares of it', () => {
+  const senders = new Senders(3)
+  expect(Math.abs(senders.during(10_000) - 1_000_000)).toBeLessThanOrEqual(10 * PIECE)
+  const [least = 0, , most = 0] = [...senders.sent].sort((a, b) => a - b)
+  expect(most - least).toBeLessThanOrEqual(10 * PIECE)
+})
+
+test('another rate holds within a tenth of a second', () => {
+  const senders = new Senders(1)
+  senders.during(1_000)
+  senders.bytesPerSecond = 10
+  // Each piece is paid for in a hundred seconds.
+  expect(senders.during(1_000)).toBeLessThanOrEqual(PIECE)
+  senders.bytesPerSecond = 1_000_000
+  senders.during(100)
+  expect(senders.during(1_000)).toBeGreaterThan(990_000)
+})

@@ -1,0 +1,95 @@
+import { expect, test } from 'vitest'
+import { compareBytes, utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { decodeCommand } from '../../../src/protocol/command.ts'
+import type { Asker } from '../../../src/replication/commands.ts'
+import type { Replica } from '../../../src/replication/replica.ts'
+import type { ReplicaHost } from '../../../src/replication/replica-host.ts'
+import { Sweeper } from '../../../src/replication/ttl-sweeper.ts'
+import { expiryKey } from '../../../src/state/row-keys.ts'
+import type { Overlay } from '../../../src/storage/write-back-cache.ts'
+
+const NOW = 1_000
+
+function expectIn(this: { soonest: number }, time: number): void {
+  this.soonest = Math.min(this.soonest, time)
+}
+
+/** A leader whose table holds a ttl for each of `names`, of which some keys are held. */
+class Group {
+  readonly swept: string[] = []
+  /** What is swept stays in the store until then. */
+  isFlushing = true
+  readonly #rows: Uint8Array[]
+  readonly #sweeper: Sweeper
+  #now = 0
+
+  constructor(names: readonly string[], isHeld: (name: string) => boolean) {
+    this.#rows = names.map((name) => expiryKey(NOW - 1, utf8(name))).sort(compareBytes)
+    const replica = {
+      group: 1,
+      raft: { isLeader: true, committedInTerm: true },
+      time: { look: () => NOW },
+      state: {
+        expiries: { soonest: 0, expect: expectIn },
+        transactions: { holderOf: (key: Uint8Array) => isHeld(utf8Text(key) ?? '') || undefined }
+      },
+      mutate: (bytes: Uint8Array, asker: Asker) => this.#sweep(bytes, asker)
+    } as unknown as Replica
+    const host = { clock: { monotonic: () => this.#now }, replicas: () => [replica] }
+    const overlay = {
+      cut: (_: number, { range, limit }: Parameters<Overlay['cut']>[1], done: unknown) => {
+        const found = this.#rows.filter((row) => compareBytes(row, range.gte) >= 0)
+        const entries = found.slice(0, limit).map((row) => [row, new Uint8Array(0)])
+        const cutDone = done as (fault: undefined, page: object) => void
+        cutDone(undefined, { entries, next: found[limit] })
+      }
+    }
+    const fail = (fault: Error): never => {
+      throw fault
+    }
+    this.#sweeper = new Sweeper(host as unknown as ReplicaHost, overlay as unknown as Overlay, fail)
+  }
+
+  tick(times: number): void {
+    for (let i = 0; i < times; i++) {
+      this.#now += 200
+      this.#sweeper.tick(this.#now)
+    }
+  }
+
+  #sweep(bytes: Uint8Array, asker: Asker): void {
+    const { operation } = decodeCommand(bytes)
+    if (operation.type !== 'sweep') throw new Error(`a sweeper proposes ${operation.type}`)
+    for (const key of operation.keys) this.swept.push(utf8Text(key) ?? '')
+    if (this.isFlushing) this.#flush()
+    asker.respond({ outcome: 'ok' } as never)
+  }
+
+  #flush(): void {
+    const names = new Set(this.swept)
+    this.#rows.splice(
+      0,
+      Number.POSITIVE_INFINITY,
+      ...this.#rows.filter((row) => !names.has(utf8Text(row.subarray(9)) ?? ''))
+    )
+  }
+}
+
+test('goal: keys that a lost transaction holds are in nobody’s way', () => {
+  const names = Array.from({ length: 2_000 }, (_, i) => `${10_000 + i}`)
+  let isLost = true
+  const group = new Group(names, (name) => isLost && Number(name) < 11_000)
+  group.tick(20)
+  expect(group.swept.toSorted()).toEqual(names.slice(1_000))
+  isLost = false
+  group.tick(20)
+  expect(group.swept.toSorted()).toEqual(names)
+})
+
+test('goal: what is swept and still in the store keeps nobody waiting', () => {
+  const names = Array.from({ length: 1_500 }, (_, i) => `${10_000 + i}`)
+  const group = new Group(names, () => false)
+  group.isFlushing = false
+  group.tick(6)
+  expect(group.swept.toSorted()).toEqual(names)
+})

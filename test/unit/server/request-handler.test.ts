@@ -1,0 +1,142 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { ClusterMap } from '../../../src/protocol/cluster-map.ts'
+import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import type { Request } from '../../../src/protocol/request.ts'
+import type { Answered } from '../../../src/replication/commands.ts'
+import type { NodeMachine } from '../../../src/server/node.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { World } from '../../../src/simulation/world.ts'
+import type { StateLimits } from '../../../src/state/state-machine.ts'
+
+// Goal: what nodes send each other to carry transactions through is taken from nodes alone: a
+// client that could say COMMIT or RESOLVE would decide over the transactions of others, and one
+// that could let locks expire over their locks.
+
+const GROUP = 1
+const SESSION = '0123456789abcdef0123456789abcdef'
+const PUT = { type: 'put', key: utf8('key'), value: utf8('value') } as const
+const work = { checks: [], writes: [PUT] }
+
+const STEPS: readonly Operation[] = [
+  { type: 'create', others: [2], work },
+  { type: 'prepare', anchor: 2, anchorBasis: 0, work },
+  { type: 'commit', term: 1, votes: [] },
+  { type: 'abort', why: 'ended', basis: 0 },
+  { type: 'resolve', committed: true },
+  { type: 'forget', transactions: [{ session: SESSION, seq: 1 }] },
+  { type: 'expire', places: [{ key: utf8('key'), guard: false, number: 1, renewals: 0 }] }
+]
+
+interface Formed {
+  readonly cluster: SimulatedCluster
+  readonly leader: SimulatedNode
+  readonly other: SimulatedNode
+}
+
+function formed(stateLimits: Partial<StateLimits> = {}): Formed {
+  const shape = { nodes: 3, replicas: 3, partitions: 2, clients: 1, limits: {}, stateLimits }
+  const cluster = new SimulatedCluster(new World('door'), shape)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  const isLeader = ({ machine }: SimulatedNode): boolean =>
+    machine?.host.get(GROUP)?.isLeader === true
+  const leader = cluster.nodes.find(isLeader)
+  const other = cluster.nodes.find((node) => !isLeader(node))
+  if (leader === undefined || other === undefined) throw new Error('nobody leads')
+  return { cluster, leader, other }
+}
+
+/** The first command of `session`. */
+function firstOf(session: string, operation: Operation, { machine }: SimulatedNode): Request {
+  const map = machine?.view()?.map
+  const basis = machine?.host.get(GROUP)?.state.applied.index ?? 0
+  const command = { session, seq: 1, ackedUpTo: 0, basis, operation }
+  return {
+    id: 1,
+    kind: 'mutate',
+    clusterId: map?.clusterId ?? '',
+    group: GROUP,
+    epoch: map?.epoch ?? 0,
+    timeoutMs: 2_000,
+    consistency: 'strong',
+    minApplied: 0,
+    principal: '',
+    trace: '',
+    body: encodeCommand(command)
+  }
+}
+
+/** The answer to `operation`, sent by `from` to the leader; undefined: it was let in. */
+function answerTo(operation: Operation, from: 'a client' | 'a node'): Answered | undefined {
+  const { cluster, leader, other } = formed()
+  const request = firstOf(SESSION, operation, leader)
+  let told: Answered | undefined
+  leader.machine?.door.enter(from === 'a node' ? other.name : 'stranger', request, (answer) => {
+    told = answer
+  })
+  if (from === 'a client') cluster.run(2_500)
+  return told
+}
+
+test.each(STEPS)('a client is refused to $type', (operation) => {
+  expect(answerTo(operation, 'a client')).toMatchObject({
+    outcome: 'rejected',
+    code: 'invalid_argument',
+    message: expect.stringContaining('only nodes')
+  })
+})
+
+test.each(STEPS)('a node is let in to $type', (operation) => {
+  expect(answerTo(operation, 'a node')).toBeUndefined()
+})
+
+test('a request that the cluster is too old for is refused, and says what to run', () => {
+  const { leader } = formed()
+  const { membership, door } = leader.machine as NodeMachine
+  const request = { ...firstOf(SESSION, PUT, leader), kind: 'get' } as const
+  membership.changeMap({ ...(membership.map as ClusterMap), clusterVersion: 0 })
+  const answers: Answered[] = []
+  door.enter('stranger', request, (answer) => answers.push(answer))
+  expect(answers).toMatchObject([{ outcome: 'rejected', code: 'too_few_nodes' }])
+  expect(answers[0]?.message).toMatch(/version 1.* version 0.*keymesh cluster upgrade/)
+})
+
+test('who has the map of an upgrade that this node lacks is asked to come back', () => {
+  const { leader } = formed()
+  const { membership, door } = leader.machine as NodeMachine
+  membership.changeMap({ ...(membership.map as ClusterMap), clusterVersion: 1 })
+  const request = firstOf(SESSION, { ...PUT, contentEncoding: 'gzip' }, leader)
+  const answers: string[] = []
+  for (const epoch of [request.epoch + 1, request.epoch]) {
+    door.enter('stranger', { ...request, epoch }, ({ code }) => answers.push(code))
+  }
+  expect(answers).toEqual(['wrong_epoch', 'too_few_nodes'])
+})
+
+test('what clients ask for is let in', () => {
+  const part = { ...work, group: GROUP, basis: 0 }
+  const transact = { type: 'transact', inOrder: false, parts: [part] } as const
+  for (const operation of [PUT, transact] as const) {
+    expect(answerTo(operation, 'a client')).toMatchObject({ outcome: 'ok' })
+  }
+})
+
+test('clients, however many, leave places for the callers of nodes', () => {
+  const { cluster, leader, other } = formed({ sessionsMax: 20 })
+  const write = (from: string, number: number): string => {
+    let code = 'no answer'
+    const session = number.toString(16).padStart(32, '0')
+    leader.machine?.door.enter(from, firstOf(session, PUT, leader), (answer) => {
+      code = answer.code
+    })
+    cluster.run(100)
+    return code
+  }
+  const codes = Array.from({ length: 20 }, (_, i) => write(`client ${i}`, i + 1))
+  expect(codes.lastIndexOf('')).toBeGreaterThan(10)
+  expect(codes.slice(-2)).toEqual(['overloaded', 'overloaded'])
+  expect(write('client 0', 1)).toBe('')
+  expect(write(other.name, 100)).toBe('')
+})

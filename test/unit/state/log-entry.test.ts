@@ -1,0 +1,37 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { Malformed } from '../../../src/protocol/bytes.ts'
+import { decodeBody, encodeBody } from '../../../src/state/log-entry.ts'
+
+// Goal: an entry's body comes back as it was made, and anything else is Malformed, never more.
+
+test('a body comes back as it was', () => {
+  const commands = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 20 })
+  fc.assert(
+    fc.property(fc.maxSafeNat(), commands, fc.constantFrom(1, 2, 3), (time, given, version) => {
+      const flagsCounters = version > 1
+      expect(decodeBody(encodeBody(time, given, version))).toEqual({
+        flagsCounters,
+        time,
+        commands: given
+      })
+    })
+  )
+})
+
+test('what is no body is Malformed', () => {
+  fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
+      try {
+        decodeBody(bytes)
+      } catch (error) {
+        expect(error).toBeInstanceOf(Malformed)
+      }
+    })
+  )
+  const body = encodeBody(5, [Uint8Array.of(1, 2)])
+  expect(() => decodeBody(body.subarray(0, body.length - 1))).toThrow(Malformed)
+  expect(() => decodeBody(Uint8Array.of(...body, 0))).toThrow(Malformed)
+  expect(() => decodeBody(Uint8Array.of(3, 0, 0))).toThrow(/version/)
+  expect(() => decodeBody(Uint8Array.of(1, 0, 0xff, 0xff, 0xff, 0xff, 1))).toThrow(Malformed)
+})

@@ -1,0 +1,105 @@
+import { expect, test } from 'vitest'
+import { PAGE_BYTES } from '../../../src/platform/state-store.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { World } from '../../../src/simulation/world.ts'
+import type { CutPage } from '../../../src/storage/range-read.ts'
+import { OverlayHarness } from './overlay-harness.ts'
+
+// Goal: a page is what a group held at the moment of the call, in order, wherever it stood then.
+// Method: random changes and flushes; cuts begin at any moment, and things go on while they read.
+
+const KEYS = 40
+const keyOf = (n: number): string => `k${String(n).padStart(2, '0')}`
+
+test('a cut shows one moment, whatever is set and flushed around it', () => {
+  for (let seed = 0; seed < 60; seed++) {
+    const harness = new OverlayHarness(`cut ${seed}`)
+    const random = new World(`cut ${seed}`).random.fork('changes')
+    const model = new Map<string, string>()
+    let flushing = false
+    let checked = 0
+    let begun = 0
+    for (let step = 0; step < 300; step++) {
+      const drawn = random.below(20)
+      if (drawn < 12) {
+        const key = keyOf(random.below(KEYS))
+        const value = random.below(3) === 0 ? undefined : `${step}`
+        harness.set(1, key, value)
+        if (value === undefined) model.delete(key)
+        else model.set(key, value)
+      } else if (drawn < 14 && !flushing) {
+        flushing = true
+        harness.overlay.flush(
+          () => {},
+          () => {
+            flushing = false
+          }
+        )
+      } else if (drawn < 17) {
+        const reverse = random.below(2) === 0
+        const low = random.below(KEYS)
+        const high = low + random.below(KEYS - low + 1)
+        const limit = 1 + random.below(6)
+        const range = { gte: utf8(keyOf(low)), lt: utf8(keyOf(high)), reverse }
+        const then = [...model].sort(([a], [b]) => (a < b ? -1 : 1))
+        begun++
+        harness.overlay.cut(1, { range, limit }, (fault, page) => {
+          expect(fault).toBeUndefined()
+          const span = spanOf(page, { low: keyOf(low), high: keyOf(high), reverse })
+          const within = then.filter(([key]) => key >= span.low && key < span.high)
+          expect(textOf(page)).toEqual(reverse ? within.reverse() : within)
+          if (page.next === undefined) expect(span).toEqual({ low: keyOf(low), high: keyOf(high) })
+          else expect(span.high > span.low).toBe(true)
+          checked++
+        })
+      } else harness.run(random.below(4))
+    }
+    harness.run(1_000)
+    expect(checked).toBe(begun)
+  }
+})
+
+test('of values that are not shown it reads past a page, in both directions, to the end', () => {
+  const harness = new OverlayHarness('brief')
+  // Four of them fill a page.
+  const value = 'v'.repeat(PAGE_BYTES / 4)
+  for (let i = 0; i < KEYS; i++) harness.set(1, keyOf(i), value)
+  harness.overlay.flush(
+    () => {},
+    () => {}
+  )
+  harness.run(10_000)
+  const cut = (reverse: boolean, limit: number, isBrief: boolean): CutPage | undefined => {
+    const brief = isBrief ? { brief: (stored: Uint8Array) => stored.slice(0, 1) } : {}
+    const range = { gte: utf8(keyOf(0)), lt: utf8(keyOf(KEYS)), reverse }
+    let found: CutPage | undefined
+    harness.overlay.cut(1, { range, limit, ...brief }, (_, page) => {
+      found = page
+    })
+    harness.run(1_000)
+    return found
+  }
+  const all = Array.from({ length: KEYS }, (_, i): [string, string] => [keyOf(i), 'v'])
+  for (const reverse of [false, true]) {
+    const wanted = reverse ? all.toReversed() : all
+    expect(cut(reverse, 100, false)?.entries.length).toBeLessThan(6)
+    const whole = cut(reverse, 100, true)
+    expect([whole && textOf(whole), whole?.next]).toEqual([wanted, undefined])
+    const some = cut(reverse, 9, true)
+    expect(some && textOf(some)).toEqual(wanted.slice(0, 9))
+    expect(some?.next).toBeDefined()
+  }
+})
+
+function spanOf(
+  { next }: CutPage,
+  { low, high, reverse }: { low: string; high: string; reverse: boolean }
+): { low: string; high: string } {
+  if (next === undefined) return { low, high }
+  const bound = utf8Text(next) ?? '?'
+  return reverse ? { low: bound, high } : { low, high: bound }
+}
+
+function textOf({ entries }: CutPage): [string, string][] {
+  return entries.map(([key, value]) => [utf8Text(key) ?? '?', utf8Text(value) ?? '?'])
+}

@@ -1,0 +1,135 @@
+import { expect, test } from 'vitest'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import type { GroupId } from '../../../src/protocol/ids.ts'
+import type { Work } from '../../../src/protocol/transaction.ts'
+import { encodeBody } from '../../../src/state/log-entry.ts'
+import { loadSaved, NO_ROWS } from '../../../src/state/meta.ts'
+import { StateMachine } from '../../../src/state/state-machine.ts'
+import { Decisions, resolveAll } from '../../../src/two-phase-commit/recovery.ts'
+import { MapTable } from '../state/fixture.ts'
+
+// Goal: transactions that a lost cluster left on one disk end whole, as they were decided where any
+// of its groups can tell, though its groups are at different moments.
+
+const SESSION = 'a'.repeat(32)
+const ANCHOR = 1
+const TERM = 1
+
+const put = (key: string): Work => {
+  return { checks: [], writes: [{ type: 'put', key: utf8(key), value: utf8('new') }] }
+}
+const CREATE: Operation = { type: 'create', others: [2, 3], work: put('k1') }
+const prepare = (group: GroupId): Operation => {
+  return { type: 'prepare', anchor: ANCHOR, anchorBasis: 0, work: put(`k${group}`) }
+}
+const COMMIT: Operation = { type: 'commit', term: TERM, votes: [] }
+const ABORT: Operation = { type: 'abort', why: 'ended', basis: 0 }
+const resolve = (committed: boolean): Operation => ({ type: 'resolve', committed })
+
+/** An entry with one command of the one transaction of these tests. */
+function entry(operation: Operation): Uint8Array {
+  const numbers = { session: SESSION, seq: 1, ackedUpTo: 0, basis: 0 }
+  return encodeBody(1_000, [encodeCommand({ ...numbers, operation })])
+}
+
+/** The groups of a disk, each of which applied these. */
+function disk(
+  applied: Readonly<Record<GroupId, readonly Operation[]>>
+): ReadonlyMap<GroupId, StateMachine> {
+  const groups = new Map<GroupId, StateMachine>()
+  for (const [number, operations] of Object.entries(applied)) {
+    const group = Number(number)
+    const saved = loadSaved(undefined, NO_ROWS)
+    const state = new StateMachine({ group, table: new MapTable() }, saved)
+    for (const operation of operations) {
+      state.apply(state.applied.index + 1, TERM, entry(operation))
+    }
+    groups.set(group, state)
+  }
+  return groups
+}
+
+/** Which groups have the value of the transaction, once nothing of it holds a key. */
+function written(groups: ReadonlyMap<GroupId, StateMachine>): readonly GroupId[] {
+  return [...groups].flatMap(([group, state]) => {
+    expect(state.transactions.counts.parts).toBe(0)
+    state.restart({ applied: { index: 100, term: 2 }, counter: 100, configuration: utf8('c') })
+    const record = state.read(utf8(`k${group}`))
+    return record !== undefined && utf8Text(record.value) === 'new' ? [group] : []
+  })
+}
+
+const NOTHING = new Decisions()
+
+test.each([
+  ['its record says so', { 1: [CREATE, COMMIT], 2: [prepare(2)], 3: [prepare(3)] }],
+  ['another participant was told', { 1: [CREATE], 2: [prepare(2)], 3: [prepare(3), resolve(true)] }]
+])('it is committed everywhere if %s', (_, applied) => {
+  const groups = disk(applied)
+  expect(resolveAll(groups, NOTHING)).toEqual({ committed: 1, aborted: 0, incomplete: 0 })
+  expect(written(groups)).toEqual([1, 2, 3])
+})
+
+test('a participant that was told decides for others whose anchor is lost', () => {
+  const groups = disk({ 2: [prepare(2)], 3: [prepare(3), resolve(true)] })
+  expect(resolveAll(groups, NOTHING)).toEqual({ committed: 1, aborted: 0, incomplete: 1 })
+  expect(written(groups)).toEqual([2, 3])
+})
+
+test.each([
+  ['it is pending', { 1: [CREATE], 2: [prepare(2)], 3: [prepare(3)] }],
+  ['its anchor is lost', { 2: [prepare(2)], 3: [prepare(3)] }],
+  ['it was aborted', { 1: [CREATE, ABORT], 2: [prepare(2)], 3: [prepare(3)] }]
+])('it is aborted everywhere if %s', (_, applied) => {
+  const groups = disk(applied)
+  expect(resolveAll(groups, NOTHING)).toEqual({ committed: 0, aborted: 1, incomplete: 0 })
+  expect(written(groups)).toEqual([])
+})
+
+test('a part that the disk never had is told of as lost', () => {
+  const groups = disk({ 1: [CREATE, COMMIT], 2: [prepare(2)], 3: [] })
+  expect(resolveAll(groups, NOTHING)).toEqual({ committed: 1, aborted: 0, incomplete: 1 })
+  expect(written(groups)).toEqual([1, 2])
+})
+
+test('a log tells of a decision that no state remembers', () => {
+  const forget: Operation = { type: 'forget', transactions: [{ session: SESSION, seq: 1 }] }
+  const groups = disk({ 1: [CREATE, COMMIT, forget], 2: [prepare(2)] })
+  // Its client was answered, and said so with its next command.
+  const next = {
+    session: SESSION,
+    seq: 2,
+    ackedUpTo: 1,
+    basis: 0,
+    operation: { type: 'tick' }
+  } as const
+  groups.get(1)?.apply(4, TERM, encodeBody(1_000, [encodeCommand(next)]))
+  const decisions = new Decisions()
+  for (const operation of [CREATE, COMMIT, forget]) decisions.add(entry(operation), true)
+  expect(resolveAll(groups, decisions)).toMatchObject({ committed: 1, aborted: 0 })
+  expect(written(groups)).toEqual([1, 2])
+})
+
+test('a log ends before a decision that another group disproves', () => {
+  const groups = disk({ 1: [CREATE], 2: [prepare(2), resolve(false)], 3: [prepare(3)] })
+  const [anchor] = groups.values()
+  if (anchor === undefined) throw new Error('no anchor')
+  expect(NOTHING.disprove(entry(COMMIT), anchor, groups)).toBe(true)
+  expect(NOTHING.disprove(entry(ABORT), anchor, groups)).toBe(false)
+  // The same known from a log alone, whose entry was not applied yet.
+  const alone = disk({ 1: [CREATE] })
+  const decisions = new Decisions()
+  decisions.add(entry(resolve(false)), false)
+  expect(decisions.disprove(entry(COMMIT), alone.get(1) ?? anchor, alone)).toBe(true)
+  expect(resolveAll(groups, NOTHING)).toEqual({ committed: 0, aborted: 1, incomplete: 0 })
+  expect(written(groups)).toEqual([])
+})
+
+test("an uncommitted end of the anchor's log proves nothing", () => {
+  const decisions = new Decisions()
+  decisions.add(entry(COMMIT), false)
+  expect(decisions.isCommitted({ session: SESSION, seq: 1 })).toBe(undefined)
+  decisions.add(entry(ABORT), true)
+  expect(decisions.isCommitted({ session: SESSION, seq: 1 })).toBe(undefined)
+})
