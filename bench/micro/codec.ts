@@ -30,7 +30,7 @@ const COMMAND: Command = {
   session: ID,
   seq: 12_345,
   ackedUpTo: 12_280,
-  basis: 1_000_000,
+  knownApplied: 1_000_000,
   operation: { type: 'put', key: KEY, value: VALUE }
 }
 const BYTES = encodeCommand(COMMAND)

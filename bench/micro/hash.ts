@@ -1,6 +1,6 @@
 import { utf8 } from '../../src/protocol/bytes.ts'
 import { hash64, partitionOf } from '../../src/protocol/partitioning.ts'
-import { hashItem, Multiset } from '../../src/state/multiset-hash.ts'
+import { hashItem, MultisetHash } from '../../src/state/multiset-hash.ts'
 import { checksum } from '../../src/storage/log-records.ts'
 import { repeated, type Section, timed, type Work } from './measure.ts'
 
@@ -10,7 +10,7 @@ const KEY = utf8('bench/012345')
 
 function digest(bytes: number): Work {
   const record = new Uint8Array(bytes).fill(0x61)
-  const sum = new Multiset()
+  const sum = new MultisetHash()
   return repeated(`add a record of ${bytes} bytes to the digest`, () => {
     sum.add(hashItem(KEY, record, 0))
     return sum

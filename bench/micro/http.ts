@@ -5,7 +5,7 @@ import autocannon from 'autocannon'
 import Fastify from 'fastify'
 import type { Calls } from '../../src/http/backend.ts'
 import { openHttp } from '../../src/http/server.ts'
-import { silent } from '../../src/platform/logger.ts'
+import { silentLogger } from '../../src/platform/logger.ts'
 import { failure } from '../../src/protocol/errors.ts'
 import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 
@@ -65,7 +65,7 @@ function stubCalls(): Calls {
 
 async function door(): Promise<string> {
   const place = { host: '127.0.0.1', port: 0 }
-  const opened = await openHttp({ place, token: undefined, logger: silent })
+  const opened = await openHttp({ place, token: undefined, logger: silentLogger })
   opened.serve(stubCalls())
   return opened.url.href
 }

@@ -1,7 +1,7 @@
 import { assert } from '../../src/platform/assert.ts'
 import { seededRandom } from '../../src/platform/random.ts'
 import { Raft } from '../../src/raft/raft.ts'
-import type { Entry, Message, RaftOptions, SnapshotMark } from '../../src/raft/types.ts'
+import type { Entry, Message, RaftOptions, SnapshotMetadata } from '../../src/raft/types.ts'
 import { NODE_LIMITS } from '../../src/server/limits.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 
@@ -19,7 +19,7 @@ const OPTIONS: Omit<RaftOptions, 'self'> = {
   preferred: false
 }
 const MEMBERS = [1, 2, 3].map((replica) => ({ replica, node: `node${replica}`, voter: true }))
-const MARK: SnapshotMark = { index: 1, term: 1, configuration: { members: MEMBERS } }
+const MARK: SnapshotMetadata = { index: 1, term: 1, configuration: { members: MEMBERS } }
 
 /** A replica with a log in memory, and a driver that obeys Ready at once. */
 class Replica {
@@ -38,7 +38,7 @@ class Replica {
       { ...OPTIONS, self },
       {
         hardState: { term: 1, vote: 0 },
-        mark: MARK,
+        snapshot: MARK,
         termRuns: [],
         lastIndex: 1,
         configurations: [],
@@ -73,7 +73,7 @@ class Replica {
     if (entry === undefined) return
     this.#log = this.#log.slice(entry.index - this.#first + 1)
     this.#first = entry.index + 1
-    this.raft.step({ type: 'compact', mark: { ...MARK, index: entry.index, term: entry.term } })
+    this.raft.step({ type: 'compact', snapshot: { ...MARK, index: entry.index, term: entry.term } })
   }
 }
 

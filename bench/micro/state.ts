@@ -4,10 +4,10 @@ import { assert } from '../../src/platform/assert.ts'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import { encodeCommand } from '../../src/protocol/command.ts'
 import { encodeBody } from '../../src/state/log-entry.ts'
-import { loadSaved, NO_ROWS } from '../../src/state/meta.ts'
+import { loadSavedState, NO_ROWS } from '../../src/state/meta.ts'
 import { StateMachine } from '../../src/state/state-machine.ts'
 import { openLevel } from '../../src/storage/leveldb.ts'
-import { Overlay } from '../../src/storage/write-back-cache.ts'
+import { WriteBackCache } from '../../src/storage/write-back-cache.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 import { transactionSection } from './transactions.ts'
 
@@ -25,9 +25,9 @@ class Entries {
   readonly #seqs: number[]
   #next = 0
 
-  constructor(overlay: Overlay, group: number, sessions: number) {
+  constructor(overlay: WriteBackCache, group: number, sessions: number) {
     const options = { group, table: overlay.table(group) }
-    this.machine = new StateMachine(options, loadSaved(undefined, NO_ROWS))
+    this.machine = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
     this.#sessions = Array.from({ length: sessions }, (_, i) => i.toString(16).padStart(32, '0'))
     this.#seqs = this.#sessions.map(() => 0)
   }
@@ -46,11 +46,15 @@ class Entries {
     const key = KEYS[(this.#next * 7_919) % KEYS.length] as Uint8Array
     const session = this.#sessions[who] as string
     const operation = { type: 'put', key, value: VALUE } as const
-    return encodeCommand({ session, seq, ackedUpTo: seq - 1, basis: 0, operation })
+    return encodeCommand({ session, seq, ackedUpTo: seq - 1, knownApplied: 0, operation })
   }
 }
 
-function applies(overlay: Overlay, group: number, shape: [batch: number, sessions: number]): Work {
+function applies(
+  overlay: WriteBackCache,
+  group: number,
+  shape: [batch: number, sessions: number]
+): Work {
   const [batch, sessions] = shape
   const entries = new Entries(overlay, group, sessions)
   return {
@@ -87,7 +91,7 @@ function reads(entries: Entries): Work {
 export async function stateSections(seconds: number, base: string): Promise<Section[]> {
   const directory = mkdtempSync(join(base, 'state-'))
   const store = await openLevel(join(directory, 'state'))
-  const overlay = new Overlay(store, {
+  const overlay = new WriteBackCache(store, {
     onFault: (fault) => {
       throw fault
     }

@@ -3,9 +3,9 @@ import { utf8 } from '../../src/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../src/protocol/command.ts'
 import type { DataOperation } from '../../src/protocol/key-operation.ts'
 import { encodeBody } from '../../src/state/log-entry.ts'
-import { loadSaved, NO_ROWS } from '../../src/state/meta.ts'
+import { loadSavedState, NO_ROWS } from '../../src/state/meta.ts'
 import { StateMachine } from '../../src/state/state-machine.ts'
-import type { Overlay } from '../../src/storage/write-back-cache.ts'
+import type { WriteBackCache } from '../../src/storage/write-back-cache.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 
 // What one group applies for one transaction: a command of its own when it is alone, else those of
@@ -25,7 +25,7 @@ const TERM = 1
 type Commands = (seq: number, writes: (count: number) => readonly DataOperation[]) => Operation[]
 
 const alone: Commands = (_, writes) => {
-  const part = { group: GROUPS.alone, basis: 0, checks: [], writes: writes(2) }
+  const part = { group: GROUPS.alone, knownApplied: 0, checks: [], writes: writes(2) }
   return [{ type: 'transact', inOrder: false, parts: [part] }]
 }
 
@@ -42,17 +42,17 @@ const anchor: Commands = (seq, writes) => {
 const participant: Commands = (_, writes) => {
   const work = { checks: [], writes: writes(1) }
   return [
-    { type: 'prepare', anchor: ANCHOR, anchorBasis: 0, work },
+    { type: 'prepare', anchor: ANCHOR, anchorKnownApplied: 0, work },
     { type: 'resolve', committed: true }
   ]
 }
 
 const COMMANDS = { alone, anchor, participant }
 
-function applies(name: string, overlay: Overlay, role: keyof typeof GROUPS): Work {
+function applies(name: string, overlay: WriteBackCache, role: keyof typeof GROUPS): Work {
   const group = GROUPS[role]
   const options = { group, table: overlay.table(group) }
-  const machine = new StateMachine(options, loadSaved(undefined, NO_ROWS))
+  const machine = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
   let seq = 0
   let drawn = 0
   const writes = (count: number): DataOperation[] =>
@@ -62,7 +62,7 @@ function applies(name: string, overlay: Overlay, role: keyof typeof GROUPS): Wor
     })
   const bodies = (): Uint8Array[] => {
     seq++
-    const numbers = { session: SESSION, seq, ackedUpTo: seq - 1, basis: 0 }
+    const numbers = { session: SESSION, seq, ackedUpTo: seq - 1, knownApplied: 0 }
     return COMMANDS[role](seq, writes).map((operation) =>
       encodeBody(TIME, [encodeCommand({ ...numbers, operation })])
     )
@@ -84,7 +84,7 @@ function applies(name: string, overlay: Overlay, role: keyof typeof GROUPS): Wor
   }
 }
 
-export function transactionSection(seconds: number, overlay: Overlay): Section {
+export function transactionSection(seconds: number, overlay: WriteBackCache): Section {
   const works = [
     applies('2 puts, one group: transact', overlay, 'alone'),
     applies('1 put, anchor: create, commit, forget', overlay, 'anchor'),

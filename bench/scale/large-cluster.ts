@@ -82,7 +82,7 @@ export class LargeCluster {
       if (placements.some(({ members }) => members.some(({ node }) => names.has(node))))
         return false
       return this.#cluster.sound.every(
-        ({ machine }) => machine?.stewardship.told.moving.length === 0
+        ({ machine }) => machine?.placementLoop.report.moving.length === 0
       )
     })
     return { servingMs, wholeMs, moved }

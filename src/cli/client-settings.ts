@@ -2,13 +2,13 @@ import { TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
 import { InvalidOptions } from '../server/options.ts'
 import {
   choice,
-  clusterKeyOf,
   duration,
   flag,
-  type Given,
   list,
   path,
+  readClusterKey,
   type Setting,
+  type SettingValues,
   type Sources
 } from './settings.ts'
 
@@ -31,7 +31,7 @@ export const CONSISTENCY = choice(
 )
 
 /** How a command reaches its cluster. */
-export interface Connection {
+export interface ConnectionSettings {
   /** Undefined: the client's own default. */
   readonly seeds: readonly string[] | undefined
   readonly clusterKey: string | undefined
@@ -39,20 +39,23 @@ export interface Connection {
   /** It tries again until `timeoutMs` while no node can be reached. */
   readonly waits: boolean
   /** Nothing but the answer is written: a program reads it. */
-  readonly isSilent: boolean
+  readonly isQuiet: boolean
 }
 
 /** Reads the files that `given` names. Throws InvalidOptions. */
-export function connectionOf(given: Given, sources: Sources): Connection {
-  const timeoutMs = (given.get('timeout') as number | undefined) ?? TIMEOUT_MS_DEFAULT
+export function readConnectionSettings(
+  values: SettingValues,
+  sources: Sources
+): ConnectionSettings {
+  const timeoutMs = (values.get('timeout') as number | undefined) ?? TIMEOUT_MS_DEFAULT
   if (!(timeoutMs >= 1 && timeoutMs <= TIMEOUT_MS_MAX)) {
     throw new InvalidOptions(`timeout: must be from 1ms to ${TIMEOUT_MS_MAX / 60_000}m`)
   }
   return {
-    seeds: given.get('seed') as readonly string[] | undefined,
-    clusterKey: clusterKeyOf(given, sources),
+    seeds: values.get('seed') as readonly string[] | undefined,
+    clusterKey: readClusterKey(values, sources),
     timeoutMs,
-    waits: given.get('noWait') !== true,
-    isSilent: given.get('json') === true
+    waits: values.get('noWait') !== true,
+    isQuiet: values.get('json') === true
   }
 }

@@ -8,54 +8,58 @@ import {
   START_SETTINGS,
   startSettings
 } from './node/start-settings.ts'
-import type { Answer, ClientCall, Told } from './result.ts'
+import type { CommandResult, Invocation, StreamedResult } from './result.ts'
 import {
   anyText,
   count,
   duration,
   flag,
-  type Given,
   isMissingFile,
   list,
+  type OptionSpec,
   type Setting,
+  type SettingValues,
   type Sources,
-  setting,
-  type Vocabulary
+  setting
 } from './settings.ts'
 
-interface Described {
+interface CommandSpec {
   /** Words: `cluster nodes` is a command of the group `cluster`. */
   readonly name: string
   /** Each with what it means; one that may be left out is in brackets. */
-  readonly words: readonly (readonly [name: string, help: string])[]
+  readonly args: readonly (readonly [name: string, help: string])[]
   readonly summary: string
-  readonly vocabulary: Vocabulary
+  readonly options: OptionSpec
   /** Lines of the help that show it at work. */
   readonly examples: readonly string[]
 }
 
 /** A command that asks a cluster something, and ends. */
-export interface ClientCommand extends Described {
+export interface ClientCommand extends CommandSpec {
   readonly kind: 'client'
-  run(call: ClientCall): Promise<Answer | Told>
+  run(invocation: Invocation): Promise<CommandResult | StreamedResult>
 }
 
 /** A command that goes on until it is stopped, and says by itself what there is to say. */
-export interface NodeCommand extends Described {
+export interface NodeCommand extends CommandSpec {
   readonly kind: 'node'
-  run(given: Given, sources: Sources): Promise<void>
+  run(values: SettingValues, sources: Sources): Promise<void>
 }
 
 /** A command that works on this machine alone, and ends. */
-export interface LocalCommand extends Described {
+export interface LocalCommand extends CommandSpec {
   readonly kind: 'local'
-  run(given: Given): Promise<Answer>
+  run(values: SettingValues): Promise<CommandResult>
 }
 
 export type CliCommand = ClientCommand | NodeCommand | LocalCommand
 
 /** What any command may find in a configuration file: they share one. */
-const KNOWN: readonly Setting[] = [...START_SETTINGS, ...CLIENT_SETTINGS, CONSISTENCY]
+const CONFIG_FILE_SETTINGS: readonly Setting[] = [
+  ...START_SETTINGS,
+  ...CLIENT_SETTINGS,
+  CONSISTENCY
+]
 
 const BASE64URL = flag('base64url', 'KEY is base64url: for keys that are not UTF-8')
 const IF_REVISION = count('ifRevision', 'R', 'only if the key is at revision R; 0: if it is absent')
@@ -77,31 +81,31 @@ function unlessMissing<T>(read: () => T): T | undefined {
 const start: NodeCommand = {
   kind: 'node',
   name: 'start',
-  words: [],
+  args: [],
   summary: 'run a node',
-  vocabulary: { settings: START_SETTINGS, flags: [], known: KNOWN },
+  options: { settings: START_SETTINGS, flags: [], fileSettings: CONFIG_FILE_SETTINGS },
   examples: [
     'keymesh start --bootstrap                          a cluster of one, on this machine',
     'keymesh start --seed /ip4/10.0.0.1/tcp/7101 …      one node more for the cluster there'
   ],
-  run: async (given, sources) => {
+  run: async (values, sources) => {
     const readNode = (): NodeOptions => {
-      const { node } = startSettings(given, sources)
+      const { node } = startSettings(values, sources)
       checkOptions(node)
       return node
     }
     const node = unlessMissing(readNode)
     const { start: run } = await import('./node/start.ts')
-    await run({ ...processSettings(given), readNode: () => node ?? readNode() })
+    await run({ ...processSettings(values), readNode: () => node ?? readNode() })
   }
 }
 
 const dev: NodeCommand = {
   kind: 'node',
   name: 'dev',
-  words: [],
+  args: [],
   summary: 'run a store for development on this machine, and show how to use it',
-  vocabulary: {
+  options: {
     settings: [
       DATA,
       HTTP,
@@ -116,27 +120,27 @@ const dev: NodeCommand = {
         'where clients find the first node (default port 7101, or free)'
       )
     ],
-    known: KNOWN
+    fileSettings: CONFIG_FILE_SETTINGS
   },
   examples: [
     'keymesh dev                  one node; its data is in ./keymesh-data',
     'keymesh dev --nodes 3        end one of them, and the others go on'
   ],
-  run: async (given) => (await import('./node/dev.ts')).dev(given)
+  run: async (values) => (await import('./node/dev.ts')).dev(values)
 }
 
 const recover: LocalCommand = {
   kind: 'local',
   name: 'recover',
-  words: [],
+  args: [],
   summary: 'make a new cluster of one data directory, when the majority of the old one is lost',
-  vocabulary: {
+  options: {
     settings: [DATA, JSON_OUTPUT],
     flags: [
       flag('dryRun', 'tell what would come of it, and change nothing'),
       flag('acceptDataLoss', 'partitions that the directory cannot give back begin empty')
     ],
-    known: KNOWN
+    fileSettings: CONFIG_FILE_SETTINGS
   },
   examples: [
     'keymesh recover --data /var/lib/keymesh --dry-run     what is left, and what may be missing',
@@ -145,28 +149,28 @@ const recover: LocalCommand = {
     'For a cluster whose majority is lost for good: while it may come back, wait for it. The node',
     'must be stopped. The old data is kept beside the new one.'
   ],
-  run: async (given) => (await import('./node/recover.ts')).recover(given)
+  run: async (values) => (await import('./node/recover.ts')).recover(values)
 }
 
 const get: ClientCommand = {
   kind: 'client',
   name: 'get',
-  words: [KEY],
+  args: [KEY],
   summary: 'write the value of a key to standard output',
-  vocabulary: vocabulary([...CLIENT_SETTINGS, CONSISTENCY], [BASE64URL]),
+  options: options([...CLIENT_SETTINGS, CONSISTENCY], [BASE64URL]),
   examples: [
     'keymesh get user:1                the value, byte for byte',
     'keymesh get user:1 --json         with its revision, and expiresIn if it has a ttl'
   ],
-  run: async (call) => (await import('./keys/get-put-delete.ts')).get(call)
+  run: async (invocation) => (await import('./keys/get-put-delete.ts')).get(invocation)
 }
 
 const put: ClientCommand = {
   kind: 'client',
   name: 'put',
-  words: [KEY, ['VALUE', 'text; - for standard input, up to 1 MiB']],
+  args: [KEY, ['VALUE', 'text; - for standard input, up to 1 MiB']],
   summary: 'write a value',
-  vocabulary: vocabulary(CLIENT_SETTINGS, [
+  options: options(CLIENT_SETTINGS, [
     duration('ttl', 'the key expires after it, as 500ms, 10s, 5m, 2h, 1d'),
     IF_REVISION,
     flag('ifAbsent', 'only if there is no such key'),
@@ -178,29 +182,29 @@ const put: ClientCommand = {
     'keymesh put job mine --if-absent --ttl 10s',
     'keymesh put -- -key -value        words that begin with - come after --'
   ],
-  run: async (call) => (await import('./keys/get-put-delete.ts')).put(call)
+  run: async (invocation) => (await import('./keys/get-put-delete.ts')).put(invocation)
 }
 
 const remove: ClientCommand = {
   kind: 'client',
   name: 'delete',
-  words: [['[KEY]', KEY[1]]],
+  args: [['[KEY]', KEY[1]]],
   summary: 'delete a key, or all that begin with a prefix',
-  vocabulary: vocabulary(CLIENT_SETTINGS, [PREFIX, IF_REVISION, BASE64URL]),
+  options: options(CLIENT_SETTINGS, [PREFIX, IF_REVISION, BASE64URL]),
   examples: [
     'keymesh delete user:1',
     'keymesh delete user:1 --if-revision 17',
     'keymesh delete --prefix user:     one after the other, not at one moment'
   ],
-  run: async (call) => (await import('./keys/get-put-delete.ts')).remove(call)
+  run: async (invocation) => (await import('./keys/get-put-delete.ts')).remove(invocation)
 }
 
 const scan: ClientCommand = {
   kind: 'client',
   name: 'scan',
-  words: [],
+  args: [],
   summary: 'list keys in the order of their bytes',
-  vocabulary: vocabulary(
+  options: options(
     [...CLIENT_SETTINGS, CONSISTENCY],
     [
       ANY_PREFIX,
@@ -217,15 +221,15 @@ const scan: ClientCommand = {
     'keymesh scan --start 2026-01 --end 2026-02 --keys-only',
     'keymesh scan --reverse --limit 1 --json          the last key of all'
   ],
-  run: async (call) => (await import('./keys/scan.ts')).scan(call)
+  run: async (invocation) => (await import('./keys/scan.ts')).scan(invocation)
 }
 
 const watch: ClientCommand = {
   kind: 'client',
   name: 'watch',
-  words: [['[KEY]', 'the one key; or --prefix']],
+  args: [['[KEY]', 'the one key; or --prefix']],
   summary: 'tell every change of a key, or of keys with a prefix, as it happens',
-  vocabulary: vocabulary(CLIENT_SETTINGS, [
+  options: options(CLIENT_SETTINGS, [
     ANY_PREFIX,
     setting('from', 'CURSOR', 'go on behind the change with this cursor: see --json'),
     flag('base64url', 'keys are base64url, in options and answers')
@@ -235,15 +239,15 @@ const watch: ClientCommand = {
     "keymesh watch --prefix ''                         all keys",
     'keymesh watch --prefix user: --json               a line of JSON each, with its cursor'
   ],
-  run: async (call) => (await import('./keys/watch.ts')).watch(call)
+  run: async (invocation) => (await import('./keys/watch.ts')).watch(invocation)
 }
 
 const txn: ClientCommand = {
   kind: 'client',
   name: 'txn',
-  words: [['[FILE]', 'what to do, in lines or JSON; - or nothing: standard input']],
+  args: [['[FILE]', 'what to do, in lines or JSON; - or nothing: standard input']],
   summary: 'read and write several keys at one moment: all of it or nothing',
-  vocabulary: vocabulary(CLIENT_SETTINGS, [
+  options: options(CLIENT_SETTINGS, [
     setting('id', 'ID', 'run nothing: tell what became of the transaction ID'),
     flag('base64url', 'every KEY is base64url: for keys that are not UTF-8')
   ]),
@@ -275,15 +279,15 @@ const txn: ClientCommand = {
     '  Or the JSON of POST /v1/txn: {"if":[…],"ops":[…],"else":[…]}.',
     '  Exit code 1: a condition does not hold, and what stands after else was run.'
   ],
-  run: async (call) => (await import('./keys/txn.ts')).txn(call)
+  run: async (invocation) => (await import('./keys/txn.ts')).txn(invocation)
 }
 
 const lock: ClientCommand = {
   kind: 'client',
   name: 'lock',
-  words: [KEY, ['[COMMAND...]', 'what to run while the lock is held, after --']],
+  args: [KEY, ['[COMMAND...]', 'what to run while the lock is held, after --']],
   summary: 'run a command while a lock is held',
-  vocabulary: vocabulary(CLIENT_SETTINGS, [
+  options: options(CLIENT_SETTINGS, [
     duration('ttl', 'the lock is free so long after this command vanished (default 10s)'),
     duration('wait', 'how long to wait for it; 0s: not at all (default: for ever)'),
     flag('shared', 'beside others who share it'),
@@ -298,51 +302,51 @@ const lock: ClientCommand = {
     'the store under that fence is refused once the lock is another’s. If the lock is lost it',
     'gets SIGTERM. The exit code is that of COMMAND; 1 if the lock was not got.'
   ],
-  run: async (call) => (await import('./keys/lock.ts')).lock(call)
+  run: async (invocation) => (await import('./keys/lock.ts')).lock(invocation)
 }
 
 const status: ClientCommand = {
   kind: 'client',
   name: 'status',
-  words: [],
+  args: [],
   summary: 'tell whether the cluster is there and whole',
-  vocabulary: vocabulary(CLIENT_SETTINGS, []),
+  options: options(CLIENT_SETTINGS, []),
   examples: [
     'keymesh status || alert           1 if a partition has no leader, 3 if nobody answers',
     'keymesh status --json'
   ],
-  run: async (call) => (await import('./cluster/status.ts')).status(call)
+  run: async (invocation) => (await import('./cluster/status.ts')).status(invocation)
 }
 
 const nodes: ClientCommand = {
   kind: 'client',
   name: 'cluster nodes',
-  words: [],
+  args: [],
   summary: 'list the nodes, as the one that answers sees them',
-  vocabulary: vocabulary(CLIENT_SETTINGS, []),
+  options: options(CLIENT_SETTINGS, []),
   examples: ['keymesh cluster nodes', 'keymesh cluster nodes --json    with whole ids'],
-  run: async (call) => (await import('./cluster/status.ts')).nodes(call)
+  run: async (invocation) => (await import('./cluster/status.ts')).nodes(invocation)
 }
 
 const partitions: ClientCommand = {
   kind: 'client',
   name: 'cluster partitions',
-  words: [],
+  args: [],
   summary: 'list the partitions with their leaders and replicas',
-  vocabulary: vocabulary(CLIENT_SETTINGS, []),
+  options: options(CLIENT_SETTINGS, []),
   examples: ['keymesh cluster partitions', 'keymesh cluster partitions --json    with whole ids'],
-  run: async (call) => (await import('./cluster/status.ts')).partitions(call)
+  run: async (invocation) => (await import('./cluster/status.ts')).partitions(invocation)
 }
 
 const WAIT = flag('wait', 'tell how far it is, and end when all has moved')
 const NODE = ['NODE', 'its id, or the end of it that the tables show, or its host name'] as const
 
-const planned: ClientCommand = {
+const plan: ClientCommand = {
   kind: 'client',
   name: 'cluster plan',
-  words: [],
+  args: [],
   summary: 'tell which replicas move, or would if the cluster were changed',
-  vocabulary: vocabulary(CLIENT_SETTINGS, [
+  options: options(CLIENT_SETTINGS, [
     list('drain', 'NODE', 'as if NODE were drained'),
     list('remove', 'NODE', 'as if NODE were removed'),
     count('replicas', 'N', 'as if N replicas were wanted')
@@ -352,50 +356,50 @@ const planned: ClientCommand = {
     'keymesh cluster plan --remove 3fGh7KqW        what would, and whether it may',
     'keymesh cluster plan --replicas 5 --json      partition by partition'
   ],
-  run: async (call) => (await import('./cluster/plan.ts')).plan(call)
+  run: async (invocation) => (await import('./cluster/plan.ts')).plan(invocation)
 }
 
 const drain: ClientCommand = {
   kind: 'client',
   name: 'cluster drain',
-  words: [NODE],
+  args: [NODE],
   summary: 'move everything off a node that stays: before a repair, say',
-  vocabulary: vocabulary(CLIENT_SETTINGS, [WAIT]),
+  options: options(CLIENT_SETTINGS, [WAIT]),
   examples: ['keymesh cluster drain 3fGh7KqW --wait && ssh node-3 reboot'],
-  run: async (call) => (await import('./cluster/change.ts')).changeNode('drain', call)
+  run: async (invocation) => (await import('./cluster/change.ts')).changeNode('drain', invocation)
 }
 
 const undrain: ClientCommand = {
   kind: 'client',
   name: 'cluster undrain',
-  words: [NODE],
+  args: [NODE],
   summary: 'let a node have replicas again that was to be drained or removed',
-  vocabulary: vocabulary(CLIENT_SETTINGS, [WAIT]),
+  options: options(CLIENT_SETTINGS, [WAIT]),
   examples: ['keymesh cluster undrain 3fGh7KqW'],
-  run: async (call) => (await import('./cluster/change.ts')).changeNode('undrain', call)
+  run: async (invocation) => (await import('./cluster/change.ts')).changeNode('undrain', invocation)
 }
 
 const removeNode: ClientCommand = {
   kind: 'client',
   name: 'cluster remove',
-  words: [NODE],
+  args: [NODE],
   summary: 'move everything off a node, then let it go for good',
-  vocabulary: vocabulary(CLIENT_SETTINGS, [WAIT]),
+  options: options(CLIENT_SETTINGS, [WAIT]),
   examples: [
     'keymesh cluster remove 3fGh7KqW --wait        a node that is dead goes in the same way'
   ],
-  run: async (call) => (await import('./cluster/change.ts')).changeNode('remove', call)
+  run: async (invocation) => (await import('./cluster/change.ts')).changeNode('remove', invocation)
 }
 
 const set: ClientCommand = {
   kind: 'client',
   name: 'cluster set',
-  words: [
+  args: [
     ['[NAME]', 'replicas, replace-after, moves or move-rate; without it all are told'],
     ['[VALUE]', 'as 5, 10m or 32MiB']
   ],
   summary: 'change a setting of the cluster',
-  vocabulary: vocabulary(CLIENT_SETTINGS, [WAIT]),
+  options: options(CLIENT_SETTINGS, [WAIT]),
   examples: [
     'keymesh cluster set                           what is set',
     'keymesh cluster set replicas 5 --wait',
@@ -403,17 +407,17 @@ const set: ClientCommand = {
     'keymesh cluster set moves 2                   partitions that move at a time',
     'keymesh cluster set move-rate 8MiB            a second, from each node'
   ],
-  run: async (call) => (await import('./cluster/set.ts')).set(call)
+  run: async (invocation) => (await import('./cluster/set.ts')).set(invocation)
 }
 
 const upgrade: ClientCommand = {
   kind: 'client',
   name: 'cluster upgrade',
-  words: [],
+  args: [],
   summary: 'allow what a new version brought, once all nodes run it',
-  vocabulary: vocabulary(CLIENT_SETTINGS, []),
+  options: options(CLIENT_SETTINGS, []),
   examples: ['keymesh cluster upgrade    from then on no node can run the version before'],
-  run: async (call) => (await import('./cluster/change.ts')).upgrade(call)
+  run: async (invocation) => (await import('./cluster/change.ts')).upgrade(invocation)
 }
 
 /** First words of commands of two words. */
@@ -433,7 +437,7 @@ export const COMMANDS: readonly CliCommand[] = [
   lock,
   nodes,
   partitions,
-  planned,
+  plan,
   drain,
   undrain,
   removeNode,
@@ -442,6 +446,6 @@ export const COMMANDS: readonly CliCommand[] = [
   recover
 ]
 
-function vocabulary(settings: readonly Setting[], flags: readonly Setting[]): Vocabulary {
-  return { settings, flags, known: KNOWN }
+function options(settings: readonly Setting[], flags: readonly Setting[]): OptionSpec {
+  return { settings, flags, fileSettings: CONFIG_FILE_SETTINGS }
 }

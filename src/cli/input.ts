@@ -11,27 +11,31 @@ import { InvalidOptions } from '../server/options.ts'
 const NO_PREFIX = new Uint8Array(0)
 
 /** The bytes that the KEY of a command names. Throws InvalidOptions or KeyMeshError. */
-export function keyOf(text: string, isBase64url: boolean): Uint8Array {
-  const bytes = isBase64url ? decoded(text) : argumentBytes('KEY', text, 'name it by --base64url')
+export function parseKey(text: string, isBase64url: boolean): Uint8Array {
+  const bytes = isBase64url
+    ? parseBase64url(text)
+    : argumentBytes('KEY', text, 'name it by --base64url')
   return checkKey(NO_PREFIX, bytes)
 }
 
 /** The bytes that an option names, of which a key may be made. */
-export function keyPartOf(name: string, text: string, isBase64url: boolean): Uint8Array {
-  return isBase64url ? decoded(text, name) : argumentBytes(name, text, 'give it by --base64url')
+export function parseKeyPart(name: string, text: string, isBase64url: boolean): Uint8Array {
+  return isBase64url
+    ? parseBase64url(text, name)
+    : argumentBytes(name, text, 'give it by --base64url')
 }
 
 /**
  * The UTF-8 of an argument. Node.js has put U+FFFD where the bytes of a command line were not
  * UTF-8: what was meant is lost, and another key or value must not be written in its place.
  */
-export function argumentBytes(name: string, text: string, instead: string): Uint8Array {
+export function argumentBytes(name: string, text: string, advice: string): Uint8Array {
   if (!text.includes('\ufffd') && text.isWellFormed()) return utf8(text)
-  throw new InvalidOptions(`${name}: is not UTF-8, or has the character U+FFFD; ${instead}`)
+  throw new InvalidOptions(`${name}: is not UTF-8, or has the character U+FFFD; ${advice}`)
 }
 
-function decoded(text: string, name = 'KEY'): Uint8Array {
-  const bytes = base64urlBytes(text)
+function parseBase64url(text: string, name = 'KEY'): Uint8Array {
+  const bytes = decodeBase64url(text)
   if (bytes !== undefined) return bytes
   throw new InvalidOptions(`${name}: ${JSON.stringify(text)} is not base64url without padding`)
 }
@@ -40,7 +44,7 @@ function decoded(text: string, name = 'KEY'): Uint8Array {
  * One text for each sequence of bytes: no padding, and no bits left over that are not 0. Undefined:
  * `text` is none.
  */
-export function base64urlBytes(text: string): Uint8Array | undefined {
+export function decodeBase64url(text: string): Uint8Array | undefined {
   const bytes = Buffer.from(text, 'base64url')
   return bytes.toString('base64url') === text ? new Uint8Array(bytes) : undefined
 }
@@ -48,18 +52,18 @@ export function base64urlBytes(text: string): Uint8Array | undefined {
 const STDIN = 0
 
 /** All of standard input. Rejects with `too_large` as soon as it is more than a value may have. */
-export function valueOfStdin(signal: AbortSignal): Promise<Uint8Array> {
-  return bytesOfStdin(signal, { bytesMax: VALUE_BYTES_MAX, what: 'a value' })
+export function readStdinValue(signal: AbortSignal): Promise<Uint8Array> {
+  return readStdin(signal, { bytesMax: VALUE_BYTES_MAX, subject: 'a value' })
 }
 
 /** How much may come, and of what, for messages. */
-export interface Bound {
+export interface SizeLimit {
   readonly bytesMax: number
-  readonly what: string
+  readonly subject: string
 }
 
 /** The same for anything else. */
-export async function bytesOfStdin(signal: AbortSignal, bound: Bound): Promise<Uint8Array> {
+export async function readStdin(signal: AbortSignal, limit: SizeLimit): Promise<Uint8Array> {
   signal.throwIfAborted()
   // Node.js takes a directory for an empty file: the value would be lost without a word.
   if (fstatSync(STDIN).isDirectory()) {
@@ -71,7 +75,7 @@ export async function bytesOfStdin(signal: AbortSignal, bound: Bound): Promise<U
     for await (const part of addAbortSignal(signal, process.stdin)) {
       const chunk = part as Uint8Array
       length += chunk.length
-      if (length > bound.bytesMax) throw tooLarge('standard input', bound)
+      if (length > limit.bytesMax) throw tooLarge('standard input', limit)
       parts.push(chunk)
     }
   } catch (error) {
@@ -84,17 +88,17 @@ export async function bytesOfStdin(signal: AbortSignal, bound: Bound): Promise<U
 }
 
 /** The same of a file. Throws InvalidOptions or KeyMeshError. */
-export function bytesOfFile(file: string, bound: Bound): Uint8Array {
+export function readInputFile(file: string, limit: SizeLimit): Uint8Array {
   try {
-    if (statSync(file).size <= bound.bytesMax) return readFileSync(file)
+    if (statSync(file).size <= limit.bytesMax) return readFileSync(file)
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause)
     throw new InvalidOptions(`cannot read ${file}: ${reason}`, { cause })
   }
-  throw tooLarge(file, bound)
+  throw tooLarge(file, limit)
 }
 
-function tooLarge(from: string, { bytesMax, what }: Bound): Error {
-  const message = `${from} is over ${bytesMax} bytes, the most ${what} may have`
+function tooLarge(source: string, { bytesMax, subject }: SizeLimit): Error {
+  const message = `${source} is over ${bytesMax} bytes, the most ${subject} may have`
   return errorOf(failure('too_large', message))
 }

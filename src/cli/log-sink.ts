@@ -2,10 +2,10 @@ import { Buffer } from 'node:buffer'
 import { constants, fstatSync, openSync, writeSync } from 'node:fs'
 import process from 'node:process'
 import { isatty } from 'node:tty'
-import { logText } from './log-format.ts'
+import { formatLogEntry } from './log-format.ts'
 
 /** Lines that the reader does not take wait; the oldest of more than this are dropped. */
-const WAITING_BYTES_MAX = 256 * 1024
+const BUFFERED_BYTES_MAX = 256 * 1024
 const RETRY_MS = 100
 /** At the end of the process a reader has this long to take something, */
 const END_IDLE_MS = 500
@@ -20,13 +20,13 @@ export interface LogSinkOptions {
    */
   readonly write: (bytes: Uint8Array) => number
   /** The line that stands where `lines` were dropped. */
-  readonly report: (lines: number) => string
+  readonly formatDropNotice: (lines: number) => string
   /** Calls `run` after `ms`, unless the process has ended by then. */
-  readonly later: (run: () => void, ms: number) => void
+  readonly schedule: (run: () => void, ms: number) => void
 }
 
 /** `later`: the reader is behind. `refused`: nobody takes anything, as with a full disk. */
-type Flushed = 'all' | 'later' | 'refused'
+type FlushResult = 'all' | 'later' | 'refused'
 
 /**
  * Writes lines, and never waits for whoever reads them: a node must go on when its log is not read.
@@ -34,8 +34,8 @@ type Flushed = 'all' | 'later' | 'refused'
  */
 export class LogSink {
   readonly #options: LogSinkOptions
-  readonly #waiting: Buffer[] = []
-  #waitingBytes = 0
+  readonly #buffer: Buffer[] = []
+  #bufferedBytes = 0
   /** The first of `#waiting` is the rest of a line: its beginning is written. */
   #isPartial = false
   #dropped = 0
@@ -52,7 +52,7 @@ export class LogSink {
   }
 
   write(line: string): void {
-    this.#add(Buffer.from(line), this.#waiting.length)
+    this.#add(Buffer.from(line), this.#buffer.length)
     this.#flush()
     this.#dropOldest()
     this.#retryLater()
@@ -63,42 +63,44 @@ export class LogSink {
    * three seconds at most.
    */
   end(): void {
-    const last = performance.now() + END_MS_MAX
-    let until = 0
-    let left = Number.POSITIVE_INFINITY
+    const deadline = performance.now() + END_MS_MAX
+    let idleDeadline = 0
+    let previousBytes = Number.POSITIVE_INFINITY
     while (this.#flush() === 'later') {
       const now = performance.now()
-      if (this.#waitingBytes < left) until = Math.min(now + END_IDLE_MS, last)
-      left = this.#waitingBytes
-      if (now >= until) return
-      Atomics.wait(PAUSE, 0, 0, END_POLL_MS)
+      if (this.#bufferedBytes < previousBytes) idleDeadline = Math.min(now + END_IDLE_MS, deadline)
+      previousBytes = this.#bufferedBytes
+      if (now >= idleDeadline) return
+      Atomics.wait(SLEEP_CELL, 0, 0, END_POLL_MS)
     }
   }
 
   #add(bytes: Buffer, index: number): void {
-    this.#waiting.splice(index, 0, bytes)
-    this.#waitingBytes += bytes.length
+    this.#buffer.splice(index, 0, bytes)
+    this.#bufferedBytes += bytes.length
   }
 
-  #flush(): Flushed {
+  #flush(): FlushResult {
     for (;;) {
-      const isReport = this.#unreported > 0 && !this.#isPartial
-      const next = isReport ? Buffer.from(this.#options.report(this.#unreported)) : this.#waiting[0]
+      const isNotice = this.#unreported > 0 && !this.#isPartial
+      const next = isNotice
+        ? Buffer.from(this.#options.formatDropNotice(this.#unreported))
+        : this.#buffer[0]
       if (next === undefined) return 'all'
-      const taken = this.#take(next)
-      if (typeof taken === 'string') return taken
-      if (isReport) {
+      const written = this.#tryWrite(next)
+      if (typeof written === 'string') return written
+      if (isNotice) {
         this.#add(next, 0)
         this.#unreported = 0
       }
-      this.#waitingBytes -= taken
-      this.#isPartial = taken < next.length
-      if (this.#isPartial) this.#waiting[0] = next.subarray(taken)
-      else this.#waiting.shift()
+      this.#bufferedBytes -= written
+      this.#isPartial = written < next.length
+      if (this.#isPartial) this.#buffer[0] = next.subarray(written)
+      else this.#buffer.shift()
     }
   }
 
-  #take(bytes: Buffer): number | 'later' | 'refused' {
+  #tryWrite(bytes: Buffer): number | 'later' | 'refused' {
     try {
       return this.#options.write(bytes)
     } catch (error) {
@@ -111,19 +113,19 @@ export class LogSink {
   #dropOldest(): void {
     const first = this.#isPartial ? 1 : 0
     let count = 0
-    while (this.#waitingBytes > WAITING_BYTES_MAX && first + count < this.#waiting.length - 1) {
-      this.#waitingBytes -= this.#waiting[first + count]?.length ?? 0
+    while (this.#bufferedBytes > BUFFERED_BYTES_MAX && first + count < this.#buffer.length - 1) {
+      this.#bufferedBytes -= this.#buffer[first + count]?.length ?? 0
       count++
     }
-    this.#waiting.splice(first, count)
+    this.#buffer.splice(first, count)
     this.#dropped += count
     this.#unreported += count
   }
 
   #retryLater(): void {
-    if (this.#isRetrying || this.#waitingBytes === 0) return
+    if (this.#isRetrying || this.#bufferedBytes === 0) return
     this.#isRetrying = true
-    this.#options.later(() => {
+    this.#options.schedule(() => {
       this.#isRetrying = false
       this.#flush()
       this.#retryLater()
@@ -131,32 +133,32 @@ export class LogSink {
   }
 }
 
-const PAUSE = new Int32Array(new SharedArrayBuffer(4))
+const SLEEP_CELL = new Int32Array(new SharedArrayBuffer(4))
 
 type Descriptor = 1 | 2
 
 const sinks = new Map<Descriptor, LogSink>()
 
 /** Lines to standard output (1) or standard error (2), for which this process never waits. */
-export function linesTo(descriptor: Descriptor): LogSink {
-  const known = sinks.get(descriptor)
-  if (known !== undefined) return known
-  const later = (run: () => void, ms: number): void => {
+export function sinkFor(descriptor: Descriptor): LogSink {
+  const existing = sinks.get(descriptor)
+  if (existing !== undefined) return existing
+  const schedule = (run: () => void, ms: number): void => {
     setTimeout(run, ms).unref()
   }
-  const report = reporter(isatty(descriptor))
-  const sink = new LogSink({ write: writerTo(descriptor), report, later })
+  const formatDropNotice = dropNoticeFormatter(isatty(descriptor))
+  const sink = new LogSink({ write: nonBlockingWriter(descriptor), formatDropNotice, schedule })
   sinks.set(descriptor, sink)
   process.on('exit', () => sink.end())
   return sink
 }
 
 /** In the form of the log, which is where so much is written. */
-function reporter(isTerminal: boolean): (lines: number) => string {
+function dropNoticeFormatter(isTerminal: boolean): (lines: number) => string {
   const event = 'log lines were dropped'
   return (lines) => {
     const time = Date.now()
-    if (isTerminal) return logText({ level: 'warn', time, event, fields: { lines } }, false)
+    if (isTerminal) return formatLogEntry({ level: 'warn', time, event, fields: { lines } }, false)
     return `${JSON.stringify({ level: 'warn', time, lines, msg: event })}\n`
   }
 }
@@ -166,12 +168,12 @@ function reporter(isTerminal: boolean): (lines: number) => string {
  * terminal, which other processes use, too: a shell, or a command that was started from here. So it
  * is opened once more for this process where that is possible.
  */
-function writerTo(descriptor: Descriptor): (bytes: Uint8Array) => number {
+function nonBlockingWriter(descriptor: Descriptor): (bytes: Uint8Array) => number {
   if (fstatSync(descriptor).isFile() || process.platform === 'win32') {
     return (bytes) => writeSync(descriptor, bytes)
   }
-  const own = reopen(descriptor)
-  if (own !== undefined) return (bytes) => writeSync(own, bytes)
+  const reopened = reopen(descriptor)
+  if (reopened !== undefined) return (bytes) => writeSync(reopened, bytes)
   return (bytes) => {
     const { _handle: handle } = streamOf(descriptor)
     handle?.setBlocking?.(false)

@@ -1,8 +1,8 @@
 import { DiskFault } from '../platform/disk.ts'
 import { KeyMeshError } from '../protocol/errors.ts'
 import { InvalidOptions } from '../server/options.ts'
-import type { Connection } from './client-settings.ts'
-import type { Given } from './settings.ts'
+import type { ConnectionSettings } from './client-settings.ts'
+import type { SettingValues } from './settings.ts'
 
 /** What a command ends with; docs/command-line.md is about them. */
 export const EXIT = {
@@ -21,7 +21,7 @@ export const EXIT = {
 } as const
 
 /** What a command has to say: one form for machines, one for people. Only one of them is made. */
-export interface Answer {
+export interface CommandResult {
   json(): unknown
   /** Text gets a line end; bytes are told as they are. */
   plain(): string | Uint8Array
@@ -29,13 +29,13 @@ export interface Answer {
 }
 
 /** It was all told while it came. */
-export interface Told {
+export interface StreamedResult {
   readonly type: 'told'
   readonly exitCode: number
 }
 
 /** A command that could not do what it was asked. */
-export interface Failed {
+export interface CommandFailure {
   readonly exitCode: number
   readonly message: string
   /** As HTTP answers it. */
@@ -43,7 +43,7 @@ export interface Failed {
 }
 
 /** Undefined: nobody expected `error`, it is a fault. */
-export function failedBy(error: unknown): Failed | undefined {
+export function toCommandFailure(error: unknown): CommandFailure | undefined {
   if (error instanceof InvalidOptions) {
     const { message } = error
     const code = 'invalid_argument'
@@ -87,11 +87,11 @@ function exitCodeOf({ code, outcome }: KeyMeshError): number {
 }
 
 /** A command as it was called. */
-export interface ClientCall {
+export interface Invocation {
   /** The words that are no options, as many as the command takes. */
-  readonly words: readonly string[]
-  readonly given: Given
-  readonly connection: Connection
+  readonly args: readonly string[]
+  readonly values: SettingValues
+  readonly connection: ConnectionSettings
   /** Aborted when the caller wants the command to end. */
   readonly signal: AbortSignal
 }

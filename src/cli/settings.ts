@@ -1,20 +1,20 @@
 import fs, { existsSync } from 'node:fs'
 import { utf8Text } from '../protocol/bytes.ts'
-import { encodingFault, jsonFault, withoutMark } from '../protocol/json-syntax.ts'
+import { findEncodingError, findJsonError, stripByteOrderMark } from '../protocol/json-syntax.ts'
 import { InvalidOptions } from '../server/options.ts'
-import { durationMs } from './units.ts'
+import { parseDuration } from './units.ts'
 
 const CONFIG_BYTES_MAX = 1024 * 1024
 /** A bearer token travels in a header. */
 const SECRET_BYTES_MAX = 16 * 1024
 
-type Kind = 'text' | 'list' | 'count' | 'switch' | 'choice' | 'duration'
+type SettingKind = 'text' | 'list' | 'count' | 'switch' | 'choice' | 'duration'
 
 /** Something a command can be told, by a flag at least. */
 export interface Setting {
   /** As in the configuration file; the flag is the same in kebab-case. */
   readonly name: string
-  readonly kind: Kind
+  readonly kind: SettingKind
   /** What stands after the flag in the help. */
   readonly value?: string
   readonly help: string
@@ -26,8 +26,8 @@ export interface Setting {
 }
 
 /** A `count` and a `duration` (ms) are numbers, a `switch` is a boolean, a `list` an array. */
-export type Value = string | readonly string[] | boolean | number
-export type Given = ReadonlyMap<string, Value>
+export type SettingValue = string | readonly string[] | boolean | number
+export type SettingValues = ReadonlyMap<string, SettingValue>
 
 /** Where settings come from, the strongest first. `flags` by their camelCase names. */
 export interface Sources {
@@ -38,43 +38,47 @@ export interface Sources {
 }
 
 /** What a command can be told. */
-export interface Vocabulary {
+export interface OptionSpec {
   /** By a flag, the environment, or the file of `--config`. */
   readonly settings: readonly Setting[]
   /** By a flag only: what is meant for one call must not come from a forgotten variable. */
   readonly flags: readonly Setting[]
   /** Everything such a file may name, as other commands read it, too. */
-  readonly known: readonly Setting[]
+  readonly fileSettings: readonly Setting[]
 }
 
 /** Flags beat environment beats the file of `--config`. Throws InvalidOptions. */
-export function gather(sources: Sources, vocabulary: Vocabulary): Given {
+export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValues {
   const { flags, environment, warn } = sources
-  const settings = [...vocabulary.settings, ...vocabulary.flags]
+  const settings = [...spec.settings, ...spec.flags]
   for (const [name, value] of Object.entries(flags)) {
-    const told = name === 'config' || settings.some((setting) => setting.name === name)
-    if (!told && value !== undefined) refuse(`--${kebab(name)}: this command has no such option`)
+    const isKnown = name === 'config' || settings.some((setting) => setting.name === name)
+    if (!isKnown && value !== undefined) fail(`--${kebab(name)}: this command has no such option`)
   }
   const file = flags.config ?? environment[variableOf('config')]
-  const path = typeof file === 'string' && file !== '' ? cleaned(CONFIG, file, warn) : undefined
-  const fromFile = path === undefined ? new Map() : configFile(path, vocabulary.known)
-  const given = new Map<string, Value>()
+  const path = typeof file === 'string' && file !== '' ? trimSetting(CONFIG, file, warn) : undefined
+  const fromFile = path === undefined ? new Map() : readConfigFile(path, spec.fileSettings)
+  const values = new Map<string, SettingValue>()
   for (const setting of settings) {
     const { name } = setting
-    const isForOneCall = vocabulary.flags.includes(setting)
-    const variable = isForOneCall ? undefined : environment[variableOf(name)]
-    const [value, where] =
+    const isFlagOnly = spec.flags.includes(setting)
+    const variable = isFlagOnly ? undefined : environment[variableOf(name)]
+    const [value, source] =
       flags[name] !== undefined
         ? [flags[name], `--${kebab(name)}`]
         : variable !== undefined && variable !== ''
           ? [variable, variableOf(name)]
           : [fromFile.get(name), `${name} in ${path}`]
     // What is for one call may be a part of a key, or text for others: it stays as it is.
-    const isText = typeof value === 'string' && !isForOneCall
-    const read = checked(setting, isText ? cleaned(setting, value, warn, where) : value, where)
-    if (read !== undefined) given.set(name, read)
+    const isText = typeof value === 'string' && !isFlagOnly
+    const parsed = parseValue(
+      setting,
+      isText ? trimSetting(setting, value, warn, source) : value,
+      source
+    )
+    if (parsed !== undefined) values.set(name, parsed)
   }
-  return given
+  return values
 }
 
 const CONFIG: Setting = { name: 'config', kind: 'text', help: '', isPath: true }
@@ -83,29 +87,29 @@ const CONFIG: Setting = { name: 'config', kind: 'text', help: '', isPath: true }
  * A setting without what env files, editors and shells leave around it: white space, a carriage
  * return, quotes. A file or directory that exists under the literal name is what is meant.
  */
-function cleaned(
+function trimSetting(
   { name, isPath }: Setting,
   text: string,
   warn: Sources['warn'] = () => {},
-  where = name
+  source = name
 ): string {
   const trimmed = text.trim()
   const clean = /^(["'])(.*)\1$/.exec(trimmed)?.[2] ?? trimmed
   if (/\p{Cc}/u.test(clean)) {
-    refuse(`${where}: has a control character: ${JSON.stringify(clean)}`)
+    fail(`${source}: has a control character: ${JSON.stringify(clean)}`)
   }
   if (clean === text || isPath !== true || !existsSync(text)) return clean
   warn(
-    `${where}: ${JSON.stringify(text)} exists and is used; rename it to ${JSON.stringify(clean)}`
+    `${source}: ${JSON.stringify(text)} exists and is used; rename it to ${JSON.stringify(clean)}`
   )
   return text
 }
 
 /** The value in the form of its kind; text is what flags and environment bring. */
-function checked(setting: Setting, value: unknown, where: string): Value | undefined {
+function parseValue(setting: Setting, value: unknown, source: string): SettingValue | undefined {
   if (value === undefined) return undefined
-  const objection = objectionTo(setting, value)
-  if (objection !== undefined) refuse(`${where}: ${objection}`)
+  const problem = findTypeProblem(setting, value)
+  if (problem !== undefined) fail(`${source}: ${problem}`)
   switch (setting.kind) {
     case 'switch':
       if (setting.choices?.includes(value as string)) return value as string
@@ -115,16 +119,16 @@ function checked(setting: Setting, value: unknown, where: string): Value | undef
         .flatMap((item) => item.split(','))
         .map((item) => item.trim())
     case 'count':
-      return countOf(String(value), where)
+      return parseCount(String(value), source)
     case 'duration':
-      return typeof value === 'number' ? value : spanOf(String(value), where)
+      return typeof value === 'number' ? value : parseTime(String(value), source)
     default:
       return String(value)
   }
 }
 
 /** Why `value` cannot be one of its kind, from its type alone; undefined if it may be. */
-function objectionTo(setting: Setting, value: unknown): string | undefined {
+function findTypeProblem(setting: Setting, value: unknown): string | undefined {
   const { kind, choices, mayBeEmpty } = setting
   const isText = typeof value === 'string'
   switch (kind) {
@@ -153,49 +157,55 @@ function objectionTo(setting: Setting, value: unknown): string | undefined {
 }
 
 /** JSON has numbers and booleans of its own: text in their place is a mistake. */
-function objectionToJson(setting: Setting, value: unknown): string | undefined {
+function findJsonTypeProblem(setting: Setting, value: unknown): string | undefined {
   if (typeof value === 'string') {
     if (setting.kind === 'count') return 'must be a number'
     if (setting.kind === 'switch' && setting.choices?.includes(value) !== true) {
       return 'must be true or false, without quotes'
     }
   }
-  return objectionTo(setting, value)
+  return findTypeProblem(setting, value)
 }
 
-function countOf(text: string, where: string): number {
+function parseCount(text: string, source: string): number {
   const count = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
-  return Number.isSafeInteger(count) ? count : refuse(`${where}: not a whole number: ${text}`)
+  return Number.isSafeInteger(count) ? count : fail(`${source}: not a whole number: ${text}`)
 }
 
-function spanOf(text: string, where: string): number {
-  return durationMs(text) ?? refuse(`${where}: not a time as in 500ms, 10s, 5m or 1h30m: ${text}`)
+function parseTime(text: string, source: string): number {
+  return parseDuration(text) ?? fail(`${source}: not a time as in 500ms, 10s, 5m or 1h30m: ${text}`)
 }
 
 /** What stands in `file`: only names in `known`, each with a value of its kind. */
-function configFile(file: string, known: readonly Setting[]): ReadonlyMap<string, unknown> {
-  const value = jsonOf(read('config', file, CONFIG_BYTES_MAX), `config: ${file}`)
+function readConfigFile(
+  file: string,
+  fileSettings: readonly Setting[]
+): ReadonlyMap<string, unknown> {
+  const value = parseJson(readTextFile('config', file, CONFIG_BYTES_MAX), `config: ${file}`)
   if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    refuse(`config: ${file} does not hold a JSON object`)
+    fail(`config: ${file} does not hold a JSON object`)
   }
   for (const [name, item] of Object.entries(value)) {
-    const setting = known.find((candidate) => candidate.name === name)
-    if (setting === undefined) refuse(`config: ${file} has an unknown setting ${name}`)
-    const objection = objectionToJson(setting, item)
-    if (objection !== undefined) refuse(`${name} in ${file}: ${objection}`)
+    const setting = fileSettings.find((candidate) => candidate.name === name)
+    if (setting === undefined) fail(`config: ${file} has an unknown setting ${name}`)
+    const problem = findJsonTypeProblem(setting, item)
+    if (problem !== undefined) fail(`${name} in ${file}: ${problem}`)
   }
   return new Map(Object.entries(value))
 }
 
 /** A flag names a file; the environment may hold the key itself. */
-export function clusterKeyOf(given: Given, { flags, environment }: Sources): string | undefined {
+export function readClusterKey(
+  values: SettingValues,
+  { flags, environment }: Sources
+): string | undefined {
   const key = environment.KEYMESH_CLUSTER_KEY
   if (flags.clusterKeyFile === undefined && key !== undefined && key !== '') {
     if ((environment.KEYMESH_CLUSTER_KEY_FILE ?? '') === '') return key.trim()
-    refuse('give either KEYMESH_CLUSTER_KEY or KEYMESH_CLUSTER_KEY_FILE')
+    fail('give either KEYMESH_CLUSTER_KEY or KEYMESH_CLUSTER_KEY_FILE')
   }
-  const file = given.get('clusterKeyFile') as string | undefined
-  return file === undefined ? undefined : secret('cluster-key-file', file)
+  const file = values.get('clusterKeyFile') as string | undefined
+  return file === undefined ? undefined : readSecret('cluster-key-file', file)
 }
 
 /** The cause of InvalidOptions where a file does not exist or is empty: both may change. */
@@ -207,8 +217,8 @@ export const isMissingFile = (error: unknown): boolean =>
   error instanceof InvalidOptions && error.cause instanceof MissingFile
 
 /** The one line of a file. Throws InvalidOptions. */
-export function secret(name: string, file: string): string {
-  const text = read(name, file, SECRET_BYTES_MAX).trim()
+export function readSecret(name: string, file: string): string {
+  const text = readTextFile(name, file, SECRET_BYTES_MAX).trim()
   if (text === '') {
     const message = `${name}: ${file} is empty`
     throw new InvalidOptions(message, { cause: new MissingFile(message) })
@@ -216,7 +226,7 @@ export function secret(name: string, file: string): string {
   return text
 }
 
-function read(name: string, file: string, bytesMax: number): string {
+function readTextFile(name: string, file: string, bytesMax: number): string {
   let bytes: Uint8Array
   try {
     bytes = readSmallFile(file, bytesMax)
@@ -228,7 +238,7 @@ function read(name: string, file: string, bytesMax: number): string {
       cause: isMissing ? new MissingFile(reason, { cause }) : cause
     })
   }
-  return textOf(bytes, `${name}: ${file}`)
+  return decodeTextFile(bytes, `${name}: ${file}`)
 }
 
 export function kebab(name: string): string {
@@ -274,7 +284,7 @@ export function flag(name: string, help: string, choices?: readonly string[]): S
   return { name, kind: 'switch', help, ...(choices === undefined ? {} : { choices }) }
 }
 
-function refuse(message: string): never {
+function fail(message: string): never {
   throw new InvalidOptions(message)
 }
 
@@ -291,15 +301,15 @@ export function readSmallFile(file: string, bytesMax: number, pipeMsMax = PIPE_M
   const descriptor = fs.openSync(file, fs.constants.O_RDONLY | fs.constants.O_NONBLOCK)
   try {
     const bytes = new Uint8Array(bytesMax + 1)
-    const end = performance.now() + pipeMsMax
+    const deadline = performance.now() + pipeMsMax
     let length = 0
     while (length <= bytesMax) {
       const read = readSome(descriptor, bytes.subarray(length))
       if (read === 0) return bytes.subarray(0, length)
-      if (read === 'later' && performance.now() >= end) {
+      if (read === 'later' && performance.now() >= deadline) {
         throw new Error(`it has no end after ${pipeMsMax} ms`)
       }
-      if (read === 'later') pause()
+      if (read === 'later') sleepSync()
       else length += read
     }
     throw new Error(`it is over ${bytesMax} bytes`)
@@ -318,7 +328,7 @@ function readSome(descriptor: number, into: Uint8Array): number | 'later' {
 }
 
 /** Nothing else runs yet that it could hold up. */
-function pause(): void {
+function sleepSync(): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, PIPE_POLL_MS)
 }
 
@@ -328,15 +338,15 @@ function pause(): void {
  * The text of a file, without its byte order mark. Throws InvalidOptions for another encoding, with
  * the place of the first byte that is not UTF-8.
  */
-export function textOf(bytes: Uint8Array, where: string): string {
-  const fault = encodingFault(bytes)
-  if (fault !== undefined) throw new InvalidOptions(`${where} ${fault}; save it as UTF-8`)
-  return withoutMark(utf8Text(bytes) ?? '')
+export function decodeTextFile(bytes: Uint8Array, source: string): string {
+  const fault = findEncodingError(bytes)
+  if (fault !== undefined) throw new InvalidOptions(`${source} ${fault}; save it as UTF-8`)
+  return stripByteOrderMark(utf8Text(bytes) ?? '')
 }
 
 /** Reads JSON. Throws InvalidOptions with the line, the column and the cause. */
-export function jsonOf(text: string, where: string): unknown {
-  const fault = jsonFault(text)
-  if (fault !== undefined) throw new InvalidOptions(`${where} ${fault}`)
+export function parseJson(text: string, source: string): unknown {
+  const fault = findJsonError(text)
+  if (fault !== undefined) throw new InvalidOptions(`${source} ${fault}`)
   return JSON.parse(text)
 }

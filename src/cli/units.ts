@@ -20,39 +20,39 @@ const POWERS = ['', 'k', 'm', 'g', 't']
  * Bytes of a text such as `64KiB`, `1.5GiB` or `32MB`, which is 32,000,000; undefined if it is
  * none. `32M` is none: to some it means 32MB, to others 32MiB.
  */
-export function sizeBytes(text: string): number | undefined {
+export function parseSize(text: string): number | undefined {
   const [, digits, letter = '', binary] =
     /^(\d{1,15}(?:\.\d{1,6})?)\s*([kmgt]?)(i?)b$/i.exec(text.trim()) ?? []
   if (digits === undefined || (letter === '' && binary !== '')) return undefined
-  const each = (binary === '' ? 1_000 : 1_024) ** POWERS.indexOf(letter.toLowerCase())
-  const size = Number(digits) * each
+  const unitSize = (binary === '' ? 1_000 : 1_024) ** POWERS.indexOf(letter.toLowerCase())
+  const size = Number(digits) * unitSize
   return Number.isSafeInteger(size) ? size : undefined
 }
 
 /** As sizeBytes reads it, where that is exact; else bytes. */
-export function sizeText(bytes: number): string {
-  return exact(bytes, SIZES) ?? `${bytes} bytes`
+export function formatSize(bytes: number): string {
+  return formatExact(bytes, SIZES) ?? `${bytes} bytes`
 }
 
 /** As durationMs reads it. */
-export function timeText(ms: number): string {
-  return exact(ms, TIMES) ?? `${ms}ms`
+export function formatDuration(ms: number): string {
+  return formatExact(ms, TIMES) ?? `${ms}ms`
 }
 
 /** For people who watch: two digits say enough. */
-export function aboutSize(bytes: number): string {
-  const [unit, size] = SIZES.find(([, each]) => bytes >= each) ?? ['KiB', 1024]
+export function formatRoundedSize(bytes: number): string {
+  const [unit, size] = SIZES.find(([, unitSize]) => bytes >= unitSize) ?? ['KiB', 1024]
   const count = bytes / size
   return `${count < 10 ? count.toFixed(1) : Math.round(count)} ${unit}`
 }
 
 /** Likewise. */
-export function aboutTime(ms: number): string {
-  const [unit, size] = TIMES.find(([, each]) => ms >= 2 * each) ?? ['s', 1_000]
+export function formatRoundedDuration(ms: number): string {
+  const [unit, size] = TIMES.find(([, unitSize]) => ms >= 2 * unitSize) ?? ['s', 1_000]
   return `${Math.max(1, Math.round(ms / size))}${unit}`
 }
 
-function exact(
+function formatExact(
   amount: number,
   units: readonly (readonly [name: string, size: number])[]
 ): string | undefined {
@@ -68,7 +68,7 @@ const PART = /(\d{1,12}(?:\.\d{1,6})?)\s*(ms|s|m|h|d)\s*/y
  * Milliseconds of a text such as `500ms`, `1.5h` or `1h30m`, the largest unit first; undefined if
  * it is none. A number without a unit is none: to some it means seconds, to others ms.
  */
-export function durationMs(text: string): number | undefined {
+export function parseDuration(text: string): number | undefined {
   let ms = 0
   let last = Number.POSITIVE_INFINITY
   PART.lastIndex = 0

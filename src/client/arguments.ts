@@ -1,14 +1,14 @@
-import { compareBytes, concatBytes, ownBytes, utf8 } from '../protocol/bytes.ts'
+import { compareBytes, concatBytes, toUint8Array, utf8 } from '../protocol/bytes.ts'
 import { errorOf, failure, invalid, KeyMeshError } from '../protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../protocol/ids.ts'
 import { KEY_BYTES_MAX, TIMEOUT_MS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX } from '../protocol/limits.ts'
 import { partitionOfPrefix } from '../protocol/partitioning.ts'
 import { type KeySpan, spanOfPrefix } from '../protocol/scan.ts'
 import type { Codec, Consistency, Fence, Key, Range } from './api.ts'
-import { nameOf } from './codecs.ts'
+import { describeValue } from './codecs.ts'
 
 /** What a caller may say about a call, checked. */
-export interface Checked {
+export interface CheckedOptions {
   readonly signal: AbortSignal | undefined
   readonly timeout: number | undefined
   readonly consistency: Consistency | undefined
@@ -17,9 +17,9 @@ export interface Checked {
   readonly fence: Fence | undefined
 }
 
-export type OptionName = keyof Checked
+export type OptionName = keyof CheckedOptions
 
-const NONE: Checked = {
+const NO_OPTIONS: CheckedOptions = {
   signal: undefined,
   timeout: undefined,
   consistency: undefined,
@@ -32,32 +32,35 @@ const NONE: Checked = {
  * Options that are not `allowed` are refused, not passed over: who writes `{ ifRevison: 3 }` or
  * asks for what this version has not must not get an unconditional write.
  */
-export function checkOptions(options: object | undefined, allowed: readonly OptionName[]): Checked {
-  if (options === undefined) return NONE
+export function checkOptions(
+  options: object | undefined,
+  allowed: readonly OptionName[]
+): CheckedOptions {
+  if (options === undefined) return NO_OPTIONS
   checkNames(options, allowed)
-  const given = options as Partial<Record<OptionName, unknown>>
-  if ('ifRevision' in given && given.ifRevision === undefined) {
+  const input = options as Partial<Record<OptionName, unknown>>
+  if ('ifRevision' in input && input.ifRevision === undefined) {
     throw invalid(
       'ifRevision is undefined: leave it out for an unconditional write, use 0 for a new key'
     )
   }
-  if ('fence' in given && given.fence === undefined) {
+  if ('fence' in input && input.fence === undefined) {
     throw invalid('fence is undefined: leave it out for a write that depends on no lock')
   }
   return {
-    signal: checkSignal(given.signal),
-    timeout: checkTimeout(given.timeout),
-    consistency: checkConsistency(given.consistency),
-    ttl: checkInteger(given.ttl, 'ttl', 1, TTL_MS_MAX),
-    ifRevision: checkInteger(given.ifRevision, 'ifRevision', 0),
-    fence: given.fence === undefined ? undefined : checkFence(given.fence)
+    signal: checkSignal(input.signal),
+    timeout: checkTimeout(input.timeout),
+    consistency: checkConsistency(input.consistency),
+    ttl: checkInteger(input.ttl, 'ttl', 1, TTL_MS_MAX),
+    ifRevision: checkInteger(input.ifRevision, 'ifRevision', 0),
+    fence: input.fence === undefined ? undefined : checkFence(input.fence)
   }
 }
 
 /** Throws invalid_argument unless `fence` is a lock, or has its key and token. */
 export function checkFence(fence: unknown): Fence {
   const { key, token } = (fence ?? {}) as Partial<Fence>
-  const isKey = typeof key === 'string' || ownBytes(key) !== undefined
+  const isKey = typeof key === 'string' || toUint8Array(key) !== undefined
   if (!isKey || !Number.isSafeInteger(token) || (token as number) < 1) {
     throw invalid('a fence is a lock, or the key and the token of one')
   }
@@ -83,22 +86,22 @@ export function checkCodec<V>(codec: Codec<V> | undefined): Codec<V> | undefined
 
 /** A key with the prefix of its namespace before it. A copy: the caller may change its array. */
 export function checkKey(prefix: Uint8Array, key: Key): Uint8Array {
-  const whole = concatBytes([prefix, keyPart(key)])
-  if (whole.length === 0) throw invalid('a key has at least one byte')
-  if (whole.length > KEY_BYTES_MAX) {
+  const fullKey = concatBytes([prefix, keyPart(key)])
+  if (fullKey.length === 0) throw invalid('a key has at least one byte')
+  if (fullKey.length > KEY_BYTES_MAX) {
     throw errorOf(
-      failure('too_large', `the key has ${whole.length} bytes; the maximum is ${KEY_BYTES_MAX}`)
+      failure('too_large', `the key has ${fullKey.length} bytes; the maximum is ${KEY_BYTES_MAX}`)
     )
   }
-  return whole
+  return fullKey
 }
 
 /** The bytes of a key or of a part of one; it may be empty. */
 export function keyPart(key: Key): Uint8Array {
   if (typeof key !== 'string') {
-    const own = ownBytes(key)
-    if (own === undefined) throw invalid('a key is a string or a Uint8Array')
-    return own
+    const bytes = toUint8Array(key)
+    if (bytes === undefined) throw invalid('a key is a string or a Uint8Array')
+    return bytes
   }
   if (!key.isWellFormed()) throw invalid('the key has half a surrogate pair: not UTF-8')
   return utf8(key)
@@ -113,7 +116,7 @@ export function checkValue<V>(codec: Codec<V>, value: V): Uint8Array {
     if (cause instanceof KeyMeshError) throw cause
     throw invalid(`the codec could not encode the value: ${String(cause)}`, { cause })
   }
-  const bytes = ownBytes(encoded)
+  const bytes = toUint8Array(encoded)
   if (bytes === undefined) throw invalid('the codec made no Uint8Array')
   if (bytes.length > VALUE_BYTES_MAX) {
     const message = `the value has ${bytes.length} bytes; the maximum is ${VALUE_BYTES_MAX}`
@@ -122,9 +125,9 @@ export function checkValue<V>(codec: Codec<V>, value: V): Uint8Array {
   return new Uint8Array(bytes)
 }
 
-export function checkStep(by: unknown): number {
+export function checkDelta(by: unknown): number {
   if (Number.isSafeInteger(by)) return by as number
-  throw invalid(`increment goes by a safe integer, not ${told(by)}`)
+  throw invalid(`increment goes by a safe integer, not ${describeArgument(by)}`)
 }
 
 /** A ttl that must be there. */
@@ -136,8 +139,8 @@ export function checkTtl(ttl: unknown): number {
 
 export function checkTimeout(timeout: unknown): number | undefined {
   if (timeout === undefined) return undefined
-  const good = typeof timeout === 'number' && timeout > 0 && timeout <= TIMEOUT_MS_MAX
-  if (!good) throw invalid(`timeout is more than 0 and at most ${TIMEOUT_MS_MAX} ms`)
+  const isValid = typeof timeout === 'number' && timeout > 0 && timeout <= TIMEOUT_MS_MAX
+  if (!isValid) throw invalid(`timeout is more than 0 and at most ${TIMEOUT_MS_MAX} ms`)
   return timeout
 }
 
@@ -170,38 +173,39 @@ export function checkInteger(
   max = Number.MAX_SAFE_INTEGER
 ): number | undefined {
   if (value === undefined) return undefined
-  const fits = Number.isSafeInteger(value) && (value as number) >= min && (value as number) <= max
-  if (fits) return value as number
-  throw invalid(`${name} is a whole number from ${min} to ${max}, not ${told(value)}`)
+  const isValid =
+    Number.isSafeInteger(value) && (value as number) >= min && (value as number) <= max
+  if (isValid) return value as number
+  throw invalid(`${name} is a whole number from ${min} to ${max}, not ${describeArgument(value)}`)
 }
 
 /** So that text and what it reads as are not taken for one. */
-function told(value: unknown): string {
-  return typeof value === 'string' ? JSON.stringify(value) : nameOf(value)
+function describeArgument(value: unknown): string {
+  return typeof value === 'string' ? JSON.stringify(value) : describeValue(value)
 }
 
 /** Keys of a span, and what all of them begin with. */
-export interface Spanned {
+export interface KeyRange {
   readonly span: KeySpan
   readonly prefix: Uint8Array
 }
 
 /** The keys that `range` names behind `prefix`. Throws what is wrong with it. */
-export function spanOf(prefix: Uint8Array, range: Range): Spanned {
-  const whole = boundOf(prefix, range.prefix ?? '')
-  let { start, end } = spanOfPrefix(whole)
+export function resolveRange(prefix: Uint8Array, range: Range): KeyRange {
+  const fullKey = checkBound(prefix, range.prefix ?? '')
+  let { start, end } = spanOfPrefix(fullKey)
   if (range.start !== undefined) {
-    const from = boundOf(prefix, range.start)
+    const from = checkBound(prefix, range.start)
     if (compareBytes(from, start) > 0) start = from
   }
   if (range.end !== undefined) {
-    const to = boundOf(prefix, range.end)
+    const to = checkBound(prefix, range.end)
     if (end === undefined || compareBytes(to, end) < 0) end = to
   }
-  return { span: { start, end }, prefix: whole }
+  return { span: { start, end }, prefix: fullKey }
 }
 
-function boundOf(prefix: Uint8Array, key: Key): Uint8Array {
+function checkBound(prefix: Uint8Array, key: Key): Uint8Array {
   const bound = concatBytes([prefix, keyPart(key)])
   if (bound.length <= KEY_BYTES_MAX) return bound.slice()
   const message = `the key has ${bound.length} bytes; the maximum is ${KEY_BYTES_MAX}`
@@ -209,9 +213,9 @@ function boundOf(prefix: Uint8Array, key: Key): Uint8Array {
 }
 
 /** The groups that hold keys of `span`, all of which begin with `prefix`. */
-export function groupsOf({ span, prefix }: Spanned, partitions: number): readonly GroupId[] {
+export function groupsOf({ span, prefix }: KeyRange, partitions: number): readonly GroupId[] {
   if (span.end !== undefined && compareBytes(span.start, span.end) >= 0) return []
-  const only = partitionOfPrefix(prefix, partitions)
-  if (only !== undefined) return [groupOfPartition(only)]
+  const single = partitionOfPrefix(prefix, partitions)
+  if (single !== undefined) return [groupOfPartition(single)]
   return Array.from({ length: partitions }, (_, partition) => groupOfPartition(partition))
 }

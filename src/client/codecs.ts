@@ -1,12 +1,12 @@
-import { ownBytes, utf8 } from '../protocol/bytes.ts'
+import { toUint8Array, utf8 } from '../protocol/bytes.ts'
 import { invalid } from '../protocol/errors.ts'
 import type { Codec } from './api.ts'
 
-const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
+const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 const JSON_FORMAT: Format = {
   name: 'JSON',
-  keeps: (value) => {
+  roundTrips: (value) => {
     switch (typeof value) {
       case 'string':
       case 'boolean':
@@ -30,10 +30,10 @@ const JSON_FORMAT: Format = {
 export function json<V = unknown>(): Codec<V> {
   return {
     encode: (value) => {
-      refuseSpoiled(value, JSON_FORMAT)
+      checkEncodable(value, JSON_FORMAT)
       return utf8(JSON.stringify(value))
     },
-    decode: (bytes) => parse(strict.decode(bytes)) as V
+    decode: (bytes) => parse(strictUtf8.decode(bytes)) as V
   }
 }
 
@@ -45,9 +45,9 @@ export function jsonOrText<V = unknown>(): Codec<V> {
   return {
     encode: json<V>().encode,
     decode: (bytes) => {
-      const stored = strict.decode(bytes)
+      const stored = strictUtf8.decode(bytes)
       // Such as the start of a hash in hex: no program writes a number in this way.
-      if (HUGE.test(stored) && !Number.isFinite(Number(stored))) return stored as V
+      if (HUGE_EXPONENT.test(stored) && !Number.isFinite(Number(stored))) return stored as V
       try {
         return parse(stored) as V
       } catch (error) {
@@ -58,21 +58,27 @@ export function jsonOrText<V = unknown>(): Codec<V> {
   }
 }
 
-const HUGE = /^-?\d[\d.]*[eE]\+?\d{3,}$/
+const HUGE_EXPONENT = /^-?\d[\d.]*[eE]\+?\d{3,}$/
 
 /** The first character may be a byte order mark, which editors write: RFC 8259, section 8.1. */
 function parse(stored: string): unknown {
   const source = stored.startsWith('\ufeff') ? stored.slice(1) : stored
   // Only integers of 16 digits and more can lose some, only exponents of three digits are too
   // large, and to look at each value takes longer.
-  return /\d{16}|[eE]\+?\d{3}/.test(source) ? JSON.parse(source, exact) : JSON.parse(source)
+  return /\d{16}|[eE]\+?\d{3}/.test(source)
+    ? JSON.parse(source, rejectInexactNumber)
+    : JSON.parse(source)
 }
 
 /**
  * A reviver. Throws where a number stands for another integer than its digits say. Those that a
  * program wrote itself have the digits that `JSON.stringify` gives them.
  */
-function exact(_name: string, value: unknown, context?: { readonly source?: string }): unknown {
+function rejectInexactNumber(
+  _name: string,
+  value: unknown,
+  context?: { readonly source?: string }
+): unknown {
   const source = context?.source
   if (typeof value !== 'number' || source === undefined) return value
   if (!Number.isFinite(value)) throw new RangeError(`${source} is larger than a number can be`)
@@ -84,19 +90,19 @@ function exact(_name: string, value: unknown, context?: { readonly source?: stri
 /** Text as UTF-8. Refuses strings with half a surrogate pair, which UTF-8 cannot hold. */
 export const text: Codec<string> = {
   encode: (value) => {
-    if (typeof value !== 'string') throw invalid(`text wants a string, not ${nameOf(value)}`)
+    if (typeof value !== 'string') throw invalid(`text wants a string, not ${describeValue(value)}`)
     if (!value.isWellFormed()) throw invalid('the text has half a surrogate pair: not UTF-8')
     return utf8(value)
   },
-  decode: (bytes) => strict.decode(bytes)
+  decode: (bytes) => strictUtf8.decode(bytes)
 }
 
 /** Bytes as they are. */
 export const bytes: Codec<Uint8Array> = {
   encode: (value) => {
-    const own = ownBytes(value)
-    if (own === undefined) throw invalid(`bytes wants a Uint8Array, not ${nameOf(value)}`)
-    return own
+    const array = toUint8Array(value)
+    if (array === undefined) throw invalid(`bytes wants a Uint8Array, not ${describeValue(value)}`)
+    return array
   },
   decode: (stored) => stored
 }
@@ -112,7 +118,7 @@ export interface Format {
    * `converted`: it does once it is replaced by its equal of this realm. Names of properties are
    * asked, too.
    */
-  keeps(value: unknown): boolean | 'converted' | undefined
+  roundTrips(value: unknown): boolean | 'converted' | undefined
 }
 
 /**
@@ -122,71 +128,72 @@ export interface Format {
  * as `JSON.stringify` does: properties are left out, items of arrays are null. Returns whether
  * there are such parts, or parts of another realm.
  */
-export function refuseSpoiled(value: unknown, format: Format): boolean {
-  const check = new Check(format)
-  check.value(value, 'the value')
-  return check.converts
+export function checkEncodable(value: unknown, format: Format): boolean {
+  const checker = new ValueChecker(format)
+  checker.value(value, 'the value')
+  return checker.needsConversion
 }
 
-class Check {
+class ValueChecker {
   readonly #format: Format
   /** The objects around the one looked at. Few: a list is faster than a set. */
-  readonly #around: object[] = []
+  readonly #ancestors: object[] = []
   /** Some part is not stored as it stands. */
-  converts = false
+  needsConversion = false
 
   constructor(format: Format) {
     this.#format = format
   }
 
   value(value: unknown, path: string): void {
-    const kept = this.#format.keeps(value)
-    if (kept === 'converted') this.converts = true
-    if (kept === true || kept === 'converted') return
-    if (kept === false || typeof value !== 'object' || value === null) {
-      const what = typeof value === 'string' ? 'half a surrogate pair' : nameOf(value)
-      throw this.#spoiled(path, what)
+    const verdict = this.#format.roundTrips(value)
+    if (verdict === 'converted') this.needsConversion = true
+    if (verdict === true || verdict === 'converted') return
+    if (verdict === false || typeof value !== 'object' || value === null) {
+      const description = typeof value === 'string' ? 'half a surrogate pair' : describeValue(value)
+      throw this.#notEncodable(path, description)
     }
-    if (this.#around.includes(value)) throw this.#spoiled(path, 'part of itself')
-    if (this.#around.push(value) > DEPTH_MAX) {
+    if (this.#ancestors.includes(value)) throw this.#notEncodable(path, 'part of itself')
+    if (this.#ancestors.push(value) > DEPTH_MAX) {
       throw invalid(`the value is nested deeper than ${DEPTH_MAX} levels; make it flatter`)
     }
-    if (Array.isArray(value)) this.#array(value, path)
-    else this.#object(value as Record<string, unknown>, path)
-    this.#around.pop()
+    if (Array.isArray(value)) this.#checkArray(value, path)
+    else this.#checkObject(value as Record<string, unknown>, path)
+    this.#ancestors.pop()
   }
 
-  #array(array: readonly unknown[], path: string): void {
-    if (!isPlainArray(array)) throw this.#spoiled(path, nameOf(array))
+  #checkArray(array: readonly unknown[], path: string): void {
+    if (!isPlainArray(array)) throw this.#notEncodable(path, describeValue(array))
     for (let i = 0; i < array.length; i++) {
-      if (array[i] === undefined) this.converts = true
+      if (array[i] === undefined) this.needsConversion = true
       // Most parts of most arrays: no path is made for them.
-      else if (this.#format.keeps(array[i]) !== true) this.value(array[i], `${path}[${i}]`)
+      else if (this.#format.roundTrips(array[i]) !== true) this.value(array[i], `${path}[${i}]`)
     }
     // Names that are no index come last.
     if (/\D/.test(Object.keys(array).at(-1) ?? '')) {
-      throw this.#spoiled(path, 'an array with named properties')
+      throw this.#notEncodable(path, 'an array with named properties')
     }
   }
 
-  #object(object: Readonly<Record<string, unknown>>, path: string): void {
-    if (!isPlain(object)) throw this.#spoiled(path, nameOf(object))
+  #checkObject(object: Readonly<Record<string, unknown>>, path: string): void {
+    if (!isPlain(object)) throw this.#notEncodable(path, describeValue(object))
     const names = Object.keys(object)
     for (const name of names) {
-      if (this.#format.keeps(name) !== true) throw this.#spoiled(path, 'an object with such a name')
+      if (this.#format.roundTrips(name) !== true)
+        throw this.#notEncodable(path, 'an object with such a name')
       const part = object[name]
-      if (part === undefined) this.converts = true
-      else if (this.#format.keeps(part) !== true) this.value(part, `${path}.${name}`)
+      if (part === undefined) this.needsConversion = true
+      else if (this.#format.roundTrips(part) !== true) this.value(part, `${path}.${name}`)
     }
     if (Reflect.ownKeys(object).length !== names.length) {
-      throw this.#spoiled(path, 'an object with symbols for names or hidden properties')
+      throw this.#notEncodable(path, 'an object with symbols for names or hidden properties')
     }
   }
 
-  #spoiled(path: string, what: string): Error {
+  #notEncodable(path: string, description: string): Error {
     const { name } = this.#format
     return invalid(
-      `${path} is ${what}, which ${name} cannot bring back; convert it first or use another codec`
+      `${path} is ${description}, which ${name} cannot bring back; convert it first or use another codec`
     )
   }
 }
@@ -204,12 +211,12 @@ function isPlain(object: object): boolean {
 }
 
 /** For messages. */
-export function nameOf(value: unknown): string {
+export function describeValue(value: unknown): string {
   if (value === null) return 'null'
   if (typeof value === 'number') return String(value)
   if (typeof value === 'bigint') return `${value}n`
   if (typeof value !== 'object') return typeof value
-  const maker = (value as { constructor?: { name?: string } }).constructor
-  const name = maker?.name || 'object'
+  const type = (value as { constructor?: { name?: string } }).constructor
+  const name = type?.name || 'object'
   return `${/^[aeio]/i.test(name) ? 'an' : 'a'} ${name}`
 }

@@ -1,9 +1,9 @@
 import { realClock, realTimers, systemRandom } from '../platform/system.ts'
-import { ownBytes } from '../protocol/bytes.ts'
+import { toUint8Array } from '../protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../protocol/errors.ts'
 import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
 import { loadHash } from '../protocol/partitioning.ts'
-import { ClientDriver } from '../routing/driver.ts'
+import { RequestRouter } from '../routing/driver.ts'
 import { openLibp2p } from '../transport/libp2p.ts'
 import { isDialable } from '../transport/libp2p-host.ts'
 import { multiaddrOf, type Transport } from '../transport/transport.ts'
@@ -34,21 +34,21 @@ export async function connect<V>(
 ): Promise<KeyMesh<V>> {
   checkNames(options, OPTIONS)
   const codec = checkCodec(options.codec) ?? jsonOrText<V>()
-  const { driver, defaults } = await openClient(options)
-  return openKeyMesh(driver, defaults, codec)
+  const { router, defaults } = await openClient(options)
+  return openKeyMesh(router, defaults, codec)
 }
 
-export interface OpenClient {
+export interface ClientConnection {
   /** Knows the cluster's map. */
-  readonly driver: ClientDriver
+  readonly router: RequestRouter
   readonly defaults: Defaults
 }
 
 /** After so long whoever waits for `connect` is told what for. */
-const WAITING_MS = 1_000
+const WAITING_NOTICE_MS = 1_000
 
 /** Takes what a client has to say to people. */
-export interface Reporter {
+export interface ConnectObserver {
   /** There is no cluster after a second: what stands in the way. */
   readonly onWaiting?: (situation: string) => void
   /** See DriverOptions. */
@@ -58,8 +58,8 @@ export interface Reporter {
 /** What is behind `connect`, for our own commands that look at the cluster itself. */
 export async function openClient(
   options: ConnectOptions,
-  { onWaiting, onOutOfReach }: Reporter = { onOutOfReach: warnOutOfReach }
-): Promise<OpenClient> {
+  { onWaiting, onOutOfReach }: ConnectObserver = { onOutOfReach: warnOutOfReach }
+): Promise<ClientConnection> {
   const seeds = checkSeeds(options.seeds)
   const clusterKey = checkClusterKey(options.clusterKey)
   const timeoutMs = checkTimeout(options.timeout) ?? TIMEOUT_MS_DEFAULT
@@ -69,7 +69,7 @@ export async function openClient(
   signal?.throwIfAborted()
   await loadHash()
   const transport = await openTransport(clusterKey)
-  const driver = new ClientDriver({
+  const router = new RequestRouter({
     random: systemRandom(),
     seeds,
     transport,
@@ -77,21 +77,26 @@ export async function openClient(
     clock: realClock,
     ...(onOutOfReach === undefined ? {} : { onOutOfReach })
   })
-  const stopWaiting = realTimers.after(WAITING_MS, () => onWaiting?.(driver.situation))
+  const cancelNotice = realTimers.after(WAITING_NOTICE_MS, () =>
+    onWaiting?.(router.connectionProblem)
+  )
   try {
-    await ready(driver, { timeoutMs, signal, waits })
+    await waitForClusterMap(router, { timeoutMs, signal, waits })
   } finally {
-    stopWaiting()
+    cancelNotice()
   }
-  return { driver, defaults: { timeoutMs, consistency } }
+  return { router, defaults: { timeoutMs, consistency } }
 }
 
-const WARNED_MAX = 10
+const WARNING_ADDRESSES_MAX = 10
 
 /** A library has no log of its own: `process.on('warning')` and --disable-warning take this one. */
 function warnOutOfReach(addresses: readonly string[]): void {
-  const more = addresses.length > WARNED_MAX ? ` and ${addresses.length - WARNED_MAX} more` : ''
-  const list = addresses.slice(0, WARNED_MAX).join('; ')
+  const more =
+    addresses.length > WARNING_ADDRESSES_MAX
+      ? ` and ${addresses.length - WARNING_ADDRESSES_MAX} more`
+      : ''
+  const list = addresses.slice(0, WARNING_ADDRESSES_MAX).join('; ')
   const message =
     `some nodes cannot be dialled from here (${list}${more}). ` +
     'Another node sends requests on to them, which takes longer. If these nodes run, open their ' +
@@ -111,8 +116,8 @@ async function openTransport(clusterKey: Uint8Array | undefined): Promise<Transp
 }
 
 /** Resolves once the map is known. Otherwise closes the driver and rejects. */
-function ready(
-  driver: ClientDriver,
+function waitForClusterMap(
+  router: RequestRouter,
   options: {
     readonly timeoutMs: number
     readonly signal: AbortSignal | undefined
@@ -121,25 +126,25 @@ function ready(
 ): Promise<void> {
   const { timeoutMs, signal, waits } = options
   return new Promise((resolve, reject) => {
-    const end = (settle: () => void): void => {
+    const finish = (settle: () => void): void => {
       stopTimer()
       signal?.removeEventListener('abort', onAbort)
       settle()
     }
-    const giveUp = (reason: unknown): void => end(() => driver.close(() => reject(reason), 0))
-    const onAbort = (): void => giveUp(signal?.reason)
+    const fail = (reason: unknown): void => finish(() => router.close(() => reject(reason), 0))
+    const onAbort = (): void => fail(signal?.reason)
     const stopTimer = realTimers.after(timeoutMs, () => {
       const message =
-        `no node sent the cluster map within ${timeoutMs} ms (${driver.situation}); ` +
+        `no node sent the cluster map within ${timeoutMs} ms (${router.connectionProblem}); ` +
         'check that the seeds are right and that a node runs there'
-      giveUp(errorOf(failure('unavailable', message)))
+      fail(errorOf(failure('unavailable', message)))
     })
     signal?.addEventListener('abort', onAbort, { once: true })
     if (signal?.aborted) onAbort()
     else
-      driver.start(
-        () => end(resolve),
-        (failed) => giveUp(errorOf(failed)),
+      router.start(
+        () => finish(resolve),
+        (failed) => fail(errorOf(failed)),
         { waits }
       )
   })
@@ -155,13 +160,13 @@ function checkSeeds(seeds: Multiaddr | readonly Multiaddr[] | undefined): readon
   if (typeof seeds !== 'string' && !Array.isArray(seeds)) {
     throw invalid(`seeds is a multiaddr or an array of them; one looks like ${SEED_DEFAULT}`)
   }
-  const given: readonly unknown[] = typeof seeds === 'string' ? [seeds] : [...seeds]
-  const list = given.map((seed) => (typeof seed === 'string' ? multiaddrOf(seed) : String(seed)))
+  const input: readonly unknown[] = typeof seeds === 'string' ? [seeds] : [...seeds]
+  const list = input.map((seed) => (typeof seed === 'string' ? multiaddrOf(seed) : String(seed)))
   if (list.length === 0) throw invalid(`seeds is empty: name one node, as in ${SEED_DEFAULT}`)
   for (const seed of list) {
     if (/\s/.test(seed) || !isDialable(seed)) {
-      const right = `one looks like ${SEED_DEFAULT}, with or without /p2p/ID`
-      throw invalid(`seeds: ${seed} is no address of a node; ${right}`)
+      const example = `one looks like ${SEED_DEFAULT}, with or without /p2p/ID`
+      throw invalid(`seeds: ${seed} is no address of a node; ${example}`)
     }
   }
   return list
@@ -175,7 +180,7 @@ function checkClusterKey(key: string | Uint8Array | undefined): Uint8Array | und
     const pair = (i: number): number => Number.parseInt(key.slice(2 * i, 2 * i + 2), 16)
     return Uint8Array.from({ length: CLUSTER_KEY_BYTES }, (_, i) => pair(i))
   }
-  const bytes = ownBytes(key)
+  const bytes = toUint8Array(key)
   if (bytes?.length === CLUSTER_KEY_BYTES) return new Uint8Array(bytes)
   throw invalid('clusterKey is 64 hex digits or 32 bytes (openssl rand -hex 32)')
 }

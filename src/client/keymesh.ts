@@ -1,8 +1,8 @@
 import { type FencedOutcome, writeFenced } from '../operations/fenced-write.ts'
-import type { LockKeeper } from '../operations/lock-manager.ts'
+import type { LockManager } from '../operations/lock-manager.ts'
 import type { LockOutcome } from '../operations/lock-renewal.ts'
-import type { Shell } from '../operations/retry-loop.ts'
-import { type ManyRead, readMany } from '../operations/snapshot-read.ts'
+import type { CallContext } from '../operations/retry-loop.ts'
+import { type ReadManyOutcome, readMany } from '../operations/snapshot-read.ts'
 import { runTransaction } from '../operations/transaction.ts'
 import type {
   StepResult,
@@ -10,7 +10,7 @@ import type {
   TransactionRequest
 } from '../operations/transaction-steps.ts'
 import type { WatchItem } from '../operations/watcher.ts'
-import { Ongoing } from '../platform/wait-group.ts'
+import { WaitGroup } from '../platform/wait-group.ts'
 import { equalBytes } from '../protocol/bytes.ts'
 import {
   CODES,
@@ -23,7 +23,7 @@ import {
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { ReadRecord } from '../protocol/read.ts'
 import type { KeyResult } from '../protocol/result.ts'
-import type { ClientDriver } from '../routing/driver.ts'
+import type { RequestRouter } from '../routing/driver.ts'
 import type { CallOperation, CallOutcome } from '../routing/types.ts'
 import type {
   CallOptions,
@@ -52,77 +52,82 @@ import type {
   Written
 } from './api.ts'
 import {
-  type Checked,
+  type CheckedOptions,
+  checkDelta,
   checkNames,
   checkOptions,
-  checkStep,
   checkTtl,
   checkValue,
   groupsOf,
   type OptionName
 } from './arguments.ts'
 import { jsonOrText } from './codecs.ts'
-import { checkLock, HeldLock, lockCheck } from './locks.ts'
-import { Scope } from './namespace.ts'
-import { closeGently, promised, unexpected } from './promises.ts'
-import { checkScan, scanned, showIn, showKeyIn } from './scan.ts'
-import { type Spoken, spokenChecks, spokenSteps } from './transaction-arguments.ts'
+import { checkLockOptions, LockHandle, lockCheck } from './locks.ts'
+import { Namespace } from './namespace.ts'
+import { closeGracefully, toPromise, unexpectedReply } from './promises.ts'
+import { checkScan, entryDecoder, iterateScan, keyEntryDecoder } from './scan.ts'
+import { type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
 import { runCallback } from './transaction-callback.ts'
-import { changeIn, checkWatch, WatchIterator } from './watch.ts'
+import { checkWatch, decodeChange, WatchIterator } from './watch.ts'
 
 export interface Defaults {
   readonly timeoutMs: number
   readonly consistency: Consistency
 }
 
-const READ: readonly OptionName[] = ['signal', 'timeout', 'consistency']
-const PUT: readonly OptionName[] = ['signal', 'timeout', 'ifRevision', 'ttl', 'fence']
-const CHANGE: readonly OptionName[] = ['signal', 'timeout', 'ifRevision', 'fence']
-const CALL: readonly OptionName[] = ['signal', 'timeout']
+const READ_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'consistency']
+const PUT_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'ifRevision', 'ttl', 'fence']
+const WRITE_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'ifRevision', 'fence']
+const CALL_OPTIONS: readonly OptionName[] = ['signal', 'timeout']
 /** For all attempts of a callback together. */
 const CALLBACK_TIMEOUT_MS = 30_000
 const CLOSED = 'this client was closed; open another one'
 
 /** What carries the calls: a driver, or a node that has one. */
-export type Carrier = Shell & Pick<ClientDriver, 'close' | 'view'>
+export type ClientContext = CallContext & Pick<RequestRouter, 'close' | 'view'>
 
 /** The programming interface over a started carrier. Closing it closes the carrier. */
 export function openKeyMesh<V = unknown>(
-  driver: Carrier,
+  context: ClientContext,
   defaults: Defaults,
   codec: Codec<V> = jsonOrText<V>()
 ): KeyMesh<V> {
-  const common = {
+  const shared = {
     isClosed: false,
-    ongoing: new Ongoing(),
-    locks: driver.turns.locksOf(driver),
+    pending: new WaitGroup(),
+    locks: context.turns.locksOf(context),
     watches: new Set<never>()
   }
-  return new View(driver, defaults, new Scope(codec), common)
+  return new KeyMeshClient(context, defaults, new Namespace(codec), shared)
 }
 
 /** Of a client and all its namespaces. */
-interface Common {
+interface SharedState {
   isClosed: boolean
   /** What takes several calls. */
-  readonly ongoing: Ongoing
-  readonly locks: LockKeeper
+  readonly pending: WaitGroup
+  readonly locks: LockManager
   /** Those that are read. */
   readonly watches: Set<Pick<WatchIterator<unknown>, 'return'>>
 }
 
 /** The keys that begin with a prefix, through one codec. */
-class View<V> implements KeyMesh<V> {
-  readonly #driver: Carrier
+class KeyMeshClient<V> implements KeyMesh<V> {
+  readonly #context: ClientContext
   readonly #defaults: Defaults
-  readonly #scope: Scope<V>
-  readonly #common: Common
+  readonly #namespace: Namespace<V>
+  readonly #shared: SharedState
 
-  constructor(driver: Carrier, defaults: Defaults, scope: Scope<V>, common: Common) {
-    this.#driver = driver
+  constructor(
+    context: ClientContext,
+    defaults: Defaults,
+    namespace: Namespace<V>,
+    shared: SharedState
+  ) {
+    this.#context = context
     this.#defaults = defaults
-    this.#scope = scope
-    this.#common = common
+    this.#namespace = namespace
+    this.#shared = shared
   }
 
   async get<T extends V = V>(key: Key, options?: ReadOptions): Promise<T | undefined> {
@@ -130,22 +135,22 @@ class View<V> implements KeyMesh<V> {
   }
 
   async getEntry<T extends V = V>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
-    const named = this.#scope.named(key)
-    return named.entry<T>(await this.#read(key, options))
+    const decoder = this.#namespace.decoderFor(key)
+    return decoder.entry<T>(await this.#read(key, options))
   }
 
   async getMany<T extends V = V>(
     keys: readonly Key[],
     options?: ReadOptions
   ): Promise<(T | undefined)[]> {
-    const checked = this.#checked(options, READ)
+    const checked = this.#checkOptions(options, READ_OPTIONS)
     if (!Array.isArray(keys)) throw invalid('keys want an array')
-    const named = keys.map((key) => this.#scope.named(key))
+    const decoder = keys.map((key) => this.#namespace.decoderFor(key))
     const records = await this.#readMany(
-      keys.map((key) => this.#scope.whole(key)),
+      keys.map((key) => this.#namespace.fullKey(key)),
       checked
     )
-    return named.map((name, i) => name.entry<T>(records[i])?.value)
+    return decoder.map((name, i) => name.entry<T>(records[i])?.value)
   }
 
   async has(key: Key, options?: ReadOptions): Promise<boolean> {
@@ -153,52 +158,52 @@ class View<V> implements KeyMesh<V> {
   }
 
   async put<T extends V>(key: Key, value: T, options?: PutOptions): Promise<Written> {
-    const checked = this.#checked(options, PUT)
-    const whole = this.#scope.whole(key)
+    const checked = this.#checkOptions(options, PUT_OPTIONS)
+    const fullKey = this.#namespace.fullKey(key)
     const ttl = checked.ttl === undefined ? {} : { ttlMs: checked.ttl }
-    const bytes = checkValue(this.#scope.codec, value)
+    const bytes = checkValue(this.#namespace.codec, value)
     const operation = {
       type: 'put',
-      key: whole,
+      key: fullKey,
       value: bytes,
       ...condition(checked),
       ...ttl
     } as const
     const result = await this.#mutate(operation, checked)
-    if (result.type !== 'written') throw unexpected(result.type)
+    if (result.type !== 'written') throw unexpectedReply(result.type)
     return { revision: result.revision }
   }
 
   async delete(key: Key, options?: DeleteOptions): Promise<Deleted> {
-    const checked = this.#checked(options, CHANGE)
-    const whole = this.#scope.whole(key)
-    const operation = { type: 'delete', key: whole, ...condition(checked) } as const
+    const checked = this.#checkOptions(options, WRITE_OPTIONS)
+    const fullKey = this.#namespace.fullKey(key)
+    const operation = { type: 'delete', key: fullKey, ...condition(checked) } as const
     const result = await this.#mutate(operation, checked)
     if (result.type === 'absent') return { existed: false }
-    if (result.type !== 'deleted') throw unexpected(result.type)
+    if (result.type !== 'deleted') throw unexpectedReply(result.type)
     return { existed: true, revision: result.revision }
   }
 
   async increment(key: Key, by = 1, options?: PutOptions): Promise<Counted> {
-    const checked = this.#checked(options, PUT)
+    const checked = this.#checkOptions(options, PUT_OPTIONS)
     if (checked.ttl !== undefined)
       throw invalid('increment keeps the expiry a key has: no ttl here')
-    const whole = this.#scope.whole(key)
-    const step = checkStep(by)
-    const operation = { type: 'increment', key: whole, by: step, ...condition(checked) } as const
+    const fullKey = this.#namespace.fullKey(key)
+    const step = checkDelta(by)
+    const operation = { type: 'increment', key: fullKey, by: step, ...condition(checked) } as const
     const result = await this.#mutate(operation, checked)
-    if (result.type !== 'counted') throw unexpected(result.type)
+    if (result.type !== 'counted') throw unexpectedReply(result.type)
     return { value: result.value, revision: result.revision }
   }
 
   async touch(key: Key, ttl: number | null, options?: PutOptions): Promise<Written> {
-    const checked = this.#checked(options, CHANGE)
-    const whole = this.#scope.whole(key)
+    const checked = this.#checkOptions(options, WRITE_OPTIONS)
+    const fullKey = this.#namespace.fullKey(key)
     const expiry = ttl === null ? {} : { ttlMs: checkTtl(ttl) }
-    const operation = { type: 'touch', key: whole, ...condition(checked), ...expiry } as const
+    const operation = { type: 'touch', key: fullKey, ...condition(checked), ...expiry } as const
     const result = await this.#mutate(operation, checked)
     if (result.type === 'absent') throw errorOf(failure('not_found', CODES.not_found.advice))
-    if (result.type !== 'written') throw unexpected(result.type)
+    if (result.type !== 'written') throw unexpectedReply(result.type)
     return { revision: result.revision }
   }
 
@@ -206,39 +211,39 @@ class View<V> implements KeyMesh<V> {
     ops: O,
     options?: CallOptions
   ): Promise<{ [I in keyof O]: ResultOf<O[I], V> }> {
-    const checked = this.#checked(options, CALL)
-    const spoken = spokenSteps(this.#scope, ops, { gets: false })
-    const request = { if: [], steps: stepsOf(spoken), otherwise: [] }
+    const checked = this.#checkOptions(options, CALL_OPTIONS)
+    const prepared = parseSteps(this.#namespace, ops, { allowGets: false })
+    const request = { if: [], steps: stepsOf(prepared), otherwise: [] }
     const { results } = await this.#transact(request, checked)
-    return told(spoken, results) as { [I in keyof O]: ResultOf<O[I], V> }
+    return decodeResults(prepared, results) as { [I in keyof O]: ResultOf<O[I], V> }
   }
 
   async txn<const O extends readonly TxnOp<V>[], const E extends readonly TxnOp<V>[] = []>(
     request: { if?: readonly Check<V>[]; ops: O; else?: E },
     options?: CallOptions
   ): Promise<TxnResult<O, E, V>> {
-    const checked = this.#checked(options, CALL)
+    const checked = this.#checkOptions(options, CALL_OPTIONS)
     checkNames(request, ['if', 'ops', 'else'])
-    const checks = spokenChecks(this.#scope, request.if)
-    const spoken = spokenSteps(this.#scope, request.ops, { gets: true })
-    const otherwise = spokenSteps(this.#scope, request.else === undefined ? [] : request.else, {
-      gets: true
+    const checks = parseChecks(this.#namespace, request.if)
+    const prepared = parseSteps(this.#namespace, request.ops, { allowGets: true })
+    const otherwise = parseSteps(this.#namespace, request.else === undefined ? [] : request.else, {
+      allowGets: true
     })
-    const steps = { steps: stepsOf(spoken), otherwise: stepsOf(otherwise) }
+    const steps = { steps: stepsOf(prepared), otherwise: stepsOf(otherwise) }
     const outcome = await this.#transact({ if: checks, ...steps }, checked)
     const { committed, failed } = outcome
-    const results = told(committed ? spoken : otherwise, outcome.results)
+    const results = decodeResults(committed ? prepared : otherwise, outcome.results)
     // The compiler cannot see that results of steps fit the types of the steps.
     if (committed) return { committed, results } as unknown as TxnResult<O, E, V>
     return { committed, failed, results } as unknown as TxnResult<O, E, V>
   }
 
   async transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R> {
-    const { signal, timeout } = this.#checked(options, CALL)
+    const { signal, timeout } = this.#checkOptions(options, CALL_OPTIONS)
     if (typeof run !== 'function') throw invalid('transaction wants a function of tx')
     const timeoutMs = timeout ?? CALLBACK_TIMEOUT_MS
-    return await this.#common.ongoing.during(() =>
-      runCallback(this.#driver, this.#scope, run, { signal, timeoutMs })
+    return await this.#shared.pending.track(() =>
+      runCallback(this.#context, this.#namespace, run, { signal, timeoutMs })
     )
   }
 
@@ -247,63 +252,71 @@ class View<V> implements KeyMesh<V> {
   ): AsyncIterableIterator<Entry<T>>
   scan(options: ScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   scan<T extends V = V>(options: ScanOptions = {}): AsyncIterableIterator<Entry<T> | KeyEntry> {
-    if (this.#common.isClosed) throw errorOf(failure('closed', CLOSED))
-    const { signal, timeout, consistency, ...how } = checkScan(options)
-    const spanned = this.#scope.ranged(options)
-    const partitions = this.#driver.view?.map.settings.partitions
+    if (this.#shared.isClosed) throw errorOf(failure('closed', CLOSED))
+    const { signal, timeout, consistency, ...scanOptions } = checkScan(options)
+    const range = this.#namespace.range(options)
+    const partitions = this.#context.view?.map.settings.partitions
     if (partitions === undefined) throw errorOf(failure('unavailable', 'no cluster map yet'))
     const query = {
-      ...how,
-      span: spanned.span,
-      groups: groupsOf(spanned, partitions),
+      ...scanOptions,
+      span: range.span,
+      groups: groupsOf(range, partitions),
       consistency: consistency ?? this.#defaults.consistency
     }
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
-    if (how.keysOnly) {
-      return scanned(this.#driver, query, { timeoutMs, signal, show: showKeyIn(this.#scope) })
+    if (scanOptions.keysOnly) {
+      return iterateScan(this.#context, query, {
+        timeoutMs,
+        signal,
+        decode: keyEntryDecoder(this.#namespace)
+      })
     }
-    return scanned(this.#driver, query, { timeoutMs, signal, show: showIn<V, T>(this.#scope) })
+    return iterateScan(this.#context, query, {
+      timeoutMs,
+      signal,
+      decode: entryDecoder<V, T>(this.#namespace)
+    })
   }
 
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W> {
-    const scope = this.#scope.within(prefix, options)
-    return new View(this.#driver, this.#defaults, scope, this.#common)
+    const namespace = this.#namespace.child(prefix, options)
+    return new KeyMeshClient(this.#context, this.#defaults, namespace, this.#shared)
   }
 
   async lock(key: Key, options?: LockOptions): Promise<Lock> {
-    if (this.#common.isClosed) throw errorOf(failure('closed', CLOSED))
-    const { signal, timeout, wanted, within } = checkLock(options)
-    const whole = this.#scope.whole(key)
-    const own = typeof key === 'string' ? key : new Uint8Array(key)
+    if (this.#shared.isClosed) throw errorOf(failure('closed', CLOSED))
+    const { signal, timeout, request, within } = checkLockOptions(options)
+    const fullKey = this.#namespace.fullKey(key)
+    const keyCopy = typeof key === 'string' ? key : new Uint8Array(key)
     if (within !== undefined) {
-      if (equalBytes(within.whole, whole)) return within.again()
+      if (equalBytes(within.fullKey, fullKey)) return within.share()
       throw invalid('within is a lock of another key')
     }
     const call = { timeoutMs: timeout ?? this.#defaults.timeoutMs }
-    const { grant } = await promised(signal, (done: (outcome: LockOutcome) => void) =>
-      this.#common.locks.request({ ...wanted, key: whole }, call, done)
+    const { grant } = await toPromise(signal, (done: (outcome: LockOutcome) => void) =>
+      this.#shared.locks.acquire({ ...request, key: fullKey }, call, done)
     )
-    return new HeldLock(own, this.#common.locks.hold(grant, call))
+    return new LockHandle(keyCopy, this.#shared.locks.hold(grant, call))
   }
 
   watch<T extends V = V>(options: WatchOptions): AsyncIterableIterator<Change<T>> {
-    const { watches } = this.#common
-    this.#checked(undefined, [])
-    const { signal, ...request } = checkWatch(this.#scope, options)
+    const { watches } = this.#shared
+    this.#checkOptions(undefined, [])
+    const { signal, ...request } = checkWatch(this.#namespace, options)
     const { timeoutMs } = this.#defaults
-    const tell = (item: WatchItem): Change<T> => changeIn<V, T>(this.#scope, item)
-    const reading = { tell, signal, onEnd: () => void watches.delete(watch) }
-    const watch = new WatchIterator(this.#driver, { ...request, timeoutMs }, reading)
+    const decode = (item: WatchItem): Change<T> => decodeChange<V, T>(this.#namespace, item)
+    const iteratorOptions = { decode, signal, onEnd: () => void watches.delete(watch) }
+    const watch = new WatchIterator(this.#context, { ...request, timeoutMs }, iteratorOptions)
     watches.add(watch)
     return watch
   }
 
   close(): Promise<void> {
-    const { locks, ongoing, watches } = this.#common
+    const { locks, pending, watches } = this.#shared
     const closed = failure('closed', CLOSED)
-    this.#common.isClosed = true
+    this.#shared.isClosed = true
     for (const watch of watches) void watch.return()
-    return closeGently({ driver: this.#driver, locks, ongoing }, closed)
+    return closeGracefully({ context: this.#context, locks, pending }, closed)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -311,23 +324,23 @@ class View<V> implements KeyMesh<V> {
   }
 
   /** For what may need no call at all, and must not seem to work after the end. */
-  #checked(options: ReadOptions | undefined, names: readonly OptionName[]): Checked {
-    if (this.#common.isClosed) throw errorOf(failure('closed', CLOSED))
+  #checkOptions(options: ReadOptions | undefined, names: readonly OptionName[]): CheckedOptions {
+    if (this.#shared.isClosed) throw errorOf(failure('closed', CLOSED))
     return checkOptions(options, names)
   }
 
   async #read(key: Key, options: ReadOptions | undefined): Promise<ReadRecord | undefined> {
-    const checked = this.#checked(options, READ)
+    const checked = this.#checkOptions(options, READ_OPTIONS)
     const consistency = checked.consistency ?? this.#defaults.consistency
-    const whole = this.#scope.whole(key)
-    const outcome = await this.#call({ kind: 'get', key: whole, consistency }, checked)
-    if (outcome.kind !== 'get') throw unexpected(outcome.kind)
+    const fullKey = this.#namespace.fullKey(key)
+    const outcome = await this.#call({ kind: 'get', key: fullKey, consistency }, checked)
+    if (outcome.kind !== 'get') throw unexpectedReply(outcome.kind)
     return outcome.record
   }
 
   /** The result of a mutation that was carried out; its refusals are thrown. */
-  async #mutate(operation: DataOperation, checked: Checked): Promise<KeyResult> {
-    const result = await this.#change(operation, checked)
+  async #mutate(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
+    const result = await this.#sendWrite(operation, checked)
     if (result.type === 'conflict') throw new ConflictError(result.revision, checked.ifRevision)
     if (result.type === 'not-a-number') {
       throw errorOf(failure('not_a_number', CODES.not_a_number.advice))
@@ -336,71 +349,71 @@ class View<V> implements KeyMesh<V> {
     return result
   }
 
-  async #change(operation: DataOperation, checked: Checked): Promise<KeyResult> {
+  async #sendWrite(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
     const { fence, signal } = checked
     if (fence !== undefined) {
-      const change = { fence: lockCheck(this.#scope, fence), operation }
+      const change = { fence: lockCheck(this.#namespace, fence), operation }
       const options = { timeoutMs: checked.timeout ?? this.#defaults.timeoutMs }
       const start = (done: (outcome: FencedOutcome) => void): (() => void) =>
-        writeFenced(this.#driver, change, options, done)
-      return (await this.#promised(signal, start)).result
+        writeFenced(this.#context, change, options, done)
+      return (await this.#track(signal, start)).result
     }
     const outcome = await this.#call({ kind: 'mutate', operation }, checked)
-    if (outcome.kind !== 'mutate') throw unexpected(outcome.kind)
+    if (outcome.kind !== 'mutate') throw unexpectedReply(outcome.kind)
     return outcome.result
   }
 
   /** Of each key, in their order. */
   async #readMany(
     keys: readonly Uint8Array[],
-    { signal, timeout, consistency = this.#defaults.consistency }: Checked
+    { signal, timeout, consistency = this.#defaults.consistency }: CheckedOptions
   ): Promise<readonly (ReadRecord | undefined)[]> {
     const options = { timeoutMs: timeout ?? this.#defaults.timeoutMs }
-    const { records } = await this.#promised(signal, (done: (read: ManyRead) => void) =>
-      readMany(this.#driver, { keys, consistency }, options, done)
+    const { records } = await this.#track(signal, (done: (read: ReadManyOutcome) => void) =>
+      readMany(this.#context, { keys, consistency }, options, done)
     )
     return records
   }
 
   #transact(
     request: TransactionRequest,
-    { signal, timeout }: Checked
+    { signal, timeout }: CheckedOptions
   ): Promise<Extract<TransactionOutcome, { ok: true }>> {
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
-    return this.#promised(signal, (done: (outcome: TransactionOutcome) => void) =>
-      runTransaction(this.#driver, request, { timeoutMs }, done)
+    return this.#track(signal, (done: (outcome: TransactionOutcome) => void) =>
+      runTransaction(this.#context, request, { timeoutMs }, done)
     )
   }
 
   /** Of what takes several calls. */
-  #promised: typeof promised = (signal, start) =>
-    this.#common.ongoing.during(() => promised(signal, start))
+  #track: typeof toPromise = (signal, start) =>
+    this.#shared.pending.track(() => toPromise(signal, start))
 
   #call(
     operation: CallOperation,
-    { signal, timeout }: Checked
+    { signal, timeout }: CheckedOptions
   ): Promise<Extract<CallOutcome, { ok: true }>> {
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
-    return promised(signal, (done: (outcome: CallOutcome) => void) =>
-      this.#driver.call(operation, { timeoutMs, queues: true }, done)
+    return toPromise(signal, (done: (outcome: CallOutcome) => void) =>
+      this.#context.call(operation, { timeoutMs, queues: true }, done)
     )
   }
 }
 
-function stepsOf(spoken: readonly Spoken[]): TransactionRequest['steps'] {
-  return spoken.map(({ step }) => step)
+function stepsOf(prepared: readonly ParsedStep[]): TransactionRequest['steps'] {
+  return prepared.map(({ step }) => step)
 }
 
 /** Throws UndecodableError. */
-function told(spoken: readonly Spoken[], results: readonly StepResult[]): unknown {
+function decodeResults(prepared: readonly ParsedStep[], results: readonly StepResult[]): unknown {
   try {
-    return spoken.map(({ tell }, i) => tell(results[i] as StepResult))
+    return prepared.map(({ decode }, i) => decode(results[i] as StepResult))
   } catch (error) {
-    const wrote = spoken.some(({ step }) => step.type !== 'get')
-    throw wrote && error instanceof UndecodableError ? error.afterWrites() : error
+    const hasWrites = prepared.some(({ step }) => step.type !== 'get')
+    throw hasWrites && error instanceof UndecodableError ? error.afterWrites() : error
   }
 }
 
-function condition({ ifRevision }: Checked): { ifRevision?: number } {
+function condition({ ifRevision }: CheckedOptions): { ifRevision?: number } {
   return ifRevision === undefined ? {} : { ifRevision }
 }

@@ -1,5 +1,5 @@
-import type { Holding } from '../operations/lock-manager.ts'
-import { LOST, type WantedLock } from '../operations/lock-renewal.ts'
+import type { HeldLock } from '../operations/lock-manager.ts'
+import { LOCK_LOST, type LockSpec } from '../operations/lock-renewal.ts'
 import { distinct } from '../operations/transaction-steps.ts'
 import { compareBytes, utf8 } from '../protocol/bytes.ts'
 import { errorOf, type Failure, invalid, KeyMeshError } from '../protocol/errors.ts'
@@ -14,54 +14,54 @@ import type { Fence, Key, KeyMesh, Lock, LockOptions } from './api.ts'
 import { checkInteger, checkNames, checkSignal, checkTimeout, keyPart } from './arguments.ts'
 
 /** A handle of a lock. Several may stand for the same one: it is held until all are released. */
-export class HeldLock implements Lock {
+export class LockHandle implements Lock {
   readonly key: Key
   readonly token: number
-  readonly #holding: Holding
-  #isLeft = false
+  readonly #lease: HeldLock
+  #isDetached = false
   #released: Promise<void> | undefined
 
   /** `key` as its caller calls it; nobody changes it any more. */
-  constructor(key: Key, holding: Holding) {
+  constructor(key: Key, lease: HeldLock) {
     this.key = key
-    this.token = holding.grant.token
-    this.#holding = holding
-    holding.enter()
+    this.token = lease.grant.token
+    this.#lease = lease
+    lease.addHandle()
   }
 
   /** The key with the prefix of its namespace. */
-  get whole(): Uint8Array {
-    return this.#holding.grant.key
+  get fullKey(): Uint8Array {
+    return this.#lease.grant.key
   }
 
   get signal(): AbortSignal {
-    return this.#holding.signal
+    return this.#lease.signal
   }
 
   /** Another handle of the same lock. Throws lock_lost. */
-  again(): HeldLock {
-    if (!this.#isLeft && this.#holding.isHeld) return new HeldLock(this.key, this.#holding)
-    throw errorOf(LOST)
+  share(): LockHandle {
+    if (!this.#isDetached && this.#lease.isHeld) return new LockHandle(this.key, this.#lease)
+    throw errorOf(LOCK_LOST)
   }
 
   release(): Promise<void> {
     if (this.#released !== undefined) return this.#released
-    let isOpen = false
+    let canRetry = false
     const released = new Promise<void>((resolve, reject) => {
       const done = (failed: Failure | undefined): void => {
         // Without an answer it may be asked for once more; that can be known at once.
-        isOpen = failed !== undefined && failed.code !== 'lock_lost'
-        if (isOpen) this.#released = undefined
+        canRetry = failed !== undefined && failed.code !== 'lock_lost'
+        if (canRetry) this.#released = undefined
         if (failed === undefined) resolve()
         else reject(errorOf(failed))
       }
-      if (this.#isLeft) this.#holding.release(done)
+      if (this.#isDetached) this.#lease.release(done)
       else {
-        this.#isLeft = true
-        this.#holding.leave(done)
+        this.#isDetached = true
+        this.#lease.releaseHandle(done)
       }
     })
-    if (!isOpen) this.#released = released
+    if (!canRetry) this.#released = released
     return released
   }
 
@@ -77,26 +77,26 @@ export const LOCK_TTL_MS_DEFAULT = 10_000
 export const LOCK_WAIT_MS_DEFAULT = 5_000
 
 /** What a caller may say about a lock, checked. */
-export interface CheckedLock {
+export interface CheckedLockOptions {
   readonly signal: AbortSignal | undefined
   readonly timeout: number | undefined
-  readonly wanted: Omit<WantedLock, 'key'>
-  readonly within: HeldLock | undefined
+  readonly request: Omit<LockSpec, 'key'>
+  readonly within: LockHandle | undefined
 }
 
-const OF_CALLS = ['signal', 'timeout', 'within']
-const OF_LOCKS = ['ttl', 'wait', 'shared', 'owner']
+const CALL_OPTIONS = ['signal', 'timeout', 'within']
+const LOCK_OPTIONS = ['ttl', 'wait', 'shared', 'owner']
 
 /** Throws invalid_argument. */
-export function checkLock(options: LockOptions = {}): CheckedLock {
-  checkNames(options, [...OF_LOCKS, ...OF_CALLS])
+export function checkLockOptions(options: LockOptions = {}): CheckedLockOptions {
+  checkNames(options, [...LOCK_OPTIONS, ...CALL_OPTIONS])
   const { ttl, wait, shared = false, owner = '', within } = options
   if (typeof shared !== 'boolean') throw invalid('shared is true or false')
   const ttlMs = checkInteger(ttl, 'ttl', LOCK_TTL_MS_MIN, LOCK_TTL_MS_MAX) ?? LOCK_TTL_MS_DEFAULT
   return {
     signal: checkSignal(options.signal),
     timeout: checkTimeout(options.timeout),
-    wanted: { guard: false, shared, ttlMs, waitMs: checkWait(wait), owner: checkOwner(owner) },
+    request: { guard: false, shared, ttlMs, waitMs: checkWait(wait), owner: checkOwner(owner) },
     within: 'within' in options ? checkWithin(options, within) : undefined
   }
 }
@@ -113,9 +113,9 @@ function checkOwner(owner: unknown): string {
 }
 
 /** A lock taken anew would be waited for in vain: so what is no lock must not be passed over. */
-function checkWithin(options: LockOptions, within: unknown): HeldLock {
-  if (!(within instanceof HeldLock)) throw invalid('within wants a lock that is held')
-  const other = OF_LOCKS.find((name) => name in options)
+function checkWithin(options: LockOptions, within: unknown): LockHandle {
+  if (!(within instanceof LockHandle)) throw invalid('within wants a lock that is held')
+  const other = LOCK_OPTIONS.find((name) => name in options)
   if (other === undefined) return within
   throw invalid(`${other} does not go with within: the lock is held as it is`)
 }
@@ -124,8 +124,8 @@ function checkWithin(options: LockOptions, within: unknown): HeldLock {
  * What a fence asks for. A lock knows its whole key, whichever view it was taken through; what only
  * looks like one is named as the keys of this view are.
  */
-export function lockCheck(scope: { whole(key: Key): Uint8Array }, fence: Fence): LockCheck {
-  const key = fence instanceof HeldLock ? fence.whole : scope.whole(fence.key)
+export function lockCheck(namespace: { fullKey(key: Key): Uint8Array }, fence: Fence): LockCheck {
+  const key = fence instanceof LockHandle ? fence.fullKey : namespace.fullKey(fence.key)
   return { type: 'lock', key, guard: false, token: fence.token }
 }
 
@@ -158,10 +158,10 @@ export async function lockAll(
     for (const lock of all) await lock[Symbol.asyncDispose]()
     throw error
   }
-  return new HeldLocks(all)
+  return new LockSet(all)
 }
 
-class HeldLocks implements Locks {
+class LockSet implements Locks {
   readonly all: readonly Lock[]
   readonly signal: AbortSignal
 
@@ -172,8 +172,8 @@ class HeldLocks implements Locks {
 
   /** All of them are given back, whatever becomes of one. */
   async release(): Promise<void> {
-    const ends = await Promise.allSettled(this.all.map((lock) => lock.release()))
-    for (const end of ends) if (end.status === 'rejected') throw end.reason
+    const results = await Promise.allSettled(this.all.map((lock) => lock.release()))
+    for (const result of results) if (result.status === 'rejected') throw result.reason
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -1,8 +1,8 @@
 import { Packr } from 'msgpackr/pack'
-import { ByteReader, builtinOf, Malformed, ownBytes } from '../protocol/bytes.ts'
+import { ByteReader, builtinTypeOf, Malformed, toUint8Array } from '../protocol/bytes.ts'
 import { textAt } from '../protocol/msgpack.ts'
 import type { Codec } from './api.ts'
-import { DEPTH_MAX, type Format, refuseSpoiled } from './codecs.ts'
+import { checkEncodable, DEPTH_MAX, type Format } from './codecs.ts'
 
 const INT64_MIN = -(2n ** 63n)
 const UINT64_MAX = 2n ** 64n - 1n
@@ -10,7 +10,7 @@ const UINT64_MAX = 2n ** 64n - 1n
 /** Numbers travel as integers up to 32 bits, else as doubles; 64-bit integers are bigints. */
 const FORMAT: Format = {
   name: 'MessagePack',
-  keeps: (value) => {
+  roundTrips: (value) => {
     switch (typeof value) {
       case 'string':
         return value.isWellFormed()
@@ -21,8 +21,8 @@ const FORMAT: Format = {
         return value >= INT64_MIN && value <= UINT64_MAX
       case 'object':
         if (value === null || value instanceof Uint8Array) return true
-        if (ownBytes(value) !== undefined) return 'converted'
-        if (builtinOf(value) !== 'Date') return undefined
+        if (toUint8Array(value) !== undefined) return 'converted'
+        if (builtinTypeOf(value) !== 'Date') return undefined
         if (Number.isNaN(msOf(value))) return false
         return value instanceof Date || 'converted'
       default:
@@ -50,7 +50,7 @@ export function msgpack<V = unknown>(): Codec<V> {
   return {
     encode: (value) => {
       if (typeof value === 'number' && isDigit(value)) return Uint8Array.of(UINT8, value)
-      const stored = refuseSpoiled(value, FORMAT) ? converted(value) : value
+      const stored = checkEncodable(value, FORMAT) ? normalize(value) : value
       // Of a buffer that msgpackr goes on to fill behind this value.
       return new Uint8Array(packr.pack(stored))
     },
@@ -73,15 +73,15 @@ const isDigit = (value: number): boolean => Number.isInteger(value) && value >= 
 const msOf = (date: object): number => (date as { getTime(): number }).getTime()
 
 /** A copy with parts of this realm, and without undefined ones: see refuseSpoiled. */
-function converted(value: unknown): unknown {
+function normalize(value: unknown): unknown {
   if (value === undefined) return null
   if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value)) return Array.from(value, converted)
-  const bytes = ownBytes(value)
+  if (Array.isArray(value)) return Array.from(value, normalize)
+  const bytes = toUint8Array(value)
   if (bytes !== undefined) return bytes
-  if (builtinOf(value) === 'Date') return new Date(msOf(value))
+  if (builtinTypeOf(value) === 'Date') return new Date(msOf(value))
   const parts = Object.entries(value).filter(([, part]) => part !== undefined)
-  return Object.fromEntries(parts.map(([name, part]) => [name, converted(part)]))
+  return Object.fromEntries(parts.map(([name, part]) => [name, normalize(part)]))
 }
 
 const TIMESTAMP = 0xff
@@ -110,12 +110,12 @@ class Reader {
     const token = this.#reader.u8()
     if (token < 0x80) return token
     if (token >= 0xe0) return token - 0x100
-    if (token >= 0xc0) return this.#wide(token, depth)
+    if (token >= 0xc0) return this.#tagged(token, depth)
     if (token >= 0xa0) return this.#text(token & 0x1f)
     return token >= 0x90 ? this.#array(token & 0x0f, depth) : this.#object(token & 0x0f, depth)
   }
 
-  #wide(token: number, depth: number): unknown {
+  #tagged(token: number, depth: number): unknown {
     switch (token) {
       case 0xc0:
         return null
@@ -161,7 +161,7 @@ class Reader {
       case 0xce:
         return reader.u32()
       case 0xcf:
-        return this.#long().getBigUint64(0)
+        return this.#int64().getBigUint64(0)
       case 0xd0:
         return (reader.u8() << 24) >> 24
       case 0xd1:
@@ -169,13 +169,13 @@ class Reader {
       case 0xd2:
         return reader.u32() | 0
       case 0xd3:
-        return this.#long().getBigInt64(0)
+        return this.#int64().getBigInt64(0)
       default:
         throw new Malformed(`MessagePack type 0x${token.toString(16)}`)
     }
   }
 
-  #long(): DataView {
+  #int64(): DataView {
     scratch.setUint32(0, this.#reader.u32())
     scratch.setUint32(4, this.#reader.u32())
     return scratch
@@ -195,26 +195,26 @@ class Reader {
   }
 
   #array(length: number, depth: number): unknown[] {
-    this.#open(length, depth)
+    this.#checkContainer(length, depth)
     const array: unknown[] = []
     for (let i = 0; i < length; i++) array.push(this.value(depth + 1))
     return array
   }
 
   #object(length: number, depth: number): Record<string, unknown> {
-    this.#open(length * 2, depth)
+    this.#checkContainer(length * 2, depth)
     const object: Record<string, unknown> = {}
     for (let i = 0; i < length; i++) {
       const name = this.value(depth + 1)
       if (typeof name !== 'string') throw new Malformed('a map with a key that is no text')
       const value = this.value(depth + 1)
       if (name !== '__proto__') object[name] = value
-      else Object.defineProperty(object, name, { ...OWN, value })
+      else Object.defineProperty(object, name, { ...OWN_PROPERTY, value })
     }
     return object
   }
 
-  #open(parts: number, depth: number): void {
+  #checkContainer(parts: number, depth: number): void {
     if (depth >= DEPTH_MAX) throw new Malformed(`nested deeper than ${DEPTH_MAX} levels`)
     if (parts > this.#reader.remaining) throw new Malformed('input ends early')
   }
@@ -230,7 +230,7 @@ class Reader {
     if (token === 0xd6) seconds = reader.u32()
     else if (is96) {
       nanoseconds = reader.u32()
-      seconds = Number(this.#long().getBigInt64(0))
+      seconds = Number(this.#int64().getBigInt64(0))
     } else {
       const high = reader.u32()
       nanoseconds = high >>> 2
@@ -244,4 +244,4 @@ class Reader {
   }
 }
 
-const OWN = { writable: true, enumerable: true, configurable: true } as const
+const OWN_PROPERTY = { writable: true, enumerable: true, configurable: true } as const

@@ -2,13 +2,20 @@ import { utf8Text } from '../protocol/bytes.ts'
 import { UndecodableError } from '../protocol/errors.ts'
 import type { ReadRecord } from '../protocol/read.ts'
 import type { Codec, Entry, Key, KeyEntry, Range } from './api.ts'
-import { checkCodec, checkKey, checkNames, keyPart, type Spanned, spanOf } from './arguments.ts'
+import {
+  checkCodec,
+  checkKey,
+  checkNames,
+  type KeyRange,
+  keyPart,
+  resolveRange
+} from './arguments.ts'
 
 /** Keys that are not UTF-8 show replacement characters. */
-const lenient = new TextDecoder('utf-8', { ignoreBOM: true })
+const lenientUtf8 = new TextDecoder('utf-8', { ignoreBOM: true })
 
 /** The keys that begin with a prefix, and how their values are read and written. */
-export class Scope<V> {
+export class Namespace<V> {
   readonly codec: Codec<V>
   readonly #prefix: Uint8Array
 
@@ -18,40 +25,40 @@ export class Scope<V> {
   }
 
   /** Throws what is wrong with the arguments. */
-  within<W>(prefix: Key, options: { codec?: Codec<W> } | undefined): Scope<W> {
+  child<W>(prefix: Key, options: { codec?: Codec<W> } | undefined): Namespace<W> {
     if (options !== undefined) checkNames(options, ['codec'])
-    const whole = new Uint8Array([...this.#prefix, ...keyPart(prefix)])
+    const fullKey = new Uint8Array([...this.#prefix, ...keyPart(prefix)])
     // Without a codec of its own W is V: the type parameter's default.
-    return new Scope(checkCodec(options?.codec) ?? (this.codec as unknown as Codec<W>), whole)
+    return new Namespace(checkCodec(options?.codec) ?? (this.codec as unknown as Codec<W>), fullKey)
   }
 
   /** See checkKey. */
-  whole(key: Key): Uint8Array {
+  fullKey(key: Key): Uint8Array {
     return checkKey(this.#prefix, key)
   }
 
   /** The keys that `range` names, and what they all begin with. Throws what is wrong with it. */
-  ranged(range: Range): Spanned {
-    return spanOf(this.#prefix, range)
+  range(range: Range): KeyRange {
+    return resolveRange(this.#prefix, range)
   }
 
   /** A whole key as this scope calls it. Requires: it begins with the prefix. */
-  shown(key: Uint8Array): Named<V> {
+  decoderForStored(key: Uint8Array): EntryDecoder<V> {
     const keyBytes = key.slice(this.#prefix.length)
-    return new Named(this.codec, lenient.decode(keyBytes), keyBytes)
+    return new EntryDecoder(this.codec, lenientUtf8.decode(keyBytes), keyBytes)
   }
 
   /** A caller may change the array while it waits: it is read before. */
-  named(key: Key): Named<V> {
+  decoderFor(key: Key): EntryDecoder<V> {
     // No `slice`: that of a Buffer is a view.
     const keyBytes = new Uint8Array(keyPart(key))
-    const text = typeof key === 'string' ? key : lenient.decode(keyBytes)
-    return new Named(this.codec, text, keyBytes)
+    const text = typeof key === 'string' ? key : lenientUtf8.decode(keyBytes)
+    return new EntryDecoder(this.codec, text, keyBytes)
   }
 }
 
 /** A key as its caller calls it. */
-export class Named<V> {
+export class EntryDecoder<V> {
   readonly #codec: Codec<V>
   readonly #text: string
   readonly #bytes: Uint8Array
@@ -75,16 +82,19 @@ export class Named<V> {
    * For scans and watches: one value that the codec cannot read ends none of them. Reading `value`
    * throws the UndecodableError, as `at` made it.
    */
-  lazyEntry<T extends V>(record: ReadRecord, at = (error: UndecodableError) => error): Entry<T> {
+  lazyEntry<T extends V>(
+    record: ReadRecord,
+    mapError = (error: UndecodableError) => error
+  ): Entry<T> {
     try {
       return this.entry<T>(record) as Entry<T>
     } catch (error) {
       if (!(error instanceof UndecodableError)) throw error
-      const { key, keyBytes, ...about } = this.keyEntry(record)
+      const { key, keyBytes, ...metadata } = this.keyEntry(record)
       const value = (): never => {
-        throw at(error)
+        throw mapError(error)
       }
-      const entry = { key, keyBytes, value: undefined, ...about }
+      const entry = { key, keyBytes, value: undefined, ...metadata }
       return Object.defineProperty(entry, 'value', { get: value, enumerable: true }) as never
     }
   }

@@ -1,31 +1,31 @@
 import {
   type ScanBatch,
+  type ScanContext,
   type ScanQuery,
-  type ScanShell,
   ScanStream,
   type StreamOptions
 } from '../operations/scan.ts'
 import { failure, invalid } from '../protocol/errors.ts'
 import type { ScanEntry } from '../protocol/scan.ts'
 import type { Entry, KeyEntry, ScanOptions } from './api.ts'
-import { type Checked, checkInteger, checkNames, checkOptions } from './arguments.ts'
-import type { Scope } from './namespace.ts'
-import { promised } from './promises.ts'
+import { type CheckedOptions, checkInteger, checkNames, checkOptions } from './arguments.ts'
+import type { Namespace } from './namespace.ts'
+import { toPromise } from './promises.ts'
 
 /** How a program takes a scan: entry by entry. The end of the loop ends the scan. */
-export async function* scanned<V, E extends Entry<V> | KeyEntry>(
-  shell: ScanShell,
+export async function* iterateScan<V, E extends Entry<V> | KeyEntry>(
+  context: ScanContext,
   query: ScanQuery,
-  how: StreamOptions & {
+  scanOptions: StreamOptions & {
     readonly signal: AbortSignal | undefined
-    readonly show: (entry: ScanEntry) => E
+    readonly decode: (entry: ScanEntry) => E
   }
 ): AsyncGenerator<E, undefined, undefined> {
-  const { signal, show, ...options } = how
-  const stream = new ScanStream(shell, query, options)
+  const { signal, decode, ...options } = scanOptions
+  const stream = new ScanStream(context, query, options)
   try {
     for (;;) {
-      const { entries } = await promised<ScanBatch>(signal, (done) => {
+      const { entries } = await toPromise<ScanBatch>(signal, (done) => {
         stream.next(done)
         return () => {
           stream.stop()
@@ -35,7 +35,7 @@ export async function* scanned<V, E extends Entry<V> | KeyEntry>(
       if (entries.length === 0) return undefined
       for (const entry of entries) {
         signal?.throwIfAborted()
-        yield show(entry)
+        yield decode(entry)
       }
     }
   } finally {
@@ -44,18 +44,18 @@ export async function* scanned<V, E extends Entry<V> | KeyEntry>(
 }
 
 /** What a caller may say about a scan beside its range, checked. */
-export interface CheckedScan extends Checked {
+export interface CheckedScan extends CheckedOptions {
   readonly limit: number | undefined
   readonly reverse: boolean
   readonly keysOnly: boolean
 }
 
-const NAMES = ['signal', 'timeout', 'consistency'] as const
-const OWN_NAMES = ['prefix', 'start', 'end', 'limit', 'reverse', 'keysOnly'] as const
+const READ_OPTIONS = ['signal', 'timeout', 'consistency'] as const
+const SCAN_OPTIONS = ['prefix', 'start', 'end', 'limit', 'reverse', 'keysOnly'] as const
 
 /** Throws invalid_argument. The range is looked at by its scope. */
 export function checkScan(options: ScanOptions): CheckedScan {
-  checkNames(options, [...OWN_NAMES, ...NAMES])
+  checkNames(options, [...SCAN_OPTIONS, ...READ_OPTIONS])
   const { signal, timeout, consistency, limit, reverse, keysOnly } = options
   const call = {
     ...(signal === undefined ? {} : { signal }),
@@ -63,24 +63,26 @@ export function checkScan(options: ScanOptions): CheckedScan {
     ...(consistency === undefined ? {} : { consistency })
   }
   return {
-    ...checkOptions(call, NAMES),
+    ...checkOptions(call, READ_OPTIONS),
     limit: checkInteger(limit, 'limit', 1),
-    reverse: checkSwitch(reverse, 'reverse'),
-    keysOnly: checkSwitch(keysOnly, 'keysOnly')
+    reverse: checkBoolean(reverse, 'reverse'),
+    keysOnly: checkBoolean(keysOnly, 'keysOnly')
   }
 }
 
-function checkSwitch(value: unknown, name: string): boolean {
+function checkBoolean(value: unknown, name: string): boolean {
   if (value === undefined || typeof value === 'boolean') return value ?? false
   throw invalid(`${name} is true or false`)
 }
 
 /** What a scope shows of a scan. */
-export function showIn<V, T extends V>(scope: Scope<V>): (entry: ScanEntry) => Entry<T> {
-  return ({ key, ...record }) => scope.shown(key).lazyEntry<T>(record)
+export function entryDecoder<V, T extends V>(
+  namespace: Namespace<V>
+): (entry: ScanEntry) => Entry<T> {
+  return ({ key, ...record }) => namespace.decoderForStored(key).lazyEntry<T>(record)
 }
 
 /** The same without the value. */
-export function showKeyIn<V>(scope: Scope<V>): (entry: ScanEntry) => KeyEntry {
-  return ({ key, ...record }) => scope.shown(key).keyEntry(record)
+export function keyEntryDecoder<V>(namespace: Namespace<V>): (entry: ScanEntry) => KeyEntry {
+  return ({ key, ...record }) => namespace.decoderForStored(key).keyEntry(record)
 }

@@ -1,22 +1,22 @@
-import type { Use, Uses } from '../operations/key-queues.ts'
-import { Course, type OnTurn, type Shell } from '../operations/retry-loop.ts'
+import type { KeyModes, LockMode } from '../operations/key-queues.ts'
+import { type CallContext, type OnReady, RetryLoop } from '../operations/retry-loop.ts'
 import {
-  foundBy,
-  harmless,
+  asReadFailure,
   hasSameRevisions,
-  isSame,
-  readAll
+  isUnchanged,
+  readAll,
+  toReadSet
 } from '../operations/snapshot-read.ts'
-import { hopelessBy } from '../operations/transaction.ts'
+import { permanentFailureOf } from '../operations/transaction.ts'
 import {
+  checkRequestSize,
   distinct,
-  excessOf,
-  type Found,
+  keyModesOf,
   nameOfKey,
-  type Seen,
-  type Step,
-  unmoved,
-  usesOf
+  type ReadKey,
+  type ReadSet,
+  revisionChecks,
+  type TransactionStep
 } from '../operations/transaction-steps.ts'
 import { COUNTER } from '../protocol/attributes.ts'
 import { utf8 } from '../protocol/bytes.ts'
@@ -27,10 +27,10 @@ import type { LockCheck } from '../protocol/transaction.ts'
 import type { CallOutcome } from '../routing/types.ts'
 import { integerIn } from '../state/keys.ts'
 import type { Codec, Entry, Fence, Key, Tx } from './api.ts'
-import { checkFence, checkNames, checkStep, checkTtl, checkValue } from './arguments.ts'
+import { checkDelta, checkFence, checkNames, checkTtl, checkValue } from './arguments.ts'
 import { lockCheck } from './locks.ts'
-import type { Scope } from './namespace.ts'
-import { abortion, unexpected } from './promises.ts'
+import type { Namespace } from './namespace.ts'
+import { abortError, unexpectedReply } from './promises.ts'
 
 export interface CallbackOptions {
   readonly signal: AbortSignal | undefined
@@ -40,78 +40,78 @@ export interface CallbackOptions {
 
 /** Runs `run` until what it read stood still and what it wrote is committed. */
 export async function runCallback<V, R>(
-  shell: Shell,
-  scope: Scope<V>,
+  context: CallContext,
+  namespace: Namespace<V>,
   run: (tx: Tx<V>) => Promise<R>,
   options: CallbackOptions
 ): Promise<R> {
   options.signal?.throwIfAborted()
-  const callback = new Callback(shell, options)
+  const callback = new CallbackRunner(context, options)
   try {
-    return await callback.run((attempt) => run(new TxView(attempt, scope)))
+    return await callback.run((attempt) => run(new TxView(attempt, namespace)))
   } finally {
     callback.end()
   }
 }
 
 /** How an attempt to commit ended, if it did not fail. */
-type Tried =
+type CommitResult =
   | { readonly committed: true }
   /** `behind`: it was not sent, as others are about to move what it read. */
   | { readonly committed: false; readonly why: AbortReason | 'behind' }
 
 /** What one run of the callback left to commit. */
-interface Run {
+interface CommitInput {
   readonly pending: PendingWrites
-  readonly found: Found
-  readonly required: readonly LockCheck[]
+  readonly readSet: ReadSet
+  readonly fences: readonly LockCheck[]
 }
 
-class Callback {
-  readonly #shell: Shell
+class CallbackRunner {
+  readonly #context: CallContext
   readonly #options: CallbackOptions
-  readonly #course: Course
+  readonly #retryLoop: RetryLoop
   readonly #controller = new AbortController()
   /** Rejects when the signal is aborted, or a callback is still at it when time is over. */
   readonly #stopped: Promise<never>
   #stop: (reason: unknown) => void = () => {}
   readonly #onAbort = (): void => this.#stop(this.#options.signal?.reason)
 
-  constructor(shell: Shell, options: CallbackOptions) {
-    this.#shell = shell
+  constructor(context: CallContext, options: CallbackOptions) {
+    this.#context = context
     this.#options = options
-    this.#course = new Course(shell, { timeoutMs: options.timeoutMs })
+    this.#retryLoop = new RetryLoop(context, { timeoutMs: options.timeoutMs })
     this.#stopped = new Promise((_, reject) => {
       this.#stop = (reason) => {
         // First, so that the callback's own error about it comes second.
         reject(reason)
         this.#controller.abort(reason)
-        this.#course.cancel()
+        this.#retryLoop.cancel()
       }
     })
     options.signal?.addEventListener('abort', this.#onAbort, { once: true })
   }
 
   end(): void {
-    this.#course.end()
+    this.#retryLoop.end()
     this.#options.signal?.removeEventListener('abort', this.#onAbort)
   }
 
   async run<R>(callback: (attempt: Attempt) => Promise<R>): Promise<R> {
     for (let number = 1; ; number++) {
-      const attempt = new Attempt(this.#course, this.#controller.signal, number)
+      const attempt = new Attempt(this.#retryLoop, this.#controller.signal, number)
       const result = await this.#call(attempt, callback)
       const pending = attempt.end()
-      const { found, required } = attempt
-      const tried = await this.#commit({ pending, found, required }, number)
-      if (tried.committed) return result
-      await this.#again(tried.why, usesOf(keysOf(found), keysOf(pending.all())))
+      const { readSet, fences } = attempt
+      const commit = await this.#commit({ pending, readSet, fences }, number)
+      if (commit.committed) return result
+      await this.#waitForRetry(commit.why, keyModesOf(keysOf(readSet), keysOf(pending.all())))
     }
   }
 
   async #call<R>(attempt: Attempt, callback: (attempt: Attempt) => Promise<R>): Promise<R> {
     const { timeoutMs } = this.#options
-    const stopTimer = this.#shell.timers.after(Math.max(0, this.#course.leftMs), () => {
+    const stopTimer = this.#context.timers.after(Math.max(0, this.#retryLoop.remainingMs), () => {
       const message = `the callback of the transaction was not done within ${timeoutMs} ms`
       const code = attempt.number === 1 ? 'timeout' : 'contention'
       this.#stop(errorOf(failure(code, message)))
@@ -124,24 +124,24 @@ class Callback {
     }
   }
 
-  #commit(run: Run, number: number): Promise<Tried> {
-    const { pending, found, required } = run
+  #commit(run: CommitInput, number: number): Promise<CommitResult> {
+    const { pending, readSet, fences } = run
     if (pending.all().length > 0) {
-      const isBehind = number === 1 && !this.#enterAtOnce(usesOfFirst(found, pending))
+      const isBehind = number === 1 && !this.#tryEnterQueues(firstAttemptUses(readSet, pending))
       if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
       return this.#transact(run)
     }
     // Only the group of a lock knows who holds it.
-    if (required.length > 0) return this.#transact(run)
+    if (fences.length > 0) return this.#transact(run)
     // One key alone was read at one moment.
-    if (found.size <= 1) return Promise.resolve({ committed: true })
-    return this.#compare(run)
+    if (readSet.size <= 1) return Promise.resolve({ committed: true })
+    return this.#validateReads(run)
   }
 
   /** Whether nobody is about to use these keys; then others wait for this commit. */
-  #enterAtOnce(uses: Uses): boolean {
-    if (this.#course.isBehind(() => uses)) return false
-    this.#course.enter(uses, () => {})
+  #tryEnterQueues(uses: KeyModes): boolean {
+    if (this.#retryLoop.mustQueue(() => uses)) return false
+    this.#retryLoop.acquireKeys(uses, () => {})
     return true
   }
 
@@ -149,37 +149,37 @@ class Callback {
    * Reads all of it once more. To hold the keys instead asks for more: where others always write
    * them, there is now and then a moment in which none moves, but hardly one in which all are free.
    */
-  async #compare(run: Run): Promise<Tried> {
-    const { found } = run
-    const now = await this.#readAgain(found)
-    if (isSame(found, now)) return { committed: true }
+  async #validateReads(run: CommitInput): Promise<CommitResult> {
+    const { readSet } = run
+    const current = await this.#readAgain(readSet)
+    if (isUnchanged(readSet, current)) return { committed: true }
     // Only the groups know what became of keys in between that are absent both times.
-    if (hasSameRevisions(found, now)) return await this.#transact(run)
+    if (hasSameRevisions(readSet, current)) return await this.#transact(run)
     return { committed: false, why: 'moved' }
   }
 
-  #readAgain(found: Found): Promise<Found> {
+  #readAgain(readSet: ReadSet): Promise<ReadSet> {
     return new Promise((resolve, reject) => {
-      readAll(this.#course, { keys: keysOf(found), consistency: 'strong' }, (all) => {
-        if (all.ok) resolve(foundBy(all.seen))
+      readAll(this.#retryLoop, { keys: keysOf(readSet), consistency: 'strong' }, (all) => {
+        if (all.ok) resolve(toReadSet(all.keysRead))
         else reject(this.#errorOf(all.failure))
       })
     })
   }
 
-  #transact({ pending, found, required }: Run): Promise<Tried> {
-    const writes = pending.sent
-    const checks = [...required, ...unmoved(keysOf(found), found)]
+  #transact({ pending, readSet, fences }: CommitInput): Promise<CommitResult> {
+    const writes = pending.steps
+    const checks = [...fences, ...revisionChecks(keysOf(readSet), readSet)]
     // What it reads is part of what it does: they count together.
     const reads = checks.map(({ key }) => ({ type: 'get', key }) as const)
-    const excess = excessOf({ if: [], steps: [...reads, ...writes], otherwise: [] })
+    const excess = checkRequestSize({ if: [], steps: [...reads, ...writes], otherwise: [] })
     if (excess !== undefined) return Promise.reject(errorOf(excess))
     return new Promise((resolve, reject) => {
-      this.#course.transact({ checks, writes }, (outcome: CallOutcome) => {
+      this.#retryLoop.transact({ checks, writes }, (outcome: CallOutcome) => {
         if (!outcome.ok) {
           const { failure: failed } = outcome
-          reject(this.#errorOf(writes.length === 0 ? harmless(failed) : failed))
-        } else if (outcome.kind !== 'transact') reject(unexpected(outcome.kind))
+          reject(this.#errorOf(writes.length === 0 ? asReadFailure(failed) : failed))
+        } else if (outcome.kind !== 'transact') reject(unexpectedReply(outcome.kind))
         else if (outcome.decision.type === 'committed') resolve({ committed: true })
         else resolve({ committed: false, why: outcome.decision.why })
       })
@@ -187,22 +187,22 @@ class Callback {
   }
 
   /** Resolves when it is time for another attempt. */
-  #again(why: AbortReason | 'behind', uses: Uses): Promise<void> {
-    const hopeless = why === 'behind' ? undefined : hopelessBy(why)
-    if (hopeless !== undefined) return Promise.reject(errorOf(hopeless))
+  #waitForRetry(why: AbortReason | 'behind', uses: KeyModes): Promise<void> {
+    const permanent = why === 'behind' ? undefined : permanentFailureOf(why)
+    if (permanent !== undefined) return Promise.reject(errorOf(permanent))
     return new Promise((resolve, reject) => {
-      const onTurn: OnTurn = (late) => {
-        if (late === undefined) resolve()
-        else reject(this.#errorOf(late))
+      const onSlot: OnReady = (failed) => {
+        if (failed === undefined) resolve()
+        else reject(this.#errorOf(failed))
       }
-      if (why === 'behind') this.#course.enter(uses, onTurn)
-      else this.#course.again(why, uses, onTurn)
+      if (why === 'behind') this.#retryLoop.acquireKeys(uses, onSlot)
+      else this.#retryLoop.retry(why, uses, onSlot)
     })
   }
 
   #errorOf(failed: Failure): unknown {
     const { signal } = this.#controller
-    return signal.aborted ? abortion(failed, signal) : errorOf(failed)
+    return signal.aborted ? abortError(failed, signal) : errorOf(failed)
   }
 }
 
@@ -211,9 +211,9 @@ function keysOf(all: { values(): Iterable<{ readonly key: Uint8Array }> }): read
 }
 
 /** Of two that change what they read only one can be right; else they may be in no one's way. */
-function usesOfFirst(found: Found, pending: PendingWrites): Uses {
-  const uses = new Map<string, Use>()
-  for (const name of found.keys()) uses.set(name, 'shared')
+function firstAttemptUses(readSet: ReadSet, pending: PendingWrites): KeyModes {
+  const uses = new Map<string, LockMode>()
+  for (const name of readSet.keys()) uses.set(name, 'shared')
   for (const { key } of pending.all()) {
     const name = nameOfKey(key)
     uses.set(name, uses.has(name) ? 'sole' : 'shared')
@@ -225,33 +225,33 @@ function usesOfFirst(found: Found, pending: PendingWrites): Uses {
 export class Attempt {
   readonly number: number
   readonly signal: AbortSignal
-  readonly #course: Course
-  readonly #reads = new Map<string, Promise<Seen>>()
-  readonly #found = new Map<string, Seen>()
+  readonly #retryLoop: RetryLoop
+  readonly #reads = new Map<string, Promise<ReadKey>>()
+  readonly #readSet = new Map<string, ReadKey>()
   readonly #writes = new PendingWrites()
-  readonly #required = new Map<string, LockCheck>()
-  #isOver = false
+  readonly #fences = new Map<string, LockCheck>()
+  #isEnded = false
 
-  constructor(course: Course, signal: AbortSignal, number: number) {
-    this.#course = course
+  constructor(retryLoop: RetryLoop, signal: AbortSignal, number: number) {
+    this.#retryLoop = retryLoop
     this.signal = signal
     this.number = number
   }
 
   /** Reads that were answered before the end. */
-  get found(): Found {
-    return this.#found
+  get readSet(): ReadSet {
+    return this.#readSet
   }
 
   /** Locks that must be held at the commit. */
-  get required(): readonly LockCheck[] {
-    return [...this.#required.values()]
+  get fences(): readonly LockCheck[] {
+    return [...this.#fences.values()]
   }
 
   /** Throws `closed` once the callback has ended. */
   require(check: LockCheck): void {
     this.#assertOpen()
-    this.#required.set(`${check.token} ${nameOfKey(check.key)}`, check)
+    this.#fences.set(`${check.token} ${nameOfKey(check.key)}`, check)
   }
 
   /** Throws `closed` once the callback has ended. */
@@ -262,7 +262,7 @@ export class Attempt {
 
   /** Nobody reads or writes through it any more. Gives what was written. */
   end(): PendingWrites {
-    this.#isOver = true
+    this.#isEnded = true
     return this.#writes
   }
 
@@ -272,35 +272,35 @@ export class Attempt {
    */
   async read(keys: readonly Uint8Array[]): Promise<readonly (ReadRecord | undefined)[]> {
     this.#assertOpen()
-    const overlays = keys.map((key) => this.#writes.of(key))
-    const stored = keys.filter((_, i) => overlays[i]?.isWhole !== true)
-    this.#ask(distinct(stored).filter((key) => !this.#reads.has(nameOfKey(key))))
+    const pendingValues = keys.map((key) => this.#writes.get(key))
+    const stored = keys.filter((_, i) => pendingValues[i]?.replacesStored !== true)
+    this.#fetch(distinct(stored).filter((key) => !this.#reads.has(nameOfKey(key))))
     const reads = keys.map((key, i) => {
-      return overlays[i]?.isWhole === true ? undefined : this.#reads.get(nameOfKey(key))
+      return pendingValues[i]?.replacesStored === true ? undefined : this.#reads.get(nameOfKey(key))
     })
     const seen = await Promise.all(reads)
-    return seen.map((one, i) => {
-      const overlay = overlays[i]
-      return overlay === undefined ? one?.record : overlay.over(one?.record)
+    return seen.map((read, i) => {
+      const pendingValue = pendingValues[i]
+      return pendingValue === undefined ? read?.record : pendingValue.applyTo(read?.record)
     })
   }
 
-  #ask(keys: readonly Uint8Array[]): void {
+  #fetch(keys: readonly Uint8Array[]): void {
     if (keys.length === 0) return
-    const all = new Promise<readonly Seen[]>((resolve, reject) => {
-      readAll(this.#course, { keys, consistency: 'strong' }, (read) => {
-        if (read.ok) resolve(this.#keep(read.seen))
+    const all = new Promise<readonly ReadKey[]>((resolve, reject) => {
+      readAll(this.#retryLoop, { keys, consistency: 'strong' }, (read) => {
+        if (read.ok) resolve(this.#record(read.keysRead))
         else reject(this.#errorOf(read.failure))
       })
     })
     for (const [i, key] of keys.entries()) {
-      const one = all.then((seen) => seen[i] as Seen)
-      this.#reads.set(nameOfKey(key), one)
+      const read = all.then((seen) => seen[i] as ReadKey)
+      this.#reads.set(nameOfKey(key), read)
     }
   }
 
-  #keep(seen: readonly Seen[]): readonly Seen[] {
-    if (!this.#isOver) for (const one of seen) this.#found.set(nameOfKey(one.key), one)
+  #record(seen: readonly ReadKey[]): readonly ReadKey[] {
+    if (!this.#isEnded) for (const read of seen) this.#readSet.set(nameOfKey(read.key), read)
     return seen
   }
 
@@ -309,7 +309,7 @@ export class Attempt {
   }
 
   #assertOpen(): void {
-    if (!this.#isOver) return
+    if (!this.#isEnded) return
     const message = 'this transaction is over: tx is for use inside the callback only'
     throw errorOf(failure('closed', message))
   }
@@ -318,11 +318,11 @@ export class Attempt {
 /** What a callback sees of its attempt, through one codec and prefix. */
 export class TxView<V> implements Tx<V> {
   readonly #attempt: Attempt
-  readonly #scope: Scope<V>
+  readonly #namespace: Namespace<V>
 
-  constructor(attempt: Attempt, scope: Scope<V>) {
+  constructor(attempt: Attempt, namespace: Namespace<V>) {
     this.#attempt = attempt
-    this.#scope = scope
+    this.#namespace = namespace
   }
 
   get signal(): AbortSignal {
@@ -338,65 +338,65 @@ export class TxView<V> implements Tx<V> {
   }
 
   async getEntry<T extends V = V>(key: Key): Promise<Entry<T> | undefined> {
-    const named = this.#scope.named(key)
-    const [record] = await this.#attempt.read([this.#scope.whole(key)])
+    const named = this.#namespace.decoderFor(key)
+    const [record] = await this.#attempt.read([this.#namespace.fullKey(key)])
     return named.entry<T>(record)
   }
 
   async getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]> {
-    const named = keys.map((key) => this.#scope.named(key))
-    const records = await this.#attempt.read(keys.map((key) => this.#scope.whole(key)))
+    const named = keys.map((key) => this.#namespace.decoderFor(key))
+    const records = await this.#attempt.read(keys.map((key) => this.#namespace.fullKey(key)))
     return records.map((record, i) => named[i]?.entry<T>(record)?.value)
   }
 
   put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void {
     if (options !== undefined) checkNames(options, ['ttl'])
     const ttlMs = options?.ttl === undefined ? undefined : checkTtl(options.ttl)
-    const bytes = checkValue(this.#scope.codec, value)
-    this.#attempt.writes.put(this.#scope.whole(key), bytes, ttlMs)
+    const bytes = checkValue(this.#namespace.codec, value)
+    this.#attempt.writes.put(this.#namespace.fullKey(key), bytes, ttlMs)
   }
 
   delete(key: Key): void {
-    this.#attempt.writes.delete(this.#scope.whole(key))
+    this.#attempt.writes.delete(this.#namespace.fullKey(key))
   }
 
   increment(key: Key, by = 1): void {
-    this.#attempt.writes.increment(this.#scope.whole(key), checkStep(by))
+    this.#attempt.writes.increment(this.#namespace.fullKey(key), checkDelta(by))
   }
 
   require(lock: Fence): void {
-    this.#attempt.require(lockCheck(this.#scope, checkFence(lock)))
+    this.#attempt.require(lockCheck(this.#namespace, checkFence(lock)))
   }
 
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Tx<W> {
-    return new TxView(this.#attempt, this.#scope.within(prefix, options))
+    return new TxView(this.#attempt, this.#namespace.child(prefix, options))
   }
 }
 
-type Write = Exclude<Step, { type: 'get' }>
+type Write = Exclude<TransactionStep, { type: 'get' }>
 
 /** What a transaction does to one key. */
-interface Pending {
+interface PendingWrite {
   /** The effect of all of it. */
   readonly write: Write
   /**
    * What is sent for it. An increment stays one, behind what it adds to: only so the record gets
    * the counter attribute.
    */
-  readonly sent: readonly Write[]
+  readonly steps: readonly Write[]
 }
 
 /** A key as its transaction would leave it, given what is stored. */
-export interface Overlay {
+export interface PendingValue {
   /** What is stored does not matter. */
-  readonly isWhole: boolean
+  readonly replacesStored: boolean
   /** Throws not_a_number. */
-  over(stored: ReadRecord | undefined): ReadRecord | undefined
+  applyTo(stored: ReadRecord | undefined): ReadRecord | undefined
 }
 
 /** What a transaction wrote so far: for each key the effect of all its writes. */
 export class PendingWrites {
-  readonly #byName = new Map<string, Pending>()
+  readonly #byName = new Map<string, PendingWrite>()
 
   put(key: Uint8Array, value: Uint8Array, ttlMs: number | undefined): void {
     this.#set({ type: 'put', key, value, ...(ttlMs === undefined ? {} : { ttlMs }) })
@@ -411,15 +411,18 @@ export class PendingWrites {
     const before = this.#byName.get(nameOfKey(key))?.write
     switch (before?.type) {
       case 'put':
-        this.#set({ ...before, value: sum(before, by) }, [before, { type: 'increment', key, by }])
+        this.#set({ ...before, value: addToCounter(before, by) }, [
+          before,
+          { type: 'increment', key, by }
+        ])
         return
       case 'delete': {
-        const value = sum(undefined, by)
+        const value = addToCounter(undefined, by)
         this.#set({ type: 'put', key, value }, [before, { type: 'increment', key, by }])
         return
       }
       case 'increment':
-        this.#set({ type: 'increment', key, by: safe(before.by + by) })
+        this.#set({ type: 'increment', key, by: checkSafeInteger(before.by + by) })
         return
       default:
         this.#set({ type: 'increment', key, by })
@@ -427,24 +430,27 @@ export class PendingWrites {
   }
 
   /** As it is now: later writes do not change it. Undefined: the key is not written. */
-  of(key: Uint8Array): Overlay | undefined {
+  get(key: Uint8Array): PendingValue | undefined {
     const pending = this.#byName.get(nameOfKey(key))
     if (pending === undefined) return undefined
-    const { write, sent } = pending
+    const { write, steps } = pending
     switch (write.type) {
       case 'put': {
         const { value, ttlMs } = write
         const expiry = ttlMs === undefined ? {} : { expiresInMs: ttlMs }
-        const more = sent.length === 1 ? {} : { attributes: COUNTER }
-        return { isWhole: true, over: () => ({ value, revision: 0, ...expiry, ...more }) }
+        const attributes = steps.length === 1 ? {} : { attributes: COUNTER }
+        return {
+          replacesStored: true,
+          applyTo: () => ({ value, revision: 0, ...expiry, ...attributes })
+        }
       }
       case 'delete':
-        return { isWhole: true, over: () => undefined }
+        return { replacesStored: true, applyTo: () => undefined }
       default:
         return {
-          isWhole: false,
-          over: (stored) => {
-            const value = sum(stored, write.by)
+          replacesStored: false,
+          applyTo: (stored) => {
+            const value = addToCounter(stored, write.by)
             return { ...stored, value, revision: 0, attributes: COUNTER }
           }
         }
@@ -457,22 +463,25 @@ export class PendingWrites {
   }
 
   /** What the commit sends, in order. */
-  get sent(): readonly Write[] {
-    return [...this.#byName.values()].flatMap(({ sent }) => sent)
+  get steps(): readonly Write[] {
+    return [...this.#byName.values()].flatMap(({ steps }) => steps)
   }
 
-  #set(write: Write, sent: readonly Write[] = [write]): void {
-    this.#byName.set(nameOfKey(write.key), { write, sent })
+  #set(write: Write, steps: readonly Write[] = [write]): void {
+    this.#byName.set(nameOfKey(write.key), { write, steps })
   }
 }
 
-function sum(stored: Pick<ReadRecord, 'value' | 'attributes'> | undefined, by: number): Uint8Array {
+function addToCounter(
+  stored: Pick<ReadRecord, 'value' | 'attributes'> | undefined,
+  by: number
+): Uint8Array {
   const before = stored === undefined ? 0 : integerIn(stored)
   if (before === undefined) throw errorOf(failure('not_a_number', CODES.not_a_number.advice))
-  return utf8(String(safe(before + by)))
+  return utf8(String(checkSafeInteger(before + by)))
 }
 
-function safe(value: number): number {
+function checkSafeInteger(value: number): number {
   if (Number.isSafeInteger(value)) return value
   throw errorOf(failure('not_a_number', CODES.not_a_number.advice))
 }

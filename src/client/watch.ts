@@ -1,76 +1,76 @@
 import {
+  type WatchContext,
   Watcher,
   type WatchItem,
-  type WatchRequest,
-  type WatchShell
+  type WatchSpec
 } from '../operations/watcher.ts'
 import { errorOf, type Failure, invalid } from '../protocol/errors.ts'
 import { groupOfPartition } from '../protocol/ids.ts'
 import { partitionOf } from '../protocol/partitioning.ts'
-import { behindKey } from '../protocol/scan.ts'
+import { keyAfter } from '../protocol/scan.ts'
 import type { Change, Key, Range, WatchOptions } from './api.ts'
 import { checkNames, checkSignal, groupsOf } from './arguments.ts'
-import type { Scope } from './namespace.ts'
+import type { Namespace } from './namespace.ts'
 
-const NAMES = ['key', 'prefix', 'start', 'end', 'from', 'signal'] as const
+const WATCH_OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'signal'] as const
 
 /** What a watch is about, and where it begins, checked. */
-export interface CheckedWatch extends Pick<WatchRequest, 'span' | 'groupsOf' | 'from'> {
+export interface CheckedWatch extends Pick<WatchSpec, 'span' | 'groupsOf' | 'from'> {
   readonly signal: AbortSignal | undefined
 }
 
 /** Throws what is wrong with the options. */
-export function checkWatch<V>(scope: Scope<V>, options: WatchOptions): CheckedWatch {
-  checkNames(options, NAMES)
-  const { from, signal, ...what } = options
+export function checkWatch<V>(namespace: Namespace<V>, options: WatchOptions): CheckedWatch {
+  checkNames(options, WATCH_OPTIONS)
+  const { from, signal, ...target } = options
   if ('from' in options && typeof from !== 'string') {
     throw invalid('from is the cursor of a change: leave it out to begin now')
   }
-  return { ...watched(scope, what), from, signal: checkSignal(signal) }
+  return { ...resolveTarget(namespace, target), from, signal: checkSignal(signal) }
 }
 
-function watched<V>(
-  scope: Scope<V>,
-  what: Range | { readonly key: Key }
-): Pick<WatchRequest, 'span' | 'groupsOf'> {
-  if (!('key' in what)) {
-    const spanned = scope.ranged(what)
-    if (groupsOf(spanned, 1).length === 0) throw invalid('there are no keys between start and end')
-    return { span: spanned.span, groupsOf: (partitions) => groupsOf(spanned, partitions) }
+function resolveTarget<V>(
+  namespace: Namespace<V>,
+  target: Range | { readonly key: Key }
+): Pick<WatchSpec, 'span' | 'groupsOf'> {
+  if (!('key' in target)) {
+    const range = namespace.range(target)
+    if (groupsOf(range, 1).length === 0) throw invalid('there are no keys between start and end')
+    return { span: range.span, groupsOf: (partitions) => groupsOf(range, partitions) }
   }
-  if (Object.keys(what).length > 1) throw invalid('watch one key, or a range: not both')
-  const key = scope.whole(what.key)
+  if (Object.keys(target).length > 1) throw invalid('watch one key, or a range: not both')
+  const key = namespace.fullKey(target.key)
   return {
-    span: { start: key, end: behindKey(key) },
+    span: { start: key, end: keyAfter(key) },
     groupsOf: (partitions) => [groupOfPartition(partitionOf(key, partitions))]
   }
 }
 
 /** What a program gets for `item`. */
-export function changeIn<V, T extends V>(scope: Scope<V>, item: WatchItem): Change<T> {
+export function decodeChange<V, T extends V>(namespace: Namespace<V>, item: WatchItem): Change<T> {
   if (item.type === 'progress') return item
   const { change, cursor } = item
   const { revision, value, attributes, expired } = change
-  const named = scope.shown(change.key)
+  const decoder = namespace.decoderForStored(change.key)
   if (value === undefined) {
-    const { key, keyBytes } = named.keyEntry({ value: NOTHING, revision })
+    const { key, keyBytes } = decoder.keyEntry({ value: NO_VALUE, revision })
     return { type: 'delete', key, keyBytes, revision, expired, cursor }
   }
   const record = attributes === undefined ? { value, revision } : { value, revision, attributes }
-  const entry = named.lazyEntry<T>(record, (error) => error.at(cursor))
+  const entry = decoder.lazyEntry<T>(record, (error) => error.at(cursor))
   return Object.assign(entry, { type: 'put', cursor } as const)
 }
 
-const NOTHING = new Uint8Array(0)
+const NO_VALUE = new Uint8Array(0)
 
 interface Reader<T> {
   readonly resolve: (result: IteratorResult<T, undefined>) => void
   readonly reject: (reason: unknown) => void
 }
 
-export interface WatchReading<T> {
+export interface WatchIteratorOptions<T> {
   /** What is told of an item; what it throws ends the watch. */
-  readonly tell: (item: WatchItem) => T
+  readonly decode: (item: WatchItem) => T
   readonly signal: AbortSignal | undefined
   /** It is over, by whatever. */
   readonly onEnd: () => void
@@ -81,16 +81,16 @@ const DONE = { done: true, value: undefined } as const
 /** A watch as a program reads it: it begins with the first `next`. */
 export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, undefined> {
   readonly #watcher: Watcher
-  readonly #reading: WatchReading<T>
+  readonly #options: WatchIteratorOptions<T>
   readonly #readers: Reader<T>[] = []
   #state: 'new' | 'open' | 'over' = 'new'
   /** Why it ended; who reads next is told once. */
-  #untold: { readonly reason: unknown } | undefined
-  readonly #onAbort = (): void => this.#break(this.#reading.signal?.reason)
+  #pendingError: { readonly reason: unknown } | undefined
+  readonly #onAbort = (): void => this.#abort(this.#options.signal?.reason)
 
-  constructor(shell: WatchShell, request: WatchRequest, reading: WatchReading<T>) {
-    this.#reading = reading
-    this.#watcher = new Watcher(shell, request, () => this.#serve())
+  constructor(context: WatchContext, request: WatchSpec, options: WatchIteratorOptions<T>) {
+    this.#options = options
+    this.#watcher = new Watcher(context, request, () => this.#deliver())
   }
 
   [Symbol.asyncIterator](): this {
@@ -98,12 +98,14 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
   }
 
   next(): Promise<IteratorResult<T, undefined>> {
-    const { signal } = this.#reading
-    if (this.#state !== 'over' && signal?.aborted) this.#break(signal.reason)
+    const { signal } = this.#options
+    if (this.#state !== 'over' && signal?.aborted) this.#abort(signal.reason)
     if (this.#state === 'over') {
-      const untold = this.#untold
-      this.#untold = undefined
-      return untold === undefined ? Promise.resolve(DONE) : Promise.reject(untold.reason)
+      const pendingError = this.#pendingError
+      this.#pendingError = undefined
+      return pendingError === undefined
+        ? Promise.resolve(DONE)
+        : Promise.reject(pendingError.reason)
     }
     return new Promise((resolve, reject) => {
       this.#readers.push({ resolve, reject })
@@ -112,7 +114,7 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
         signal?.addEventListener('abort', this.#onAbort, { once: true })
         this.#watcher.start()
       }
-      this.#serve()
+      this.#deliver()
     })
   }
 
@@ -128,15 +130,15 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
 
   /** Ends it: whoever reads is told `failed`. */
   fail(failed: Failure): void {
-    this.#break(errorOf(failed))
+    this.#abort(errorOf(failed))
   }
 
-  #break(reason: unknown): void {
-    if (this.#state !== 'over' && this.#readers.length === 0) this.#untold = { reason }
+  #abort(reason: unknown): void {
+    if (this.#state !== 'over' && this.#readers.length === 0) this.#pendingError = { reason }
     this.#end((reader) => reader.reject(reason))
   }
 
-  #serve(): void {
+  #deliver(): void {
     while (this.#state === 'open') {
       const [reader] = this.#readers
       if (reader === undefined) return
@@ -148,7 +150,7 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
       }
       this.#readers.shift()
       try {
-        reader.resolve({ done: false, value: this.#reading.tell(item) })
+        reader.resolve({ done: false, value: this.#options.decode(item) })
       } catch (error) {
         reader.reject(error)
         this.#end((other) => other.resolve(DONE))
@@ -156,12 +158,12 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
     }
   }
 
-  #end(tell: (reader: Reader<T>) => void): void {
+  #end(settle: (reader: Reader<T>) => void): void {
     if (this.#state === 'over') return
     this.#state = 'over'
     this.#watcher.close()
-    this.#reading.signal?.removeEventListener('abort', this.#onAbort)
-    this.#reading.onEnd()
-    for (const reader of this.#readers.splice(0)) tell(reader)
+    this.#options.signal?.removeEventListener('abort', this.#onAbort)
+    this.#options.onEnd()
+    for (const reader of this.#readers.splice(0)) settle(reader)
   }
 }

@@ -1,20 +1,20 @@
 import type { FencedChange, FencedOutcome } from '../operations/fenced-write.ts'
-import type { LockOutcome, WantedLock } from '../operations/lock-renewal.ts'
+import type { LockOutcome, LockSpec } from '../operations/lock-renewal.ts'
 import type { TransactionOutcome, TransactionRequest } from '../operations/transaction-steps.ts'
-import type { OpenWatch, WatchRequest } from '../operations/watcher.ts'
+import type { OpenWatch, WatchSpec } from '../operations/watcher.ts'
 import type { Cancel } from '../platform/clock.ts'
 import type { ClusterMap, ClusterView } from '../protocol/cluster-map.ts'
 import { failure } from '../protocol/errors.ts'
 import type { ClusterId, NodeId } from '../protocol/ids.ts'
-import type { CallOperation, CallOutcome, DriverCall } from '../routing/types.ts'
+import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 
 /** Of a whole transaction, with all its attempts. */
-export type TransactionCall = Pick<DriverCall, 'timeoutMs' | 'trace' | 'principal'>
+export type TransactionCall = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'principal'>
 
 /** What the doors of a node ask of what is behind them. */
 export interface Calls {
   /** See ClientDriver.call. */
-  call(operation: CallOperation, call: DriverCall, done: (outcome: CallOutcome) => void): Cancel
+  call(operation: CallOperation, call: RequestOptions, done: (outcome: CallOutcome) => void): Cancel
   /** See runTransaction. */
   transact(
     request: TransactionRequest,
@@ -22,7 +22,7 @@ export interface Calls {
     done: (outcome: TransactionOutcome) => void
   ): Cancel
   /** See LockKeeper.request. */
-  lock(wanted: WantedLock, call: TransactionCall, done: (outcome: LockOutcome) => void): Cancel
+  lock(wanted: LockSpec, call: TransactionCall, done: (outcome: LockOutcome) => void): Cancel
   /** See writeFenced. */
   writeFenced(
     change: FencedChange,
@@ -30,7 +30,7 @@ export interface Calls {
     done: (outcome: FencedOutcome) => void
   ): Cancel
   /** A watch that was not started; `onNews`: see Watcher. Absent: there is none. */
-  watch?(request: Omit<WatchRequest, 'near'>, onNews: () => void): OpenWatch
+  watch?(request: Omit<WatchSpec, 'near'>, onNews: () => void): OpenWatch
   /** The door is about to close: whoever waits in line for others is told so now. */
   stopping?(): void
   /** Whether some node refuses calls just now; absent: none ever does. */

@@ -2,7 +2,7 @@ import { systemReplicas } from '../placement/planner.ts'
 import type { ClusterView, NodeRecord, Placement } from '../protocol/cluster-map.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { DiskLevel } from '../protocol/limits.ts'
-import { homesOf } from '../state/cluster.ts'
+import { candidateNodes } from '../state/cluster.ts'
 
 interface GroupStatus {
   /** Node id; null: nobody who can be reached leads, as far as the answering node knows. */
@@ -47,7 +47,7 @@ export function clusterStatus(
   isReachable: (node: NodeId) => boolean = () => true
 ): ClusterStatus {
   const { map, moving, waiting } = view
-  const homes = homesOf(map.nodes).length
+  const homes = candidateNodes(map.nodes).length
   const groups = groupReader(view, isReachable)
   const system = map.placements.find(({ group }) => group === SYSTEM_GROUP)
   const partitions = map.placements

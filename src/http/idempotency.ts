@@ -1,16 +1,16 @@
 import { createHash } from 'node:crypto'
 import type { FastifyRequest } from 'fastify'
 import type {
-  Step,
   TransactionOutcome,
-  TransactionRequest
+  TransactionRequest,
+  TransactionStep
 } from '../operations/transaction-steps.ts'
 import type { Cancel, Clock } from '../platform/clock.ts'
 import { ByteWriter } from '../protocol/bytes.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
-import type { Once } from '../protocol/idempotency.ts'
+import type { IdempotentRequest } from '../protocol/idempotency.ts'
 import { type DataOperation, encodeOperation } from '../protocol/key-operation.ts'
-import { ONCE_LIFE_MS } from '../protocol/limits.ts'
+import { IDEMPOTENT_REQUEST_TTL_MS } from '../protocol/limits.ts'
 import { type Check, writeCheck } from '../protocol/transaction.ts'
 import type { CallOutcome } from '../routing/types.ts'
 import type { CallName } from './api/table.ts'
@@ -53,18 +53,18 @@ export function runOnce(
   { repeatable, digest, operation, trace = '', ...request }: OnceRequest,
   done: (outcome: CallOutcome) => void
 ): Cancel {
-  const once: Once = { ...repeatable, digest }
+  const idempotency: IdempotentRequest = { ...repeatable, digest }
   // It will not run later than that, and an answer that comes later may be that of another run:
   // of a request with the same key and operation, made when this one's first was forgotten.
-  const timeoutMs = Math.min(request.timeoutMs, ONCE_LIFE_MS)
+  const timeoutMs = Math.min(request.timeoutMs, IDEMPOTENT_REQUEST_TTL_MS)
   const began = clock.monotonic()
   let changing: Cancel | undefined
   const change = (): void => {
     const leftMs = Math.max(1, timeoutMs - Math.floor(clock.monotonic() - began))
-    const asked = { kind: 'mutate', operation: { type: 'once', once, operation } } as const
+    const asked = { kind: 'mutate', operation: { type: 'once', idempotency, operation } } as const
     changing = calls.call(asked, { timeoutMs: leftMs, trace }, (outcome) => done(ofChange(outcome)))
   }
-  const claim = { kind: 'mutate', operation: { type: 'claim', once } } as const
+  const claim = { kind: 'mutate', operation: { type: 'claim', idempotency } } as const
   const claiming = calls.call(claim, { timeoutMs, trace }, (outcome) => {
     if (isClaimed(outcome)) change()
     else done(ofClaim(outcome))
@@ -82,8 +82,8 @@ export function transactOnce(
   call: TransactionCall,
   done: (outcome: TransactionOutcome) => void
 ): Cancel {
-  const request = { ...transaction, once: { ...repeatable, digest } }
-  const timeoutMs = Math.min(call.timeoutMs, ONCE_LIFE_MS)
+  const request = { ...transaction, idempotency: { ...repeatable, digest } }
+  const timeoutMs = Math.min(call.timeoutMs, IDEMPOTENT_REQUEST_TTL_MS)
   return calls.transact(request, { ...call, timeoutMs }, (outcome) => {
     done(outcome.ok ? outcome : { ...outcome, failure: askable(outcome.failure) })
   })
@@ -127,7 +127,7 @@ const GET = 0
 
 /** `text` as Node.js gives it: a character for each byte. `time` of the cluster, ms since 1970. */
 export function repeatableOf(text: string, time: number): Repeatable {
-  return { key: Buffer.from(text, 'latin1'), notAfter: time + ONCE_LIFE_MS }
+  return { key: Buffer.from(text, 'latin1'), notAfter: time + IDEMPOTENT_REQUEST_TTL_MS }
 }
 
 /** By the header of `request`, if it has one, which came at `time`. Throws BadRequest. */
@@ -163,7 +163,7 @@ export function onceOf(
   key: Uint8Array,
   /** What is asked for, beside the key. */
   said: object
-): Once | undefined {
+): IdempotentRequest | undefined {
   if (repeatable === undefined) return undefined
   const head = new ByteWriter(64)
     .u8(CALL)
@@ -190,7 +190,7 @@ function headOf(checks: readonly Check[]): Uint8Array {
 }
 
 /** With its length: where one ends the next begins. */
-function encodedStep(step: Step): Uint8Array {
+function encodedStep(step: TransactionStep): Uint8Array {
   const encoded =
     step.type === 'get'
       ? new ByteWriter(step.key.length + 1).u8(GET).raw(step.key).finish()

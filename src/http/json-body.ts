@@ -1,6 +1,6 @@
 import { Compile, type XStatic } from 'typebox/schema'
 import { utf8Text } from '../protocol/bytes.ts'
-import { encodingFault, jsonFault, withoutMark } from '../protocol/json-syntax.ts'
+import { findEncodingError, findJsonError, stripByteOrderMark } from '../protocol/json-syntax.ts'
 import { BadRequest, quote } from './url-keys.ts'
 
 /** Over twice what the largest transaction has. Each takes memory that its bytes do not show. */
@@ -35,16 +35,16 @@ function parsed(body: Uint8Array): unknown {
     throw new BadRequest('the body has more fields and items than any call takes', 'too_large')
   }
   const text = utf8Text(body)
-  if (text === undefined) throw faulty(encodingFault(body))
-  const json = withoutMark(text)
+  if (text === undefined) throw faulty(findEncodingError(body))
+  const json = stripByteOrderMark(text)
   let value: unknown
   try {
     value = JSON.parse(json)
   } catch {
-    throw faulty(encodingFault(body) ?? jsonFault(json))
+    throw faulty(findEncodingError(body) ?? findJsonError(json))
   }
   // The other one would be passed over, and might have been a condition.
-  if (fieldsIn(value) !== fields) throw faulty(jsonFault(json))
+  if (fieldsIn(value) !== fields) throw faulty(findJsonError(json))
   return value
 }
 

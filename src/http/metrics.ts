@@ -3,7 +3,13 @@ import { type IntervalHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
 import type { FastifyInstance, FastifyReply } from 'fastify'
 import { collectDefaultMetrics, Registry } from 'prom-client'
 import type { Logger } from '../platform/logger.ts'
-import { gauge, type Histogram, labelled, type Metric, Tally } from '../platform/metrics.ts'
+import {
+  gauge,
+  type Histogram,
+  labelled,
+  type Metric,
+  OperationMetrics
+} from '../platform/metrics.ts'
 import { realClock } from '../platform/system.ts'
 import { CODES, type Code } from '../protocol/errors.ts'
 import { problemsOf } from './api/openapi.ts'
@@ -27,7 +33,7 @@ export function noteFailure(response: ServerResponse, code: string): void {
 /** Counts what callers of one HTTP API ask for, and how it ends. */
 export class HttpWatch {
   /** Kinds are paths as Fastify knows them, ends the status and maybe a code behind it. */
-  readonly tally = new Tally()
+  readonly tally = new OperationMetrics()
   /** Requests whose answer has not left. */
   inside = 0
   readonly #verbose: boolean
@@ -36,9 +42,9 @@ export class HttpWatch {
     this.#verbose = logger.isEnabled?.('debug') ?? false
     // A rate sees nothing of a series that begins with the event, and so misses the first burst.
     for (const name of Object.keys(API) as CallName[]) {
-      this.tally.expect(internalPath(name), endsOf(API[name]))
+      this.tally.register(internalPath(name), endsOf(API[name]))
     }
-    this.tally.expect('/', [endWith('unknown_route')])
+    this.tally.register('/', [endWith('unknown_route')])
   }
 
   /** Call it before any other hook is added: what waits there counts, too. */
@@ -83,8 +89,8 @@ export const HTTP_METRICS: readonly Metric<HttpWatch>[] = [
       labels: ['call', 'status', 'code']
     },
     ({ tally }) =>
-      [...tally.kinds].flatMap(([path, { ends }]) =>
-        [...ends].map(([end, value]) => {
+      [...tally.kinds].flatMap(([path, { outcomes }]) =>
+        [...outcomes].map(([end, value]) => {
           const [status = '', code = ''] = end.split(' ')
           return { labels: [callIn(path), status, code], value }
         })
@@ -126,14 +132,14 @@ export const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 export function metricsText<S>(metrics: readonly Metric<S>[], source: S): string {
   let text = ''
   for (const metric of metrics) {
-    const { name, help, type, labels, per } = metric
+    const { name, help, type, labels, divisor } = metric
     text += `# HELP ${name} ${escapedHelp(help)}\n# TYPE ${name} ${type}\n`
     for (const sample of metric.read(source)) {
       const pairs = labels.map((label, i) => `${label}="${escaped(sample.labels[i] ?? '')}"`)
       text +=
         typeof sample.value === 'number'
           ? line(name, pairs, sample.value)
-          : histogramLines(name, pairs, sample.value, per)
+          : histogramLines(name, pairs, sample.value, divisor)
     }
   }
   return text

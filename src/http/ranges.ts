@@ -1,4 +1,4 @@
-import { type Spanned, spanOf } from '../client/arguments.ts'
+import { type KeyRange, resolveRange } from '../client/arguments.ts'
 import { compareBytes, concatBytes, utf8 } from '../protocol/bytes.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import type { KeySpan } from '../protocol/scan.ts'
@@ -12,9 +12,9 @@ const NO_PREFIX = new Uint8Array(0)
 export function rangeOf(
   query: { readonly prefix?: string; readonly start?: string; readonly end?: string },
   encoding: Encoding
-): Spanned {
+): KeyRange {
   const { prefix, start, end } = query
-  return spanOf(NO_PREFIX, {
+  return resolveRange(NO_PREFIX, {
     ...(prefix === undefined ? {} : { prefix: partOf(prefix, 'prefix', encoding) }),
     ...(start === undefined ? {} : { start: partOf(start, 'start', encoding) }),
     // Whoever fills in a form leaves it empty for no end.

@@ -2,7 +2,7 @@ import type { FastifyReply } from 'fastify'
 import type { Cancel } from '../platform/clock.ts'
 import type { ClusterMap } from '../protocol/cluster-map.ts'
 import { CODES, type Failure, failure, isRetryable } from '../protocol/errors.ts'
-import { type TransactionRef, transactionText } from '../protocol/transaction.ts'
+import { formatTransactionId, type TransactionRef } from '../protocol/transaction.ts'
 import type { Calls } from './backend.ts'
 import { noteFailure } from './metrics.ts'
 import {
@@ -124,7 +124,7 @@ export function problemOf(failed: Failure, about?: TransactionRef): Problem {
   }
   if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
   if (revision !== undefined && revision > 0) Object.assign(headers, revisionHeaders(revision))
-  const id = about === undefined ? {} : { id: transactionText(about) }
+  const id = about === undefined ? {} : { id: formatTransactionId(about) }
   const error = { code, message, outcome, retryable: isRetryable(failed), ...failed.holder, ...id }
   return { status: CODES[code].status, headers, body: { error } }
 }

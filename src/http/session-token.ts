@@ -2,8 +2,8 @@ import type { ScanQuery } from '../operations/scan.ts'
 import { PARTIAL_SESSION_SINCE } from '../protocol/formats.ts'
 import { type ClusterId, type GroupId, groupOfPartition } from '../protocol/ids.ts'
 import { partitionOf } from '../protocol/partitioning.ts'
-import { bothLapses, isPast, type Lapse } from '../protocol/read.ts'
-import type { CallOperation, CallOutcome, Floor } from '../routing/types.ts'
+import { isKnownExpired, mergeExpiries, type ObservedExpiry } from '../protocol/read.ts'
+import type { CallOperation, CallOutcome, MinApplied } from '../routing/types.ts'
 import { BadRequest } from './url-keys.ts'
 
 // A session over HTTP is what its caller has seen: of each group the highest applied index that an
@@ -42,12 +42,12 @@ const BASE = 36
 const GROUP_MAX = 0xffff_ffff
 
 /** What a caller has seen, by group. */
-export type Floors = ReadonlyMap<GroupId, Floor>
+export type Floors = ReadonlyMap<GroupId, MinApplied>
 
 export interface SessionState {
-  readonly floors: Floors
+  readonly minApplied: Floors
   /** Set: the caller has used other groups, too, and this is what it saw end there. */
-  readonly others?: { readonly lapse: Lapse | undefined } | undefined
+  readonly others?: { readonly observedExpiry: ObservedExpiry | undefined } | undefined
 }
 
 /** The cluster as far as tokens depend on it. */
@@ -62,7 +62,7 @@ interface MapFacts {
   readonly settings: { readonly partitions: number }
 }
 
-const NOTHING_SEEN: SessionState = { floors: new Map() }
+const NOTHING_SEEN: SessionState = { minApplied: new Map() }
 
 /** Whether it has the form of one; it may be of another cluster. */
 export function isToken(text: string): boolean {
@@ -81,34 +81,35 @@ export function sessionOf(token: string | undefined, cluster: ClusterId): Sessio
     throw badToken('keymesh-session is of another cluster: begin without it')
   }
   const floors = floorsOf(rest.at(-1) ?? '')
-  if (version === '2') return { floors, others: { lapse: lapseOf(rest[0]?.split('-') ?? []) } }
+  if (version === '2')
+    return { minApplied: floors, others: { observedExpiry: lapseOf(rest[0]?.split('-') ?? []) } }
   let last = -1
   for (const group of floors.keys()) {
     if (group <= last) throw malformed()
     last = group
   }
-  return { floors }
+  return { minApplied: floors }
 }
 
 function floorsOf(parts: string): Floors {
-  const floors = new Map<GroupId, Floor>()
+  const floors = new Map<GroupId, MinApplied>()
   for (const part of parts.split('_')) {
     const [of = '', index = '', ...tail] = part.split('-')
     const group = number(of, GROUP_MAX)
     if (floors.has(group)) throw malformed()
     const applied = number(index)
-    const lapse = lapseOf(tail)
-    floors.set(group, lapse === undefined ? { applied } : { applied, lapse })
+    const observedExpiry = lapseOf(tail)
+    floors.set(group, observedExpiry === undefined ? { applied } : { applied, observedExpiry })
   }
   return floors
 }
 
-function lapseOf([revision, time]: readonly string[]): Lapse | undefined {
+function lapseOf([revision, time]: readonly string[]): ObservedExpiry | undefined {
   if (revision === undefined || time === undefined) return undefined
   return { revision: number(revision), expiresAt: number(time) }
 }
 
-interface Told extends Floor {
+interface Told extends MinApplied {
   readonly group: GroupId
 }
 
@@ -117,47 +118,49 @@ interface Told extends Floor {
  * that may be older than what it had seen.
  */
 export function stateAfter(
-  { floors, others }: SessionState,
+  { minApplied, others }: SessionState,
   groups: readonly Told[],
   isEventual = false
 ): SessionState {
-  const latest = new Map<GroupId, Floor>()
-  let dropped = others?.lapse
-  for (const { group, applied, lapse } of groups) {
-    const floor = latest.get(group) ?? floors.get(group)
-    const both = bothLapses(floor?.lapse, lapse)
+  const latest = new Map<GroupId, MinApplied>()
+  let dropped = others?.observedExpiry
+  for (const { group, applied, observedExpiry } of groups) {
+    const floor = latest.get(group) ?? minApplied.get(group)
+    const both = mergeExpiries(floor?.observedExpiry, observedExpiry)
     // It is not known how far the caller had seen this group: its next session read stays strong.
     if (floor === undefined && others !== undefined && isEventual)
-      dropped = bothLapses(dropped, both)
-    else latest.set(group, { applied: Math.max(applied, floor?.applied ?? 0), lapse: both })
+      dropped = mergeExpiries(dropped, both)
+    else
+      latest.set(group, { applied: Math.max(applied, floor?.applied ?? 0), observedExpiry: both })
   }
-  for (const [group, floor] of floors) if (!latest.has(group)) latest.set(group, floor)
-  return { floors: latest, others: others && { lapse: dropped } }
+  for (const [group, floor] of minApplied) if (!latest.has(group)) latest.set(group, floor)
+  return { minApplied: latest, others: others && { observedExpiry: dropped } }
 }
 
 /** Undefined: the caller has seen nothing. */
 export function tokenOf(
-  { floors, others }: SessionState,
+  { minApplied, others }: SessionState,
   cluster: TokenCluster
 ): string | undefined {
-  if (floors.size === 0) return undefined
+  if (minApplied.size === 0) return undefined
   const of = cluster.id.slice(0, CLUSTER_DIGITS)
   if (others === undefined) {
-    const ascending = floors.size === 1 ? [...floors] : [...floors].sort(([a], [b]) => a - b)
+    const ascending =
+      minApplied.size === 1 ? [...minApplied] : [...minApplied].sort(([a], [b]) => a - b)
     const token = `1.${of}.${ascending.map(partOf).join('_')}`
     if (token.length <= TOKEN_LENGTH_MAX) return token
     if ((cluster.map()?.clusterVersion ?? 1) < PARTIAL_SESSION_SINCE) return token
   }
   const parts: string[] = []
   let left = TOKEN_LENGTH_MAX - HEAD_LENGTH_MAX
-  let lapse = others?.lapse
-  for (const entry of floors) {
+  let observedExpiry = others?.observedExpiry
+  for (const entry of minApplied) {
     const part = partOf(entry)
     left -= part.length + 1
     if (left >= 0) parts.push(part)
-    else lapse = bothLapses(lapse, entry[1].lapse)
+    else observedExpiry = mergeExpiries(observedExpiry, entry[1].observedExpiry)
   }
-  return `2.${of}.${lapse === undefined ? '' : textOf(lapse)}.${parts.join('_')}`
+  return `2.${of}.${observedExpiry === undefined ? '' : textOf(observedExpiry)}.${parts.join('_')}`
 }
 
 /** A token that is too long for an answer, as nodes gave them before, with what fits of it. */
@@ -172,22 +175,25 @@ type Read = Extract<CallOperation, { readonly kind: 'get' }>
 export interface InSession {
   readonly operation: CallOperation
   /** Records that the caller has seen the end of, though the answer may still have them. */
-  readonly lapse: Lapse | undefined
+  readonly observedExpiry: ObservedExpiry | undefined
 }
 
 /** A `session` read is bound by what its caller has seen, not by what others asked this node. */
 export function inSession(
   operation: CallOperation,
-  { floors, others }: SessionState,
+  { minApplied, others }: SessionState,
   cluster: TokenCluster
 ): InSession {
   if (operation.kind !== 'get' || operation.consistency !== 'session') {
-    return { operation, lapse: undefined }
+    return { operation, observedExpiry: undefined }
   }
-  if (others === undefined || floors.has(groupOf(operation, cluster))) {
-    return { operation: { ...operation, floors }, lapse: undefined }
+  if (others === undefined || minApplied.has(groupOf(operation, cluster))) {
+    return { operation: { ...operation, minApplied }, observedExpiry: undefined }
   }
-  return { operation: { ...operation, consistency: 'strong' }, lapse: others.lapse }
+  return {
+    operation: { ...operation, consistency: 'strong' },
+    observedExpiry: others.observedExpiry
+  }
 }
 
 /** 0, which is no partition: nobody knows yet. */
@@ -196,23 +202,32 @@ function groupOf({ key }: Read, { map }: TokenCluster): GroupId {
   return partitions === undefined ? 0 : groupOfPartition(partitionOf(key, partitions))
 }
 
-export function withoutPast(outcome: CallOutcome, lapse: Lapse | undefined): CallOutcome {
-  if (lapse === undefined || !outcome.ok || outcome.kind !== 'get') return outcome
+export function withoutPast(
+  outcome: CallOutcome,
+  observedExpiry: ObservedExpiry | undefined
+): CallOutcome {
+  if (observedExpiry === undefined || !outcome.ok || outcome.kind !== 'get') return outcome
   const { record } = outcome
-  return record !== undefined && isPast(record, lapse) ? { ...outcome, record: undefined } : outcome
+  return record !== undefined && isKnownExpired(record, observedExpiry)
+    ? { ...outcome, record: undefined }
+    : outcome
 }
 
 /** The same for a scan of `groups`, which is of one consistency. */
 export function scanInSession(
-  { floors, others }: SessionState,
+  { minApplied, others }: SessionState,
   groups: readonly GroupId[]
-): { readonly how: Pick<ScanQuery, 'consistency' | 'floors'>; readonly lapse: Lapse | undefined } {
-  if (others === undefined || groups.every((group) => floors.has(group))) {
-    return { how: { consistency: 'session', floors }, lapse: undefined }
+): {
+  readonly how: Pick<ScanQuery, 'consistency' | 'minApplied'>
+  readonly observedExpiry: ObservedExpiry | undefined
+} {
+  if (others === undefined || groups.every((group) => minApplied.has(group))) {
+    return { how: { consistency: 'session', minApplied }, observedExpiry: undefined }
   }
-  let { lapse } = others
-  for (const floor of floors.values()) lapse = bothLapses(lapse, floor.lapse)
-  return { how: { consistency: 'strong' }, lapse }
+  let { observedExpiry } = others
+  for (const floor of minApplied.values())
+    observedExpiry = mergeExpiries(observedExpiry, floor.observedExpiry)
+  return { how: { consistency: 'strong' }, observedExpiry }
 }
 
 /** What an answer says of the moment it shows; a call that failed shows none. */
@@ -229,12 +244,12 @@ export function momentHeaders(
   return { ...session, 'keymesh-staleness-ms': String(outcome.stalenessMs) }
 }
 
-function partOf([group, { applied, lapse }]: readonly [GroupId, Floor]): string {
+function partOf([group, { applied, observedExpiry }]: readonly [GroupId, MinApplied]): string {
   const pair = `${group.toString(BASE)}-${applied.toString(BASE)}`
-  return lapse === undefined ? pair : `${pair}-${textOf(lapse)}`
+  return observedExpiry === undefined ? pair : `${pair}-${textOf(observedExpiry)}`
 }
 
-const textOf = ({ revision, expiresAt }: Lapse): string =>
+const textOf = ({ revision, expiresAt }: ObservedExpiry): string =>
   `${revision.toString(BASE)}-${expiresAt.toString(BASE)}`
 
 /** Throws BadRequest unless `text` is a number as `partOf` writes it. */

@@ -1,14 +1,14 @@
 import type { FastifyReply } from 'fastify'
-import { giveBack } from '../operations/lock-acquire.ts'
-import type { Grant, WantedLock } from '../operations/lock-renewal.ts'
-import { notRun } from '../operations/transaction.ts'
+import { releaseGrant } from '../operations/lock-acquire.ts'
+import type { Grant, LockSpec } from '../operations/lock-renewal.ts'
+import { notRunFailure } from '../operations/transaction.ts'
 import type { Cancel, Clock } from '../platform/clock.ts'
 import { realClock } from '../platform/system.ts'
 import { ByteReader, ByteWriter, concatBytes, utf8, utf8Text } from '../protocol/bytes.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
-import type { Once } from '../protocol/idempotency.ts'
-import { ONCE_LIFE_MS } from '../protocol/limits.ts'
-import type { CallOutcome, DriverCall, SeenGroup } from '../routing/types.ts'
+import type { IdempotentRequest } from '../protocol/idempotency.ts'
+import { IDEMPOTENT_REQUEST_TTL_MS } from '../protocol/limits.ts'
+import type { CallOutcome, ObservedGroup, RequestOptions } from '../routing/types.ts'
 import type { Calls } from './backend.ts'
 import { askable, unclaimed } from './idempotency.ts'
 import { beginSession, fail, raiseSession, runFor } from './response.ts'
@@ -19,12 +19,12 @@ export interface Answer {
   /** As JSON. */
   readonly body: object
   /** Whose word that is. */
-  readonly groups: readonly SeenGroup[]
+  readonly groups: readonly ObservedGroup[]
 }
 
 export type AnswerOutcome =
   | Answer
-  | { readonly ok: false; readonly failure: Failure; readonly groups?: readonly SeenGroup[] }
+  | { readonly ok: false; readonly failure: Failure; readonly groups?: readonly ObservedGroup[] }
 
 export interface ChangeShell {
   readonly calls: Pick<Calls, 'call' | 'lock' | 'time'>
@@ -33,7 +33,7 @@ export interface ChangeShell {
 
 export interface Change {
   /** Of its idempotency key, if it has one. */
-  readonly once: Once | undefined
+  readonly idempotency: IdempotentRequest | undefined
   /** The result gives it up. */
   readonly make: (end: (outcome: AnswerOutcome) => void) => Cancel
 }
@@ -51,12 +51,12 @@ const [BEFORE, BEHIND] = [utf8('idempotency key {'), utf8('}')]
  */
 export function makeChange(
   shell: ChangeShell,
-  { once, make }: Change,
-  { timeoutMs, trace = '' }: DriverCall,
+  { idempotency, make }: Change,
+  { timeoutMs, trace = '' }: RequestOptions,
   done: (outcome: AnswerOutcome) => void
 ): Cancel {
-  if (once === undefined) return make(done)
-  const change = new KeptChange(shell, { once, make }, { timeoutMs, trace }, done)
+  if (idempotency === undefined) return make(done)
+  const change = new KeptChange(shell, { idempotency, make }, { timeoutMs, trace }, done)
   change.start()
   return () => change.cancel()
 }
@@ -67,8 +67,8 @@ export function makeChange(
  */
 class KeptChange {
   readonly #shell: ChangeShell
-  readonly #change: Change & { readonly once: Once }
-  readonly #call: DriverCall
+  readonly #change: Change & { readonly idempotency: IdempotentRequest }
+  readonly #call: RequestOptions
   readonly #done: (outcome: AnswerOutcome) => void
   readonly #began: number
   #turn: Grant | undefined
@@ -77,8 +77,8 @@ class KeptChange {
 
   constructor(
     shell: ChangeShell,
-    change: Change & { readonly once: Once },
-    call: DriverCall,
+    change: Change & { readonly idempotency: IdempotentRequest },
+    call: RequestOptions,
     done: (outcome: AnswerOutcome) => void
   ) {
     this.#shell = shell
@@ -90,7 +90,7 @@ class KeptChange {
 
   start(): void {
     const { calls } = this.#shell
-    const turn = turnOf(this.#change.once, this.#call.timeoutMs)
+    const turn = turnOf(this.#change.idempotency, this.#call.timeoutMs)
     this.#step(() =>
       calls.lock(turn, this.#call, (outcome) => {
         if (outcome.ok) {
@@ -108,7 +108,7 @@ class KeptChange {
   }
 
   #claim(): void {
-    const claim = { type: 'claim', once: this.#change.once } as const
+    const claim = { type: 'claim', idempotency: this.#change.idempotency } as const
     this.#step(() =>
       this.#shell.calls.call({ kind: 'mutate', operation: claim }, this.#call, (outcome) => {
         const told = toldBy(outcome)
@@ -134,9 +134,18 @@ class KeptChange {
     const { timeoutMs, trace = '' } = this.#call
     const leftMs = Math.floor(timeoutMs - (clock.monotonic() - this.#began))
     // One who waited in line may be past the time in which others have to run.
-    const once = { ...this.#change.once, notAfter: calls.time() + ONCE_LIFE_MS }
-    const keyed = { once, shown: encodeAnswer(answer) }
-    const nothing = { kind: 'transact', checks: [], writes: [], inOrder: false, keyed } as const
+    const idempotency = {
+      ...this.#change.idempotency,
+      notAfter: calls.time() + IDEMPOTENT_REQUEST_TTL_MS
+    }
+    const idempotent = { idempotency, responseData: encodeAnswer(answer) }
+    const nothing = {
+      kind: 'transact',
+      checks: [],
+      writes: [],
+      inOrder: false,
+      idempotent
+    } as const
     this.#step(() => () => {})
     calls.call(nothing, { timeoutMs: Math.max(KEEP_MS_MIN, leftMs), trace }, (outcome) => {
       const isDone = outcome.ok && outcome.kind === 'transact'
@@ -157,7 +166,7 @@ class KeptChange {
   }
 
   #end(outcome: AnswerOutcome): void {
-    if (this.#turn !== undefined) giveBack(this.#shell.calls, this.#turn, this.#call)
+    if (this.#turn !== undefined) releaseGrant(this.#shell.calls, this.#turn, this.#call)
     this.#done(outcome)
   }
 }
@@ -166,7 +175,7 @@ class KeptChange {
  * Repeats that come while the first is under way wait for its answer. It is a guard, as those of
  * transactions, that nobody sees among the locks, in the partition of the idempotency key.
  */
-function turnOf({ key }: Once, waitMs: number): WantedLock {
+function turnOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
   const name = concatBytes([BEFORE, key, BEHIND])
   return { key: name, guard: true, shared: false, ttlMs: TURN_MS, waitMs, owner: '' }
 }
@@ -185,8 +194,8 @@ const NOT_KEPT: AnswerOutcome = {
 function toldBy(outcome: CallOutcome): AnswerOutcome | undefined {
   if (!outcome.ok || (outcome.kind !== 'mutate' && outcome.kind !== 'told')) return undefined
   const { result } = outcome
-  if (result.type === 'not-run') return { ok: false, failure: notRun(result.why) }
-  return result.type === 'known' ? decodeAnswer(result.shown) : undefined
+  if (result.type === 'not-run') return { ok: false, failure: notRunFailure(result.why) }
+  return result.type === 'known' ? decodeAnswer(result.responseData) : undefined
 }
 
 /** Layout: count, then group and index of each, varints · JSON to the end. */
@@ -211,7 +220,7 @@ export function answerChange(
   reply: FastifyReply,
   calls: Calls,
   change: Change,
-  call: DriverCall
+  call: RequestOptions
 ): void {
   const seen = beginSession(reply, calls)
   runFor<AnswerOutcome>(

@@ -1,13 +1,13 @@
 import type {
-  Got,
-  Step,
+  GetResult,
   StepResult,
   TransactionOutcome,
-  TransactionRequest
+  TransactionRequest,
+  TransactionStep
 } from '../operations/transaction-steps.ts'
 import { utf8 } from '../protocol/bytes.ts'
 import type { Result } from '../protocol/result.ts'
-import { type Check, transactionText } from '../protocol/transaction.ts'
+import { type Check, formatTransactionId } from '../protocol/transaction.ts'
 import { TRANSACTION_BODY } from './api/transactions.ts'
 import { jsonReader } from './json-body.ts'
 import { bytesOf, type JsonBytes, jsonBytes, sized } from './json-bytes.ts'
@@ -37,7 +37,7 @@ const readJson = jsonReader(TRANSACTION_BODY.schema)
  */
 export function readTransaction(body: Uint8Array, encoding: Encoding): TransactionRequest {
   const json = readJson(body)
-  const stepsOf = (list: 'ops' | 'else'): Step[] =>
+  const stepsOf = (list: 'ops' | 'else'): TransactionStep[] =>
     (json[list] ?? []).map((step, i) => stepOf(step, `${list}.${i}`, encoding))
   const request = {
     if: (json.if ?? []).map((condition, i) => checkOf(condition, `if.${i}`, encoding)),
@@ -65,7 +65,7 @@ function checkOf(json: JsonCondition, where: string, encoding: Encoding): Check 
   return { type: 'value', key, value: asValue(json.value, `${where}.value`) }
 }
 
-function stepOf(json: JsonStep, where: string, encoding: Encoding): Step {
+function stepOf(json: JsonStep, where: string, encoding: Encoding): TransactionStep {
   const { put, delete: gone, get, increment, ttl, by = 1 } = json
   if (put !== undefined) {
     const key = asKey(put, `${where}.put`, encoding)
@@ -102,7 +102,7 @@ export function jsonOutcome(outcome: TransactionOutcome & { ok: true }): object 
   const { id, committed, failed } = outcome
   const results = outcome.results.map(jsonResult)
   if (results.includes(undefined)) return undefined
-  const told = id === undefined ? null : transactionText(id)
+  const told = id === undefined ? null : formatTransactionId(id)
   return { id: told, committed, ...(committed ? {} : { failed }), results }
 }
 
@@ -137,7 +137,7 @@ function jsonResult(result: StepResult): object | null | undefined {
   }
 }
 
-function jsonRecord({ record }: Got): object | null {
+function jsonRecord({ record }: GetResult): object | null {
   if (record === undefined) return null
   const { value, revision, expiresInMs } = record
   return { value: jsonBytes(value), revision, ...expiry(expiresInMs) }

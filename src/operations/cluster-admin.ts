@@ -1,17 +1,17 @@
 import type { Cancel, Clock } from '../platform/clock.ts'
-import type { OperatorChange, Prospect } from '../protocol/cluster-operation.ts'
+import type { OperatorChange, PlacementStatus } from '../protocol/cluster-operation.ts'
 import { type Code, type Failure, failure } from '../protocol/errors.ts'
 import { SYSTEM_GROUP } from '../protocol/ids.ts'
-import type { ClientDriver } from '../routing/driver.ts'
-import type { DriverCall } from '../routing/types.ts'
+import type { RequestRouter } from '../routing/driver.ts'
+import type { RequestOptions } from '../routing/types.ts'
 
-export type ProspectOutcome =
-  | { readonly ok: true; readonly prospect: Prospect }
+export type PlacementStatusOutcome =
+  | { readonly ok: true; readonly placement: PlacementStatus }
   | { readonly ok: false; readonly failure: Failure }
 
 /** What of a driver it takes. */
-export interface SteeringShell {
-  readonly call: ClientDriver['call']
+export interface AdminContext {
+  readonly call: RequestRouter['call']
   readonly clock: Clock
 }
 
@@ -22,64 +22,69 @@ export interface SteeringShell {
  * An `upgrade` begins with a request that every version knows: its answer shows who leads, and so
  * who is to be named if that node is too old for the change.
  */
-export function steer(
-  shell: SteeringShell,
+export function changeCluster(
+  context: AdminContext,
   change: OperatorChange,
-  options: DriverCall,
-  done: (outcome: ProspectOutcome) => void
+  options: RequestOptions,
+  done: (outcome: PlacementStatusOutcome) => void
 ): Cancel {
   const operation = { type: 'change-cluster', change } as const
-  const asked = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
-  const until = shell.clock.monotonic() + options.timeoutMs
-  const left = (): DriverCall => {
-    return { ...options, timeoutMs: Math.max(1, until - shell.clock.monotonic()) }
+  const mutation = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
+  const deadline = context.clock.monotonic() + options.timeoutMs
+  const remainingOptions = (): RequestOptions => {
+    return { ...options, timeoutMs: Math.max(1, deadline - context.clock.monotonic()) }
   }
   let cancel: Cancel = () => {}
-  const look = (): void => {
-    cancel = askProspect(shell, left(), (outcome) => {
-      done(outcome.ok ? outcome : { ok: false, failure: UNSEEN })
+  const fetchStatus = (): void => {
+    cancel = fetchPlacementStatus(context, remainingOptions(), (outcome) => {
+      done(outcome.ok ? outcome : { ok: false, failure: STATUS_UNKNOWN })
     })
   }
-  const make = (): void => {
-    cancel = shell.call(asked, left(), (outcome) => {
-      if (!outcome.ok) done({ ok: false, failure: harmless(outcome.failure) })
+  const sendChange = (): void => {
+    cancel = context.call(mutation, remainingOptions(), (outcome) => {
+      if (!outcome.ok) done({ ok: false, failure: markRepeatable(outcome.failure) })
       else if (outcome.kind === 'mutate' && outcome.result.type === 'refused') {
-        done({ ok: false, failure: refusalOf(outcome.result.reason) })
-      } else look()
+        done({ ok: false, failure: parseRejection(outcome.result.reason) })
+      } else fetchStatus()
     })
   }
   if (change.type === 'upgrade') {
-    cancel = askProspect(shell, options, (outcome) => (outcome.ok ? make() : done(outcome)))
-  } else make()
+    cancel = fetchPlacementStatus(context, options, (outcome) =>
+      outcome.ok ? sendChange() : done(outcome)
+    )
+  } else sendChange()
   return () => cancel()
 }
 
 /** How the cluster is now, by the leader of its system group. */
-export function askProspect(
-  shell: Pick<SteeringShell, 'call'>,
-  options: DriverCall,
-  done: (outcome: ProspectOutcome) => void
+export function fetchPlacementStatus(
+  context: Pick<AdminContext, 'call'>,
+  options: RequestOptions,
+  done: (outcome: PlacementStatusOutcome) => void
 ): Cancel {
-  return shell.call({ kind: 'prospect' }, options, (outcome) => {
+  return context.call({ kind: 'prospect' }, options, (outcome) => {
     if (!outcome.ok) done(outcome)
     else if (outcome.kind === 'prospect') done(outcome)
   })
 }
 
-const UNSEEN = harmless(
+const STATUS_UNKNOWN = markRepeatable(
   failure('unknown_outcome', 'it was changed, but no answer came to how the cluster is', 'unknown')
 )
 
 /** Whoever does not know what became of it may ask again. */
-function harmless(failed: Failure): Failure {
+function markRepeatable(failed: Failure): Failure {
   return failed.outcome === 'unknown' ? { ...failed, repeatable: true } : failed
 }
 
 /** Refusals that users know by the same code. */
-const KNOWN: readonly Code[] = ['unknown_node', 'too_few_nodes']
+const PUBLIC_CODES: readonly Code[] = ['unknown_node', 'too_few_nodes']
 
 /** What a refusal of the system group means to users: it begins with a code of its own. */
-export function refusalOf(reason: string): Failure {
+export function parseRejection(reason: string): Failure {
   const [name = '', ...sentence] = reason.split(': ')
-  return failure(KNOWN.find((code) => code === name) ?? 'invalid_argument', sentence.join(': '))
+  return failure(
+    PUBLIC_CODES.find((code) => code === name) ?? 'invalid_argument',
+    sentence.join(': ')
+  )
 }

@@ -2,177 +2,178 @@ import type { Cancel } from '../platform/clock.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { KeySpan } from '../protocol/scan.ts'
-import type { CallOutcome, SeenGroup } from '../routing/types.ts'
-import { type ScanBatch, type ScanShell, ScanStream, type StreamOptions } from './scan.ts'
+import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
+import { type ScanBatch, type ScanContext, ScanStream, type StreamOptions } from './scan.ts'
 
 /** `deleted`: for sure; with a failure there may be more. */
-export type AllDeleted = {
+export type DeleteRangeOutcome = {
   readonly deleted: number
   /** Who shows this to a session sees that they are gone. */
-  readonly groups: readonly SeenGroup[]
+  readonly groups: readonly ObservedGroup[]
 } & ({ readonly ok: true } | { readonly ok: false; readonly failure: Failure })
 
 /** Deletes without an answer. */
-const DELETES_AT_ONCE_MAX = 64
+const DELETES_IN_FLIGHT_MAX = 64
 /** An overloaded node is asked again after this, if it does not say when. */
-const REST_MS = 100
+const OVERLOADED_RETRY_MS = 100
 
 /**
  * Deletes every key of a span that is there from its call to its end, one by one, whatever is
  * written meanwhile. `timeoutMs` is for all of it. `done` is called once; the result gives it up.
  */
-export function deleteAll(
-  shell: ScanShell,
+export function deleteRange(
+  context: ScanContext,
   { groups, span }: { readonly groups: readonly GroupId[]; readonly span: KeySpan },
   options: StreamOptions,
-  done: (outcome: AllDeleted) => void
+  done: (outcome: DeleteRangeOutcome) => void
 ): Cancel {
-  const deadline = shell.clock.monotonic() + options.timeoutMs
+  const deadline = context.clock.monotonic() + options.timeoutMs
   const order = { reverse: false, keysOnly: true, limit: undefined } as const
   const query = { groups, span, ...order, consistency: 'strong' } as const
-  const deletion = new Deletion(shell, { ...options, deadline }, done)
-  deletion.run(new ScanStream(shell, query, { ...options, deadline }))
+  const deletion = new Deletion(context, { ...options, deadline }, done)
+  deletion.run(new ScanStream(context, query, { ...options, deadline }))
   return () => deletion.fail(failure('timeout', 'its caller stopped waiting'))
 }
 
 class Deletion {
-  readonly #shell: ScanShell
+  readonly #context: ScanContext
   readonly #options: StreamOptions & { readonly deadline: number }
-  readonly #done: (outcome: AllDeleted) => void
-  readonly #seen = new Map<GroupId, number>()
-  readonly #open = new Set<Cancel>()
+  readonly #done: (outcome: DeleteRangeOutcome) => void
+  readonly #applied = new Map<GroupId, number>()
+  readonly #cancels = new Set<Cancel>()
   #keys: Uint8Array[] = []
   #stream: ScanStream | undefined
   #inFlight = 0
   #deleted = 0
-  #maybe = false
-  #isReading = false
-  #isRead = false
-  #isOver = false
+  #isInDoubt = false
+  #isScanning = false
+  #isScanDone = false
+  #isDone = false
 
   constructor(
-    shell: ScanShell,
+    context: ScanContext,
     options: StreamOptions & { readonly deadline: number },
-    done: (outcome: AllDeleted) => void
+    done: (outcome: DeleteRangeOutcome) => void
   ) {
-    this.#shell = shell
+    this.#context = context
     this.#options = options
     this.#done = done
   }
 
   run(stream: ScanStream): void {
     this.#stream = stream
-    this.#proceed()
+    this.#advance()
   }
 
   /** What is on its way is given up, and may have happened. */
   fail(failed: Failure): void {
-    if (this.#isOver) return
-    this.#isOver = true
+    if (this.#isDone) return
+    this.#isDone = true
     this.#stream?.stop()
-    for (const cancel of [...this.#open]) cancel()
-    const isSure = this.#deleted === 0 && !this.#maybe && failed.outcome === 'not_applied'
-    this.#end(isSure ? unread(failed) : this.#partly(failed))
+    for (const cancel of [...this.#cancels]) cancel()
+    const isUnchanged = this.#deleted === 0 && !this.#isInDoubt && failed.outcome === 'not_applied'
+    this.#end(isUnchanged ? nothingDeleted(failed) : this.#partialFailure(failed))
   }
 
-  #partly({ message }: Failure): Failure {
-    const what = `${this.#deleted} keys are deleted for sure, others may be or not: ${message}`
-    return failure('unknown_outcome', `${what} ${AGAIN}`, 'unknown')
+  #partialFailure({ message }: Failure): Failure {
+    const progress = `${this.#deleted} keys are deleted for sure, others may be or not: ${message}`
+    return failure('unknown_outcome', `${progress} ${RETRY_ADVICE}`, 'unknown')
   }
 
   #end(failed: Failure | undefined): void {
     // Whoever finds nothing to delete has seen that, too.
-    for (const [group, applied] of this.#stream?.seen ?? []) this.#see(group, applied)
-    const groups = [...this.#seen].map(([group, applied]) => ({ group, applied }))
+    for (const [group, applied] of this.#stream?.observed ?? [])
+      this.#observeApplied(group, applied)
+    const groups = [...this.#applied].map(([group, applied]) => ({ group, applied }))
     const deleted = this.#deleted
     if (failed === undefined) this.#done({ ok: true, deleted, groups })
     else this.#done({ ok: false, failure: failed, deleted, groups })
   }
 
-  #proceed(): void {
-    while (!this.#isOver && this.#inFlight < DELETES_AT_ONCE_MAX && this.#keys.length > 0) {
+  #advance(): void {
+    while (!this.#isDone && this.#inFlight < DELETES_IN_FLIGHT_MAX && this.#keys.length > 0) {
       this.#delete(this.#keys.pop() as Uint8Array)
     }
-    if (this.#isOver || this.#isReading || this.#keys.length > 0) return
-    if (!this.#isRead) this.#readMore()
+    if (this.#isDone || this.#isScanning || this.#keys.length > 0) return
+    if (!this.#isScanDone) this.#readMore()
     else if (this.#inFlight === 0) {
-      this.#isOver = true
+      this.#isDone = true
       this.#end(undefined)
     }
   }
 
   #readMore(): void {
-    this.#isReading = true
+    this.#isScanning = true
     this.#stream?.next((batch: ScanBatch) => {
-      this.#isReading = false
-      if (this.#isOver) return
+      this.#isScanning = false
+      if (this.#isDone) return
       if (!batch.ok) {
         this.fail(batch.failure)
         return
       }
-      this.#isRead = batch.entries.length === 0
+      this.#isScanDone = batch.entries.length === 0
       // The last is taken first.
       this.#keys = batch.entries.map(({ key }) => key.slice()).reverse()
-      this.#proceed()
+      this.#advance()
     })
   }
 
   #delete(key: Uint8Array): void {
-    const timeoutMs = this.#options.deadline - this.#shell.clock.monotonic()
+    const timeoutMs = this.#options.deadline - this.#context.clock.monotonic()
     if (timeoutMs <= 0) {
       this.fail(failure('timeout', 'the time was over.'))
       return
     }
     const mutation = { kind: 'mutate', operation: { type: 'delete', key } } as const
     this.#inFlight++
-    let isAnswered = false
+    let hasCompleted = false
     let cancel: Cancel = () => {}
-    cancel = this.#shell.call(mutation, { ...this.#options, timeoutMs }, (outcome) => {
-      isAnswered = true
+    cancel = this.#context.call(mutation, { ...this.#options, timeoutMs }, (outcome) => {
+      hasCompleted = true
       this.#inFlight--
-      this.#open.delete(cancel)
-      this.#answered(key, outcome)
+      this.#cancels.delete(cancel)
+      this.#onOutcome(key, outcome)
     })
-    if (!isAnswered) this.#open.add(cancel)
+    if (!hasCompleted) this.#cancels.add(cancel)
   }
 
-  #answered(key: Uint8Array, outcome: CallOutcome): void {
+  #onOutcome(key: Uint8Array, outcome: CallOutcome): void {
     if (!outcome.ok) {
-      this.#maybe ||= outcome.failure.outcome === 'unknown'
-      const { retryAfterMs = REST_MS, code } = outcome.failure
-      const isBusy = code === 'overloaded' && !this.#isOver
-      if (isBusy && this.#shell.clock.monotonic() + retryAfterMs < this.#options.deadline) {
-        this.#later(key, retryAfterMs)
+      this.#isInDoubt ||= outcome.failure.outcome === 'unknown'
+      const { retryAfterMs = OVERLOADED_RETRY_MS, code } = outcome.failure
+      const isOverloaded = code === 'overloaded' && !this.#isDone
+      if (isOverloaded && this.#context.clock.monotonic() + retryAfterMs < this.#options.deadline) {
+        this.#retryAfter(key, retryAfterMs)
       } else this.fail(outcome.failure)
       return
     }
     if (outcome.kind === 'mutate') {
       const { group, applied, result } = outcome
-      this.#see(group, applied)
+      this.#observeApplied(group, applied)
       if (result.type === 'deleted') this.#deleted++
     }
-    this.#proceed()
+    this.#advance()
   }
 
-  #see(group: GroupId, applied: number): void {
-    this.#seen.set(group, Math.max(applied, this.#seen.get(group) ?? 0))
+  #observeApplied(group: GroupId, applied: number): void {
+    this.#applied.set(group, Math.max(applied, this.#applied.get(group) ?? 0))
   }
 
-  #later(key: Uint8Array, waitMs: number): void {
+  #retryAfter(key: Uint8Array, waitMs: number): void {
     this.#inFlight++
-    const cancel = this.#shell.timers.after(waitMs, () => {
-      this.#open.delete(cancel)
+    const cancel = this.#context.timers.after(waitMs, () => {
+      this.#cancels.delete(cancel)
       this.#inFlight--
-      if (!this.#isOver) this.#delete(key)
+      if (!this.#isDone) this.#delete(key)
     })
-    this.#open.add(cancel)
+    this.#cancels.add(cancel)
   }
 }
 
-const AGAIN = 'Send it again to delete the rest.'
+const RETRY_ADVICE = 'Send it again to delete the rest.'
 
 /** Of what changed nothing, whichever of its reads failed. */
-function unread(failed: Failure): Failure {
+function nothingDeleted(failed: Failure): Failure {
   if (failed.code !== 'timeout') return failed
   return failure('unavailable', `nothing is deleted: ${failed.message} ${CODES.unavailable.advice}`)
 }

@@ -1,12 +1,12 @@
 import type { Cancel } from '../platform/clock.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { AbortReason, KeyResult } from '../protocol/result.ts'
 import type { Check, LockCheck } from '../protocol/transaction.ts'
-import type { DriverCall, SeenGroup } from '../routing/types.ts'
-import { Course, type Shell } from './retry-loop.ts'
-import { usesOf } from './transaction-steps.ts'
+import type { ObservedGroup, RequestOptions } from '../routing/types.ts'
+import { type CallContext, RetryLoop } from './retry-loop.ts'
+import { keyModesOf } from './transaction-steps.ts'
 
 /** A change of one key that happens only while a lock is held. */
 export interface FencedChange {
@@ -15,15 +15,15 @@ export interface FencedChange {
 }
 
 export type FencedOutcome =
-  | { readonly ok: true; readonly result: KeyResult; readonly groups: readonly SeenGroup[] }
-  | { readonly ok: false; readonly failure: Failure; readonly groups?: readonly SeenGroup[] }
+  | { readonly ok: true; readonly result: KeyResult; readonly groups: readonly ObservedGroup[] }
+  | { readonly ok: false; readonly failure: Failure; readonly groups?: readonly ObservedGroup[] }
 
 export const FENCED = failure('fenced', CODES.fenced.advice)
 
 /** What the key is now, and whose word that is. */
-interface Found {
+interface KeyState {
   readonly revision: number
-  readonly groups: readonly SeenGroup[]
+  readonly groups: readonly ObservedGroup[]
 }
 
 /**
@@ -32,26 +32,26 @@ interface Found {
  * the result gives it up.
  */
 export function writeFenced(
-  shell: Shell,
+  context: CallContext,
   change: FencedChange,
-  options: DriverCall,
+  options: RequestOptions,
   done: (outcome: FencedOutcome) => void
 ): Cancel {
-  const course = new Course(shell, options)
-  new FencedWrite(course, change, (outcome) => {
-    course.end()
+  const loop = new RetryLoop(context, options)
+  new FencedWrite(loop, change, (outcome) => {
+    loop.end()
     done(outcome)
   }).start()
-  return () => course.cancel()
+  return () => loop.cancel()
 }
 
 class FencedWrite {
-  readonly #course: Course
+  readonly #loop: RetryLoop
   readonly #change: FencedChange
   readonly #done: (outcome: FencedOutcome) => void
 
-  constructor(course: Course, change: FencedChange, done: (outcome: FencedOutcome) => void) {
-    this.#course = course
+  constructor(loop: RetryLoop, change: FencedChange, done: (outcome: FencedOutcome) => void) {
+    this.#loop = loop
     this.#change = change
     this.#done = done
   }
@@ -61,106 +61,106 @@ class FencedWrite {
     const { ifRevision, ...write } = operation
     const condition: Check[] =
       ifRevision === undefined ? [] : [{ type: 'revision', key: write.key, revision: ifRevision }]
-    this.#course.transact({ checks: [fence, ...condition], writes: [write] }, (outcome) => {
+    this.#loop.transact({ checks: [fence, ...condition], writes: [write] }, (outcome) => {
       if (!outcome.ok) this.#fail(outcome.failure)
-      else if (outcome.kind !== 'transact') this.#strange(outcome.kind)
-      else if (outcome.decision.type === 'aborted') this.#aborted(outcome.decision.why)
+      else if (outcome.kind !== 'transact') this.#failUnexpected(outcome.kind)
+      else if (outcome.decision.type === 'aborted') this.#onAborted(outcome.decision.why)
       else {
         const [result] = outcome.decision.results
-        if (result === undefined) this.#strange('nothing')
+        if (result === undefined) this.#failUnexpected('nothing')
         else this.#done({ ok: true, result, groups: outcome.groups })
       }
     })
   }
 
-  #aborted(why: AbortReason): void {
+  #onAborted(why: AbortReason): void {
     switch (why) {
       case 'fenced':
-        this.#look(
-          (found) => this.#fenced(found),
+        this.#readKey(
+          (state) => this.#failFenced(state),
           // So much is certain.
           () => this.#fail(FENCED)
         )
         return
       case 'absent':
-        this.#refused({ type: 'absent' })
+        this.#onKeyRejected({ type: 'absent' })
         return
       case 'not_a_number':
-        this.#refused({ type: 'not-a-number' })
+        this.#onKeyRejected({ type: 'not-a-number' })
         return
       case 'moved':
-        this.#look(
-          (found) => this.#moved(found),
+        this.#readKey(
+          (state) => this.#onKeyChanged(state),
           (failed) => this.#fail(failed)
         )
         return
       default:
-        this.#again(why)
+        this.#retry(why)
     }
   }
 
-  #refused(result: KeyResult): void {
-    this.#look(
-      ({ groups }) => this.#unlessFenced(result, groups),
-      () => this.#unlessFenced(result, [])
+  #onKeyRejected(result: KeyResult): void {
+    this.#readKey(
+      ({ groups }) => this.#finishUnlessFenced(result, groups),
+      () => this.#finishUnlessFenced(result, [])
     )
   }
 
   /** Whoever is refused is told at which revision the key is. */
-  #look(then: (found: Found) => void, failed: (why: Failure) => void): void {
+  #readKey(onRead: (state: KeyState) => void, onError: (why: Failure) => void): void {
     const { key } = this.#change.operation
-    this.#course.call({ kind: 'get', key, consistency: 'strong' }, (outcome) => {
-      if (!outcome.ok) failed(outcome.failure)
-      else if (outcome.kind !== 'get') this.#strange(outcome.kind)
+    this.#loop.call({ kind: 'get', key, consistency: 'strong' }, (outcome) => {
+      if (!outcome.ok) onError(outcome.failure)
+      else if (outcome.kind !== 'get') this.#failUnexpected(outcome.kind)
       else {
         const { record, group, applied } = outcome
-        then({ revision: record?.revision ?? 0, groups: [{ group, applied }] })
+        onRead({ revision: record?.revision ?? 0, groups: [{ group, applied }] })
       }
     })
   }
 
-  #fenced({ revision, groups }: Found): void {
+  #failFenced({ revision, groups }: KeyState): void {
     this.#done({ ok: false, failure: { ...FENCED, revision }, groups })
   }
 
   /** Most likely the key is at another revision. */
-  #moved({ revision, groups }: Found): void {
-    if (revision === this.#change.operation.ifRevision) this.#again('moved')
-    else this.#unlessFenced({ type: 'conflict', revision }, groups)
+  #onKeyChanged({ revision, groups }: KeyState): void {
+    if (revision === this.#change.operation.ifRevision) this.#retry('moved')
+    else this.#finishUnlessFenced({ type: 'conflict', revision }, groups)
   }
 
   /**
    * The key refused the change. Where the lock stands elsewhere it may be lost, too: that counts
    * more, and nobody has asked for it yet.
    */
-  #unlessFenced(result: KeyResult, groups: readonly SeenGroup[]): void {
+  #finishUnlessFenced(result: KeyResult, groups: readonly ObservedGroup[]): void {
     const { fence } = this.#change
-    this.#course.transact({ checks: [fence], writes: [] }, (outcome) => {
+    this.#loop.transact({ checks: [fence], writes: [] }, (outcome) => {
       if (!outcome.ok) this.#fail(outcome.failure)
-      else if (outcome.kind !== 'transact') this.#strange(outcome.kind)
+      else if (outcome.kind !== 'transact') this.#failUnexpected(outcome.kind)
       else if (outcome.decision.type === 'committed') {
         this.#done({ ok: true, result, groups })
-      } else this.#aborted(outcome.decision.why)
+      } else this.#onAborted(outcome.decision.why)
     })
   }
 
-  #again(why: AbortReason): void {
-    sometimes('client: a fenced write is tried again')
+  #retry(why: AbortReason): void {
+    probe('client: a fenced write is tried again')
     const { key } = this.#change.operation
-    this.#course.again(why, usesOf([], [key]), (late) => {
-      if (late === undefined) this.start()
-      else this.#fail(late)
+    this.#loop.retry(why, keyModesOf([], [key]), (error) => {
+      if (error === undefined) this.start()
+      else this.#fail(error)
     })
   }
 
-  #strange(kind: string): void {
+  #failUnexpected(kind: string): void {
     this.#fail(failure('internal', `a fenced write answered as ${kind}`, 'unknown'))
   }
 
   /** `timeout` is for reads: of a write it would leave open what happened. */
   #fail(failed: Failure): void {
-    const isLate = failed.code === 'timeout'
-    const told = isLate ? failure('unavailable', failed.message) : failed
-    this.#done({ ok: false, failure: told })
+    const isTimeout = failed.code === 'timeout'
+    const reported = isTimeout ? failure('unavailable', failed.message) : failed
+    this.#done({ ok: false, failure: reported })
   }
 }

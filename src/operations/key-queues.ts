@@ -1,57 +1,57 @@
 import { assert } from '../platform/assert.ts'
-import { LockKeeper } from './lock-manager.ts'
-import type { Shell } from './retry-loop.ts'
+import { LockManager } from './lock-manager.ts'
+import type { CallContext } from './retry-loop.ts'
 
 /** `sole`: nobody else may use the key meanwhile; `shared`: others who share it may. */
-export type Use = 'sole' | 'shared'
+export type LockMode = 'sole' | 'shared'
 
 /** What somebody is about to use, by name of the key. */
-export type Uses = ReadonlyMap<string, Use>
+export type KeyModes = ReadonlyMap<string, LockMode>
 
 /** A place at the gates of some keys. */
-export interface Pass {
+export interface QueueSlot {
   /** Whether all of them are open for it. */
-  readonly isIn: boolean
+  readonly isGranted: boolean
   /** Gives the place up, wherever it is. May be called again. */
-  leave(): void
+  release(): void
 }
 
 /** Who waits beyond so many goes on without: gates only save vain attempts. */
 const WAITING_MAX = 16_384
 
 /** Not shared: it has no place anywhere. */
-const FREE: Pass = { isIn: true, leave: () => {} }
+const UNQUEUED: QueueSlot = { isGranted: true, release: () => {} }
 
 /** Those at one key, in the order they came; the first `inside` of them are in there. */
-interface Gate {
-  readonly tickets: Set<Ticket>
-  inside: number
+interface KeyQueue {
+  readonly waiters: Set<KeyWaiter>
+  holders: number
   /** Of those inside. */
-  use: Use
+  mode: LockMode
 }
 
-class Ticket implements Pass {
-  readonly uses: Uses
-  readonly onTurn: () => void
+class KeyWaiter implements QueueSlot {
+  readonly modes: KeyModes
+  readonly onGranted: () => void
   /** Keys at which it is not inside. */
-  readonly closed = new Set<string>()
-  readonly #leave: (ticket: Ticket) => void
-  isOver = false
+  readonly blockedOn = new Set<string>()
+  readonly #release: (waiter: KeyWaiter) => void
+  isReleased = false
 
-  constructor(uses: Uses, onTurn: () => void, leave: (ticket: Ticket) => void) {
-    this.uses = uses
-    this.onTurn = onTurn
-    this.#leave = leave
+  constructor(modes: KeyModes, onGranted: () => void, release: (waiter: KeyWaiter) => void) {
+    this.modes = modes
+    this.onGranted = onGranted
+    this.#release = release
   }
 
-  get isIn(): boolean {
-    return this.closed.size === 0
+  get isGranted(): boolean {
+    return this.blockedOn.size === 0
   }
 
-  leave(): void {
-    if (this.isOver) return
-    this.isOver = true
-    this.#leave(this)
+  release(): void {
+    if (this.isReleased) return
+    this.isReleased = true
+    this.#release(this)
   }
 }
 
@@ -60,13 +60,13 @@ class Ticket implements Pass {
  * all of its keys at once, so that of any two that meet somewhere the same one is first everywhere:
  * nobody overtakes, and nobody waits in a circle. What nobody uses takes no memory.
  */
-export class Gates {
-  readonly #gates = new Map<string, Gate>()
+export class KeyQueues {
+  readonly #queues = new Map<string, KeyQueue>()
   readonly #waitingMax: number
   #waiting = 0
   /** In there now, and not told yet. */
-  readonly #called: Ticket[] = []
-  #isCalling = false
+  readonly #toNotify: KeyWaiter[] = []
+  #isNotifying = false
 
   constructor(waitingMax = WAITING_MAX) {
     this.#waitingMax = waitingMax
@@ -74,114 +74,114 @@ export class Gates {
 
   /** Keys that somebody uses or waits for. */
   get size(): number {
-    return this.#gates.size
+    return this.#queues.size
   }
 
   /** Whether somebody with these uses would be in at once. */
-  areOpen(uses: Uses): boolean {
-    for (const [key, use] of uses) {
-      const gate = this.#gates.get(key)
-      if (gate !== undefined && !admits(gate, use)) return false
+  areFree(modes: KeyModes): boolean {
+    for (const [key, mode] of modes) {
+      const queue = this.#queues.get(key)
+      if (queue !== undefined && !canGrant(queue, mode)) return false
     }
     return true
   }
 
   /** If it is not in at once `onTurn` tells when it is: later, and never after it left. */
-  enter(uses: Uses, onTurn: () => void): Pass {
-    if (this.#waiting >= this.#waitingMax && !this.areOpen(uses)) return FREE
-    const ticket = new Ticket(uses, onTurn, (left) => this.#leave(left))
-    for (const [key, use] of uses) {
-      const gate = this.#at(key)
-      if (admits(gate, use)) admit(gate, use)
-      else ticket.closed.add(key)
-      gate.tickets.add(ticket)
+  acquire(modes: KeyModes, onGranted: () => void): QueueSlot {
+    if (this.#waiting >= this.#waitingMax && !this.areFree(modes)) return UNQUEUED
+    const waiter = new KeyWaiter(modes, onGranted, (released) => this.#release(released))
+    for (const [key, mode] of modes) {
+      const queue = this.#queueOf(key)
+      if (canGrant(queue, mode)) grant(queue, mode)
+      else waiter.blockedOn.add(key)
+      queue.waiters.add(waiter)
     }
-    if (!ticket.isIn) this.#waiting++
-    return ticket
+    if (!waiter.isGranted) this.#waiting++
+    return waiter
   }
 
-  #at(key: string): Gate {
-    let gate = this.#gates.get(key)
-    if (gate === undefined) {
-      gate = { tickets: new Set(), inside: 0, use: 'shared' }
-      this.#gates.set(key, gate)
+  #queueOf(key: string): KeyQueue {
+    let queue = this.#queues.get(key)
+    if (queue === undefined) {
+      queue = { waiters: new Set(), holders: 0, mode: 'shared' }
+      this.#queues.set(key, queue)
     }
-    return gate
+    return queue
   }
 
-  #leave(ticket: Ticket): void {
-    if (!ticket.isIn) this.#waiting--
-    for (const key of ticket.uses.keys()) {
-      const gate = this.#gates.get(key)
-      assert(gate !== undefined, 'a ticket stands at a gate')
-      gate.tickets.delete(ticket)
-      if (!ticket.closed.has(key)) gate.inside--
-      if (gate.tickets.size === 0) this.#gates.delete(key)
-      else this.#open(key, gate)
+  #release(waiter: KeyWaiter): void {
+    if (!waiter.isGranted) this.#waiting--
+    for (const key of waiter.modes.keys()) {
+      const queue = this.#queues.get(key)
+      assert(queue !== undefined, 'a ticket stands at a gate')
+      queue.waiters.delete(waiter)
+      if (!waiter.blockedOn.has(key)) queue.holders--
+      if (queue.waiters.size === 0) this.#queues.delete(key)
+      else this.#grantWaiters(key, queue)
     }
-    this.#call()
+    this.#notify()
   }
 
   /** Lets in whoever may follow those inside. */
-  #open(key: string, gate: Gate): void {
-    if (gate.tickets.size === gate.inside) return
+  #grantWaiters(key: string, queue: KeyQueue): void {
+    if (queue.waiters.size === queue.holders) return
     // A sole one that waits is behind those inside.
-    if (gate.inside > 0 && gate.use === 'sole') return
-    let place = 0
-    for (const ticket of gate.tickets) {
-      if (place++ < gate.inside) continue
-      const use = ticket.uses.get(key) ?? 'sole'
-      if (gate.inside > 0 && (use === 'sole' || gate.use === 'sole')) return
-      admit(gate, use)
-      ticket.closed.delete(key)
-      if (!ticket.isIn) continue
+    if (queue.holders > 0 && queue.mode === 'sole') return
+    let index = 0
+    for (const waiter of queue.waiters) {
+      if (index++ < queue.holders) continue
+      const mode = waiter.modes.get(key) ?? 'sole'
+      if (queue.holders > 0 && (mode === 'sole' || queue.mode === 'sole')) return
+      grant(queue, mode)
+      waiter.blockedOn.delete(key)
+      if (!waiter.isGranted) continue
       this.#waiting--
-      this.#called.push(ticket)
+      this.#toNotify.push(waiter)
     }
   }
 
   /** One after another, also when one that is called leaves at once: no recursion for each. */
-  #call(): void {
-    if (this.#isCalling) return
-    this.#isCalling = true
-    for (let next = this.#called.shift(); next !== undefined; next = this.#called.shift()) {
-      if (!next.isOver) next.onTurn()
+  #notify(): void {
+    if (this.#isNotifying) return
+    this.#isNotifying = true
+    for (let next = this.#toNotify.shift(); next !== undefined; next = this.#toNotify.shift()) {
+      if (!next.isReleased) next.onGranted()
     }
-    this.#isCalling = false
+    this.#isNotifying = false
   }
 }
 
 /** Whether one that comes now would be inside. */
-function admits(gate: Gate, use: Use): boolean {
-  if (gate.tickets.size > gate.inside) return false
-  return gate.inside === 0 || (use === 'shared' && gate.use === 'shared')
+function canGrant(queue: KeyQueue, mode: LockMode): boolean {
+  if (queue.waiters.size > queue.holders) return false
+  return queue.holders === 0 || (mode === 'shared' && queue.mode === 'shared')
 }
 
-function admit(gate: Gate, use: Use): void {
-  gate.inside++
-  gate.use = use
+function grant(queue: KeyQueue, mode: LockMode): void {
+  queue.holders++
+  queue.mode = mode
 }
 
 /** After so long without a wait for its guard a key is like any other. */
-const QUIET_MS = 500
+const CONTENDED_MS = 500
 const KEYS_MAX = 1_000
 
 /**
  * Keys whose guards had to be waited for a moment ago. An attempt to commit without would come to
  * nothing, and get in the way of those who have their turn.
  */
-export class Crowds {
+export class ContendedKeys {
   /** Until when, by name of the key, the latest last. */
   readonly #until = new Map<string, number>()
 
-  met(name: string, now: number): void {
+  add(name: string, now: number): void {
     this.#until.delete(name)
-    this.#until.set(name, now + QUIET_MS)
+    this.#until.set(name, now + CONTENDED_MS)
     const [oldest] = this.#until.keys()
     if (this.#until.size > KEYS_MAX && oldest !== undefined) this.#until.delete(oldest)
   }
 
-  isAtAny(names: () => Iterable<string>, now: number): boolean {
+  hasAny(names: () => Iterable<string>, now: number): boolean {
     if (this.#until.size === 0) return false
     for (const name of names()) {
       const until = this.#until.get(name)
@@ -194,40 +194,40 @@ export class Crowds {
 }
 
 /** A place in a line. */
-export interface Place {
-  readonly isIn: boolean
+export interface Slot {
+  readonly isGranted: boolean
   /** Requires: called once. */
-  leave(): void
+  release(): void
 }
 
-class Waiting implements Place {
-  readonly onTurn: () => void
-  readonly #leave: (place: Waiting) => void
-  isIn = false
-  #isOver = false
+class QueuedSlot implements Slot {
+  readonly onGranted: () => void
+  readonly #release: (slot: QueuedSlot) => void
+  isGranted = false
+  #isReleased = false
 
-  constructor(onTurn: () => void, leave: (place: Waiting) => void) {
-    this.onTurn = onTurn
-    this.#leave = leave
+  constructor(onGranted: () => void, release: (slot: QueuedSlot) => void) {
+    this.onGranted = onGranted
+    this.#release = release
   }
 
-  leave(): void {
-    assert(!this.#isOver, 'a place in line is left once')
-    this.#isOver = true
-    this.#leave(this)
+  release(): void {
+    assert(!this.#isReleased, 'a place in line is left once')
+    this.#isReleased = true
+    this.#release(this)
   }
 }
 
 /** At most so many at once, the others in the order they came. */
-export class Line {
-  readonly insideMax: number
+export class Semaphore {
+  readonly capacity: number
   readonly #waitingMax: number
-  readonly #waiting = new Set<Waiting>()
-  #inside = 0
-  #isCalling = false
+  readonly #waiting = new Set<QueuedSlot>()
+  #holders = 0
+  #isNotifying = false
 
-  constructor(insideMax: number, waitingMax: number) {
-    this.insideMax = insideMax
+  constructor(capacity: number, waitingMax: number) {
+    this.capacity = capacity
     this.#waitingMax = waitingMax
   }
 
@@ -240,60 +240,60 @@ export class Line {
    * If it is not in at once `onTurn` tells when it is: later, and never after it left. Undefined:
    * too many wait already.
    */
-  enter(onTurn: () => void): Place | undefined {
-    const isFull = this.#inside >= this.insideMax || this.#waiting.size > 0
+  acquire(onGranted: () => void): Slot | undefined {
+    const isFull = this.#holders >= this.capacity || this.#waiting.size > 0
     if (isFull && this.#waiting.size >= this.#waitingMax) return undefined
-    const place = new Waiting(onTurn, (left) => this.#leave(left))
-    if (isFull) this.#waiting.add(place)
-    else this.#admit(place)
-    return place
+    const slot = new QueuedSlot(onGranted, (released) => this.#release(released))
+    if (isFull) this.#waiting.add(slot)
+    else this.#grant(slot)
+    return slot
   }
 
-  #admit(place: Waiting): void {
-    place.isIn = true
-    this.#inside++
+  #grant(slot: QueuedSlot): void {
+    slot.isGranted = true
+    this.#holders++
   }
 
-  #leave(place: Waiting): void {
-    if (place.isIn) this.#inside--
-    else this.#waiting.delete(place)
-    this.#call()
+  #release(slot: QueuedSlot): void {
+    if (slot.isGranted) this.#holders--
+    else this.#waiting.delete(slot)
+    this.#notify()
   }
 
   /** One after another, also when one that is called leaves at once: no recursion for each. */
-  #call(): void {
-    if (this.#isCalling) return
-    this.#isCalling = true
-    while (this.#inside < this.insideMax) {
+  #notify(): void {
+    if (this.#isNotifying) return
+    this.#isNotifying = true
+    while (this.#holders < this.capacity) {
       const [next] = this.#waiting
       if (next === undefined) break
       this.#waiting.delete(next)
-      this.#admit(next)
-      next.onTurn()
+      this.#grant(next)
+      next.onGranted()
     }
-    this.#isCalling = false
+    this.#isNotifying = false
   }
 }
 
 /** Calls of transactions that are out at once: half of what a client may have in flight. */
-export const CALLS_AT_ONCE_MAX = 512
+export const CALLS_IN_FLIGHT_MAX = 512
 /** Calls of transactions that wait for that. */
 const CALLS_WAITING_MAX = 65_536
 
 /** How the transactions of one carrier keep out of each other's way. */
 export class Turns {
-  readonly gates = new Gates()
-  readonly line: Line
-  readonly crowds = new Crowds()
-  #locks: LockKeeper | undefined
+  readonly keyQueues = new KeyQueues()
+  readonly limiter: Semaphore
+  readonly contendedKeys = new ContendedKeys()
+  #locks: LockManager | undefined
 
-  constructor(callsAtOnceMax = CALLS_AT_ONCE_MAX) {
-    this.line = new Line(callsAtOnceMax, CALLS_WAITING_MAX)
+  constructor(callsInFlightMax = CALLS_IN_FLIGHT_MAX) {
+    this.limiter = new Semaphore(callsInFlightMax, CALLS_WAITING_MAX)
   }
 
   /** All locks of the carrier, guards among them. */
-  locksOf(carrier: Shell): LockKeeper {
-    this.#locks ??= new LockKeeper(carrier)
+  locksOf(context: CallContext): LockManager {
+    this.#locks ??= new LockManager(context)
     return this.#locks
   }
 }

@@ -1,37 +1,37 @@
 import type { Cancel } from '../platform/clock.ts'
-import { Ongoing } from '../platform/wait-group.ts'
+import { WaitGroup } from '../platform/wait-group.ts'
 import { errorOf, type Failure, failure } from '../protocol/errors.ts'
-import type { LockVerdict } from '../protocol/lock.ts'
-import type { DriverCall } from '../routing/types.ts'
-import { GrantWatch, giveBack, LockRequest, type LockShell } from './lock-acquire.ts'
+import type { RenewalStatus } from '../protocol/lock.ts'
+import type { RequestOptions } from '../routing/types.ts'
+import { GrantWatch, type LockDeps, LockRequest, releaseGrant } from './lock-acquire.ts'
 import {
   type Grant,
-  type Keeping,
-  LOST,
+  LOCK_LOST,
   type LockOutcome,
+  type LockSpec,
   NOT_RENEWED,
-  type PlaceKeeper,
-  Renewals,
-  type WantedLock
+  type Renewal,
+  type RenewalListener,
+  Renewals
 } from './lock-renewal.ts'
-import type { Shell } from './retry-loop.ts'
+import type { CallContext } from './retry-loop.ts'
 
 /** Hears that a lock is free of its holder, or why nobody can tell. */
 export type OnReleased = (failed: Failure | undefined) => void
 
-const GIVEN_UP = failure('unavailable', 'its caller stopped waiting')
+const CANCELLED = failure('unavailable', 'its caller stopped waiting')
 
 /** All locks of one carrier: those that are waited for and those that are held. */
-export class LockKeeper {
-  readonly #locks: LockShell
-  readonly #held = new Set<Holding>()
+export class LockManager {
+  readonly #deps: LockDeps
+  readonly #held = new Set<HeldLock>()
   readonly #requests = new Set<LockRequest>()
   /** Why there are no more of them, if so. */
-  #over: Failure | undefined
+  #closeReason: Failure | undefined
 
-  constructor(shell: Shell) {
-    const renewals = new Renewals(shell)
-    this.#locks = { shell, renewals, watch: new GrantWatch(shell), leaving: new Ongoing() }
+  constructor(context: CallContext) {
+    const renewals = new Renewals(context)
+    this.#deps = { context, renewals, watch: new GrantWatch(context), cleanups: new WaitGroup() }
   }
 
   /**
@@ -39,92 +39,92 @@ export class LockKeeper {
    * returns; the result gives it up, and `done` hears of that at once. What is granted is not kept
    * alive unless it is held.
    */
-  request(wanted: WantedLock, options: DriverCall, done: (outcome: LockOutcome) => void): Cancel {
-    if (this.#over !== undefined) {
-      done({ ok: false, failure: this.#over })
+  acquire(spec: LockSpec, options: RequestOptions, done: (outcome: LockOutcome) => void): Cancel {
+    if (this.#closeReason !== undefined) {
+      done({ ok: false, failure: this.#closeReason })
       return () => {}
     }
-    const request: LockRequest = new LockRequest(this.#locks, wanted, options, (outcome) => {
+    const request: LockRequest = new LockRequest(this.#deps, spec, options, (outcome) => {
       this.#requests.delete(request)
       done(outcome)
     })
     this.#requests.add(request)
     request.start()
     return () => {
-      if (this.#requests.has(request)) request.cancel(GIVEN_UP)
+      if (this.#requests.has(request)) request.cancel(CANCELLED)
     }
   }
 
   /** From now on the lock is kept alive until it is released or lost. */
-  hold(grant: Grant, options: DriverCall): Holding {
-    const { shell, renewals } = this.#locks
-    const holding = new Holding(shell, grant, {
+  hold(grant: Grant, options: RequestOptions): HeldLock {
+    const { context, renewals } = this.#deps
+    const lock = new HeldLock(context, grant, {
       options,
-      keep: (keeper) => {
-        return renewals.keep({ ...grant, number: grant.token, isHeld: true }, keeper)
+      startRenewal: (listener) => {
+        return renewals.add({ ...grant, number: grant.token, isHeld: true }, listener)
       },
-      over: () => this.#held.delete(holding)
+      onEnd: () => this.#held.delete(lock)
     })
-    this.#held.add(holding)
-    return holding
+    this.#held.add(lock)
+    return lock
   }
 
   /** Nobody gets a lock any more: who waits for one hears `why`. */
-  shut(why: Failure): void {
-    this.#over = why
-    for (const request of [...this.#requests]) request.cancel(why)
+  rejectRequests(reason: Failure): void {
+    this.#closeReason = reason
+    for (const request of [...this.#requests]) request.cancel(reason)
   }
 
   /** Gives back all that is held or waited for, of which nobody hears but `why`; then `done`. */
-  end(why: Failure, done: () => void): void {
-    this.shut(why)
-    const { leaving } = this.#locks
-    for (const holding of [...this.#held]) {
-      leaving.begin()
-      holding.end(why, () => leaving.end())
+  end(reason: Failure, done: () => void): void {
+    this.rejectRequests(reason)
+    const { cleanups } = this.#deps
+    for (const lock of [...this.#held]) {
+      cleanups.begin()
+      lock.end(reason, () => cleanups.end())
     }
-    leaving.over(done)
+    cleanups.wait(done)
   }
 }
 
 /** `left`: a release had no answer; it is not renewed, and may be released again. */
-type State = 'held' | 'releasing' | 'left' | 'released' | 'lost'
+type LockState = 'held' | 'releasing' | 'left' | 'released' | 'lost'
 
-interface Care {
-  readonly options: DriverCall
-  readonly keep: (keeper: PlaceKeeper) => Keeping
+interface HeldLockDeps {
+  readonly options: RequestOptions
+  readonly startRenewal: (listener: RenewalListener) => Renewal
   /** It is held no more. */
-  readonly over: () => void
+  readonly onEnd: () => void
 }
 
 /** A lock that is held, by one handle or several. */
-export class Holding implements PlaceKeeper {
+export class HeldLock implements RenewalListener {
   readonly grant: Grant
-  readonly #shell: Shell
-  readonly #care: Care
-  readonly #keeping: Keeping
+  readonly #context: CallContext
+  readonly #deps: HeldLockDeps
+  readonly #renewal: Renewal
   #controller: AbortController | undefined
   #handles = 0
-  #state: State = 'held'
+  #state: LockState = 'held'
   /** Why nobody may go by the lock any more; undefined: nothing keeps them from it. */
-  #why: Failure | undefined
+  #abortReason: Failure | undefined
   /** Who waits for the answer to a release. */
   #onReleased: OnReleased[] = []
 
-  constructor(shell: Shell, grant: Grant, care: Care) {
+  constructor(context: CallContext, grant: Grant, deps: HeldLockDeps) {
     this.grant = grant
-    this.#shell = shell
-    this.#care = care
-    this.#keeping = care.keep(this)
+    this.#context = context
+    this.#deps = deps
+    this.#renewal = deps.startRenewal(this)
   }
 
   /** One more has to release it. */
-  enter(): void {
+  addHandle(): void {
     this.#handles++
   }
 
   get isHeld(): boolean {
-    this.#look()
+    this.#checkExpiry()
     return this.#state === 'held'
   }
 
@@ -134,89 +134,89 @@ export class Holding implements PlaceKeeper {
    */
   get signal(): AbortSignal {
     this.#controller ??= new AbortController()
-    this.#look()
-    if (this.#why !== undefined) this.#controller.abort(errorOf(this.#why))
+    this.#checkExpiry()
+    if (this.#abortReason !== undefined) this.#controller.abort(errorOf(this.#abortReason))
     return this.#controller.signal
   }
 
   /** What was done under it has ended it, as is known from elsewhere. */
-  spent(): void {
+  markReleased(): void {
     if (this.#state !== 'held') return
-    this.#keeping.stop()
+    this.#renewal.stop()
     this.#end('released')
   }
 
   /** Its client closes: who works under the lock hears of that, and then it is released. */
-  end(why: Failure, done: OnReleased): void {
-    this.#look()
-    if (this.#state === 'held') this.#abort(why)
+  end(reason: Failure, done: OnReleased): void {
+    this.#checkExpiry()
+    if (this.#state === 'held') this.#abort(reason)
     this.release(done)
   }
 
   /** A handle is done with it. With the last one it is released. */
-  leave(done: OnReleased): void {
-    if (--this.#handles > 0) done(this.isHeld ? undefined : LOST)
+  releaseHandle(done: OnReleased): void {
+    if (--this.#handles > 0) done(this.isHeld ? undefined : LOCK_LOST)
     else this.release(done)
   }
 
   release(done: OnReleased): void {
-    this.#look()
+    this.#checkExpiry()
     if (this.#state === 'released') done(undefined)
-    else if (this.#state === 'lost') done(LOST)
+    else if (this.#state === 'lost') done(LOCK_LOST)
     else {
       this.#onReleased.push(done)
-      if (this.#state !== 'releasing') this.#send()
+      if (this.#state !== 'releasing') this.#sendRelease()
     }
   }
 
-  told(verdict: LockVerdict): void {
-    if (verdict.type === 'lost' && this.#state === 'held') this.#lose(LOST)
+  onVerdict(verdict: RenewalStatus): void {
+    if (verdict.type === 'lost' && this.#state === 'held') this.#lose(LOCK_LOST)
   }
 
-  ranOut(): void {
+  onExpired(): void {
     if (this.#state !== 'held') return
     this.#lose(NOT_RENEWED)
-    giveBack(this.#shell, this.grant, this.#care.options)
+    releaseGrant(this.#context, this.grant, this.#deps.options)
   }
 
   /** After a pause of the process nobody may see a lock as held before its alarm has gone off. */
-  #look(): void {
-    if (this.#state !== 'held' || this.#shell.clock.monotonic() < this.#keeping.endsAt) return
-    this.#keeping.stop()
-    this.ranOut()
+  #checkExpiry(): void {
+    if (this.#state !== 'held' || this.#context.clock.monotonic() < this.#renewal.expiresAt) return
+    this.#renewal.stop()
+    this.onExpired()
   }
 
-  #lose(why: Failure): void {
+  #lose(reason: Failure): void {
     this.#end('lost')
-    this.#abort(why)
+    this.#abort(reason)
   }
 
-  #abort(why: Failure): void {
-    this.#why = why
-    this.#controller?.abort(errorOf(why))
+  #abort(reason: Failure): void {
+    this.#abortReason = reason
+    this.#controller?.abort(errorOf(reason))
   }
 
-  #send(): void {
+  #sendRelease(): void {
     this.#state = 'releasing'
-    this.#keeping.stop()
+    this.#renewal.stop()
     const { key, guard, token } = this.grant
     const operation = { type: 'release', key, guard, token } as const
-    const options = { ...this.#care.options, admitted: true }
-    this.#shell.call({ kind: 'lock', operation }, options, (outcome) => {
-      if (!outcome.ok) this.#tell('left', outcome.failure)
+    const options = { ...this.#deps.options, admitted: true }
+    this.#context.call({ kind: 'lock', operation }, options, (outcome) => {
+      if (!outcome.ok) this.#finishRelease('left', outcome.failure)
       else if (outcome.kind === 'lock' && outcome.result.type === 'released') {
-        this.#tell('released', undefined)
-      } else this.#tell('lost', LOST)
+        this.#finishRelease('released', undefined)
+      } else this.#finishRelease('lost', LOCK_LOST)
     })
   }
 
-  #tell(state: State, failed: Failure | undefined): void {
+  #finishRelease(state: LockState, failed: Failure | undefined): void {
     this.#end(state)
     for (const done of this.#onReleased.splice(0)) done(failed)
   }
 
-  #end(state: State): void {
+  #end(state: LockState): void {
     this.#state = state
-    this.#care.over()
+    this.#deps.onEnd()
   }
 }

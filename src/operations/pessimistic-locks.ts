@@ -1,18 +1,18 @@
 import type { Cancel } from '../platform/clock.ts'
-import { GUARDS_SHOWN_MAX } from '../protocol/limits.ts'
+import { PESSIMISTIC_LOCKS_MAX } from '../protocol/limits.ts'
 import type { LockCheck, Work } from '../protocol/transaction.ts'
-import type { DriverCall } from '../routing/types.ts'
-import type { Use, Uses } from './key-queues.ts'
-import type { Holding, LockKeeper } from './lock-manager.ts'
-import type { Shell } from './retry-loop.ts'
+import type { RequestOptions } from '../routing/types.ts'
+import type { KeyModes, LockMode } from './key-queues.ts'
+import type { HeldLock, LockManager } from './lock-manager.ts'
+import type { CallContext } from './retry-loop.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
 /** For so long a client that vanishes keeps others from the keys it guards. */
 const TTL_MS = 2_000
 
-interface Held {
-  readonly use: Use
-  readonly holding: Holding
+interface PessimisticLock {
+  readonly mode: LockMode
+  readonly lock: HeldLock
 }
 
 /**
@@ -23,19 +23,19 @@ interface Held {
  * Each costs a log sync, and most who meet do so at all of their keys: the first one often keeps
  * them apart. So more are taken only where that was not enough.
  */
-export class Guards {
-  readonly #shell: Shell
-  readonly #locks: LockKeeper
-  readonly #wanted: Uses
-  readonly #held = new Map<string, Held>()
+export class PessimisticLocks {
+  readonly #context: CallContext
+  readonly #locks: LockManager
+  readonly #modes: KeyModes
+  readonly #held = new Map<string, PessimisticLock>()
   #isWaiting = false
-  #isOver = false
+  #isDone = false
   #cancel: Cancel = () => {}
 
-  constructor(shell: Shell, uses: Uses) {
-    this.#shell = shell
-    this.#locks = shell.turns.locksOf(shell)
-    this.#wanted = firstOf(uses)
+  constructor(context: CallContext, modes: KeyModes) {
+    this.#context = context
+    this.#locks = context.turns.locksOf(context)
+    this.#modes = lockableKeys(modes)
   }
 
   /** Whether it stands in line for one of them. */
@@ -44,10 +44,10 @@ export class Guards {
   }
 
   /** Whether those that were taken are still held, and as good for `uses`. */
-  areGoodFor(uses: Uses): boolean {
-    const wanted = firstOf(uses)
-    const isSame = [...wanted].every(([name, use]) => this.#wanted.get(name) === use)
-    return isSame && [...this.#held.values()].every(({ holding }) => holding.isHeld)
+  cover(modes: KeyModes): boolean {
+    const needed = lockableKeys(modes)
+    const isSame = [...needed].every(([name, mode]) => this.#modes.get(name) === mode)
+    return isSame && [...this.#held.values()].every(({ lock }) => lock.isHeld)
   }
 
   /**
@@ -55,61 +55,65 @@ export class Guards {
    * this returns, unless they are given back before. One that cannot be had ends it: nothing rests
    * on guards.
    */
-  takeMore(options: DriverCall, then: (areMore: boolean) => void): void {
+  acquireMore(options: RequestOptions, done: (hasMore: boolean) => void): void {
     const before = this.#held.size
-    const left = [...this.#wanted].slice(before, Math.max(1, 2 * before))
-    const go = (isHeld: boolean): void => {
-      const next = isHeld ? left.shift() : undefined
+    const remaining = [...this.#modes].slice(before, Math.max(1, 2 * before))
+    const acquireNext = (isHeld: boolean): void => {
+      const next = isHeld ? remaining.shift() : undefined
       this.#isWaiting = next !== undefined
-      if (next === undefined) then(this.#held.size > before)
-      else this.#take(next, options, go)
+      if (next === undefined) done(this.#held.size > before)
+      else this.#acquire(next, options, acquireNext)
     }
-    go(true)
+    acquireNext(true)
   }
 
   /** Those of the keys of `work`, for the groups to see. */
-  shownFor({ checks, writes }: Work): readonly LockCheck[] {
+  checksFor({ checks, writes }: Work): readonly LockCheck[] {
     const names = new Set([...checks, ...writes].map(({ key }) => nameOfKey(key)))
-    return [...this.#held].flatMap(([name, { holding }]) => {
-      const { key, token } = holding.grant
+    return [...this.#held].flatMap(([name, { lock }]) => {
+      const { key, token } = lock.grant
       return names.has(name) ? [{ type: 'lock', guard: true, key, token } as const] : []
     })
   }
 
   /** `shown` were seen by groups that committed: they ended those that nobody shares. */
-  spent(shown: readonly LockCheck[]): void {
-    for (const { key } of shown) {
+  markReleased(checks: readonly LockCheck[]): void {
+    for (const { key } of checks) {
       const held = this.#held.get(nameOfKey(key))
-      if (held?.use === 'sole') held.holding.spent()
+      if (held?.mode === 'sole') held.lock.markReleased()
     }
   }
 
-  giveBack(): void {
-    if (this.#isOver) return
-    this.#isOver = true
+  release(): void {
+    if (this.#isDone) return
+    this.#isDone = true
     this.#cancel()
     // Whoever gets no answer has lost them after their ttl.
-    for (const { holding } of this.#held.values()) if (holding.isHeld) holding.release(() => {})
+    for (const { lock } of this.#held.values()) if (lock.isHeld) lock.release(() => {})
   }
 
-  #take([name, use]: [string, Use], options: DriverCall, then: (isHeld: boolean) => void): void {
-    const key = Uint8Array.from(name, (one) => one.charCodeAt(0))
-    const how = { guard: true, shared: use === 'shared', ttlMs: TTL_MS, owner: '' }
-    const wanted = { key, ...how, waitMs: Number.POSITIVE_INFINITY }
-    this.#cancel = this.#locks.request(wanted, options, (outcome) => {
-      if (this.#isOver) return
+  #acquire(
+    [name, mode]: [string, LockMode],
+    options: RequestOptions,
+    done: (isHeld: boolean) => void
+  ): void {
+    const key = Uint8Array.from(name, (char) => char.charCodeAt(0))
+    const settings = { guard: true, shared: mode === 'shared', ttlMs: TTL_MS, owner: '' }
+    const spec = { key, ...settings, waitMs: Number.POSITIVE_INFINITY }
+    this.#cancel = this.#locks.acquire(spec, options, (outcome) => {
+      if (this.#isDone) return
       if (outcome.ok) {
-        const { clock, turns } = this.#shell
-        if (outcome.waited) turns.crowds.met(name, clock.monotonic())
-        this.#held.set(name, { use, holding: this.#locks.hold(outcome.grant, options) })
+        const { clock, turns } = this.#context
+        if (outcome.waited) turns.contendedKeys.add(name, clock.monotonic())
+        this.#held.set(name, { mode, lock: this.#locks.hold(outcome.grant, options) })
       }
-      then(outcome.ok)
+      done(outcome.ok)
     })
   }
 }
 
 /** In byte order: names have one character for each byte. */
-function firstOf(uses: Uses): Uses {
-  const names = [...uses.keys()].sort().slice(0, GUARDS_SHOWN_MAX)
-  return new Map(names.map((name) => [name, uses.get(name) ?? 'sole']))
+function lockableKeys(modes: KeyModes): KeyModes {
+  const names = [...modes.keys()].sort().slice(0, PESSIMISTIC_LOCKS_MAX)
+  return new Map(names.map((name) => [name, modes.get(name) ?? 'sole']))
 }

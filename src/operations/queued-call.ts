@@ -1,9 +1,9 @@
 import type { Cancel } from '../platform/clock.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
-import type { CallOperation, CallOutcome, DriverCall } from '../routing/types.ts'
-import type { Place } from './key-queues.ts'
-import type { Shell } from './retry-loop.ts'
+import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
+import type { Slot } from './key-queues.ts'
+import type { CallContext } from './retry-loop.ts'
 
 /** What is added to the wait that a refusal asks for: anything below twice as much each time. */
 const FIRST_WAIT_MS = 20
@@ -11,12 +11,12 @@ const WAIT_MS_MAX = 500
 
 /** Whose calls they are. */
 export interface Caller {
-  readonly shell: Shell
-  readonly options: DriverCall
+  readonly context: CallContext
+  readonly options: RequestOptions
   /** Milliseconds to the deadline; below 0 after it. */
-  readonly leftMs: number
+  readonly remainingMs: number
   /** Nobody needs what it still asks for. */
-  readonly isOver: boolean
+  readonly isDone: boolean
 }
 
 /**
@@ -24,14 +24,14 @@ export interface Caller {
  * load alone: others rest on what it brings. `done` is called once, possibly before `start`
  * returns.
  */
-export class PatientCall {
+export class QueuedCall {
   readonly #caller: Caller
   readonly #operation: CallOperation
   readonly #done: (outcome: CallOutcome) => void
-  #refusals = 0
-  #place: Place | undefined
-  #isOut = false
-  #isGivenUp = false
+  #rejections = 0
+  #slot: Slot | undefined
+  #isInFlight = false
+  #isCancelled = false
   #cancel: Cancel = () => {}
   #stopTimer: Cancel = () => {}
 
@@ -42,78 +42,84 @@ export class PatientCall {
   }
 
   /** Whether it has left, and has no answer yet. */
-  get isOut(): boolean {
-    return this.#isOut
+  get isInFlight(): boolean {
+    return this.#isInFlight
   }
 
   start(): void {
-    const { shell, leftMs } = this.#caller
-    const place = shell.turns.line.enter(() => {
+    const { context, remainingMs } = this.#caller
+    const slot = context.turns.limiter.acquire(() => {
       this.#stopTimer()
       this.#send()
     })
-    this.#place = place
-    if (place === undefined) this.#refused(this.#crowded())
-    else if (place.isIn) this.#send()
+    this.#slot = slot
+    if (slot === undefined) this.#onOverloaded(this.#limitFailure())
+    else if (slot.isGranted) this.#send()
     else {
-      sometimes('client: a call of a transaction waits in line')
-      this.#stopTimer = shell.timers.after(Math.max(0, leftMs), () => this.#end(this.#crowded()))
+      probe('client: a call of a transaction waits in line')
+      this.#stopTimer = context.timers.after(Math.max(0, remainingMs), () =>
+        this.#end(this.#limitFailure())
+      )
     }
   }
 
   /** `done` hears what is certain about it. */
   cancel(): void {
-    this.#isGivenUp = true
-    if (this.#isOut) this.#cancel()
+    this.#isCancelled = true
+    if (this.#isInFlight) this.#cancel()
     else this.#end(failure('timeout', 'its caller stopped waiting'))
   }
 
   #send(): void {
-    const { shell, options, leftMs } = this.#caller
-    if (leftMs <= 0) {
-      this.#end(this.#crowded())
+    const { context, options, remainingMs } = this.#caller
+    if (remainingMs <= 0) {
+      this.#end(this.#limitFailure())
       return
     }
-    this.#isOut = true
-    this.#cancel = shell.call(this.#operation, { ...options, timeoutMs: leftMs }, (outcome) => {
-      this.#isOut = false
-      this.#leave()
-      const isRefusal = !outcome.ok && outcome.failure.code === 'overloaded'
-      if (!isRefusal || outcome.failure.outcome !== 'not_applied') this.#done(outcome)
-      else this.#refused(outcome.failure)
-    })
+    this.#isInFlight = true
+    this.#cancel = context.call(
+      this.#operation,
+      { ...options, timeoutMs: remainingMs },
+      (outcome) => {
+        this.#isInFlight = false
+        this.#releaseSlot()
+        const isOverloaded = !outcome.ok && outcome.failure.code === 'overloaded'
+        if (!isOverloaded || outcome.failure.outcome !== 'not_applied') this.#done(outcome)
+        else this.#onOverloaded(outcome.failure)
+      }
+    )
   }
 
   /** Surely it did nothing. */
-  #refused(refusal: Failure): void {
-    const { shell, isOver, leftMs } = this.#caller
-    const bound = Math.min(WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** Math.min(this.#refusals++, 10))
-    const waitMs = (refusal.retryAfterMs ?? 0) + 1 + shell.random.below(bound)
-    if (isOver || this.#isGivenUp || waitMs >= leftMs) {
-      this.#end(refusal)
+  #onOverloaded(rejection: Failure): void {
+    const { context, isDone, remainingMs } = this.#caller
+    const bound = Math.min(WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** Math.min(this.#rejections++, 10))
+    const waitMs = (rejection.retryAfterMs ?? 0) + 1 + context.random.below(bound)
+    if (isDone || this.#isCancelled || waitMs >= remainingMs) {
+      this.#end(rejection)
       return
     }
-    sometimes('client: a call of a transaction comes back after a refusal')
-    this.#stopTimer = shell.timers.after(waitMs, () => {
-      if (this.#caller.isOver) this.#end(refusal)
+    probe('client: a call of a transaction comes back after a refusal')
+    this.#stopTimer = context.timers.after(waitMs, () => {
+      if (this.#caller.isDone) this.#end(rejection)
       else this.start()
     })
   }
 
   #end(failed: Failure): void {
     this.#stopTimer()
-    this.#leave()
+    this.#releaseSlot()
     this.#done({ ok: false, failure: failed })
   }
 
-  #leave(): void {
-    const place = this.#place
-    this.#place = undefined
-    place?.leave()
+  #releaseSlot(): void {
+    const slot = this.#slot
+    this.#slot = undefined
+    slot?.release()
   }
 
-  #crowded(): Failure {
-    const { waiting } = this.#caller.shell.turns.line
+  #limitFailure(): Failure {
+    const { waiting } = this.#caller.context.turns.limiter
     const message = `it got no turn among transactions of this client, ${waiting} calls wait`
     return failure('overloaded', `${message}. ${CODES.overloaded.advice}`)
   }

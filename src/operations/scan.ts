@@ -3,11 +3,11 @@ import { compareBytes, equalBytes } from '../protocol/bytes.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../protocol/limits.ts'
-import type { Lapse } from '../protocol/read.ts'
+import type { ObservedExpiry } from '../protocol/read.ts'
 import type { Consistency } from '../protocol/request.ts'
-import { behindKey, type KeySpan, type ScanEntry } from '../protocol/scan.ts'
-import type { CallOperation, CallOutcome, Floor, SeenGroup } from '../routing/types.ts'
-import type { Shell } from './retry-loop.ts'
+import { type KeySpan, keyAfter, type ScanEntry } from '../protocol/scan.ts'
+import type { CallOperation, CallOutcome, MinApplied, ObservedGroup } from '../routing/types.ts'
+import type { CallContext } from './retry-loop.ts'
 
 /** Which keys, of which groups, and how. */
 export interface ScanQuery {
@@ -19,7 +19,7 @@ export interface ScanQuery {
   readonly limit: number | undefined
   readonly consistency: Consistency
   /** See CallOperation. */
-  readonly floors?: ReadonlyMap<GroupId, Floor>
+  readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
 }
 
 export interface StreamOptions {
@@ -35,27 +35,27 @@ export type ScanBatch =
   | { readonly ok: true; readonly entries: readonly ScanEntry[] }
   | { readonly ok: false; readonly failure: Failure }
 
-interface Source {
+interface StreamSource {
   readonly group: GroupId
   entries: readonly ScanEntry[]
   rest: KeySpan | undefined
   /** Gives up what it waits for; undefined: nothing. */
-  asking: Cancel | undefined
+  cancel: Cancel | undefined
   /** Of its next page. */
   entriesMax: number
 }
 
 /** What is kept ahead of the reader, of all groups, twice over while pages are on their way. */
-const AHEAD_BYTES = 4 * 1024 * 1024
+const PREFETCH_BYTES = 4 * 1024 * 1024
 const PAGE_BYTES_MIN = 8 * 1024
 const PAGE_BYTES_MAX = 256 * 1024
 /** The first pages are small: many scans end with them. */
-const FIRST_ENTRIES = 64
-const GROWTH = 4
+const FIRST_PAGE_ENTRIES = 64
+const PAGE_GROWTH = 4
 
 /** The size of pages, so that those of so many groups together take a bounded memory. */
 export function pageBytesOf(groups: number): number {
-  const share = Math.floor(AHEAD_BYTES / Math.max(1, groups))
+  const share = Math.floor(PREFETCH_BYTES / Math.max(1, groups))
   return Math.min(PAGE_BYTES_MAX, Math.max(PAGE_BYTES_MIN, share))
 }
 
@@ -65,8 +65,8 @@ export function pageBytesOf(groups: number): number {
  */
 export function entriesFor(limit: number, groups: number): number {
   const share = limit / Math.max(1, groups)
-  const most = Math.ceil(share + 4 * Math.sqrt(share)) + 8
-  return Math.min(SCAN_ENTRIES_MAX, limit, most)
+  const maximum = Math.ceil(share + 4 * Math.sqrt(share)) + 8
+  return Math.min(SCAN_ENTRIES_MAX, limit, maximum)
 }
 
 /**
@@ -74,71 +74,71 @@ export function entriesFor(limit: number, groups: number): number {
  * a page that came and one that is on its way, never more.
  */
 export class ScanStream {
-  readonly #shell: ScanShell
+  readonly #context: ScanContext
   readonly #query: ScanQuery
   readonly #options: StreamOptions
-  readonly #sources: readonly Source[]
+  readonly #sources: readonly StreamSource[]
   readonly #pageBytes: number
-  #left: number
-  #asking = 0
+  #remaining: number
+  #inFlight = 0
   #failure: Failure | undefined
   /** Of each group that was read, how far it was then. */
-  readonly seen = new Map<GroupId, number>()
-  #waiting: ((batch: ScanBatch) => void) | undefined
-  #isOver = false
+  readonly observed = new Map<GroupId, number>()
+  #onBatch: ((batch: ScanBatch) => void) | undefined
+  #isDone = false
 
-  constructor(shell: ScanShell, query: ScanQuery, options: StreamOptions) {
+  constructor(context: ScanContext, query: ScanQuery, options: StreamOptions) {
     const { groups, span, limit } = query
-    this.#shell = shell
+    this.#context = context
     this.#query = query
     this.#options = options
-    this.#left = limit ?? Number.POSITIVE_INFINITY
+    this.#remaining = limit ?? Number.POSITIVE_INFINITY
     this.#pageBytes = pageBytesOf(groups.length)
-    const entriesMax = limit === undefined ? FIRST_ENTRIES : entriesFor(limit, groups.length)
+    const entriesMax = limit === undefined ? FIRST_PAGE_ENTRIES : entriesFor(limit, groups.length)
     this.#sources = groups.map((group) => {
-      return { group, entries: [], rest: span, asking: undefined, entriesMax }
+      return { group, entries: [], rest: span, cancel: undefined, entriesMax }
     })
   }
 
   /** The next entries. Requires: the call before it was answered. */
   next(done: (batch: ScanBatch) => void): void {
-    this.#waiting = done
-    this.#proceed()
+    this.#onBatch = done
+    this.#advance()
   }
 
   /** Asks for nothing more, and gives up what is on its way. Idempotent. */
   stop(): void {
-    this.#isOver = true
+    this.#isDone = true
     for (const source of this.#sources) {
-      source.asking?.()
-      source.asking = undefined
+      source.cancel?.()
+      source.cancel = undefined
       source.entries = []
     }
   }
 
-  #proceed(): void {
-    const entries = this.#isOver ? [] : this.#take()
-    const isOver = this.#isOver
-    if (!isOver) this.#askAhead()
-    if (this.#waiting === undefined) return
-    if (entries.length > 0) this.#hand({ ok: true, entries })
-    else if (this.#failure !== undefined) this.#hand({ ok: false, failure: this.#failure })
-    else if (this.#isOver) this.#hand({ ok: true, entries: [] })
+  #advance(): void {
+    const entries = this.#isDone ? [] : this.#take()
+    const isDone = this.#isDone
+    if (!isDone) this.#prefetch()
+    if (this.#onBatch === undefined) return
+    if (entries.length > 0) this.#deliver({ ok: true, entries })
+    else if (this.#failure !== undefined) this.#deliver({ ok: false, failure: this.#failure })
+    else if (this.#isDone) this.#deliver({ ok: true, entries: [] })
   }
 
-  #hand(batch: ScanBatch): void {
-    const done = this.#waiting
-    this.#waiting = undefined
+  #deliver(batch: ScanBatch): void {
+    const done = this.#onBatch
+    this.#onBatch = undefined
     done?.(batch)
   }
 
   /** What has come from all groups; nothing while nobody waits for it. */
   #take(): readonly ScanEntry[] {
-    if (this.#waiting === undefined) return []
+    if (this.#onBatch === undefined) return []
     const { reverse } = this.#query
-    const how = reached(this.#sources, reverse)
-    if (how.type === 'stuck') return []
-    const bound = how.type === 'at' ? how.bound : undefined
+    const frontier = frontierOf(this.#sources, reverse)
+    if (frontier.type === 'stuck') return []
+    const bound = frontier.type === 'at' ? frontier.bound : undefined
     const all: ScanEntry[] = []
     for (const source of this.#sources) {
       const count = countBefore(source.entries, bound, reverse)
@@ -146,68 +146,68 @@ export class ScanStream {
       for (const entry of source.entries.slice(0, count)) all.push(entry)
       source.entries = source.entries.slice(count)
     }
-    const merged = inOrder(all, reverse).slice(0, this.#left)
-    this.#left -= merged.length
-    if (this.#left === 0 || how.type === 'end') this.stop()
+    const merged = sortEntries(all, reverse).slice(0, this.#remaining)
+    this.#remaining -= merged.length
+    if (this.#remaining === 0 || frontier.type === 'end') this.stop()
     return merged
   }
 
-  #askAhead(): void {
+  #prefetch(): void {
     if (this.#failure !== undefined) return
-    let ahead = 0
-    for (const { entries } of this.#sources) ahead += entries.length
-    const isEnough = ahead >= this.#left
+    let buffered = 0
+    for (const { entries } of this.#sources) buffered += entries.length
+    const isEnough = buffered >= this.#remaining
     const { reverse } = this.#query
-    const how = reached(this.#sources, reverse)
+    const frontier = frontierOf(this.#sources, reverse)
     for (const source of this.#sources) {
-      if (this.#isOver || this.#asking >= PAGES_AT_ONCE_MAX) return
-      if (source.rest === undefined || source.asking !== undefined) continue
+      if (this.#isDone || this.#inFlight >= PAGES_IN_FLIGHT_MAX) return
+      if (source.rest === undefined || source.cancel !== undefined) continue
       // With enough at hand only those are asked that hold the others up.
-      const isWanted = isEnough
-        ? isAt(boundOf(source.rest, reverse), how)
+      const isNeeded = isEnough
+        ? isAt(boundOf(source.rest, reverse), frontier)
         : bytesOf(source.entries) < this.#pageBytes
-      if (!isWanted) continue
-      this.#ask(source, source.rest, this.#deadline())
+      if (!isNeeded) continue
+      this.#fetchPage(source, source.rest, this.#deadline())
     }
   }
 
   #deadline(): number {
     const { timeoutMs, deadline = Number.POSITIVE_INFINITY } = this.#options
-    return Math.min(deadline, this.#shell.clock.monotonic() + timeoutMs)
+    return Math.min(deadline, this.#context.clock.monotonic() + timeoutMs)
   }
 
-  #ask(source: Source, rest: KeySpan, deadline: number): void {
-    const { reverse, keysOnly, consistency, floors } = this.#query
+  #fetchPage(source: StreamSource, rest: KeySpan, deadline: number): void {
+    const { reverse, keysOnly, consistency, minApplied } = this.#query
     const { group, entriesMax } = source
     const scan = { ...rest, reverse, keysOnly, entriesMax, bytesMax: this.#pageBytes }
-    const seen = floors === undefined ? {} : { floors }
-    const operation = { kind: 'scan', group, scan, consistency, ...seen } as const
+    const session = minApplied === undefined ? {} : { minApplied }
+    const operation = { kind: 'scan', group, scan, consistency, ...session } as const
     const { trace } = this.#options
-    let isAnswered = false
-    this.#asking++
-    source.asking = () => {}
-    const cancel = callForPage(this.#shell, operation, { deadline, trace }, (outcome) => {
-      isAnswered = true
-      this.#asking--
-      source.asking = undefined
-      if (!this.#isOver) this.#answered(source, rest, outcome)
+    let hasCompleted = false
+    this.#inFlight++
+    source.cancel = () => {}
+    const cancel = fetchPage(this.#context, operation, { deadline, trace }, (outcome) => {
+      hasCompleted = true
+      this.#inFlight--
+      source.cancel = undefined
+      if (!this.#isDone) this.#onOutcome(source, rest, outcome)
     })
-    if (!isAnswered) source.asking = cancel
+    if (!hasCompleted) source.cancel = cancel
   }
 
-  #answered(source: Source, rest: KeySpan, outcome: CallOutcome): void {
+  #onOutcome(source: StreamSource, rest: KeySpan, outcome: CallOutcome): void {
     if (!outcome.ok) this.#fail(outcome.failure)
     else if (outcome.kind !== 'scan') {
       this.#fail(failure('internal', `a scan answered as ${outcome.kind}`))
     } else {
       const { entries, next } = outcome.page
       const { group, applied } = outcome
-      this.seen.set(group, Math.max(applied, this.seen.get(group) ?? 0))
+      this.observed.set(group, Math.max(applied, this.observed.get(group) ?? 0))
       source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
       source.rest = restAfter(rest, next, this.#query.reverse)
-      source.entriesMax = Math.min(SCAN_ENTRIES_MAX, source.entriesMax * GROWTH)
+      source.entriesMax = Math.min(SCAN_ENTRIES_MAX, source.entriesMax * PAGE_GROWTH)
     }
-    this.#proceed()
+    this.#advance()
   }
 
   #fail(failed: Failure): void {
@@ -216,9 +216,9 @@ export class ScanStream {
   }
 }
 
-function isAt(bound: Uint8Array | undefined, how: Reached): boolean {
-  if (how.type !== 'at') return bound === undefined
-  return bound !== undefined && equalBytes(bound, how.bound)
+function isAt(bound: Uint8Array | undefined, frontier: Frontier): boolean {
+  if (frontier.type !== 'at') return bound === undefined
+  return bound !== undefined && equalBytes(bound, frontier.bound)
 }
 
 function bytesOf(entries: readonly ScanEntry[]): number {
@@ -249,11 +249,11 @@ export function isBefore(key: Uint8Array, bound: Uint8Array, reverse: boolean): 
  * How far all groups have come. `at`: what lies before the bound has come from all of them. `end`:
  * everything has. `stuck`: of some group nothing has, and its span has no end to name.
  */
-export type Reached =
+export type Frontier =
   | { readonly type: 'end' | 'stuck' }
   | { readonly type: 'at'; readonly bound: Uint8Array }
 
-export function reached(sources: Iterable<MergeSource>, reverse: boolean): Reached {
+export function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Frontier {
   let least: Uint8Array | undefined
   for (const { rest } of sources) {
     if (rest === undefined) continue
@@ -288,7 +288,7 @@ export function countBefore(
 }
 
 /** Runs of several groups as one. */
-export function inOrder(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
+export function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
   const sign = reverse ? -1 : 1
   return entries.sort((a, b) => sign * compareBytes(a.key, b.key))
 }
@@ -304,12 +304,12 @@ export function restAfter(
 }
 
 /** A moment of a group that a page shows. */
-export interface ScannedGroup extends SeenGroup {
-  readonly lapse?: Lapse | undefined
+export interface ScannedGroup extends ObservedGroup {
+  readonly observedExpiry?: ObservedExpiry | undefined
 }
 
 /** One page over all groups: what it shows of each stood there at one moment. */
-export type AllScanned =
+export type MergedPage =
   | {
       readonly ok: true
       readonly entries: readonly ScanEntry[]
@@ -320,12 +320,12 @@ export type AllScanned =
     }
   | { readonly ok: false; readonly failure: Failure }
 
-interface Part {
+interface PageSource {
   readonly group: GroupId
   entries: readonly ScanEntry[]
   rest: KeySpan | undefined
   entriesMax: number
-  seen: ScannedGroup | undefined
+  observed: ScannedGroup | undefined
   stalenessMs: number
   /** Gives up what it waits for. */
   cancel: Cancel
@@ -337,102 +337,102 @@ const ROUNDS_MAX = 4
 const EMPTY_ROUNDS_MAX = 1_000
 
 /** Reads the first `limit` keys of a span, or fewer. `done` is called once. */
-export function scanAll(
-  shell: ScanShell,
+export function scanPage(
+  context: ScanContext,
   query: ScanQuery & { readonly limit: number },
   options: StreamOptions,
-  done: (page: AllScanned) => void
+  done: (page: MergedPage) => void
 ): Cancel {
-  const reading = new Reading(shell, query, { options, done })
-  reading.start()
-  return () => reading.fail(failure('timeout', 'its caller stopped waiting'))
+  const reader = new PageReader(context, query, { options, done })
+  reader.start()
+  return () => reader.fail(failure('timeout', 'its caller stopped waiting'))
 }
 
-class Reading {
-  readonly #shell: ScanShell
+class PageReader {
+  readonly #context: ScanContext
   readonly #query: ScanQuery & { readonly limit: number }
   readonly #options: StreamOptions
-  readonly #done: (page: AllScanned) => void
+  readonly #done: (page: MergedPage) => void
   readonly #deadline: number
-  readonly #parts: readonly Part[]
+  readonly #sources: readonly PageSource[]
   #span: KeySpan
   /** Parts whose page is still to be called for, the next one last. */
-  #queue: Part[] = []
+  #queue: PageSource[] = []
   #inFlight = 0
   #isCalling = false
   #rounds = 0
   #emptyRounds = 0
-  #isOver = false
+  #isDone = false
 
   constructor(
-    shell: ScanShell,
+    context: ScanContext,
     query: ScanQuery & { readonly limit: number },
-    how: { readonly options: StreamOptions; readonly done: (page: AllScanned) => void }
+    frontier: { readonly options: StreamOptions; readonly done: (page: MergedPage) => void }
   ) {
     const { groups, span, limit } = query
-    this.#shell = shell
+    this.#context = context
     this.#query = query
-    this.#options = how.options
-    this.#done = how.done
-    this.#deadline = shell.clock.monotonic() + how.options.timeoutMs
+    this.#options = frontier.options
+    this.#done = frontier.done
+    this.#deadline = context.clock.monotonic() + frontier.options.timeoutMs
     this.#span = span
     const entriesMax = entriesFor(limit, groups.length)
-    const nothing = { entries: [], rest: span, seen: undefined, stalenessMs: 0 } as const
-    this.#parts = groups.map((group) => ({ group, ...nothing, entriesMax, cancel: () => {} }))
+    const empty = { entries: [], rest: span, observed: undefined, stalenessMs: 0 } as const
+    this.#sources = groups.map((group) => ({ group, ...empty, entriesMax, cancel: () => {} }))
   }
 
   start(): void {
-    if (this.#parts.length === 0) this.#settle()
-    else this.#askAll(this.#parts)
+    if (this.#sources.length === 0) this.#merge()
+    else this.#fetchPages(this.#sources)
   }
 
   fail(failed: Failure): void {
-    if (this.#isOver) return
-    this.#isOver = true
-    for (const { cancel } of this.#parts) cancel()
+    if (this.#isDone) return
+    this.#isDone = true
+    for (const { cancel } of this.#sources) cancel()
     this.#done({ ok: false, failure: failed })
   }
 
   /** Each anew from the beginning of the span: its part of the page is one page of its group. */
-  #askAll(parts: readonly Part[]): void {
-    this.#queue = [...parts].reverse()
-    this.#proceed()
+  #fetchPages(sources: readonly PageSource[]): void {
+    this.#queue = [...sources].reverse()
+    this.#advance()
   }
 
   /** All at once would be more pages than a node takes, where there are thousands of groups. */
-  #proceed(): void {
+  #advance(): void {
     // A page that comes at once leaves the next one to the loop that called for it.
     if (this.#isCalling) return
     this.#isCalling = true
-    while (!this.#isOver && this.#inFlight < PAGES_AT_ONCE_MAX) {
-      const part = this.#queue.pop()
-      if (part === undefined) break
-      this.#ask(part)
+    while (!this.#isDone && this.#inFlight < PAGES_IN_FLIGHT_MAX) {
+      const source = this.#queue.pop()
+      if (source === undefined) break
+      this.#fetchPage(source)
     }
     this.#isCalling = false
-    if (!this.#isOver && this.#inFlight === 0) this.#settle()
+    if (!this.#isDone && this.#inFlight === 0) this.#merge()
   }
 
-  #ask(part: Part): void {
-    const { reverse, keysOnly, consistency, floors, groups } = this.#query
-    const { group, entriesMax } = part
+  #fetchPage(source: PageSource): void {
+    const { reverse, keysOnly, consistency, minApplied, groups } = this.#query
+    const { group, entriesMax } = source
     const bytesMax = pageBytesOf(groups.length)
     const scan = { ...this.#span, reverse, keysOnly, entriesMax, bytesMax }
-    const seen = floors === undefined ? {} : { floors }
-    const operation = { kind: 'scan', group, scan, consistency, ...seen } as const
+    const session = minApplied === undefined ? {} : { minApplied }
+    const operation = { kind: 'scan', group, scan, consistency, ...session } as const
     const options = { deadline: this.#deadline, trace: this.#options.trace }
-    let isAnswered = false
+    let hasCompleted = false
     this.#inFlight++
-    const cancel = callForPage(this.#shell, operation, options, (outcome) => {
-      isAnswered = true
+    const cancel = fetchPage(this.#context, operation, options, (outcome) => {
+      hasCompleted = true
       this.#inFlight--
-      part.cancel = () => {}
-      if (!this.#isOver) this.#answered(part, outcome)
+      source.cancel = () => {}
+      if (!this.#isDone) this.#onOutcome(source, outcome)
     })
-    if (!isAnswered) part.cancel = cancel
+    if (!hasCompleted) source.cancel = cancel
   }
 
-  #answered(part: Part, outcome: CallOutcome): void {
+  #onOutcome(source: PageSource, outcome: CallOutcome): void {
     if (!outcome.ok) {
       this.fail(outcome.failure)
       return
@@ -441,61 +441,61 @@ class Reading {
       this.fail(failure('internal', `a scan answered as ${outcome.kind}`))
       return
     }
-    const { page, group, applied, lapse, stalenessMs } = outcome
-    part.entries = page.entries
-    part.rest = restAfter(this.#span, page.next, this.#query.reverse)
-    part.seen = { group, applied, lapse }
-    part.stalenessMs = Math.max(part.stalenessMs, stalenessMs)
-    this.#proceed()
+    const { page, group, applied, observedExpiry, stalenessMs } = outcome
+    source.entries = page.entries
+    source.rest = restAfter(this.#span, page.next, this.#query.reverse)
+    source.observed = { group, applied, observedExpiry }
+    source.stalenessMs = Math.max(source.stalenessMs, stalenessMs)
+    this.#advance()
   }
 
-  #settle(): void {
+  #merge(): void {
     const { reverse, limit } = this.#query
-    const how = reached(this.#parts, reverse)
-    const bound = how.type === 'at' ? how.bound : undefined
+    const frontier = frontierOf(this.#sources, reverse)
+    const bound = frontier.type === 'at' ? frontier.bound : undefined
     const all: ScanEntry[] = []
-    if (how.type !== 'stuck') {
-      for (const { entries } of this.#parts) {
+    if (frontier.type !== 'stuck') {
+      for (const { entries } of this.#sources) {
         for (const entry of entries.slice(0, countBefore(entries, bound, reverse))) all.push(entry)
       }
     }
-    const isShort = all.length < limit && how.type !== 'end'
-    if (isShort && this.#readOn(bound, all.length)) return
-    const entries = inOrder(all, reverse).slice(0, limit)
-    const isCut = entries.length < all.length
-    const rest = isCut ? restAt(all[limit], this.#span, reverse) : this.#restFrom(bound)
-    this.#isOver = true
-    const groups = this.#parts.flatMap(({ seen }) => seen ?? [])
-    const stalenessMs = Math.max(0, ...this.#parts.map((part) => part.stalenessMs))
+    const isShort = all.length < limit && frontier.type !== 'end'
+    if (isShort && this.#fetchMore(bound, all.length)) return
+    const entries = sortEntries(all, reverse).slice(0, limit)
+    const isTruncated = entries.length < all.length
+    const rest = isTruncated ? restAt(all[limit], this.#span, reverse) : this.#restFrom(bound)
+    this.#isDone = true
+    const groups = this.#sources.flatMap(({ observed }) => observed ?? [])
+    const stalenessMs = Math.max(0, ...this.#sources.map((source) => source.stalenessMs))
     this.#done({ ok: true, entries, rest, groups, stalenessMs })
   }
 
   #restFrom(bound: Uint8Array | undefined): KeySpan | undefined {
-    if (this.#parts.every(({ rest }) => rest === undefined)) return undefined
+    if (this.#sources.every(({ rest }) => rest === undefined)) return undefined
     return restAfter(this.#span, bound, this.#query.reverse) ?? this.#span
   }
 
   /** Has those asked again that hold the others up; false: it is not worth it. */
-  #readOn(bound: Uint8Array | undefined, found: number): boolean {
+  #fetchMore(bound: Uint8Array | undefined, count: number): boolean {
     const { reverse, limit } = this.#query
-    if (found === 0) {
+    if (count === 0) {
       // Nothing to show before the bound, nor will there be: it goes on from there.
       if (++this.#emptyRounds > EMPTY_ROUNDS_MAX) return false
       this.#span = this.#restFrom(bound) ?? this.#span
-      this.#askAll(this.#parts)
+      this.#fetchPages(this.#sources)
       return true
     }
     if (++this.#rounds >= ROUNDS_MAX) return false
-    const most = Math.min(limit, SCAN_ENTRIES_MAX)
-    const behind = this.#parts.filter((part) => {
-      const at = part.rest === undefined ? undefined : boundOf(part.rest, reverse)
+    const maximum = Math.min(limit, SCAN_ENTRIES_MAX)
+    const lagging = this.#sources.filter((source) => {
+      const at = source.rest === undefined ? undefined : boundOf(source.rest, reverse)
       const isLast = at !== undefined && bound !== undefined && equalBytes(at, bound)
       // Else its page ended for another reason than its size.
-      return isLast && part.entries.length >= part.entriesMax && part.entriesMax < most
+      return isLast && source.entries.length >= source.entriesMax && source.entriesMax < maximum
     })
-    if (behind.length === 0) return false
-    for (const part of behind) part.entriesMax = most
-    this.#askAll(behind)
+    if (lagging.length === 0) return false
+    for (const source of lagging) source.entriesMax = maximum
+    this.#fetchPages(lagging)
     return true
   }
 }
@@ -507,15 +507,15 @@ function restAt(
   reverse: boolean
 ): KeySpan | undefined {
   if (entry === undefined) return undefined
-  return restAfter(span, reverse ? behindKey(entry.key) : entry.key, reverse)
+  return restAfter(span, reverse ? keyAfter(entry.key) : entry.key, reverse)
 }
 
 /** Pages that one scan waits for at the same time, however many groups it reads. */
-export const PAGES_AT_ONCE_MAX = 128
+export const PAGES_IN_FLIGHT_MAX = 128
 /** An overloaded node is called again after this, if it does not say when. */
-const RETRY_MS = 100
+const OVERLOADED_RETRY_MS = 100
 
-export type ScanShell = Pick<Shell, 'call' | 'clock' | 'timers'>
+export type ScanContext = Pick<CallContext, 'call' | 'clock' | 'timers'>
 
 export interface PageOptions {
   /** On the monotonic clock. */
@@ -527,35 +527,35 @@ export interface PageOptions {
  * Calls for one page of one group, and again for as long as its node is overloaded and there is
  * time. `done` is called once, unless the result gives the page up before.
  */
-export function callForPage(
-  shell: ScanShell,
+export function fetchPage(
+  context: ScanContext,
   operation: Extract<CallOperation, { readonly kind: 'scan' }>,
   { deadline, trace }: PageOptions,
   done: (outcome: CallOutcome) => void
 ): Cancel {
   let cancel: Cancel = () => {}
-  let isOver = false
+  let isDone = false
   const end = (outcome: CallOutcome): void => {
-    if (isOver) return
-    isOver = true
+    if (isDone) return
+    isDone = true
     done(outcome)
   }
   const call = (): void => {
-    const timeoutMs = Math.max(1, deadline - shell.clock.monotonic())
+    const timeoutMs = Math.max(1, deadline - context.clock.monotonic())
     const options = { timeoutMs, ...(trace === undefined ? {} : { trace }) }
-    let isAnswered = false
-    const giveUp = shell.call(operation, options, (outcome) => {
-      isAnswered = true
+    let hasCompleted = false
+    const cancelCall = context.call(operation, options, (outcome) => {
+      hasCompleted = true
       const waitMs = retryAfter(outcome)
-      const isLate = waitMs === undefined || shell.clock.monotonic() + waitMs >= deadline
-      if (isOver || isLate) end(outcome)
-      else cancel = shell.timers.after(waitMs, call)
+      const isLate = waitMs === undefined || context.clock.monotonic() + waitMs >= deadline
+      if (isDone || isLate) end(outcome)
+      else cancel = context.timers.after(waitMs, call)
     })
-    if (!isAnswered) cancel = giveUp
+    if (!hasCompleted) cancel = cancelCall
   }
   call()
   return () => {
-    isOver = true
+    isDone = true
     cancel()
   }
 }
@@ -563,5 +563,5 @@ export function callForPage(
 /** Undefined: it is not to be called for again. */
 function retryAfter(outcome: CallOutcome): number | undefined {
   if (outcome.ok || outcome.failure.code !== 'overloaded') return undefined
-  return outcome.failure.retryAfterMs ?? RETRY_MS
+  return outcome.failure.retryAfterMs ?? OVERLOADED_RETRY_MS
 }

@@ -1,18 +1,18 @@
 import { COUNTER } from '../protocol/attributes.ts'
 import { equalBytes, utf8 } from '../protocol/bytes.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
-import type { Once } from '../protocol/idempotency.ts'
+import type { IdempotentRequest } from '../protocol/idempotency.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../protocol/limits.ts'
 import type { ReadRecord } from '../protocol/read.ts'
 import type { KeyResult } from '../protocol/result.ts'
 import type { Check, KeyCheck, TransactionRef } from '../protocol/transaction.ts'
-import type { SeenGroup } from '../routing/types.ts'
-import type { Use, Uses } from './key-queues.ts'
+import type { ObservedGroup } from '../routing/types.ts'
+import type { KeyModes, LockMode } from './key-queues.ts'
 
 /** One step of a transaction. Steps run in their order, later ones see earlier ones. */
-export type Step =
+export type TransactionStep =
   | {
       readonly type: 'put'
       readonly key: Uint8Array
@@ -32,19 +32,19 @@ export type Condition = Check & {
 /** If all conditions hold `steps` run, else `otherwise`; all of it at one moment. */
 export interface TransactionRequest {
   readonly if: readonly Condition[]
-  readonly steps: readonly Step[]
-  readonly otherwise: readonly Step[]
+  readonly steps: readonly TransactionStep[]
+  readonly otherwise: readonly TransactionStep[]
   /** All requests that bear the same are one, which happens once. */
-  readonly once?: Once
+  readonly idempotency?: IdempotentRequest
 }
 
 /** Of a `get`: what stood there after the steps before it. Undefined: nothing. */
-export interface Got {
+export interface GetResult {
   readonly type: 'got'
   readonly record: ReadRecord | undefined
 }
 
-export type StepResult = KeyResult | Got
+export type StepResult = KeyResult | GetResult
 
 export type TransactionOutcome =
   | {
@@ -57,7 +57,7 @@ export type TransactionOutcome =
       readonly failed: readonly number[]
       /** Of the steps that were run, in their order. */
       readonly results: readonly StepResult[]
-      readonly groups: readonly SeenGroup[]
+      readonly groups: readonly ObservedGroup[]
     }
   | {
       readonly ok: false
@@ -65,11 +65,11 @@ export type TransactionOutcome =
       /** With an unknown outcome it names the attempt that may have been committed. */
       readonly id: TransactionRef | undefined
       /** Of those whose keys refused it: its caller has seen them. */
-      readonly groups?: readonly SeenGroup[]
+      readonly groups?: readonly ObservedGroup[]
     }
 
 /** What a reader found, by name of the key; see nameOfKey. */
-export type Found = ReadonlyMap<string, Seen>
+export type ReadSet = ReadonlyMap<string, ReadKey>
 
 /**
  * Equal for equal bytes: one character a byte, made in one step. Text that grows byte by byte takes
@@ -91,23 +91,23 @@ export function distinct(keys: readonly Uint8Array[]): readonly Uint8Array[] {
 }
 
 /** For those who only read them. */
-export function shared(keys: readonly Uint8Array[]): Uses {
+export function sharedModes(keys: readonly Uint8Array[]): KeyModes {
   return new Map(keys.map((key) => [nameOfKey(key), 'shared']))
 }
 
 /** For those who write some of what they depend on. */
-export function usesOf(keys: readonly Uint8Array[], written: readonly Uint8Array[]): Uses {
-  const uses = new Map<string, Use>(shared(keys))
-  for (const key of written) uses.set(nameOfKey(key), 'sole')
-  return uses
+export function keyModesOf(keys: readonly Uint8Array[], written: readonly Uint8Array[]): KeyModes {
+  const modes = new Map<string, LockMode>(sharedModes(keys))
+  for (const key of written) modes.set(nameOfKey(key), 'sole')
+  return modes
 }
 
-export function writesOf(steps: readonly Step[]): readonly DataOperation[] {
+export function writesOf(steps: readonly TransactionStep[]): readonly DataOperation[] {
   return steps.filter((step) => step.type !== 'get')
 }
 
 /** The keys of those gets that no earlier step writes: what they show stands in the store. */
-export function readsOf(steps: readonly Step[]): readonly Uint8Array[] {
+export function readsOf(steps: readonly TransactionStep[]): readonly Uint8Array[] {
   const written = new Set<string>()
   const keys: Uint8Array[] = []
   for (const { type, key } of steps) {
@@ -120,26 +120,26 @@ export function readsOf(steps: readonly Step[]): readonly Uint8Array[] {
 
 /** Of each step, from those of the writes and what was found before them. */
 export function resultsOfSteps(
-  steps: readonly Step[],
-  ofWrites: readonly KeyResult[],
-  found: ReadonlyMap<string, Pick<Seen, 'record'>>
+  steps: readonly TransactionStep[],
+  writeResults: readonly KeyResult[],
+  reads: ReadonlyMap<string, Pick<ReadKey, 'record'>>
 ): readonly StepResult[] {
   const own = new Map<string, ReadRecord | undefined>()
   let next = 0
   return steps.map((step) => {
     const name = nameOfKey(step.key)
     if (step.type === 'get') {
-      const record = own.has(name) ? own.get(name) : found.get(name)?.record
+      const record = own.has(name) ? own.get(name) : reads.get(name)?.record
       return { type: 'got', record }
     }
-    const result = ofWrites[next++] as KeyResult
-    own.set(name, leftBy(step, result))
+    const result = writeResults[next++] as KeyResult
+    own.set(name, recordAfter(step, result))
     return result
   })
 }
 
 /** The key after a step that was carried out. */
-function leftBy(step: Step, result: KeyResult): ReadRecord | undefined {
+function recordAfter(step: TransactionStep, result: KeyResult): ReadRecord | undefined {
   if (step.type === 'put' && result.type === 'written') {
     const expiry = step.ttlMs === undefined ? {} : { expiresInMs: step.ttlMs }
     const { contentEncoding } = step
@@ -168,15 +168,15 @@ export function holds(
 }
 
 /** That each key still has the revision it was found at. */
-export function unmoved(keys: readonly Uint8Array[], found: Found): readonly KeyCheck[] {
+export function revisionChecks(keys: readonly Uint8Array[], reads: ReadSet): readonly KeyCheck[] {
   return distinct(keys).map((key) => {
-    const revision = found.get(nameOfKey(key))?.record?.revision ?? 0
+    const revision = reads.get(nameOfKey(key))?.record?.revision ?? 0
     return { type: 'revision', key, revision }
   })
 }
 
 /** Why a transaction is refused before anything is sent, if it is. */
-export function excessOf(request: TransactionRequest): Failure | undefined {
+export function checkRequestSize(request: TransactionRequest): Failure | undefined {
   const { if: conditions, steps, otherwise } = request
   const count = Math.max(steps.length, otherwise.length)
   if (Math.max(count, conditions.length) > TRANSACTION_OPERATIONS_MAX) {
@@ -200,12 +200,15 @@ export function excessOf(request: TransactionRequest): Failure | undefined {
  * Why there would be too much to show, if there is: one value may be asked for a thousand times.
  * Requires: `found` has what `readsOf(steps)` names.
  */
-export function excessShown(steps: readonly Step[], found: Found): Failure | undefined {
+export function checkResultSize(
+  steps: readonly TransactionStep[],
+  reads: ReadSet
+): Failure | undefined {
   const own = new Map<string, number>()
   let bytes = 0
   for (const step of steps) {
     const name = nameOfKey(step.key)
-    if (step.type === 'get') bytes += own.get(name) ?? found.get(name)?.record?.value.length ?? 0
+    if (step.type === 'get') bytes += own.get(name) ?? reads.get(name)?.record?.value.length ?? 0
     else own.set(name, step.type === 'put' ? step.value.length : 0)
   }
   if (bytes <= TRANSACTION_BYTES_MAX) return undefined
@@ -214,10 +217,10 @@ export function excessShown(steps: readonly Step[], found: Found): Failure | und
 }
 
 /** What a read showed of a key. */
-export interface Seen {
+export interface ReadKey {
   readonly key: Uint8Array
   readonly record: ReadRecord | undefined
   readonly group: GroupId
   readonly applied: number
-  readonly quietSince?: number
+  readonly absentSince?: number
 }

@@ -16,7 +16,7 @@ import { LOG_NUMBER_MAX } from '../protocol/limits.ts'
 // of nothing behind it, so many were told, counted over all keys.
 
 /** Up to which of the changes of one group all was told. */
-export interface Told {
+export interface WatchPosition {
   readonly position: number
   /** Of the changes at `position`; undefined: all of them. */
   readonly count?: number
@@ -25,11 +25,11 @@ export interface Told {
 const VERSION = '1'
 const CLUSTER_DIGITS = 8
 const BASE = 36
-const FORM = /^1-([0-9a-f]{8})-([0-9a-z]{1,6})-([0-9a-z._~]+)$/
-const PLACE = /^([0-9a-z]{1,11})(?:~([0-9a-z]{1,6}))?$/
+const CURSOR_PATTERN = /^1-([0-9a-f]{8})-([0-9a-z]{1,6})-([0-9a-z._~]+)$/
+const POSITION_PATTERN = /^([0-9a-z]{1,11})(?:~([0-9a-z]{1,6}))?$/
 
 /** What is watched: one partition, or all. */
-export interface Watched {
+export interface WatchScope {
   readonly clusterId: ClusterId
   readonly partitions: number
   /** In ascending order: one group, or those of all partitions. */
@@ -37,51 +37,54 @@ export interface Watched {
 }
 
 /** What stands in a cursor for one group. */
-export function placeText({ position, count }: Told): string {
+export function formatPosition({ position, count }: WatchPosition): string {
   const whole = position.toString(BASE)
   return count === undefined ? whole : `${whole}~${count.toString(BASE)}`
 }
 
 /** `places`: the text of each group, in their order. */
-export function cursorText(watched: Watched, places: readonly string[]): string {
-  const { clusterId, partitions, groups } = watched
+export function formatCursor(scope: WatchScope, positions: readonly string[]): string {
+  const { clusterId, partitions, groups } = scope
   const head = `${VERSION}-${clusterId.slice(0, CLUSTER_DIGITS)}-${partitions.toString(BASE)}-`
   const [first] = groups
-  if (groups.length === partitions || first === undefined) return head + places.join('.')
-  return `${head}${partitionOfGroup(first).toString(BASE)}_${places[0]}`
+  if (groups.length === partitions || first === undefined) return head + positions.join('.')
+  return `${head}${partitionOfGroup(first).toString(BASE)}_${positions[0]}`
 }
 
 /** Where `cursor` says that a watch of `watched` stands; else what is wrong with it, in words. */
-export function readCursor(cursor: string, watched: Watched): ReadonlyMap<GroupId, Told> | string {
-  const [, cluster, count = '', rest = ''] = FORM.exec(cursor) ?? []
+export function parseCursor(
+  cursor: string,
+  scope: WatchScope
+): ReadonlyMap<GroupId, WatchPosition> | string {
+  const [, cluster, count = '', rest = ''] = CURSOR_PATTERN.exec(cursor) ?? []
   if (cluster === undefined) return 'it is no cursor as a watch gives them'
-  const { clusterId, partitions, groups } = watched
+  const { clusterId, partitions, groups } = scope
   if (!clusterId.startsWith(cluster) || Number.parseInt(count, BASE) !== partitions) {
     return 'it is of another cluster'
   }
-  const places = placesIn(rest, partitions)
-  if (places === undefined) return 'it is no cursor as a watch gives them'
-  if (groups.some((group) => !places.has(group))) return 'it is of a watch of other keys'
-  return places
+  const positions = parsePositions(rest, partitions)
+  if (positions === undefined) return 'it is no cursor as a watch gives them'
+  if (groups.some((group) => !positions.has(group))) return 'it is of a watch of other keys'
+  return positions
 }
 
-function placesIn(text: string, partitions: number): Map<GroupId, Told> | undefined {
-  const [only, one] = text.split('_')
-  const places = new Map<GroupId, Told>()
-  const first = one === undefined ? 0 : Number.parseInt(only ?? '', BASE)
-  const texts = (one ?? text).split('.')
-  if (texts.length !== (one === undefined ? partitions : 1)) return undefined
+function parsePositions(text: string, partitions: number): Map<GroupId, WatchPosition> | undefined {
+  const [partition, single] = text.split('_')
+  const positions = new Map<GroupId, WatchPosition>()
+  const first = single === undefined ? 0 : Number.parseInt(partition ?? '', BASE)
+  const texts = (single ?? text).split('.')
+  if (texts.length !== (single === undefined ? partitions : 1)) return undefined
   if (!(first >= 0 && first < partitions)) return undefined
-  for (const [i, place] of texts.entries()) {
-    const told = toldOf(place)
-    if (told === undefined) return undefined
-    places.set(groupOfPartition(first + i), told)
+  for (const [i, item] of texts.entries()) {
+    const position = parsePosition(item)
+    if (position === undefined) return undefined
+    positions.set(groupOfPartition(first + i), position)
   }
-  return places
+  return positions
 }
 
-function toldOf(text: string): Told | undefined {
-  const [, whole, part] = PLACE.exec(text) ?? []
+function parsePosition(text: string): WatchPosition | undefined {
+  const [, whole, part] = POSITION_PATTERN.exec(text) ?? []
   if (whole === undefined) return undefined
   const position = Number.parseInt(whole, BASE)
   if (position > LOG_NUMBER_MAX || (part !== undefined && position === 0)) return undefined

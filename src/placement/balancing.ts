@@ -1,122 +1,132 @@
 import { assert } from '../platform/assert.ts'
-import type { Ring } from './hash-ring.ts'
+import type { HashRing } from './hash-ring.ts'
 
 /** How far along the ring a partition looks for a node before it asks all of them. */
-const WALK = 32
+const RING_WALK_MAX = 32
 /** Chains looked for in vain before a plan gives up on spreading: then hardly any exist. */
-const VAIN_SEARCHES_MAX = 16
+const FAILED_SEARCHES_MAX = 16
 
 /** The ring as partitions see it: their nearest nodes, nearest first. */
-export class Neighbourhood {
-  readonly #ring: Ring
+export class RingNeighbours {
+  readonly #ring: HashRing
   readonly #walks = new Map<number, readonly number[]>()
 
-  constructor(ring: Ring) {
+  constructor(ring: HashRing) {
     this.#ring = ring
   }
 
-  of(partition: number): readonly number[] {
-    const known = this.#walks.get(partition)
-    if (known !== undefined) return known
-    const walk = this.#ring.from(`partition ${partition}`, WALK)
+  nearest(partition: number): readonly number[] {
+    const cached = this.#walks.get(partition)
+    if (cached !== undefined) return cached
+    const walk = this.#ring.walk(`partition ${partition}`, RING_WALK_MAX)
     this.#walks.set(partition, walk)
     return walk
   }
 
   /** How many stand between them; far away all are equal. */
   distance(partition: number, node: number): number {
-    const place = this.of(partition).indexOf(node)
-    return place < 0 ? WALK : place
+    const index = this.nearest(partition).indexOf(node)
+    return index < 0 ? RING_WALK_MAX : index
   }
 }
 
 /** Takes away replicas above the number: from crowded zones first, then from crowded nodes. */
-export function trim(assignment: Assignment, replicas: number): void {
+export function removeSurplus(assignment: Assignment, replicas: number): void {
   for (const [partition, nodes] of assignment.replicas.entries()) {
     while (nodes.length > replicas) {
-      const crowded = crowdedOf(assignment, partition)
-      assignment.remove(partition, fullest(assignment, crowded))
+      const candidates = replicasInFullestZones(assignment, partition)
+      assignment.remove(partition, mostLoaded(assignment, candidates))
     }
   }
 }
 
 /** Gives partitions what they lack, those with the fewest replicas first. */
-export function fillMissing(assignment: Assignment, near: Neighbourhood, replicas: number): void {
+export function fillMissing(
+  assignment: Assignment,
+  neighbours: RingNeighbours,
+  replicas: number
+): void {
   for (let count = 0; count < replicas; count++) {
     for (const [partition, nodes] of assignment.replicas.entries()) {
-      if (nodes.length === count) assignment.add(partition, newcomer(assignment, near, partition))
+      if (nodes.length === count)
+        assignment.add(partition, chooseNewNode(assignment, neighbours, partition))
     }
   }
 }
 
 /** Brings every node to its bound: its surplus goes to the `starved`, else to the emptiest. */
-export function shed(
+export function relieveOverloaded(
   assignment: Assignment,
-  near: Neighbourhood,
-  starved: ReadonlySet<number>
+  neighbours: RingNeighbours,
+  underloaded: ReadonlySet<number>
 ): void {
-  const emptiness = (node: number): number | undefined => {
-    if (!assignment.hasRoom(node)) return undefined
+  const rankAsTarget = (node: number): number | undefined => {
+    if (!assignment.hasCapacity(node)) return undefined
     // Below any excess: no node lacks more than all partitions.
-    const first = starved.has(node) ? assignment.replicas.length : 0
-    return first - assignment.excess(node)
+    const priority = underloaded.has(node) ? assignment.replicas.length : 0
+    return priority - assignment.excess(node)
   }
   for (const node of assignment.shares.keys()) {
     while (assignment.load(node) > assignment.share(node).bound) {
-      const give = (to: number): boolean => handOver(assignment, near, node, to)
-      if (tryEach(assignment, emptiness, give)) continue
-      if (makeRoom(assignment, [node], -1) === undefined) break
+      const tryMoveTo = (to: number): boolean => moveOneReplica(assignment, neighbours, node, to)
+      if (tryNodesByRank(assignment, rankAsTarget, tryMoveTo)) continue
+      if (freeCapacity(assignment, [node], -1) === undefined) break
     }
   }
 }
 
 /** Brings the `starved` to their share with what others have above theirs. */
-export function level(
+export function fillUnderloaded(
   assignment: Assignment,
-  near: Neighbourhood,
-  starved: ReadonlySet<number>
+  neighbours: RingNeighbours,
+  underloaded: ReadonlySet<number>
 ): void {
-  const plenty = (node: number): number | undefined =>
+  const rankAsSource = (node: number): number | undefined =>
     assignment.load(node) > assignment.share(node).low ? assignment.excess(node) : undefined
-  for (const node of starved) {
-    const take = (from: number): boolean => handOver(assignment, near, from, node)
+  for (const node of underloaded) {
+    const tryMoveFrom = (from: number): boolean =>
+      moveOneReplica(assignment, neighbours, from, node)
     while (assignment.load(node) < assignment.share(node).low) {
-      if (!tryEach(assignment, plenty, take)) break
+      if (!tryNodesByRank(assignment, rankAsSource, tryMoveFrom)) break
     }
   }
 }
 
 /** Moves replicas out of zones that hold more of their partition than another zone might. */
-export function spread(assignment: Assignment, near: Neighbourhood): void {
-  let vain = 0
+export function spreadOverZones(assignment: Assignment, neighbours: RingNeighbours): void {
+  let failedSearches = 0
   for (const partition of assignment.replicas.keys()) {
-    while (vain < VAIN_SEARCHES_MAX) {
-      const crowded = crowdedOf(assignment, partition)
-      const most = assignment.zoneCount(partition, crowded[0] as number)
-      if (most < 2) break
+    while (failedSearches < FAILED_SEARCHES_MAX) {
+      const candidates = replicasInFullestZones(assignment, partition)
+      const max = assignment.zoneCount(partition, candidates[0] as number)
+      if (max < 2) break
       const better = [...assignment.shares.keys()].filter(
         (node) =>
-          !assignment.holds(node, partition) && assignment.zoneCount(partition, node) < most - 1
+          !assignment.holds(node, partition) && assignment.zoneCount(partition, node) < max - 1
       )
       if (better.length === 0) break
       const to =
-        best(assignment, near, partition, new Set(better)) ??
-        makeRoom(assignment, better, partition)
+        chooseBestNode(assignment, neighbours, partition, new Set(better)) ??
+        freeCapacity(assignment, better, partition)
       if (to === undefined) {
-        vain++
+        failedSearches++
         break
       }
-      assignment.move(partition, fullest(assignment, crowded), to)
+      assignment.move(partition, mostLoaded(assignment, candidates), to)
     }
   }
 }
 
-function newcomer(assignment: Assignment, near: Neighbourhood, partition: number): number {
-  const found = best(assignment, near, partition)
+function chooseNewNode(
+  assignment: Assignment,
+  neighbours: RingNeighbours,
+  partition: number
+): number {
+  const found = chooseBestNode(assignment, neighbours, partition)
   if (found !== undefined) return found
   const others = [...assignment.shares.keys()].filter((node) => !assignment.holds(node, partition))
-  const room = makeRoom(assignment, others, partition)
-  if (room !== undefined) return room
+  const freedNode = freeCapacity(assignment, others, partition)
+  if (freedNode !== undefined) return freedNode
   // No chain leads to room: a replica too many on a node is better than one too few of a partition.
   const emptiest = others.reduce((a, b) => (assignment.excess(b) < assignment.excess(a) ? b : a))
   assert(emptiest !== undefined, 'more replicas than nodes')
@@ -127,16 +137,16 @@ function newcomer(assignment: Assignment, near: Neighbourhood, partition: number
  * The node with room (of `among`, if given) that suits `partition` best: in the least crowded zone,
  * then below its share, then nearest on the ring.
  */
-function best(
+function chooseBestNode(
   assignment: Assignment,
-  near: Neighbourhood,
+  neighbours: RingNeighbours,
   partition: number,
   among?: ReadonlySet<number>
 ): number | undefined {
   let found: number | undefined
   let foundCost = Number.POSITIVE_INFINITY
   const consider = (node: number): boolean => {
-    if (assignment.holds(node, partition) || !assignment.hasRoom(node)) return false
+    if (assignment.holds(node, partition) || !assignment.hasCapacity(node)) return false
     if (among !== undefined && !among.has(node)) return false
     const satisfied = assignment.load(node) < assignment.share(node).low ? 0 : 1
     const cost = assignment.zoneCount(partition, node) * 2 + satisfied
@@ -146,7 +156,7 @@ function best(
     }
     return foundCost === 0
   }
-  for (const node of near.of(partition)) if (consider(node)) return node
+  for (const node of neighbours.nearest(partition)) if (consider(node)) return node
   const count = assignment.shares.length
   // From a node of its own on, lest the far ones always be the first by name.
   for (let i = 0; i < count; i++) if (consider((partition + i) % count)) break
@@ -157,7 +167,12 @@ function best(
  * Hands one partition from node to node: the one that is best for zones, then the nearest on the
  * ring to where it goes. False: there is none that both allow.
  */
-function handOver(assignment: Assignment, near: Neighbourhood, from: number, to: number): boolean {
+function moveOneReplica(
+  assignment: Assignment,
+  neighbours: RingNeighbours,
+  from: number,
+  to: number
+): boolean {
   let found = -1
   let foundCost = 0
   let foundDistance = 0
@@ -165,7 +180,7 @@ function handOver(assignment: Assignment, near: Neighbourhood, from: number, to:
     if (assignment.holds(to, partition)) continue
     const cost = assignment.zoneCost(partition, from, to)
     if (cost > 0 || (found >= 0 && cost > foundCost)) continue
-    const distance = near.distance(partition, to)
+    const distance = neighbours.distance(partition, to)
     if (found >= 0 && cost === foundCost && distance >= foundDistance) continue
     found = partition
     foundCost = cost
@@ -179,22 +194,22 @@ function handOver(assignment: Assignment, near: Neighbourhood, from: number, to:
  * Tries nodes, the highest rank first (undefined: not at all), until one does. Where one failed the
  * others of its zone, which mostly would too, come last.
  */
-function tryEach(
+function tryNodesByRank(
   assignment: Assignment,
   rank: (node: number) => number | undefined,
   attempt: (node: number) => boolean
 ): boolean {
   const tried = new Set<number>()
-  const failed = new Set<number>()
+  const failedZones = new Set<number>()
   const penalty = assignment.replicas.length * 4
   for (;;) {
     let found = -1
     let foundRank = Number.NEGATIVE_INFINITY
     for (const node of assignment.shares.keys()) {
       if (tried.has(node)) continue
-      const its = rank(node)
-      if (its === undefined) continue
-      const last = failed.has(assignment.share(node).zone) ? its - penalty : its
+      const baseRank = rank(node)
+      if (baseRank === undefined) continue
+      const last = failedZones.has(assignment.share(node).zone) ? baseRank - penalty : baseRank
       if (last <= foundRank) continue
       found = node
       foundRank = last
@@ -202,20 +217,20 @@ function tryEach(
     if (found < 0) return false
     if (attempt(found)) return true
     tried.add(found)
-    failed.add(assignment.share(found).zone)
+    failedZones.add(assignment.share(found).zone)
   }
 }
 
 /** The replicas of `partition` in its most crowded zones. */
-function crowdedOf(assignment: Assignment, partition: number): readonly number[] {
+function replicasInFullestZones(assignment: Assignment, partition: number): readonly number[] {
   const nodes = assignment.nodesOf(partition)
   const counts = nodes.map((node) => assignment.zoneCount(partition, node))
-  const most = Math.max(...counts)
-  return nodes.filter((_, i) => counts[i] === most)
+  const max = Math.max(...counts)
+  return nodes.filter((_, i) => counts[i] === max)
 }
 
 /** The last of those furthest above their share: the preferred leader stays. */
-function fullest(assignment: Assignment, nodes: readonly number[]): number {
+function mostLoaded(assignment: Assignment, nodes: readonly number[]): number {
   return nodes.reduce((a, b) => (assignment.excess(b) >= assignment.excess(a) ? b : a))
 }
 
@@ -225,19 +240,19 @@ export class Assignment {
   /** Per partition, in order of preference. */
   readonly replicas: number[][]
   /** Per node. */
-  readonly held: readonly Set<number>[]
+  readonly partitionsByNode: readonly Set<number>[]
 
   constructor(shares: readonly Share[], replicas: number[][]) {
     this.shares = shares
     this.replicas = replicas
-    this.held = shares.map(() => new Set<number>())
+    this.partitionsByNode = shares.map(() => new Set<number>())
     for (const [partition, nodes] of replicas.entries()) {
-      for (const node of nodes) this.held[node]?.add(partition)
+      for (const node of nodes) this.partitionsByNode[node]?.add(partition)
     }
   }
 
   load(node: number): number {
-    return this.#held(node).size
+    return this.#partitionsOn(node).size
   }
 
   /** How far above (or below: negative) its ideal share the node is. */
@@ -251,16 +266,16 @@ export class Assignment {
     return share
   }
 
-  hasRoom(node: number): boolean {
+  hasCapacity(node: number): boolean {
     return this.load(node) < this.share(node).bound
   }
 
   holds(node: number, partition: number): boolean {
-    return this.#held(node).has(partition)
+    return this.#partitionsOn(node).has(partition)
   }
 
   partitionsOf(node: number): ReadonlySet<number> {
-    return this.#held(node)
+    return this.#partitionsOn(node)
   }
 
   nodesOf(partition: number): number[] {
@@ -289,13 +304,13 @@ export class Assignment {
 
   add(partition: number, node: number): void {
     this.nodesOf(partition).push(node)
-    this.#held(node).add(partition)
+    this.#partitionsOn(node).add(partition)
   }
 
   remove(partition: number, node: number): void {
     const nodes = this.nodesOf(partition)
     nodes.splice(nodes.indexOf(node), 1)
-    this.#held(node).delete(partition)
+    this.#partitionsOn(node).delete(partition)
   }
 
   move(partition: number, from: number, to: number): void {
@@ -304,16 +319,16 @@ export class Assignment {
     this.add(partition, to)
   }
 
-  #held(node: number): Set<number> {
-    const held = this.held[node]
-    assert(held !== undefined, `no node ${node}`)
-    return held
+  #partitionsOn(node: number): Set<number> {
+    const partitionsByNode = this.partitionsByNode[node]
+    assert(partitionsByNode !== undefined, `no node ${node}`)
+    return partitionsByNode
   }
 }
 
 interface Hop {
   /** Undefined: one of the nodes asked for. */
-  readonly before: Hop | undefined
+  readonly previous: Hop | undefined
   readonly node: number
   /** What `before.node` hands to `node`. */
   readonly partition: number
@@ -324,21 +339,21 @@ interface Hop {
  * others on, node to node, to one that has room: the shortest chain, no zone worse for it. Returns
  * which; undefined if there is no such chain. Leaves `fixed` where it is.
  */
-export function makeRoom(
+export function freeCapacity(
   assignment: Assignment,
-  wanted: readonly number[],
-  fixed: number
+  candidates: readonly number[],
+  pinnedPartition: number
 ): number | undefined {
-  const seen = new Set(wanted)
-  const queue: Hop[] = wanted.map((node) => ({ before: undefined, node, partition: -1 }))
+  const seen = new Set(candidates)
+  const queue: Hop[] = candidates.map((node) => ({ previous: undefined, node, partition: -1 }))
   for (const hop of queue) {
     for (const partition of assignment.partitionsOf(hop.node)) {
-      if (partition === fixed || isOnTheWay(hop, partition)) continue
+      if (partition === pinnedPartition || isInChain(hop, partition)) continue
       for (const node of assignment.shares.keys()) {
         if (seen.has(node) || assignment.holds(node, partition)) continue
         if (assignment.zoneCost(partition, hop.node, node) > 0) continue
-        const next = { before: hop, node, partition }
-        if (assignment.hasRoom(node)) return handOn(assignment, next)
+        const next = { previous: hop, node, partition }
+        if (assignment.hasCapacity(node)) return applyChain(assignment, next)
         seen.add(node)
         queue.push(next)
       }
@@ -348,18 +363,18 @@ export function makeRoom(
 }
 
 /** A partition that moved twice in one chain would be judged by where it no longer is. */
-function isOnTheWay(hop: Hop, partition: number): boolean {
-  for (let at: Hop | undefined = hop; at !== undefined; at = at.before) {
+function isInChain(hop: Hop, partition: number): boolean {
+  for (let at: Hop | undefined = hop; at !== undefined; at = at.previous) {
     if (at.partition === partition) return true
   }
   return false
 }
 
-function handOn(assignment: Assignment, last: Hop): number {
+function applyChain(assignment: Assignment, last: Hop): number {
   let hop = last
-  while (hop.before !== undefined) {
-    assignment.move(hop.partition, hop.before.node, hop.node)
-    hop = hop.before
+  while (hop.previous !== undefined) {
+    assignment.move(hop.partition, hop.previous.node, hop.node)
+    hop = hop.previous
   }
   return hop.node
 }
@@ -383,9 +398,9 @@ export interface Share {
   readonly bound: number
 }
 
-const OVERLOAD = 1.1
+const LOAD_FACTOR_MAX = 1.1
 /** Against 1.1 * 10 being a hair more than 11. */
-const HAIR = 1e-9
+const EPSILON = 1e-9
 
 /**
  * What each node should hold of `partitions` times `replicas`. The replicas of a partition are
@@ -400,23 +415,23 @@ export function sharesOf(
   assert(replicas <= nodes.length, `${replicas} replicas on ${nodes.length} nodes`)
   const weightOf = (node: number): number => nodes[node]?.weight ?? 1
   const zones = zonesOf(nodes)
-  const rounds = roundsOfDealing(zones, replicas)
-  const zoneShares = pour(
+  const perZone = replicasPerZoneMax(zones, replicas)
+  const zoneShares = distribute(
     partitions * replicas,
     zones.map((members) => ({
       weight: sum(members.map(weightOf)),
-      least: partitions * Math.min(members.length, rounds - 1),
-      most: partitions * Math.min(members.length, rounds)
+      min: partitions * Math.min(members.length, perZone - 1),
+      max: partitions * Math.min(members.length, perZone)
     }))
   )
   const shares: Share[] = []
   for (const [zone, members] of zones.entries()) {
-    const vessels = members.map((node) => ({ weight: weightOf(node), least: 0, most: partitions }))
-    const parts = pour(zoneShares[zone] as number, vessels)
+    const buckets = members.map((node) => ({ weight: weightOf(node), min: 0, max: partitions }))
+    const parts = distribute(zoneShares[zone] as number, buckets)
     for (const [i, node] of members.entries()) {
       const ideal = parts[i] as number
-      const bound = Math.min(partitions, Math.ceil(ideal * OVERLOAD - HAIR))
-      shares[node] = { zone, ideal, low: Math.floor(ideal + HAIR), bound }
+      const bound = Math.min(partitions, Math.ceil(ideal * LOAD_FACTOR_MAX - EPSILON))
+      shares[node] = { zone, ideal, low: Math.floor(ideal + EPSILON), bound }
     }
   }
   return shares
@@ -434,28 +449,28 @@ function zonesOf(nodes: readonly PlannedNode[]): readonly number[][] {
 }
 
 /** How often zones are dealt to until a partition has its replicas: once, if there are enough. */
-function roundsOfDealing(zones: readonly number[][], replicas: number): number {
-  for (let rounds = 1; ; rounds++) {
-    if (sum(zones.map((members) => Math.min(members.length, rounds))) >= replicas) return rounds
+function replicasPerZoneMax(zones: readonly number[][], replicas: number): number {
+  for (let perZone = 1; ; perZone++) {
+    if (sum(zones.map((members) => Math.min(members.length, perZone))) >= replicas) return perZone
   }
 }
 
-interface Vessel {
+interface Bucket {
   readonly weight: number
-  readonly least: number
-  readonly most: number
+  readonly min: number
+  readonly max: number
 }
 
 /** Enough halvings to tell neighbouring numbers apart. */
-const HALVINGS = 100
+const BISECTION_STEPS = 100
 
 /** Shares `total` out by weight, each within its bounds. Requires: the bounds allow it. */
-function pour(total: number, vessels: readonly Vessel[]): readonly number[] {
+function distribute(total: number, buckets: readonly Bucket[]): readonly number[] {
   const at = (level: number): readonly number[] =>
-    vessels.map(({ weight, least, most }) => Math.min(most, Math.max(least, level * weight)))
+    buckets.map(({ weight, min, max }) => Math.min(max, Math.max(min, level * weight)))
   let low = 0
-  let high = Math.max(...vessels.map(({ weight, most }) => most / weight))
-  for (let i = 0; i < HALVINGS; i++) {
+  let high = Math.max(...buckets.map(({ weight, max }) => max / weight))
+  for (let i = 0; i < BISECTION_STEPS; i++) {
     const level = (low + high) / 2
     if (sum(at(level)) < total) low = level
     else high = level

@@ -10,7 +10,7 @@ const OWNERS_MAX = 2 ** 14
  * Nodes on a circle, each at `weight` times 128 points that its name alone determines: a node that
  * comes or goes changes the order of the others nowhere.
  */
-export class Ring {
+export class HashRing {
   readonly #points: Float64Array
 
   /** Requires: at most 16,384 nodes, weights above 0. */
@@ -18,7 +18,7 @@ export class Ring {
     assert(nodes.length <= OWNERS_MAX, `${nodes.length} nodes on one ring`)
     const points: number[] = []
     for (const [owner, { id, weight = 1 }] of nodes.entries()) {
-      const [high, low] = halves(id)
+      const [high, low] = hashHalves(id)
       const count = Math.max(1, Math.round(weight * POINTS_PER_WEIGHT))
       for (let i = 0; i < count; i++) points.push(position(high, low, i) * OWNERS_MAX + owner)
     }
@@ -28,11 +28,11 @@ export class Ring {
   /**
    * Up to `limit` distinct nodes by their place in the constructor's list, clockwise from `name`.
    */
-  from(name: string, limit: number): readonly number[] {
+  walk(name: string, limit: number): readonly number[] {
     const points = this.#points
     const found: number[] = []
-    const [high, low] = halves(name)
-    let at = this.#firstFrom(position(high, low, 0) * OWNERS_MAX)
+    const [high, low] = hashHalves(name)
+    let at = this.#lowerBound(position(high, low, 0) * OWNERS_MAX)
     for (let steps = 0; steps < points.length && found.length < limit; steps++) {
       if (at === points.length) at = 0
       const owner = (points[at++] as number) % OWNERS_MAX
@@ -41,7 +41,7 @@ export class Ring {
     return found
   }
 
-  #firstFrom(point: number): number {
+  #lowerBound(point: number): number {
     let low = 0
     let high = this.#points.length
     while (low < high) {
@@ -53,7 +53,7 @@ export class Ring {
   }
 }
 
-function halves(name: string): readonly [number, number] {
+function hashHalves(name: string): readonly [number, number] {
   const hash = hash64(utf8(name))
   return [Number(hash >> 32n) | 0, Number(hash & 0xffff_ffffn) | 0]
 }

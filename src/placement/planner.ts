@@ -4,15 +4,15 @@ import { groupOfPartition, type NodeId, type ReplicaId, SYSTEM_GROUP } from '../
 import {
   Assignment,
   fillMissing,
-  level,
-  Neighbourhood,
+  fillUnderloaded,
   type PlannedNode,
+  RingNeighbours,
+  relieveOverloaded,
+  removeSurplus,
   sharesOf,
-  shed,
-  spread,
-  trim
+  spreadOverZones
 } from './balancing.ts'
-import { Ring } from './hash-ring.ts'
+import { HashRing } from './hash-ring.ts'
 
 export type { PlannedNode }
 
@@ -56,19 +56,19 @@ export function plan({ nodes, settings, current }: PlanInput): Plan {
   const { partitions } = settings
   const replicas = Math.min(settings.replicas, nodes.length)
   const sorted = [...nodes].sort((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0))
-  const places = new Map(sorted.map((node, place) => [node.id, place]))
-  assert(places.size === nodes.length, 'a node twice in a plan')
-  const lists = Array.from({ length: partitions }, (_, p) => placesIn(places, current[p] ?? []))
+  const indexes = new Map(sorted.map((node, index) => [node.id, index]))
+  assert(indexes.size === nodes.length, 'a node twice in a plan')
+  const lists = Array.from({ length: partitions }, (_, p) => indexesOf(indexes, current[p] ?? []))
   const before = lists.map((list) => list[0])
 
   const assignment = new Assignment(sharesOf(sorted, partitions, replicas), lists)
-  const near = new Neighbourhood(new Ring(sorted))
-  trim(assignment, replicas)
-  fillMissing(assignment, near, replicas)
-  const starved = starvedOf(assignment)
-  shed(assignment, near, starved)
-  level(assignment, near, starved)
-  spread(assignment, near)
+  const neighbours = new RingNeighbours(new HashRing(sorted))
+  removeSurplus(assignment, replicas)
+  fillMissing(assignment, neighbours, replicas)
+  const underloaded = underloadedNodes(assignment)
+  relieveOverloaded(assignment, neighbours, underloaded)
+  fillUnderloaded(assignment, neighbours, underloaded)
+  spreadOverZones(assignment, neighbours)
 
   const leaders = chooseLeaders(assignment, before, replicas)
   const desired = lists.map((list, partition) => {
@@ -118,21 +118,21 @@ export function planSystem(
 }
 
 /** Nodes that may hold replicas no more are left out. */
-function placesIn(places: ReadonlyMap<NodeId, number>, ids: readonly NodeId[]): number[] {
+function indexesOf(indexes: ReadonlyMap<NodeId, number>, ids: readonly NodeId[]): number[] {
   const found = new Set<number>()
   for (const id of ids) {
-    const place = places.get(id)
-    if (place !== undefined) found.add(place)
+    const index = indexes.get(id)
+    if (index !== undefined) found.add(index)
   }
   return [...found]
 }
 
-const STARVED = 0.75
+const UNDERLOADED_RATIO = 0.75
 
-function starvedOf(assignment: Assignment): ReadonlySet<number> {
-  const isStarved = (node: number): boolean =>
-    assignment.load(node) < Math.floor(assignment.share(node).ideal * STARVED)
-  return new Set([...assignment.shares.keys()].filter(isStarved))
+function underloadedNodes(assignment: Assignment): ReadonlySet<number> {
+  const isUnderloaded = (node: number): boolean =>
+    assignment.load(node) < Math.floor(assignment.share(node).ideal * UNDERLOADED_RATIO)
+  return new Set([...assignment.shares.keys()].filter(isUnderloaded))
 }
 
 function movesBetween(
@@ -140,20 +140,20 @@ function movesBetween(
   desired: readonly (readonly NodeId[])[]
 ): readonly Move[] {
   const moves: Move[] = []
-  for (const [partition, wanted] of desired.entries()) {
-    const now = current[partition] ?? []
-    const add = wanted.filter((id) => !now.includes(id))
-    const remove = now.filter((id) => !wanted.includes(id))
+  for (const [partition, target] of desired.entries()) {
+    const existing = current[partition] ?? []
+    const add = target.filter((id) => !existing.includes(id))
+    const remove = existing.filter((id) => !target.includes(id))
     if (add.length > 0 || remove.length > 0) moves.push({ partition, add, remove })
   }
   return moves
 }
 
 /** A way to a node that can lead one more: `node` leads `partition`, and frees what `via` wants. */
-interface Step {
+interface LeaderPath {
   readonly node: number
   readonly partition: number
-  readonly via: Step | undefined
+  readonly via: LeaderPath | undefined
 }
 
 /**
@@ -167,22 +167,22 @@ export function chooseLeaders(
   before: readonly (number | undefined)[],
   replicas: number
 ): readonly number[] {
-  const choice = new Choice(assignment)
+  const choice = new LeaderAssignment(assignment)
   const atMost = (node: number): number => Math.ceil(assignment.load(node) / replicas)
   const atLeast = (node: number): number => Math.floor(assignment.load(node) / replicas)
   for (const [partition, node] of before.entries()) {
     if (node === undefined || !assignment.holds(node, partition)) continue
-    if (choice.led(node).size < atMost(node)) choice.lead(node, partition)
+    if (choice.partitionsLedBy(node).size < atMost(node)) choice.assign(node, partition)
   }
   for (const bound of [atLeast, atMost]) {
     for (const [partition, leader] of choice.leaders.entries()) {
-      if (leader < 0) choice.find(partition, bound)
+      if (leader < 0) choice.augment(partition, bound)
     }
   }
   return choice.leaders
 }
 
-class Choice {
+class LeaderAssignment {
   /** Per partition; -1: none yet. */
   readonly leaders: number[]
   readonly #assignment: Assignment
@@ -194,38 +194,38 @@ class Choice {
     this.#led = assignment.shares.map(() => new Set())
   }
 
-  led(node: number): Set<number> {
+  partitionsLedBy(node: number): Set<number> {
     return this.#led[node] as Set<number>
   }
 
-  lead(node: number, partition: number): void {
+  assign(node: number, partition: number): void {
     const before = this.leaders[partition] as number
-    if (before >= 0) this.led(before).delete(partition)
+    if (before >= 0) this.partitionsLedBy(before).delete(partition)
     this.leaders[partition] = node
-    this.led(node).add(partition)
+    this.partitionsLedBy(node).add(partition)
   }
 
   /** The shortest exchange of leaders that gives `partition` one, if any does. */
-  find(partition: number, bound: (node: number) => number): void {
+  augment(partition: number, bound: (node: number) => number): void {
     const seen = new Set<number>()
     const steps = this.#replicasOf(partition, undefined, seen)
     for (const step of steps) {
-      if (this.led(step.node).size < bound(step.node)) return this.#follow(step)
-      for (const other of this.led(step.node)) {
+      if (this.partitionsLedBy(step.node).size < bound(step.node)) return this.#applyPath(step)
+      for (const other of this.partitionsLedBy(step.node)) {
         steps.push(...this.#replicasOf(other, step, seen))
       }
     }
   }
 
-  #replicasOf(partition: number, via: Step | undefined, seen: Set<number>): Step[] {
+  #replicasOf(partition: number, via: LeaderPath | undefined, seen: Set<number>): LeaderPath[] {
     const nodes = this.#assignment.nodesOf(partition).filter((node) => !seen.has(node))
     for (const node of nodes) seen.add(node)
     return nodes.map((node) => ({ node, partition, via }))
   }
 
-  #follow(last: Step): void {
-    for (let step: Step | undefined = last; step !== undefined; step = step.via) {
-      this.lead(step.node, step.partition)
+  #applyPath(last: LeaderPath): void {
+    for (let step: LeaderPath | undefined = last; step !== undefined; step = step.via) {
+      this.assign(step.node, step.partition)
     }
   }
 }

@@ -14,7 +14,7 @@ export interface MachineBoot {
   /** Another one after each start of the machine. */
   readonly id: number
   /** For how many ms the machine had run when the monotonic clock of the process showed 0. */
-  readonly beforeMs: number
+  readonly uptimeAtStartMs: number
 }
 
 /** A number of milliseconds from now, on a monotonic clock. */

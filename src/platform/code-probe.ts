@@ -1,5 +1,5 @@
 /** What was reached since somebody began to watch; undefined while nobody does: always, outside. */
-let reached: Set<string> | undefined
+let hits: Set<string> | undefined
 
 /**
  * Marks a path that is taken seldom and has to be right all the same. The simulation tells which
@@ -10,13 +10,13 @@ let reached: Set<string> | undefined
  * never stand on the way of a plain put or get; where they do, and nobody watches, they cost one
  * comparison.
  */
-export function sometimes(name: string): void {
-  reached?.add(name)
+export function probe(name: string): void {
+  hits?.add(name)
 }
 
 /** From now on marks are noted, in what is returned; those who watched before see no more. */
-export function watchMarks(): ReadonlySet<string> {
-  const marks = new Set<string>()
-  reached = marks
-  return marks
+export function recordProbes(): ReadonlySet<string> {
+  const names = new Set<string>()
+  hits = names
+  return names
 }

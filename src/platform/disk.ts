@@ -48,7 +48,7 @@ export const isTemporaryFault = (error: unknown): error is DiskFault =>
   error instanceof DiskFault && !error.isDamage && TEMPORARY.test(error.message)
 
 /** The file system under a directory, at this moment. */
-export interface Space {
+export interface DiskSpace {
   /** Bytes that may still be written; Infinity: it has no bound that is known. */
   readonly freeBytes: number
   /** Bytes it holds when it is full; Infinity as above. */
@@ -84,7 +84,7 @@ export interface Disk {
   /** Replaces the whole content of `name`, atomically and durably, before it returns. */
   replace(name: string, bytes: Uint8Array): void
   /** Cheap (2 us): it may be asked before every write. Throws DiskFault. */
-  space(): Space
+  space(): DiskSpace
   /** Makes creations and removals so far durable. */
   syncDirectory(done: (fault: DiskFault | undefined) => void): void
 }

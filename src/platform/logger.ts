@@ -12,4 +12,4 @@ export interface Logger {
   readonly linesDropped?: number
 }
 
-export const silent: Logger = { log: () => {} }
+export const silentLogger: Logger = { log: () => {} }

@@ -14,7 +14,7 @@ export interface Metric<S> {
   /** Names of the labels; the values of each must come from a small set. */
   readonly labels: readonly string[]
   /** A histogram kept in ms is told in seconds: it is divided by this. */
-  readonly per: number
+  readonly divisor: number
   readonly read: (source: S) => readonly Sample[]
 }
 
@@ -26,12 +26,12 @@ export function gauge<S>(
   help: string,
   read: (source: S) => number | undefined
 ): Metric<S> {
-  return { name, help, type: 'gauge', labels: [], per: 1, read: single(read) }
+  return { name, help, type: 'gauge', labels: [], divisor: 1, read: singleSample(read) }
 }
 
 /** A figure that only grows, from the start of the process. */
 export function counter<S>(name: string, help: string, read: (source: S) => number): Metric<S> {
-  return { name, help, type: 'counter', labels: [], per: 1, read: single(read) }
+  return { name, help, type: 'counter', labels: [], divisor: 1, read: singleSample(read) }
 }
 
 export function histogram<S>(
@@ -39,12 +39,12 @@ export function histogram<S>(
   help: string,
   read: (source: S) => Histogram
 ): Metric<S> {
-  return { name, help, type: 'histogram', labels: [], per: 1, read: single(read) }
+  return { name, help, type: 'histogram', labels: [], divisor: 1, read: singleSample(read) }
 }
 
 /** A histogram that is kept in ms. */
 export function timing<S>(name: string, help: string, read: (source: S) => Histogram): Metric<S> {
-  return { ...histogram(name, help, read), per: MS_PER_SECOND }
+  return { ...histogram(name, help, read), divisor: MS_PER_SECOND }
 }
 
 /**
@@ -53,14 +53,14 @@ export function timing<S>(name: string, help: string, read: (source: S) => Histo
  */
 export function labelled<S>(
   type: Metric<S>['type'] | 'timing',
-  what: Pick<Metric<S>, 'name' | 'help' | 'labels'>,
+  description: Pick<Metric<S>, 'name' | 'help' | 'labels'>,
   read: (source: S) => readonly Sample[]
 ): Metric<S> {
-  if (type === 'timing') return { ...what, type: 'histogram', per: MS_PER_SECOND, read }
-  return { ...what, type, per: 1, read }
+  if (type === 'timing') return { ...description, type: 'histogram', divisor: MS_PER_SECOND, read }
+  return { ...description, type, divisor: 1, read }
 }
 
-function single<S>(
+function singleSample<S>(
   read: (source: S) => number | Histogram | undefined
 ): (source: S) => readonly Sample[] {
   return (source) => {
@@ -110,46 +110,46 @@ export class Histogram {
   /** How many were observed. */
   get count(): number {
     let count = 0
-    for (const one of this.counts) count += one
+    for (const bucket of this.counts) count += bucket
     return count
   }
 }
 
 /** What is known of one kind of thing that was done. */
-export interface KindTally {
+export interface OperationStats {
   /** How often it ended how. */
-  readonly ends: ReadonlyMap<string, number>
+  readonly outcomes: ReadonlyMap<string, number>
   /** How long it took, in ms. */
   readonly latency: Histogram
 }
 
 interface Row {
-  readonly ends: Map<string, number>
+  readonly outcomes: Map<string, number>
   readonly latency: Histogram
 }
 
 /** Counts what was done by its kind and its end. Both must come from small closed sets. */
-export class Tally {
+export class OperationMetrics {
   readonly #rows = new Map<string, Row>()
 
-  record(kind: string, end: string, ms: number): void {
-    const row = this.#rows.get(kind) ?? this.#begin(kind)
-    row.ends.set(end, (row.ends.get(end) ?? 0) + 1)
+  record(kind: string, outcome: string, ms: number): void {
+    const row = this.#rows.get(kind) ?? this.#addRow(kind)
+    row.outcomes.set(outcome, (row.outcomes.get(outcome) ?? 0) + 1)
     row.latency.observe(ms)
   }
 
   /** `kind` may end so: from now on it is counted, and the count begins at 0. */
-  expect(kind: string, ends: Iterable<string>): void {
-    const row = this.#rows.get(kind) ?? this.#begin(kind)
-    for (const end of ends) if (!row.ends.has(end)) row.ends.set(end, 0)
+  register(kind: string, outcomes: Iterable<string>): void {
+    const row = this.#rows.get(kind) ?? this.#addRow(kind)
+    for (const outcome of outcomes) if (!row.outcomes.has(outcome)) row.outcomes.set(outcome, 0)
   }
 
-  get kinds(): ReadonlyMap<string, KindTally> {
+  get kinds(): ReadonlyMap<string, OperationStats> {
     return this.#rows
   }
 
-  #begin(kind: string): Row {
-    const row = { ends: new Map<string, number>(), latency: new Histogram() }
+  #addRow(kind: string): Row {
+    const row = { outcomes: new Map<string, number>(), latency: new Histogram() }
     this.#rows.set(kind, row)
     return row
   }
@@ -162,18 +162,18 @@ export interface Span {
 }
 
 /** How many are kept: at thousands a second more than a second, of slow ones hours. */
-const KEPT = 4_096
+const SPANS_MAX = 4_096
 
 /** The last few thousand times of something that happens often, to look back at what was slow. */
-export class Spans {
-  readonly #began = new Float64Array(KEPT).fill(Number.NEGATIVE_INFINITY)
-  readonly #ended = new Float64Array(KEPT).fill(Number.NEGATIVE_INFINITY)
+export class RecentSpans {
+  readonly #began = new Float64Array(SPANS_MAX).fill(Number.NEGATIVE_INFINITY)
+  readonly #ended = new Float64Array(SPANS_MAX).fill(Number.NEGATIVE_INFINITY)
   #next = 0
 
-  remember(began: number, ended: number): void {
+  record(began: number, ended: number): void {
     this.#began[this.#next] = began
     this.#ended[this.#next] = ended
-    this.#next = (this.#next + 1) % KEPT
+    this.#next = (this.#next + 1) % SPANS_MAX
   }
 
   /**
@@ -182,7 +182,7 @@ export class Spans {
    */
   firstFrom(at: number): Span | undefined {
     let found: number | undefined
-    for (let i = 0; i < KEPT; i++) {
+    for (let i = 0; i < SPANS_MAX; i++) {
       const began = this.#began[i] as number
       if (began < at || began > (this.#began[found ?? -1] ?? Number.POSITIVE_INFINITY)) continue
       found = i
@@ -194,7 +194,7 @@ export class Spans {
   /** How long the longest took that ended at `at` or later; 0: none did. */
   longestFrom(at: number): number {
     let longest = 0
-    for (let i = 0; i < KEPT; i++) {
+    for (let i = 0; i < SPANS_MAX; i++) {
       const ended = this.#ended[i] as number
       if (ended >= at) longest = Math.max(longest, ended - (this.#began[i] as number))
     }

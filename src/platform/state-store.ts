@@ -1,4 +1,4 @@
-import type { DiskFault, Space } from './disk.ts'
+import type { DiskFault, DiskSpace } from './disk.ts'
 
 /** `value` undefined deletes `key`. */
 export interface StateWrite {
@@ -37,7 +37,7 @@ export interface StateStore {
    */
   compact(first: Uint8Array, last: Uint8Array, done: (fault: DiskFault | undefined) => void): void
   /** Of the file system it is on. Throws DiskFault. */
-  space(): Space
+  space(): DiskSpace
   /**
    * From the call on nobody is told anything any more but this `done`: who still reads would ask
    * for the next page. Requires: nothing is asked for after it.

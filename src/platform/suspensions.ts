@@ -15,7 +15,7 @@ const STEP_MS = 500
 /** While it runs, the wall clock is read so often: each read takes as long as one of `running`. */
 const CHECK_MS = 5
 /** `uptime` takes 20 us. It is read so often without a reason, to notice when its base changes. */
-const LOOK_MS = 10_000
+const RESYNC_MS = 10_000
 
 /**
  * Elapsed time that goes on while the machine is suspended. A suspension moves the wall clock
@@ -27,21 +27,21 @@ const LOOK_MS = 10_000
  * there is none a wall clock that goes forward is taken for a suspension: to take a lock for lost
  * without need is better than to keep it without right.
  */
-export class Suspensions {
+export class SuspendAwareClock {
   readonly #sources: TimeSources
   #suspendedMs = 0
   /** The wall clock and the uptime less the running time, at the last look. */
-  #wall: number
-  #uptime: number
-  #lookAt: number
+  #wallOffset: number
+  #uptimeOffset: number
+  #resyncAt: number
   #checkAt = 0
 
   constructor(sources: TimeSources) {
     this.#sources = sources
     const running = sources.running()
-    this.#wall = sources.wall() - running
-    this.#uptime = this.#readUptime(running)
-    this.#lookAt = running + LOOK_MS
+    this.#wallOffset = sources.wall() - running
+    this.#uptimeOffset = this.#readUptime(running)
+    this.#resyncAt = running + RESYNC_MS
   }
 
   elapsed(): number {
@@ -49,20 +49,22 @@ export class Suspensions {
     if (running >= this.#checkAt) {
       this.#checkAt = running + CHECK_MS
       const wall = this.#sources.wall() - running
-      const isMoved = Math.abs(wall - this.#wall) > STEP_MS
-      if (isMoved || running >= this.#lookAt) this.#look(running, wall)
+      const hasJumped = Math.abs(wall - this.#wallOffset) > STEP_MS
+      if (hasJumped || running >= this.#resyncAt) this.#resync(running, wall)
     }
     return running + this.#suspendedMs
   }
 
-  #look(running: number, wall: number): void {
+  #resync(running: number, wall: number): void {
     const uptime = this.#readUptime(running)
-    const byWall = wall - this.#wall
-    const suspendedMs = this.#sources.uptime ? Math.min(byWall, uptime - this.#uptime) : byWall
+    const wallJump = wall - this.#wallOffset
+    const suspendedMs = this.#sources.uptime
+      ? Math.min(wallJump, uptime - this.#uptimeOffset)
+      : wallJump
     if (suspendedMs > STEP_MS) this.#suspendedMs += suspendedMs
-    this.#wall = wall
-    this.#uptime = uptime
-    this.#lookAt = running + LOOK_MS
+    this.#wallOffset = wall
+    this.#uptimeOffset = uptime
+    this.#resyncAt = running + RESYNC_MS
   }
 
   /** A platform that fails to tell it says nothing of a suspension. */
@@ -70,7 +72,7 @@ export class Suspensions {
     try {
       return (this.#sources.uptime?.() ?? 0) - running
     } catch {
-      return this.#uptime ?? 0
+      return this.#uptimeOffset ?? 0
     }
   }
 }

@@ -1,12 +1,12 @@
 import fs from 'node:fs'
 import type { Clock, MachineBoot, Timers } from './clock.ts'
 import type { Random } from './random.ts'
-import { Suspensions } from './suspensions.ts'
+import { SuspendAwareClock } from './suspensions.ts'
 
-type Run = () => void
+type Task = () => void
 
 /** What asks for more each time it runs shall not keep the network waiting for ever. */
-const RUNS_MAX = 10_000
+const TASKS_PER_TURN_MAX = 10_000
 
 /**
  * The end of a turn of the event loop. Once the inputs that have already arrived were handled, it
@@ -15,57 +15,57 @@ const RUNS_MAX = 10_000
  * what it finds would make turns, writes and wake-ups of its own: less would share them.
  */
 export class TurnEnd {
-  readonly #later: (run: Run) => void
-  readonly #soon: Run[] = []
-  readonly #last: Run[] = []
-  #isSet = false
+  readonly #defer: (run: Task) => void
+  readonly #soon: Task[] = []
+  readonly #last: Task[] = []
+  #isScheduled = false
 
   /** `later` calls back once what has arrived was handled, never at once. */
-  constructor(later: (run: Run) => void) {
-    this.#later = later
+  constructor(defer: (run: Task) => void) {
+    this.#defer = defer
   }
 
   /** See Timers.soon. */
-  soon(run: Run): void {
+  soon(run: Task): void {
     this.#soon.push(run)
-    this.#set()
+    this.#schedule()
   }
 
   /** Calls `run` when nothing is left to be done soon. */
-  last(run: Run): void {
+  last(run: Task): void {
     this.#last.push(run)
-    this.#set()
+    this.#schedule()
   }
 
-  #set(): void {
-    if (this.#isSet) return
-    this.#isSet = true
-    this.#later(() => this.#run())
+  #schedule(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    this.#defer(() => this.#run())
   }
 
   #run(): void {
     try {
-      for (let left = RUNS_MAX; left > 0; left--) {
+      for (let left = TASKS_PER_TURN_MAX; left > 0; left--) {
         const run = this.#soon.shift() ?? this.#last.shift()
         if (run === undefined) break
         run()
       }
     } finally {
-      this.#isSet = false
-      if (this.#soon.length + this.#last.length > 0) this.#set()
+      this.#isScheduled = false
+      if (this.#soon.length + this.#last.length > 0) this.#schedule()
     }
   }
 }
 
 /** Of the process. */
-const suspensions = new Suspensions({
+const elapsedTime = new SuspendAwareClock({
   running: () => performance.now(),
   wall: () => Date.now(),
   uptime: systemUptime()
 })
 
 export const realClock: Clock = {
-  monotonic: () => suspensions.elapsed(),
+  monotonic: () => elapsedTime.elapsed(),
   wall: () => Date.now()
 }
 
@@ -85,7 +85,7 @@ const DELAY_MS_MAX = 0x7fff_ffff
  * browsers have a message channel for the same.
  */
 export const turnEnd = new TurnEnd(
-  'setImmediate' in globalThis ? (run) => void setImmediate(run) : channelSoon()
+  'setImmediate' in globalThis ? (run) => void setImmediate(run) : deferByMessageChannel()
 )
 
 /** Timers of the process. */
@@ -97,7 +97,7 @@ export const realTimers: Timers = {
   soon: (run) => turnEnd.soon(run)
 }
 
-function channelSoon(): (run: () => void) => void {
+function deferByMessageChannel(): (run: () => void) => void {
   const due: (() => void)[] = []
   const { port1, port2 } = new MessageChannel()
   port1.addEventListener('message', () => due.shift()?.())
@@ -109,16 +109,16 @@ function channelSoon(): (run: () => void) => void {
 }
 
 /** WebCrypto hands out no more at once. */
-const BYTES_AT_ONCE_MAX = 65_536
-const WORDS_AT_ONCE = 256
+const RANDOM_BYTES_PER_CALL_MAX = 65_536
+const RANDOM_POOL_WORDS = 256
 
 /** Unpredictable numbers, fit for identities. `fork` gives the same source: there is no seed. */
 export function systemRandom(): Random {
   // Asking the system takes 100 times as long as a number does.
-  const words = new Uint32Array(WORDS_AT_ONCE)
-  let next = WORDS_AT_ONCE
+  const words = new Uint32Array(RANDOM_POOL_WORDS)
+  let next = RANDOM_POOL_WORDS
   const draw = (): number => {
-    if (next === WORDS_AT_ONCE) {
+    if (next === RANDOM_POOL_WORDS) {
       crypto.getRandomValues(words)
       next = 0
     }
@@ -134,8 +134,8 @@ export function systemRandom(): Random {
     },
     bytes: (length) => {
       const out = new Uint8Array(length)
-      for (let i = 0; i < length; i += BYTES_AT_ONCE_MAX) {
-        crypto.getRandomValues(out.subarray(i, i + BYTES_AT_ONCE_MAX))
+      for (let i = 0; i < length; i += RANDOM_BYTES_PER_CALL_MAX) {
+        crypto.getRandomValues(out.subarray(i, i + RANDOM_BYTES_PER_CALL_MAX))
       }
       return out
     },
@@ -160,8 +160,8 @@ export function machineBoot(): MachineBoot | undefined {
     const stat = fs.readFileSync('/proc/self/stat', 'latin1')
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
     const id = Number.parseInt(name.replaceAll('-', '').slice(0, ID_DIGITS), 16)
-    const beforeMs = Number(fields[START_TIME_FIELD]) * TICK_MS
-    return id > 0 && beforeMs > 0 ? { id, beforeMs } : undefined
+    const uptimeAtStartMs = Number(fields[START_TIME_FIELD]) * TICK_MS
+    return id > 0 && uptimeAtStartMs > 0 ? { id, uptimeAtStartMs } : undefined
   } catch {
     return undefined
   }

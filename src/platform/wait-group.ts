@@ -1,7 +1,7 @@
 /** Counts what has begun and not ended yet, for whoever has to wait for the last of it. */
-export class Ongoing {
+export class WaitGroup {
   #count = 0
-  #waiting: (() => void)[] = []
+  #waiters: (() => void)[] = []
 
   begin(): void {
     this.#count++
@@ -10,10 +10,10 @@ export class Ongoing {
   /** Requires: called once for each `begin`. */
   end(): void {
     if (--this.#count > 0) return
-    for (const done of this.#waiting.splice(0)) done()
+    for (const done of this.#waiters.splice(0)) done()
   }
 
-  async during<T>(run: () => Promise<T>): Promise<T> {
+  async track<T>(run: () => Promise<T>): Promise<T> {
     this.begin()
     try {
       return await run()
@@ -23,8 +23,8 @@ export class Ongoing {
   }
 
   /** Calls `done` once nothing goes on: at once, if that is now. */
-  over(done: () => void): void {
+  wait(done: () => void): void {
     if (this.#count === 0) done()
-    else this.#waiting.push(done)
+    else this.#waiters.push(done)
   }
 }

@@ -1,5 +1,5 @@
 import { assert } from '../platform/assert.ts'
-import { passing } from './slab.ts'
+import { transientSlab } from './slab.ts'
 
 const encoder = new TextEncoder()
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
@@ -19,14 +19,14 @@ export function utf8Text(bytes: Uint8Array): string | undefined {
  * `value` as a Uint8Array of this realm, without a copy; undefined if it is no Uint8Array. Test
  * runners and `node:vm` have realms of their own, and `instanceof` knows only the classes of one.
  */
-export function ownBytes(value: unknown): Uint8Array | undefined {
+export function toUint8Array(value: unknown): Uint8Array | undefined {
   if (value instanceof Uint8Array) return value
-  if (!ArrayBuffer.isView(value) || builtinOf(value) !== 'Uint8Array') return undefined
+  if (!ArrayBuffer.isView(value) || builtinTypeOf(value) !== 'Uint8Array') return undefined
   return new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
 }
 
 /** The name of a builtin type, of whichever realm: `Uint8Array`, `Date`, `Map`; else `Object`. */
-export function builtinOf(value: object): string {
+export function builtinTypeOf(value: object): string {
   return Object.prototype.toString.call(value).slice('[object '.length, -1)
 }
 
@@ -37,7 +37,7 @@ export class Malformed extends Error {
   override readonly name = 'Malformed'
 }
 
-const NO_ROOM = new Uint8Array(0)
+const NO_BYTES = new Uint8Array(0)
 
 /** Appends primitives to a growing buffer. Integers are LEB128 varints up to 2^53 - 1. */
 export class ByteWriter {
@@ -45,7 +45,7 @@ export class ByteWriter {
   #length = 0
 
   constructor(capacity = 256) {
-    this.#buffer = passing.cut(capacity)
+    this.#buffer = transientSlab.allocate(capacity)
   }
 
   get length(): number {
@@ -123,9 +123,9 @@ export class ByteWriter {
 
   /** What was written, as a view: the writer must not be used afterwards. */
   finish(): Uint8Array {
-    const bytes = passing.shorten(this.#buffer, this.#length)
+    const bytes = transientSlab.shrink(this.#buffer, this.#length)
     // What was given back is somebody else's next: nothing must be written there from here.
-    this.#buffer = NO_ROOM
+    this.#buffer = NO_BYTES
     this.#length = 0
     return bytes
   }

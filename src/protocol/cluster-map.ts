@@ -192,25 +192,27 @@ export function decodeClusterMap(bytes: Uint8Array): ClusterMap {
 export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   const writer = new ByteWriter(1024)
   writer.u8(VIEW_VERSION)
-  const places = writeMap(writer, view.map)
+  const nodeIndexes = writeMap(writer, view.map)
   assert(view.leaders.length <= GROUPS_MAX, 'too many leaders')
   writer.varint(view.leaders.length)
   for (const leader of view.leaders) {
     // A leader the map does not name cannot be reached through it: as good as none.
-    const place = leader === '' ? undefined : places.get(leader)
-    writer.varint(place === undefined ? 0 : place + 1)
+    const index = leader === '' ? undefined : nodeIndexes.get(leader)
+    writer.varint(index === undefined ? 0 : index + 1)
   }
   for (const nodes of [view.unreachable, view.low, view.full]) {
-    const known = nodes.flatMap((node) => places.get(node) ?? [])
+    const known = nodes.flatMap((node) => nodeIndexes.get(node) ?? [])
     assert(known.length <= NODES_MAX, 'too many nodes of one kind')
     writer.varint(known.length)
-    for (const place of known) writer.varint(place)
+    for (const index of known) writer.varint(index)
   }
   // Its leader may go by a newer map, with nodes that this one does not name.
-  const moving = view.moving.filter(({ members }) => members.every(({ node }) => places.has(node)))
+  const moving = view.moving.filter(({ members }) =>
+    members.every(({ node }) => nodeIndexes.has(node))
+  )
   writer.varint(moving.length)
   for (const move of moving) {
-    writePlacement(writer, move, places)
+    writePlacement(writer, move, nodeIndexes)
     writer.varint(move.sentBytes)
   }
   writer.varint(view.waiting)
@@ -228,8 +230,8 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
   const count = readCount(reader, GROUPS_MAX)
   const leaders: NodeId[] = []
   for (let i = 0; i < count; i++) {
-    const place = reader.varint()
-    leaders.push(place === 0 ? '' : nameAt(names, place - 1))
+    const index = reader.varint()
+    leaders.push(index === 0 ? '' : nameAt(names, index - 1))
   }
   const nodes = (): NodeId[] => {
     const found: NodeId[] = []
@@ -286,46 +288,46 @@ function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, numb
   writer.varint(settings.replaceAfterMs).varint(settings.movesMax)
   writer.varint(settings.moveBytesPerSecond).u8(HASH[settings.hash])
   writer.varint(map.firstReplicas).varint(map.nextReplica).varint(nodes.length)
-  const places = new Map<NodeId, number>()
+  const nodeIndexes = new Map<NodeId, number>()
   for (const node of nodes) {
-    places.set(node.id, places.size)
+    nodeIndexes.set(node.id, nodeIndexes.size)
     writeNode(writer, node)
   }
-  assert(places.size === nodes.length, 'a node twice in the cluster map')
-  const further = furtherNames(places, placements)
-  writer.varint(further.length)
-  for (const name of further) writer.text(name)
+  assert(nodeIndexes.size === nodes.length, 'a node twice in the cluster map')
+  const unlisted = indexUnlistedNodes(nodeIndexes, placements)
+  writer.varint(unlisted.length)
+  for (const name of unlisted) writer.text(name)
   writer.varint(placements.length)
-  for (const placement of placements) writePlacement(writer, placement, places)
-  return places
+  for (const placement of placements) writePlacement(writer, placement, nodeIndexes)
+  return nodeIndexes
 }
 
 function writePlacement(
   writer: ByteWriter,
   { group, members }: Placement,
-  places: ReadonlyMap<NodeId, number>
+  nodeIndexes: ReadonlyMap<NodeId, number>
 ): void {
   assert(members.length <= MEMBERS_MAX, 'too many members')
   writer.varint(group).varint(members.length)
   for (const { replica, node, voter } of members) {
-    writer.varint(replica).varint((places.get(node) ?? 0) * 2 + (voter ? 1 : 0))
+    writer.varint(replica).varint((nodeIndexes.get(node) ?? 0) * 2 + (voter ? 1 : 0))
   }
 }
 
 /** Members that are no (longer) nodes; adds them to `places`. */
-function furtherNames(
-  places: Map<NodeId, number>,
+function indexUnlistedNodes(
+  nodeIndexes: Map<NodeId, number>,
   placements: readonly Placement[]
 ): readonly NodeId[] {
-  const further: NodeId[] = []
+  const unlisted: NodeId[] = []
   for (const { members } of placements) {
     for (const { node } of members) {
-      if (places.has(node)) continue
-      places.set(node, places.size)
-      further.push(node)
+      if (nodeIndexes.has(node)) continue
+      nodeIndexes.set(node, nodeIndexes.size)
+      unlisted.push(node)
     }
   }
-  return further
+  return unlisted
 }
 
 function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
@@ -338,8 +340,8 @@ function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[
   const nextReplica = reader.varint()
   const nodes = readNodes(reader)
   const names = nodes.map((node) => node.id)
-  const further = readCount(reader, NODES_MAX)
-  for (let i = 0; i < further; i++) names.push(readName(reader))
+  const unlisted = readCount(reader, NODES_MAX)
+  for (let i = 0; i < unlisted; i++) names.push(readName(reader))
   const groups = readCount(reader, GROUPS_MAX)
   const placements: Placement[] = []
   let previous = -1
@@ -399,9 +401,9 @@ function readPlacement(reader: ByteReader, names: readonly NodeId[]): Placement 
   const members: Member[] = []
   for (let i = 0; i < count; i++) {
     const replica = reader.varint()
-    const place = reader.varint()
+    const index = reader.varint()
     if (replica === 0) throw new Malformed('replica 0 in a placement')
-    members.push({ replica, node: nameAt(names, Math.floor(place / 2)), voter: place % 2 === 1 })
+    members.push({ replica, node: nameAt(names, Math.floor(index / 2)), voter: index % 2 === 1 })
   }
   checkMembers(members)
   return { group, members }
@@ -436,8 +438,8 @@ function readName(reader: ByteReader): string {
   return name
 }
 
-function nameAt(names: readonly NodeId[], place: number): NodeId {
-  const name = names[place]
+function nameAt(names: readonly NodeId[], index: number): NodeId {
+  const name = names[index]
   if (name === undefined) throw new Malformed('no node at that place')
   return name
 }

@@ -13,7 +13,7 @@ import {
 import type { GroupId, NodeId } from './ids.ts'
 
 /** Who should keep a group, the preferred leader first. */
-export interface Wanted {
+export interface PlacementTarget {
   readonly group: GroupId
   readonly nodes: readonly NodeId[]
 }
@@ -33,15 +33,15 @@ export type OperatorChange =
  * What the leader of the system group decides by itself. Refused unless the map still has the epoch
  * that it was decided by.
  */
-export type StewardChange = { readonly epoch: number } & (
-  | { readonly type: 'place'; readonly wanted: readonly Wanted[] }
+export type PlacementChange = { readonly epoch: number } & (
+  | { readonly type: 'place'; readonly targets: readonly PlacementTarget[] }
   /** `give-up`: a node was silent for too long; `strike-off`: nothing is left on a removed one. */
-  | { readonly type: 'give-up' | 'strike-off'; readonly node: NodeId }
+  | { readonly type: 'mark-down' | 'mark-removed'; readonly node: NodeId }
   /** The replica of `group` there is damaged: another one takes its place on the same node. */
   | { readonly type: 'renew'; readonly node: NodeId; readonly group: GroupId }
 )
 
-export type ClusterChange = OperatorChange | StewardChange
+export type ClusterChange = OperatorChange | PlacementChange
 
 /** Of the system group alone. */
 export interface ClusterOperation {
@@ -57,8 +57,8 @@ const CHANGE = {
   undrain: 2,
   remove: 3,
   set: 4,
-  'give-up': 5,
-  'strike-off': 6,
+  'mark-down': 5,
+  'mark-removed': 6,
   place: 7,
   renew: 8,
   upgrade: 9
@@ -82,7 +82,7 @@ export function isOperatorChange(change: ClusterChange): change is OperatorChang
 /** About so many bytes, encoded. */
 export function clusterOperationSize({ change }: ClusterOperation): number {
   if (change.type !== 'place') return 160
-  return change.wanted.reduce((sum, { nodes }) => sum + 8 + 64 * nodes.length, 16)
+  return change.targets.reduce((sum, { nodes }) => sum + 8 + 64 * nodes.length, 16)
 }
 
 /**
@@ -98,8 +98,8 @@ export function writeClusterOperation(writer: ByteWriter, { change }: ClusterOpe
   } else if (change.type === 'upgrade') {
     writer.varint(change.version)
   } else if (change.type === 'place') {
-    writer.varint(change.wanted.length)
-    for (const { group, nodes } of change.wanted) {
+    writer.varint(change.targets.length)
+    for (const { group, nodes } of change.targets) {
       writer.varint(group).varint(nodes.length)
       for (const node of nodes) writer.text(node)
     }
@@ -123,33 +123,33 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
     case 'remove':
       return { type, node: readNode(reader) }
     case 'set': {
-      const given = SETTINGS.map((name) => [name, reader.varint() - 1] as const)
-      return { type, settings: Object.fromEntries(given.filter(([, value]) => value >= 0)) }
+      const values = SETTINGS.map((name) => [name, reader.varint() - 1] as const)
+      return { type, settings: Object.fromEntries(values.filter(([, value]) => value >= 0)) }
     }
     case 'upgrade':
       return { type, version: reader.varint() }
-    case 'give-up':
-    case 'strike-off':
+    case 'mark-down':
+    case 'mark-removed':
       return { type, epoch: reader.varint(), node: readNode(reader) }
     case 'renew':
       return { type, epoch: reader.varint(), node: readNode(reader), group: reader.varint() }
     case 'place':
-      return { type, epoch: reader.varint(), wanted: readWanted(reader) }
+      return { type, epoch: reader.varint(), targets: readTargets(reader) }
     default:
       return unreachable(type)
   }
 }
 
-function readWanted(reader: ByteReader): readonly Wanted[] {
-  const wanted: Wanted[] = []
+function readTargets(reader: ByteReader): readonly PlacementTarget[] {
+  const targets: PlacementTarget[] = []
   const count = readCount(reader, GROUPS_MAX)
   for (let i = 0; i < count; i++) {
     const group = reader.varint()
     const nodes: NodeId[] = []
     for (let left = readCount(reader, MEMBERS_MAX); left > 0; left--) nodes.push(readNode(reader))
-    wanted.push({ group, nodes })
+    targets.push({ group, nodes })
   }
-  return wanted
+  return targets
 }
 
 function readNode(reader: ByteReader): NodeId {
@@ -159,10 +159,10 @@ function readNode(reader: ByteReader): NodeId {
 }
 
 /** The cluster as the leader of its system group knows it, and what is to come. */
-export interface Prospect {
+export interface PlacementStatus {
   readonly view: ClusterView
   /** Groups whose turn to move has not come, and who should keep them then. */
-  readonly waiting: readonly Wanted[]
+  readonly waiting: readonly PlacementTarget[]
   /** Every group is kept by whom the map names, and by nobody else. */
   readonly isSettled: boolean
 }
@@ -171,11 +171,11 @@ export interface Prospect {
  * `reader`: see encodeClusterView. Layout: settled u8 · view · count, groups that wait: group,
  * count, places of nodes in the map.
  */
-export function encodeProspect(
-  { view, waiting, isSettled }: Prospect,
+export function encodePlacementStatus(
+  { view, waiting, isSettled }: PlacementStatus,
   reader?: number
 ): Uint8Array {
-  const places = new Map(view.map.nodes.map(({ id }, place) => [id, place]))
+  const nodeIndexes = new Map(view.map.nodes.map(({ id }, index) => [id, index]))
   const writer = new ByteWriter(1024)
   writer
     .u8(isSettled ? 1 : 0)
@@ -183,17 +183,17 @@ export function encodeProspect(
     .varint(waiting.length)
   for (const { group, nodes } of waiting) {
     writer.varint(group).varint(nodes.length)
-    for (const node of nodes) writer.varint(places.get(node) ?? places.size)
+    for (const node of nodes) writer.varint(nodeIndexes.get(node) ?? nodeIndexes.size)
   }
   return writer.finish()
 }
 
 /** Throws Malformed. */
-export function decodeProspect(bytes: Uint8Array): Prospect {
+export function decodePlacementStatus(bytes: Uint8Array): PlacementStatus {
   const reader = new ByteReader(bytes)
   const isSettled = reader.u8() === 1
   const view = decodeClusterView(reader.bytes())
-  const waiting: Wanted[] = []
+  const waiting: PlacementTarget[] = []
   for (let left = readCount(reader, GROUPS_MAX); left > 0; left--) {
     const group = reader.varint()
     const nodes = Array.from({ length: readCount(reader, MEMBERS_MAX) }, () => {

@@ -6,7 +6,12 @@ import {
   readClusterOperation,
   writeClusterOperation
 } from './cluster-operation.ts'
-import { ONCE_BYTES_MAX, type Once, readOnce, writeOnce } from './idempotency.ts'
+import {
+  IDEMPOTENT_REQUEST_BYTES_MAX,
+  type IdempotentRequest,
+  readIdempotentRequest,
+  writeIdempotentRequest
+} from './idempotency.ts'
 import { readSession, type SessionId, writeSession } from './ids.ts'
 import {
   DATA_OPERATION,
@@ -31,8 +36,8 @@ import {
   writeLockOperation
 } from './lock.ts'
 import {
+  IDEMPOTENT_OPERATION,
   isTransactionKind,
-  KEYED_OPERATION,
   readTransactionOperation,
   TRANSACTION_OPERATION,
   type TransactionOperation,
@@ -50,16 +55,20 @@ export interface Command {
   readonly session: SessionId
   readonly seq: number
   readonly ackedUpTo: number
-  readonly basis: number
+  readonly knownApplied: number
   readonly operation: Operation
 }
 
 export type Operation =
   | DataOperation
   /** Takes an idempotency key for a request, in the key's own partition. */
-  | { readonly type: 'claim'; readonly once: Once }
+  | { readonly type: 'claim'; readonly idempotency: IdempotentRequest }
   /** Runs and its result is kept, or it is answered with the result that was kept. */
-  | { readonly type: 'once'; readonly once: Once; readonly operation: DataOperation }
+  | {
+      readonly type: 'once'
+      readonly idempotency: IdempotentRequest
+      readonly operation: DataOperation
+    }
   /** Carries only the time of its entry. */
   | { readonly type: 'tick' }
   /** System group only: admits a node, or changes its addresses. Body: an encoded NodeRecord. */
@@ -85,7 +94,7 @@ const OPERATION = {
 /** By number. */
 const OPERATION_TYPES: readonly (Operation['type'] | undefined)[] = [
   ...Object.entries(OPERATION),
-  ...Object.entries(KEYED_OPERATION),
+  ...Object.entries(IDEMPOTENT_OPERATION),
   ['put', ENCODED_PUT] as const
 ].reduce((types: (Operation['type'] | undefined)[], [type, number]) => {
   types[number] = type as Operation['type']
@@ -102,7 +111,7 @@ export function encodeCommand(command: Command): Uint8Array {
   const writer = new ByteWriter(operationSize(operation) + 64)
   writer.u8(COMMAND_VERSION)
   writeSession(writer, command.session)
-  writer.varint(command.seq).varint(command.ackedUpTo).varint(command.basis)
+  writer.varint(command.seq).varint(command.ackedUpTo).varint(command.knownApplied)
   writeOperation(writer, operation)
   return writer.finish()
 }
@@ -115,10 +124,10 @@ export function decodeCommand(bytes: Uint8Array): Command {
   const session = readSession(reader)
   const seq = reader.varint()
   const ackedUpTo = reader.varint()
-  const basis = reader.varint()
+  const knownApplied = reader.varint()
   const operation = readOperation(reader)
   reader.end()
-  return { session, seq, ackedUpTo, basis, operation }
+  return { session, seq, ackedUpTo, knownApplied, operation }
 }
 
 /** Whose command `bytes` is; undefined: it is too short for one. */
@@ -139,7 +148,7 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
  * Whether only nodes ask for it: out of its turn a step of a transaction that one of them
  * coordinates could break those of others, and an expiry could take their locks.
  */
-export function isOfNodes(type: Operation['type'] | undefined): boolean {
+export function isNodeOnlyType(type: Operation['type'] | undefined): boolean {
   return type === 'create' || type === 'prepare' || type === 'expire' || isDecisionType(type)
 }
 
@@ -155,9 +164,9 @@ function operationSize(operation: Operation): number {
     case 'tick':
       return 0
     case 'claim':
-      return ONCE_BYTES_MAX
+      return IDEMPOTENT_REQUEST_BYTES_MAX
     case 'once':
-      return ONCE_BYTES_MAX + dataOperationSize(operation.operation)
+      return IDEMPOTENT_REQUEST_BYTES_MAX + dataOperationSize(operation.operation)
     case 'acquire':
     case 'renew':
     case 'release':
@@ -183,11 +192,11 @@ function writeOperation(writer: ByteWriter, operation: Operation): void {
       return
     case 'claim':
       writer.u8(OPERATION.claim)
-      writeOnce(writer, operation.once)
+      writeIdempotentRequest(writer, operation.idempotency)
       return
     case 'once':
       writer.u8(OPERATION.once)
-      writeOnce(writer, operation.once)
+      writeIdempotentRequest(writer, operation.idempotency)
       writeDataOperation(writer, operation.operation)
       return
     case 'put':
@@ -222,10 +231,10 @@ function readOperation(reader: ByteReader): Operation {
     case OPERATION['register-node']:
       return { type: 'register-node', node: reader.bytes(64 * 1024) }
     case OPERATION.claim:
-      return { type: 'claim', once: readOnce(reader) }
+      return { type: 'claim', idempotency: readIdempotentRequest(reader) }
     case OPERATION.once: {
-      const once = readOnce(reader)
-      return { type: 'once', once, operation: readDataOperation(reader, reader.u8()) }
+      const idempotency = readIdempotentRequest(reader)
+      return { type: 'once', idempotency, operation: readDataOperation(reader, reader.u8()) }
     }
     case OPERATION.sweep:
       return readSweepOperation(reader)

@@ -4,7 +4,7 @@
  */
 export type Outcome = 'not_applied' | 'unknown'
 
-interface CodeFacts {
+interface CodeInfo {
   readonly status: number
   /** Sending it anew may succeed and cannot apply twice. */
   readonly retryable: boolean
@@ -86,7 +86,7 @@ export const CODES = {
   },
   closed: { status: 503, retryable: false, advice: 'This client was closed.' },
   undecodable: { status: 500, retryable: false, advice: 'The codec cannot read the stored bytes.' }
-} as const satisfies Record<string, CodeFacts>
+} as const satisfies Record<string, CodeInfo>
 
 export type Code = keyof typeof CODES
 
@@ -203,7 +203,7 @@ export class UndecodableError extends KeyMeshError {
       readonly cursor?: string | undefined
     },
     cause: unknown,
-    beside: { readonly written: boolean } = { written: false }
+    context: { readonly written: boolean } = { written: false }
   ) {
     const { length } = record.bytes
     const size = `${length} ${length === 1 ? 'byte' : 'bytes'}`
@@ -212,9 +212,9 @@ export class UndecodableError extends KeyMeshError {
     const message =
       `the value of ${JSON.stringify(key)} (${size}) is not what the codec writes${reason}: ` +
       'read it with the codec it was written with, such as text, or look at .bytes'
-    const told = beside.written ? `what it came with was written; ${message}` : message
-    const outcome = beside.written ? 'unknown' : 'not_applied'
-    super({ code: 'undecodable', message: told, outcome }, { cause })
+    const fullMessage = context.written ? `what it came with was written; ${message}` : message
+    const outcome = context.written ? 'unknown' : 'not_applied'
+    super({ code: 'undecodable', message: fullMessage, outcome }, { cause })
     this.bytes = record.bytes
     this.revision = record.revision
     this.cursor = record.cursor

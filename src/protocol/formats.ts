@@ -7,7 +7,7 @@ import { decodeRead, encodeRead } from './read.ts'
 import type { Request, RequestKind } from './request.ts'
 import { decodeScanPage, encodeScanPage } from './scan.ts'
 import type { Work } from './transaction.ts'
-import { decodeWatchAnswer, encodeWatchAnswer } from './watch.ts'
+import { decodeWatchResponse, encodeWatchResponse } from './watch.ts'
 
 type Since<Kind extends string> = Readonly<Record<Kind, number>>
 
@@ -54,8 +54,8 @@ const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   undrain: 1,
   remove: 1,
   set: 1,
-  'give-up': 1,
-  'strike-off': 1,
+  'mark-down': 1,
+  'mark-removed': 1,
   place: 1,
   renew: 1,
   upgrade: 2
@@ -90,10 +90,10 @@ const FRAMES: Since<keyof typeof FRAME> = {
   snapshotReply: 1,
   digests: 1,
   refused: 1,
-  freshness: 1,
-  freshnessReply: 1,
-  departing: 1,
-  departed: 1,
+  staleness: 1,
+  stalenessReply: 1,
+  removalQuery: 1,
+  removalReply: 1,
   relay: 2
 }
 
@@ -153,7 +153,7 @@ export function requestSince({ kind, body }: Pick<Request, 'kind' | 'body'>): nu
 }
 
 /** What the caller of something reads that the cluster is too old for. */
-export function tooOld(since: number, clusterVersion: number): string {
+export function upgradeRequiredMessage(since: number, clusterVersion: number): string {
   return (
     `this needs cluster version ${since}, and the cluster runs version ${clusterVersion}: ` +
     'once all its nodes are updated, run "keymesh cluster upgrade"'
@@ -161,13 +161,13 @@ export function tooOld(since: number, clusterVersion: number): string {
 }
 
 /** Whether some format of this program may still be unknown to the other nodes of a cluster. */
-export const isBehind = (clusterVersion: number): boolean => clusterVersion < PROTOCOL_VERSION
+export const isOlderVersion = (clusterVersion: number): boolean => clusterVersion < PROTOCOL_VERSION
 
 /**
  * The body of an `ok` reply to a request of this kind, for a reader of `version`: without the
  * attributes of records if that version does not know them.
  */
-export function bodyFor(version: number, kind: RequestKind, body: Uint8Array): Uint8Array {
+export function downgradeBody(version: number, kind: RequestKind, body: Uint8Array): Uint8Array {
   if (version >= ATTRIBUTES_SINCE) return body
   switch (kind) {
     case 'get': {
@@ -178,24 +178,26 @@ export function bodyFor(version: number, kind: RequestKind, body: Uint8Array): U
     }
     case 'scan': {
       const page = decodeScanPage(body)
-      if (page.entries.every(isPlain)) return body
-      return encodeScanPage({ ...page, entries: page.entries.map(plain) })
+      if (page.entries.every(hasNoAttributes)) return body
+      return encodeScanPage({ ...page, entries: page.entries.map(withoutAttributes) })
     }
     case 'watch': {
-      const pages = decodeWatchAnswer(body)
-      if (pages.every(({ changes }) => changes.every(isPlain))) return body
-      const bare = pages.map((page) => ({ ...page, changes: page.changes.map(plain) }))
-      return encodeWatchAnswer(bare, body.length)
+      const pages = decodeWatchResponse(body)
+      if (pages.every(({ changes }) => changes.every(hasNoAttributes))) return body
+      const bare = pages.map((page) => ({ ...page, changes: page.changes.map(withoutAttributes) }))
+      return encodeWatchResponse(bare, body.length)
     }
     default:
       return body
   }
 }
 
-const isPlain = ({ attributes }: { readonly attributes?: unknown }): boolean =>
+const hasNoAttributes = ({ attributes }: { readonly attributes?: unknown }): boolean =>
   attributes === undefined
 
-function plain<T extends { readonly attributes?: unknown }>(shown: T): Omit<T, 'attributes'> {
-  const { attributes: _, ...rest } = shown
+function withoutAttributes<T extends { readonly attributes?: unknown }>(
+  record: T
+): Omit<T, 'attributes'> {
+  const { attributes: _, ...rest } = record
   return rest
 }

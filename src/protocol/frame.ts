@@ -19,10 +19,10 @@ export const FRAME = {
   snapshotReply: 12,
   digests: 13,
   refused: 14,
-  freshness: 15,
-  freshnessReply: 16,
-  departing: 17,
-  departed: 18,
+  staleness: 15,
+  stalenessReply: 16,
+  removalQuery: 17,
+  removalReply: 18,
   relay: 19
 } as const
 

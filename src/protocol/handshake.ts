@@ -9,11 +9,11 @@ import type { ClusterId, NodeId, StoreId } from './ids.ts'
 export const PROTOCOL_VERSION = 2
 
 /** Whether two nodes understand each other: N talks with N - 1 and N + 1. */
-export const speaks = (version: number, own: number = PROTOCOL_VERSION): boolean =>
+export const isPeerCompatible = (version: number, own: number = PROTOCOL_VERSION): boolean =>
   Math.abs(version - own) <= 1
 
 /** Clients of all earlier versions are served: they get the formats of their own version. */
-export const serves = (version: number, own: number = PROTOCOL_VERSION): boolean =>
+export const isClientCompatible = (version: number, own: number = PROTOCOL_VERSION): boolean =>
   version <= own + 1
 
 /** How either end of a new link introduces itself. A client leaves most fields empty. */
@@ -102,9 +102,9 @@ export function decodeHello(bytes: Uint8Array): Hello {
   const version = reader.varint()
   if (version === 0) throw new Malformed('hello of version 0')
   const flags = reader.u8()
-  const clusterId = hexId(reader, 'cluster id')
+  const clusterId = readHexId(reader, 'cluster id')
   const nodeId = reader.text(TEXT_BYTES_MAX)
-  const storeId = hexId(reader, 'store id')
+  const storeId = readHexId(reader, 'store id')
   const bootCount = reader.varint()
   const bootNonce = reader.varint()
   const durableSequence = reader.varint()
@@ -117,9 +117,19 @@ export function decodeHello(bytes: Uint8Array): Hello {
   const client = (flags & CLIENT) !== 0
   if (client !== (nodeId === '')) throw new Malformed('a node has an id, a client has none')
   const bootstrap = (flags & BOOTSTRAP) !== 0
-  const life = { bootCount, bootNonce, durableSequence, epoch }
-  const place = { addresses, http, zone }
-  return { version, client, clusterId, nodeId, storeId, ...life, bootstrap, expect, ...place }
+  const incarnation = { bootCount, bootNonce, durableSequence, epoch }
+  const location = { addresses, http, zone }
+  return {
+    version,
+    client,
+    clusterId,
+    nodeId,
+    storeId,
+    ...incarnation,
+    bootstrap,
+    expect,
+    ...location
+  }
 }
 
 function readAddresses(reader: ByteReader): string[] {
@@ -128,8 +138,8 @@ function readAddresses(reader: ByteReader): string[] {
   return Array.from({ length: count }, () => reader.text(TEXT_BYTES_MAX))
 }
 
-function hexId(reader: ByteReader, what: string): string {
+function readHexId(reader: ByteReader, field: string): string {
   const text = reader.text(TEXT_BYTES_MAX)
-  if (text !== '' && !/^[0-9a-f]{32}$/.test(text)) throw new Malformed(`not a ${what}`)
+  if (text !== '' && !/^[0-9a-f]{32}$/.test(text)) throw new Malformed(`not a ${field}`)
   return text
 }

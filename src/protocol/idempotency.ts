@@ -7,7 +7,7 @@ import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX } from './limits.ts'
  * 0062). Sessions do that for the copies of one sender; this, for senders who know nothing of each
  * other.
  */
-export interface Once {
+export interface IdempotentRequest {
   /** The idempotency key: 1 to 128 bytes, any bytes. */
   readonly key: Uint8Array
   /** SHA-256 of what is asked for: another request under the same key is refused. */
@@ -17,35 +17,44 @@ export interface Once {
 }
 
 /** What a transaction under an idempotency key bears to the partition of that key. */
-export interface Keyed {
-  readonly once: Once
+export interface IdempotentTransaction {
+  readonly idempotency: IdempotentRequest
   /** What its answer shows beside its votes, for repeats; no group looks into it. */
-  readonly shown: Uint8Array
+  readonly responseData: Uint8Array
 }
 
 export const DIGEST_BYTES = 32
-export const ONCE_BYTES_MAX: number = IDEMPOTENCY_KEY_BYTES_MAX + DIGEST_BYTES + 16
+export const IDEMPOTENT_REQUEST_BYTES_MAX: number = IDEMPOTENCY_KEY_BYTES_MAX + DIGEST_BYTES + 16
 
 /** Layout: key with its length · digest 32 bytes · notAfter varint. */
-export function writeOnce(writer: ByteWriter, { key, digest, notAfter }: Once): void {
+export function writeIdempotentRequest(
+  writer: ByteWriter,
+  { key, digest, notAfter }: IdempotentRequest
+): void {
   assert(digest.length === DIGEST_BYTES, `a digest of ${digest.length} bytes`)
   writer.bytes(key).raw(digest).varint(notAfter)
 }
 
 /** Throws Malformed. Key and digest are views. */
-export function readOnce(reader: ByteReader): Once {
+export function readIdempotentRequest(reader: ByteReader): IdempotentRequest {
   const key = reader.bytes(IDEMPOTENCY_KEY_BYTES_MAX)
   if (key.length === 0) throw new Malformed('empty idempotency key')
   return { key, digest: reader.raw(DIGEST_BYTES), notAfter: reader.varint() }
 }
 
 /** Layout: once · shown with its length. */
-export function writeKeyed(writer: ByteWriter, { once, shown }: Keyed): void {
-  writeOnce(writer, once)
-  writer.bytes(shown)
+export function writeIdempotentTransaction(
+  writer: ByteWriter,
+  { idempotency, responseData }: IdempotentTransaction
+): void {
+  writeIdempotentRequest(writer, idempotency)
+  writer.bytes(responseData)
 }
 
 /** Throws Malformed. Views. */
-export function readKeyed(reader: ByteReader): Keyed {
-  return { once: readOnce(reader), shown: reader.bytes(TRANSACTION_BYTES_MAX) }
+export function readIdempotentTransaction(reader: ByteReader): IdempotentTransaction {
+  return {
+    idempotency: readIdempotentRequest(reader),
+    responseData: reader.bytes(TRANSACTION_BYTES_MAX)
+  }
 }

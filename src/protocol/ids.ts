@@ -29,20 +29,20 @@ export function hex(bytes: Uint8Array): string {
 }
 
 /** One sender writes the same session again and again. */
-let written = { session: '', bytes: new Uint8Array(0) }
+let lastEncoded = { session: '', bytes: new Uint8Array(0) }
 
 /** Sessions travel as 16 bytes and are named by their 32 hex digits. */
 export function writeSession(writer: ByteWriter, session: SessionId): void {
-  if (session !== written.session) {
+  if (session !== lastEncoded.session) {
     assert(/^[0-9a-f]{32}$/.test(session), `not a session id: ${session}`)
     const bytes = new Uint8Array(16)
     for (let i = 0; i < 16; i++) bytes[i] = Number.parseInt(session.slice(2 * i, 2 * i + 2), 16)
-    written = { session, bytes }
+    lastEncoded = { session, bytes }
   }
-  writer.raw(written.bytes)
+  writer.raw(lastEncoded.bytes)
 }
 
-interface Named {
+interface CachedSession {
   readonly words: readonly [number, number, number, number]
   readonly session: SessionId
 }
@@ -51,34 +51,34 @@ interface Named {
  * Names of the sessions met last. A few sessions make most commands, and naming one costs as much
  * as reading all the rest of a command.
  */
-const NAMED_MAX = 256
-const named = new Array<Named | undefined>(NAMED_MAX).fill(undefined)
+const SESSION_CACHE_SIZE = 256
+const sessionCache = new Array<CachedSession | undefined>(SESSION_CACHE_SIZE).fill(undefined)
 
 export function readSession(reader: ByteReader): SessionId {
   const [a, b, c, d] = [reader.u32(), reader.u32(), reader.u32(), reader.u32()]
-  const at = d % NAMED_MAX
-  const known = named[at]
-  if (known !== undefined) {
-    const { words } = known
-    if (words[0] === a && words[1] === b && words[2] === c && words[3] === d) return known.session
+  const at = d % SESSION_CACHE_SIZE
+  const cached = sessionCache[at]
+  if (cached !== undefined) {
+    const { words } = cached
+    if (words[0] === a && words[1] === b && words[2] === c && words[3] === d) return cached.session
   }
-  const session = word(a) + word(b) + word(c) + word(d)
-  named[at] = { words: [a, b, c, d], session }
+  const session = hexWord(a) + hexWord(b) + hexWord(c) + hexWord(d)
+  sessionCache[at] = { words: [a, b, c, d], session }
   return session
 }
 
-const word = (value: number): string => value.toString(16).padStart(8, '0')
+const hexWord = (value: number): string => value.toString(16).padStart(8, '0')
 
-const BYTES = 16
+const CLUSTER_ID_BYTES = 16
 /** The first 48 bits are the time, as in a UUID of version 7 (RFC 9562); the others are random. */
 const TIME_DIGITS = 12
 const VERSION_7 = /^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
 /** The year 2100: an id with a later time is random throughout. */
-const LAST_MS = 4_102_444_800_000
+const FORMED_AT_MS_MAX = 4_102_444_800_000
 
 /** The id of a cluster that is formed at `wallMs` (Unix, ms); `random`: 16 bytes. */
 export function newClusterId(wallMs: number, random: Uint8Array): ClusterId {
-  assert(random.length === BYTES, `${random.length} random bytes for a cluster id`)
+  assert(random.length === CLUSTER_ID_BYTES, `${random.length} random bytes for a cluster id`)
   const bytes = random.slice()
   let time = Math.max(0, Math.floor(wallMs))
   for (let i = 5; i >= 0; i--) {
@@ -94,7 +94,7 @@ export function newClusterId(wallMs: number, random: Uint8Array): ClusterId {
 export function formedAt(cluster: ClusterId): number | undefined {
   if (!VERSION_7.test(cluster)) return undefined
   const ms = Number.parseInt(cluster.slice(0, TIME_DIGITS), 16)
-  return ms < LAST_MS ? ms : undefined
+  return ms < FORMED_AT_MS_MAX ? ms : undefined
 }
 
 /**

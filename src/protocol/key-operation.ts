@@ -1,7 +1,7 @@
 import { unreachable } from '../platform/assert.ts'
 import { readContentEncoding } from './attributes.ts'
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
-import { KEY_BYTES_MAX, SWEPT_AT_ONCE_MAX, VALUE_BYTES_MAX } from './limits.ts'
+import { KEY_BYTES_MAX, SWEEP_BATCH_MAX, VALUE_BYTES_MAX } from './limits.ts'
 
 /** What changes one key. `ifRevision` 0 means: only if there is no such key. */
 export type DataOperation =
@@ -157,7 +157,7 @@ export function writeSweepOperation(writer: ByteWriter, { keys }: SweepOperation
 /** What follows the number. Throws Malformed. Keys are views. */
 export function readSweepOperation(reader: ByteReader): SweepOperation {
   const count = reader.varint()
-  if (count > SWEPT_AT_ONCE_MAX) throw new Malformed(`${count} keys to sweep`)
+  if (count > SWEEP_BATCH_MAX) throw new Malformed(`${count} keys to sweep`)
   const keys: Uint8Array[] = []
   for (let i = 0; i < count; i++) keys.push(readKey(reader))
   return { type: 'sweep', keys }

@@ -1,12 +1,7 @@
 import { unreachable } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { readKey } from './key-operation.ts'
-import {
-  LOCK_OWNER_BYTES_MAX,
-  LOCK_PLACES_AT_ONCE_MAX,
-  LOCK_TTL_MS_MAX,
-  LOCK_TTL_MS_MIN
-} from './limits.ts'
+import { LOCK_BATCH_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN } from './limits.ts'
 
 /** Names a lock. A lock, a guard and a value may share a key, and have nothing to do with it. */
 export interface LockName {
@@ -19,16 +14,16 @@ export interface LockName {
  * Somebody's place at a lock. `number`: the token of who holds it, or the ticket of who waits. Both
  * are numbers of the group's counter: none is given twice, and a later grant has a higher token.
  */
-export interface LockPlace extends LockName {
+export interface LockEntryId extends LockName {
   readonly number: number
 }
 
-export interface Renewal extends LockPlace {
+export interface Renewal extends LockEntryId {
   /** The new ttl. Absent: as before. */
   readonly ttlMs?: number
 }
 
-export interface Expiry extends LockPlace {
+export interface LockExpiry extends LockEntryId {
   /** How often the place was renewed, as the leader saw it: renewed since, it stays. */
   readonly renewals: number
 }
@@ -46,12 +41,12 @@ export type LockOperation =
       readonly owner: string
     })
   /** The ttl of each place begins anew; each is told what became of it. All in one group. */
-  | { readonly type: 'renew'; readonly places: readonly Renewal[] }
+  | { readonly type: 'renew'; readonly entries: readonly Renewal[] }
   | (LockName & { readonly type: 'release'; readonly token: number })
   /** Waits no longer. Who was granted the lock meanwhile is told so, and holds it. */
   | (LockName & { readonly type: 'leave'; readonly ticket: number })
   /** Of the group's leader alone: these were not renewed for their ttl. */
-  | { readonly type: 'expire'; readonly places: readonly Expiry[] }
+  | { readonly type: 'expire'; readonly entries: readonly LockExpiry[] }
 
 /** First byte of an encoded operation of locks: appended to, never reordered. */
 export const LOCK_OPERATION = {
@@ -76,7 +71,7 @@ export function isLockType(type: string): type is LockOperation['type'] {
 }
 
 /** Whether it keeps or gives up places: refused for load, those would be lost or kept in vain. */
-export function isOfPlaces(type: string | undefined): boolean {
+export function isLockMaintenanceType(type: string | undefined): boolean {
   return type === 'renew' || type === 'release' || type === 'leave' || type === 'expire'
 }
 
@@ -87,7 +82,7 @@ export function lockOperationSize(operation: LockOperation): number {
       return operation.key.length + operation.owner.length * 3 + 16
     case 'renew':
     case 'expire':
-      return operation.places.reduce((sum, { key }) => sum + key.length + 24, 8)
+      return operation.entries.reduce((sum, { key }) => sum + key.length + 24, 8)
     case 'release':
     case 'leave':
       return operation.key.length + 16
@@ -107,24 +102,24 @@ export function writeLockOperation(writer: ByteWriter, operation: LockOperation)
       return
     }
     case 'renew':
-      writer.varint(operation.places.length)
-      for (const { guard, key, number, ttlMs } of operation.places) {
+      writer.varint(operation.entries.length)
+      for (const { guard, key, number, ttlMs } of operation.entries) {
         writer.u8((guard ? GUARD : 0) | (ttlMs === undefined ? 0 : HAS_TTL))
         writer.bytes(key).varint(number)
         if (ttlMs !== undefined) writer.varint(ttlMs)
       }
       return
     case 'release':
-      writeLockPlace(writer, { ...operation, number: operation.token })
+      writeLockEntryId(writer, { ...operation, number: operation.token })
       return
     case 'leave':
-      writeLockPlace(writer, { ...operation, number: operation.ticket })
+      writeLockEntryId(writer, { ...operation, number: operation.ticket })
       return
     case 'expire':
-      writer.varint(operation.places.length)
-      for (const place of operation.places) {
-        writeLockPlace(writer, place)
-        writer.varint(place.renewals)
+      writer.varint(operation.entries.length)
+      for (const entry of operation.entries) {
+        writeLockEntryId(writer, entry)
+        writer.varint(entry.renewals)
       }
       return
     default:
@@ -141,22 +136,22 @@ export function readLockOperation(reader: ByteReader, kind: number): LockOperati
       const key = readKey(reader)
       const ttlMs = readTtl(reader)
       const owner = reader.text(LOCK_OWNER_BYTES_MAX)
-      const how = { guard: is(GUARD), shared: is(SHARED), wait: is(WAIT) }
-      return { type: 'acquire', key, ...how, ttlMs, owner }
+      const mode = { guard: is(GUARD), shared: is(SHARED), wait: is(WAIT) }
+      return { type: 'acquire', key, ...mode, ttlMs, owner }
     }
     case LOCK_OPERATION.renew:
-      return { type: 'renew', places: places(reader, readRenewal) }
+      return { type: 'renew', entries: readBatch(reader, readRenewal) }
     case LOCK_OPERATION.release: {
-      const { number, ...lock } = readLockPlace(reader)
+      const { number, ...lock } = readLockEntryId(reader)
       return { type: 'release', ...lock, token: number }
     }
     case LOCK_OPERATION.leave: {
-      const { number, ...lock } = readLockPlace(reader)
+      const { number, ...lock } = readLockEntryId(reader)
       return { type: 'leave', ...lock, ticket: number }
     }
     case LOCK_OPERATION.expire: {
-      const read = (): Expiry => ({ ...readLockPlace(reader), renewals: reader.varint() })
-      return { type: 'expire', places: places(reader, read) }
+      const read = (): LockExpiry => ({ ...readLockEntryId(reader), renewals: reader.varint() })
+      return { type: 'expire', entries: readBatch(reader, read) }
     }
     default:
       throw new Malformed(`unknown operation ${kind}`)
@@ -174,21 +169,21 @@ export function readLockName(reader: ByteReader): LockName {
 }
 
 /** Layout: a name · number varint. Body of a request `await-grant`. */
-export function writeLockPlace(writer: ByteWriter, place: LockPlace): void {
-  writeLockName(writer, place)
-  writer.varint(place.number)
+export function writeLockEntryId(writer: ByteWriter, entry: LockEntryId): void {
+  writeLockName(writer, entry)
+  writer.varint(entry.number)
 }
 
 /** Throws Malformed. The key is a view. */
-export function readLockPlace(reader: ByteReader): LockPlace {
+export function readLockEntryId(reader: ByteReader): LockEntryId {
   return { ...readLockName(reader), number: reader.varint() }
 }
 
 function readRenewal(reader: ByteReader): Renewal {
   const flags = readFlags(reader, GUARD | HAS_TTL)
   const key = readKey(reader)
-  const place = { guard: (flags & GUARD) !== 0, key, number: reader.varint() }
-  return flags & HAS_TTL ? { ...place, ttlMs: readTtl(reader) } : place
+  const entry = { guard: (flags & GUARD) !== 0, key, number: reader.varint() }
+  return flags & HAS_TTL ? { ...entry, ttlMs: readTtl(reader) } : entry
 }
 
 function readTtl(reader: ByteReader): number {
@@ -205,10 +200,10 @@ function readFlags(reader: ByteReader, allowed: number): number {
   return flags
 }
 
-function places<T>(reader: ByteReader, read: (reader: ByteReader) => T): readonly T[] {
+function readBatch<T>(reader: ByteReader, read: (reader: ByteReader) => T): readonly T[] {
   const count = reader.varint()
-  if (count === 0 || count > LOCK_PLACES_AT_ONCE_MAX) {
-    throw new Malformed(`${count} places at locks, where 1 to ${LOCK_PLACES_AT_ONCE_MAX} may be`)
+  if (count === 0 || count > LOCK_BATCH_MAX) {
+    throw new Malformed(`${count} places at locks, where 1 to ${LOCK_BATCH_MAX} may be`)
   }
   const all: T[] = []
   for (let i = 0; i < count; i++) all.push(read(reader))
@@ -235,9 +230,9 @@ export type LockResult =
   /** Others hold it or wait for it, and no place in the queue was asked for. */
   | { readonly type: 'locked'; readonly holder: LockHolder }
   /** The lock or the group has no room for another place. */
-  | { readonly type: 'crowded' }
+  | { readonly type: 'full' }
   /** Of each place, in their order. */
-  | { readonly type: 'renewed'; readonly verdicts: readonly LockVerdict[] }
+  | { readonly type: 'renewed'; readonly statuses: readonly RenewalStatus[] }
   | { readonly type: 'released' }
   /** No place in the queue any more; nor the lock. */
   | { readonly type: 'left'; readonly holder: LockHolder }
@@ -245,7 +240,7 @@ export type LockResult =
   | Lost
 
 /** What became of one place that was to be renewed. */
-export type LockVerdict =
+export type RenewalStatus =
   /** The token holds. */
   | { readonly type: 'held' }
   /** The ticket waits; so many wait before it. */
@@ -287,13 +282,13 @@ export const LOCK_RESULT = {
   granted: 17,
   waiting: 18,
   locked: 19,
-  crowded: 20,
+  full: 20,
   renewed: 21,
   released: 22,
   left: 23,
   lost: 24
 } as const
-const VERDICT = { held: 1, queued: 2, granted: 3, lost: 4 } as const
+const RENEWAL_STATUS = { held: 1, queued: 2, granted: 3, lost: 4 } as const
 
 /** What follows its number. */
 export function writeLockResult(writer: ByteWriter, result: LockResult): void {
@@ -310,10 +305,10 @@ export function writeLockResult(writer: ByteWriter, result: LockResult): void {
       writeHolder(writer, result.holder)
       return
     case 'renewed':
-      writer.varint(result.verdicts.length)
-      for (const verdict of result.verdicts) writeVerdict(writer, verdict)
+      writer.varint(result.statuses.length)
+      for (const status of result.statuses) writeRenewalStatus(writer, status)
       return
-    case 'crowded':
+    case 'full':
     case 'released':
     case 'lost':
       return
@@ -328,21 +323,21 @@ export function readLockResult(reader: ByteReader, kind: number): LockResult | u
     case LOCK_RESULT.granted:
       return readGranted(reader)
     case LOCK_RESULT.waiting: {
-      const place = { ticket: reader.varint(), ahead: reader.varint() }
-      return { type: 'waiting', ...place, holder: readHolder(reader) }
+      const entry = { ticket: reader.varint(), ahead: reader.varint() }
+      return { type: 'waiting', ...entry, holder: readHolder(reader) }
     }
     case LOCK_RESULT.locked:
       return { type: 'locked', holder: readHolder(reader) }
     case LOCK_RESULT.left:
       return { type: 'left', holder: readHolder(reader) }
-    case LOCK_RESULT.crowded:
-      return { type: 'crowded' }
+    case LOCK_RESULT.full:
+      return { type: 'full' }
     case LOCK_RESULT.renewed: {
       const count = reader.varint()
-      if (count > LOCK_PLACES_AT_ONCE_MAX) throw new Malformed(`${count} places at locks`)
-      const verdicts: LockVerdict[] = []
-      for (let i = 0; i < count; i++) verdicts.push(readVerdict(reader))
-      return { type: 'renewed', verdicts }
+      if (count > LOCK_BATCH_MAX) throw new Malformed(`${count} places at locks`)
+      const statuses: RenewalStatus[] = []
+      for (let i = 0; i < count; i++) statuses.push(readRenewalStatus(reader))
+      return { type: 'renewed', statuses }
     }
     case LOCK_RESULT.released:
       return { type: 'released' }
@@ -386,22 +381,22 @@ export function decodeLockView(bytes: Uint8Array): LockView {
   return { ...view, held }
 }
 
-function writeVerdict(writer: ByteWriter, verdict: LockVerdict): void {
-  writer.u8(VERDICT[verdict.type])
-  if (verdict.type === 'queued') writer.varint(verdict.ahead)
-  if (verdict.type === 'granted') writer.varint(verdict.token).varint(verdict.ttlMs)
+function writeRenewalStatus(writer: ByteWriter, status: RenewalStatus): void {
+  writer.u8(RENEWAL_STATUS[status.type])
+  if (status.type === 'queued') writer.varint(status.ahead)
+  if (status.type === 'granted') writer.varint(status.token).varint(status.ttlMs)
 }
 
-function readVerdict(reader: ByteReader): LockVerdict {
+function readRenewalStatus(reader: ByteReader): RenewalStatus {
   const kind = reader.u8()
   switch (kind) {
-    case VERDICT.held:
+    case RENEWAL_STATUS.held:
       return { type: 'held' }
-    case VERDICT.queued:
+    case RENEWAL_STATUS.queued:
       return { type: 'queued', ahead: reader.varint() }
-    case VERDICT.granted:
+    case RENEWAL_STATUS.granted:
       return readGranted(reader)
-    case VERDICT.lost:
+    case RENEWAL_STATUS.lost:
       return { type: 'lost' }
     default:
       throw new Malformed(`unknown verdict ${kind}`)

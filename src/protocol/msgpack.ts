@@ -21,16 +21,16 @@ const packr = new Packr({ useRecords: false, structuredClone: false, int64AsType
  * The result is never overwritten by a later call.
  */
 export function pack(value: unknown): Uint8Array {
-  return plain(packr.pack(value))
+  return toPlainBytes(packr.pack(value))
 }
 
 /** As `pack`, after `reserved` bytes (<= 255) whose content is undefined: the caller fills them. */
 export function packAfter(reserved: number, value: unknown): Uint8Array {
-  return plain(packr.pack(value, RESERVE_START_SPACE | reserved))
+  return toPlainBytes(packr.pack(value, RESERVE_START_SPACE | reserved))
 }
 
 /** Not a Buffer, whose `slice` is a view where a copy is expected. */
-function plain(bytes: Uint8Array): Uint8Array {
+function toPlainBytes(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
@@ -46,7 +46,7 @@ export function unpack(bytes: Uint8Array, bytesMax: number): unknown {
   if (bytes.length > bytesMax) {
     throw new Malformed(`${bytes.length} bytes where ${bytesMax} may stand`)
   }
-  return new Unpacker(bytes).whole()
+  return new Unpacker(bytes).readAll()
 }
 
 const float = new DataView(new ArrayBuffer(8))
@@ -61,7 +61,7 @@ class Unpacker {
     this.#bytes = bytes
   }
 
-  whole(): unknown {
+  readAll(): unknown {
     const value = this.#value(0)
     if (this.#offset !== this.#bytes.length) throw new Malformed('bytes after the value')
     return value

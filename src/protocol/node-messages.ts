@@ -17,7 +17,7 @@ type Head = readonly unknown[]
 const GROUPS_MAX = 8_192
 const PEERS_MAX = 1_024
 /** What a status may say in full: with the longest names that is a fifth of a frame's head. */
-export const MOVES_TOLD_MAX = 32
+export const STATUS_MOVES_MAX = 32
 
 /** One group of a read confirmation: does `to` still follow `from`, the leader of `term`? */
 export interface ConfirmGroup {
@@ -74,18 +74,18 @@ export function decodeConfirmReply(head: Head): ConfirmReply {
 }
 
 /** Asks a leader how far its groups are: see FreshnessRounds. [kind, nonce, round, groups] */
-export interface FreshnessQuestion {
+export interface StalenessQuery {
   /** Of the life that asks; it comes back with the answer. */
   readonly nonce: number
   readonly round: number
   readonly groups: readonly GroupId[]
 }
 
-export function encodeFreshness({ nonce, round, groups }: FreshnessQuestion): Parts {
-  return encodeFrame([FRAME.freshness, nonce, round, groups])
+export function encodeStalenessQuery({ nonce, round, groups }: StalenessQuery): Parts {
+  return encodeFrame([FRAME.staleness, nonce, round, groups])
 }
 
-export function decodeFreshness(head: Head): FreshnessQuestion {
+export function decodeStalenessQuery(head: Head): StalenessQuery {
   const [, nonce, round, groups] = asTuple(head, 4)
   return {
     nonce: asInteger(nonce),
@@ -95,18 +95,18 @@ export function decodeFreshness(head: Head): FreshnessQuestion {
 }
 
 /** For those of the groups of which the leader is sure. [kind, nonce, round, [group, index, …]] */
-export interface FreshnessReply {
+export interface StalenessReply {
   readonly nonce: number
   readonly round: number
   /** Applied there, at or after everything committed before the question was asked. */
   readonly indexes: readonly (readonly [GroupId, number])[]
 }
 
-export function encodeFreshnessReply({ nonce, round, indexes }: FreshnessReply): Parts {
-  return encodeFrame([FRAME.freshnessReply, nonce, round, indexes.flat()])
+export function encodeStalenessReply({ nonce, round, indexes }: StalenessReply): Parts {
+  return encodeFrame([FRAME.stalenessReply, nonce, round, indexes.flat()])
 }
 
-export function decodeFreshnessReply(head: Head): FreshnessReply {
+export function decodeStalenessReply(head: Head): StalenessReply {
   const [, nonce, round, flat] = asTuple(head, 4)
   return { nonce: asInteger(nonce), round: asInteger(round), indexes: asPairs(flat) }
 }
@@ -142,7 +142,7 @@ export interface Status {
   /** Groups it leads: [group, term]. */
   readonly led: readonly (readonly [GroupId, number])[]
   /** Groups whose replica there must not lead: its state is damaged. */
-  readonly unfit: readonly GroupId[]
+  readonly ineligible: readonly GroupId[]
   /** Groups it leads whose members are not those that the map of `epoch` wants. */
   readonly moving: readonly GroupId[]
   /** More of some of these, for people. */
@@ -155,14 +155,14 @@ export interface Status {
 }
 
 export function encodeStatus(status: Status): Parts {
-  const { epoch, wall, durableSequence, led, unfit, moving, waiting } = status
+  const { epoch, wall, durableSequence, led, ineligible, moving, waiting } = status
   const known = status.peers.map(({ node, addresses }) => [node, addresses])
   const disk = DISK_LEVELS.indexOf(status.disk)
   const moves = status.moves.map(({ group, members, sentBytes }) => {
     const flat = members.flatMap(({ replica, node, voter }) => [replica, node, voter])
     return [group, sentBytes, flat]
   })
-  const groups = [led.flat(), unfit, moving, moves, waiting]
+  const groups = [led.flat(), ineligible, moving, moves, waiting]
   const { time } = status
   const reported = time === undefined ? [] : [time.time, time.isKnown ? 1 : 0]
   const clocks = [epoch, wall, durableSequence]
@@ -171,7 +171,7 @@ export function encodeStatus(status: Status): Parts {
 
 export function decodeStatus(head: Head): Status {
   const [, epoch, wall, durableSequence, ...rest] = asTuple(head, head.length === 13 ? 13 : 11)
-  const [flat, unfit, moving, moves, waiting, disk, known, time, isKnown] = rest
+  const [flat, ineligible, moving, moves, waiting, disk, known, time, isKnown] = rest
   const asGroups = (groups: unknown): readonly GroupId[] =>
     asArray(groups, GROUPS_MAX).map((group) => asInteger(group))
   const peers = asArray(known, PEERS_MAX).map((one) => {
@@ -185,9 +185,9 @@ export function decodeStatus(head: Head): Status {
       time === undefined ? undefined : { time: asInteger(time), isKnown: asInteger(isKnown) === 1 },
     durableSequence: asInteger(durableSequence),
     led: asPairs(flat),
-    unfit: asGroups(unfit),
+    ineligible: asGroups(ineligible),
     moving: asGroups(moving),
-    moves: asArray(moves, MOVES_TOLD_MAX).map(asMove),
+    moves: asArray(moves, STATUS_MOVES_MAX).map(asMove),
     waiting: asInteger(waiting),
     disk: asChoice(disk, DISK_LEVELS),
     peers
@@ -195,8 +195,8 @@ export function decodeStatus(head: Head): Status {
 }
 
 function asMove(value: unknown): GroupMove {
-  const [group, sentBytes, told] = asTuple(value, 3)
-  const flat = asArray(told, MEMBERS_MAX * 3)
+  const [group, sentBytes, memberFields] = asTuple(value, 3)
+  const flat = asArray(memberFields, MEMBERS_MAX * 3)
   if (flat.length % 3 !== 0) throw new Malformed('half a member')
   const members: Member[] = []
   for (let i = 0; i < flat.length; i += 3) {
@@ -223,21 +223,21 @@ export interface SnapshotChunk {
   readonly sequence: number
   readonly last: boolean
   /** The mark the state stands at: index, term, configuration. */
-  readonly mark: Uint8Array
+  readonly metadata: Uint8Array
 }
 
 export function encodeSnapshotChunk(chunk: SnapshotChunk, body: Uint8Array): Parts {
-  const { group, from, to, term, transfer, sequence, last, mark } = chunk
-  const head = [FRAME.snapshot, group, from, to, term, transfer, sequence, last, mark.length]
-  return encodeFrame(head, [mark, body])
+  const { group, from, to, term, transfer, sequence, last, metadata } = chunk
+  const head = [FRAME.snapshot, group, from, to, term, transfer, sequence, last, metadata.length]
+  return encodeFrame(head, [metadata, body])
 }
 
 export function decodeSnapshotChunk(
   head: Head,
   body: Uint8Array
 ): SnapshotChunk & { readonly page: Uint8Array } {
-  const [, group, from, to, term, transfer, sequence, last, markLength] = asTuple(head, 9)
-  const length = asInteger(markLength, 0, body.length)
+  const [, group, from, to, term, transfer, sequence, last, metadataLength] = asTuple(head, 9)
+  const length = asInteger(metadataLength, 0, body.length)
   return {
     group: asInteger(group),
     from: asInteger(from),
@@ -246,7 +246,7 @@ export function decodeSnapshotChunk(
     transfer: asInteger(transfer),
     sequence: asInteger(sequence),
     last: asBoolean(last),
-    mark: body.subarray(0, length),
+    metadata: body.subarray(0, length),
     page: body.subarray(length)
   }
 }
@@ -324,45 +324,48 @@ export function decodeRefused(head: Head): { readonly reason: string; readonly n
 }
 
 /** In one frame. */
-export const DEPARTURES_MAX = 1_024
+export const REMOVALS_PER_FRAME_MAX = 1_024
 
 /** A replica that the cluster map wants no more asks whether it is still a member of its group. */
-export interface Departing {
+export interface RemovalQuery {
   readonly group: GroupId
   readonly replica: ReplicaId
 }
 
 /** It is not: the configuration in force at this committed entry names others. */
-export interface Departed extends Departing {
+export interface RemovalReply extends RemovalQuery {
   readonly term: number
   readonly index: number
 }
 
 /** [kind, flat: group, replica, …] */
-export function encodeDeparting(departing: readonly Departing[]): Parts {
-  return encodeFrame([FRAME.departing, departing.flatMap(({ group, replica }) => [group, replica])])
+export function encodeRemovalQueries(queries: readonly RemovalQuery[]): Parts {
+  return encodeFrame([
+    FRAME.removalQuery,
+    queries.flatMap(({ group, replica }) => [group, replica])
+  ])
 }
 
 /** Throws Malformed. */
-export function decodeDeparting(head: Head): readonly Departing[] {
-  return inTuples(head, 2).map(([group = 0, replica = 0]) => ({ group, replica }))
+export function decodeRemovalQueries(head: Head): readonly RemovalQuery[] {
+  return readTuples(head, 2).map(([group = 0, replica = 0]) => ({ group, replica }))
 }
 
 /** [kind, flat: group, replica, term, index, …] */
-export function encodeDeparted(departed: readonly Departed[]): Parts {
-  const flat = departed.flatMap((one) => [one.group, one.replica, one.term, one.index])
-  return encodeFrame([FRAME.departed, flat])
+export function encodeRemovalReplies(replies: readonly RemovalReply[]): Parts {
+  const flat = replies.flatMap((one) => [one.group, one.replica, one.term, one.index])
+  return encodeFrame([FRAME.removalReply, flat])
 }
 
 /** Throws Malformed. */
-export function decodeDeparted(head: Head): readonly Departed[] {
-  return inTuples(head, 4).map(([group = 0, replica = 0, term = 0, index = 0]) => {
+export function decodeRemovalReplies(head: Head): readonly RemovalReply[] {
+  return readTuples(head, 4).map(([group = 0, replica = 0, term = 0, index = 0]) => {
     return { group, replica, term, index }
   })
 }
 
-function inTuples(head: Head, size: number): readonly (readonly number[])[] {
-  const numbers = asArray(asTuple(head, 2)[1], DEPARTURES_MAX * size)
+function readTuples(head: Head, size: number): readonly (readonly number[])[] {
+  const numbers = asArray(asTuple(head, 2)[1], REMOVALS_PER_FRAME_MAX * size)
   if (numbers.length % size !== 0) throw new Malformed('half a departure')
   const tuples: number[][] = []
   for (let i = 0; i < numbers.length; i += size) {

@@ -30,7 +30,7 @@ export function hash64(bytes: Uint8Array): bigint {
  * The part of `key` that places it: what stands between its first `{` and the first `}` after it,
  * if that is at least one byte; else all of it. A view into `key`.
  */
-export function placingPart(key: Uint8Array): Uint8Array {
+export function hashedPart(key: Uint8Array): Uint8Array {
   const open = key.indexOf(OPEN)
   if (open < 0) return key
   const close = key.indexOf(CLOSE, open + 1)
@@ -39,7 +39,7 @@ export function placingPart(key: Uint8Array): Uint8Array {
 
 /** Where all keys that begin with `prefix` are; undefined: anywhere. */
 export function partitionOfPrefix(prefix: Uint8Array, partitions: number): number | undefined {
-  const isTagged = placingPart(prefix).length < prefix.length
+  const isTagged = hashedPart(prefix).length < prefix.length
   return isTagged ? partitionOf(prefix, partitions) : undefined
 }
 
@@ -51,6 +51,6 @@ export function partitionOf(key: Uint8Array, partitions: number): number {
   )
   // Shifting by 32 would not shift at all.
   if (partitions === 1) return 0
-  const top = Number(hash64(placingPart(key)) >> 32n)
+  const top = Number(hash64(hashedPart(key)) >> 32n)
   return top >>> (1 + Math.clz32(partitions))
 }

@@ -17,24 +17,24 @@ export interface ReadRecord {
  * A key past its ttl by the clock of the answering replica alone: no entry says so yet, and another
  * replica, whose clock is behind, would show it still.
  */
-export interface Lapse {
+export interface ObservedExpiry {
   /** Of the record that was passed over. */
   readonly revision: number
   readonly expiresAt: number
 }
 
 /** Neither: there is no such key, and the log says so. */
-export interface ReadAnswer {
+export interface ReadResponse {
   readonly record?: ReadRecord
-  readonly lapse?: Lapse
+  readonly observedExpiry?: ObservedExpiry
   /**
    * Of an absent key, if the replica tells: an index of its log after which no key was created that
    * this one could be. Absent at one moment after it, it was absent ever since.
    */
-  readonly quietSince?: number
+  readonly absentSince?: number
 }
 
-interface Stored {
+interface StoredRecord {
   readonly value: Uint8Array
   readonly revision: number
   readonly expiresAt?: number | undefined
@@ -44,7 +44,7 @@ interface Stored {
 const ABSENT = Uint8Array.of(0)
 const PRESENT = 1
 const EXPIRES = 2
-const LAPSED = 4
+const EXPIRED = 4
 const HAS_ATTRIBUTES = 8
 
 /**
@@ -57,13 +57,13 @@ const HAS_ATTRIBUTES = 8
  *   … | 8   with 1: attributes stand before the value; only for readers from version 2 on
  */
 export function encodeRead(
-  record: Stored | undefined,
+  record: StoredRecord | undefined,
   now: number,
-  quietSince?: number
+  absentSince?: number
 ): Uint8Array {
   if (record === undefined) {
-    if (quietSince === undefined) return ABSENT
-    return new ByteWriter(12).u8(0).varint(quietSince).finish()
+    if (absentSince === undefined) return ABSENT
+    return new ByteWriter(12).u8(0).varint(absentSince).finish()
   }
   const { value, revision, expiresAt, attributes } = record
   const writer = new ByteWriter(value.length + 24)
@@ -72,22 +72,22 @@ export function encodeRead(
   else if (now < expiresAt) {
     writer.u8(present | EXPIRES).varint(revision)
     writer.varint(expiresAt - now).varint(expiresAt)
-  } else return writer.u8(LAPSED).varint(revision).varint(expiresAt).finish()
+  } else return writer.u8(EXPIRED).varint(revision).varint(expiresAt).finish()
   if (attributes !== undefined) writer.raw(encodeAttributes(attributes))
   return writer.raw(value).finish()
 }
 
 /** Throws Malformed. The value is a view into `bytes`. */
-export function decodeRead(bytes: Uint8Array): ReadAnswer {
+export function decodeRead(bytes: Uint8Array): ReadResponse {
   const reader = new ByteReader(bytes)
   const flags = reader.u8()
   switch (flags) {
     case 0: {
       if (reader.remaining === 0) return {}
-      const quietSince = reader.varint()
-      if (quietSince > LOG_NUMBER_MAX) throw new Malformed('an index that nobody counts to')
+      const absentSince = reader.varint()
+      if (absentSince > LOG_NUMBER_MAX) throw new Malformed('an index that nobody counts to')
       reader.end()
-      return { quietSince }
+      return { absentSince }
     }
     case PRESENT: {
       const revision = reader.varint()
@@ -99,10 +99,10 @@ export function decodeRead(bytes: Uint8Array): ReadAnswer {
       const expiresAt = reader.varint()
       return { record: { value: readValue(reader), revision, expiresInMs, expiresAt } }
     }
-    case LAPSED: {
-      const lapse = { revision: reader.varint(), expiresAt: reader.varint() }
+    case EXPIRED: {
+      const observedExpiry = { revision: reader.varint(), expiresAt: reader.varint() }
       reader.end()
-      return { lapse }
+      return { observedExpiry }
     }
     case PRESENT | HAS_ATTRIBUTES:
     case PRESENT | EXPIRES | HAS_ATTRIBUTES: {
@@ -118,7 +118,10 @@ export function decodeRead(bytes: Uint8Array): ReadAnswer {
 }
 
 /** The one lapse that stands for both: it passes over whatever either of them does. */
-export function bothLapses(a: Lapse | undefined, b: Lapse | undefined): Lapse | undefined {
+export function mergeExpiries(
+  a: ObservedExpiry | undefined,
+  b: ObservedExpiry | undefined
+): ObservedExpiry | undefined {
   if (a === undefined || b === undefined) return a ?? b
   return {
     revision: Math.max(a.revision, b.revision),
@@ -127,9 +130,9 @@ export function bothLapses(a: Lapse | undefined, b: Lapse | undefined): Lapse | 
 }
 
 /** Whether whoever saw `lapse` has seen the end of `record`, too. */
-export function isPast(record: ReadRecord, lapse: Lapse): boolean {
+export function isKnownExpired(record: ReadRecord, observedExpiry: ObservedExpiry): boolean {
   const { revision, expiresAt = Number.POSITIVE_INFINITY } = record
-  return revision <= lapse.revision && expiresAt <= lapse.expiresAt
+  return revision <= observedExpiry.revision && expiresAt <= observedExpiry.expiresAt
 }
 
 function readValue(reader: ByteReader): Uint8Array {

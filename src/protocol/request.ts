@@ -118,7 +118,7 @@ type AnyCode = Code | RoutingCode | ''
 /** `instead`: what a reader gets whose version is below `since`. */
 interface NewerCode {
   readonly since: number
-  readonly instead: Code
+  readonly fallback: Code
 }
 
 /**
@@ -208,8 +208,8 @@ export function decodeRequest(head: readonly unknown[], body: Uint8Array): Reque
 
 /** The code that a reader of `version` gets for `code`. */
 export function codeFor(code: AnyCode, version: number, newer = NEWER_CODES): AnyCode {
-  const facts = newer[code]
-  return facts === undefined || version >= facts.since ? code : facts.instead
+  const info = newer[code]
+  return info === undefined || version >= info.since ? code : info.fallback
 }
 
 /**

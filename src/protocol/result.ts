@@ -34,7 +34,7 @@ export type KeyResult =
 /** What bears an idempotency key did not run, and under this number never will. */
 export interface NotRunResult {
   readonly type: 'not-run'
-  readonly why: NotRun
+  readonly why: NotRunReason
 }
 
 /** What commands of transactions answer. */
@@ -50,17 +50,17 @@ export type TransactionResult =
   | { readonly type: 'pending' }
   /** Its client was told, or gave up, long ago: what became of it is not known any more. */
   | { readonly type: 'gone' }
-  | KnownResult
+  | StoredTransactionResult
 
 /** The transaction that an idempotency key stands for: it ran, and a repeat is answered by this. */
-export interface KnownResult {
+export interface StoredTransactionResult {
   readonly type: 'known'
   readonly session: SessionId
   readonly seq: number
   /** In any order. */
   readonly votes: readonly Vote[]
   /** See Keyed. */
-  readonly shown: Uint8Array
+  readonly responseData: Uint8Array
 }
 
 /** What one group says of its part. */
@@ -91,7 +91,7 @@ export type AbortReason = (typeof ABORT_REASONS)[number]
  * - `late`: it is not known, and its time is over.
  * - `early`: its time is too far ahead of the group's: somebody's clock is wrong.
  */
-export type NotRun = (typeof NOT_RUN)[number]
+export type NotRunReason = (typeof NOT_RUN_REASONS)[number]
 
 export const ABORT_REASONS = [
   'moved',
@@ -103,7 +103,7 @@ export const ABORT_REASONS = [
   'fenced',
   'guarded'
 ] as const
-const NOT_RUN = ['reused', 'full', 'late', 'early'] as const
+const NOT_RUN_REASONS = ['reused', 'full', 'late', 'early'] as const
 const RESULT = {
   ...LOCK_RESULT,
   written: 1,
@@ -143,7 +143,7 @@ export function writeResult(writer: ByteWriter, result: Result): void {
       writer.text(result.reason)
       return
     case 'not-run':
-      writer.u8(NOT_RUN.indexOf(result.why))
+      writer.u8(NOT_RUN_REASONS.indexOf(result.why))
       return
     case 'prepared':
       writeVote(writer, result.vote)
@@ -155,7 +155,7 @@ export function writeResult(writer: ByteWriter, result: Result): void {
       writeSession(writer, result.session)
       writer.varint(result.seq)
       writeVotes(writer, result.votes)
-      writer.bytes(result.shown)
+      writer.bytes(result.responseData)
       return
     case 'aborted':
       writer.text(result.why)
@@ -197,18 +197,18 @@ export function readVote(reader: ByteReader): Vote {
 }
 
 /** What an idempotency key can be answered with. Throws Malformed. */
-export function readKeptResult(reader: ByteReader): KeyResult | KnownResult {
+export function readStoredResult(reader: ByteReader): KeyResult | StoredTransactionResult {
   const kind = reader.u8()
-  return kind === RESULT.known ? readKnown(reader) : keyResult(reader, kind)
+  return kind === RESULT.known ? readStoredTransaction(reader) : readKeyResultFields(reader, kind)
 }
 
-function readKnown(reader: ByteReader): KnownResult {
+function readStoredTransaction(reader: ByteReader): StoredTransactionResult {
   return {
     type: 'known',
     session: readSession(reader),
     seq: reader.varint(),
     votes: readVotes(reader),
-    shown: reader.bytes(TRANSACTION_BYTES_MAX)
+    responseData: reader.bytes(TRANSACTION_BYTES_MAX)
   }
 }
 
@@ -236,7 +236,7 @@ export function readResult(reader: ByteReader): Result {
     case RESULT.transacted:
       return { type: 'transacted', votes: readVotes(reader) }
     case RESULT.known:
-      return readKnown(reader)
+      return readStoredTransaction(reader)
     case RESULT.aborted:
       return { type: 'aborted', why: readAbortReason(reader) }
     case RESULT.ended: {
@@ -249,16 +249,16 @@ export function readResult(reader: ByteReader): Result {
     case RESULT.gone:
       return { type: 'gone' }
     default:
-      return readLockResult(reader, kind) ?? keyResult(reader, kind)
+      return readLockResult(reader, kind) ?? readKeyResultFields(reader, kind)
   }
 }
 
 /** Throws Malformed: results of parts do not nest. */
 export function readKeyResult(reader: ByteReader): KeyResult {
-  return keyResult(reader, reader.u8())
+  return readKeyResultFields(reader, reader.u8())
 }
 
-function keyResult(reader: ByteReader, kind: number): KeyResult {
+function readKeyResultFields(reader: ByteReader, kind: number): KeyResult {
   switch (kind) {
     case RESULT.written:
       return { type: 'written', revision: reader.varint() }
@@ -279,7 +279,7 @@ function keyResult(reader: ByteReader, kind: number): KeyResult {
     case RESULT.refused:
       return { type: 'refused', reason: reader.text() }
     case RESULT['not-run']: {
-      const why = NOT_RUN[reader.u8()]
+      const why = NOT_RUN_REASONS[reader.u8()]
       if (why === undefined) throw new Malformed('unknown reason not to run')
       return { type: 'not-run', why }
     }

@@ -1,7 +1,7 @@
 import { encodeAttributes, readAttributes } from './attributes.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { KEY_BYTES_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, VALUE_BYTES_MAX } from './limits.ts'
-import type { Lapse, ReadRecord } from './read.ts'
+import type { ObservedExpiry, ReadRecord } from './read.ts'
 
 /** Keys k of a group with start <= k < end, in byte order. */
 export interface KeySpan {
@@ -35,7 +35,7 @@ export interface ScanPage {
    */
   readonly next: Uint8Array | undefined
   /** Keys that were passed over by the clock alone, if any; see Lapse. */
-  readonly lapse?: Lapse | undefined
+  readonly observedExpiry?: ObservedExpiry | undefined
 }
 
 /** The key behind a key of the greatest length is one byte longer. */
@@ -44,7 +44,7 @@ const HAS_END = 1
 const REVERSE = 2
 const KEYS_ONLY = 4
 const HAS_NEXT = 1
-const HAS_LAPSE = 2
+const HAS_OBSERVED_EXPIRY = 2
 const EXPIRES = 1
 /** Only for readers from version 2 on. */
 const HAS_ATTRIBUTES = 2
@@ -83,13 +83,14 @@ export function decodeScan(bytes: Uint8Array): ScanRequest {
  * left, expires at, if it expires · attributes, if it has some · value with its length, none if
  * `keysOnly`.
  */
-export function encodeScanPage({ entries, next, lapse }: ScanPage): Uint8Array {
+export function encodeScanPage({ entries, next, observedExpiry }: ScanPage): Uint8Array {
   let size = 64 + (next?.length ?? 0)
   for (const { key, value } of entries) size += key.length + value.length + 40
   const writer = new ByteWriter(size)
-  writer.u8((next ? HAS_NEXT : 0) | (lapse ? HAS_LAPSE : 0))
+  writer.u8((next ? HAS_NEXT : 0) | (observedExpiry ? HAS_OBSERVED_EXPIRY : 0))
   if (next !== undefined) writer.bytes(next)
-  if (lapse !== undefined) writer.varint(lapse.revision).varint(lapse.expiresAt)
+  if (observedExpiry !== undefined)
+    writer.varint(observedExpiry.revision).varint(observedExpiry.expiresAt)
   writer.varint(entries.length)
   for (const { key, value, revision, expiresInMs, expiresAt, attributes } of entries) {
     const expires = expiresInMs !== undefined && expiresAt !== undefined
@@ -108,16 +109,18 @@ export function encodeScanPage({ entries, next, lapse }: ScanPage): Uint8Array {
 export function decodeScanPage(bytes: Uint8Array): ScanPage {
   const reader = new ByteReader(bytes)
   const flags = reader.u8()
-  if (flags > (HAS_NEXT | HAS_LAPSE)) throw new Malformed('unknown flags of a page')
+  if (flags > (HAS_NEXT | HAS_OBSERVED_EXPIRY)) throw new Malformed('unknown flags of a page')
   const next = flags & HAS_NEXT ? reader.bytes(BOUND_BYTES_MAX) : undefined
-  const lapse =
-    flags & HAS_LAPSE ? { revision: reader.varint(), expiresAt: reader.varint() } : undefined
+  const observedExpiry =
+    flags & HAS_OBSERVED_EXPIRY
+      ? { revision: reader.varint(), expiresAt: reader.varint() }
+      : undefined
   const count = reader.varint()
   if (count > SCAN_ENTRIES_MAX) throw new Malformed(`${count} entries in a page`)
   const entries: ScanEntry[] = []
   for (let i = 0; i < count; i++) entries.push(readEntry(reader))
   reader.end()
-  return { entries, next, lapse }
+  return { entries, next, observedExpiry }
 }
 
 function readEntry(reader: ByteReader): ScanEntry {
@@ -133,7 +136,7 @@ function readEntry(reader: ByteReader): ScanEntry {
 }
 
 /** The first key after `key`. */
-export function behindKey(key: Uint8Array): Uint8Array {
+export function keyAfter(key: Uint8Array): Uint8Array {
   const next = new Uint8Array(key.length + 1)
   next.set(key)
   return next

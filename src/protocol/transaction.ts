@@ -1,6 +1,11 @@
 import { unreachable } from '../platform/assert.ts'
 import { type ByteReader, type ByteWriter, Malformed } from './bytes.ts'
-import { type Keyed, ONCE_BYTES_MAX, readKeyed, writeKeyed } from './idempotency.ts'
+import {
+  IDEMPOTENT_REQUEST_BYTES_MAX,
+  type IdempotentTransaction,
+  readIdempotentTransaction,
+  writeIdempotentTransaction
+} from './idempotency.ts'
 import { type GroupId, readSession, type SessionId, writeSession } from './ids.ts'
 import {
   type DataOperation,
@@ -10,14 +15,14 @@ import {
   writeDataOperation
 } from './key-operation.ts'
 import {
-  FORGOTTEN_AT_ONCE_MAX,
-  GUARDS_SHOWN_MAX,
+  FORGET_BATCH_MAX,
   LOG_NUMBER_MAX,
+  PESSIMISTIC_LOCKS_MAX,
   TRANSACTION_GROUPS_MAX,
   TRANSACTION_OPERATIONS_MAX,
   VALUE_BYTES_MAX
 } from './limits.ts'
-import { type LockName, readLockPlace, writeLockPlace } from './lock.ts'
+import { type LockName, readLockEntryId, writeLockEntryId } from './lock.ts'
 import { type AbortReason, readAbortReason, readVote, type Vote, writeVote } from './result.ts'
 
 /**
@@ -37,7 +42,7 @@ export interface TransactionRef extends TransactionId {
 /** The same, as its participants know it. */
 export interface AnchoredTransaction extends TransactionRef {
   /** Of CREATE: it tells an anchor that may have forgotten it from one that never knew it. */
-  readonly basis: number
+  readonly knownApplied: number
 }
 
 /** What must hold where and when a transaction commits. Revision 0: there is no such key. */
@@ -61,7 +66,7 @@ export interface Work {
 /** One group's work. `basis` is that of Command, for this group: equal in all copies. */
 export interface Part extends Work {
   readonly group: GroupId
-  readonly basis: number
+  readonly knownApplied: number
 }
 
 /*
@@ -79,20 +84,20 @@ export type TransactionOperation =
       /** Prepare one group after the other: of two that meet again and again one gets through. */
       readonly inOrder: boolean
       readonly parts: readonly Part[]
-      readonly keyed?: Keyed
+      readonly idempotent?: IdempotentTransaction
     }
   /** At the anchor: the record, PENDING, and the anchor's own part is prepared. */
   | {
       readonly type: 'create'
       readonly others: readonly GroupId[]
       readonly work: Work
-      readonly keyed?: Keyed
+      readonly idempotent?: IdempotentTransaction
     }
   /** At another participant. `anchorBasis`: the basis of CREATE. */
   | {
       readonly type: 'prepare'
       readonly anchor: GroupId
-      readonly anchorBasis: number
+      readonly anchorKnownApplied: number
       readonly work: Work
     }
   /**
@@ -104,7 +109,7 @@ export type TransactionOperation =
    * At the anchor: what is PENDING is aborted; what was never known never will be. `basis`: that of
    * CREATE, or 0 from who has seen the record.
    */
-  | { readonly type: 'abort'; readonly why: AbortReason; readonly basis: number }
+  | { readonly type: 'abort'; readonly why: AbortReason; readonly knownApplied: number }
   /** At a participant: the decision. */
   | { readonly type: 'resolve'; readonly committed: boolean }
   /** At the anchor: these are decided, and resolved at every participant. */
@@ -122,22 +127,25 @@ export const TRANSACTION_OPERATION = {
 } as const
 
 /** The same under an idempotency key. */
-export const KEYED_OPERATION = { transact: 21, create: 22 } as const
+export const IDEMPOTENT_OPERATION = { transact: 21, create: 22 } as const
 
 const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5 } as const
 
 export function isTransactionKind(kind: number): boolean {
   if (kind >= TRANSACTION_OPERATION.transact && kind <= TRANSACTION_OPERATION.forget) return true
-  return kind === KEYED_OPERATION.transact || kind === KEYED_OPERATION.create
+  return kind === IDEMPOTENT_OPERATION.transact || kind === IDEMPOTENT_OPERATION.create
 }
 
 /** About so many bytes, encoded. */
 export function transactionOperationSize(operation: TransactionOperation): number {
   switch (operation.type) {
     case 'transact':
-      return operation.parts.reduce((sum, part) => sum + workSize(part) + 16, keyedSize(operation))
+      return operation.parts.reduce(
+        (sum, part) => sum + workSize(part) + 16,
+        idempotentPartSize(operation)
+      )
     case 'create':
-      return workSize(operation.work) + operation.others.length * 4 + keyedSize(operation)
+      return workSize(operation.work) + operation.others.length * 4 + idempotentPartSize(operation)
     case 'prepare':
       return workSize(operation.work)
     case 'commit':
@@ -157,17 +165,17 @@ export function writeTransactionOperation(
   writer: ByteWriter,
   operation: TransactionOperation
 ): void {
-  const keyed = keyedOf(operation)
-  if (keyed === undefined) writer.u8(TRANSACTION_OPERATION[operation.type])
+  const idempotent = idempotentPartOf(operation)
+  if (idempotent === undefined) writer.u8(TRANSACTION_OPERATION[operation.type])
   else {
-    writer.u8(KEYED_OPERATION[keyed.of])
-    writeKeyed(writer, keyed)
+    writer.u8(IDEMPOTENT_OPERATION[idempotent.of])
+    writeIdempotentTransaction(writer, idempotent)
   }
   switch (operation.type) {
     case 'transact':
       writer.u8(operation.inOrder ? 1 : 0).varint(operation.parts.length)
       for (const part of operation.parts) {
-        writer.varint(part.group).varint(part.basis)
+        writer.varint(part.group).varint(part.knownApplied)
         writeWork(writer, part)
       }
       return
@@ -177,7 +185,7 @@ export function writeTransactionOperation(
       writeWork(writer, operation.work)
       return
     case 'prepare':
-      writer.varint(operation.anchor).varint(operation.anchorBasis)
+      writer.varint(operation.anchor).varint(operation.anchorKnownApplied)
       writeWork(writer, operation.work)
       return
     case 'commit':
@@ -185,7 +193,7 @@ export function writeTransactionOperation(
       for (const vote of operation.votes) writeVote(writer, vote)
       return
     case 'abort':
-      writer.text(operation.why).varint(operation.basis)
+      writer.text(operation.why).varint(operation.knownApplied)
       return
     case 'resolve':
       writer.u8(operation.committed ? 1 : 0)
@@ -204,31 +212,31 @@ export function readTransactionOperation(reader: ByteReader, kind: number): Tran
   switch (kind) {
     case TRANSACTION_OPERATION.transact:
       return readTransact(reader)
-    case KEYED_OPERATION.transact:
-      return readTransact(reader, readKeyed(reader))
+    case IDEMPOTENT_OPERATION.transact:
+      return readTransact(reader, readIdempotentTransaction(reader))
     case TRANSACTION_OPERATION.create:
       return readCreate(reader)
-    case KEYED_OPERATION.create:
-      return readCreate(reader, readKeyed(reader))
+    case IDEMPOTENT_OPERATION.create:
+      return readCreate(reader, readIdempotentTransaction(reader))
     case TRANSACTION_OPERATION.prepare:
       return {
         type: 'prepare',
         anchor: readGroup(reader),
-        anchorBasis: reader.varint(),
+        anchorKnownApplied: reader.varint(),
         work: readWork(reader)
       }
     case TRANSACTION_OPERATION.commit: {
       const term = reader.varint()
       if (term > LOG_NUMBER_MAX) throw new Malformed('a term that nobody counts to')
-      const votes = list(reader, TRANSACTION_GROUPS_MAX - 1, () => readVote(reader))
+      const votes = readList(reader, TRANSACTION_GROUPS_MAX - 1, () => readVote(reader))
       return { type: 'commit', term, votes }
     }
     case TRANSACTION_OPERATION.abort:
-      return { type: 'abort', why: readAbortReason(reader), basis: reader.varint() }
+      return { type: 'abort', why: readAbortReason(reader), knownApplied: reader.varint() }
     case TRANSACTION_OPERATION.resolve:
       return { type: 'resolve', committed: readFlag(reader) }
     case TRANSACTION_OPERATION.forget: {
-      const transactions = list(reader, FORGOTTEN_AT_ONCE_MAX, () => readTransactionId(reader))
+      const transactions = readList(reader, FORGET_BATCH_MAX, () => readTransactionId(reader))
       return { type: 'forget', transactions }
     }
     default:
@@ -248,45 +256,50 @@ export function readTransactionId(reader: ByteReader): TransactionId {
   return { session, seq: reader.varint() }
 }
 
-function readTransact(reader: ByteReader, keyed?: Keyed): TransactionOperation {
+function readTransact(
+  reader: ByteReader,
+  idempotent?: IdempotentTransaction
+): TransactionOperation {
   const inOrder = readFlag(reader)
   let isFirst = true
-  const parts = list(reader, TRANSACTION_GROUPS_MAX, () => {
-    const mayBeIdle = isFirst && keyed !== undefined
+  const parts = readList(reader, TRANSACTION_GROUPS_MAX, () => {
+    const mayBeEmpty = isFirst && idempotent !== undefined
     isFirst = false
     const group = readGroup(reader)
-    return { group, basis: reader.varint(), ...readWork(reader, mayBeIdle) }
+    return { group, knownApplied: reader.varint(), ...readWork(reader, mayBeEmpty) }
   })
   const [first] = parts
   if (first === undefined) throw new Malformed('a transaction without parts')
   // The group of an idempotency key comes first, whichever it is.
-  let last = keyed === undefined ? first.group : 0
+  let last = idempotent === undefined ? first.group : 0
   for (const { group } of parts.slice(1)) {
     if (group <= last || group === first.group) {
       throw new Malformed('parts of a transaction out of order')
     }
     last = group
   }
-  return { type: 'transact', inOrder, parts, ...(keyed === undefined ? {} : { keyed }) }
+  return { type: 'transact', inOrder, parts, ...(idempotent === undefined ? {} : { idempotent }) }
 }
 
-function readCreate(reader: ByteReader, keyed?: Keyed): TransactionOperation {
-  const others = list(reader, TRANSACTION_GROUPS_MAX - 1, () => readGroup(reader))
-  const work = readWork(reader, keyed !== undefined)
-  return { type: 'create', others, work, ...(keyed === undefined ? {} : { keyed }) }
+function readCreate(reader: ByteReader, idempotent?: IdempotentTransaction): TransactionOperation {
+  const others = readList(reader, TRANSACTION_GROUPS_MAX - 1, () => readGroup(reader))
+  const work = readWork(reader, idempotent !== undefined)
+  return { type: 'create', others, work, ...(idempotent === undefined ? {} : { idempotent }) }
 }
 
-function keyedOf(
+function idempotentPartOf(
   operation: TransactionOperation
-): (Keyed & { readonly of: keyof typeof KEYED_OPERATION }) | undefined {
+): (IdempotentTransaction & { readonly of: keyof typeof IDEMPOTENT_OPERATION }) | undefined {
   if (operation.type !== 'transact' && operation.type !== 'create') return undefined
-  const { type, keyed } = operation
-  return keyed === undefined ? undefined : { ...keyed, of: type }
+  const { type, idempotent } = operation
+  return idempotent === undefined ? undefined : { ...idempotent, of: type }
 }
 
-function keyedSize(operation: TransactionOperation): number {
-  const keyed = keyedOf(operation)
-  return keyed === undefined ? 16 : ONCE_BYTES_MAX + keyed.shown.length + 16
+function idempotentPartSize(operation: TransactionOperation): number {
+  const idempotent = idempotentPartOf(operation)
+  return idempotent === undefined
+    ? 16
+    : IDEMPOTENT_REQUEST_BYTES_MAX + idempotent.responseData.length + 16
 }
 
 function workSize({ checks, writes }: Work): number {
@@ -320,30 +333,30 @@ export function writeCheck(writer: ByteWriter, check: Check): void {
       return
     case 'lock':
       writer.u8(CHECK.lock)
-      writeLockPlace(writer, { ...check, number: check.token })
+      writeLockEntryId(writer, { ...check, number: check.token })
       return
     default:
       unreachable(check)
   }
 }
 
-function readWork(reader: ByteReader, mayBeIdle = false): Work {
+function readWork(reader: ByteReader, mayBeEmpty = false): Work {
   // Conditions, and what was read and must not have moved.
-  const most = 2 * TRANSACTION_OPERATIONS_MAX + GUARDS_SHOWN_MAX
-  const checks = list(reader, most, () => readCheck(reader))
-  const writes = list(reader, TRANSACTION_OPERATIONS_MAX, () => {
+  const max = 2 * TRANSACTION_OPERATIONS_MAX + PESSIMISTIC_LOCKS_MAX
+  const checks = readList(reader, max, () => readCheck(reader))
+  const writes = readList(reader, TRANSACTION_OPERATIONS_MAX, () => {
     const write = readDataOperation(reader, reader.u8())
     if (write.ifRevision !== undefined) throw new Malformed('a condition inside a transaction')
     return write
   })
-  if (checks.length + writes.length === 0 && !mayBeIdle) throw new Malformed('a part without work')
+  if (checks.length + writes.length === 0 && !mayBeEmpty) throw new Malformed('a part without work')
   return { checks, writes }
 }
 
 function readCheck(reader: ByteReader): Check {
   const kind = reader.u8()
   if (kind === CHECK.lock) {
-    const { number, ...lock } = readLockPlace(reader)
+    const { number, ...lock } = readLockEntryId(reader)
     return { type: 'lock', ...lock, token: number }
   }
   const key = readKey(reader)
@@ -372,9 +385,9 @@ function readFlag(reader: ByteReader): boolean {
   return flag === 1
 }
 
-function list<T>(reader: ByteReader, most: number, read: () => T): readonly T[] {
+function readList<T>(reader: ByteReader, max: number, read: () => T): readonly T[] {
   const count = reader.varint()
-  if (count > most) throw new Malformed(`${count} of what may be ${most}`)
+  if (count > max) throw new Malformed(`${count} of what may be ${max}`)
   const items: T[] = []
   for (let i = 0; i < count; i++) items.push(read())
   return items
@@ -382,16 +395,16 @@ function list<T>(reader: ByteReader, most: number, read: () => T): readonly T[] 
 
 // How people and programs name a transaction: SESSION-SEQ-ANCHOR, 32 hex digits and two decimals.
 
-const FORM = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
+const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
 const GROUP_MAX = 0xffff_ffff
 
-export function transactionText({ session, seq, anchor }: TransactionRef): string {
+export function formatTransactionId({ session, seq, anchor }: TransactionRef): string {
   return `${session}-${seq}-${anchor}`
 }
 
 /** Undefined: `text` is not what `transactionText` writes. */
-export function transactionOf(text: string): TransactionRef | undefined {
-  const [, session, seq, anchor] = FORM.exec(text) ?? []
+export function parseTransactionId(text: string): TransactionRef | undefined {
+  const [, session, seq, anchor] = TRANSACTION_ID_PATTERN.exec(text) ?? []
   if (session === undefined) return undefined
   const ref = { session, seq: Number(seq), anchor: Number(anchor) }
   return ref.seq <= LOG_NUMBER_MAX && ref.anchor <= GROUP_MAX ? ref : undefined

@@ -5,19 +5,19 @@ import { FRAME_BODY_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX } from './limits.t
 import type { KeySpan } from './scan.ts'
 
 /** Where a watch of one group stands: it was told all that changed up to position `after`. */
-export interface WatchPlace {
+export interface GroupPosition {
   readonly group: GroupId
   readonly after: number
 }
 
 /** What changed in `span` behind these places? */
-export interface WatchQuestion {
+export interface WatchQuery {
   readonly span: KeySpan
   /** The answer may end once it holds so much. 0: it only says of which groups it could tell. */
   readonly bytesMax: number
   /** How long the answer may wait for something to tell. */
   readonly holdMs: number
-  readonly places: readonly WatchPlace[]
+  readonly positions: readonly GroupPosition[]
 }
 
 /** What became of one key. */
@@ -25,7 +25,7 @@ export interface WatchedChange {
   /** The counter's number of the command by which it came into force. */
   readonly position: number
   /** Which of the changes of that command it is, among those of all keys; from 0. */
-  readonly place: number
+  readonly ordinal: number
   readonly key: Uint8Array
   readonly revision: number
   /** Undefined: the key is gone. */
@@ -42,7 +42,7 @@ export interface WatchedChange {
  * - `stale`: the replica here has not heard from its leader for a while; others may be further.
  * - `ahead`: the group has surely not come so far: the place is of another history.
  */
-export const WATCH_VERDICTS = ['told', 'compacted', 'elsewhere', 'stale', 'ahead'] as const
+export const WATCH_VERDICTS = ['ok', 'compacted', 'elsewhere', 'stale', 'ahead'] as const
 export type WatchVerdict = (typeof WATCH_VERDICTS)[number]
 
 /** Of one group. A group that is not in an answer has nothing new. */
@@ -57,7 +57,7 @@ export interface WatchPage {
   readonly changes: readonly WatchedChange[]
 }
 
-export const WATCH_PLACES_MAX = 8_192
+export const WATCH_GROUPS_MAX = 8_192
 /** The one behind the longest key. */
 const BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
 const DELETED = 0
@@ -71,18 +71,18 @@ const VERSION = 1
  * Layout: version u8 · start with its length · has an end u8 · end with its length · bytesMax,
  * holdMs, count varints · for each place: group, after varints.
  */
-export function encodeWatchQuestion(question: WatchQuestion): Uint8Array {
-  const { span, bytesMax, holdMs, places } = question
-  const writer = new ByteWriter(64 + places.length * 8).u8(VERSION)
+export function encodeWatchQuery(query: WatchQuery): Uint8Array {
+  const { span, bytesMax, holdMs, positions } = query
+  const writer = new ByteWriter(64 + positions.length * 8).u8(VERSION)
   writer.bytes(span.start).u8(span.end === undefined ? 0 : 1)
   if (span.end !== undefined) writer.bytes(span.end)
-  writer.varint(bytesMax).varint(holdMs).varint(places.length)
-  for (const { group, after } of places) writer.varint(group).varint(after)
+  writer.varint(bytesMax).varint(holdMs).varint(positions.length)
+  for (const { group, after } of positions) writer.varint(group).varint(after)
   return writer.finish()
 }
 
 /** Throws Malformed. The span is a view. */
-export function decodeWatchQuestion(bytes: Uint8Array): WatchQuestion {
+export function decodeWatchQuery(bytes: Uint8Array): WatchQuery {
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VERSION) throw new Malformed('unknown version of a watch')
   const start = reader.bytes(BOUND_BYTES_MAX)
@@ -90,11 +90,11 @@ export function decodeWatchQuestion(bytes: Uint8Array): WatchQuestion {
   const bytesMax = reader.varint()
   const holdMs = reader.varint()
   const count = reader.varint()
-  if (count > WATCH_PLACES_MAX) throw new Malformed(`${count} groups watched`)
-  const places: WatchPlace[] = []
-  for (let i = 0; i < count; i++) places.push({ group: reader.varint(), after: reader.varint() })
+  if (count > WATCH_GROUPS_MAX) throw new Malformed(`${count} groups watched`)
+  const positions: GroupPosition[] = []
+  for (let i = 0; i < count; i++) positions.push({ group: reader.varint(), after: reader.varint() })
   reader.end()
-  return { span: { start, end }, bytesMax, holdMs, places }
+  return { span: { start, end }, bytesMax, holdMs, positions }
 }
 
 /**
@@ -102,7 +102,7 @@ export function decodeWatchQuestion(bytes: Uint8Array): WatchQuestion {
  * count of changes varints · of each: position, place varints · kind u8 · key with its length ·
  * revision varint · of a put: attributes, if it has some · value with its length.
  */
-export function encodeWatchAnswer(pages: readonly WatchPage[], bytes = 256): Uint8Array {
+export function encodeWatchResponse(pages: readonly WatchPage[], bytes = 256): Uint8Array {
   const writer = new ByteWriter(bytes).u8(VERSION).varint(pages.length)
   for (const { group, verdict, upTo, applied, changes } of pages) {
     writer.varint(group).u8(WATCH_VERDICTS.indexOf(verdict)).varint(upTo)
@@ -113,8 +113,8 @@ export function encodeWatchAnswer(pages: readonly WatchPage[], bytes = 256): Uin
 }
 
 function writeChange(writer: ByteWriter, change: WatchedChange): void {
-  const { position, place, key, revision, value, attributes, expired } = change
-  writer.varint(position).varint(place)
+  const { position, ordinal, key, revision, value, attributes, expired } = change
+  writer.varint(position).varint(ordinal)
   if (value === undefined) writer.u8(expired ? EXPIRED : DELETED)
   else writer.u8(attributes === undefined ? PUT : PUT_WITH_ATTRIBUTES)
   writer.bytes(key).varint(revision)
@@ -123,12 +123,12 @@ function writeChange(writer: ByteWriter, change: WatchedChange): void {
 }
 
 /** Throws Malformed, unless positions rise and none is above `upTo`. Keys and values are views. */
-export function decodeWatchAnswer(bytes: Uint8Array): readonly WatchPage[] {
+export function decodeWatchResponse(bytes: Uint8Array): readonly WatchPage[] {
   if (bytes.length > FRAME_BODY_BYTES_MAX) throw new Malformed('too large an answer')
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VERSION) throw new Malformed('unknown version of a watch')
   const count = reader.varint()
-  if (count > WATCH_PLACES_MAX) throw new Malformed(`${count} groups told`)
+  if (count > WATCH_GROUPS_MAX) throw new Malformed(`${count} groups told`)
   const pages: WatchPage[] = []
   for (let i = 0; i < count; i++) pages.push(readPage(reader))
   reader.end()
@@ -147,12 +147,12 @@ function readPage(reader: ByteReader): WatchPage {
   let last: WatchedChange | undefined
   for (let i = 0; i < count; i++) {
     const change = readChange(reader)
-    const { position, place } = change
-    const isBehind =
+    const { position, ordinal } = change
+    const isInOrder =
       last === undefined ||
       position > last.position ||
-      (position === last.position && place > last.place)
-    if (!isBehind || position > upTo) throw new Malformed('changes out of order')
+      (position === last.position && ordinal > last.ordinal)
+    if (!isInOrder || position > upTo) throw new Malformed('changes out of order')
     changes.push(change)
     last = change
   }
@@ -161,14 +161,14 @@ function readPage(reader: ByteReader): WatchPage {
 
 function readChange(reader: ByteReader): WatchedChange {
   const position = reader.varint()
-  const place = reader.varint()
+  const ordinal = reader.varint()
   const kind = reader.u8()
   if (kind > PUT_WITH_ATTRIBUTES) throw new Malformed('unknown kind of change')
   const key = reader.bytes(KEY_BYTES_MAX)
   const revision = reader.varint()
   const more = kind === PUT_WITH_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}
   const value = kind >= PUT ? reader.bytes(VALUE_BYTES_MAX) : undefined
-  return { position, place, key, revision, value, ...more, expired: kind === EXPIRED }
+  return { position, ordinal, key, revision, value, ...more, expired: kind === EXPIRED }
 }
 
 export function isWithin(key: Uint8Array, { start, end }: KeySpan): boolean {

@@ -9,7 +9,7 @@ import type {
   EntryKind,
   Index,
   Message,
-  SnapshotMark,
+  SnapshotMetadata,
   Term
 } from './types.ts'
 
@@ -75,14 +75,14 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration {
   return configuration
 }
 
-export function encodeMark(mark: SnapshotMark): Uint8Array {
-  const writer = new ByteWriter().varint(mark.index).varint(mark.term)
-  writeConfiguration(writer, mark.configuration)
+export function encodeSnapshotMetadata(snapshot: SnapshotMetadata): Uint8Array {
+  const writer = new ByteWriter().varint(snapshot.index).varint(snapshot.term)
+  writeConfiguration(writer, snapshot.configuration)
   return writer.finish()
 }
 
 /** Throws Malformed unless `bytes` is exactly one mark. */
-export function decodeMark(bytes: Uint8Array): SnapshotMark {
+export function decodeSnapshotMetadata(bytes: Uint8Array): SnapshotMetadata {
   const reader = new ByteReader(bytes)
   const index = readNumber(reader)
   const term = readNumber(reader)
@@ -250,7 +250,7 @@ function readAppend(
   const entries: Entry[] = []
   let term = previousTerm
   for (let index = previousIndex + 1; index <= previousIndex + count; index++) {
-    const entry = readEntry(reader, data, { index, after: term })
+    const entry = readEntry(reader, data, { index, previousTerm: term })
     term = entry.term
     entries.push(entry)
   }
@@ -261,16 +261,16 @@ function readAppend(
 function readEntry(
   reader: ByteReader,
   data: ByteReader,
-  place: { readonly index: Index; readonly after: Term }
+  position: { readonly index: Index; readonly previousTerm: Term }
 ): Entry {
   const kind = KINDS[reader.u8()]
   if (kind === undefined) throw new Malformed('unknown entry kind')
   // Not beyond the term of the message: see `readAppend`.
-  const term = place.after + reader.varint()
+  const term = position.previousTerm + reader.varint()
   const bytes = data.raw(reader.varint())
   // Raft decodes a configuration when it appends it: what cannot be read is stopped at the door.
   if (kind === 'configuration') decodeConfiguration(bytes)
-  return { index: place.index, term, kind, data: bytes }
+  return { index: position.index, term, kind, data: bytes }
 }
 
 /** A term, or an index. */

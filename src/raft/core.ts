@@ -10,7 +10,7 @@ import type {
   RaftOptions,
   RaftStart,
   Role,
-  SnapshotMark,
+  SnapshotMetadata,
   Term
 } from './types.ts'
 
@@ -18,10 +18,10 @@ import type {
  * Between the campaigns of two voters that know their leader to be gone. Nodes do not tick
  * together: with one tick between them two may meet all the same, and split the votes.
  */
-export const TURN_TICKS = 2
+export const CAMPAIGN_STAGGER_TICKS = 2
 
 /** What a leader knows, for one term. */
-export interface Leading {
+export interface LeaderState {
   /** Every member of the active configuration but ourselves, learners too. */
   readonly progress: Map<ReplicaId, Progress>
   /** The empty entry that opened this term. */
@@ -36,17 +36,17 @@ export interface Leading {
   busy: boolean
   wasBusy: boolean
   /** Followers were told of a new commit index by a message of its own since the last tick. */
-  noticed: boolean
+  commitAnnounced: boolean
   /** Scratch of the commit rule, so that a reply allocates nothing. */
   readonly matches: Index[]
 }
 
 /** What was decided and not yet gathered by `ready`. */
 export interface Outbox {
-  reset: SnapshotMark | undefined
+  reset: SnapshotMetadata | undefined
   messages: Message[]
   messagesAfterPersist: Message[]
-  snapshotsWanted: ReplicaId[]
+  snapshotsNeeded: ReplicaId[]
 }
 
 /** The state of one replica. The files of this room are its parts; `Raft` is its only door. */
@@ -68,13 +68,13 @@ export interface Core {
   /** When `electionElapsed` reaches it, a voter campaigns. */
   electionTimeout: number
   /** So many campaigns more follow each other closely; see `leaderGone`. */
-  haste: number
+  fastCampaignsLeft: number
   /** The answers to our (pre-)campaign. */
   readonly votes: Map<ReplicaId, boolean>
   /** Defined while role is leader. */
-  leading: Leading | undefined
+  leaderState: LeaderState | undefined
   /** What the driver was last given to persist. */
-  handedHardState: HardState
+  submittedHardState: HardState
 }
 
 export function newCore(options: RaftOptions, start: RaftStart): Core {
@@ -91,19 +91,19 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
     self: options.self,
     log,
     preferred: options.preferred,
-    outbox: { reset: undefined, messages: [], messagesAfterPersist: [], snapshotsWanted: [] },
+    outbox: { reset: undefined, messages: [], messagesAfterPersist: [], snapshotsNeeded: [] },
     role: 'follower',
     term: isBehind ? log.lastTerm : term,
     vote: isBehind ? 0 : vote,
     leader: 0,
     electionElapsed: 0,
     electionTimeout: 0,
-    haste: 0,
+    fastCampaignsLeft: 0,
     votes: new Map(),
-    leading: undefined,
-    handedHardState: start.hardState
+    leaderState: undefined,
+    submittedHardState: start.hardState
   }
-  drawTimeout(core)
+  randomizeTimeout(core)
   const { voters } = log.configurations
   // Where there are other nodes, their clocks are asked first: keys would outlive their ttl.
   const isAlone = options.isOnlyNode === true && voters.length === 1 && voters[0] === core.self
@@ -131,7 +131,7 @@ export function send(core: Core, message: Message): void {
 
 /** `leader` 0: none known. A later term forgets the vote of the earlier one. */
 export function becomeFollower(core: Core, term: Term, leader: ReplicaId): void {
-  if (leader !== 0) core.haste = 0
+  if (leader !== 0) core.fastCampaignsLeft = 0
   changeRole(core, 'follower', term)
   core.leader = leader
 }
@@ -143,20 +143,20 @@ export function changeRole(core: Core, role: Role, term: Term): void {
   core.term = term
   core.role = role
   core.leader = 0
-  if (role === 'leader') core.haste = 0
-  core.leading = undefined
+  if (role === 'leader') core.fastCampaignsLeft = 0
+  core.leaderState = undefined
   core.votes.clear()
   core.electionElapsed = 0
-  drawTimeout(core)
+  randomizeTimeout(core)
 }
 
 /**
  * Drawn from [E + 1, 2E] ticks: a timeout equal to E could livelock with check-quorum (etcd#10483).
  * Preferred leaders draw from the lower half of it.
  */
-function drawTimeout(core: Core): void {
-  if (core.haste > 0) {
-    core.electionTimeout = TURN_TICKS * (core.log.configurations.voters.length - 1)
+function randomizeTimeout(core: Core): void {
+  if (core.fastCampaignsLeft > 0) {
+    core.electionTimeout = CAMPAIGN_STAGGER_TICKS * (core.log.configurations.voters.length - 1)
     return
   }
   const { electionTicks, random } = core.options
@@ -165,7 +165,7 @@ function drawTimeout(core: Core): void {
 }
 
 /** We hear a live leader: rule 3 protects it from candidates. */
-export function hearsLeader(core: Core): boolean {
+export function hasActiveLeader(core: Core): boolean {
   return core.leader !== 0 && core.electionElapsed < core.options.electionTicks
 }
 

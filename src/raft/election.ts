@@ -1,4 +1,4 @@
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
 import { becomeFollower, type Core, changeRole, mayCampaign, send } from './core.ts'
 import { becomeLeader } from './leader.ts'
@@ -21,11 +21,11 @@ export function tickElection(core: Core): void {
  */
 export function campaign(core: Core): void {
   if (core.role === 'leader' || !mayCampaign(core)) return
-  if (core.haste > 0) core.haste--
+  if (core.fastCampaignsLeft > 0) core.fastCampaignsLeft--
   changeRole(core, 'pre-candidate', core.term)
   core.votes.set(core.self, true)
-  askForVotes(core, 'pre-vote', false)
-  settle(core)
+  requestVotes(core, 'pre-vote', false)
+  tallyVotes(core)
 }
 
 /** `transfer`: the leader asked for it, so voters do not protect it, and no pre-vote is needed. */
@@ -34,31 +34,31 @@ export function startElection(core: Core, transfer: boolean): void {
   changeRole(core, 'candidate', core.term + 1)
   core.vote = core.self
   // Our own vote counts once it is durable: `selfVotePersisted`.
-  askForVotes(core, 'vote', transfer)
+  requestVotes(core, 'vote', transfer)
 }
 
 /** Counts our own vote now that a crash cannot take it back (nebula#3415). */
-export function selfVotePersisted(core: Core, hardState: HardState): void {
+export function countOwnVote(core: Core, hardState: HardState): void {
   if (core.role !== 'candidate') return
   if (hardState.term !== core.term || hardState.vote !== core.self) {
-    sometimes('raft: keeps a vote for a campaign that is over')
+    probe('raft: keeps a vote for a campaign that is over')
     return
   }
   core.votes.set(core.self, true)
-  settle(core)
+  tallyVotes(core)
 }
 
 /**
  * Any role, learners too (pitfalls R12). A grant echoes the term asked for; a rejection carries
  * ours, which a pre-candidate left behind adopts. Only a vote resets our own timeout.
  */
-export function answerVote(core: Core, request: VoteRequest): void {
+export function handleVoteRequest(core: Core, request: VoteRequest): void {
   const preVote = request.type === 'pre-vote'
-  const free =
+  const canVote =
     core.vote === request.from ||
     (core.vote === 0 && core.leader === 0) ||
     (preVote && request.term > core.term)
-  const granted = free && core.log.isUpToDate(request.lastIndex, request.lastTerm)
+  const granted = canVote && core.log.isUpToDate(request.lastIndex, request.lastTerm)
   send(core, {
     type: preVote ? 'pre-vote-reply' : 'vote-reply',
     from: core.self,
@@ -66,7 +66,7 @@ export function answerVote(core: Core, request: VoteRequest): void {
     term: granted ? request.term : core.term,
     rejected: !granted
   })
-  if (free && !granted) sometimes('raft: refuses a vote to a shorter log')
+  if (canVote && !granted) probe('raft: refuses a vote to a shorter log')
   if (granted && !preVote) {
     core.electionElapsed = 0
     core.vote = request.from
@@ -74,28 +74,28 @@ export function answerVote(core: Core, request: VoteRequest): void {
 }
 
 /** A pre-candidate or candidate takes an answer to this very campaign; others are stale. */
-export function receiveVote(core: Core, reply: VoteReply): void {
+export function handleVoteReply(core: Core, reply: VoteReply): void {
   if (reply.type === 'vote-reply') {
     if (core.role !== 'candidate' || reply.term !== core.term) {
-      sometimes('raft: is told of a vote too late')
+      probe('raft: is told of a vote too late')
       return
     }
   } else {
-    const asked = reply.rejected ? core.term : core.term + 1
-    if (core.role !== 'pre-candidate' || reply.term !== asked) return
+    const expectedTerm = reply.rejected ? core.term : core.term + 1
+    if (core.role !== 'pre-candidate' || reply.term !== expectedTerm) return
   }
   if (!core.votes.has(reply.from)) core.votes.set(reply.from, !reply.rejected)
-  settle(core)
+  tallyVotes(core)
 }
 
-function askForVotes(core: Core, type: 'vote' | 'pre-vote', transfer: boolean): void {
+function requestVotes(core: Core, type: 'vote' | 'pre-vote', transfer: boolean): void {
   const term = type === 'vote' ? core.term : core.term + 1
   for (const to of core.log.configurations.voters) {
-    if (to !== core.self) askVoter(core, { type, to, term, transfer })
+    if (to !== core.self) requestVote(core, { type, to, term, transfer })
   }
 }
 
-function askVoter(
+function requestVote(
   core: Core,
   request: Pick<VoteRequest, 'type' | 'term' | 'transfer'> & { readonly to: ReplicaId }
 ): void {
@@ -103,10 +103,10 @@ function askVoter(
   send(core, { ...request, from: core.self, lastIndex: log.last, lastTerm: log.lastTerm })
 }
 
-function settle(core: Core): void {
+function tallyVotes(core: Core): void {
   const outcome = voteOutcome(core.log.configurations.voters, core.votes)
   if (outcome === 'lost') {
-    sometimes('raft: loses an election')
+    probe('raft: loses an election')
     becomeFollower(core, core.term, 0)
   } else if (outcome === 'won') {
     if (core.role === 'pre-candidate') startElection(core, false)

@@ -1,12 +1,12 @@
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
-import { becomeFollower, type Core, send, TURN_TICKS } from './core.ts'
+import { becomeFollower, CAMPAIGN_STAGGER_TICKS, type Core, send } from './core.ts'
 import { startElection } from './election.ts'
-import type { Entry, Index, Message, SnapshotMark, Term } from './types.ts'
+import type { Entry, Index, Message, SnapshotMetadata, Term } from './types.ts'
 
 type Append = Extract<Message, { type: 'append' }>
 /** Later ones wait for an election timeout: there may be no majority left. */
-const HASTY_ROUNDS = 3
+const FAST_CAMPAIGNS = 3
 
 type Heartbeat = Extract<Message, { type: 'heartbeat' }>
 
@@ -16,7 +16,7 @@ type Heartbeat = Extract<Message, { type: 'heartbeat' }>
 export function followLeader(core: Core, leader: ReplicaId): void {
   // A newly heard leader is a change of state: the hasty timeout of a false alarm must not stay.
   if (core.leader !== leader) {
-    if (core.role === 'candidate') sometimes('raft: a candidate yields to a leader of its term')
+    if (core.role === 'candidate') probe('raft: a candidate yields to a leader of its term')
     becomeFollower(core, core.term, leader)
   }
   core.electionElapsed = 0
@@ -26,22 +26,22 @@ export function followLeader(core: Core, leader: ReplicaId): void {
  * Paper 5.3: appends what fits after a matching entry, removes what conflicts, tells where it
  * ends.
  */
-export function receiveAppend(core: Core, append: Append): void {
+export function handleAppend(core: Core, append: Append): void {
   const { log } = core
   const end = append.previousIndex + append.entries.length
   if (append.previousIndex < log.commit) {
-    sometimes('raft: gets an append from below its commit')
+    probe('raft: gets an append from below its commit')
     // Committed entries are the same everywhere (paper 5.4.3), and may be compacted away here.
-    const fresh = append.entries.slice(log.commit - append.previousIndex)
-    const known = log.term(log.commit) ?? 0
-    if ((fresh[0]?.term ?? known) < known) return
-    appendEntries(core, fresh)
+    const uncommitted = append.entries.slice(log.commit - append.previousIndex)
+    const commitTerm = log.term(log.commit) ?? 0
+    if ((uncommitted[0]?.term ?? commitTerm) < commitTerm) return
+    appendEntries(core, uncommitted)
     acknowledge(core, append, Math.max(end, log.commit))
     return
   }
   if (log.term(append.previousIndex) !== append.previousTerm) {
-    sometimes('raft: refuses an append that does not match')
-    refuse(core, append)
+    probe('raft: refuses an append that does not match')
+    rejectAppend(core, append)
     return
   }
   appendEntries(core, append.entries)
@@ -54,7 +54,7 @@ function appendEntries(core: Core, entries: readonly Entry[]): void {
   for (const entry of entries) {
     if (entry.index <= log.last) {
       if (log.term(entry.index) === entry.term) continue
-      sometimes('raft: drops entries that conflict')
+      probe('raft: drops entries that conflict')
       log.truncate(entry.index)
     }
     log.append(entry)
@@ -79,7 +79,7 @@ function acknowledge(core: Core, append: Append, index: Index): void {
  * The hint skips all entries of terms later than the leader's at that place (paper 5.3, at its
  * end).
  */
-function refuse(core: Core, append: Append): void {
+function rejectAppend(core: Core, append: Append): void {
   const { log } = core
   const found = log.lastWithTermAtMost(append.previousIndex, append.previousTerm)
   const hintIndex = Math.max(found, log.commit)
@@ -96,15 +96,15 @@ function refuse(core: Core, append: Append): void {
 }
 
 /** Its commit index was cut to what is known to match here, so it needs no check of ours. */
-export function receiveHeartbeat(core: Core, heartbeat: Heartbeat): void {
+export function handleHeartbeat(core: Core, heartbeat: Heartbeat): void {
   core.log.commitTo(heartbeat.commit)
   send(core, { type: 'heartbeat-reply', from: core.self, to: heartbeat.from, term: core.term })
 }
 
 /** The leader hands over: no pre-vote, and voters are told not to protect it (thesis 3.10). */
-export function receiveTimeoutNow(core: Core): void {
+export function handleTimeoutNow(core: Core): void {
   if (core.role === 'follower') startElection(core, true)
-  else sometimes('raft: is handed what it already campaigns for')
+  else probe('raft: is handed what it already campaigns for')
 }
 
 /**
@@ -114,13 +114,13 @@ export function receiveTimeoutNow(core: Core): void {
  * noticed, or is refused for a shorter log, asks again after one turn of each, and not after an
  * election timeout.
  */
-export function leaderGone(core: Core): void {
+export function handleLeaderGone(core: Core): void {
   if (core.role !== 'follower' || core.leader === 0) return
-  sometimes('raft: hears that the process of the leader is gone')
+  probe('raft: hears that the process of the leader is gone')
   const rest = core.log.configurations.voters.filter((voter) => voter !== core.leader)
   becomeFollower(core, core.term, 0)
-  core.electionTimeout = 1 + TURN_TICKS * Math.max(0, rest.indexOf(core.self))
-  core.haste = HASTY_ROUNDS
+  core.electionTimeout = 1 + CAMPAIGN_STAGGER_TICKS * Math.max(0, rest.indexOf(core.self))
+  core.fastCampaignsLeft = FAST_CAMPAIGNS
 }
 
 /**
@@ -129,31 +129,31 @@ export function leaderGone(core: Core): void {
  * Elsewhere nothing after the mark's place can be committed, and the log starts anew from the
  * mark.
  */
-export function snapshotReceived(
+export function handleSnapshot(
   core: Core,
   from: ReplicaId,
   term: Term,
-  mark: SnapshotMark
+  snapshot: SnapshotMetadata
 ): void {
   const { log } = core
   if (term > core.term) becomeFollower(core, term, from)
   else if (term === core.term && core.role !== 'leader') followLeader(core, from)
-  if (mark.index > log.commit) {
-    if (log.term(mark.index) === mark.term) {
-      sometimes('raft: a snapshot lands inside of the log')
-      log.skipTo(mark.index)
+  if (snapshot.index > log.commit) {
+    if (log.term(snapshot.index) === snapshot.term) {
+      probe('raft: a snapshot lands inside of the log')
+      log.skipTo(snapshot.index)
     } else {
       // A campaign boasted of the log that goes now.
       if (core.role !== 'follower') {
-        sometimes('raft: a snapshot ends a campaign')
+        probe('raft: a snapshot ends a campaign')
         becomeFollower(core, core.term, 0)
       }
-      log.reset(mark)
-      core.outbox.reset = mark
+      log.reset(snapshot)
+      core.outbox.reset = snapshot
     }
   } else {
-    sometimes('raft: a snapshot is no news')
-    log.skipTo(mark.index)
+    probe('raft: a snapshot is no news')
+    log.skipTo(snapshot.index)
   }
   send(core, {
     type: 'append-reply',
@@ -161,7 +161,7 @@ export function snapshotReceived(
     to: from,
     term: core.term,
     rejected: false,
-    index: mark.index,
+    index: snapshot.index,
     hintIndex: 0,
     hintTerm: 0
   })

@@ -1,5 +1,5 @@
 import { assert } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
 import { decodeConfiguration } from './codec.ts'
 import type {
@@ -7,7 +7,7 @@ import type {
   Entry,
   Index,
   RaftStart,
-  SnapshotMark,
+  SnapshotMetadata,
   StableLog,
   Term
 } from './types.ts'
@@ -16,11 +16,11 @@ import type {
 const ENTRIES_MAX = 4_096
 
 /** What a Ready gave the driver to persist: good up to `reach` once its batch is durable. */
-interface Promised {
+interface PendingWrite {
   readonly index: Index
   readonly term: Term
   /** Less than `index` where the log was truncated since. */
-  reach: Index
+  validUpTo: Index
 }
 
 /**
@@ -35,36 +35,36 @@ export class RaftLog {
   readonly #stable: StableLog
   readonly #tail: Tail
   readonly #terms: TermRuns
-  #mark: SnapshotMark
+  #snapshot: SnapshotMetadata
   #last: Index
   #commit: Index
   #delivered: Index
-  #handed: Index
+  #submitted: Index
   #persisted: Index
-  #promises: Promised[] = []
+  #pendingWrites: PendingWrite[] = []
 
   constructor(start: RaftStart, tailBytesMax: number) {
-    const { mark, lastIndex, applied } = start
-    assert(mark.index <= applied, `applied ${applied} is below the mark ${mark.index}`)
+    const { snapshot, lastIndex, applied } = start
+    assert(snapshot.index <= applied, `applied ${applied} is below the mark ${snapshot.index}`)
     assert(applied <= lastIndex, `applied ${applied} is ahead of the log's end ${lastIndex}`)
     this.#stable = start.stable
-    this.#mark = mark
+    this.#snapshot = snapshot
     this.#last = lastIndex
     this.#commit = applied
     this.#delivered = applied
-    this.#handed = lastIndex
+    this.#submitted = lastIndex
     this.#persisted = lastIndex
     this.#terms = new TermRuns(start.termRuns)
     this.#tail = new Tail(lastIndex + 1, tailBytesMax)
-    this.configurations = new ConfigurationHistory(mark.configuration, start.configurations)
+    this.configurations = new ConfigurationHistory(snapshot.configuration, start.configurations)
   }
 
-  get mark(): SnapshotMark {
-    return this.#mark
+  get snapshot(): SnapshotMetadata {
+    return this.#snapshot
   }
 
   get firstIndex(): Index {
-    return this.#mark.index + 1
+    return this.#snapshot.index + 1
   }
 
   get last(): Index {
@@ -72,7 +72,7 @@ export class RaftLog {
   }
 
   get lastTerm(): Term {
-    return this.#last === this.#mark.index ? this.#mark.term : this.#terms.lastTerm
+    return this.#last === this.#snapshot.index ? this.#snapshot.term : this.#terms.lastTerm
   }
 
   get commit(): Index {
@@ -91,8 +91,8 @@ export class RaftLog {
 
   /** Undefined for what is compacted away or does not exist. */
   term(index: Index): Term | undefined {
-    if (index > this.#last || index < this.#mark.index) return undefined
-    return index === this.#mark.index ? this.#mark.term : this.#terms.at(index)
+    if (index > this.#last || index < this.#snapshot.index) return undefined
+    return index === this.#snapshot.index ? this.#snapshot.term : this.#terms.at(index)
   }
 
   /** Paper 5.4.1: the later term in the last entry wins, then the longer log. */
@@ -107,8 +107,10 @@ export class RaftLog {
   lastWithTermAtMost(index: Index, term: Term): Index {
     const from = Math.min(index, this.#last)
     const found = this.#terms.lastWithTermAtMost(from, term)
-    if (found > this.#mark.index) return found
-    return this.#mark.term > term ? this.#mark.index - 1 : Math.min(from, this.#mark.index)
+    if (found > this.#snapshot.index) return found
+    return this.#snapshot.term > term
+      ? this.#snapshot.index - 1
+      : Math.min(from, this.#snapshot.index)
   }
 
   /** Requires: entry.index = last + 1, and a term no earlier than that of the last entry. */
@@ -129,27 +131,31 @@ export class RaftLog {
     this.#terms.truncate(index)
     this.#tail.truncate(index)
     this.configurations.truncate(index)
-    this.#handed = Math.min(this.#handed, this.#last)
+    this.#submitted = Math.min(this.#submitted, this.#last)
     this.#persisted = Math.min(this.#persisted, this.#last)
-    if (this.#promises.length > 0) sometimes('raft: overwrites what is not durable yet')
-    for (const promise of this.#promises) promise.reach = Math.min(promise.reach, this.#last)
+    if (this.#pendingWrites.length > 0) probe('raft: overwrites what is not durable yet')
+    for (const write of this.#pendingWrites) write.validUpTo = Math.min(write.validUpTo, this.#last)
   }
 
   /** A snapshot that the log does not lead up to takes its place. Requires: mark.index > commit. */
-  reset(mark: SnapshotMark): void {
-    assert(mark.index > this.#commit, `a snapshot at ${mark.index} behind commit ${this.#commit}`)
-    this.#mark = mark
-    this.#last = mark.index
-    this.#commit = mark.index
-    this.#delivered = mark.index
-    this.#handed = mark.index
+  reset(snapshot: SnapshotMetadata): void {
+    assert(
+      snapshot.index > this.#commit,
+      `a snapshot at ${snapshot.index} behind commit ${this.#commit}`
+    )
+    this.#snapshot = snapshot
+    this.#last = snapshot.index
+    this.#commit = snapshot.index
+    this.#delivered = snapshot.index
+    this.#submitted = snapshot.index
     // The state at the mark is durable, and nobody needs the entries below it from us.
-    this.#persisted = mark.index
-    if (this.#promises.length > 0) sometimes('raft: replaces what is not durable yet by a snapshot')
-    for (const promise of this.#promises) promise.reach = 0
+    this.#persisted = snapshot.index
+    if (this.#pendingWrites.length > 0)
+      probe('raft: replaces what is not durable yet by a snapshot')
+    for (const write of this.#pendingWrites) write.validUpTo = 0
     this.#terms.clear()
-    this.#tail.clear(mark.index + 1)
-    this.configurations.reset(mark.configuration)
+    this.#tail.clear(snapshot.index + 1)
+    this.configurations.reset(snapshot.configuration)
   }
 
   /**
@@ -171,14 +177,20 @@ export class RaftLog {
   }
 
   /** Forgets entries up to mark.index. Requires: they were delivered. */
-  compact(mark: SnapshotMark): void {
-    if (mark.index <= this.#mark.index) return
-    assert(mark.index <= this.#delivered, `compaction to ${mark.index} beyond ${this.#delivered}`)
-    assert(this.term(mark.index) === mark.term, `a mark of term ${mark.term} at ${mark.index}`)
-    this.#mark = mark
-    this.#terms.compact(mark.index)
-    this.#tail.compact(mark.index)
-    this.configurations.compact(mark)
+  compact(snapshot: SnapshotMetadata): void {
+    if (snapshot.index <= this.#snapshot.index) return
+    assert(
+      snapshot.index <= this.#delivered,
+      `compaction to ${snapshot.index} beyond ${this.#delivered}`
+    )
+    assert(
+      this.term(snapshot.index) === snapshot.term,
+      `a mark of term ${snapshot.term} at ${snapshot.index}`
+    )
+    this.#snapshot = snapshot
+    this.#terms.compact(snapshot.index)
+    this.#tail.compact(snapshot.index)
+    this.configurations.compact(snapshot)
   }
 
   /** Up to `bytesMax` of entries from `from` on, below `to`, at least one. Requires: from < to. */
@@ -186,7 +198,7 @@ export class RaftLog {
     const recent = this.#tail.first
     const end = Math.min(to, from + ENTRIES_MAX)
     if (from >= recent) return this.#tail.slice(from, end, bytesMax)
-    sometimes('raft: reads entries back from the log')
+    probe('raft: reads entries back from the log')
     const read = this.#stable.entries(from, Math.min(end, recent), bytesMax)
     assert(read[0]?.index === from, `entry ${from} is not in the stable log`)
     return read
@@ -197,15 +209,15 @@ export class RaftLog {
     return this.#tail.bytesBetween(from, to)
   }
 
-  get hasUnhanded(): boolean {
-    return this.#handed < this.#last
+  get hasUnsubmitted(): boolean {
+    return this.#submitted < this.#last
   }
 
   /** What the driver must append now, and that is remembered as promised. */
-  takeUnhanded(): readonly Entry[] {
-    const entries = this.#tail.slice(this.#handed + 1, this.#last + 1, Number.POSITIVE_INFINITY)
-    this.#handed = this.#last
-    this.#promises.push({ index: this.#last, term: this.lastTerm, reach: this.#last })
+  takeUnsubmitted(): readonly Entry[] {
+    const entries = this.#tail.slice(this.#submitted + 1, this.#last + 1, Number.POSITIVE_INFINITY)
+    this.#submitted = this.#last
+    this.#pendingWrites.push({ index: this.#last, term: this.lastTerm, validUpTo: this.#last })
     return entries
   }
 
@@ -219,14 +231,14 @@ export class RaftLog {
     const before = this.#persisted
     let at = 0
     for (;;) {
-      const promise = this.#promises[at]
-      if (promise === undefined) return false
+      const write = this.#pendingWrites[at]
+      if (write === undefined) return false
       at++
-      if (promise.index === index && promise.term === term) break
+      if (write.index === index && write.term === term) break
     }
     for (let i = 0; i < at; i++) {
-      const { reach } = this.#promises.shift() as Promised
-      this.#persisted = Math.max(this.#persisted, reach)
+      const { validUpTo } = this.#pendingWrites.shift() as PendingWrite
+      this.#persisted = Math.max(this.#persisted, validUpTo)
     }
     return this.#persisted > before
   }
@@ -315,14 +327,14 @@ export class Tail {
   /** Drops everything up to `index`. */
   compact(index: Index): void {
     while (this.#first <= index && this.#head < this.#slots.length) this.#drop()
-    this.#tidy()
+    this.#shrink()
   }
 
   /** Drops the oldest entries while there are too many bytes, but none after `delivered`. */
   evict(delivered: Index): void {
     if (this.#bytes <= this.#bytesMax) return
     while (this.#bytes > this.#bytesMax && this.#first <= delivered) this.#drop()
-    this.#tidy()
+    this.#shrink()
   }
 
   /** Empties it; the next entry will be `first`. */
@@ -341,7 +353,7 @@ export class Tail {
     this.#first++
   }
 
-  #tidy(): void {
+  #shrink(): void {
     if (this.#head < 64 || this.#head * 2 < this.#slots.length) return
     this.#slots.splice(0, this.#head)
     this.#head = 0
@@ -428,7 +440,7 @@ export class TermRuns {
   }
 }
 
-interface Appended {
+interface ConfigurationEntry {
   readonly index: Index
   readonly configuration: Configuration
 }
@@ -439,7 +451,7 @@ interface Appended {
  */
 export class ConfigurationHistory {
   #base: Configuration
-  #appended: Appended[]
+  #appended: ConfigurationEntry[]
   #voters: readonly ReplicaId[] = []
   #active: Configuration
 
@@ -494,14 +506,16 @@ export class ConfigurationHistory {
     this.#refresh()
   }
 
-  compact(mark: SnapshotMark): void {
-    this.#base = mark.configuration
-    this.#appended = this.#appended.filter((appended) => appended.index > mark.index)
+  compact(snapshot: SnapshotMetadata): void {
+    this.#base = snapshot.configuration
+    this.#appended = this.#appended.filter((appended) => appended.index > snapshot.index)
     this.#refresh()
   }
 
   #refresh(): void {
     this.#active = this.#appended[this.#appended.length - 1]?.configuration ?? this.#base
-    this.#voters = this.active.members.filter((it) => it.voter).map((it) => it.replica)
+    this.#voters = this.active.members
+      .filter((member) => member.voter)
+      .map((member) => member.replica)
   }
 }

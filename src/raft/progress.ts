@@ -1,4 +1,4 @@
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { Index } from './types.ts'
 
 /**
@@ -20,9 +20,9 @@ export interface Progress {
   /** Probing: one append is out, and the next waits for a sign of life. */
   paused: boolean
   /** Send one append even if there is nothing new in it. */
-  nudged: boolean
+  forceAppend: boolean
   /** The highest commit index it was told. */
-  toldCommit: Index
+  sentCommit: Index
   readonly inflight: Inflight
 }
 
@@ -41,8 +41,8 @@ export function newProgress(next: Index, recentActive: boolean): Progress {
     next,
     recentActive,
     paused: false,
-    nudged: true,
-    toldCommit: 0,
+    forceAppend: true,
+    sentCommit: 0,
     inflight: new Inflight()
   }
 }
@@ -52,7 +52,7 @@ export function becomeProbe(progress: Progress): void {
   progress.state = 'probe'
   progress.next = progress.match + 1
   progress.paused = false
-  progress.nudged = true
+  progress.forceAppend = true
   progress.inflight.clear()
 }
 
@@ -67,7 +67,7 @@ export function becomeSnapshot(progress: Progress): void {
   progress.state = 'snapshot'
   progress.next = progress.match + 1
   progress.paused = false
-  progress.nudged = false
+  progress.forceAppend = false
   progress.inflight.clear()
 }
 
@@ -83,9 +83,9 @@ export function advanceMatch(progress: Progress, index: Index): boolean {
  * The follower refused an append after entry `rejected`; `hint` is the best place to try next.
  * Returns false when the refusal is stale: duplicated, overtaken or of an earlier attempt.
  */
-export function retreat(progress: Progress, rejected: Index, hint: Index): boolean {
+export function decreaseNext(progress: Progress, rejected: Index, hint: Index): boolean {
   if (progress.state === 'snapshot' || rejected <= progress.match) {
-    sometimes('raft: a refusal is of an earlier attempt')
+    probe('raft: a refusal is of an earlier attempt')
     return false
   }
   if (progress.state === 'replicate') {
@@ -93,12 +93,12 @@ export function retreat(progress: Progress, rejected: Index, hint: Index): boole
     return true
   }
   if (progress.next - 1 !== rejected) {
-    sometimes('raft: a refusal is not of the last probe')
+    probe('raft: a refusal is not of the last probe')
     return false
   }
   progress.next = Math.max(Math.min(rejected, hint + 1), progress.match + 1)
   progress.paused = false
-  progress.nudged = true
+  progress.forceAppend = true
   return true
 }
 

@@ -1,23 +1,29 @@
 import { unreachable } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
 import { decodeConfiguration } from './codec.ts'
-import { becomeFollower, type Core, hearsLeader, newCore, send } from './core.ts'
-import { answerVote, campaign, receiveVote, selfVotePersisted, tickElection } from './election.ts'
+import { becomeFollower, type Core, hasActiveLeader, newCore, send } from './core.ts'
+import {
+  campaign,
+  countOwnVote,
+  handleVoteReply,
+  handleVoteRequest,
+  tickElection
+} from './election.ts'
 import {
   followLeader,
-  leaderGone,
-  receiveAppend,
-  receiveHeartbeat,
-  receiveTimeoutNow,
-  snapshotReceived
+  handleAppend,
+  handleHeartbeat,
+  handleLeaderGone,
+  handleSnapshot,
+  handleTimeoutNow
 } from './follower.ts'
 import {
   advanceCommit,
-  appendOwn,
-  receiveAppendReply,
-  receiveHeartbeatReply,
-  snapshotSent,
+  appendEntry,
+  handleAppendReply,
+  handleHeartbeatReply,
+  handleSnapshotSent,
   tickLeader,
   transferLeadership
 } from './leader.ts'
@@ -32,11 +38,11 @@ import type {
   Index,
   Input,
   Message,
-  Proposed,
+  ProposalResult,
   RaftOptions,
   RaftStart,
   Ready,
-  SnapshotMark,
+  SnapshotMetadata,
   Status,
   Term
 } from './types.ts'
@@ -45,7 +51,7 @@ import type {
 const COMMITTED_BYTES_MAX = 1024 * 1024
 
 const NO_ENTRIES: readonly Entry[] = []
-const NOBODY: readonly never[] = []
+const NONE: readonly never[] = []
 
 /**
  * One replica of one group. Feed it with `step` and `propose`, then take `ready` until it returns
@@ -78,10 +84,10 @@ export class Raft {
         campaign(core)
         return
       case 'persisted':
-        this.#persisted(input.hardState, input.index, input.term)
+        this.#handlePersisted(input.hardState, input.index, input.term)
         return
       case 'leader-gone':
-        leaderGone(core)
+        handleLeaderGone(core)
         return
       case 'transfer':
         if (core.role === 'leader') transferLeadership(core, input.to)
@@ -90,13 +96,13 @@ export class Raft {
         if (core.role !== 'follower') becomeFollower(core, core.term, 0)
         return
       case 'snapshot-sent':
-        snapshotSent(core, input.to, input.ok, input.index)
+        handleSnapshotSent(core, input.to, input.ok, input.index)
         return
       case 'snapshot-received':
-        snapshotReceived(core, input.from, input.term, input.mark)
+        handleSnapshot(core, input.from, input.term, input.snapshot)
         return
       case 'compact':
-        core.log.compact(input.mark)
+        core.log.compact(input.snapshot)
         return
       default:
         unreachable(input)
@@ -109,22 +115,22 @@ export class Raft {
    * nothing does), while leadership is handed over, and when not leading. Empty entries are always
    * accepted by a leader. A configuration must differ by one voter from a committed one.
    */
-  propose(data: Uint8Array, kind: EntryKind = 'command'): Proposed {
+  propose(data: Uint8Array, kind: EntryKind = 'command'): ProposalResult {
     const core = this.#core
     this.#changed = true
-    const { leading } = core
-    if (leading === undefined) return { accepted: false, reason: 'not-leader' }
-    if (leading.transferTo !== 0) {
-      sometimes('raft: refuses a proposal while it hands over')
+    const { leaderState } = core
+    if (leaderState === undefined) return { accepted: false, reason: 'not-leader' }
+    if (leaderState.transferTo !== 0) {
+      probe('raft: refuses a proposal while it hands over')
       return { accepted: false, reason: 'transferring' }
     }
     if (kind === 'configuration' && !mayChangeTo(core, decodeConfiguration(data))) {
       return { accepted: false, reason: 'change-refused' }
     }
-    const bytes = leading.uncommittedBytes
+    const bytes = leaderState.uncommittedBytes
     const isFull = bytes > 0 && bytes + data.length > core.options.uncommittedBytesMax
     if (isFull && data.length > 0) return { accepted: false, reason: 'overloaded' }
-    return { accepted: true, index: appendOwn(core, kind, data), term: core.term }
+    return { accepted: true, index: appendEntry(core, kind, data), term: core.term }
   }
 
   /**
@@ -133,15 +139,15 @@ export class Raft {
    */
   get hasWork(): boolean {
     const core = this.#core
-    const { role, outbox, log, term, vote, handedHardState } = core
+    const { role, outbox, log, term, vote, submittedHardState } = core
     return (
       (role === 'leader' ? mayReplicate(core) : role !== 'follower') ||
       outbox.messages.length > 0 ||
       outbox.messagesAfterPersist.length > 0 ||
-      log.hasUnhanded ||
+      log.hasUnsubmitted ||
       log.hasDeliverable ||
-      term !== handedHardState.term ||
-      vote !== handedHardState.vote
+      term !== submittedHardState.term ||
+      vote !== submittedHardState.vote
     )
   }
 
@@ -152,32 +158,32 @@ export class Raft {
     const { log, outbox } = core
     replicate(core)
     const hardState = this.#takeHardState()
-    const isQuiet =
+    const isEmpty =
       hardState === undefined &&
       outbox.reset === undefined &&
-      !log.hasUnhanded &&
+      !log.hasUnsubmitted &&
       !log.hasDeliverable &&
       outbox.messages.length === 0 &&
       outbox.messagesAfterPersist.length === 0 &&
-      outbox.snapshotsWanted.length === 0
+      outbox.snapshotsNeeded.length === 0
     this.#changed = false
-    if (isQuiet) return undefined
-    const { reset, messages, messagesAfterPersist, snapshotsWanted } = outbox
+    if (isEmpty) return undefined
+    const { reset, messages, messagesAfterPersist, snapshotsNeeded } = outbox
     outbox.reset = undefined
     if (messages.length > 0) outbox.messages = []
     if (messagesAfterPersist.length > 0) outbox.messagesAfterPersist = []
-    if (snapshotsWanted.length > 0) outbox.snapshotsWanted = []
-    const entries = log.hasUnhanded ? log.takeUnhanded() : NO_ENTRIES
+    if (snapshotsNeeded.length > 0) outbox.snapshotsNeeded = []
+    const entries = log.hasUnsubmitted ? log.takeUnsubmitted() : NO_ENTRIES
     const committed = log.hasDeliverable ? log.takeDeliverable(COMMITTED_BYTES_MAX) : NO_ENTRIES
     this.#changed = log.hasDeliverable
     return {
       reset,
       hardState,
       entries,
-      messages: messages.length > 0 ? messages : NOBODY,
-      messagesAfterPersist: messagesAfterPersist.length > 0 ? messagesAfterPersist : NOBODY,
+      messages: messages.length > 0 ? messages : NONE,
+      messagesAfterPersist: messagesAfterPersist.length > 0 ? messagesAfterPersist : NONE,
       committed,
-      snapshotsWanted: snapshotsWanted.length > 0 ? snapshotsWanted : NOBODY
+      snapshotsNeeded: snapshotsNeeded.length > 0 ? snapshotsNeeded : NONE
     }
   }
 
@@ -241,7 +247,7 @@ export class Raft {
   }
 
   /** The mark that stands for the log up to `index`; undefined where its term is not known. */
-  markAt(index: Index): SnapshotMark | undefined {
+  snapshotMetadataAt(index: Index): SnapshotMetadata | undefined {
     const { log } = this.#core
     const term = log.term(index)
     if (term === undefined) return undefined
@@ -250,25 +256,25 @@ export class Raft {
 
   /** What this leader knows of a follower; undefined when not leading, or no such member. */
   progress(replica: ReplicaId): ProgressView | undefined {
-    const found = this.#core.leading?.progress.get(replica)
+    const found = this.#core.leaderState?.progress.get(replica)
     if (found === undefined) return undefined
     const { match, next, state, recentActive } = found
     return { match, next, state, recentActive }
   }
 
-  #persisted(hardState: HardState | undefined, index: Index, term: Term): void {
+  #handlePersisted(hardState: HardState | undefined, index: Index, term: Term): void {
     const core = this.#core
     const advanced = core.log.persist(index, term)
-    if (hardState !== undefined) selfVotePersisted(core, hardState)
+    if (hardState !== undefined) countOwnVote(core, hardState)
     if (advanced && core.role === 'leader') advanceCommit(core)
   }
 
   #takeHardState(): HardState | undefined {
     const core = this.#core
-    const { term, vote } = core.handedHardState
+    const { term, vote } = core.submittedHardState
     if (core.term === term && core.vote === vote) return undefined
-    core.handedHardState = { term: core.term, vote: core.vote }
-    return core.handedHardState
+    core.submittedHardState = { term: core.term, vote: core.vote }
+    return core.submittedHardState
   }
 }
 
@@ -302,11 +308,11 @@ function isCurrent(status: Status, core: Core): boolean {
   )
 }
 
-const hasCommittedInTerm = ({ leading, log }: Core): boolean =>
-  leading !== undefined && log.commit >= leading.firstIndex
+const hasCommittedInTerm = ({ leaderState, log }: Core): boolean =>
+  leaderState !== undefined && log.commit >= leaderState.firstIndex
 
-const isTransferring = ({ leading }: Core): boolean =>
-  leading !== undefined && leading.transferTo !== 0
+const isTransferring = ({ leaderState }: Core): boolean =>
+  leaderState !== undefined && leaderState.transferTo !== 0
 
 /**
  * One message, which may be late, doubled, out of order or of an earlier life of its sender. First
@@ -314,19 +320,19 @@ const isTransferring = ({ leading }: Core): boolean =>
  */
 export function receive(core: Core, message: Message): void {
   if (message.to !== core.self || message.from === core.self) return
-  if (message.term > core.term && !adopt(core, message)) return
+  if (message.term > core.term && !handleHigherTerm(core, message)) return
   // A pre-vote and its grant speak of a term that nobody has.
-  if (message.term < core.term) answerStale(core, message)
-  else take(core, message)
+  if (message.term < core.term) handleLowerTerm(core, message)
+  else dispatch(core, message)
 }
 
 /** Returns false if the message must leave no trace. */
-function adopt(core: Core, message: Message): boolean {
+function handleHigherTerm(core: Core, message: Message): boolean {
   switch (message.type) {
     case 'vote':
     case 'pre-vote':
-      if (!message.transfer && hearsLeader(core)) {
-        sometimes('raft: protects a live leader from a candidate')
+      if (!message.transfer && hasActiveLeader(core)) {
+        probe('raft: protects a live leader from a candidate')
         return false
       }
       if (message.type === 'vote') becomeFollower(core, message.term, 0)
@@ -337,7 +343,7 @@ function adopt(core: Core, message: Message): boolean {
       return true
     case 'pre-vote-reply':
       if (message.rejected) {
-        sometimes('raft: a pre-candidate learns of a later term')
+        probe('raft: a pre-candidate learns of a later term')
         becomeFollower(core, message.term, 0)
       }
       return true
@@ -351,46 +357,46 @@ function adopt(core: Core, message: Message): boolean {
  * A leader or pre-candidate that was left behind learns our term: it could otherwise never rejoin,
  * because those who hear a leader ignore it (etcd#8501).
  */
-function answerStale(core: Core, message: Message): void {
+function handleLowerTerm(core: Core, message: Message): void {
   const envelope = { from: core.self, to: message.from, term: core.term }
   if (message.type === 'append' || message.type === 'heartbeat') {
-    sometimes('raft: tells a leader of old the term')
-    const nothing = { rejected: true, index: 0, hintIndex: 0, hintTerm: 0 }
-    send(core, { type: 'append-reply', ...envelope, ...nothing })
+    probe('raft: tells a leader of old the term')
+    const rejection = { rejected: true, index: 0, hintIndex: 0, hintTerm: 0 }
+    send(core, { type: 'append-reply', ...envelope, ...rejection })
   } else if (message.type === 'pre-vote') {
-    sometimes('raft: tells a pre-candidate of old the term')
+    probe('raft: tells a pre-candidate of old the term')
     send(core, { type: 'pre-vote-reply', ...envelope, rejected: true })
   }
 }
 
-function take(core: Core, message: Message): void {
+function dispatch(core: Core, message: Message): void {
   switch (message.type) {
     case 'vote':
     case 'pre-vote':
-      answerVote(core, message)
+      handleVoteRequest(core, message)
       return
     case 'vote-reply':
     case 'pre-vote-reply':
-      receiveVote(core, message)
+      handleVoteReply(core, message)
       return
     case 'append':
       if (core.role === 'leader') return
       followLeader(core, message.from)
-      receiveAppend(core, message)
+      handleAppend(core, message)
       return
     case 'heartbeat':
       if (core.role === 'leader') return
       followLeader(core, message.from)
-      receiveHeartbeat(core, message)
+      handleHeartbeat(core, message)
       return
     case 'append-reply':
-      if (core.role === 'leader') receiveAppendReply(core, message)
+      if (core.role === 'leader') handleAppendReply(core, message)
       return
     case 'heartbeat-reply':
-      if (core.role === 'leader') receiveHeartbeatReply(core, message.from)
+      if (core.role === 'leader') handleHeartbeatReply(core, message.from)
       return
     case 'timeout-now':
-      receiveTimeoutNow(core)
+      handleTimeoutNow(core)
       return
     default:
       unreachable(message)
@@ -419,13 +425,13 @@ export function mayChangeTo(core: Core, next: Configuration): boolean {
 }
 
 function votersChanged(voters: readonly ReplicaId[], next: Configuration): number {
-  const now = new Set(voters)
+  const current = new Set(voters)
   let changed = 0
-  let kept = 0
+  let retained = 0
   for (const member of next.members) {
     if (!member.voter) continue
-    if (now.has(member.replica)) kept++
+    if (current.has(member.replica)) retained++
     else changed++
   }
-  return changed + now.size - kept
+  return changed + current.size - retained
 }

@@ -1,5 +1,5 @@
 import { assert } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
 import { type Core, send } from './core.ts'
 import { entryBytes } from './log.ts'
@@ -13,16 +13,16 @@ const NONE: readonly Entry[] = []
  * so all that was proposed in a turn leaves in one message.
  */
 export function replicate(core: Core): void {
-  if (core.leading === undefined) return
-  for (const [to, progress] of core.leading.progress) {
+  if (core.leaderState === undefined) return
+  for (const [to, progress] of core.leaderState.progress) {
     while (mayAppend(core, progress)) sendAppend(core, to, progress)
   }
 }
 
 /** Whether `replicate` would send anything. */
 export function mayReplicate(core: Core): boolean {
-  if (core.leading === undefined) return false
-  for (const progress of core.leading.progress.values()) {
+  if (core.leaderState === undefined) return false
+  for (const progress of core.leaderState.progress.values()) {
     if (mayAppend(core, progress)) return true
   }
   return false
@@ -30,7 +30,7 @@ export function mayReplicate(core: Core): boolean {
 
 function mayAppend(core: Core, progress: Progress): boolean {
   if (progress.state === 'snapshot' || progress.paused) return false
-  return progress.nudged || (progress.next <= core.log.last && !isFull(core, progress))
+  return progress.forceAppend || (progress.next <= core.log.last && !isFull(core, progress))
 }
 
 function isFull(core: Core, { state, inflight }: Progress): boolean {
@@ -41,15 +41,15 @@ function isFull(core: Core, { state, inflight }: Progress): boolean {
 
 function sendAppend(core: Core, to: ReplicaId, progress: Progress): void {
   const { log, options, outbox } = core
-  progress.nudged = false
+  progress.forceAppend = false
   if (progress.next < log.firstIndex) {
     // Whoever has not been heard of does not get a snapshot; its first reply brings us here again.
     if (progress.recentActive) {
-      sometimes('raft: a follower needs entries that are gone')
+      probe('raft: a follower needs entries that are gone')
       becomeSnapshot(progress)
-      outbox.snapshotsWanted.push(to)
+      outbox.snapshotsNeeded.push(to)
     } else {
-      sometimes('raft: waits for a sign of life before a snapshot')
+      probe('raft: waits for a sign of life before a snapshot')
       progress.paused = true
     }
     return
@@ -59,7 +59,7 @@ function sendAppend(core: Core, to: ReplicaId, progress: Progress): void {
   assert(previousTerm !== undefined, `no term at ${previousIndex}`)
   const sendable = progress.next <= log.last && !isFull(core, progress)
   const entries = sendable ? log.entries(progress.next, log.last + 1, options.appendBytesMax) : NONE
-  progress.toldCommit = Math.max(progress.toldCommit, log.commit)
+  progress.sentCommit = Math.max(progress.sentCommit, log.commit)
   send(core, {
     type: 'append',
     from: core.self,

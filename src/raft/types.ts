@@ -28,7 +28,7 @@ export interface Configuration {
 }
 
 /** The point up to which the log was replaced by state: `configuration` is in force at `index`. */
-export interface SnapshotMark {
+export interface SnapshotMetadata {
   readonly index: Index
   readonly term: Term
   readonly configuration: Configuration
@@ -43,7 +43,7 @@ export interface StableLog {
 /** What a replica remembers at start. Entries (mark.index, lastIndex] are in `stable`. */
 export interface RaftStart {
   readonly hardState: HardState
-  readonly mark: SnapshotMark
+  readonly snapshot: SnapshotMetadata
   /** Runs of equal terms over (mark.index, lastIndex], ascending: [first index, term]. */
   readonly termRuns: readonly (readonly [Index, Term])[]
   readonly lastIndex: Index
@@ -155,10 +155,10 @@ export type Input =
       readonly type: 'snapshot-received'
       readonly from: ReplicaId
       readonly term: Term
-      readonly mark: SnapshotMark
+      readonly snapshot: SnapshotMetadata
     }
   /** State up to `index` is durable: the log may be dropped up to there (see `Raft.compact`). */
-  | { readonly type: 'compact'; readonly mark: SnapshotMark }
+  | { readonly type: 'compact'; readonly snapshot: SnapshotMetadata }
 
 /**
  * Work the driver owes Raft, gathered over any number of inputs. The order is part of the contract:
@@ -172,7 +172,7 @@ export type Input =
  */
 export interface Ready {
   /** A snapshot replaces the log: forget all entries, go on from this mark. */
-  readonly reset: SnapshotMark | undefined
+  readonly reset: SnapshotMetadata | undefined
   readonly hardState: HardState | undefined
   /** The first may overwrite: entries at and after its index are gone. */
   readonly entries: readonly Entry[]
@@ -180,7 +180,7 @@ export interface Ready {
   readonly messagesAfterPersist: readonly Message[]
   readonly committed: readonly Entry[]
   /** Followers whose next entry is no longer in the log: send each a snapshot. */
-  readonly snapshotsWanted: readonly ReplicaId[]
+  readonly snapshotsNeeded: readonly ReplicaId[]
 }
 
 export type Role = 'follower' | 'pre-candidate' | 'candidate' | 'leader'
@@ -201,7 +201,7 @@ export interface Status {
   readonly transferring: boolean
 }
 
-export type Proposed =
+export type ProposalResult =
   | { readonly accepted: true; readonly index: Index; readonly term: Term }
   /** Definite: nothing was appended. */
   | {

@@ -11,26 +11,26 @@ import {
   type TransactionId,
   type TransactionOperation
 } from '../protocol/transaction.ts'
-import type { Given, StateMachine } from '../state/state-machine.ts'
-import { type Blocker, isOfLock } from '../state/transactions.ts'
+import type { FinalResult, StateMachine } from '../state/state-machine.ts'
+import { type Blocker, isLockCheck } from '../state/transactions.ts'
 
 /** A reply before the door adds the id of its request and the epoch of the map. */
-export type Answered = Omit<Reply, 'id' | 'epoch'>
+export type ReplyContent = Omit<Reply, 'id' | 'epoch'>
 
 /** Who asked, for as long as it waits. */
-export interface Asker {
+export interface Responder {
   /** The first answer counts; any later one is passed over, as is one for who gave up. */
-  respond(answer: Answered): void
+  respond(answer: ReplyContent): void
   /**
    * Whether nobody waits any more: it was answered, it gave up, or its deadline passed, which it is
    * told here as a definite refusal. Requires: nothing that can be seen was done for it yet.
    */
-  isOver(now: number): boolean
+  isExpired(now: number): boolean
 }
 
-const NOTHING = new Uint8Array(0)
+const NO_BODY = new Uint8Array(0)
 
-export function ok(applied: number, body: Uint8Array): Answered {
+export function ok(applied: number, body: Uint8Array): ReplyContent {
   return { outcome: 'ok', code: '', message: '', applied, leader: '', waitMs: 0, body }
 }
 
@@ -38,39 +38,42 @@ export function ok(applied: number, body: Uint8Array): Answered {
 export function rejected(
   code: Code | RoutingCode,
   message: string,
-  more: { readonly leader?: NodeId; readonly waitMs?: number; readonly applied?: number } = {}
-): Answered {
-  const { leader = '', waitMs = 0, applied = 0 } = more
-  return { outcome: 'rejected', code, message, applied, leader, waitMs, body: NOTHING }
+  details: { readonly leader?: NodeId; readonly waitMs?: number; readonly applied?: number } = {}
+): ReplyContent {
+  const { leader = '', waitMs = 0, applied = 0 } = details
+  return { outcome: 'rejected', code, message, applied, leader, waitMs, body: NO_BODY }
 }
 
 /** This copy is in a log and may yet be applied. */
-export function unknown(message: string): Answered {
+export function unknown(message: string): ReplyContent {
   const code = 'unknown_outcome'
-  return { outcome: 'unknown', code, message, applied: 0, leader: '', waitMs: 0, body: NOTHING }
+  return { outcome: 'unknown', code, message, applied: 0, leader: '', waitMs: 0, body: NO_BODY }
 }
 
 /** The command in a request; undefined: it is garbled, and the asker was told. */
-export function readCommand(bytes: Uint8Array, asker: Asker): Command | undefined {
+export function readCommand(bytes: Uint8Array, responder: Responder): Command | undefined {
   try {
     return decodeCommand(bytes)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
-    asker.respond(rejected('invalid_argument', error.message))
+    responder.respond(rejected('invalid_argument', error.message))
     return undefined
   }
 }
 
-const REJECTED = {
+const REJECTION_MESSAGES = {
   session_expired: 'the session is not known here and its basis is too old to open it',
   stale_request: 'this request was acknowledged before',
   overloaded: 'the table of sessions or results is full'
 } as const
 
 /** What applying a command answered, as of `applied`. */
-export function commandAnswer(applied: number, answer: Given): Answered {
+export function commandReply(applied: number, answer: FinalResult): ReplyContent {
   if (answer.type === 'rejected') {
-    return rejected(answer.code, REJECTED[answer.code], { applied: answer.applied, waitMs: 100 })
+    return rejected(answer.code, REJECTION_MESSAGES[answer.code], {
+      applied: answer.applied,
+      waitMs: 100
+    })
   }
   const writer = new ByteWriter(32)
   writeResult(writer, answer.result)
@@ -78,12 +81,12 @@ export function commandAnswer(applied: number, answer: Given): Answered {
 }
 
 /** What a `scan` request asks for; undefined: it is garbled, and the asker was told. */
-export function readScan(bytes: Uint8Array, asker: Asker): ScanRequest | undefined {
+export function readScan(bytes: Uint8Array, responder: Responder): ScanRequest | undefined {
   try {
     return decodeScan(bytes)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
-    asker.respond(rejected('invalid_argument', error.message))
+    responder.respond(rejected('invalid_argument', error.message))
     return undefined
   }
 }
@@ -101,10 +104,10 @@ export function readOutcomeRequest(bytes: Uint8Array): TransactionId | undefined
   }
 }
 
-export function outcomeAnswer(
+export function outcomeReply(
   { transactions, applied }: StateMachine,
   id: TransactionId
-): Answered {
+): ReplyContent {
   const writer = new ByteWriter(8)
   writeResult(writer, transactions.outcome(id))
   return ok(applied.index, writer.finish())
@@ -115,42 +118,42 @@ export type Transact = Command & {
   readonly operation: Extract<TransactionOperation, { readonly type: 'transact' }>
 }
 
-export function isOfSeveralGroups(command: Command): command is Transact {
+export function isMultiGroup(command: Command): command is Transact {
   return command.operation.type === 'transact' && command.operation.parts.length > 1
 }
 
 /** The answer `command` has already: of decisions none, they must reach the state again. */
-export function lookup(
+export function lookupResult(
   state: StateMachine,
   { session, seq, operation }: Command
-): Given | undefined {
+): FinalResult | undefined {
   return isDecisionType(operation.type) ? undefined : state.lookup(session, seq)
 }
 
 /** Keys that somebody guards until `command` is applied: it gives the guard up, or spends it. */
-export function unguardedBy(
+export function keysUnlockedBy(
   { transactions }: StateMachine,
   command: Command
 ): readonly Uint8Array[] {
   const { operation } = command
   switch (operation.type) {
     case 'release':
-      return guardedAmong([operation])
+      return pessimisticKeys([operation])
     case 'expire':
-      return guardedAmong(operation.places)
+      return pessimisticKeys(operation.entries)
     case 'transact':
-      return guardedAmong(operation.parts.flatMap(({ checks }) => checks.filter(isOfLock)))
+      return pessimisticKeys(operation.parts.flatMap(({ checks }) => checks.filter(isLockCheck)))
     case 'commit':
     case 'resolve': {
       const { holds = [] } = transactions.part(command) ?? {}
-      return guardedAmong(holds.filter((hold) => hold.type === 'lock'))
+      return pessimisticKeys(holds.filter((hold) => hold.type === 'lock'))
     }
     default:
       return []
   }
 }
 
-function guardedAmong(locks: readonly LockName[]): readonly Uint8Array[] {
+function pessimisticKeys(locks: readonly LockName[]): readonly Uint8Array[] {
   return locks.filter(({ guard }) => guard).map(({ key }) => key)
 }
 
@@ -170,7 +173,7 @@ export function blockerOf(state: StateMachine, operation: Operation): Blocker | 
     case 'once':
       return transactions.blockerOf(operation.operation.key)
     case 'release':
-      return transactions.keeperOfLock(operation)
+      return transactions.blockerOfLock(operation)
     case 'transact': {
       const [part, ...others] = operation.parts
       return part === undefined || others.length > 0 ? undefined : transactions.blockerOfWork(part)

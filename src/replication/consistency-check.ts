@@ -4,9 +4,9 @@ import type { Index } from '../raft/types.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-export interface AuditOptions {
+export interface ConsistencyCheckOptions {
   readonly self: NodeId
-  readonly tell: (claims: readonly DigestClaim[]) => void
+  readonly broadcast: (claims: readonly DigestClaim[]) => void
   /** A replica here does not hold what the others hold; it has stopped serving. */
   readonly onDamage: (replica: Replica, reason: string) => void
 }
@@ -22,13 +22,13 @@ const INDEXES_MAX = 8
  * for weeks (etcd 3.5.0); so this is always on. A replica that a majority contradicts stops; if no
  * digest can have a majority any more, all that see it stop, because nobody knows who is right.
  */
-export class Audit {
+export class ConsistencyCheck {
   readonly #host: ReplicaHost
-  readonly #options: AuditOptions
+  readonly #options: ConsistencyCheckOptions
   /** Per group and index: who claims which digest. */
   readonly #claims = new Map<GroupId, Map<Index, Claims>>()
 
-  constructor(host: ReplicaHost, options: AuditOptions) {
+  constructor(host: ReplicaHost, options: ConsistencyCheckOptions) {
     this.#host = host
     this.#options = options
   }
@@ -42,19 +42,19 @@ export class Audit {
       const checkpoint = replica.checkpoints.latest
       if (checkpoint !== undefined) own.push({ group, ...checkpoint })
     }
-    this.#options.tell(own)
+    this.#options.broadcast(own)
   }
 
-  hear(node: NodeId, claims: readonly DigestClaim[]): void {
+  onDigests(node: NodeId, claims: readonly DigestClaim[]): void {
     for (const { group, index, digest } of claims) {
       const replica = this.#host.get(group)
       if (replica === undefined) continue
-      this.#remember(group, index).set(node, digest)
+      this.#claimsAt(group, index).set(node, digest)
       this.#compare(replica, index)
     }
   }
 
-  #remember(group: GroupId, index: Index): Claims {
+  #claimsAt(group: GroupId, index: Index): Claims {
     let byIndex = this.#claims.get(group)
     if (byIndex === undefined) {
       byIndex = new Map()
@@ -73,21 +73,21 @@ export class Audit {
   #compare(replica: Replica, index: Index): void {
     const own = replica.digestAt(index)
     if (own === undefined) return
-    const claims = this.#remember(replica.group, index).set(this.#options.self, own)
+    const claims = this.#claimsAt(replica.group, index).set(this.#options.self, own)
     const voters = replica.raft.status.configuration.members.filter((member) => member.voter)
     const count = new Map<string, number>()
-    let silent = 0
+    let missing = 0
     for (const { node } of voters) {
       const digest = claims.get(node)
-      if (digest === undefined) silent++
+      if (digest === undefined) missing++
       else count.set(digest, (count.get(digest) ?? 0) + 1)
     }
     if (count.size < 2) return
     const majority = Math.floor(voters.length / 2) + 1
-    const most = Math.max(...count.values())
-    const isAlone = most >= majority && (count.get(own) ?? 0) < majority
-    if (!isAlone && most + silent >= majority) return
-    const others = isAlone ? 'a majority of its replicas' : 'all of its replicas'
+    const largestCount = Math.max(...count.values())
+    const isOutvoted = largestCount >= majority && (count.get(own) ?? 0) < majority
+    if (!isOutvoted && largestCount + missing >= majority) return
+    const others = isOutvoted ? 'a majority of its replicas' : 'all of its replicas'
     this.#options.onDamage(
       replica,
       `group ${replica.group} at index ${index}: the state here differs from that of ${others}`

@@ -1,32 +1,32 @@
 import { assert } from '../platform/assert.ts'
 import type { Clock } from '../platform/clock.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { DiskFault } from '../platform/disk.ts'
-import { Histogram, Spans } from '../platform/metrics.ts'
+import { Histogram, RecentSpans } from '../platform/metrics.ts'
 import type { StateWrite } from '../platform/state-store.ts'
 import type { GroupId } from '../protocol/ids.ts'
-import type { Index, SnapshotMark, Term } from '../raft/types.ts'
-import type { Overlay } from '../storage/write-back-cache.ts'
-import { LogTrimmer, type TrimOptions } from './log-truncation.ts'
+import type { Index, SnapshotMetadata, Term } from '../raft/types.ts'
+import type { WriteBackCache } from '../storage/write-back-cache.ts'
+import { LogTruncator, type TruncationOptions } from './log-truncation.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
 /** What the node as a whole has to remember: it goes along with flushes. */
-export interface FlushNotes {
+export interface NodeRecordSource {
   /** Whether it should go without a flush, if there is none soon. */
   readonly due: boolean
   /** What is new since the last call. */
   take(): readonly StateWrite[]
 }
 
-export interface FlushOptions extends TrimOptions {
+export interface FlushOptions extends TruncationOptions {
   readonly clock: Clock
-  readonly notes: FlushNotes
+  readonly nodeRecords: NodeRecordSource
   readonly flushMs: number
   readonly flushBytes: number
 }
 
-interface Applied {
+interface AppliedPosition {
   readonly index: Index
   readonly term: Term
 }
@@ -39,26 +39,26 @@ export class Flusher {
   /** From gathering the changes to their being durable, in ms. */
   readonly latency = new Histogram()
   /** The last of these. */
-  readonly spans = new Spans()
+  readonly spans = new RecentSpans()
   /** What the overlay held at each flush, added up. */
   bytes = 0
-  readonly trimmer: LogTrimmer
+  readonly truncator: LogTruncator
   readonly #host: ReplicaHost
-  readonly #overlay: Overlay
+  readonly #cache: WriteBackCache
   readonly #options: FlushOptions
   /** Per group, where the store stands: what a snapshot of it will show. */
-  readonly #durable = new Map<GroupId, Applied>()
+  readonly #durable = new Map<GroupId, AppliedPosition>()
   #busy = false
   /** Of the flush under way. */
   #writingBytes = 0
-  #after: (() => void)[] = []
-  #lastAt = 0
+  #waiters: (() => void)[] = []
+  #lastFlushAt = 0
 
-  constructor(host: ReplicaHost, overlay: Overlay, options: FlushOptions) {
+  constructor(host: ReplicaHost, cache: WriteBackCache, options: FlushOptions) {
     this.#host = host
-    this.#overlay = overlay
+    this.#cache = cache
     this.#options = options
-    this.trimmer = new LogTrimmer(host, (group) => this.durableIndex(group), options)
+    this.truncator = new LogTruncator(host, (group) => this.durableIndex(group), options)
   }
 
   /** The applied index that the durable state of `group` stands at; 0: none yet. */
@@ -67,15 +67,15 @@ export class Flusher {
   }
 
   /** Where a snapshot of the durable state stands. Requires: durableIndex > 0. */
-  durableMark({ group, raft }: Replica): SnapshotMark {
+  durableMetadata({ group, raft }: Replica): SnapshotMetadata {
     const durable = this.#durable.get(group)
     assert(durable !== undefined, `group ${group} has no durable state`)
-    const mark = raft.markAt(durable.index)
-    return mark ?? { ...durable, configuration: raft.status.configuration }
+    const metadata = raft.snapshotMetadataAt(durable.index)
+    return metadata ?? { ...durable, configuration: raft.status.configuration }
   }
 
   /** The durable state of `group` is known to stand here: at start, or after a snapshot. */
-  setDurable(group: GroupId, applied: Applied): void {
+  setDurable(group: GroupId, applied: AppliedPosition): void {
     this.#durable.set(group, applied)
   }
 
@@ -86,7 +86,7 @@ export class Flusher {
 
   /** What is applied and not in the store yet, about; it takes as much memory. */
   get unflushedBytes(): number {
-    return this.#overlay.dirtyBytes + this.#writingBytes
+    return this.#cache.dirtyBytes + this.#writingBytes
   }
 
   get busy(): boolean {
@@ -95,12 +95,12 @@ export class Flusher {
 
   /** Flushes, and trims the log, if it is time to. */
   tick(): void {
-    this.trimmer.tick()
+    this.truncator.tick()
     if (this.#busy) return
     const { clock, flushMs, flushBytes } = this.#options
-    const due = clock.monotonic() - this.#lastAt >= flushMs
-    if (due || this.#overlay.dirtyBytes >= flushBytes)
-      this.#flush(() => {}, this.#options.notes.due)
+    const due = clock.monotonic() - this.#lastFlushAt >= flushMs
+    if (due || this.#cache.dirtyBytes >= flushBytes)
+      this.#flush(() => {}, this.#options.nodeRecords.due)
   }
 
   /**
@@ -112,20 +112,20 @@ export class Flusher {
     this.#flush(done, true)
   }
 
-  #flush(done: () => void, withNotes: boolean): void {
+  #flush(done: () => void, withNodeRecords: boolean): void {
     // The log may have failed in this very turn, as entries were moved: the node is over.
     if (this.#host.isStopped) {
       done()
       return
     }
     if (this.#busy) {
-      sometimes('partition: a flush waits for a flush')
-      this.#after.push(done)
+      probe('partition: a flush waits for a flush')
+      this.#waiters.push(done)
       return
     }
-    this.#lastAt = this.#options.clock.monotonic()
-    if (!this.#host.room.fits(this.#overlay.dirtyBytes)) {
-      this.trimmer.drop()
+    this.#lastFlushAt = this.#options.clock.monotonic()
+    if (!this.#host.diskSpace.fits(this.#cache.dirtyBytes)) {
+      this.truncator.truncate()
       done()
       return
     }
@@ -133,53 +133,53 @@ export class Flusher {
     this.#touchApplied()
     // What is applied is durable in the log, but a group that was just made may not be in it yet: a
     // state without a log looks like a lost log at the next start.
-    const made = this.#overlay.dirtyGroups.some((group) => this.durableIndex(group) === 0)
-    if (!made) {
-      this.#write(done, withNotes)
+    const hasNewGroup = this.#cache.dirtyGroups.some((group) => this.durableIndex(group) === 0)
+    if (!hasNewGroup) {
+      this.#write(done, withNodeRecords)
       return
     }
     this.#host.log.commit((fault) => {
       if (fault !== undefined) this.#options.fatal(fault)
       // Whoever heard of the same sync first may have ended the node.
-      else if (!this.#host.isStopped) this.#write(done, withNotes)
+      else if (!this.#host.isStopped) this.#write(done, withNodeRecords)
     })
   }
 
-  #write(done: () => void, withNotes: boolean): void {
-    const notes =
-      withNotes || this.#overlay.dirtyGroups.length > 0 ? this.#options.notes.take() : []
-    const flushed = new Map<Replica, Applied>()
-    const began = this.#options.clock.monotonic()
-    this.#writingBytes = this.#overlay.dirtyBytes
+  #write(done: () => void, withNodeRecords: boolean): void {
+    const nodeRecords =
+      withNodeRecords || this.#cache.dirtyGroups.length > 0 ? this.#options.nodeRecords.take() : []
+    const flushed = new Map<Replica, AppliedPosition>()
+    const startedAt = this.#options.clock.monotonic()
+    this.#writingBytes = this.#cache.dirtyBytes
     this.bytes += this.#writingBytes
     const prepare = (group: GroupId): void => {
-      const replica = this.#host.keeperOf(group)
+      const replica = this.#host.getIncludingRetired(group)
       assert(replica !== undefined, `group ${group} has changes and no replica`)
       replica.state.prepareFlush()
       flushed.set(replica, replica.state.applied)
     }
-    const written = (fault: DiskFault | undefined): void => {
+    const onWritten = (fault: DiskFault | undefined): void => {
       if (fault !== undefined) {
         this.#options.fatal(fault)
         return
       }
       this.#busy = false
       this.#writingBytes = 0
-      const ended = this.#options.clock.monotonic()
-      this.latency.observe(ended - began)
-      this.spans.remember(began, ended)
+      const endedAt = this.#options.clock.monotonic()
+      this.latency.observe(endedAt - startedAt)
+      this.spans.record(startedAt, endedAt)
       for (const [replica, applied] of flushed) {
         const { group } = replica
-        const isHere = this.#host.get(group) === replica
-        if (isHere && applied.index > this.durableIndex(group)) this.#durable.set(group, applied)
+        const isCurrent = this.#host.get(group) === replica
+        if (isCurrent && applied.index > this.durableIndex(group)) this.#durable.set(group, applied)
       }
-      this.trimmer.drop()
+      this.truncator.truncate()
       done()
-      const waiting = this.#after
-      this.#after = []
-      if (waiting.length > 0) this.flush(() => waiting.forEach((one) => void one()))
+      const waiting = this.#waiters
+      this.#waiters = []
+      if (waiting.length > 0) this.flush(() => waiting.forEach((waiter) => void waiter()))
     }
-    this.#overlay.flush(prepare, written, notes)
+    this.#cache.flush(prepare, onWritten, nodeRecords)
   }
 
   /**
@@ -190,7 +190,7 @@ export class Flusher {
     for (const { group, state, raft, installing } of this.#host.replicas()) {
       // While a snapshot takes the state's place, the old one must not reach the new table.
       if (installing || state.applied.index <= this.durableIndex(group)) continue
-      if (state.applied.index >= raft.status.firstIndex) this.#overlay.table(group).touch()
+      if (state.applied.index >= raft.status.firstIndex) this.#cache.table(group).touch()
     }
   }
 }

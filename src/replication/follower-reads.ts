@@ -1,30 +1,30 @@
 import type { Clock, Timers } from '../platform/clock.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { encodeRead } from '../protocol/read.ts'
 import type { Index } from '../raft/types.ts'
-import { type Answered, type Asker, ok, rejected } from './commands.ts'
+import { ok, type ReplyContent, type Responder, rejected } from './commands.ts'
 import type { TrustedClock } from './group-clock.ts'
-import type { ReadWait } from './read-index.ts'
+import type { PendingRead } from './read-index.ts'
 import type { Replica } from './replica.ts'
 
-export interface NearReadsOptions {
+export interface FollowerReadsOptions {
   readonly clock: Clock
   readonly trusted: TrustedClock
   readonly timers: Timers
   /** As `ReplicaHost.read`. */
-  readonly confirm: (replica: Replica, read: ReadWait) => void
+  readonly confirm: (replica: Replica, read: PendingRead) => void
 }
 
 /** A `session` read at a replica that has not applied what its reader has seen. */
-interface Behind {
+interface SessionRead {
   readonly replica: Replica
   readonly index: Index
-  readonly asker: Asker
+  readonly responder: Responder
   /** It has, now. */
-  readonly answer: () => void
+  readonly serve: () => void
 }
 
-interface Wait extends Behind {
+interface Wait extends SessionRead {
   readonly until: number
 }
 
@@ -40,88 +40,88 @@ const SKEW_MS = 5_000
 const UNKNOWN_AGE_MS = Number.MAX_SAFE_INTEGER
 
 /** Reads that any replica answers by the state it has (docs/decisions/0060). */
-export class NearReads {
-  readonly #options: NearReadsOptions
+export class FollowerReads {
+  readonly #options: FollowerReadsOptions
   /** In the order they came, which is that of `until`. */
   #waits: Wait[] = []
   #timerSet = false
 
-  constructor(options: NearReadsOptions) {
+  constructor(options: FollowerReadsOptions) {
     this.#options = options
   }
 
   /** The state as it is, at once, with how many ms ago it was surely current. */
-  eventual(replica: Replica, key: Uint8Array, asker: Asker): void {
+  readEventual(replica: Replica, key: Uint8Array, responder: Responder): void {
     if (!replica.isReadable) {
-      asker.respond(elsewhere(replica))
+      responder.respond(redirectToLeader(replica))
       return
     }
     const record = replica.state.read(key)
-    const now = record?.expiresAt === undefined ? 0 : replica.time.look()
+    const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
     const answer = ok(replica.state.applied.index, encodeRead(record, now))
-    asker.respond({
+    responder.respond({
       ...answer,
-      waitMs: Math.max(this.ageMs(replica), this.#passedMs(replica, key))
+      waitMs: Math.max(this.stalenessMs(replica), this.#intentAgeMs(replica, key))
     })
   }
 
   /** A transaction may have changed the key since its intent was placed; then it was current. */
-  #passedMs({ state }: Replica, key: Uint8Array): number {
+  #intentAgeMs({ state }: Replica, key: Uint8Array): number {
     const intent = state.transactions.intentOn(key)
     if (intent === undefined) return 0
-    sometimes('partition: an eventual read passes by an intent')
-    return this.sinceMs(intent.part.time)
+    probe('partition: an eventual read passes by an intent')
+    return this.msSince(intent.part.time)
   }
 
   /** How long ago it was `time` for a group, at most. */
-  sinceMs(time: number): number {
+  msSince(time: number): number {
     return Math.max(0, this.#options.trusted.now() - time) + SKEW_MS
   }
 
   /** The state once everything up to `index` is applied here, which may have to come first. */
-  session(
+  readSession(
     replica: Replica,
     { key, index }: { readonly key: Uint8Array; readonly index: Index },
-    asker: Asker
+    responder: Responder
   ): void {
-    const answer = (): void => answerSession(replica, key, asker)
-    this.asFarAs({ replica, index, asker, answer })
+    const answer = (): void => serveSessionRead(replica, key, responder)
+    this.whenApplied({ replica, index, responder, serve: answer })
   }
 
   /** Calls `answer` once the replica is as far, or has the asker told to go elsewhere. */
-  asFarAs(behind: Behind): void {
-    const { replica, index, asker, answer } = behind
-    if (!replica.isReadable) asker.respond(elsewhere(replica))
-    else if (replica.state.applied.index >= index) answer()
-    else if (replica.isLeader) this.#confirmed(behind)
-    else if (this.#waits.length >= WAITS_MAX) asker.respond(elsewhere(replica))
+  whenApplied(read: SessionRead): void {
+    const { replica, index, responder, serve } = read
+    if (!replica.isReadable) responder.respond(redirectToLeader(replica))
+    else if (replica.state.applied.index >= index) serve()
+    else if (replica.isLeader) this.#confirmLeadership(read)
+    else if (this.#waits.length >= WAITS_MAX) responder.respond(redirectToLeader(replica))
     else {
-      this.#waits.push({ ...behind, until: this.#options.clock.monotonic() + WAIT_MS_MAX })
+      this.#waits.push({ ...read, until: this.#options.clock.monotonic() + WAIT_MS_MAX })
       this.#setTimer()
     }
   }
 
   /** `replica` applied more: whoever waited for it goes on. */
-  applied(replica: Replica): void {
+  onApplied(replica: Replica): void {
     if (this.#waits.length === 0) return
     const { index } = replica.state.applied
     const isDone = (wait: Wait): boolean => wait.replica === replica && wait.index <= index
     const done = this.#waits.filter(isDone)
     if (done.length === 0) return
     this.#waits = this.#waits.filter((wait) => !isDone(wait))
-    sometimes('partition: a session waited for a replica')
-    for (const { answer } of done) answer()
+    probe('partition: a session waited for a replica')
+    for (const { serve } of done) serve()
   }
 
   /** What a leader has not when a majority follows it still, nobody was ever truly told of. */
-  #confirmed({ replica, index, asker, answer }: Behind): void {
+  #confirmLeadership({ replica, index, responder, serve }: SessionRead): void {
     this.#options.confirm(replica, {
       run: () => {
-        if (replica.state.applied.index >= index) answer()
-        else asker.respond(beyond(replica, index))
+        if (replica.state.applied.index >= index) serve()
+        else responder.respond(sessionAheadRejection(replica, index))
       },
-      fail: () => asker.respond(elsewhere(replica)),
-      isOver: (now) => asker.isOver(now)
+      fail: () => responder.respond(redirectToLeader(replica)),
+      isExpired: (now) => responder.isExpired(now)
     })
   }
 
@@ -132,30 +132,31 @@ export class NearReads {
     const { clock, timers } = this.#options
     timers.after(Math.max(0, first.until - clock.monotonic()), () => {
       this.#timerSet = false
-      this.#giveUp(clock.monotonic())
+      this.#expireWaits(clock.monotonic())
       this.#setTimer()
     })
   }
 
-  #giveUp(now: number): void {
+  #expireWaits(now: number): void {
     let count = 0
     while (count < this.#waits.length && (this.#waits[count]?.until ?? 0) <= now) count++
-    if (count > 0) sometimes('partition: a session waits for a replica in vain')
-    for (const { replica, asker } of this.#waits.splice(0, count)) asker.respond(elsewhere(replica))
+    if (count > 0) probe('partition: a session waits for a replica in vain')
+    for (const { replica, responder } of this.#waits.splice(0, count))
+      responder.respond(redirectToLeader(replica))
   }
 
   /** How many ms ago the state of `replica` was surely current. */
-  ageMs(replica: Replica): number {
-    const { freshness, state, raft } = replica
-    freshness.wanted = true
+  stalenessMs(replica: Replica): number {
+    const { staleness, state, raft } = replica
+    staleness.needsRefresh = true
     const { status } = raft
     // Nobody else could have committed anything.
     if (status.committedInTerm && raft.isQuorum(() => false)) return 0
-    const currentAt = freshness.currentAt(state.applied.index)
+    const currentAt = staleness.currentAt(state.applied.index)
     if (currentAt > Number.NEGATIVE_INFINITY) {
       return Math.ceil(this.#options.clock.monotonic() - currentAt)
     }
-    sometimes('partition: tells an age by the clock alone')
+    probe('partition: tells an age by the clock alone')
     // In this life nobody told us. What we hold was written no earlier than its last entry says.
     const { trusted } = this.#options
     const elapsed = trusted.now() - state.time
@@ -170,27 +171,27 @@ export class NearReads {
  * By the time of the state alone: once a reader saw a key expire, every state it may see later has
  * that time. Where only the clock says so, the leader writes the time down first (design §7).
  */
-function answerSession(replica: Replica, key: Uint8Array, asker: Asker): void {
+function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responder): void {
   if (!replica.isReadable) {
-    asker.respond(elsewhere(replica))
+    responder.respond(redirectToLeader(replica))
     return
   }
   const { state } = replica
   if (state.transactions.intentOn(key) !== undefined) {
     // Only the record tells which value it is, and only the leader asks for it.
-    if (replica.isLeader) replica.readStrong(key, asker)
-    else asker.respond(elsewhere(replica))
+    if (replica.isLeader) replica.readStrong(key, responder)
+    else responder.respond(redirectToLeader(replica))
     return
   }
   const record = state.read(key)
-  const now = record?.expiresAt === undefined ? 0 : replica.time.look()
+  const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
   if (record?.expiresAt === undefined || now < record.expiresAt) {
-    asker.respond(ok(state.applied.index, encodeRead(record, now)))
-  } else if (replica.isLeader) replica.answerRead(key, asker)
-  else asker.respond(elsewhere(replica))
+    responder.respond(ok(state.applied.index, encodeRead(record, now)))
+  } else if (replica.isLeader) replica.answerRead(key, responder)
+  else responder.respond(redirectToLeader(replica))
 }
 
-function beyond({ group, state }: Replica, index: Index): Answered {
+function sessionAheadRejection({ group, state }: Replica, index: Index): ReplyContent {
   const message =
     `the session has seen change ${index} of group ${group}, which has only come to ` +
     `${state.applied.index}: it is of another state of this cluster, maybe before a backup was ` +
@@ -198,7 +199,7 @@ function beyond({ group, state }: Replica, index: Index): Answered {
   return rejected('invalid_argument', message)
 }
 
-export function elsewhere(replica: Replica): Answered {
+export function redirectToLeader(replica: Replica): ReplyContent {
   const leader = replica.isLeader ? '' : (replica.leaderNode ?? '')
   const message = `the replica of group ${replica.group} here is not as far`
   return rejected('not_leader', message, { leader })

@@ -1,50 +1,50 @@
 import type { Clock } from '../platform/clock.ts'
-import { BATCH_SIZES, Histogram, Spans } from '../platform/metrics.ts'
+import { BATCH_SIZES, Histogram, RecentSpans } from '../platform/metrics.ts'
 import type { Operation } from '../protocol/command.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import type { ConfirmGroup } from '../protocol/node-messages.ts'
 import type { Entry, Index, Message, Ready, Term } from '../raft/types.ts'
-import type { Answer } from '../state/state-machine.ts'
+import type { ApplyResult } from '../state/state-machine.ts'
 import type { NodeLog } from '../storage/log.ts'
-import type { Asker, Transact } from './commands.ts'
-import type { Room } from './disk-space.ts'
+import type { Responder, Transact } from './commands.ts'
+import type { DiskSpace } from './disk-space.ts'
 import type { TrustedClock } from './group-clock.ts'
-import type { Inquiries } from './intent-waits.ts'
-import type { ReadWait } from './read-index.ts'
+import type { IntentResolver } from './intent-waits.ts'
+import type { PendingRead } from './read-index.ts'
 import type { Replica } from './replica.ts'
 
 /** What a replica needs of the node around it. */
-export interface ReplicaShell {
+export interface ReplicaDeps {
   readonly clock: Clock
   readonly trusted: TrustedClock
   readonly log: NodeLog
-  readonly room: Room
-  readonly onlooker: Onlooker | undefined
+  readonly diskSpace: DiskSpace
+  readonly observer: ReplicaObserver | undefined
   readonly counts: HostCounts
   /** Queues a message for the end of this turn. */
   send(node: NodeId, group: GroupId, message: Message): void
   /** `replica` has work for the end of this turn. */
-  dirty(replica: Replica): void
+  markDirty(replica: Replica): void
   /**
    * Entries, hard state or a reset went to the log: call `replica.persisted` once they are synced.
    */
   persist(replica: Replica, batch: PersistBatch): void
-  snapshotsWanted(replica: Replica, to: readonly ReplicaId[]): void
+  snapshotsNeeded(replica: Replica, to: readonly ReplicaId[]): void
   /** These entries were applied, in this order: for whoever watches from outside. */
-  applied(replica: Replica, entries: readonly Entry[]): void
+  onApplied(replica: Replica, entries: readonly Entry[]): void
   /** Why the cluster is too old for `operation`, or not ready for it; undefined: it may run. */
-  objection(operation: Operation): string | undefined
+  checkOperation(operation: Operation): string | undefined
   /** The newest formats that all nodes know. */
   clusterVersion(): number
   /** An entry with so many commands was proposed. */
-  proposed(commands: number): void
-  readonly inquiries: Inquiries
+  onProposed(commands: number): void
+  readonly resolver: IntentResolver
   /** A transaction whose anchor `replica` leads: `asker` is told what becomes of it. */
-  coordinate(replica: Replica, command: Transact, asker: Asker): void
+  coordinate(replica: Replica, command: Transact, responder: Responder): void
   /** A strong read of `key`, from its beginning. */
-  readStrong(replica: Replica, key: Uint8Array, asker: Asker): void
+  readStrong(replica: Replica, key: Uint8Array, responder: Responder): void
   /** We lead this group in a new term, or lead it no longer. */
-  leadershipChanged(replica: Replica): void
+  onLeadershipChanged(replica: Replica): void
 }
 
 /** What one Ready still owes when its records are durable. */
@@ -56,7 +56,7 @@ export interface PersistBatch {
 }
 
 /** How a replica comes to its node or leaves it, besides being opened there. */
-export type Passage =
+export type ReplicaEvent =
   /** The first part of a state arrives. */
   | 'receive'
   /** All of it is here, and takes the place of what was there. */
@@ -67,25 +67,25 @@ export type Passage =
  * Somebody who is shown what the replicas of a host do, as they do it, and changes nothing: the
  * oracles of the simulation.
  */
-export interface Onlooker {
+export interface ReplicaObserver {
   /** `replica` was opened, from the disk or new. */
-  opened(replica: Replica): void
+  onOpened(replica: Replica): void
   /** `replica` is about to take that step. */
-  passes(replica: Replica, passage: Passage): void
+  onEvent(replica: Replica, event: ReplicaEvent): void
   /** `replica` is about to obey `ready`: nothing of it has happened yet. */
-  obeys(replica: Replica, ready: Ready): void
+  onReady(replica: Replica, ready: Ready): void
   /** A strong read of `replica` came; what is returned takes its place. */
-  reads(replica: Replica, read: ReadWait): ReadWait
+  wrapRead(replica: Replica, read: PendingRead): PendingRead
   /** How replicas ask what became of transactions; what is returned takes its place. */
-  inquires(inquiries: Inquiries): Inquiries
+  wrapResolver(resolver: IntentResolver): IntentResolver
   /** `replica` tells the leader that `asked` names that it still follows it. */
-  confirms(replica: Replica, asked: ConfirmGroup): void
+  onConfirm(replica: Replica, request: ConfirmGroup): void
   /** `message` leaves for another node. */
-  sends(group: GroupId, message: Message): void
+  onSend(group: GroupId, message: Message): void
   /** `replica` ran `entry` just now, and its commands were answered so, in their order. */
-  ran(replica: Replica, entry: Entry, answers: readonly Answer[]): void
+  onExecuted(replica: Replica, entry: Entry, results: readonly ApplyResult[]): void
   /** These entries were applied, in this order. */
-  applied(replica: Replica, entries: readonly Entry[]): void
+  onApplied(replica: Replica, entries: readonly Entry[]): void
 }
 
 /**
@@ -110,20 +110,20 @@ export class HostCounts {
   /** From handing records to the log to their being durable, in ms. */
   readonly persist = new Histogram()
   /** The last of these. */
-  readonly persists = new Spans()
+  readonly persistSpans = new RecentSpans()
   /** When each group that is led here was taken over. */
-  readonly ledSince = new Map<GroupId, number>()
+  readonly leaderSince = new Map<GroupId, number>()
 
-  persisted(began: number, now: number): void {
-    this.persist.observe(now - began)
-    this.persists.remember(began, now)
+  onPersisted(startedAt: number, now: number): void {
+    this.persist.observe(now - startedAt)
+    this.persistSpans.record(startedAt, now)
   }
 
-  leadershipChanged(group: GroupId, leads: boolean, now: number): void {
+  onLeadershipChanged(group: GroupId, isLeader: boolean, now: number): void {
     // A new term of our own ends the one before.
-    if (this.ledSince.delete(group)) this.leadershipsLost++
-    if (!leads) return
+    if (this.leaderSince.delete(group)) this.leadershipsLost++
+    if (!isLeader) return
     this.leadershipsWon++
-    this.ledSince.set(group, now)
+    this.leaderSince.set(group, now)
   }
 }

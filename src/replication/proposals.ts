@@ -1,47 +1,47 @@
 import { assert } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { Index, Term } from '../raft/types.ts'
-import type { Answer } from '../state/state-machine.ts'
+import type { ApplyResult } from '../state/state-machine.ts'
 import type { Blocker } from '../state/transactions.ts'
-import { type Answered, type Asker, commandAnswer } from './commands.ts'
+import { commandReply, type ReplyContent, type Responder } from './commands.ts'
 
 /** A command, and who waits for its answer. */
-export interface Gathered {
+export interface PendingCommand {
   readonly bytes: Uint8Array
-  readonly asker: Asker
+  readonly responder: Responder
 }
 
 /** Commands that came in one turn, to be proposed as one entry. */
 export class Gathering {
-  #gathered: Gathered[] = []
+  #gathered: PendingCommand[] = []
   #bytes = 0
 
   get bytes(): number {
     return this.#bytes
   }
 
-  add(bytes: Uint8Array, asker: Asker): void {
-    this.#gathered.push({ bytes, asker })
+  add(bytes: Uint8Array, responder: Responder): void {
+    this.#gathered.push({ bytes, responder })
     this.#bytes += bytes.length
   }
 
   /** What came since the last call from those who still wait; undefined: nothing. */
   take(now: number): Taken | undefined {
     if (this.#gathered.length === 0) return undefined
-    const waiting = this.#gathered.filter(({ asker }) => !asker.isOver(now))
+    const waiting = this.#gathered.filter(({ responder }) => !responder.isExpired(now))
     this.#gathered = []
     this.#bytes = 0
     if (waiting.length > 0) return new Taken(waiting)
-    sometimes('partition: nobody waits any more for what was to be proposed')
+    probe('partition: nobody waits any more for what was to be proposed')
     return undefined
   }
 }
 
 /** The commands of one entry, and those who wait for their answers: each hears exactly one. */
 export class Taken {
-  readonly #gathered: readonly Gathered[]
+  readonly #gathered: readonly PendingCommand[]
 
-  constructor(gathered: readonly Gathered[]) {
+  constructor(gathered: readonly PendingCommand[]) {
     this.#gathered = gathered
   }
 
@@ -55,24 +55,24 @@ export class Taken {
    */
   answer(
     index: Index,
-    answers: readonly Answer[],
-    blocked: (by: Blocker, command: Uint8Array, asker: Asker) => void
+    answers: readonly ApplyResult[],
+    blocked: (by: Blocker, command: Uint8Array, responder: Responder) => void
   ): void {
-    for (const [i, { bytes, asker }] of this.#gathered.entries()) {
-      const answer = answers[i] as Answer
-      if (answer.type === 'blocked') blocked(answer.by, bytes, asker)
-      else asker.respond(commandAnswer(index, answer))
+    for (const [i, { bytes, responder }] of this.#gathered.entries()) {
+      const answer = answers[i] as ApplyResult
+      if (answer.type === 'blocked') blocked(answer.by, bytes, responder)
+      else responder.respond(commandReply(index, answer))
     }
   }
 
-  answerAll(answer: Answered): void {
-    for (const { asker } of this.#gathered) asker.respond(answer)
+  answerAll(answer: ReplyContent): void {
+    for (const { responder } of this.#gathered) responder.respond(answer)
   }
 }
 
 /** What waits for one entry. `applied` gets the answers to its commands, in their order. */
 export interface Waiting {
-  applied(index: Index, answers: readonly Answer[]): void
+  applied(index: Index, answers: readonly ApplyResult[]): void
   /** We no longer lead: the entry may or may not be applied, and we will not learn it in time. */
   lost(): void
 }
@@ -87,7 +87,7 @@ export class Pending {
   }
 
   /** The entry at `index` was applied with `term`. */
-  settle(index: Index, term: Term, answers: readonly Answer[]): void {
+  settle(index: Index, term: Term, answers: readonly ApplyResult[]): void {
     const found = this.#byIndex.get(index)
     if (found === undefined) return
     this.#byIndex.delete(index)
@@ -100,7 +100,7 @@ export class Pending {
   loseAll(): void {
     const all = [...this.#byIndex.values()]
     this.#byIndex.clear()
-    if (all.length > 0) sometimes('partition: a leader falls with writes it cannot answer')
+    if (all.length > 0) probe('partition: a leader falls with writes it cannot answer')
     for (const { waiting } of all) waiting.lost()
   }
 }

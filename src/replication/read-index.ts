@@ -1,17 +1,17 @@
-import { sometimes } from '../platform/code-probe.ts'
-import { Histogram, Spans } from '../platform/metrics.ts'
+import { probe } from '../platform/code-probe.ts'
+import { Histogram, RecentSpans } from '../platform/metrics.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import type { ConfirmGroup } from '../protocol/node-messages.ts'
 import type { Index, Term } from '../raft/types.ts'
 import type { Replica } from './replica.ts'
 
-export interface ReadShell {
+export interface ReadIndexDeps {
   sendConfirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void
 }
 
-interface Wait {
+interface IndexedRead {
   readonly index: Index
-  readonly read: ReadWait
+  readonly read: PendingRead
   /** That were asked for it in vain. */
   rounds: number
 }
@@ -20,9 +20,9 @@ interface GroupRound {
   readonly replica: Replica
   readonly term: Term
   /** At which node which replica was asked: members may change before they answer. */
-  readonly asked: Map<NodeId, ReplicaId>
+  readonly requested: Map<NodeId, ReplicaId>
   readonly acks: Set<ReplicaId>
-  waits: Wait[]
+  waits: IndexedRead[]
 }
 
 interface Round {
@@ -41,81 +41,81 @@ const ROUNDS_MAX = 2
  * of the groups it cannot confirm; those do not count. Round numbers are never reused within a life
  * and travel with the boot nonce, so a late answer confirms nothing it was not asked (etcd#20418).
  */
-export class ReadRounds {
-  readonly #shell: ReadShell
+export class ReadIndex {
+  readonly #deps: ReadIndexDeps
   /** From asking to the last group's quorum, in ms: one for each round that nothing was lost of. */
   readonly latency = new Histogram()
   /** The last of these, each up to every answer. */
-  readonly spans = new Spans()
+  readonly spans = new RecentSpans()
   /** Rounds asked. */
   rounds = 0
   /** Rounds whose answers were late, so that it was asked again. */
   retried = 0
-  #gathering = new Map<GroupId, GroupRound>()
-  readonly #open = new Map<number, Round>()
+  #nextRound = new Map<GroupId, GroupRound>()
+  readonly #inFlight = new Map<number, Round>()
   #round = 0
 
-  constructor(shell: ReadShell) {
-    this.#shell = shell
+  constructor(deps: ReadIndexDeps) {
+    this.#deps = deps
   }
 
   /**
    * Runs `read` when it is certain that `replica` led its group at some moment after this call and
    * everything committed before the call is applied; fails it if it stops leading first.
    */
-  request(replica: Replica, read: ReadWait): void {
+  request(replica: Replica, read: PendingRead): void {
     const { raft } = replica
     const { group } = replica
-    let gathered = this.#gathering.get(group)
-    if (gathered !== undefined && gathered.term !== raft.currentTerm) {
-      failAll(gathered)
-      gathered = undefined
+    let queued = this.#nextRound.get(group)
+    if (queued !== undefined && queued.term !== raft.currentTerm) {
+      failAll(queued)
+      queued = undefined
     }
-    if (gathered === undefined) {
-      gathered = gathering(replica, raft.currentTerm, [])
-      this.#gathering.set(group, gathered)
+    if (queued === undefined) {
+      queued = newGroupRound(replica, raft.currentTerm, [])
+      this.#nextRound.set(group, queued)
     }
-    gathered.waits.push({ index: raft.commit, read, rounds: 0 })
+    queued.waits.push({ index: raft.commit, read, rounds: 0 })
   }
 
   get waiting(): boolean {
-    return this.#gathering.size > 0
+    return this.#nextRound.size > 0
   }
 
   /** Ends a turn: starts a round for the reads that came in it. */
   endTurn(now: number): void {
-    if (this.#gathering.size === 0) return
-    const groups = this.#gathering
-    this.#gathering = new Map()
+    if (this.#nextRound.size === 0) return
+    const groups = this.#nextRound
+    this.#nextRound = new Map()
     const round = ++this.#round
-    const asked = new Map<NodeId, ConfirmGroup[]>()
+    const requested = new Map<NodeId, ConfirmGroup[]>()
     for (const [group, part] of groups) {
-      if (this.#settleIfDone(part)) {
+      if (this.#finishIfDone(part)) {
         groups.delete(group)
         continue
       }
-      this.#ask(part, asked)
+      this.#addRequests(part, requested)
     }
     if (groups.size === 0) return
     this.rounds++
-    this.#open.set(round, { startedAt: now, groups })
-    for (const [node, parts] of asked) this.#shell.sendConfirm(node, round, parts)
+    this.#inFlight.set(round, { startedAt: now, groups })
+    for (const [node, parts] of requested) this.#deps.sendConfirm(node, round, parts)
   }
 
   /** `failed`: the groups of the round that `node` did not confirm. */
   onReply(node: NodeId, round: number, failed: ReadonlySet<GroupId>, now: number): void {
-    const open = this.#open.get(round)
+    const open = this.#inFlight.get(round)
     if (open === undefined) return
     // Before anybody is answered who would ask for it.
-    this.spans.remember(open.startedAt, now)
+    this.spans.record(open.startedAt, now)
     for (const [group, part] of open.groups) {
       if (failed.has(group)) continue
-      const replica = part.asked.get(node)
+      const replica = part.requested.get(node)
       if (replica !== undefined) part.acks.add(replica)
-      if (this.#settleIfDone(part)) open.groups.delete(group)
+      if (this.#finishIfDone(part)) open.groups.delete(group)
     }
     if (open.groups.size > 0) return
-    this.#open.delete(round)
+    this.#inFlight.delete(round)
     this.latency.observe(now - open.startedAt)
   }
 
@@ -124,70 +124,70 @@ export class ReadRounds {
    * few times a second.
    */
   tick(now: number): void {
-    sweep(this.#gathering, now)
-    for (const [round, { groups }] of this.#open) {
-      sweep(groups, now)
-      if (groups.size === 0) this.#open.delete(round)
+    dropExpired(this.#nextRound, now)
+    for (const [round, { groups }] of this.#inFlight) {
+      dropExpired(groups, now)
+      if (groups.size === 0) this.#inFlight.delete(round)
     }
-    for (const [round, open] of this.#open) {
+    for (const [round, open] of this.#inFlight) {
       if (now - open.startedAt < ROUND_AGE_MS_MAX) break
-      this.#open.delete(round)
+      this.#inFlight.delete(round)
       this.retried++
-      sometimes('partition: a round of reads is asked anew')
-      for (const part of open.groups.values()) this.#regather(part)
+      probe('partition: a round of reads is asked anew')
+      for (const part of open.groups.values()) this.#requeue(part)
     }
   }
 
   /** `replica` leads in another term now, or not at all: its reads fail here. */
-  leadershipChanged(replica: Replica): void {
+  onLeadershipChanged(replica: Replica): void {
     const { group } = replica
     const { role, term } = replica.raft.status
-    const stale = (part: GroupRound | undefined): part is GroupRound =>
+    const isStale = (part: GroupRound | undefined): part is GroupRound =>
       part !== undefined && (role !== 'leader' || part.term !== term)
-    const gathered = this.#gathering.get(group)
-    if (stale(gathered)) {
-      this.#gathering.delete(group)
-      failAll(gathered)
+    const queued = this.#nextRound.get(group)
+    if (isStale(queued)) {
+      this.#nextRound.delete(group)
+      failAll(queued)
     }
-    for (const [round, open] of this.#open) {
+    for (const [round, open] of this.#inFlight) {
       const part = open.groups.get(group)
-      if (!stale(part)) continue
+      if (!isStale(part)) continue
       open.groups.delete(group)
-      if (open.groups.size === 0) this.#open.delete(round)
-      sometimes('partition: a leader falls while its reads are confirmed')
+      if (open.groups.size === 0) this.#inFlight.delete(round)
+      probe('partition: a leader falls while its reads are confirmed')
       failAll(part)
     }
   }
 
-  #ask(part: GroupRound, asked: Map<NodeId, ConfirmGroup[]>): void {
+  #addRequests(part: GroupRound, requested: Map<NodeId, ConfirmGroup[]>): void {
     const { replica, term } = part
     for (const member of replica.raft.configuration.members) {
       if (!member.voter || member.replica === replica.id) continue
-      part.asked.set(member.node, member.replica)
-      const parts = asked.get(member.node) ?? []
+      part.requested.set(member.node, member.replica)
+      const parts = requested.get(member.node) ?? []
       parts.push({ group: replica.group, from: replica.id, to: member.replica, term })
-      asked.set(member.node, parts)
+      requested.set(member.node, parts)
     }
   }
 
-  #regather(part: GroupRound): void {
+  #requeue(part: GroupRound): void {
     const { group } = part.replica
-    const gathered = this.#gathering.get(group)
+    const queued = this.#nextRound.get(group)
     part.waits = part.waits.filter((wait) => {
       if (++wait.rounds < ROUNDS_MAX) return true
-      sometimes('partition: a read is given back, for nobody confirms it')
+      probe('partition: a read is given back, for nobody confirms it')
       wait.read.fail()
       return false
     })
     if (part.waits.length === 0) return
-    if (gathered === undefined) {
+    if (queued === undefined) {
       const { replica, term, waits } = part
-      this.#gathering.set(group, gathering(replica, term, waits))
-    } else if (gathered.term === part.term) gathered.waits.unshift(...part.waits)
+      this.#nextRound.set(group, newGroupRound(replica, term, waits))
+    } else if (queued.term === part.term) queued.waits.unshift(...part.waits)
     else failAll(part)
   }
 
-  #settleIfDone(part: GroupRound): boolean {
+  #finishIfDone(part: GroupRound): boolean {
     const { raft } = part.replica
     const { isLeader, currentTerm } = raft
     if (!isLeader || currentTerm !== part.term) {
@@ -200,17 +200,17 @@ export class ReadRounds {
   }
 }
 
-function gathering(replica: Replica, term: Term, waits: Wait[]): GroupRound {
-  return { replica, term, asked: new Map(), acks: new Set(), waits }
+function newGroupRound(replica: Replica, term: Term, waits: IndexedRead[]): GroupRound {
+  return { replica, term, requested: new Map(), acks: new Set(), waits }
 }
 
 function failAll({ waits }: GroupRound): void {
   for (const { read } of waits) read.fail()
 }
 
-function sweep(groups: Map<GroupId, GroupRound>, now: number): void {
+function dropExpired(groups: Map<GroupId, GroupRound>, now: number): void {
   for (const [group, part] of groups) {
-    part.waits = part.waits.filter(({ read }) => !read.isOver(now))
+    part.waits = part.waits.filter(({ read }) => !read.isExpired(now))
     if (part.waits.length === 0) groups.delete(group)
   }
 }
@@ -218,37 +218,37 @@ function sweep(groups: Map<GroupId, GroupRound>, now: number): void {
 /**
  * Whether `replica`, asked by a leader of `asked.term`, still follows that term (or none newer).
  */
-export function confirms({ id, raft }: Replica, asked: ConfirmGroup): boolean {
-  return id === asked.to && raft.currentTerm === asked.term
+export function followsLeader({ id, raft }: Replica, requested: ConfirmGroup): boolean {
+  return id === requested.to && raft.currentTerm === requested.term
 }
 
 /** A read that waits for a moment when it may look at the state. */
-export interface ReadWait {
+export interface PendingRead {
   /** That moment is now. */
   run(): void
   /** It will not come here. */
   fail(): void
   /** See Asker: neither of the two needs to be called then. */
-  isOver(now: number): boolean
+  isExpired(now: number): boolean
 }
 
 interface ApplyWait {
   readonly index: Index
-  readonly read: ReadWait
+  readonly read: PendingRead
 }
 
 /** What waits at a replica for its state to come as far as was promised. */
-export class Waits {
+export class ApplyWaits {
   /** In ascending order of index. */
-  #applied: ApplyWait[] = []
+  #awaitingApply: ApplyWait[] = []
   /** Strong reads that came before the leader committed an entry of its own term. */
-  #early: ReadWait[] = []
+  #awaitingCommit: PendingRead[] = []
 
   /** Runs `read` once everything up to `index` is applied. Requires: it is not yet. */
-  untilApplied(index: Index, read: ReadWait): void {
-    let at = this.#applied.length
-    while (at > 0 && (this.#applied[at - 1]?.index ?? 0) > index) at--
-    this.#applied.splice(at, 0, { index, read })
+  untilApplied(index: Index, read: PendingRead): void {
+    let at = this.#awaitingApply.length
+    while (at > 0 && (this.#awaitingApply[at - 1]?.index ?? 0) > index) at--
+    this.#awaitingApply.splice(at, 0, { index, read })
   }
 
   /**
@@ -256,38 +256,40 @@ export class Waits {
    * is the group's (design §5 rule 4), or fails it when it stops leading before. Requires: it has
    * not yet.
    */
-  untilCommitted(read: ReadWait): void {
-    this.#early.push(read)
+  untilCommitted(read: PendingRead): void {
+    this.#awaitingCommit.push(read)
   }
 
   /** Lets go of those nobody waits for any more. Call it a few times a second. */
-  sweep(now: number): void {
-    if (this.#applied.length > 0) {
-      this.#applied = this.#applied.filter(({ read }) => !read.isOver(now))
+  dropExpired(now: number): void {
+    if (this.#awaitingApply.length > 0) {
+      this.#awaitingApply = this.#awaitingApply.filter(({ read }) => !read.isExpired(now))
     }
-    if (this.#early.length > 0) this.#early = this.#early.filter((read) => !read.isOver(now))
+    if (this.#awaitingCommit.length > 0)
+      this.#awaitingCommit = this.#awaitingCommit.filter((read) => !read.isExpired(now))
   }
 
   /** Everything up to `index` is applied. */
-  applied(index: Index): void {
+  onApplied(index: Index): void {
     let count = 0
-    while (count < this.#applied.length && (this.#applied[count]?.index ?? 0) <= index) count++
-    if (count > 0) for (const { read } of this.#applied.splice(0, count)) read.run()
+    while (count < this.#awaitingApply.length && (this.#awaitingApply[count]?.index ?? 0) <= index)
+      count++
+    if (count > 0) for (const { read } of this.#awaitingApply.splice(0, count)) read.run()
   }
 
   /** Nothing more will be applied here. */
   failAll(): void {
-    this.committed(false)
-    for (const { read } of this.#applied.splice(0)) read.fail()
+    this.releaseCommitWaiters(false)
+    for (const { read } of this.#awaitingApply.splice(0)) read.fail()
   }
 
   /** The leader committed in its term, or stopped leading before. */
-  committed(inTerm: boolean): void {
-    if (this.#early.length === 0) return
-    const early = this.#early
-    this.#early = []
-    sometimes('partition: reads waited for the first commit of a term')
-    for (const read of early) {
+  releaseCommitWaiters(inTerm: boolean): void {
+    if (this.#awaitingCommit.length === 0) return
+    const reads = this.#awaitingCommit
+    this.#awaitingCommit = []
+    probe('partition: reads waited for the first commit of a term')
+    for (const read of reads) {
       if (inTerm) read.run()
       else read.fail()
     }

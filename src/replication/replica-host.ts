@@ -1,17 +1,17 @@
 import type { Clock, Timers } from '../platform/clock.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { DiskFault } from '../platform/disk.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import type { ConfirmGroup } from '../protocol/node-messages.ts'
 import type { Entry, Message } from '../raft/types.ts'
 import type { NodeLog } from '../storage/log.ts'
-import type { Asker, Transact } from './commands.ts'
-import type { Room } from './disk-space.ts'
-import { NearReads } from './follower-reads.ts'
+import type { Responder, Transact } from './commands.ts'
+import type { DiskSpace } from './disk-space.ts'
+import { FollowerReads } from './follower-reads.ts'
 import type { TrustedClock } from './group-clock.ts'
-import type { Inquiries } from './intent-waits.ts'
-import { HostCounts, type Onlooker, type PersistBatch, type ReplicaShell } from './ports.ts'
-import { confirms, ReadRounds, type ReadWait } from './read-index.ts'
+import type { IntentResolver } from './intent-waits.ts'
+import { HostCounts, type PersistBatch, type ReplicaDeps, type ReplicaObserver } from './ports.ts'
+import { followsLeader, type PendingRead, ReadIndex } from './read-index.ts'
 import type { Replica } from './replica.ts'
 import { type HistoryLimits, Watches } from './watches.ts'
 
@@ -24,9 +24,9 @@ export interface Outbox {
 }
 
 /** What is done for transactions beyond one group. */
-export interface TransactionShell extends Inquiries {
-  coordinate(replica: Replica, command: Transact, asker: Asker): void
-  leadershipChanged(replica: Replica): void
+export interface TransactionDeps extends IntentResolver {
+  coordinate(replica: Replica, command: Transact, responder: Responder): void
+  onLeadershipChanged(replica: Replica): void
 }
 
 export interface HostOptions {
@@ -35,20 +35,20 @@ export interface HostOptions {
   readonly trusted: TrustedClock
   readonly timers: Timers
   readonly log: NodeLog
-  readonly room: Room
+  readonly diskSpace: DiskSpace
   readonly outbox: Outbox
-  readonly snapshotsWanted: (replica: Replica, to: readonly ReplicaId[]) => void
+  readonly snapshotsNeeded: (replica: Replica, to: readonly ReplicaId[]) => void
   /** The disk refused a write or sync: the process must end (design §6). */
   readonly fatal: (fault: Error) => void
-  readonly onlooker?: Onlooker | undefined
-  readonly transactions: TransactionShell
+  readonly observer?: ReplicaObserver | undefined
+  readonly transactions: TransactionDeps
   /** See ReplicaShell. */
-  readonly objection: ReplicaShell['objection']
-  readonly clusterVersion: ReplicaShell['clusterVersion']
+  readonly checkOperation: ReplicaDeps['checkOperation']
+  readonly clusterVersion: ReplicaDeps['clusterVersion']
   /** Since now the replica of `group` here leads. */
-  readonly leads: (group: GroupId) => void
+  readonly onElected: (group: GroupId) => void
   /** Asked in each turn once answers have left: lets in who waited; false: nobody. */
-  readonly fill: () => boolean
+  readonly admitQueued: () => boolean
   /** What watches may look back to. */
   readonly limits: HistoryLimits
   /** A sync that takes longer ends this node's leaderships; one election timeout. */
@@ -59,27 +59,27 @@ export interface HostOptions {
  * All replicas of a node: gathers their work in turns, so that one sync and one write serve them
  * all.
  */
-export class ReplicaHost implements ReplicaShell {
+export class ReplicaHost implements ReplicaDeps {
   readonly clock: Clock
   readonly trusted: TrustedClock
   readonly log: NodeLog
-  readonly room: Room
-  readonly reads: ReadRounds
+  readonly diskSpace: DiskSpace
+  readonly readIndex: ReadIndex
   readonly counts = new HostCounts()
-  readonly nearReads: NearReads
+  readonly followerReads: FollowerReads
   readonly watches: Watches
-  readonly onlooker: Onlooker | undefined
-  readonly inquiries: Inquiries
-  readonly objection: ReplicaShell['objection']
-  readonly clusterVersion: ReplicaShell['clusterVersion']
+  readonly observer: ReplicaObserver | undefined
+  readonly resolver: IntentResolver
+  readonly checkOperation: ReplicaDeps['checkOperation']
+  readonly clusterVersion: ReplicaDeps['clusterVersion']
   readonly #options: HostOptions
   readonly #replicas = new Map<GroupId, Replica>()
   /** Those that are members no more, until their state is dropped. */
-  readonly #leaving = new Map<GroupId, Replica>()
+  readonly #retired = new Map<GroupId, Replica>()
   readonly #dirty = new Set<Replica>()
   #batches: { readonly replica: Replica; readonly batch: PersistBatch }[] = []
   /** When each commit handed to the log and not yet synced was started, oldest first. */
-  readonly #syncs: number[] = []
+  readonly #syncStartTimes: number[] = []
   #turnDue = false
   #stopped = false
 
@@ -88,17 +88,17 @@ export class ReplicaHost implements ReplicaShell {
     this.clock = options.clock
     this.trusted = options.trusted
     this.log = options.log
-    this.room = options.room
-    this.onlooker = options.onlooker
-    this.objection = options.objection
+    this.diskSpace = options.diskSpace
+    this.observer = options.observer
+    this.checkOperation = options.checkOperation
     this.clusterVersion = options.clusterVersion
-    this.inquiries = options.onlooker?.inquires(options.transactions) ?? options.transactions
-    this.nearReads = new NearReads({
+    this.resolver = options.observer?.wrapResolver(options.transactions) ?? options.transactions
+    this.followerReads = new FollowerReads({
       ...options,
       confirm: (replica, read) => this.read(replica, read)
     })
     this.watches = new Watches({ ...options, get: (group) => this.get(group) })
-    this.reads = new ReadRounds({
+    this.readIndex = new ReadIndex({
       sendConfirm: (node, round, groups) => options.outbox.confirm(node, round, groups)
     })
   }
@@ -113,9 +113,9 @@ export class ReplicaHost implements ReplicaShell {
 
   add(replica: Replica): void {
     this.#replicas.set(replica.group, replica)
-    this.watches.opened(replica)
-    this.onlooker?.opened(replica)
-    this.dirty(replica)
+    this.watches.onOpened(replica)
+    this.observer?.onOpened(replica)
+    this.markDirty(replica)
   }
 
   /**
@@ -123,29 +123,29 @@ export class ReplicaHost implements ReplicaShell {
    * Its state stays until `left`. Requires: no snapshot is being put in its place.
    */
   retire(replica: Replica): void {
-    this.onlooker?.passes(replica, 'leave')
-    replica.condemn('it is no member of its group any more')
+    this.observer?.onEvent(replica, 'leave')
+    replica.markDamaged('it is no member of its group any more')
     replica.advance()
     replica.waits.failAll()
     this.#dirty.delete(replica)
     this.#replicas.delete(replica.group)
-    this.#leaving.set(replica.group, replica)
-    this.watches.closed(replica)
+    this.#retired.set(replica.group, replica)
+    this.watches.onClosed(replica)
   }
 
   /** The state of a retired replica is about to be dropped. */
-  left(group: GroupId): void {
-    this.#leaving.delete(group)
+  forgetRetired(group: GroupId): void {
+    this.#retired.delete(group)
   }
 
   /** The replica whose state the store has: one that leaves, too. */
-  keeperOf(group: GroupId): Replica | undefined {
-    return this.#replicas.get(group) ?? this.#leaving.get(group)
+  getIncludingRetired(group: GroupId): Replica | undefined {
+    return this.#replicas.get(group) ?? this.#retired.get(group)
   }
 
   /** How long the oldest outstanding sync has taken, in ms; 0: none is. */
   get syncAgeMs(): number {
-    const oldest = this.#syncs[0]
+    const oldest = this.#syncStartTimes[0]
     return oldest === undefined ? 0 : this.clock.monotonic() - oldest
   }
 
@@ -154,25 +154,25 @@ export class ReplicaHost implements ReplicaShell {
     const stalled = this.syncAgeMs > this.#options.syncStallMs
     const now = this.clock.monotonic()
     for (const replica of this.#replicas.values()) {
-      replica.waits.sweep(now)
-      replica.encounters.tick()
-      replica.locks.tick()
+      replica.waits.dropExpired(now)
+      replica.intentWaits.tick()
+      replica.lockWaits.tick()
       // A leader on a hung disk would keep its followers waiting (hashicorp/raft#503); a follower
       // on one must not campaign, for it cannot keep the vote it would give itself.
       if (!stalled) replica.tick()
       else if (replica.isLeader) {
-        sometimes('partition: a leader steps down from a disk that hangs')
+        probe('partition: a leader steps down from a disk that hangs')
         replica.stepDown()
       }
     }
-    this.reads.tick(now)
+    this.readIndex.tick(now)
     this.watches.tick(now)
     this.#scheduleTurn()
   }
 
   /** A strong read of `replica`: run at a moment when its state may be read, else failed. */
-  read(replica: Replica, asked: ReadWait): void {
-    const read = this.onlooker?.reads(replica, asked) ?? asked
+  read(replica: Replica, request: PendingRead): void {
+    const read = this.observer?.wrapRead(replica, request) ?? request
     const { isLeader, transferring, committedInTerm } = replica.raft
     if (!isLeader || transferring || replica.damage !== undefined) read.fail()
     else if (committedInTerm) this.#confirm(replica, read)
@@ -180,26 +180,26 @@ export class ReplicaHost implements ReplicaShell {
       replica.waits.untilCommitted({
         run: () => this.#confirm(replica, read),
         fail: () => read.fail(),
-        isOver: (now) => read.isOver(now)
+        isExpired: (now) => read.isExpired(now)
       })
     }
   }
 
-  #confirm(replica: Replica, read: ReadWait): void {
-    this.reads.request(replica, read)
+  #confirm(replica: Replica, read: PendingRead): void {
+    this.readIndex.request(replica, read)
     this.#scheduleTurn()
   }
 
   /** Whether the replica that is asked still follows who asks. */
-  confirms(asked: ConfirmGroup): boolean {
-    const replica = this.#replicas.get(asked.group)
-    if (replica === undefined || !confirms(replica, asked)) return false
-    this.onlooker?.confirms(replica, asked)
+  confirmLeader(request: ConfirmGroup): boolean {
+    const replica = this.#replicas.get(request.group)
+    if (replica === undefined || !followsLeader(replica, request)) return false
+    this.observer?.onConfirm(replica, request)
     return true
   }
 
-  confirmed(node: NodeId, round: number, failed: readonly GroupId[]): void {
-    this.reads.onReply(node, round, new Set(failed), this.clock.monotonic())
+  onConfirmReply(node: NodeId, round: number, failed: readonly GroupId[]): void {
+    this.readIndex.onReply(node, round, new Set(failed), this.clock.monotonic())
     this.#scheduleTurn()
   }
 
@@ -222,11 +222,11 @@ export class ReplicaHost implements ReplicaShell {
   // What replicas ask of their host.
 
   send(node: NodeId, group: GroupId, message: Message): void {
-    this.onlooker?.sends(group, message)
+    this.observer?.onSend(group, message)
     this.#options.outbox.raft(node, group, message)
   }
 
-  dirty(replica: Replica): void {
+  markDirty(replica: Replica): void {
     this.#dirty.add(replica)
     this.#scheduleTurn()
   }
@@ -236,38 +236,38 @@ export class ReplicaHost implements ReplicaShell {
     this.#batches.push({ replica, batch })
   }
 
-  snapshotsWanted(replica: Replica, to: readonly ReplicaId[]): void {
-    this.#options.snapshotsWanted(replica, to)
+  snapshotsNeeded(replica: Replica, to: readonly ReplicaId[]): void {
+    this.#options.snapshotsNeeded(replica, to)
   }
 
-  applied(replica: Replica, entries: readonly Entry[]): void {
+  onApplied(replica: Replica, entries: readonly Entry[]): void {
     this.counts.entriesApplied += entries.length
-    this.nearReads.applied(replica)
-    this.watches.applied(replica)
-    this.onlooker?.applied(replica, entries)
+    this.followerReads.onApplied(replica)
+    this.watches.onApplied(replica)
+    this.observer?.onApplied(replica, entries)
   }
 
-  proposed(commands: number): void {
+  onProposed(commands: number): void {
     this.counts.entryCommands.observe(commands)
   }
 
-  leadershipChanged(replica: Replica): void {
-    this.counts.leadershipChanged(replica.group, replica.isLeader, this.clock.monotonic())
-    this.reads.leadershipChanged(replica)
-    this.#options.transactions.leadershipChanged(replica)
-    if (replica.isLeader) this.#options.leads(replica.group)
+  onLeadershipChanged(replica: Replica): void {
+    this.counts.onLeadershipChanged(replica.group, replica.isLeader, this.clock.monotonic())
+    this.readIndex.onLeadershipChanged(replica)
+    this.#options.transactions.onLeadershipChanged(replica)
+    if (replica.isLeader) this.#options.onElected(replica.group)
   }
 
-  coordinate(replica: Replica, command: Transact, asker: Asker): void {
-    this.#options.transactions.coordinate(replica, command, asker)
+  coordinate(replica: Replica, command: Transact, responder: Responder): void {
+    this.#options.transactions.coordinate(replica, command, responder)
   }
 
   /** A strong read of `key`, from its beginning. */
-  readStrong(replica: Replica, key: Uint8Array, asker: Asker): void {
+  readStrong(replica: Replica, key: Uint8Array, responder: Responder): void {
     this.read(replica, {
-      run: () => replica.answerRead(key, asker),
-      fail: () => asker.respond(replica.notLeader()),
-      isOver: (now) => asker.isOver(now)
+      run: () => replica.answerRead(key, responder),
+      fail: () => responder.respond(replica.notLeader()),
+      isExpired: (now) => responder.isExpired(now)
     })
   }
 
@@ -286,8 +286,8 @@ export class ReplicaHost implements ReplicaShell {
         this.#dirty.delete(replica)
         replica.advance()
       }
-      this.reads.endTurn(this.clock.monotonic())
-    } while (this.#options.fill() || this.#dirty.size > 0)
+      this.readIndex.endTurn(this.clock.monotonic())
+    } while (this.#options.admitQueued() || this.#dirty.size > 0)
     if (this.#batches.length > 0) this.#commit()
     this.#options.outbox.flush()
   }
@@ -295,18 +295,18 @@ export class ReplicaHost implements ReplicaShell {
   #commit(): void {
     const batches = this.#batches
     this.#batches = []
-    const began = this.clock.monotonic()
-    this.#syncs.push(began)
+    const startedAt = this.clock.monotonic()
+    this.#syncStartTimes.push(startedAt)
     this.log.commit((fault: DiskFault | undefined) => {
       if (this.#stopped) return
       if (fault !== undefined) {
         this.#options.fatal(fault)
         return
       }
-      this.#syncs.shift()
-      this.counts.persisted(began, this.clock.monotonic())
+      this.#syncStartTimes.shift()
+      this.counts.onPersisted(startedAt, this.clock.monotonic())
       for (const { replica, batch } of batches) {
-        if (this.#replicas.get(replica.group) === replica) replica.persisted(batch)
+        if (this.#replicas.get(replica.group) === replica) replica.onPersisted(batch)
       }
       // What waited for the disk leaves with the turn, also where nobody has more to do.
       this.#scheduleTurn()

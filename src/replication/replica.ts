@@ -1,31 +1,31 @@
 import { assert } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { Placement } from '../protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, Term } from '../raft/types.ts'
 import { encodeBody } from '../state/log-entry.ts'
-import type { Answer, StateMachine } from '../state/state-machine.ts'
+import type { ApplyResult, StateMachine } from '../state/state-machine.ts'
 import type { Blocker } from '../state/transactions.ts'
 import {
-  type Answered,
-  type Asker,
   blockerOf,
-  commandAnswer,
-  isOfSeveralGroups,
-  lookup,
+  commandReply,
+  isMultiGroup,
+  lookupResult,
+  type ReplyContent,
+  type Responder,
   readCommand,
   rejected,
   unknown
 } from './commands.ts'
-import { isTooMuch, roomRefusal } from './disk-space.ts'
-import { Freshness, GroupTime } from './group-clock.ts'
-import { Encounters } from './intent-waits.ts'
-import { StrongReads } from './leader-reads.ts'
-import { LockDesk } from './lock-waits.ts'
-import type { PersistBatch, ReplicaShell } from './ports.ts'
+import { diskSpaceRejection, mustDropAppend } from './disk-space.ts'
+import { GroupClock, StalenessTracker } from './group-clock.ts'
+import { IntentWaits } from './intent-waits.ts'
+import { LeaderReads } from './leader-reads.ts'
+import { LockWaits } from './lock-waits.ts'
+import type { PersistBatch, ReplicaDeps } from './ports.ts'
 import { Gathering, Pending } from './proposals.ts'
-import { type ReadWait, Waits } from './read-index.ts'
+import { ApplyWaits, type PendingRead } from './read-index.ts'
 
 /** An entry carries at most this much, unless one command alone is larger. */
 const ENTRY_BYTES_MAX = 512 * 1024
@@ -38,21 +38,21 @@ export class Replica {
   readonly group: GroupId
   readonly id: ReplicaId
   readonly raft: Raft
-  readonly whereabouts: Whereabouts
-  readonly waits = new Waits()
-  readonly time: GroupTime
-  readonly freshness = new Freshness()
+  readonly locations: ReplicaLocations
+  readonly waits = new ApplyWaits()
+  readonly clock: GroupClock
+  readonly staleness = new StalenessTracker()
   state: StateMachine
   readonly checkpoints = new Checkpoints()
-  readonly encounters: Encounters
-  readonly locks: LockDesk
-  readonly #shell: ReplicaShell
+  readonly intentWaits: IntentWaits
+  readonly lockWaits: LockWaits
+  readonly #deps: ReplicaDeps
   readonly #pending = new Pending()
   readonly #gathering = new Gathering()
-  readonly #strong: StrongReads
-  readonly #unsynced = new Unsynced()
-  #ledTerm: Term = 0
-  #everLed = false
+  readonly #leaderReads: LeaderReads
+  readonly #unsynced = new UnsyncedBatches()
+  #lastLeaderTerm: Term = 0
+  #hasSeenLeader = false
   #damage: string | undefined
   /** While a received snapshot takes the state's place, committed entries wait here. */
   #installing: Entry[] | undefined
@@ -61,20 +61,20 @@ export class Replica {
     options: { readonly placement: Placement; readonly id: ReplicaId },
     raft: Raft,
     state: StateMachine,
-    shell: ReplicaShell
+    deps: ReplicaDeps
   ) {
     this.group = options.placement.group
     this.id = options.id
     this.raft = raft
-    this.whereabouts = new Whereabouts(raft, options.placement)
+    this.locations = new ReplicaLocations(raft, options.placement)
     this.state = state
-    this.#shell = shell
-    this.time = new GroupTime(shell.clock, shell.trusted, state.time)
-    this.#strong = new StrongReads(this, shell)
-    const now = (): number => shell.clock.monotonic()
-    this.encounters = new Encounters(this, shell.inquiries, now)
-    this.locks = new LockDesk(this, now, shell.counts)
-    this.locks.attach(state)
+    this.#deps = deps
+    this.clock = new GroupClock(deps.clock, deps.trusted, state.time)
+    this.#leaderReads = new LeaderReads(this, deps)
+    const now = (): number => deps.clock.monotonic()
+    this.intentWaits = new IntentWaits(this, deps.resolver, now)
+    this.lockWaits = new LockWaits(this, now, deps.counts)
+    this.lockWaits.attach(state)
   }
 
   /**
@@ -86,8 +86,8 @@ export class Replica {
   }
 
   /** Whether this group has had a leader that we know of since start. */
-  get everLed(): boolean {
-    return this.#everLed
+  get hasSeenLeader(): boolean {
+    return this.#hasSeenLeader
   }
 
   /** Why this replica no longer serves: its state cannot be trusted. */
@@ -96,7 +96,7 @@ export class Replica {
   }
 
   /** Serves and leads no more in this life; goes on to vote and to keep the log for the others. */
-  condemn(reason: string): void {
+  markDamaged(reason: string): void {
     this.#damage ??= reason
     this.stepDown()
   }
@@ -118,7 +118,7 @@ export class Replica {
   }
 
   nodeOf(replica: ReplicaId): NodeId | undefined {
-    return this.whereabouts.of(replica)
+    return this.locations.nodeOf(replica)
   }
 
   tick(): void {
@@ -128,23 +128,23 @@ export class Replica {
       return
     }
     this.raft.step({ type: 'tick' })
-    this.#stepped()
+    this.#afterStep()
   }
 
   /** The leader's process is gone: see Raft's 'leader-gone'. */
   leaderGone(): void {
     this.raft.step({ type: 'leader-gone' })
-    this.#shell.dirty(this)
+    this.#deps.markDirty(this)
   }
 
   stepDown(): void {
     this.raft.step({ type: 'step-down' })
-    this.#shell.dirty(this)
+    this.#deps.markDirty(this)
   }
 
   transfer(to: ReplicaId): void {
     this.raft.step({ type: 'transfer', to })
-    this.#shell.dirty(this)
+    this.#deps.markDirty(this)
   }
 
   receive(from: NodeId, message: Message): void {
@@ -152,85 +152,88 @@ export class Replica {
     // A replica whose state is wrong must not be made leader by a transfer.
     if (this.#damage !== undefined && message.type === 'timeout-now') return
     // As if it was lost: the leader goes on without us, as long as a majority has room.
-    if (isTooMuch(this, message, this.#shell.room)) return
-    this.whereabouts.heard(message.from, from)
+    if (mustDropAppend(this, message, this.#deps.diskSpace)) return
+    this.locations.record(message.from, from)
     this.raft.step({ type: 'receive', message })
-    this.#stepped()
+    this.#afterStep()
   }
 
-  persisted(batch: PersistBatch): void {
+  onPersisted(batch: PersistBatch): void {
     const { hardState, index, term, messages } = batch
-    this.#unsynced.synced(batch)
+    this.#unsynced.onSynced(batch)
     this.raft.step({ type: 'persisted', hardState, index, term })
     for (const message of messages) this.#send(message)
-    this.#stepped()
+    this.#afterStep()
   }
 
   /**
    * A mutation from a router. Answers when its fate is known or can no longer be learnt; one whose
    * asker is over by the end of the turn is not proposed.
    */
-  mutate(bytes: Uint8Array, asker: Asker): void {
+  mutate(bytes: Uint8Array, responder: Responder): void {
     if (!this.#mayServe()) {
-      asker.respond(this.notLeader())
+      responder.respond(this.notLeader())
       return
     }
-    const command = readCommand(bytes, asker)
+    const command = readCommand(bytes, responder)
     if (command === undefined) return
-    const known = lookup(this.state, command)
-    if (known !== undefined) {
-      sometimes('partition: answers a copy from the session')
-      asker.respond(commandAnswer(this.state.applied.index, known))
+    const storedResult = lookupResult(this.state, command)
+    if (storedResult !== undefined) {
+      probe('partition: answers a copy from the session')
+      responder.respond(commandReply(this.state.applied.index, storedResult))
       return
     }
-    const objection = this.#shell.objection(command.operation)
-    if (objection !== undefined) {
-      asker.respond(rejected('too_few_nodes', objection))
+    const checkOperation = this.#deps.checkOperation(command.operation)
+    if (checkOperation !== undefined) {
+      responder.respond(rejected('too_few_nodes', checkOperation))
       return
     }
-    const { room } = this.#shell
-    const refusal = room.isShort ? roomRefusal(this, command.operation.type, room) : undefined
-    if (refusal !== undefined) {
-      asker.respond(refusal)
+    const { diskSpace } = this.#deps
+    const rejection = diskSpace.isLow
+      ? diskSpaceRejection(this, command.operation.type, diskSpace)
+      : undefined
+    if (rejection !== undefined) {
+      responder.respond(rejection)
       return
     }
     const blocker = blockerOf(this.state, command.operation)
-    if (blocker !== undefined) this.#waitFor(blocker, bytes, asker)
-    else if (isOfSeveralGroups(command)) this.#shell.coordinate(this, command, asker)
+    if (blocker !== undefined) this.#waitFor(blocker, bytes, responder)
+    else if (isMultiGroup(command)) this.#deps.coordinate(this, command, responder)
     else {
-      this.#gather(bytes, asker)
-      for (const write of this.locks.takeBehind(command)) {
-        this.#gather(write.bytes, write.asker)
+      this.#gather(bytes, responder)
+      for (const write of this.lockWaits.takeUnblocked(command)) {
+        this.#gather(write.bytes, write.responder)
       }
     }
   }
 
-  #gather(bytes: Uint8Array, asker: Asker): void {
-    this.#gathering.add(bytes, asker)
+  #gather(bytes: Uint8Array, responder: Responder): void {
+    this.#gathering.add(bytes, responder)
     if (this.#gathering.bytes >= ENTRY_BYTES_MAX) this.#proposeGathered()
-    this.#shell.dirty(this)
+    this.#deps.markDirty(this)
   }
 
   /** Again once that is over which stands in the way. */
-  #waitFor(by: Blocker, bytes: Uint8Array, asker: Asker): void {
-    if ('guarded' in by) this.locks.waitForGuard(by.guarded, { bytes, asker })
-    else this.encounters.wait(by, asker, () => this.mutate(bytes, asker))
+  #waitFor(blocker: Blocker, bytes: Uint8Array, responder: Responder): void {
+    if ('lockedKey' in blocker)
+      this.lockWaits.waitForUnlock(blocker.lockedKey, { bytes, responder })
+    else this.intentWaits.wait(blocker, responder, () => this.mutate(bytes, responder))
   }
 
   /** Runs `read` once everything up to `index` is applied. */
-  whenApplied(index: Index, read: ReadWait): void {
+  whenApplied(index: Index, read: PendingRead): void {
     if (this.state.applied.index >= index) read.run()
     else this.waits.untilApplied(index, read)
   }
 
   /** See StrongReads. */
-  answerRead(key: Uint8Array, asker: Asker): void {
-    this.#strong.answer(key, asker)
+  answerRead(key: Uint8Array, responder: Responder): void {
+    this.#leaderReads.answer(key, responder)
   }
 
   /** A strong read, from its beginning. */
-  readStrong(key: Uint8Array, asker: Asker): void {
-    this.#shell.readStrong(this, key, asker)
+  readStrong(key: Uint8Array, responder: Responder): void {
+    this.#deps.readStrong(this, key, responder)
   }
 
   /** Ends a turn: proposes what was gathered and obeys Raft until it has nothing more to say. */
@@ -240,10 +243,10 @@ export class Replica {
     for (;;) {
       const ready = this.raft.ready()
       if (ready === undefined) break
-      this.#obey(ready)
+      this.#handleReady(ready)
     }
-    this.#noticeLeadership()
-    if (this.raft.committedInTerm) this.waits.committed(true)
+    this.#checkLeadership()
+    if (this.raft.committedInTerm) this.waits.releaseCommitWaiters(true)
   }
 
   get installing(): boolean {
@@ -261,19 +264,19 @@ export class Replica {
     state: StateMachine,
     received: Extract<Input, { readonly type: 'snapshot-received' }>
   ): void {
-    const held = this.#installing
-    assert(held !== undefined, 'no snapshot is being installed')
+    const deferred = this.#installing
+    assert(deferred !== undefined, 'no snapshot is being installed')
     this.#installing = undefined
     this.state = state
-    this.locks.attach(state)
+    this.lockWaits.attach(state)
     this.raft.step(received)
-    this.#apply(held.filter((entry) => entry.index > state.applied.index))
-    this.#shell.dirty(this)
+    this.#apply(deferred.filter((entry) => entry.index > state.applied.index))
+    this.#deps.markDirty(this)
   }
 
-  snapshotSent(to: ReplicaId, ok: boolean, index: Index): void {
+  onSnapshotSent(to: ReplicaId, ok: boolean, index: Index): void {
     this.raft.step({ type: 'snapshot-sent', to, ok, index })
-    this.#shell.dirty(this)
+    this.#deps.markDirty(this)
   }
 
   /** Whether strong requests may be served by this replica now. */
@@ -283,17 +286,19 @@ export class Replica {
   }
 
   /** That we do not lead, and who may. */
-  notLeader(): Answered {
+  notLeader(): ReplyContent {
     const leader = this.isLeader ? '' : (this.leaderNode ?? '')
     return rejected('not_leader', `this node does not lead group ${this.group}`, { leader })
   }
 
   #proposeGathered(): void {
-    const taken = this.#gathering.take(this.#shell.clock.monotonic())
+    const taken = this.#gathering.take(this.#deps.clock.monotonic())
     if (taken === undefined) return
     const waiting = {
-      applied: (index: Index, answers: readonly Answer[]) =>
-        taken.answer(index, answers, (by, command, asker) => this.#waitFor(by, command, asker)),
+      applied: (index: Index, answers: readonly ApplyResult[]) =>
+        taken.answer(index, answers, (blocker, command, responder) =>
+          this.#waitFor(blocker, command, responder)
+        ),
       lost: () =>
         taken.answerAll(unknown(`the leader of group ${this.group} stepped down before it knew`))
     }
@@ -301,7 +306,7 @@ export class Replica {
   }
 
   #proposeTick(): void {
-    const reads = this.#strong.takeExpired()
+    const reads = this.#leaderReads.takeExpired()
     if (reads === undefined) return
     const applied = (index: Index): void => reads.answer(index, this.state)
     const failed = (): void => reads.refuse(this.notLeader())
@@ -313,9 +318,9 @@ export class Replica {
     waiting: Parameters<Pending['add']>[2],
     refused: (answer: ReturnType<typeof rejected>) => void
   ): void {
-    this.#noticeLeadership()
-    const clusterVersion = this.#shell.clusterVersion()
-    const proposed = this.raft.propose(encodeBody(this.time.now(), commands, clusterVersion))
+    this.#checkLeadership()
+    const clusterVersion = this.#deps.clusterVersion()
+    const proposed = this.raft.propose(encodeBody(this.clock.now(), commands, clusterVersion))
     if (!proposed.accepted) {
       const full = `group ${this.group} has too much uncommitted`
       const overloaded = proposed.reason === 'overloaded'
@@ -323,89 +328,92 @@ export class Replica {
       refused(overloaded ? rejected('overloaded', full, more) : this.notLeader())
       return
     }
-    this.#shell.proposed(commands.length)
+    this.#deps.onProposed(commands.length)
     this.#pending.add(proposed.index, proposed.term, waiting)
   }
 
-  #obey(ready: Ready): void {
-    const { log, onlooker } = this.#shell
-    onlooker?.obeys(this, ready)
+  #handleReady(ready: Ready): void {
+    const { log, observer } = this.#deps
+    observer?.onReady(this, ready)
     const { reset, entries, hardState, messagesAfterPersist } = ready
     if (reset !== undefined) log.reset(this.group, reset)
     if (entries.length > 0) log.append(this.group, entries)
     if (hardState !== undefined) log.setHardState(this.group, hardState)
     for (const message of ready.messages) this.#send(message)
     const batch = this.#unsynced.add(ready)
-    if (batch !== undefined) this.#shell.persist(this, batch)
-    else for (const message of this.#unsynced.after(messagesAfterPersist)) this.#send(message)
-    if (ready.snapshotsWanted.length > 0) {
-      this.#shell.snapshotsWanted(this, ready.snapshotsWanted)
+    if (batch !== undefined) this.#deps.persist(this, batch)
+    else
+      for (const message of this.#unsynced.deferUntilSynced(messagesAfterPersist))
+        this.#send(message)
+    if (ready.snapshotsNeeded.length > 0) {
+      this.#deps.snapshotsNeeded(this, ready.snapshotsNeeded)
     }
     if (ready.committed.length > 0) this.#apply(ready.committed)
   }
 
   #apply(entries: readonly Entry[]): void {
     if (this.#installing !== undefined) {
-      sometimes('partition: entries are committed while a snapshot is put in')
+      probe('partition: entries are committed while a snapshot is put in')
       this.#installing.push(...entries)
       return
     }
-    const { ended } = this.state.expiries
+    const { expiredCount } = this.state.expiries
     for (const entry of entries) {
       const { index, term, kind, data } = entry
       if (kind === 'command') {
         const answers = this.state.apply(index, term, data)
-        this.#shell.onlooker?.ran(this, entry, answers)
+        this.#deps.observer?.onExecuted(this, entry, answers)
         this.#pending.settle(index, term, answers)
       } else {
         if (kind === 'configuration') this.state.setConfiguration(data, index)
         this.state.skip(index, term)
         this.#pending.settle(index, term, [])
       }
-      this.checkpoints.passed(index, this.state)
+      this.checkpoints.record(index, this.state)
     }
-    this.#shell.counts.keysExpired += this.state.expiries.ended - ended
-    this.time.heard(this.state.time)
-    this.#shell.applied(this, entries)
-    this.encounters.applied()
-    this.locks.applied()
-    this.waits.applied(this.state.applied.index)
+    this.#deps.counts.keysExpired += this.state.expiries.expiredCount - expiredCount
+    this.clock.observe(this.state.time)
+    this.#deps.onApplied(this, entries)
+    this.intentWaits.onApplied()
+    this.lockWaits.onApplied()
+    this.waits.onApplied(this.state.applied.index)
   }
 
   /** The term we lead in; 0: we do not. */
-  get #leads(): Term {
+  get #leaderTerm(): Term {
     return this.raft.isLeader ? this.raft.currentTerm : 0
   }
 
   /** Raft took an input: the end of the turn is for those to whom it meant something. */
-  #stepped(): void {
-    const news = this.#leads !== this.#ledTerm || (!this.#everLed && this.raft.leader !== 0)
-    if (news || this.raft.hasWork) this.#shell.dirty(this)
+  #afterStep(): void {
+    const hasChanged =
+      this.#leaderTerm !== this.#lastLeaderTerm || (!this.#hasSeenLeader && this.raft.leader !== 0)
+    if (hasChanged || this.raft.hasWork) this.#deps.markDirty(this)
   }
 
-  #noticeLeadership(): void {
-    if (this.raft.leader !== 0) this.#everLed = true
-    const leads = this.#leads
-    if (leads === this.#ledTerm) return
-    this.#ledTerm = leads
+  #checkLeadership(): void {
+    if (this.raft.leader !== 0) this.#hasSeenLeader = true
+    const term = this.#leaderTerm
+    if (term === this.#lastLeaderTerm) return
+    this.#lastLeaderTerm = term
     // Whatever an earlier term of ours appended, its fate is decided by another leader now.
     this.#pending.loseAll()
-    this.waits.committed(false)
-    this.encounters.refuseAll(this.notLeader())
-    this.locks.leadershipChanged()
-    this.#shell.leadershipChanged(this)
+    this.waits.releaseCommitWaiters(false)
+    this.intentWaits.rejectAll(this.notLeader())
+    this.lockWaits.onLeadershipChanged()
+    this.#deps.onLeadershipChanged(this)
   }
 
   #send(message: Message): void {
     const node = this.nodeOf(message.to)
-    if (node !== undefined) this.#shell.send(node, this.group, message)
+    if (node !== undefined) this.#deps.send(node, this.group, message)
   }
 }
 
 const NONE: readonly Message[] = []
 
 /** What one replica handed to the log and is not durable yet, oldest first. */
-export class Unsynced {
+export class UnsyncedBatches {
   readonly #batches: PersistBatch[] = []
 
   /**
@@ -428,15 +436,15 @@ export class Unsynced {
    * Those of `messages` that may leave now. They may promise what an earlier batch still carries:
    * then they leave after the last of those.
    */
-  after(messages: readonly Message[]): readonly Message[] {
-    const behind = this.#batches[this.#batches.length - 1]
-    if (behind === undefined) return messages
-    behind.messages.push(...messages)
+  deferUntilSynced(messages: readonly Message[]): readonly Message[] {
+    const last = this.#batches[this.#batches.length - 1]
+    if (last === undefined) return messages
+    last.messages.push(...messages)
     return NONE
   }
 
   /** Batches become durable in the order they were made. */
-  synced(batch: PersistBatch): void {
+  onSynced(batch: PersistBatch): void {
     const first = this.#batches.shift()
     assert(first === batch, 'a batch was synced before an earlier one')
   }
@@ -449,34 +457,34 @@ const CHECKPOINTS_MAX = 4
 /** What a state was at the last few multiples of CHECKPOINT_ENTRIES. */
 export class Checkpoints {
   /** Oldest first. */
-  readonly #kept: { readonly index: Index; readonly digest: string }[] = []
+  readonly #digests: { readonly index: Index; readonly digest: string }[] = []
 
   get latest(): { readonly index: Index; readonly digest: string } | undefined {
-    return this.#kept.at(-1)
+    return this.#digests.at(-1)
   }
 
   digestAt(index: Index): string | undefined {
-    return this.#kept.find((checkpoint) => checkpoint.index === index)?.digest
+    return this.#digests.find((checkpoint) => checkpoint.index === index)?.digest
   }
 
   /** `state` has come to `index`. */
-  passed(index: Index, state: StateMachine): void {
+  record(index: Index, state: StateMachine): void {
     if (index % CHECKPOINT_ENTRIES !== 0) return
-    this.#kept.push({ index, digest: state.digest() })
-    if (this.#kept.length > CHECKPOINTS_MAX) this.#kept.shift()
+    this.#digests.push({ index, digest: state.digest() })
+    if (this.#digests.length > CHECKPOINTS_MAX) this.#digests.shift()
   }
 }
 
 /** On which nodes the replicas of one group are. */
-export class Whereabouts {
+export class ReplicaLocations {
   readonly #raft: Raft
-  readonly #told = new Map<ReplicaId, NodeId>()
+  readonly #nodes = new Map<ReplicaId, NodeId>()
   #placement: Placement
 
   constructor(raft: Raft, placement: Placement) {
     this.#raft = raft
     this.#placement = placement
-    this.#learn(placement)
+    this.#recordMembers(placement)
   }
 
   /** Where the group should be, the preferred leader first. */
@@ -485,31 +493,31 @@ export class Whereabouts {
   }
 
   /** The map changed. `self`: the replica here. */
-  place(placement: Placement, self: ReplicaId): void {
+  setPlacement(placement: Placement, self: ReplicaId): void {
     this.#placement = placement
     this.#raft.preferred = isPreferred(placement, self)
-    this.#learn(placement)
+    this.#recordMembers(placement)
   }
 
   /** `replica` wrote from there. */
-  heard(replica: ReplicaId, node: NodeId): void {
-    if (this.#told.get(replica) !== node) this.#told.set(replica, node)
+  record(replica: ReplicaId, node: NodeId): void {
+    if (this.#nodes.get(replica) !== node) this.#nodes.set(replica, node)
   }
 
-  of(replica: ReplicaId): NodeId | undefined {
+  nodeOf(replica: ReplicaId): NodeId | undefined {
     for (const member of this.#raft.configuration.members) {
       if (member.replica === replica) return member.node
     }
-    return this.#told.get(replica)
+    return this.#nodes.get(replica)
   }
 
-  #learn({ members }: Placement): void {
-    for (const { replica, node } of members) this.#told.set(replica, node)
+  #recordMembers({ members }: Placement): void {
+    for (const { replica, node } of members) this.#nodes.set(replica, node)
   }
 }
 
 /** The first and those next in line: they should win when the leader is lost. */
 export function isPreferred({ members }: Placement, id: ReplicaId): boolean {
-  const place = members.findIndex((member) => member.replica === id)
-  return place >= 0 && place < Math.ceil(members.length / 2)
+  const rank = members.findIndex((member) => member.replica === id)
+  return rank >= 0 && rank < Math.ceil(members.length / 2)
 }

@@ -1,11 +1,11 @@
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { compareBytes, equalBytes } from '../protocol/bytes.ts'
-import { bothLapses, decodeRead, type Lapse } from '../protocol/read.ts'
+import { decodeRead, mergeExpiries, type ObservedExpiry } from '../protocol/read.ts'
 import type { Consistency } from '../protocol/request.ts'
 import {
-  behindKey,
   encodeScanPage,
   type KeySpan,
+  keyAfter,
   type ScanEntry,
   type ScanRequest
 } from '../protocol/scan.ts'
@@ -13,11 +13,11 @@ import type { AnchoredTransaction } from '../protocol/transaction.ts'
 import type { Index } from '../raft/types.ts'
 import type { HeldKey } from '../state/intents.ts'
 import { decodeRecord, withoutValue } from '../state/keys.ts'
-import { dataKeyOf, dataSpan, keyText, nameOf } from '../state/row-keys.ts'
-import type { CutPage } from '../storage/range-read.ts'
-import type { Overlay } from '../storage/write-back-cache.ts'
-import { type Answered, type Asker, ok } from './commands.ts'
-import { elsewhere } from './follower-reads.ts'
+import { dataSpan, keyText, transactionName, userKeyOf } from '../state/row-keys.ts'
+import type { RangePage } from '../storage/range-read.ts'
+import type { WriteBackCache } from '../storage/write-back-cache.ts'
+import { ok, type ReplyContent, type Responder } from './commands.ts'
+import { redirectToLeader } from './follower-reads.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
@@ -28,20 +28,20 @@ export interface Scan {
   readonly consistency: Consistency
   /** With `session`: the index that must be applied. */
   readonly index: Index
-  readonly asker: Asker
+  readonly responder: Responder
 }
 
 /**
  * Pages that are read from the store at once take up to 1 MiB of memory each, and keep others from
  * its threads: four large ones, or sixteen of which each is over before a thread has changed.
  */
-const READING_MAX = 16
-const LARGE_PAGE = 4
+const READ_COST_MAX = 16
+const LARGE_PAGE_COST = 4
 /** Entries of a small page: where there are many groups, each is called for a few. */
 const SMALL_ENTRIES_MAX = 64
-const NO_KEYS: CutPage = { entries: [], next: undefined }
+const NO_KEYS: RangePage = { entries: [], next: undefined }
 /** Transactions that one page asks about. */
-const ASKED_MAX = 64
+const STATUS_QUERIES_MAX = 64
 
 /**
  * Answers scans of the replicas of a node, a page at a time. All of a page stood in its group at
@@ -50,14 +50,14 @@ const ASKED_MAX = 64
  */
 export class Scans {
   readonly #host: ReplicaHost
-  readonly #overlay: Overlay
+  readonly #cache: WriteBackCache
   readonly #fatal: (fault: Error) => void
   #waiting: Scan[] = []
-  #reading = 0
+  #readCost = 0
 
-  constructor(host: ReplicaHost, overlay: Overlay, fatal: (fault: Error) => void) {
+  constructor(host: ReplicaHost, cache: WriteBackCache, fatal: (fault: Error) => void) {
     this.#host = host
-    this.#overlay = overlay
+    this.#cache = cache
     this.#fatal = fatal
   }
 
@@ -67,59 +67,64 @@ export class Scans {
   }
 
   answer(scan: Scan): void {
-    const { replica, consistency, index, asker } = scan
+    const { replica, consistency, index, responder } = scan
     if (consistency === 'strong') {
       this.#host.read(replica, {
-        run: () => this.#enter(scan),
-        fail: () => asker.respond(replica.notLeader()),
-        isOver: (now) => asker.isOver(now)
+        run: () => this.#admit(scan),
+        fail: () => responder.respond(replica.notLeader()),
+        isExpired: (now) => responder.isExpired(now)
       })
     } else if (consistency === 'session') {
-      this.#host.nearReads.asFarAs({ replica, index, asker, answer: () => this.#enter(scan) })
-    } else this.#enter(scan)
+      this.#host.followerReads.whenApplied({
+        replica,
+        index,
+        responder,
+        serve: () => this.#admit(scan)
+      })
+    } else this.#admit(scan)
   }
 
   /** From here on any state of the replica is as good, and later ones better. */
-  #enter(scan: Scan): void {
-    if (this.#reading < READING_MAX || isEmpty(scan)) {
+  #admit(scan: Scan): void {
+    if (this.#readCost < READ_COST_MAX || isEmpty(scan)) {
       this.#read(scan)
       return
     }
-    sometimes('partition: a scan waits for others')
+    probe('partition: a scan waits for others')
     this.#waiting.push(scan)
   }
 
-  #next(cost: number): void {
-    this.#reading -= cost
+  #release(cost: number): void {
+    this.#readCost -= cost
     const now = this.#host.clock.monotonic()
-    while (this.#reading < READING_MAX) {
+    while (this.#readCost < READ_COST_MAX) {
       const scan = this.#waiting.shift()
       if (scan === undefined) return
-      if (!scan.asker.isOver(now)) this.#read(scan)
+      if (!scan.responder.isExpired(now)) this.#read(scan)
     }
   }
 
   #read(scan: Scan): void {
-    const { replica, request, consistency, asker } = scan
+    const { replica, request, consistency, responder } = scan
     if (!replica.isReadable) {
-      asker.respond(elsewhere(replica))
+      responder.respond(redirectToLeader(replica))
       return
     }
-    const moment = momentOf(scan)
-    const cutAt = this.#host.clock.monotonic()
-    const ageMs = consistency === 'eventual' ? this.#ageMs(replica, moment) : 0
-    const told = { moment, cutAt, ageMs }
+    const point = readPointOf(scan)
+    const readAt = this.#host.clock.monotonic()
+    const ageMs = consistency === 'eventual' ? this.#ageMs(replica, point) : 0
+    const timing = { point, readAt, ageMs }
     if (isEmpty(scan)) {
-      this.#answerFrom(NO_KEYS, scan, told)
+      this.#buildPage(NO_KEYS, scan, timing)
       return
     }
-    const cost = request.entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE : 1
-    this.#reading += cost
+    const cost = request.entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
+    this.#readCost += cost
     const [gte, lt] = dataSpan(request)
     const range = { gte, lt, reverse: request.reverse }
-    const brief = request.keysOnly ? { brief: withoutValue } : {}
-    const wanted = { range, limit: request.entriesMax, ...brief }
-    this.#overlay.cut(replica.group, wanted, (fault, cut) => {
+    const projection = request.keysOnly ? { project: withoutValue } : {}
+    const options = { range, limit: request.entriesMax, ...projection }
+    this.#cache.readRange(replica.group, options, (fault, rows) => {
       if (this.#host.isStopped) return
       if (fault !== undefined) {
         this.#fatal(fault)
@@ -127,54 +132,54 @@ export class Scans {
       }
       if (this.#host.get(replica.group) !== replica) {
         // Its state may have been dropped while it was read.
-        sometimes('partition: a replica goes while it is scanned')
-        asker.respond(elsewhere(replica))
-        this.#next(cost)
+        probe('partition: a replica goes while it is scanned')
+        responder.respond(redirectToLeader(replica))
+        this.#release(cost)
         return
       }
-      this.#answerFrom(cut, scan, told)
-      this.#next(cost)
+      this.#buildPage(rows, scan, timing)
+      this.#release(cost)
     })
   }
 
-  #answerFrom(
-    cut: CutPage,
+  #buildPage(
+    rows: RangePage,
     scan: Scan,
-    { moment, cutAt, ageMs }: { moment: Moment; cutAt: number; ageMs: number }
+    { point, readAt, ageMs }: { point: ReadPoint; readAt: number; ageMs: number }
   ): void {
-    const { request, consistency, asker } = scan
-    const seen = seenIn(cut, request, { moment, consistency })
+    const { request, consistency, responder } = scan
+    const page = visiblePage(rows, request, { point, consistency })
     if (consistency === 'eventual') {
-      const waitMs = ageMs + Math.ceil(this.#host.clock.monotonic() - cutAt)
-      const known = Math.min(waitMs, Number.MAX_SAFE_INTEGER)
-      asker.respond({ ...answerOf(moment, seen), waitMs: known })
-    } else this.#judge(scan, moment, seen)
+      const waitMs = ageMs + Math.ceil(this.#host.clock.monotonic() - readAt)
+      const stalenessMs = Math.min(waitMs, Number.MAX_SAFE_INTEGER)
+      responder.respond({ ...pageReply(point, page), waitMs: stalenessMs })
+    } else this.#checkIntents(scan, point, page)
   }
 
-  #ageMs(replica: Replica, { held }: Moment): number {
-    const { nearReads } = this.#host
-    const intents = held.flatMap(({ intent }) => intent ?? [])
-    const passed = intents.map(({ part }) => nearReads.sinceMs(part.time))
-    return Math.max(nearReads.ageMs(replica), ...passed)
+  #ageMs(replica: Replica, { heldKeys }: ReadPoint): number {
+    const { followerReads } = this.#host
+    const intents = heldKeys.flatMap(({ intent }) => intent ?? [])
+    const passed = intents.map(({ part }) => followerReads.msSince(part.time))
+    return Math.max(followerReads.stalenessMs(replica), ...passed)
   }
 
   /** What keys are that transactions will change if they commit, the state does not tell. */
-  #judge(scan: Scan, moment: Moment, seen: SeenPage): void {
+  #checkIntents(scan: Scan, point: ReadPoint, page: VisiblePage): void {
     const { request, consistency } = scan
-    const span = spanUpTo(seen.next, request)
-    const met = moment.held
+    const span = spanUpTo(page.next, request)
+    const conflicts = point.heldKeys
       .filter(({ key, intent }) => intent !== undefined && isWithin(key, span))
       .sort((a, b) => (request.reverse ? -1 : 1) * compareBytes(a.key, b.key))
-    const [first] = met
-    if (first === undefined) this.#tell(scan, moment, seen)
+    const [first] = conflicts
+    if (first === undefined) this.#respond(scan, point, page)
     else if (consistency === 'session') {
-      this.#tell(scan, moment, cutBefore(seen, first.key, request))
+      this.#respond(scan, point, truncateBefore(page, first.key, request))
     } else {
-      this.#ask(met, (open) => {
-        if (open === undefined) this.#tell(scan, moment, seen)
+      this.#findUncertain(conflicts, (uncertain) => {
+        if (uncertain === undefined) this.#respond(scan, point, page)
         else {
-          sometimes('partition: a scan stops before an intent')
-          this.#tell(scan, moment, cutBefore(seen, open.key, request))
+          probe('partition: a scan stops before an intent')
+          this.#respond(scan, point, truncateBefore(page, uncertain.key, request))
         }
       })
     }
@@ -185,42 +190,50 @@ export class Scans {
    * aborted, after this call; undefined: none. Those were undecided, too, when the page was read:
    * without them it shows that moment. One that is committed now may have been by then, or not.
    */
-  #ask(met: readonly HeldKey[], hear: (open: HeldKey | undefined) => void): void {
-    const asked = new Map<string, AnchoredTransaction>()
-    for (const { intent } of met) {
+  #findUncertain(
+    conflicts: readonly HeldKey[],
+    done: (uncertain: HeldKey | undefined) => void
+  ): void {
+    const transactions = new Map<string, AnchoredTransaction>()
+    for (const { intent } of conflicts) {
       const ref = intent?.part.ref
-      if (ref !== undefined && asked.size < ASKED_MAX) asked.set(nameOf(ref), ref)
+      if (ref !== undefined && transactions.size < STATUS_QUERIES_MAX)
+        transactions.set(transactionName(ref), ref)
     }
     const passed = new Set<string>()
-    let left = asked.size
-    for (const [name, ref] of asked) {
-      this.#host.inquiries.ask(ref, (fate) => {
-        if (fate === 'pending' || fate === 'aborted') passed.add(name)
-        if (--left > 0) return
-        hear(met.find(({ intent }) => intent !== undefined && !passed.has(nameOf(intent.part.ref))))
+    let remaining = transactions.size
+    for (const [name, ref] of transactions) {
+      this.#host.resolver.queryStatus(ref, (status) => {
+        if (status === 'pending' || status === 'aborted') passed.add(name)
+        if (--remaining > 0) return
+        done(
+          conflicts.find(
+            ({ intent }) => intent !== undefined && !passed.has(transactionName(intent.part.ref))
+          )
+        )
       })
     }
   }
 
-  #tell(scan: Scan, moment: Moment, seen: SeenPage): void {
-    const { asker, request } = scan
-    if (seen.next !== undefined && isStuck(seen.next, request)) this.#readOne(scan)
-    else asker.respond(answerOf(moment, seen))
+  #respond(scan: Scan, point: ReadPoint, page: VisiblePage): void {
+    const { responder, request } = scan
+    if (page.next !== undefined && madeNoProgress(page.next, request)) this.#readOne(scan)
+    else responder.respond(pageReply(point, page))
   }
 
   /** The first key of the span by itself, which may have to wait for what is said of it. */
-  #readOne({ replica, request, asker }: Scan): void {
+  #readOne({ replica, request, responder }: Scan): void {
     if (!replica.isLeader) {
-      asker.respond(elsewhere(replica))
+      responder.respond(redirectToLeader(replica))
       return
     }
-    sometimes('partition: a scan reads one key alone')
+    probe('partition: a scan reads one key alone')
     const { reverse, start, end } = request
     // In reverse the span ends right behind the key.
     const key = reverse ? (end?.subarray(0, -1) ?? start) : start
     this.#host.readStrong(replica, key, {
-      respond: (answer) => asker.respond(pageOfOne(answer, key, request)),
-      isOver: (now) => asker.isOver(now)
+      respond: (answer) => responder.respond(singleKeyPage(answer, key, request)),
+      isExpired: (now) => responder.isExpired(now)
     })
   }
 }
@@ -230,43 +243,43 @@ function isEmpty({ replica }: Scan): boolean {
   return replica.state.keyCount === 0
 }
 
-function momentOf({ replica, request, consistency }: Scan): Moment {
-  const { state, time } = replica
+function readPointOf({ replica, request, consistency }: Scan): ReadPoint {
+  const { state, clock } = replica
   const { transactions } = state
-  const held = transactions.holdsAny ? transactions.heldIn(request) : []
-  const now = consistency === 'strong' ? time.now() : time.look()
-  return { applied: state.applied.index, time: state.time, now, held }
+  const heldKeys = transactions.holdsAny ? transactions.heldIn(request) : []
+  const now = consistency === 'strong' ? clock.now() : clock.peek()
+  return { applied: state.applied.index, time: state.time, now, heldKeys }
 }
 
-function answerOf({ applied }: Moment, page: SeenPage): Answered {
+function pageReply({ applied }: ReadPoint, page: VisiblePage): ReplyContent {
   return ok(applied, encodeScanPage(page))
 }
 
 /** The answer to a read of `key` alone, as a page. */
-function pageOfOne(answer: Answered, key: Uint8Array, request: ScanRequest): Answered {
+function singleKeyPage(answer: ReplyContent, key: Uint8Array, request: ScanRequest): ReplyContent {
   if (answer.outcome !== 'ok') return answer
-  const { record, lapse } = decodeRead(answer.body)
+  const { record, observedExpiry } = decodeRead(answer.body)
   const value = request.keysOnly ? new Uint8Array(0) : (record?.value ?? new Uint8Array(0))
   const entries: readonly ScanEntry[] = record === undefined ? [] : [{ ...record, key, value }]
-  const page = { entries, next: boundBehind(key, request), lapse }
+  const page = { entries, next: boundAfter(key, request), observedExpiry }
   return { ...answer, body: encodeScanPage(page) }
 }
 
 /** A page as far as one moment of the state alone tells. */
-export interface SeenPage {
+export interface VisiblePage {
   readonly entries: readonly ScanEntry[]
   readonly next: Uint8Array | undefined
-  readonly lapse: Lapse | undefined
+  readonly observedExpiry: ObservedExpiry | undefined
 }
 
 /** What was true of the group when its keys were read. */
-export interface Moment {
+export interface ReadPoint {
   readonly applied: Index
   /** Of the state. */
   readonly time: number
   /** By the clock of the replica. */
   readonly now: number
-  readonly held: readonly HeldKey[]
+  readonly heldKeys: readonly HeldKey[]
 }
 
 /** Beside keys and values, about what an entry takes. */
@@ -276,55 +289,56 @@ const ENTRY_BYTES = 16
  * What of `cut` is shown at `moment`. It ends before a key whose time is over by the clock alone:
  * until an entry says so, only a read of that key alone can tell. An `eventual` one passes it over.
  */
-export function seenIn(
-  cut: CutPage,
+export function visiblePage(
+  rows: RangePage,
   request: ScanRequest,
-  { moment, consistency }: { readonly moment: Moment; readonly consistency: Consistency }
-): SeenPage {
+  { point, consistency }: { readonly point: ReadPoint; readonly consistency: Consistency }
+): VisiblePage {
   const { entriesMax, bytesMax, keysOnly } = request
-  const held = new Map(moment.held.map((one) => [keyText(one.key), one]))
+  const heldKeys = new Map(point.heldKeys.map((one) => [keyText(one.key), one]))
   const entries: ScanEntry[] = []
-  let lapse: Lapse | undefined
+  let observedExpiry: ObservedExpiry | undefined
   let bytes = 0
-  for (const [at, stored] of cut.entries) {
-    const key = dataKeyOf(at)
+  for (const [at, stored] of rows.entries) {
+    const key = userKeyOf(at)
     const { value, revision, expiresAt, attributes } = decodeRecord(stored)
     if (expiresAt !== undefined) {
-      const since = held.size === 0 ? undefined : held.get(keyText(key))?.since
-      if ((since ?? moment.time) >= expiresAt) continue
-      if (moment.now >= expiresAt) {
-        if (consistency !== 'eventual') return { entries, next: boundAt(key, request), lapse }
-        lapse = bothLapses(lapse, { revision, expiresAt })
+      const since = heldKeys.size === 0 ? undefined : heldKeys.get(keyText(key))?.since
+      if ((since ?? point.time) >= expiresAt) continue
+      if (point.now >= expiresAt) {
+        if (consistency !== 'eventual')
+          return { entries, next: boundAt(key, request), observedExpiry }
+        observedExpiry = mergeExpiries(observedExpiry, { revision, expiresAt })
         continue
       }
     }
-    const shown = keysOnly ? NO_VALUE : value
-    bytes += key.length + shown.length + ENTRY_BYTES
+    const returnedValue = keysOnly ? NO_VALUE : value
+    bytes += key.length + returnedValue.length + ENTRY_BYTES
     const isFull = entries.length >= entriesMax || (entries.length > 0 && bytes > bytesMax)
-    if (isFull) return { entries, next: boundAt(key, request), lapse }
-    const entry = { key, value: shown, revision }
+    if (isFull) return { entries, next: boundAt(key, request), observedExpiry }
+    const entry = { key, value: returnedValue, revision }
     if (expiresAt === undefined && attributes === undefined) entries.push(entry)
     else {
       const expiry =
-        expiresAt === undefined ? {} : { expiresInMs: expiresAt - moment.now, expiresAt }
+        expiresAt === undefined ? {} : { expiresInMs: expiresAt - point.now, expiresAt }
       const more = attributes === undefined ? {} : { attributes }
       entries.push({ ...entry, ...expiry, ...more })
     }
   }
-  const next = cut.next === undefined ? undefined : dataKeyOf(cut.next)
-  return { entries, next: restFrom(next, request), lapse }
+  const next = rows.next === undefined ? undefined : userKeyOf(rows.next)
+  return { entries, next: restFrom(next, request), observedExpiry }
 }
 
 const NO_VALUE = new Uint8Array(0)
 
 /** Where to go on if `key` was not looked at. */
 export function boundAt(key: Uint8Array, { reverse }: ScanRequest): Uint8Array {
-  return reverse ? behindKey(key) : key
+  return reverse ? keyAfter(key) : key
 }
 
 /** Where to go on if `key` was the last that was looked at. */
-export function boundBehind(key: Uint8Array, request: ScanRequest): Uint8Array | undefined {
-  return restFrom(request.reverse ? key : behindKey(key), request)
+export function boundAfter(key: Uint8Array, request: ScanRequest): Uint8Array | undefined {
+  return restFrom(request.reverse ? key : keyAfter(key), request)
 }
 
 /** Undefined: nothing of the span is left there. */
@@ -353,13 +367,17 @@ export function isWithin(key: Uint8Array, { start, end }: KeySpan): boolean {
 }
 
 /** Whether a page that goes on at `next` has looked at nothing at all. */
-export function isStuck(next: Uint8Array | undefined, request: ScanRequest): boolean {
+export function madeNoProgress(next: Uint8Array | undefined, request: ScanRequest): boolean {
   const bound = request.reverse ? request.end : request.start
   return next !== undefined && bound !== undefined && equalBytes(next, bound)
 }
 
 /** `page` without `key` and all after it. */
-export function cutBefore(page: SeenPage, key: Uint8Array, request: ScanRequest): SeenPage {
+export function truncateBefore(
+  page: VisiblePage,
+  key: Uint8Array,
+  request: ScanRequest
+): VisiblePage {
   const next = boundAt(key, request)
   const span = spanUpTo(next, request)
   return { ...page, entries: page.entries.filter((entry) => isWithin(entry.key, span)), next }

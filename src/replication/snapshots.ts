@@ -1,5 +1,5 @@
 import type { Clock, Timers } from '../platform/clock.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import {
@@ -7,14 +7,19 @@ import {
   type SnapshotChunk,
   type SnapshotReply
 } from '../protocol/node-messages.ts'
-import { decodeConfiguration, decodeMark } from '../raft/codec.ts'
+import { decodeConfiguration, decodeSnapshotMetadata } from '../raft/codec.ts'
 import type { StateMachine } from '../state/state-machine.ts'
-import type { Overlay } from '../storage/write-back-cache.ts'
+import type { WriteBackCache } from '../storage/write-back-cache.ts'
 import type { Flusher } from './flusher.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
-import { GONE_MS_MAX, Pace, type SnapshotLimits, SnapshotSender } from './snapshot-sender.ts'
+import {
+  DISCONNECTED_MS_MAX,
+  RateLimiter,
+  type SnapshotLimits,
+  SnapshotSender
+} from './snapshot-sender.ts'
 
 export interface SnapshotOptions {
   readonly clock: Clock
@@ -24,7 +29,7 @@ export interface SnapshotOptions {
   /** On the bulk channel. */
   readonly send: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   /** On the main channel. */
-  readonly answer: (node: NodeId, parts: readonly Uint8Array[]) => boolean
+  readonly sendReply: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   readonly openState: (group: GroupId, done: (state: StateMachine) => void) => void
   readonly isLinked: (node: NodeId) => boolean
   readonly fatal: (fault: Error) => void
@@ -32,11 +37,11 @@ export interface SnapshotOptions {
 }
 
 /** One that was silent for so long has given up, or is dead. */
-const SILENT_MS_MAX = GONE_MS_MAX + 30_000
+const SILENT_MS_MAX = DISCONNECTED_MS_MAX + 30_000
 /** Transfers a node sends at once; the others wait. */
 const SENDING_MAX = 2
 /** A follower that lacks no more entries has them within a moment. */
-const BEHIND_MAX = 256
+const LAG_ENTRIES_MAX = 256
 
 interface Follower {
   readonly replica: Replica
@@ -50,57 +55,62 @@ interface Follower {
  */
 export class Snapshots {
   readonly #host: ReplicaHost
-  readonly #overlay: Overlay
+  readonly #cache: WriteBackCache
   readonly #flusher: Flusher
   readonly #options: SnapshotOptions
-  readonly #pace: Pace
+  readonly #limiter: RateLimiter
   readonly #sending = new Map<number, SnapshotSender>()
   /** Who has got a state, by transfer, until it has what came meanwhile. */
-  readonly #followed = new Map<number, Follower>()
-  #wanted: { readonly replica: Replica; readonly to: ReplicaId }[] = []
+  readonly #catchingUp = new Map<number, Follower>()
+  #queue: { readonly replica: Replica; readonly to: ReplicaId }[] = []
   readonly #receiving = new Map<GroupId, SnapshotReceiver>()
   #transfer = 0
   /** Transfers that ended: whole at the follower, given up, and taken in here; and their bytes. */
   readonly counts = { sent: 0, failed: 0, received: 0, sentBytes: 0, receivedBytes: 0 }
 
-  constructor(host: ReplicaHost, overlay: Overlay, flusher: Flusher, options: SnapshotOptions) {
+  constructor(
+    host: ReplicaHost,
+    cache: WriteBackCache,
+    flusher: Flusher,
+    options: SnapshotOptions
+  ) {
     this.#host = host
-    this.#overlay = overlay
+    this.#cache = cache
     this.#flusher = flusher
     this.#options = options
-    this.#pace = new Pace(options)
+    this.#limiter = new RateLimiter(options)
   }
 
   /** `to` are followers of `replica` that need its state. */
-  want(replica: Replica, to: readonly ReplicaId[]): void {
-    for (const one of to) this.#wanted.push({ replica, to: one })
+  request(replica: Replica, to: readonly ReplicaId[]): void {
+    for (const follower of to) this.#queue.push({ replica, to: follower })
     this.#sendMore()
   }
 
   /** What followers of `group` have of transfers that go on. */
   sentBytes(group: GroupId): number {
     let bytes = 0
-    for (const { options, keptBytes } of this.#sending.values()) {
-      if (options.replica.group === group) bytes += keptBytes
+    for (const { options, acknowledgedBytes } of this.#sending.values()) {
+      if (options.replica.group === group) bytes += acknowledgedBytes
     }
     return bytes
   }
 
   /** Transfers under way. */
-  get underWay(): { readonly sending: number; readonly receiving: number } {
+  get inProgress(): { readonly sending: number; readonly receiving: number } {
     return { sending: this.#sending.size, receiving: this.#receiving.size }
   }
 
   tick(): void {
     for (const sender of [...this.#sending.values()]) sender.tick()
-    for (const [transfer, follower] of this.#followed) {
+    for (const [transfer, follower] of this.#catchingUp) {
       if (!this.#isBehind(follower)) {
-        this.#followed.delete(transfer)
-        this.#flusher.trimmer.release(transfer)
+        this.#catchingUp.delete(transfer)
+        this.#flusher.truncator.unpin(transfer)
       }
     }
     this.#sendMore()
-    for (const [group, receiver] of this.#receiving) this.#giveUpIfVain(group, receiver)
+    for (const [group, receiver] of this.#receiving) this.#abortIfObsolete(group, receiver)
   }
 
   /** It has the state, and needs more of the log behind it than is sent in a moment. */
@@ -108,12 +118,12 @@ export class Snapshots {
     const { raft, group } = replica
     const match = raft.progress(to)?.match
     if (match === undefined || !replica.isLeader || this.#host.get(group) !== replica) return false
-    return this.#options.isLinked(node) && match + BEHIND_MAX < raft.status.lastIndex
+    return this.#options.isLinked(node) && match + LAG_ENTRIES_MAX < raft.status.lastIndex
   }
 
   /** A state takes as much room as the one it replaces: what has begun is given up. */
-  #lacksRoom(receiver: SnapshotReceiver | undefined): boolean {
-    if (this.#host.room.level === 'ok' || receiver?.isComplete) return false
+  #abortIfDiskLow(receiver: SnapshotReceiver | undefined): boolean {
+    if (this.#host.diskSpace.level === 'ok' || receiver?.isComplete) return false
     if (receiver !== undefined) {
       receiver.abort()
       this.#receiving.delete(receiver.first.group)
@@ -130,12 +140,12 @@ export class Snapshots {
   }
 
   /** Its sender may be dead, and the log may have brought what it was to bring. */
-  #giveUpIfVain(group: GroupId, receiver: SnapshotReceiver): void {
+  #abortIfObsolete(group: GroupId, receiver: SnapshotReceiver): void {
     if (receiver.isComplete) return
     const applied = this.#host.get(group)?.state.applied.index ?? 0
-    const silentMs = this.#options.clock.monotonic() - receiver.heardAt
-    if (applied < receiver.mark.index && silentMs < SILENT_MS_MAX) return
-    sometimes('partition: gives up a snapshot that comes in')
+    const silentMs = this.#options.clock.monotonic() - receiver.lastChunkAt
+    if (applied < receiver.metadata.index && silentMs < SILENT_MS_MAX) return
+    probe('partition: gives up a snapshot that comes in')
     receiver.abort()
     this.#receiving.delete(group)
   }
@@ -144,7 +154,7 @@ export class Snapshots {
     const sender = this.#sending.get(reply.transfer)
     if (sender === undefined) return
     const { replica, to } = sender.options
-    if (replica.group === reply.group && to === reply.from) sender.reply(reply)
+    if (replica.group === reply.group && to === reply.from) sender.onReply(reply)
   }
 
   chunk(node: NodeId, chunk: SnapshotChunk & { readonly page: Uint8Array }): void {
@@ -152,36 +162,36 @@ export class Snapshots {
     const replica = this.#host.get(chunk.group)
     if (replica === undefined || chunk.to !== replica.id) return
     let receiver = this.#receiving.get(chunk.group)
-    if (this.#lacksRoom(receiver)) {
-      sometimes('partition: refuses a snapshot for lack of room')
-      this.#answer(node, chunk, { next: 0, outcome: 'refused' })
+    if (this.#abortIfDiskLow(receiver)) {
+      probe('partition: refuses a snapshot for lack of room')
+      this.#reply(node, chunk, { next: 0, outcome: 'refused' })
       return
     }
     if (chunk.term < replica.raft.status.term) {
-      sometimes('partition: refuses a snapshot of an earlier term')
-      this.#answer(node, chunk, { next: 0, outcome: 'refused' })
+      probe('partition: refuses a snapshot of an earlier term')
+      this.#reply(node, chunk, { next: 0, outcome: 'refused' })
       return
     }
-    if (receiver !== undefined && !receiver.belongs(chunk)) {
+    if (receiver !== undefined && !receiver.matches(chunk)) {
       // A complete one is being switched in; a newer transfer then finds its place taken by state.
       if (receiver.isComplete || chunk.sequence !== 0 || chunk.term < receiver.first.term) {
-        sometimes('partition: a chunk is of a transfer that is over')
+        probe('partition: a chunk is of a transfer that is over')
         return
       }
-      sometimes('partition: a snapshot takes the place of another')
+      probe('partition: a snapshot takes the place of another')
       receiver.abort()
       this.#receiving.delete(chunk.group)
       receiver = undefined
     }
     receiver ??= this.#receive(node, replica, chunk)
     if (receiver === undefined) return
-    receiver.heardAt = this.#options.clock.monotonic()
-    receiver.take(chunk)
+    receiver.lastChunkAt = this.#options.clock.monotonic()
+    receiver.receive(chunk)
   }
 
   #sendMore(): void {
     // While a flush is under way nobody can tell which side of it a view would show.
-    while (this.#wanted.length > 0 && !this.#flusher.busy) {
+    while (this.#queue.length > 0 && !this.#flusher.busy) {
       const next = this.#next()
       if (next === undefined) return
       this.#send(next.replica, next.to)
@@ -194,54 +204,56 @@ export class Snapshots {
    */
   #next(): { readonly replica: Replica; readonly to: ReplicaId } | undefined {
     const stuck = new Set<NodeId | undefined>()
-    let moving = 0
+    let active = 0
     for (const sender of this.#sending.values()) {
       const { node } = sender.options
       if (sender.isStuck) stuck.add(node)
-      else if (this.#options.isLinked(node)) moving++
+      else if (this.#options.isLinked(node)) active++
     }
-    if (moving >= SENDING_MAX) return undefined
-    const at = this.#wanted.findIndex(({ replica, to }) => !stuck.has(replica.nodeOf(to)))
-    return at < 0 ? undefined : this.#wanted.splice(at, 1)[0]
+    if (active >= SENDING_MAX) return undefined
+    const at = this.#queue.findIndex(({ replica, to }) => !stuck.has(replica.nodeOf(to)))
+    return at < 0 ? undefined : this.#queue.splice(at, 1)[0]
   }
 
   #send(replica: Replica, to: ReplicaId): void {
-    const ended = (ok: boolean, index: number): void => {
-      replica.snapshotSent(to, ok, index)
+    const report = (ok: boolean, index: number): void => {
+      replica.onSnapshotSent(to, ok, index)
     }
     const node = replica.nodeOf(to)
     const index = this.#flusher.durableIndex(replica.group)
-    const isFit =
-      node !== undefined && this.#options.isLinked(node) && this.#host.room.levelOf(node) === 'ok'
-    if (!replica.isLeader || !isFit || index === 0) {
-      sometimes('partition: a snapshot is wanted that cannot be sent now')
-      ended(false, 0)
+    const canReceive =
+      node !== undefined &&
+      this.#options.isLinked(node) &&
+      this.#host.diskSpace.levelOf(node) === 'ok'
+    if (!replica.isLeader || !canReceive || index === 0) {
+      probe('partition: a snapshot is wanted that cannot be sent now')
+      report(false, 0)
       return
     }
-    const mark = this.#flusher.durableMark(replica)
-    const view = this.#overlay.snapshot(replica.group)
+    const metadata = this.#flusher.durableMetadata(replica)
+    const view = this.#cache.snapshot(replica.group)
     const transfer = ++this.#transfer
-    this.#flusher.trimmer.hold(transfer, replica.group, mark.index)
+    this.#flusher.truncator.pin(transfer, replica.group, metadata.index)
     const sender = new SnapshotSender(
-      { replica, to, node, transfer, mark, view },
+      { replica, to, node, transfer, metadata, view },
       {
         send: (to, parts) => {
           for (const { length } of parts) this.counts.sentBytes += length
           return this.#options.send(to, parts)
         },
         isLinked: this.#options.isLinked,
-        pace: this.#pace,
+        limiter: this.#limiter,
         now: () => this.#options.clock.monotonic(),
         limits: this.#options.limits,
         isStopped: () => this.#host.isStopped,
-        fault: this.#options.fatal,
-        ended: (_, ok) => {
+        onFault: this.#options.fatal,
+        onEnd: (_, ok) => {
           this.#sending.delete(transfer)
-          if (ok) this.#followed.set(transfer, { replica, to, node })
-          else this.#flusher.trimmer.release(transfer)
+          if (ok) this.#catchingUp.set(transfer, { replica, to, node })
+          else this.#flusher.truncator.unpin(transfer)
           if (ok) this.counts.sent++
           else this.counts.failed++
-          ended(ok, mark.index)
+          report(ok, metadata.index)
         }
       }
     )
@@ -249,53 +261,54 @@ export class Snapshots {
   }
 
   #receive(node: NodeId, replica: Replica, chunk: SnapshotChunk): SnapshotReceiver | undefined {
-    const mark = decodeMark(chunk.mark.slice())
-    if (mark.term > chunk.term) throw new Malformed('a snapshot later than the term of its message')
-    if (mark.index <= replica.state.applied.index) {
-      sometimes('partition: is sent a snapshot of what it has')
-      this.#answer(node, chunk, { next: 0, outcome: 'done' })
+    const metadata = decodeSnapshotMetadata(chunk.metadata.slice())
+    if (metadata.term > chunk.term)
+      throw new Malformed('a snapshot later than the term of its message')
+    if (metadata.index <= replica.state.applied.index) {
+      probe('partition: is sent a snapshot of what it has')
+      this.#reply(node, chunk, { next: 0, outcome: 'done' })
       return undefined
     }
     if (chunk.sequence !== 0) {
-      sometimes('partition: a snapshot comes without its beginning')
-      this.#answer(node, chunk, { next: 0, outcome: 'refused' })
+      probe('partition: a snapshot comes without its beginning')
+      this.#reply(node, chunk, { next: 0, outcome: 'refused' })
       return undefined
     }
-    this.#host.onlooker?.passes(replica, 'receive')
-    const into = this.#overlay.receive(chunk.group)
-    const receiver = new SnapshotReceiver(chunk, mark, into, {
-      acknowledge: (next) => this.#answer(node, chunk, { next, outcome: 'more' }),
-      complete: () => this.#install(node, replica, receiver),
-      damaged: () => {
+    this.#host.observer?.onEvent(replica, 'receive')
+    const writer = this.#cache.receive(chunk.group)
+    const receiver = new SnapshotReceiver(chunk, metadata, writer, {
+      acknowledge: (next) => this.#reply(node, chunk, { next, outcome: 'more' }),
+      onComplete: () => this.#install(node, replica, receiver),
+      onDamaged: () => {
         this.#receiving.delete(chunk.group)
-        this.#answer(node, chunk, { next: 0, outcome: 'refused' })
+        this.#reply(node, chunk, { next: 0, outcome: 'refused' })
       },
-      fault: this.#options.fatal
+      onFault: this.#options.fatal
     })
     this.#receiving.set(chunk.group, receiver)
     return receiver
   }
 
   #install(node: NodeId, replica: Replica, receiver: SnapshotReceiver): void {
-    const { first, mark } = receiver
+    const { first, metadata } = receiver
     const { group } = replica
-    if (mark.index <= replica.state.applied.index) {
-      sometimes('partition: the log overtook a snapshot')
+    if (metadata.index <= replica.state.applied.index) {
+      probe('partition: the log overtook a snapshot')
       receiver.abort()
       this.#receiving.delete(group)
-      this.#answer(node, first, { next: 0, outcome: 'done' })
+      this.#reply(node, first, { next: 0, outcome: 'done' })
       return
     }
-    this.#host.onlooker?.passes(replica, 'install')
+    this.#host.observer?.onEvent(replica, 'install')
     replica.beginInstall()
     // The log may not know of the replica yet: a state alone looks like a lost log at a start.
     this.#host.log.commit((failed) => {
       if (failed !== undefined) this.#options.fatal(failed)
-      else if (!this.#host.isStopped) this.#putIn(node, replica, receiver)
+      else if (!this.#host.isStopped) this.#switchState(node, replica, receiver)
     })
   }
 
-  #putIn(node: NodeId, replica: Replica, receiver: SnapshotReceiver): void {
+  #switchState(node: NodeId, replica: Replica, receiver: SnapshotReceiver): void {
     const { first } = receiver
     const { group } = replica
     receiver.finish((fault) => {
@@ -312,19 +325,19 @@ export class Snapshots {
           type: 'snapshot-received',
           from: first.from,
           term: first.term,
-          mark: { ...state.applied, configuration }
+          snapshot: { ...state.applied, configuration }
         })
-        this.#answer(node, first, { next: 0, outcome: 'done' })
+        this.#reply(node, first, { next: 0, outcome: 'done' })
       })
     })
   }
 
-  #answer(
+  #reply(
     node: NodeId,
     { group, from, to, transfer }: SnapshotChunk,
-    what: Pick<SnapshotReply, 'next' | 'outcome'>
+    status: Pick<SnapshotReply, 'next' | 'outcome'>
   ): void {
-    const reply = { group, from: to, to: from, transfer, ...what }
-    this.#options.answer(node, encodeSnapshotReply(reply))
+    const reply = { group, from: to, to: from, transfer, ...status }
+    this.#options.sendReply(node, encodeSnapshotReply(reply))
   }
 }

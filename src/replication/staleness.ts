@@ -4,16 +4,16 @@ import type { Index } from '../raft/types.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-export interface FreshnessShell {
+export interface StalenessDeps {
   readonly host: ReplicaHost
   readonly timers: Timers
   /** Asks `node`, which leads these groups as far as known here. */
-  ask(node: NodeId, round: number, groups: readonly GroupId[]): void
+  sendQuery(node: NodeId, round: number, groups: readonly GroupId[]): void
   /** Answers round `round` of `node`, which it asked in its life `nonce`. */
-  tell(node: NodeId, nonce: number, told: RoundTold): void
+  sendReport(node: NodeId, nonce: number, report: ProgressReport): void
 }
 
-export interface RoundTold {
+export interface ProgressReport {
   readonly round: number
   /** Each with the applied index of its leader, at or after everything committed by then. */
   readonly indexes: readonly (readonly [GroupId, Index])[]
@@ -30,98 +30,98 @@ const ROUND_AGE_MS_MAX = 10_000
  * neither a slow network nor a leader that was replaced unawares makes a state look newer than it
  * is. Groups of one leader share a frame; those that are being read are asked at every tick.
  */
-export class FreshnessRounds {
-  readonly #shell: FreshnessShell
+export class StalenessRounds {
+  readonly #deps: StalenessDeps
   /** Rounds asked, oldest first, and when. */
-  readonly #open = new Map<number, number>()
+  readonly #inFlight = new Map<number, number>()
   #round = 0
-  #idleAt = 0
+  #nextFullRoundAt = 0
 
-  constructor(shell: FreshnessShell) {
-    this.#shell = shell
+  constructor(deps: StalenessDeps) {
+    this.#deps = deps
   }
 
   /** Call it at each tick of the node; `now` is monotonic. */
   tick(now: number): void {
-    for (const [round, askedAt] of this.#open) {
-      if (now - askedAt < ROUND_AGE_MS_MAX) break
-      this.#open.delete(round)
+    for (const [round, requestedAt] of this.#inFlight) {
+      if (now - requestedAt < ROUND_AGE_MS_MAX) break
+      this.#inFlight.delete(round)
     }
     // All at the same time: a frame and a round cost more than what is in them.
-    const all = now >= this.#idleAt
-    if (all) this.#idleAt = now + IDLE_MS
-    const asked = new Map<NodeId, GroupId[]>()
-    for (const replica of this.#shell.host.replicas()) {
-      const { freshness } = replica
-      if (!all && !freshness.wanted) continue
-      if (replica.isLeader) this.#askSelf(replica, now)
-      else if (!gather(replica, asked)) continue
-      freshness.wanted = false
+    const isFullRound = now >= this.#nextFullRoundAt
+    if (isFullRound) this.#nextFullRoundAt = now + IDLE_MS
+    const groupsByLeader = new Map<NodeId, GroupId[]>()
+    for (const replica of this.#deps.host.replicas()) {
+      const { staleness } = replica
+      if (!isFullRound && !staleness.needsRefresh) continue
+      if (replica.isLeader) this.#querySelf(replica, now)
+      else if (!addToQuery(replica, groupsByLeader)) continue
+      staleness.needsRefresh = false
     }
-    for (const [node, groups] of asked) {
-      this.#open.set(++this.#round, now)
-      this.#shell.ask(node, this.#round, groups)
+    for (const [node, groups] of groupsByLeader) {
+      this.#inFlight.set(++this.#round, now)
+      this.#deps.sendQuery(node, this.#round, groups)
     }
   }
 
   /** `node` asks how far the groups that we lead are. Groups of one answer were ready together. */
-  asked(
+  onQuery(
     node: NodeId,
-    question: {
+    query: {
       readonly nonce: number
       readonly round: number
       readonly groups: readonly GroupId[]
     }
   ): void {
-    const { host, timers, tell } = this.#shell
+    const { host, timers, sendReport } = this.#deps
     let indexes: [GroupId, Index][] = []
     const flush = (): void => {
-      const told = { round: question.round, indexes }
+      const report = { round: query.round, indexes }
       indexes = []
-      tell(node, question.nonce, told)
+      sendReport(node, query.nonce, report)
     }
-    for (const group of question.groups) {
+    for (const group of query.groups) {
       const replica = host.get(group)
       if (replica === undefined) continue
-      const confirmed = (): void => {
+      const onConfirmed = (): void => {
         if (indexes.length === 0) timers.soon(flush)
         indexes.push([group, replica.state.applied.index])
       }
-      this.#confirm(replica, confirmed)
+      this.#confirm(replica, onConfirmed)
     }
   }
 
-  told({ round, indexes }: RoundTold): void {
-    const askedAt = this.#open.get(round)
-    if (askedAt === undefined) return
+  onReport({ round, indexes }: ProgressReport): void {
+    const requestedAt = this.#inFlight.get(round)
+    if (requestedAt === undefined) return
     for (const [group, index] of indexes) {
-      const replica = this.#shell.host.get(group)
-      replica?.freshness.told(askedAt, index, replica.state.applied.index)
+      const replica = this.#deps.host.get(group)
+      replica?.staleness.record(requestedAt, index, replica.state.applied.index)
     }
   }
 
-  #askSelf(replica: Replica, now: number): void {
-    const confirmed = (): void => {
+  #querySelf(replica: Replica, now: number): void {
+    const onConfirmed = (): void => {
       const { index } = replica.state.applied
-      replica.freshness.told(now, index, index)
+      replica.staleness.record(now, index, index)
     }
-    this.#confirm(replica, confirmed)
+    this.#confirm(replica, onConfirmed)
   }
 
   /** Whoever asked in vain learns nothing, and asks again. */
   #confirm(replica: Replica, run: () => void): void {
-    const { host } = this.#shell
+    const { host } = this.#deps
     const until = host.clock.monotonic() + ROUND_AGE_MS_MAX
-    host.read(replica, { run, fail: () => {}, isOver: (now) => now > until })
+    host.read(replica, { run, fail: () => {}, isExpired: (now) => now > until })
   }
 }
 
 /** False: nobody is known who could be asked. */
-function gather(replica: Replica, asked: Map<NodeId, GroupId[]>): boolean {
+function addToQuery(replica: Replica, groupsByLeader: Map<NodeId, GroupId[]>): boolean {
   const leader = replica.leaderNode
   if (leader === undefined) return false
-  const groups = asked.get(leader)
-  if (groups === undefined) asked.set(leader, [replica.group])
+  const groups = groupsByLeader.get(leader)
+  if (groups === undefined) groupsByLeader.set(leader, [replica.group])
   else groups.push(replica.group)
   return true
 }

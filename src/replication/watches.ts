@@ -1,20 +1,20 @@
 import type { Clock } from '../platform/clock.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { KeySpan } from '../protocol/scan.ts'
 import {
-  decodeWatchQuestion,
-  encodeWatchAnswer,
+  decodeWatchQuery,
+  encodeWatchResponse,
+  type GroupPosition,
   isWithin,
   type WatchedChange,
   type WatchPage,
-  type WatchPlace,
-  type WatchQuestion
+  type WatchQuery
 } from '../protocol/watch.ts'
 import { changedKey, changedRecord, type KeyChange } from '../state/keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
-import { type Asker, ok, rejected } from './commands.ts'
+import { ok, type Responder, rejected } from './commands.ts'
 import type { Replica } from './replica.ts'
 
 export interface WatchesOptions {
@@ -24,59 +24,59 @@ export interface WatchesOptions {
 }
 
 /** What is known of one group of a question that waits. */
-interface Place extends WatchPlace {
+interface WatchedGroup extends GroupPosition {
   /** Nothing in the range changed behind `after`, up to here. */
   upTo: number
 }
 
 /** A question without an answer: nothing changed in its range so far. */
-interface Waiting {
-  readonly question: WatchQuestion
-  readonly asker: Asker
-  readonly places: ReadonlyMap<GroupId, Place>
-  readonly askedAt: number
+interface PendingWatch {
+  readonly request: WatchQuery
+  readonly responder: Responder
+  readonly groups: ReadonlyMap<GroupId, WatchedGroup>
+  readonly requestedAt: number
   readonly until: number
 }
 
-interface Kept {
+interface ReplicaHistory {
   readonly history: History
   /** Whose changes they are. */
   readonly state: StateMachine
   /** Its bytes, as they are part of the sum. */
-  counted: number
+  countedBytes: number
 }
 
 const WAITING_MAX = 10_000
 /** Groups that those who wait ask for. */
-const PLACES_WAITING_MAX = 200_000
+const WATCHED_GROUPS_MAX = 200_000
 const HOLD_MS_MAX = 10_000
 /** An answer ends where it is this large, even if more was asked for. */
 const PAGE_BYTES_MAX = 256 * 1024
 /** Changes that one question looks through at once: some milliseconds. */
-const LOOKED_AT_MAX = 20_000
+const SCANNED_CHANGES_MAX = 20_000
 /** A replica that heard from no leader for so long may be the last to know. */
 const STALE_MS = 5_000
 /** When a node remembers too much, the group that has most gives this share of it. */
-const GIVEN_SHARE = 1 / 8
+const EVICTED_RATIO = 1 / 8
 const NONE: readonly WatchedChange[] = []
-const LATER_MS = 500
+const RETRY_MS = 500
 
 /** How much of an answer there is. */
 interface Budget {
   bytes: number
-  looks: number
+  changes: number
 }
 
 /** Tells those who ask what changed in the replicas of a node (docs/watch.md). */
 export class Watches {
   /** Changes told, and questions refused because too little is remembered. */
-  readonly counts = { told: 0, compacted: 0 }
+  readonly counts = { delivered: 0, compacted: 0 }
   readonly #options: WatchesOptions
-  readonly #kept = new Map<Replica, Kept>()
+  readonly #histories = new Map<Replica, ReplicaHistory>()
   /** In the order of `until`, as far as all hold for as long. */
-  readonly #waiting = new Set<Waiting>()
-  readonly #byGroup = new Map<GroupId, Set<Waiting>>()
-  #placesWaiting = 0
+  readonly #waiting = new Set<PendingWatch>()
+  readonly #byGroup = new Map<GroupId, Set<PendingWatch>>()
+  #watchedGroups = 0
   /** Of all histories. */
   #bytes = 0
 
@@ -90,81 +90,82 @@ export class Watches {
   }
 
   /** What all histories of the node hold. */
-  get remembered(): { readonly changes: number; readonly bytes: number } {
+  get historySize(): { readonly changes: number; readonly bytes: number } {
     let changes = 0
-    for (const { history } of this.#kept.values()) changes += history.count
+    for (const { history } of this.#histories.values()) changes += history.count
     return { changes, bytes: this.#bytes }
   }
 
   /** From here on what `replica` applies is remembered. */
-  opened(replica: Replica): void {
+  onOpened(replica: Replica): void {
     const { state } = replica
     const history = new History(state.counter)
     state.listener = (change) => history.add(change)
-    this.#bytes -= this.#kept.get(replica)?.counted ?? 0
-    this.#kept.set(replica, { history, state, counted: 0 })
+    this.#bytes -= this.#histories.get(replica)?.countedBytes ?? 0
+    this.#histories.set(replica, { history, state, countedBytes: 0 })
   }
 
   /** `replica` is here no more: who waits for it asks somebody else. */
-  closed(replica: Replica): void {
-    const kept = this.#kept.get(replica)
-    if (kept === undefined) return
-    kept.state.listener = undefined
-    this.#bytes -= kept.counted
-    this.#kept.delete(replica)
+  onClosed(replica: Replica): void {
+    const tracked = this.#histories.get(replica)
+    if (tracked === undefined) return
+    tracked.state.listener = undefined
+    this.#bytes -= tracked.countedBytes
+    this.#histories.delete(replica)
     for (const waiting of this.#byGroup.get(replica.group) ?? []) {
-      this.#give(waiting, this.#pages(waiting.question))
+      this.#complete(waiting, this.#pages(waiting.request))
     }
   }
 
   /** `replica` applied more, or has got another state. */
-  applied(replica: Replica): void {
-    const kept = this.#kept.get(replica)
-    if (kept === undefined) return
-    if (kept.state !== replica.state) {
-      sometimes('partition: a history ends where a snapshot was put in')
-      kept.state.listener = undefined
-      this.opened(replica)
+  onApplied(replica: Replica): void {
+    const tracked = this.#histories.get(replica)
+    if (tracked === undefined) return
+    if (tracked.state !== replica.state) {
+      probe('partition: a history ends where a snapshot was put in')
+      tracked.state.listener = undefined
+      this.onOpened(replica)
     }
-    for (const waiting of this.#byGroup.get(replica.group) ?? []) this.#look(waiting, replica)
-    const now = this.#kept.get(replica)
+    for (const waiting of this.#byGroup.get(replica.group) ?? [])
+      this.#checkForChanges(waiting, replica)
+    const now = this.#histories.get(replica)
     if (now !== undefined) this.#shrink(now)
   }
 
   /** An encoded question. */
-  hear(body: Uint8Array, asker: Asker): void {
-    let question: WatchQuestion
+  handle(body: Uint8Array, responder: Responder): void {
+    let request: WatchQuery
     try {
-      question = decodeWatchQuestion(body)
+      request = decodeWatchQuery(body)
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
-      asker.respond(rejected('invalid_argument', error.message))
+      responder.respond(rejected('invalid_argument', error.message))
       return
     }
-    this.ask(question, asker)
+    this.poll(request, responder)
   }
 
   /** Answers at once if there is anything to tell, and else when there is, or its time is over. */
-  ask(question: WatchQuestion, asker: Asker): void {
-    const pages = this.#pages(question)
-    if (question.holdMs === 0 || pages.some(isNews) || this.#isOnlyBeginning(question)) {
-      this.#answer(asker, pages)
+  poll(request: WatchQuery, responder: Responder): void {
+    const pages = this.#pages(request)
+    if (request.holdMs === 0 || pages.some(isReportable) || this.#isSatisfiedProbe(request)) {
+      this.#respond(responder, pages)
       return
     }
-    const { length } = question.places
-    if (this.#waiting.size >= WAITING_MAX || this.#placesWaiting + length > PLACES_WAITING_MAX) {
+    const { length } = request.positions
+    if (this.#waiting.size >= WAITING_MAX || this.#watchedGroups + length > WATCHED_GROUPS_MAX) {
       const message = 'too many watches wait at this node. Ask another one, or later'
-      asker.respond(rejected('overloaded', message, { waitMs: LATER_MS }))
+      responder.respond(rejected('overloaded', message, { waitMs: RETRY_MS }))
       return
     }
-    this.#wait(question, asker, pages)
+    this.#wait(request, responder, pages)
   }
 
   /** Lets go of those whose time is over. Call it a few times a second; `now` is monotonic. */
   tick(now: number): void {
     for (const waiting of this.#waiting) {
-      if (waiting.asker.isOver(now)) this.#leave(waiting)
-      else if (now >= waiting.until) this.#give(waiting, this.#lastPages(waiting))
+      if (waiting.responder.isExpired(now)) this.#remove(waiting)
+      else if (now >= waiting.until) this.#complete(waiting, this.#emptyPages(waiting))
     }
   }
 
@@ -172,39 +173,39 @@ export class Watches {
    * It is only asked whether it can be told how each group goes on. Where a replica has not come as
    * far yet as somebody says that he was told, it may be behind, or he was told of something else.
    */
-  #isOnlyBeginning({ bytesMax, places }: WatchQuestion): boolean {
+  #isSatisfiedProbe({ bytesMax, positions }: WatchQuery): boolean {
     if (bytesMax > 0) return false
     let isReached = true
-    for (const { group, after } of places) {
+    for (const { group, after } of positions) {
       const replica = this.#options.get(group)
       if (replica === undefined || after <= replica.state.counter) continue
       isReached = false
-      replica.freshness.wanted = true
+      replica.staleness.needsRefresh = true
     }
     return isReached
   }
 
-  #wait(question: WatchQuestion, asker: Asker, pages: readonly WatchPage[]): void {
-    const askedAt = this.#options.clock.monotonic()
-    const places = new Map<GroupId, Place>()
-    for (const [i, { group, after }] of question.places.entries()) {
-      places.set(group, { group, after, upTo: pages[i]?.upTo ?? after })
+  #wait(request: WatchQuery, responder: Responder, pages: readonly WatchPage[]): void {
+    const requestedAt = this.#options.clock.monotonic()
+    const groups = new Map<GroupId, WatchedGroup>()
+    for (const [i, { group, after }] of request.positions.entries()) {
+      groups.set(group, { group, after, upTo: pages[i]?.upTo ?? after })
     }
-    const until = askedAt + Math.min(question.holdMs, HOLD_MS_MAX)
-    const waiting = { question, asker, places, askedAt, until }
+    const until = requestedAt + Math.min(request.holdMs, HOLD_MS_MAX)
+    const waiting = { request, responder, groups, requestedAt, until }
     this.#waiting.add(waiting)
-    this.#placesWaiting += places.size
-    for (const group of places.keys()) {
+    this.#watchedGroups += groups.size
+    for (const group of groups.keys()) {
       const others = this.#byGroup.get(group)
       if (others === undefined) this.#byGroup.set(group, new Set([waiting]))
       else others.add(waiting)
     }
   }
 
-  #leave(waiting: Waiting): void {
+  #remove(waiting: PendingWatch): void {
     this.#waiting.delete(waiting)
-    this.#placesWaiting -= waiting.places.size
-    for (const group of waiting.places.keys()) {
+    this.#watchedGroups -= waiting.groups.size
+    for (const group of waiting.groups.keys()) {
       const others = this.#byGroup.get(group)
       others?.delete(waiting)
       if (others?.size === 0) this.#byGroup.delete(group)
@@ -212,157 +213,161 @@ export class Watches {
   }
 
   /** Whether what `replica` applied since is of interest to who waits. */
-  #look(waiting: Waiting, replica: Replica): void {
-    const place = waiting.places.get(replica.group)
-    if (place === undefined) return
-    const { span, bytesMax } = waiting.question
-    const budget = { bytes: Math.min(bytesMax, PAGE_BYTES_MAX), looks: LOOKED_AT_MAX }
-    const page = this.#page({ group: place.group, after: place.upTo }, span, budget)
-    if (!isNews(page)) {
-      place.upTo = page.upTo
-      if (this.#isOnlyBeginning(waiting.question)) this.#give(waiting, this.#lastPages(waiting))
+  #checkForChanges(waiting: PendingWatch, replica: Replica): void {
+    const watched = waiting.groups.get(replica.group)
+    if (watched === undefined) return
+    const { span, bytesMax } = waiting.request
+    const budget = { bytes: Math.min(bytesMax, PAGE_BYTES_MAX), changes: SCANNED_CHANGES_MAX }
+    const page = this.#page({ group: watched.group, after: watched.upTo }, span, budget)
+    if (!isReportable(page)) {
+      watched.upTo = page.upTo
+      if (this.#isSatisfiedProbe(waiting.request))
+        this.#complete(waiting, this.#emptyPages(waiting))
       return
     }
-    const others = this.#lastPages(waiting).filter(({ group }) => group !== replica.group)
-    this.#give(waiting, [page, ...others])
+    const others = this.#emptyPages(waiting).filter(({ group }) => group !== replica.group)
+    this.#complete(waiting, [page, ...others])
   }
 
   /** Of those in whose range nothing has happened. */
-  #lastPages({ places, askedAt }: Waiting): readonly WatchPage[] {
+  #emptyPages({ groups, requestedAt }: PendingWatch): readonly WatchPage[] {
     const pages: WatchPage[] = []
-    for (const { group, after, upTo } of places.values()) {
-      const verdict = this.#isAhead(group, after, askedAt) ? 'ahead' : 'told'
+    for (const { group, after, upTo } of groups.values()) {
+      const verdict = this.#isAhead(group, after, requestedAt) ? 'ahead' : 'ok'
       pages.push({ group, verdict, upTo, applied: 0, changes: NONE })
     }
     return pages
   }
 
   /** The state has all that was committed when `after` was shown here: it can be of none of it. */
-  #isAhead(group: GroupId, after: number, askedAt: number): boolean {
+  #isAhead(group: GroupId, after: number, requestedAt: number): boolean {
     const replica = this.#options.get(group)
     if (replica === undefined || after <= replica.state.counter) return false
-    return replica.freshness.currentAt(replica.state.applied.index) >= askedAt
+    return replica.staleness.currentAt(replica.state.applied.index) >= requestedAt
   }
 
-  #give(waiting: Waiting, pages: readonly WatchPage[]): void {
-    this.#leave(waiting)
-    this.#answer(waiting.asker, pages)
+  #complete(waiting: PendingWatch, pages: readonly WatchPage[]): void {
+    this.#remove(waiting)
+    this.#respond(waiting.responder, pages)
   }
 
-  #answer(asker: Asker, pages: readonly WatchPage[]): void {
+  #respond(responder: Responder, pages: readonly WatchPage[]): void {
     let bytes = 64
     for (const { changes } of pages) {
-      this.counts.told += changes.length
+      this.counts.delivered += changes.length
       bytes += 32
       for (const { key, value } of changes) bytes += key.length + (value?.length ?? 0) + 24
     }
-    asker.respond(ok(0, encodeWatchAnswer(pages, bytes)))
+    responder.respond(ok(0, encodeWatchResponse(pages, bytes)))
   }
 
   /** Of each place, in their order; fewer if the answer is full before. */
-  #pages({ span, bytesMax, places }: WatchQuestion): readonly WatchPage[] {
-    const budget = { bytes: Math.min(bytesMax, PAGE_BYTES_MAX), looks: LOOKED_AT_MAX }
+  #pages({ span, bytesMax, positions }: WatchQuery): readonly WatchPage[] {
+    const budget = { bytes: Math.min(bytesMax, PAGE_BYTES_MAX), changes: SCANNED_CHANGES_MAX }
     const pages: WatchPage[] = []
-    for (const place of places) {
+    for (const watched of positions) {
       if (bytesMax > 0 && isSpent(budget)) break
-      pages.push(this.#page(place, span, budget))
+      pages.push(this.#page(watched, span, budget))
     }
     return pages
   }
 
-  #page(place: WatchPlace, span: KeySpan, budget: Budget): WatchPage {
-    const { group, after } = place
+  #page(watched: GroupPosition, span: KeySpan, budget: Budget): WatchPage {
+    const { group, after } = watched
     const replica = this.#options.get(group)
-    const kept = replica === undefined ? undefined : this.#kept.get(replica)
-    const no = (verdict: WatchPage['verdict']): WatchPage => {
+    const tracked = replica === undefined ? undefined : this.#histories.get(replica)
+    const emptyPage = (verdict: WatchPage['verdict']): WatchPage => {
       return { group, verdict, upTo: after, applied: 0, changes: NONE }
     }
-    if (replica === undefined || kept === undefined) return no('elsewhere')
-    if (!replica.isReadable) return no('elsewhere')
-    const { history, state } = kept
+    if (replica === undefined || tracked === undefined) return emptyPage('elsewhere')
+    if (!replica.isReadable) return emptyPage('elsewhere')
+    const { history, state } = tracked
     // Also where it forgot: another may remember, and only wait for the same leader.
-    if (this.#isStale(replica)) return no('stale')
-    if (after < history.floor) {
+    if (this.#isStale(replica)) return emptyPage('stale')
+    if (after < history.compactedUpTo) {
       this.counts.compacted++
-      return no('compacted')
+      return emptyPage('compacted')
     }
     // It is only asked whether it can be told.
-    if (isSpent(budget)) return no('told')
+    if (isSpent(budget)) return emptyPage('ok')
     const upTo = Math.max(after, state.counter)
-    const told = changesIn(history.after(after), { span, upTo, budget })
-    const applied = told.changes.length === 0 ? 0 : state.applied.index
-    return { group, verdict: 'told', applied, ...told }
+    const result = changesIn(history.after(after), { span, upTo, budget })
+    const applied = result.changes.length === 0 ? 0 : state.applied.index
+    return { group, verdict: 'ok', applied, ...result }
   }
 
-  #isStale({ freshness, state, raft }: Replica): boolean {
-    const heardAt = freshness.currentAt(state.applied.index)
+  #isStale({ staleness, state, raft }: Replica): boolean {
+    const currentAt = staleness.currentAt(state.applied.index)
     const now = this.#options.clock.monotonic()
-    if (now - heardAt <= STALE_MS) return false
-    freshness.wanted = true
+    if (now - currentAt <= STALE_MS) return false
+    staleness.needsRefresh = true
     const { status } = raft
     // Nobody else could have committed anything.
     return !(status.committedInTerm && raft.isQuorum(() => false))
   }
 
-  #shrink(kept: Kept): void {
+  #shrink(tracked: ReplicaHistory): void {
     const { historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
-    this.#cut(kept, historyBytesMax)
+    this.#evict(tracked, historyBytesMax)
     if (this.#bytes <= nodeHistoryBytesMax) return
     // More than is needed, so that it is seldom.
-    const enough = nodeHistoryBytesMax * (1 - GIVEN_SHARE)
-    for (let before = 0; this.#bytes > enough && before !== this.#bytes; ) {
+    const targetBytes = nodeHistoryBytesMax * (1 - EVICTED_RATIO)
+    for (let before = 0; this.#bytes > targetBytes && before !== this.#bytes; ) {
       before = this.#bytes
       // One that holds its last command and no more gives nothing.
-      for (const one of [...this.#kept.values()].sort((a, b) => b.counted - a.counted)) {
-        if (this.#bytes > enough) this.#cut(one, Math.floor(one.counted * (1 - GIVEN_SHARE)))
+      for (const one of [...this.#histories.values()].sort(
+        (a, b) => b.countedBytes - a.countedBytes
+      )) {
+        if (this.#bytes > targetBytes)
+          this.#evict(one, Math.floor(one.countedBytes * (1 - EVICTED_RATIO)))
       }
     }
   }
 
-  #cut(kept: Kept, bytesMax: number): void {
-    const { history } = kept
+  #evict(tracked: ReplicaHistory, bytesMax: number): void {
+    const { history } = tracked
     history.shrink(this.#options.limits.historyChangesMax, bytesMax)
-    this.#bytes += history.bytes - kept.counted
-    kept.counted = history.bytes
+    this.#bytes += history.bytes - tracked.countedBytes
+    tracked.countedBytes = history.bytes
   }
 }
 
-function isSpent({ bytes, looks }: Budget): boolean {
-  return bytes <= 0 || looks <= 0
+function isSpent({ bytes, changes }: Budget): boolean {
+  return bytes <= 0 || changes <= 0
 }
 
 /** Something to tell at once. */
-function isNews({ verdict, changes }: WatchPage): boolean {
-  return verdict !== 'told' || changes.length > 0
+function isReportable({ verdict, changes }: WatchPage): boolean {
+  return verdict !== 'ok' || changes.length > 0
 }
 
 /** Whole commands, until `budget` is spent. */
 function changesIn(
-  remembered: Iterable<Remembered>,
+  entries: Iterable<HistoryEntry>,
   { span, upTo, budget }: { readonly span: KeySpan; readonly upTo: number; readonly budget: Budget }
 ): Pick<WatchPage, 'upTo' | 'changes'> {
   const changes: WatchedChange[] = []
   let last = 0
-  for (const { change, place } of remembered) {
+  for (const { change, ordinal } of entries) {
     if (change.position !== last && isSpent(budget)) {
       return { upTo: last, changes }
     }
     last = change.position
-    budget.looks--
+    budget.changes--
     const key = changedKey(change)
     if (!isWithin(key, span)) continue
-    const told = toldOf(change, key, place)
-    budget.bytes -= key.length + (told.value?.length ?? 0) + 16
-    changes.push(told)
+    const result = toWatchedChange(change, key, ordinal)
+    budget.bytes -= key.length + (result.value?.length ?? 0) + 16
+    changes.push(result)
   }
   return { upTo, changes }
 }
 
-function toldOf(change: KeyChange, key: Uint8Array, place: number): WatchedChange {
+function toWatchedChange(change: KeyChange, key: Uint8Array, ordinal: number): WatchedChange {
   const { position, revision, expired } = change
   const record = changedRecord(change)
-  const told = { position, place, key, revision, value: record?.value, expired }
-  return record?.attributes === undefined ? told : { ...told, attributes: record.attributes }
+  const result = { position, ordinal, key, revision, value: record?.value, expired }
+  return record?.attributes === undefined ? result : { ...result, attributes: record.attributes }
 }
 
 export interface HistoryLimits {
@@ -374,15 +379,15 @@ export interface HistoryLimits {
 }
 
 /** One change, and where it stands among those of its command. */
-export interface Remembered {
+export interface HistoryEntry {
   readonly change: KeyChange
-  readonly place: number
+  readonly ordinal: number
 }
 
 /** What an entry takes beside the bytes of its key and record: four objects, by a heap snapshot. */
 const ENTRY_BYTES = 290
 /** The array is made anew once so many entries at its beginning are gone. */
-const GONE_MIN = 1_024
+const EVICTED_ENTRIES_MIN = 1_024
 
 /**
  * The last changes of one group as they were applied here, in memory: what watches are told. Those
@@ -390,19 +395,19 @@ const GONE_MIN = 1_024
  */
 export class History {
   /** Positions rise. Those before `#first` are gone. */
-  #entries: (Remembered | undefined)[] = []
+  #entries: (HistoryEntry | undefined)[] = []
   #first = 0
   #bytes = 0
   /** All that changed behind it is here. */
-  #floor: number
+  #compactedUpTo: number
 
   /** `floor`: the position the state stands at. */
-  constructor(floor: number) {
-    this.#floor = floor
+  constructor(compactedUpTo: number) {
+    this.#compactedUpTo = compactedUpTo
   }
 
-  get floor(): number {
-    return this.#floor
+  get compactedUpTo(): number {
+    return this.#compactedUpTo
   }
 
   /** Changes held. */
@@ -417,8 +422,8 @@ export class History {
   /** Requires: no position above that of `change` was added. */
   add(change: KeyChange): void {
     const last = this.#entries.at(-1)
-    const place = last?.change.position === change.position ? last.place + 1 : 0
-    this.#entries.push({ change, place })
+    const ordinal = last?.change.position === change.position ? last.ordinal + 1 : 0
+    this.#entries.push({ change, ordinal })
     this.#bytes += bytesOf(change)
   }
 
@@ -428,9 +433,9 @@ export class History {
   }
 
   /** Those behind `position`, oldest first. Requires: `position` >= `floor`. */
-  *after(position: number): Iterable<Remembered> {
+  *after(position: number): Iterable<HistoryEntry> {
     for (let i = this.#find(position); i < this.#entries.length; i++) {
-      yield this.#entries[i] as Remembered
+      yield this.#entries[i] as HistoryEntry
     }
   }
 
@@ -438,17 +443,17 @@ export class History {
   shrink(changesMax: number, bytesMax: number): void {
     while (this.count > changesMax || this.#bytes > bytesMax) {
       if (this.#entries[this.#first]?.change.position === this.latest) break
-      this.#forget()
+      this.#evictOldest()
     }
-    if (this.#first < GONE_MIN || this.#first * 2 < this.#entries.length) return
+    if (this.#first < EVICTED_ENTRIES_MIN || this.#first * 2 < this.#entries.length) return
     this.#entries = this.#entries.slice(this.#first)
     this.#first = 0
   }
 
   /** The oldest command with all its changes. */
-  #forget(): void {
-    const { position } = (this.#entries[this.#first] as Remembered).change
-    this.#floor = position
+  #evictOldest(): void {
+    const { position } = (this.#entries[this.#first] as HistoryEntry).change
+    this.#compactedUpTo = position
     for (;;) {
       const entry = this.#entries[this.#first]
       if (entry === undefined || entry.change.position !== position) return
@@ -463,13 +468,13 @@ export class History {
     let high = this.#entries.length
     while (low < high) {
       const middle = (low + high) >>> 1
-      if ((this.#entries[middle] as Remembered).change.position > position) high = middle
+      if ((this.#entries[middle] as HistoryEntry).change.position > position) high = middle
       else low = middle + 1
     }
     return low
   }
 }
 
-function bytesOf({ at, record }: KeyChange): number {
-  return ENTRY_BYTES + at.length + (record?.length ?? 0)
+function bytesOf({ rowKey, record }: KeyChange): number {
+  return ENTRY_BYTES + rowKey.length + (record?.length ?? 0)
 }

@@ -3,23 +3,23 @@ import { ByteWriter } from '../protocol/bytes.ts'
 import type { Operation } from '../protocol/command.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
-import { writeLockName, writeLockPlace } from '../protocol/lock.ts'
-import type { Lapse } from '../protocol/read.ts'
+import { writeLockEntryId, writeLockName } from '../protocol/lock.ts'
+import type { ObservedExpiry } from '../protocol/read.ts'
 import type { Consistency, Reply } from '../protocol/request.ts'
 import { encodeScan } from '../protocol/scan.ts'
 import { writeTransactionId } from '../protocol/transaction.ts'
 import type { Ticket } from './session.ts'
-import type { Due } from './timer-queue.ts'
+import type { TimerEntry } from './timer-queue.ts'
 import type { Plan } from './transaction-plan.ts'
-import type { CallOperation, ClientInput, Floor } from './types.ts'
+import type { CallOperation, ClientInput, MinApplied } from './types.ts'
 
 /** A request sent on a link that stands, and not answered. */
-export interface Pending {
+export interface SentRequest {
   readonly id: number
   readonly node: NodeId
   /** The linked node that it was sent to: `node`, or one that sends it on. */
   readonly link: NodeId
-  readonly purpose: Call | Errand
+  readonly owner: Call | Fetch
   readonly sentAt: number
 }
 
@@ -31,7 +31,7 @@ export interface Pending {
 export type CallState = 'waiting' | 'sent' | 'resting'
 
 /** A call without an answer. */
-export interface Call extends Due {
+export interface Call extends TimerEntry {
   readonly type: 'call'
   readonly id: number
   readonly operation: CallOperation
@@ -44,73 +44,73 @@ export interface Call extends Due {
   readonly queues: boolean
   state: CallState
   /** Undefined until there is a map. Of a transaction: that of its anchor. */
-  route: Route | undefined
+  route: GroupRoute | undefined
   /** Of a transaction, once there is a map. */
   plan: Plan | undefined
   /** What every copy carries; made with the first one, never changed by a retry. */
   body: Uint8Array | undefined
   /** Of a mutation, from its first copy on. */
   ticket: Ticket | undefined
-  copies: Pending[]
+  copies: SentRequest[]
   /** A copy was handed over whose fate nobody tells us: only an answer can say what happened. */
   inDoubt: boolean
   /** Refusals so far. */
   attempt: number
-  refusal: Reply | undefined
+  rejection: Reply | undefined
   resumeAt: number
   /** No answer by then: try another way. */
-  patienceMs: number
-  impatientAt: number
+  hedgeMs: number
+  hedgeAt: number
   /** Tells a read of any replica apart from others that could go to the same nodes. */
-  readonly turn: number
+  readonly randomOffset: number
   /** Replicas that would not answer this read, since it last rested. */
-  refusers: readonly NodeId[]
+  rejectedBy: readonly NodeId[]
 }
 
 /** What is known of the way to one group. */
-export interface Route extends Due {
+export interface GroupRoute extends TimerEntry {
   readonly type: 'route'
   readonly group: GroupId
   /** A belief. */
   leader: NodeId | undefined
   /** The leader owes an answer for long: other opinions are welcome. */
-  suspect: boolean
+  isSuspect: boolean
   /** While no leader is known only this copy asks for one; the others wait for what it learns. */
-  probe: Pending | undefined
+  probe: SentRequest | undefined
   /** Failed attempts to find the leader, in a row. */
-  bounces: number
+  redirects: number
   /** Nothing is sent to the leader before. */
   notBefore: number
   /** Which member is asked next. */
   cursor: number
   /** The highest applied index heard of: the basis of what is sent next. */
-  basis: number | undefined
-  basisErrand: Errand | undefined
+  knownApplied: number | undefined
+  appliedFetch: Fetch | undefined
   /** What this machine's callers have seen: the floor of its session reads. */
-  token: number
+  minApplied: number
   /** See Floor; of this machine's callers, too. */
-  lapse: Lapse | undefined
+  observedExpiry: ObservedExpiry | undefined
   /** Who answered with that index: it is as far for sure. */
-  tokenFrom: NodeId | undefined
+  minAppliedNode: NodeId | undefined
   /** When links to the members were last seen to, for reads of the nearest one. */
-  reachedAt: number
+  dialledAt: number
   readonly waiting: Set<Call>
   /** Transactions that have a part here, and cannot be encoded before the basis is known. */
   readonly unencoded: Set<Call>
 }
 
 /** Fetches what calls need: the cluster map, or the basis of a group. */
-export interface Errand extends Due {
+export interface Fetch extends TimerEntry {
   readonly type: 'errand'
-  readonly route: Route | undefined
-  pending: Pending | undefined
+  readonly route: GroupRoute | undefined
+  request: SentRequest | undefined
   attempt: number
 }
 
 /** What a call costs a node. */
-export type Load = 'get' | 'mutate' | 'scan'
+export type LoadClass = 'get' | 'mutate' | 'scan'
 
-export function loadOf({ kind }: Pick<CallOperation, 'kind'>): Load {
+export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
   switch (kind) {
     case 'scan':
       return 'scan'
@@ -128,11 +128,11 @@ export function loadOf({ kind }: Pick<CallOperation, 'kind'>): Load {
 }
 
 export function isMutation({ operation }: Call): boolean {
-  return loadOf(operation) === 'mutate'
+  return loadClassOf(operation) === 'mutate'
 }
 
-const NOTHING = new Uint8Array(0)
-const NO_FLOOR: Floor = { applied: 0 }
+const EMPTY = new Uint8Array(0)
+const NO_MINIMUM: MinApplied = { applied: 0 }
 
 /** What a read of keys promises; whatever else there is, the strongest. */
 export function consistencyOf(operation: CallOperation): Consistency {
@@ -145,9 +145,14 @@ export function needsLeader({ operation }: Pick<Call, 'operation'>): boolean {
 }
 
 /** What no answer to a `session` read of this group may be older than. */
-export function floorOf(operation: CallOperation, { group, token, lapse }: Route): Floor {
-  const floors = 'floors' in operation ? operation.floors : undefined
-  return floors === undefined ? { applied: token, lapse } : (floors.get(group) ?? NO_FLOOR)
+export function minAppliedOf(
+  operation: CallOperation,
+  { group, minApplied, observedExpiry }: GroupRoute
+): MinApplied {
+  const byGroup = 'minApplied' in operation ? operation.minApplied : undefined
+  return byGroup === undefined
+    ? { applied: minApplied, observedExpiry }
+    : (byGroup.get(group) ?? NO_MINIMUM)
 }
 
 /** The key that places an operation; undefined for those that name their group. */
@@ -157,7 +162,7 @@ export function keyOf(operation: Operation): Uint8Array | undefined {
     case 'register-node':
       return undefined
     case 'claim':
-      return operation.once.key
+      return operation.idempotency.key
     case 'once':
       return operation.operation.key
     case 'put':
@@ -171,14 +176,14 @@ export function keyOf(operation: Operation): Uint8Array | undefined {
     case 'renew':
     case 'expire':
       // All places are of one group.
-      return operation.places[0]?.key
+      return operation.entries[0]?.key
     default:
       return undefined
   }
 }
 
 /** Whether its answer may take as long as it likes: nobody is suspect for that. */
-export function isParked({ operation }: Call): boolean {
+export function isLongPoll({ operation }: Call): boolean {
   return operation.kind === 'await-grant'
 }
 
@@ -188,31 +193,31 @@ export function mayApply(call: Call): boolean {
 }
 
 /** The end of a call whose deadline passed. `situation`: what stood in the way, if known. */
-export function expired(call: Call, situation: string): Failure {
+export function deadlineFailure(call: Call, problem: string): Failure {
   // What is left for a call of a transaction is no whole number.
-  const waited = `within ${Math.round(call.timeoutMs)} ms`
-  const last = lastRefusal(call, situation)
-  if (mayApply(call)) return doubtful(`no answer ${waited}${last}`)
-  if (call.refusal?.code === 'overloaded') {
-    return { ...failure('overloaded', `refused ${waited}${last}`), ...retryAfter(call.refusal) }
+  const within = `within ${Math.round(call.timeoutMs)} ms`
+  const last = describeLastError(call, problem)
+  if (mayApply(call)) return unknownOutcome(`no answer ${within}${last}`)
+  if (call.rejection?.code === 'overloaded') {
+    return { ...failure('overloaded', `refused ${within}${last}`), ...retryAfter(call.rejection) }
   }
-  const asked = call.copies.length > 0 && call.refusal === undefined
-  if (asked) return advised('timeout', `no answer ${waited}`)
-  return advised('unavailable', `no node could serve it ${waited}${last}`)
+  const isUnanswered = call.copies.length > 0 && call.rejection === undefined
+  if (isUnanswered) return withAdvice('timeout', `no answer ${within}`)
+  return withAdvice('unavailable', `no node could serve it ${within}${last}`)
 }
 
 /** The end of a call that no repetition can help, by the refusal of one copy. */
-export function refused(call: Call, reply: Reply): Failure {
+export function rejectionFailure(call: Call, reply: Reply): Failure {
   const code =
     reply.code !== '' && reply.code in CODES ? (reply.code as Failure['code']) : 'internal'
-  if (mayApply(call)) return doubtful(`one copy was refused (${code}), another not answered`)
+  if (mayApply(call)) return unknownOutcome(`one copy was refused (${code}), another not answered`)
   const message = code === reply.code ? CODES[code].advice : `refused: ${reply.code}`
   const failed = failure(code, reply.message === '' ? message : reply.message)
   return code === 'overloaded' ? { ...failed, ...retryAfter(reply) } : failed
 }
 
 /** A request that did not leave this client. */
-export function overloadedHere(message: string, waitMs: number): Reply {
+export function localOverload(message: string, waitMs: number): Reply {
   return {
     id: 0,
     outcome: 'rejected',
@@ -222,35 +227,35 @@ export function overloadedHere(message: string, waitMs: number): Reply {
     leader: '',
     epoch: 0,
     waitMs: Math.ceil(waitMs),
-    body: NOTHING
+    body: EMPTY
   }
 }
 
 /** The refusal of a call that was not even sent: its node refused others like it a moment ago. */
-export function shedHere(waitMs: number): Reply {
+export function throttledReply(waitMs: number): Reply {
   const message = `the node that serves this has too much to do. ${CODES.overloaded.advice}`
-  return overloadedHere(message, waitMs)
+  return localOverload(message, waitMs)
 }
 
 /** The end of a call whose caller left. Of writes, `timeout` would leave open what happened. */
-export function abandoned(call: Call): Failure {
-  const why = 'its caller stopped waiting'
-  if (mayApply(call)) return doubtful(why)
-  return failure(isMutation(call) ? 'unavailable' : 'timeout', why)
+export function cancelFailure(call: Call): Failure {
+  const reason = 'its caller stopped waiting'
+  if (mayApply(call)) return unknownOutcome(reason)
+  return failure(isMutation(call) ? 'unavailable' : 'timeout', reason)
 }
 
-export function doubtful(why: string): Failure {
-  return failure('unknown_outcome', `${why}. ${CODES.unknown_outcome.advice}`, 'unknown')
+export function unknownOutcome(reason: string): Failure {
+  return failure('unknown_outcome', `${reason}. ${CODES.unknown_outcome.advice}`, 'unknown')
 }
 
-function advised(code: 'timeout' | 'unavailable', why: string): Failure {
-  return failure(code, `${why}. ${CODES[code].advice}`)
+function withAdvice(code: 'timeout' | 'unavailable', reason: string): Failure {
+  return failure(code, `${reason}. ${CODES[code].advice}`)
 }
 
-function lastRefusal(call: Call, situation: string): string {
-  const { refusal } = call
-  if (refusal === undefined) return situation === '' ? '' : ` (${situation})`
-  return ` (last: ${refusal.code}${refusal.message === '' ? '' : `, ${refusal.message}`})`
+function describeLastError(call: Call, problem: string): string {
+  const { rejection } = call
+  if (rejection === undefined) return problem === '' ? '' : ` (${problem})`
+  return ` (last: ${rejection.code}${rejection.message === '' ? '' : `, ${rejection.message}`})`
 }
 
 function retryAfter(reply: Reply): { retryAfterMs?: number } {
@@ -258,12 +263,12 @@ function retryAfter(reply: Reply): { retryAfterMs?: number } {
 }
 
 /** An answer owed for so long makes us ask elsewhere, too. */
-const PATIENCE_MS = 1_000
+const HEDGE_MS = 1_000
 /** For a read that any replica answers: another one may be well. */
-const READ_PATIENCE_MS = 200
+const READ_HEDGE_MS = 200
 /** What waits for others is not answered sooner for being asked elsewhere. */
-const PARKED_PATIENCE_MS = Number.POSITIVE_INFINITY
-const NOBODY: readonly NodeId[] = []
+const NEVER = Number.POSITIVE_INFINITY
+const NO_NODES: readonly NodeId[] = []
 
 /** A call as it begins, before anybody looked for its way. */
 export function newCall(
@@ -272,7 +277,7 @@ export function newCall(
   random: Random
 ): Call {
   const { operation } = input
-  const isNear = !needsLeader({ operation })
+  const isFollowerRead = !needsLeader({ operation })
   return {
     type: 'call',
     at: 0,
@@ -293,20 +298,20 @@ export function newCall(
     copies: [],
     inDoubt: false,
     attempt: 0,
-    refusal: undefined,
+    rejection: undefined,
     resumeAt: 0,
-    patienceMs: patienceFor(operation, input.timeoutMs),
-    impatientAt: 0,
-    turn: isNear ? random.below(0x1_0000) : 0,
-    refusers: NOBODY
+    hedgeMs: hedgeDelayOf(operation, input.timeoutMs),
+    hedgeAt: 0,
+    randomOffset: isFollowerRead ? random.below(0x1_0000) : 0,
+    rejectedBy: NO_NODES
   }
 }
 
-function patienceFor(operation: CallOperation, timeoutMs: number): number {
+function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
   // Nobody else is asked the same.
   if (operation.kind === 'watch') return timeoutMs
-  if (operation.kind === 'await-grant') return PARKED_PATIENCE_MS
-  return needsLeader({ operation }) ? PATIENCE_MS : READ_PATIENCE_MS
+  if (operation.kind === 'await-grant') return NEVER
+  return needsLeader({ operation }) ? HEDGE_MS : READ_HEDGE_MS
 }
 
 /** Undefined: it gets a number first. */
@@ -319,10 +324,10 @@ function bodyOf(operation: CallOperation): Uint8Array | undefined {
     case 'forward':
       return operation.command
     case 'watch':
-      return operation.question
+      return operation.query
     case 'position':
     case 'prospect':
-      return NOTHING
+      return EMPTY
     case 'outcome': {
       const writer = new ByteWriter(32)
       writeTransactionId(writer, operation.of)
@@ -335,7 +340,7 @@ function bodyOf(operation: CallOperation): Uint8Array | undefined {
     }
     case 'await-grant': {
       const writer = new ByteWriter(operation.key.length + 16)
-      writeLockPlace(writer, operation)
+      writeLockEntryId(writer, operation)
       return writer.finish()
     }
     default:

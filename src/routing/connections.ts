@@ -1,4 +1,4 @@
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { Random } from '../platform/random.ts'
 import type { NodeId } from '../protocol/ids.ts'
 import { Relays } from './forwarding.ts'
@@ -6,10 +6,10 @@ import { backOff } from './retry.ts'
 import type { ClientInput } from './types.ts'
 
 /** A dial without an answer for so long is taken for failed: longer than any transport tries. */
-const DIAL_MS = 10_000
-const SEEDS_AT_ONCE = 3
+const DIAL_TIMEOUT_MS = 10_000
+const SEED_DIALS_MAX = 3
 /** A seed that is silent for longer does not keep others from being dialled. */
-const SEED_MS = 500
+const SEED_WAIT_MS = 500
 /** A link that goes down sooner did not last. */
 const FLAP_MS = 1_000
 
@@ -19,7 +19,7 @@ interface Dial {
   failures: number
   /** While it is being dialled: when to stop believing in it. Else: not again before. */
   until: number
-  busy: boolean
+  dialling: boolean
   /** Why the last one came to nothing, for messages. */
   reason: string
   failure: DialInput['failure']
@@ -31,9 +31,9 @@ type DialInput = ClientInput & { readonly type: 'dial-failed' }
 export type Rejection = 'wrong-key' | 'wrong-cluster'
 
 /** Addresses named in a message. */
-const NAMED_MAX = 3
+const LISTED_ADDRESSES_MAX = 3
 
-interface Life {
+interface LinkHistory {
   readonly upAt: number
   /** Links in a row that did not last. */
   flaps: number
@@ -45,13 +45,13 @@ interface Life {
  * How near a node is: `relayed` takes requests through another one, `dialling` will be followed by
  * news, `lost` by none before a while.
  */
-export type Reach = 'linked' | 'relayed' | 'dialling' | 'lost'
+export type Reachability = 'linked' | 'relayed' | 'dialling' | 'lost'
 
 /** Which nodes have a link, and who is being called to get one. */
-export class Peers {
+export class Connections {
   readonly #links = new Set<NodeId>()
   /** Of the last link to each node. */
-  readonly #lives = new Map<NodeId, Life>()
+  readonly #histories = new Map<NodeId, LinkHistory>()
   readonly #dials = new Map<string, Dial>()
   readonly relays: Relays
   /** Some node rejected this client since it had a link. */
@@ -84,66 +84,68 @@ export class Peers {
 
   /** Whose link carries what is for `node`: its own, or that of the node that sends it on. */
   linkTo(node: NodeId, now: number): NodeId {
-    return this.#links.has(node) ? node : (this.relays.to(node, now) ?? node)
+    return this.#links.has(node) ? node : (this.relays.relayFor(node, now) ?? node)
   }
 
   /** Those of `nodes` with a link; without any, those that are reached through another node. */
   reachable(nodes: readonly NodeId[], now: number): readonly NodeId[] {
     const linked = nodes.filter((node) => this.#links.has(node))
     if (linked.length > 0 || this.#dial === undefined) return linked
-    return nodes.filter((node) => this.relays.to(node, now) !== undefined)
+    return nodes.filter((node) => this.relays.relayFor(node, now) !== undefined)
   }
 
   /** `relays`: it sends on requests for nodes that are out of reach. */
-  up(node: NodeId, relays: boolean, now: number): void {
+  onLinkUp(node: NodeId, canRelay: boolean, now: number): void {
     this.#links.add(node)
     this.#isRejected = false
-    this.relays.up(node, relays)
-    this.#lives.set(node, { upAt: now, flaps: this.#lives.get(node)?.flaps ?? 0, until: 0 })
+    this.relays.onLinkUp(node, canRelay)
+    this.#histories.set(node, { upAt: now, flaps: this.#histories.get(node)?.flaps ?? 0, until: 0 })
     for (const [address, dial] of this.#dials) {
       if (dial.node === node) this.#dials.delete(address)
     }
   }
 
   /** A link that did not last is dialled again ever more slowly; one that did, at once. */
-  down(node: NodeId, now: number): void {
+  onLinkDown(node: NodeId, now: number): void {
     this.#links.delete(node)
     this.#linkedAt = now
-    this.relays.down(node)
-    const life = this.#lives.get(node)
-    if (life !== undefined) {
-      life.flaps = now - life.upAt < FLAP_MS ? life.flaps + 1 : 0
-      life.until = life.flaps < 2 ? now : now + backOff(life.flaps, this.#random)
+    this.relays.onLinkDown(node)
+    const history = this.#histories.get(node)
+    if (history !== undefined) {
+      history.flaps = now - history.upAt < FLAP_MS ? history.flaps + 1 : 0
+      history.until = history.flaps < 2 ? now : now + backOff(history.flaps, this.#random)
     }
     // What was dialled while the link stood was passed over by the transport, and no news of it
     // will come; a seed may be this node under another name.
     for (const dial of this.#dials.values()) {
-      if (!dial.busy || (dial.node !== node && dial.node !== undefined)) continue
+      if (!dial.dialling || (dial.node !== node && dial.node !== undefined)) continue
       this.#fail(dial, now, 'link lost')
     }
   }
 
   /** For messages: whom it tried to reach, and what came of it. */
-  get trouble(): string {
-    const tried = [...this.#dials].slice(0, NAMED_MAX)
-    return tried
-      .map(([address, { busy, reason }]) => `; ${address}: ${busy ? 'no answer yet' : reason}`)
+  get dialErrors(): string {
+    const dials = [...this.#dials].slice(0, LISTED_ADDRESSES_MAX)
+    return dials
+      .map(
+        ([address, { dialling, reason }]) => `; ${address}: ${dialling ? 'no answer yet' : reason}`
+      )
       .join('')
   }
 
   /** Addresses of nodes without a link, with what came of the last dial; not of nodes in `down`. */
-  outOfReach(down: readonly NodeId[]): readonly string[] {
-    const found: string[] = []
-    if (this.#links.size === 0) return found
+  unreachableAddresses(downNodes: readonly NodeId[]): readonly string[] {
+    const addresses: string[] = []
+    if (this.#links.size === 0) return addresses
     for (const [address, { node, failures, reason }] of this.#dials) {
-      const isOut = node !== undefined && !this.#links.has(node) && failures > 0
-      if (isOut && !down.includes(node))
-        found.push(`${address}: ${reason === '' ? 'no answer yet' : reason}`)
+      const isUnreachable = node !== undefined && !this.#links.has(node) && failures > 0
+      if (isUnreachable && !downNodes.includes(node))
+        addresses.push(`${address}: ${reason === '' ? 'no answer yet' : reason}`)
     }
-    return found
+    return addresses
   }
 
-  dialFailed({ address, reason = 'failed', failure }: DialInput, now: number): void {
+  onDialFailed({ address, reason = 'failed', failure }: DialInput, now: number): void {
     const dial = this.#dials.get(address)
     if (dial === undefined) return
     this.#fail(dial, now, reason)
@@ -151,15 +153,15 @@ export class Peers {
     this.#isRejected ||= failure === 'wrong-key' || failure === 'wrong-cluster'
     // A node that lost its disk, or another cluster: whoever is there says which.
     const [bare = address] = address.split('/p2p/')
-    if (failure === 'wrong-peer' && dial.node !== undefined && this.#isFree(bare, now)) {
+    if (failure === 'wrong-peer' && dial.node !== undefined && this.#canDial(bare, now)) {
       this.#start([bare], undefined, now)
     }
   }
 
   /** Whether every seed was dialled since the last link, and none of them answers. */
-  get isAlone(): boolean {
+  get haveAllSeedsFailed(): boolean {
     if (this.#links.size > 0) return false
-    return this.#seeds.every((seed) => this.#dials.get(seed)?.busy === false)
+    return this.#seeds.every((seed) => this.#dials.get(seed)?.dialling === false)
   }
 
   /** Whether `rejection` may have something to say. */
@@ -175,92 +177,94 @@ export class Peers {
     if (!this.#isRejected || this.#links.size > 0) return undefined
     if (this.#seeds.some((seed) => !this.#dials.has(seed))) return undefined
     let rejection: Rejection | undefined
-    let isOpen = false
-    for (const { busy, until, failure } of this.#dials.values()) {
-      if (busy && now < until - DIAL_MS + SEED_MS) return undefined
-      if (!busy && (failure === 'wrong-key' || failure === 'wrong-cluster')) rejection ??= failure
-      else if (failure !== 'wrong-peer') isOpen = true
+    let isUndecided = false
+    for (const { dialling, until, failure } of this.#dials.values()) {
+      if (dialling && now < until - DIAL_TIMEOUT_MS + SEED_WAIT_MS) return undefined
+      if (!dialling && (failure === 'wrong-key' || failure === 'wrong-cluster'))
+        rejection ??= failure
+      else if (failure !== 'wrong-peer') isUndecided = true
     }
-    return isOpen && now < this.#linkedAt + graceMs ? undefined : rejection
+    return isUndecided && now < this.#linkedAt + graceMs ? undefined : rejection
   }
 
   /**
    * Makes sure that somebody tries to reach `node`, at one of its addresses at a time. The way
    * through another node is used for as long as there is no direct one.
    */
-  reach(node: NodeId, addresses: readonly string[], now: number): Reach {
+  connect(node: NodeId, addresses: readonly string[], now: number): Reachability {
     if (this.#links.has(node)) return 'linked'
-    const isRelayed = this.relays.to(node, now) !== undefined
+    const isRelayed = this.relays.relayFor(node, now) !== undefined
     if (isRelayed && !this.relays.isRedialDue(node, now)) return 'relayed'
-    const direct = this.#reachDirectly(node, addresses, now)
+    const direct = this.#connectDirectly(node, addresses, now)
     return isRelayed ? 'relayed' : direct
   }
 
-  #reachDirectly(node: NodeId, addresses: readonly string[], now: number): Reach {
-    if (this.#dial === undefined || now < (this.#lives.get(node)?.until ?? 0)) return 'lost'
-    const named = addresses.map((address) =>
+  #connectDirectly(node: NodeId, addresses: readonly string[], now: number): Reachability {
+    if (this.#dial === undefined || now < (this.#histories.get(node)?.until ?? 0)) return 'lost'
+    const fullAddresses = addresses.map((address) =>
       address.includes('/p2p/') ? address : `${address}/p2p/${node}`
     )
-    if (named.some((address) => this.#isBusy(address, now))) return 'dialling'
-    const free = named.filter((address) => this.#isFree(address, now))
+    if (fullAddresses.some((address) => this.#isDialling(address, now))) return 'dialling'
+    const free = fullAddresses.filter((address) => this.#canDial(address, now))
     if (this.#start(free.slice(0, 1), node, now)) return 'dialling'
     // With nobody linked the addresses of the map may all be old ones.
     if (this.#links.size === 0) {
-      sometimes('client: goes back to its seeds')
-      this.reachSeeds(now)
+      probe('client: goes back to its seeds')
+      this.dialSeeds(now)
     }
     return 'lost'
   }
 
   /** Calls the next seeds, beginning anywhere: not all clients should lean on the first one. */
-  reachSeeds(now: number): void {
-    const free = this.#seeds.filter((seed) => this.#isFree(seed, now))
-    const busy = this.#seeds.filter((seed) => {
+  dialSeeds(now: number): void {
+    const free = this.#seeds.filter((seed) => this.#canDial(seed, now))
+    const dialling = this.#seeds.filter((seed) => {
       return (
-        this.#isBusy(seed, now) && now < (this.#dials.get(seed)?.until ?? 0) - DIAL_MS + SEED_MS
+        this.#isDialling(seed, now) &&
+        now < (this.#dials.get(seed)?.until ?? 0) - DIAL_TIMEOUT_MS + SEED_WAIT_MS
       )
     }).length
-    if (free.length === 0 || busy >= SEEDS_AT_ONCE) return
+    if (free.length === 0 || dialling >= SEED_DIALS_MAX) return
     const first = this.#random.below(free.length)
-    const turned = [...free.slice(first), ...free.slice(0, first)]
-    this.#start(turned.slice(0, SEEDS_AT_ONCE - busy), undefined, now)
+    const rotated = [...free.slice(first), ...free.slice(0, first)]
+    this.#start(rotated.slice(0, SEED_DIALS_MAX - dialling), undefined, now)
   }
 
   #start(addresses: readonly string[], node: NodeId | undefined, now: number): boolean {
     for (const address of addresses) {
       const failures = this.#dials.get(address)?.failures ?? 0
-      const until = now + DIAL_MS
+      const until = now + DIAL_TIMEOUT_MS
       this.#dials.set(address, {
         node,
         failures,
         until,
-        busy: true,
+        dialling: true,
         reason: '',
         failure: undefined
       })
       this.#linkedAt = Math.min(this.#linkedAt, now)
-      if (node !== undefined) this.relays.dialled(node, now)
+      if (node !== undefined) this.relays.onDial(node, now)
       this.#dial?.(address)
     }
     return addresses.length > 0
   }
 
-  #isBusy(address: string, now: number): boolean {
+  #isDialling(address: string, now: number): boolean {
     const dial = this.#dials.get(address)
-    if (dial === undefined || !dial.busy) return false
+    if (dial === undefined || !dial.dialling) return false
     if (now >= dial.until) this.#fail(dial, now)
-    return dial.busy
+    return dial.dialling
   }
 
-  #isFree(address: string, now: number): boolean {
+  #canDial(address: string, now: number): boolean {
     const dial = this.#dials.get(address)
-    return dial === undefined || (!dial.busy && now >= dial.until)
+    return dial === undefined || (!dial.dialling && now >= dial.until)
   }
 
   #fail(dial: Dial, now: number, reason = 'no answer'): void {
-    dial.busy = false
+    dial.dialling = false
     dial.reason = reason
-    if (dial.node !== undefined) this.relays.dialFailed(dial.node)
+    if (dial.node !== undefined) this.relays.onDialFailed(dial.node)
     dial.until = now + backOff(dial.failures + 2, this.#random)
     dial.failures++
   }

@@ -1,5 +1,5 @@
 import { assert } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { encodeCommand } from '../protocol/command.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import { type NodeId, type SessionId, SYSTEM_GROUP } from '../protocol/ids.ts'
@@ -8,26 +8,26 @@ import type { Reply } from '../protocol/request.ts'
 import {
   type Call,
   consistencyOf,
-  doubtful,
-  floorOf,
+  type GroupRoute,
   isMutation,
-  loadOf,
+  loadClassOf,
   mayApply,
+  minAppliedOf,
   needsLeader,
-  type Pending,
-  type Route,
-  refused,
-  shedHere
+  rejectionFailure,
+  type SentRequest,
+  throttledReply,
+  unknownOutcome
 } from './call.ts'
-import type { Errands, Parts } from './map-refresh.ts'
-import type { Target, Targets } from './replica-selection.ts'
+import type { Fetcher, RouterDeps } from './map-refresh.ts'
+import type { ReplicaSelector, Target } from './replica-selection.ts'
 import { transactionOf } from './reply.ts'
-import { backOff, verdict } from './retry.ts'
+import { backOff, retryActionOf } from './retry.ts'
 import { Session } from './session.ts'
 import type { CallOperation, CallOutcome } from './types.ts'
 
 /** As what a call travels. */
-const KINDS = {
+const REQUEST_KINDS = {
   get: 'get',
   scan: 'scan',
   mutate: 'mutate',
@@ -49,33 +49,33 @@ const KINDS = {
 const RETIRE_EVERY_MS = 60_000
 
 /** With less of its time left a call is not sent any more: what became of it would be unknown. */
-const LEFT_SHARE_MIN = 1 / 4
-const LATE_IN_LINE = failure(
+const REMAINING_SHARE_MIN = 1 / 4
+const QUEUED_TOO_LONG = failure(
   'overloaded',
   `it waited too long for others to end. ${CODES.overloaded.advice}`
 )
 
 /** Moves calls from waiting to sent to resting to their end, and numbers the mutations. */
-export class Dispatch {
+export class Dispatcher {
   /** Those without an answer, by id. */
   readonly calls = new Map<number, Call>()
   /** Of them, those that wait until others have ended, in the order they came. */
   readonly #line = new Set<Call>()
   /** Of those that queue, how many were let in and have no answer. */
   #inside = 0
-  readonly #parts: Parts
-  readonly #errands: Errands
-  readonly #targets: Targets
+  readonly #deps: RouterDeps
+  readonly #fetcher: Fetcher
+  readonly #selector: ReplicaSelector
   readonly #unrouted = new Set<Call>()
   #session: Session
   /** When a session may be left behind again. */
   #retireFrom = Number.NEGATIVE_INFINITY
 
-  constructor(parts: Parts, errands: Errands, targets: Targets) {
-    this.#parts = parts
-    this.#errands = errands
-    this.#targets = targets
-    this.#session = new Session(parts.random)
+  constructor(deps: RouterDeps, fetcher: Fetcher, selector: ReplicaSelector) {
+    this.#deps = deps
+    this.#fetcher = fetcher
+    this.#selector = selector
+    this.#session = new Session(deps.random)
   }
 
   /** Of mutations first sent now. */
@@ -90,9 +90,9 @@ export class Dispatch {
   enter(call: Call, insideMax: number, now: number): void {
     this.calls.set(call.id, call)
     if (call.queues && this.#inside >= insideMax) {
-      sometimes('client: a call waits until others have ended')
+      probe('client: a call waits until others have ended')
       this.#line.add(call)
-      this.#parts.agenda.set(call, call.deadline)
+      this.#deps.timerQueue.set(call, call.deadline)
       return
     }
     this.#letIn(call, now)
@@ -113,8 +113,8 @@ export class Dispatch {
     // Asked at each step: to begin with a set costs as much as was taken from its front.
     if (this.#inside >= insideMax || this.#line.size === 0) return
     for (const call of this.#line) {
-      if (call.deadline - now < call.timeoutMs * LEFT_SHARE_MIN) {
-        this.fail(call, LATE_IN_LINE, now)
+      if (call.deadline - now < call.timeoutMs * REMAINING_SHARE_MIN) {
+        this.fail(call, QUEUED_TOO_LONG, now)
         continue
       }
       this.#line.delete(call)
@@ -130,168 +130,172 @@ export class Dispatch {
 
   /** Finds the group of a call; without a map it waits for one. */
   route(call: Call, now: number): void {
-    const { map } = this.#parts.routes
+    const { map } = this.#deps.leaders
     if (map === undefined) {
       this.#unrouted.add(call)
-      this.#errands.wantMap(now)
-      this.#parts.agenda.set(call, call.deadline)
+      this.#fetcher.refreshMap(now)
+      this.#deps.timerQueue.set(call, call.deadline)
       return
     }
-    call.route = this.#parts.routes.routeOf(call, map)
-    this.wait(call, call.route, now)
+    call.route = this.#deps.leaders.routeOf(call, map)
+    this.send(call, call.route, now)
   }
 
   /** Sends the call as soon as there is a way. */
-  wait(call: Call, route: Route, now: number): void {
+  send(call: Call, route: GroupRoute, now: number): void {
     call.state = 'waiting'
-    call.impatientAt = now + call.patienceMs
+    call.hedgeAt = now + call.hedgeMs
     route.waiting.add(call)
     this.schedule(call)
-    this.#try(call, route, now)
+    this.#trySend(call, route, now)
   }
 
   /** Sends the call again after a wait. */
-  rest(call: Call, now: number, waitMs = 0): void {
+  retryLater(call: Call, now: number, waitMs = 0): void {
     call.state = 'resting'
     call.route?.waiting.delete(call)
-    call.resumeAt = now + Math.max(waitMs, backOff(call.attempt++, this.#parts.random))
+    call.resumeAt = now + Math.max(waitMs, backOff(call.attempt++, this.#deps.random))
     this.schedule(call)
   }
 
   /** Sets the alarm of a call by its state. */
   schedule(call: Call): void {
-    const at = call.state === 'resting' ? call.resumeAt : call.impatientAt
-    this.#parts.agenda.set(call, Math.min(call.deadline, at))
+    const at = call.state === 'resting' ? call.resumeAt : call.hedgeAt
+    this.#deps.timerQueue.set(call, Math.min(call.deadline, at))
   }
 
-  pumpAll(now: number): void {
-    for (const route of this.#parts.routes.all()) this.pump(route, now)
+  sendAllWaiting(now: number): void {
+    for (const route of this.#deps.leaders.all()) this.sendWaiting(route, now)
   }
 
   /** Something changed on the way to this group: whoever waits may go. */
-  pump(route: Route, now: number): void {
-    for (const call of route.waiting) this.#try(call, route, now)
-    if (route.basis === undefined) return
+  sendWaiting(route: GroupRoute, now: number): void {
+    for (const call of route.waiting) this.#trySend(call, route, now)
+    if (route.knownApplied === undefined) return
     for (const call of route.unencoded) {
       route.unencoded.delete(call)
-      if (call.state === 'waiting') this.#try(call, call.route as Route, now)
+      if (call.state === 'waiting') this.#trySend(call, call.route as GroupRoute, now)
     }
   }
 
   /** Whether a basis is known of each group that a mutation is for; asks for those that lack. */
-  #hasBases(call: Call, route: Route, now: number): boolean {
+  #ensureKnownApplied(call: Call, route: GroupRoute, now: number): boolean {
     if (call.plan === undefined) {
-      if (route.basis === undefined) this.#errands.wantBasis(route, now)
-      return route.basis !== undefined
+      if (route.knownApplied === undefined) this.#fetcher.fetchApplied(route, now)
+      return route.knownApplied !== undefined
     }
-    let lacking = 0
+    let missing = 0
     for (const { group } of call.plan) {
-      const part = this.#parts.routes.of(group)
-      if (part.basis !== undefined) continue
-      lacking++
+      const part = this.#deps.leaders.of(group)
+      if (part.knownApplied !== undefined) continue
+      missing++
       part.unencoded.add(call)
-      this.#errands.wantBasis(part, now)
+      this.#fetcher.fetchApplied(part, now)
     }
-    return lacking === 0
+    return missing === 0
   }
 
-  #try(call: Call, route: Route, now: number): void {
-    if (call.body === undefined && !this.#hasBases(call, route, now)) return
-    const target = this.#targets.next(call, route, now)
+  #trySend(call: Call, route: GroupRoute, now: number): void {
+    if (call.body === undefined && !this.#ensureKnownApplied(call, route, now)) return
+    const target = this.#selector.select(call, route, now)
     if (target === undefined) return
     if (target === 'lost') {
       // Its end says why, as soon as that is certain.
-      if (this.#parts.peers.isRejected) return
+      if (this.#deps.connections.isRejected) return
       this.fail(call, failure('unavailable', 'there is no link to the node that was asked'), now)
       return
     }
     const waitMs = this.#shedMs(call, target.node, now)
     if (waitMs === 0) {
-      this.copy(call, target, now)
+      this.sendCopy(call, target, now)
       return
     }
-    call.refusal = shedHere(waitMs)
-    if (call.queues) this.rest(call, now, waitMs)
-    else this.fail(call, refused(call, call.refusal), now)
+    call.rejection = throttledReply(waitMs)
+    if (call.queues) this.retryLater(call, now, waitMs)
+    else this.fail(call, rejectionFailure(call, call.rejection), now)
   }
 
   /** See ClientMachine.shedMs. */
   shedMs(kind: CallOperation['kind'], key: Uint8Array, now: number): number {
-    const { routes, throttle } = this.#parts
-    const leader = routes.leaderFor(key)
-    return leader === undefined ? 0 : throttle.waitMs(leader, loadOf({ kind }), now)
+    const { leaders, throttle } = this.#deps
+    const leader = leaders.leaderFor(key)
+    return leader === undefined ? 0 : throttle.waitMs(leader, loadClassOf({ kind }), now)
   }
 
   /** What may have happened already has to be found out, and a node must always get its place. */
   #shedMs(call: Call, node: NodeId, now: number): number {
     if (call.admitted || call.inDoubt || call.copies.length > 0) return 0
     if (call.route?.group === SYSTEM_GROUP) return 0
-    return this.#parts.throttle.waitMs(node, loadOf(call.operation), now)
+    return this.#deps.throttle.waitMs(node, loadClassOf(call.operation), now)
   }
 
   /** Sends one copy. */
-  copy(call: Call, target: Target, now: number): void {
-    const { outbox, peers, routes } = this.#parts
-    const route = call.route as Route
+  sendCopy(call: Call, target: Target, now: number): void {
+    const { requests, connections, leaders } = this.#deps
+    const route = call.route as GroupRoute
     const { operation } = call
     const consistency = consistencyOf(operation)
     call.body ??= this.#encode(call, route)
-    const left = Math.min(TIMEOUT_MS_MAX, Math.max(1, Math.ceil(call.deadline - now)))
+    const remainingMs = Math.min(TIMEOUT_MS_MAX, Math.max(1, Math.ceil(call.deadline - now)))
     const request = {
-      kind: KINDS[operation.kind],
-      clusterId: routes.map?.clusterId ?? '',
+      kind: REQUEST_KINDS[operation.kind],
+      clusterId: leaders.map?.clusterId ?? '',
       group: route.group,
-      epoch: routes.epoch,
-      timeoutMs: left,
+      epoch: leaders.epoch,
+      timeoutMs: remainingMs,
       consistency,
-      minApplied: consistency === 'session' ? floorOf(operation, route).applied : 0,
+      minApplied: consistency === 'session' ? minAppliedOf(operation, route).applied : 0,
       principal: call.principal,
       trace: call.trace,
       body: call.body
     }
     const { node } = target
-    const copy = outbox.send({ node, link: peers.linkTo(node, now), now }, request, call)
+    const copy = requests.send({ node, link: connections.linkTo(node, now), now }, request, call)
     call.copies.push(copy)
-    if (target.probing) route.probe = copy
+    if (target.isProbe) route.probe = copy
     route.waiting.delete(call)
     call.state = 'sent'
-    call.impatientAt = now + call.patienceMs
+    call.hedgeAt = now + call.hedgeMs
     this.schedule(call)
   }
 
   /** The one encoding of a mutation: all its copies are these bytes. */
-  #encode(call: Call, route: Route): Uint8Array {
+  #encode(call: Call, route: GroupRoute): Uint8Array {
     const { operation, plan } = call
-    const ticket = this.#session.draw(plan?.map(({ group }) => group) ?? [route.group])
+    const ticket = this.#session.begin(plan?.map(({ group }) => group) ?? [route.group])
     call.ticket = ticket
-    const basisOf = ({ group, basis = 0 }: Route): number =>
-      ticket.session.basis(ticket, group, basis)
+    const knownAppliedOf = ({ group, knownApplied = 0 }: GroupRoute): number =>
+      ticket.session.knownApplied(ticket, group, knownApplied)
     const numbers = { session: ticket.session.id, seq: ticket.seq, ackedUpTo: ticket.ackedUpTo }
     if (operation.kind === 'mutate' || operation.kind === 'lock') {
-      return encodeCommand({ ...numbers, basis: basisOf(route), operation: operation.operation })
+      return encodeCommand({
+        ...numbers,
+        knownApplied: knownAppliedOf(route),
+        operation: operation.operation
+      })
     }
     assert(operation.kind === 'transact' && plan !== undefined, `${operation.kind} has no number`)
     const parts = plan.map(({ group, checks, writes }) => {
-      return { group, basis: basisOf(this.#parts.routes.of(group)), checks, writes }
+      return { group, knownApplied: knownAppliedOf(this.#deps.leaders.of(group)), checks, writes }
     })
-    const { inOrder, keyed } = operation
-    const basis = parts[0]?.basis ?? 0
-    const once = keyed === undefined ? {} : { keyed }
-    const transact = { type: 'transact', inOrder, parts, ...once } as const
-    return encodeCommand({ ...numbers, basis, operation: transact })
+    const { inOrder, idempotent } = operation
+    const knownApplied = parts[0]?.knownApplied ?? 0
+    const idempotency = idempotent === undefined ? {} : { idempotent }
+    const transact = { type: 'transact', inOrder, parts, ...idempotency } as const
+    return encodeCommand({ ...numbers, knownApplied, operation: transact })
   }
 
   /** Calls without a group get one, and every way is looked at again. */
-  mapCame(now: number): void {
+  onMap(now: number): void {
     for (const call of this.#unrouted) {
       this.#unrouted.delete(call)
       this.route(call, now)
     }
-    this.pumpAll(now)
+    this.sendAllWaiting(now)
   }
 
   /** `copy` was answered, or never will be. */
-  dropCopy(call: Call, route: Route, copy: Pending): void {
+  dropCopy(call: Call, route: GroupRoute, copy: SentRequest): void {
     call.copies = call.copies.filter((other) => other !== copy)
     if (route.probe === copy) route.probe = undefined
   }
@@ -302,21 +306,21 @@ export class Dispatch {
    */
   renumber(call: Call, now: number): void {
     // Groups not used for as long would refuse next: their bases are as old.
-    for (const route of this.#parts.routes.all()) route.basis = undefined
+    for (const route of this.#deps.leaders.all()) route.knownApplied = undefined
     if (call.copies.length > 0) {
       this.schedule(call)
       return
     }
     if (mayApply(call)) {
-      this.fail(call, doubtful('the session ended before an answer came'), now)
+      this.fail(call, unknownOutcome('the session ended before an answer came'), now)
       return
     }
     const { ticket } = call
     ticket?.session.end(ticket)
-    if (ticket?.session === this.#session) this.#session = new Session(this.#parts.random)
+    if (ticket?.session === this.#session) this.#session = new Session(this.#deps.random)
     call.ticket = undefined
     call.body = undefined
-    this.rest(call, now)
+    this.retryLater(call, now)
   }
 
   fail(call: Call, failed: Failure, now: number): void {
@@ -326,22 +330,22 @@ export class Dispatch {
 
   /** The one end of every call. */
   complete(call: Call, outcome: CallOutcome, now: number): void {
-    const { agenda, outbox } = this.#parts
+    const { timerQueue, requests } = this.#deps
     const { route } = call
     this.calls.delete(call.id)
     const wasInside = call.queues && !this.#line.delete(call)
     if (wasInside) this.#inside--
     this.#unrouted.delete(call)
-    for (const { group } of call.plan ?? []) this.#parts.routes.of(group).unencoded.delete(call)
-    agenda.remove(call)
-    for (const copy of call.copies) outbox.forget(copy)
-    this.#leave(call, outcome, now)
-    outbox.emit({ type: 'complete', call: call.id, outcome })
+    for (const { group } of call.plan ?? []) this.#deps.leaders.of(group).unencoded.delete(call)
+    timerQueue.remove(call)
+    for (const copy of call.copies) requests.forget(copy)
+    this.#releaseTicket(call, outcome, now)
+    requests.emit({ type: 'complete', call: call.id, outcome })
     if (route === undefined) return
     route.waiting.delete(call)
-    if (route.probe?.purpose !== call) return
+    if (route.probe?.owner !== call) return
     route.probe = undefined
-    this.pump(route, now)
+    this.sendWaiting(route, now)
   }
 
   /**
@@ -349,15 +353,15 @@ export class Dispatch {
    * stays open, and with it what the anchor remembers: it can be asked for until the session, which
    * gets no more numbers, is forgotten for want of use.
    */
-  #leave({ operation, ticket }: Call, outcome: CallOutcome, now: number): void {
+  #releaseTicket({ operation, ticket }: Call, outcome: CallOutcome, now: number): void {
     if (ticket === undefined) return
     const { session } = ticket
-    const isOpen = !outcome.ok && outcome.failure.outcome === 'unknown'
-    if (isOpen && operation.kind === 'transact') {
+    const isUnknown = !outcome.ok && outcome.failure.outcome === 'unknown'
+    if (isUnknown && operation.kind === 'transact') {
       if (session !== this.#session) return
       if (now >= this.#retireFrom) {
         this.#retireFrom = now + RETIRE_EVERY_MS
-        this.#session = new Session(this.#parts.random)
+        this.#session = new Session(this.#deps.random)
         return
       }
     }
@@ -365,60 +369,66 @@ export class Dispatch {
   }
 }
 
-const NOBODY: readonly NodeId[] = []
+const NO_NODES: readonly NodeId[] = []
 
 /** To one copy of a call. */
-export interface Answer {
+export interface ReplyContext {
   readonly call: Call
-  readonly route: Route
+  readonly route: GroupRoute
   readonly node: NodeId
   readonly reply: Reply
 }
 
 /** What becomes of a call one copy of which surely did nothing. */
-export class Refusals {
-  readonly #parts: Parts
-  readonly #errands: Errands
-  readonly #targets: Targets
-  readonly #dispatch: Dispatch
+export class RejectionHandler {
+  readonly #deps: RouterDeps
+  readonly #fetcher: Fetcher
+  readonly #selector: ReplicaSelector
+  readonly #dispatcher: Dispatcher
 
-  constructor(parts: Parts, errands: Errands, targets: Targets, dispatch: Dispatch) {
-    this.#parts = parts
-    this.#errands = errands
-    this.#targets = targets
-    this.#dispatch = dispatch
+  constructor(
+    deps: RouterDeps,
+    fetcher: Fetcher,
+    selector: ReplicaSelector,
+    dispatcher: Dispatcher
+  ) {
+    this.#deps = deps
+    this.#fetcher = fetcher
+    this.#selector = selector
+    this.#dispatcher = dispatcher
   }
 
   /** `answer` is a refusal. */
-  act(answer: Answer, now: number): void {
-    const { call, reply } = answer
-    call.refusal = reply
+  handle(context: ReplyContext, now: number): void {
+    const { call, reply } = context
+    call.rejection = reply
     if (call.operation.kind === 'watch' && reply.code !== 'wrong_epoch') {
       // Its caller knows who else may tell.
       const { code, message } = reply
-      const failed = code === 'invalid_argument' ? refused(call, reply) : undefined
-      this.#dispatch.fail(call, failed ?? failure('unavailable', `${code}: ${message}`), now)
+      const failed = code === 'invalid_argument' ? rejectionFailure(call, reply) : undefined
+      this.#dispatcher.fail(call, failed ?? failure('unavailable', `${code}: ${message}`), now)
       return
     }
-    switch (verdict(reply.code)) {
+    switch (retryActionOf(reply.code)) {
       case 'elsewhere':
-        this.#elsewhere(answer, now)
+        this.#redirect(context, now)
         return
       case 'refresh':
-        sometimes('client: its map is too old')
-        this.#errands.wantMap(now)
-        this.#dispatch.rest(call, now)
+        probe('client: its map is too old')
+        this.#fetcher.refreshMap(now)
+        this.#dispatcher.retryLater(call, now)
         return
       case 'later':
-        this.#dispatch.rest(call, now)
+        this.#dispatcher.retryLater(call, now)
         return
       case 'shed':
-        this.#shed(answer, now)
+        this.#onOverloaded(context, now)
         return
       case 'told':
         // A copy in doubt may have been applied: only an answer can say so.
-        if (mayApply(call) || call.copies.length > 0) this.#dispatch.rest(call, now, reply.waitMs)
-        else this.#dispatch.fail(call, refused(call, reply), now)
+        if (mayApply(call) || call.copies.length > 0)
+          this.#dispatcher.retryLater(call, now, reply.waitMs)
+        else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
         return
       case 'renumber':
         // Its number is somebody else's, who alone may draw another.
@@ -426,8 +436,8 @@ export class Refusals {
           this.#stop(call, reply, now)
           return
         }
-        sometimes('client: a command needs another number')
-        this.#dispatch.renumber(call, now)
+        probe('client: a command needs another number')
+        this.#dispatcher.renumber(call, now)
         return
       default:
         this.#stop(call, reply, now)
@@ -437,55 +447,56 @@ export class Refusals {
   /** Another copy may still be answered, and only that answer tells what happened. */
   #stop(call: Call, reply: Reply, now: number): void {
     if (isMutation(call) && call.copies.length > 0) {
-      sometimes('client: one copy is refused and another is out')
-      this.#dispatch.schedule(call)
-    } else this.#dispatch.fail(call, refused(call, reply), now)
+      probe('client: one copy is refused and another is out')
+      this.#dispatcher.schedule(call)
+    } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
   }
 
-  #elsewhere(answer: Answer, now: number): void {
-    const { call, route, node, reply } = answer
-    const { routes } = this.#parts
-    if (needsLeader(call)) routes.refusedBy(route, reply, node, now)
-    else if (route.leader === undefined && reply.leader !== '') routes.lead(route, reply.leader)
-    if (route.leader === undefined) this.#errands.wantMap(now)
+  #redirect(context: ReplyContext, now: number): void {
+    const { call, route, node, reply } = context
+    const { leaders } = this.#deps
+    if (needsLeader(call)) leaders.onNotLeader(route, reply, node, now)
+    else if (route.leader === undefined && reply.leader !== '')
+      leaders.setLeader(route, reply.leader)
+    if (route.leader === undefined) this.#fetcher.refreshMap(now)
     if (!needsLeader(call)) {
-      call.refusers = [...call.refusers, node]
-      if (call.copies.length === 0 && !this.#targets.hasReplica(call, route, now)) {
-        sometimes('client: no replica is as far as its session')
-        call.refusers = NOBODY
-        this.#dispatch.rest(call, now)
+      call.rejectedBy = [...call.rejectedBy, node]
+      if (call.copies.length === 0 && !this.#selector.hasReplica(call, route, now)) {
+        probe('client: no replica is as far as its session')
+        call.rejectedBy = NO_NODES
+        this.#dispatcher.retryLater(call, now)
         return
       }
     }
     call.attempt++
-    this.#dispatch.wait(call, route, now)
+    this.#dispatcher.send(call, route, now)
   }
 
   /**
    * A call that queues is sent again after a wait, until its deadline. Of others more tries would
    * only be more load: the caller gets the refusal at once, and decides.
    */
-  #shed({ call, route, node, reply }: Answer, now: number): void {
+  #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
     // A replica that was asked tells its index, and speaks for its group alone.
-    const load = loadOf(call.operation)
-    if (reply.applied === 0) this.#parts.throttle.refused(node, load, reply.waitMs, now)
+    const load = loadClassOf(call.operation)
+    if (reply.applied === 0) this.#deps.throttle.onRejected(node, load, reply.waitMs, now)
     if (mayApply(call) || call.copies.length > 0) {
-      this.#dispatch.rest(call, now, reply.waitMs)
+      this.#dispatcher.retryLater(call, now, reply.waitMs)
       return
     }
     if (!needsLeader(call)) {
-      call.refusers = [...call.refusers, node]
-      if (this.#targets.hasReplica(call, route, now)) {
-        this.#dispatch.wait(call, route, now)
+      call.rejectedBy = [...call.rejectedBy, node]
+      if (this.#selector.hasReplica(call, route, now)) {
+        this.#dispatcher.send(call, route, now)
         return
       }
     }
     // Whether that one leads was not even looked at: the next call asks another.
-    if (route.leader === undefined) this.#parts.routes.lost(route, node)
+    if (route.leader === undefined) this.#deps.leaders.invalidate(route, node)
     if (call.queues) {
-      call.refusers = NOBODY
-      sometimes('client: a call that queues comes back after a refusal')
-      this.#dispatch.rest(call, now, reply.waitMs)
-    } else this.#dispatch.fail(call, refused(call, reply), now)
+      call.rejectedBy = NO_NODES
+      probe('client: a call that queues comes back after a refusal')
+      this.#dispatcher.retryLater(call, now, reply.waitMs)
+    } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
   }
 }

@@ -5,15 +5,15 @@ import type { Random } from '../platform/random.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import type { ClusterView } from '../protocol/cluster-map.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
-import { isBehind, RELAYS_SINCE, requestSince } from '../protocol/formats.ts'
+import { isOlderVersion, RELAYS_SINCE, requestSince } from '../protocol/formats.ts'
 import { decodeFrame, FRAME } from '../protocol/frame.ts'
 import {
   CLIENT_HELLO,
   decodeHello,
   encodeHello,
   type Hello,
-  PROTOCOL_VERSION,
-  speaks
+  isPeerCompatible,
+  PROTOCOL_VERSION
 } from '../protocol/handshake.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
 import {
@@ -33,7 +33,7 @@ import type {
   ClientEffect,
   ClientInput,
   ClientOptions,
-  DriverCall
+  RequestOptions
 } from './types.ts'
 
 /** What calls still in flight may take after `close` before they are given up. */
@@ -44,7 +44,7 @@ const SILENCE_MS = 3_000
 /** By then every dial to a node that others reach has had its time. */
 const OUT_OF_REACH_MS = 3_500
 
-export interface DriverOptions extends ClientOptions {
+export interface RouterOptions extends ClientOptions {
   /**
    * Called once at most: requests for some nodes go through others, because these addresses cannot
    * be dialled; each comes with the reason.
@@ -60,7 +60,7 @@ export interface DriverOptions extends ClientOptions {
  * A client machine with its hands: a transport, a clock and timers. Synchronous; the real client,
  * the one inside a node and the simulated ones differ only in what is passed here.
  */
-export class ClientDriver {
+export class RequestRouter {
   readonly #machine: ClientMachine
   readonly #transport: Transport
   readonly timers: Timers
@@ -87,7 +87,7 @@ export class ClientDriver {
   #phase: 'open' | 'draining' | 'stopping' | 'closed' = 'open'
   readonly #onClosed: (() => void)[] = []
 
-  constructor(options: DriverOptions) {
+  constructor(options: RouterOptions) {
     this.#machine = new ClientMachine(options)
     this.#onOutOfReach = options.onOutOfReach
     this.#transport = options.transport
@@ -102,8 +102,8 @@ export class ClientDriver {
   }
 
   /** For messages: what stands between this client and its cluster; may be empty. */
-  get situation(): string {
-    return this.#machine.situation
+  get connectionProblem(): string {
+    return this.#machine.problem
   }
 
   /** Calls without an answer. */
@@ -161,7 +161,7 @@ export class ClientDriver {
    */
   call(
     operation: CallOperation,
-    options: DriverCall,
+    options: RequestOptions,
     done: (outcome: CallOutcome) => void
   ): Cancel {
     if (this.#phase !== 'open') {
@@ -175,12 +175,12 @@ export class ClientDriver {
   }
 
   /** For a client inside a node: what the node learned of the cluster. */
-  learn(view: ClusterView): void {
+  updateView(view: ClusterView): void {
     this.#step({ type: 'view', view })
   }
 
   /** Likewise: since now `node` leads `group`. */
-  lead(group: GroupId, node: NodeId): void {
+  setLeader(group: GroupId, node: NodeId): void {
     this.#step({ type: 'leader', group, node })
   }
 
@@ -288,9 +288,9 @@ export class ClientDriver {
   }
 
   #send({ node, link, request }: ClientEffect & { readonly type: 'send' }): void {
-    const refusal = this.#refusalFor(link, request)
-    if (refusal !== undefined) {
-      this.#step({ type: 'reply', node: link, reply: refusal })
+    const rejection = this.#refusalFor(link, request)
+    if (rejection !== undefined) {
+      this.#step({ type: 'reply', node: link, reply: rejection })
       return
     }
     const isDirect = node === link
@@ -308,7 +308,7 @@ export class ClientDriver {
   /** An older node would close the link at a format that it does not know. */
   #refusalFor(node: PeerId, request: Request): Reply | undefined {
     const version = this.#linked.get(node) ?? PROTOCOL_VERSION
-    const since = isBehind(version) ? requestSince(request) : 1
+    const since = isOlderVersion(version) ? requestSince(request) : 1
     if (since <= version) return undefined
     const message =
       `node ${node} runs version ${version} and cannot do this, which version ${since} brought: ` +
@@ -351,7 +351,7 @@ export class ClientDriver {
     try {
       const hello = decodeHello(link.hello)
       const { version, clusterId } = hello
-      if (!speaks(version)) return 'protocol version'
+      if (!isPeerCompatible(version)) return 'protocol version'
       const own = this.view?.map.clusterId
       const foreign = own !== undefined && clusterId !== '' && clusterId !== own
       return foreign ? 'wrong_cluster' : hello

@@ -4,17 +4,17 @@ import type { ClusterMap, ClusterView } from '../protocol/cluster-map.ts'
 import { type GroupId, groupOfPartition, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import { partitionOf } from '../protocol/partitioning.ts'
 import type { Reply } from '../protocol/request.ts'
-import { type Call, keyOf, type Route } from './call.ts'
+import { type Call, type GroupRoute, keyOf } from './call.ts'
 import { backOff } from './retry.ts'
 import { planOf } from './transaction-plan.ts'
 
 /** Hints followed at once before the group is left alone for a moment. */
-const BOUNCES_FREE = 2
+const IMMEDIATE_REDIRECTS = 2
 
 /** The way to every group: the cluster map, and what was learned since about who leads. */
-export class Routes {
+export class LeaderCache {
   readonly #random: Random
-  readonly #routes = new Map<GroupId, Route>()
+  readonly #routes = new Map<GroupId, GroupRoute>()
   readonly #members = new Map<GroupId, readonly NodeId[]>()
   readonly #addresses = new Map<NodeId, readonly string[]>()
   #view: ClusterView | undefined
@@ -39,35 +39,35 @@ export class Routes {
    * Takes over a map that is no older. Leaders are believed where we know none; all of them if the
    * source is `near`, which hears the leaders themselves. False: it was of no use.
    */
-  adopt(view: ClusterView, near: boolean): boolean {
-    const known = this.#view?.map
-    if (known !== undefined && known.clusterId !== view.map.clusterId) return false
-    if (known !== undefined && known.epoch > view.map.epoch) return false
+  adopt(view: ClusterView, isLocal: boolean): boolean {
+    const current = this.#view?.map
+    if (current !== undefined && current.clusterId !== view.map.clusterId) return false
+    if (current !== undefined && current.epoch > view.map.epoch) return false
     this.#view = view
-    if (known === undefined || known.epoch < view.map.epoch) this.#index(view.map)
+    if (current === undefined || current.epoch < view.map.epoch) this.#index(view.map)
     for (const { group } of view.map.placements) {
       const leader = view.leaders[group] ?? ''
       if (leader === '') continue
       const route = this.of(group)
-      if (route.leader === undefined || route.suspect || near) this.lead(route, leader)
+      if (route.leader === undefined || route.isSuspect || isLocal) this.setLeader(route, leader)
     }
     return true
   }
 
-  of(group: GroupId): Route {
-    const found = this.#routes.get(group)
-    if (found !== undefined) return found
+  of(group: GroupId): GroupRoute {
+    const cached = this.#routes.get(group)
+    if (cached !== undefined) return cached
     const route = newRoute(group)
     this.#routes.set(group, route)
     return route
   }
 
-  all(): IterableIterator<Route> {
+  all(): IterableIterator<GroupRoute> {
     return this.#routes.values()
   }
 
   /** Requires: a map. */
-  routeOf(call: Call, map: ClusterMap): Route {
+  routeOf(call: Call, map: ClusterMap): GroupRoute {
     const { operation } = call
     const { partitions } = map.settings
     switch (operation.kind) {
@@ -79,7 +79,7 @@ export class Routes {
         return key === undefined ? this.of(SYSTEM_GROUP) : this.#ofKey(key, partitions)
       }
       case 'transact':
-        call.plan ??= planOf(operation, partitions, operation.keyed?.once.key)
+        call.plan ??= planOf(operation, partitions, operation.idempotent?.idempotency.key)
         return this.of(call.plan[0]?.group ?? SYSTEM_GROUP)
       case 'forward':
       case 'scan':
@@ -102,18 +102,18 @@ export class Routes {
     }
   }
 
-  #ofKey(key: Uint8Array, partitions: number): Route {
+  #ofKey(key: Uint8Array, partitions: number): GroupRoute {
     return this.of(groupOfPartition(partitionOf(key, partitions)))
   }
 
   /** An answer came from the state of `group` at `applied`; `node`: who has it for sure. */
-  saw(group: GroupId, applied: number, node: NodeId | undefined): void {
+  observeApplied(group: GroupId, applied: number, node: NodeId | undefined): void {
     if (applied === 0) return
     const route = this.of(group)
-    route.basis = Math.max(route.basis ?? 0, applied)
-    if (applied <= route.token) return
-    route.token = applied
-    route.tokenFrom = node
+    route.knownApplied = Math.max(route.knownApplied ?? 0, applied)
+    if (applied <= route.minApplied) return
+    route.minApplied = applied
+    route.minAppliedNode = node
   }
 
   /** The node believed to lead the group of `key`, if any is known. */
@@ -124,7 +124,7 @@ export class Routes {
     return this.#routes.get(group)?.leader
   }
 
-  members(route: Route): readonly NodeId[] {
+  members(route: GroupRoute): readonly NodeId[] {
     return this.#members.get(route.group) ?? []
   }
 
@@ -136,16 +136,16 @@ export class Routes {
     return this.#addresses.keys()
   }
 
-  lead(route: Route, node: NodeId): void {
-    if (route.leader !== node) route.suspect = false
+  setLeader(route: GroupRoute, node: NodeId): void {
+    if (route.leader !== node) route.isSuspect = false
     route.leader = node
   }
 
   /** The leader itself answered as one, or says that it is. */
-  proved(route: Route, node: NodeId): void {
+  confirmLeader(route: GroupRoute, node: NodeId): void {
     route.leader = node
-    route.suspect = false
-    route.bounces = 0
+    route.isSuspect = false
+    route.redirects = 0
     route.notBefore = 0
   }
 
@@ -153,20 +153,20 @@ export class Routes {
    * `node` does not lead; `hint` may. Says nothing about a leader we learned of meanwhile: of many
    * copies refused together only the first counts.
    */
-  refusedBy(route: Route, reply: Reply, node: NodeId, now: number): void {
+  onNotLeader(route: GroupRoute, reply: Reply, node: NodeId, now: number): void {
     const hint = reply.leader === node ? '' : reply.leader
     const stale = route.leader !== undefined && route.leader !== node
-    if (stale && (!route.suspect || hint === route.leader)) return
+    if (stale && (!route.isSuspect || hint === route.leader)) return
     route.leader = hint === '' ? undefined : hint
-    route.suspect = false
+    route.isSuspect = false
     if (hint === '') route.cursor++
-    route.bounces++
-    const over = route.bounces - BOUNCES_FREE - 1
-    if (over >= 0) route.notBefore = now + backOff(over, this.#random)
+    route.redirects++
+    const excess = route.redirects - IMMEDIATE_REDIRECTS - 1
+    if (excess >= 0) route.notBefore = now + backOff(excess, this.#random)
   }
 
   /** Nobody there; next time somebody else is asked. */
-  lost(route: Route, node: NodeId): void {
+  invalidate(route: GroupRoute, node: NodeId): void {
     if (route.leader === node) route.leader = undefined
     route.cursor++
   }
@@ -187,24 +187,24 @@ export class Routes {
   }
 }
 
-function newRoute(group: GroupId): Route {
+function newRoute(group: GroupId): GroupRoute {
   return {
     type: 'route',
     at: 0,
     slot: -1,
     group,
     leader: undefined,
-    suspect: false,
+    isSuspect: false,
     probe: undefined,
-    bounces: 0,
+    redirects: 0,
     notBefore: 0,
     cursor: 0,
-    basis: undefined,
-    basisErrand: undefined,
-    token: 0,
-    lapse: undefined,
-    tokenFrom: undefined,
-    reachedAt: Number.NEGATIVE_INFINITY,
+    knownApplied: undefined,
+    appliedFetch: undefined,
+    minApplied: 0,
+    observedExpiry: undefined,
+    minAppliedNode: undefined,
+    dialledAt: Number.NEGATIVE_INFINITY,
     waiting: new Set(),
     unencoded: new Set()
   }

@@ -3,141 +3,142 @@ import { Malformed } from '../protocol/bytes.ts'
 import { type ClusterView, decodeClusterView } from '../protocol/cluster-map.ts'
 import { type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { Reply } from '../protocol/request.ts'
-import type { Call, Errand, Route } from './call.ts'
-import type { Peers } from './connections.ts'
-import type { Outbox } from './in-flight.ts'
-import type { Nearest } from './latency.ts'
-import type { Routes } from './leader-cache.ts'
+import type { Call, Fetch, GroupRoute } from './call.ts'
+import type { Connections } from './connections.ts'
+import type { InFlightRequests } from './in-flight.ts'
+import type { LatencyTracker } from './latency.ts'
+import type { LeaderCache } from './leader-cache.ts'
 import { backOff } from './retry.ts'
 import type { Throttle } from './throttle.ts'
-import type { Agenda } from './timer-queue.ts'
+import type { TimerQueue } from './timer-queue.ts'
 
 /** No answer by then: another node is asked. */
-const PATIENCE_MS = 1_000
+const FETCH_TIMEOUT_MS = 1_000
 /** Between two fetches of the map, however many calls ask for one. */
-const PAUSE_MS = 100
+const FETCH_INTERVAL_MS = 100
 /** A map older than this is fetched again when somebody calls. */
-const FRESH_MS = 30_000
-const DIALS_AT_ONCE = 3
-const NOTHING = new Uint8Array(0)
+const MAP_AGE_MS_MAX = 30_000
+const DIALS_MAX = 3
+const EMPTY = new Uint8Array(0)
 
 /** What the halves of the machine share. */
-export interface Parts {
+export interface RouterDeps {
   readonly random: Random
-  readonly outbox: Outbox
-  readonly peers: Peers
-  readonly routes: Routes
-  readonly nearest: Nearest
+  readonly requests: InFlightRequests
+  readonly connections: Connections
+  readonly leaders: LeaderCache
+  readonly latencies: LatencyTracker
   readonly throttle: Throttle
-  readonly agenda: Agenda<Call | Route | Errand>
+  readonly timerQueue: TimerQueue<Call | GroupRoute | Fetch>
 }
 
 /** Fetches the map and the bases: one request each at a time, from one node after another. */
-export class Errands {
-  readonly #parts: Parts
-  readonly #map = newErrand(undefined)
-  readonly #open = new Set<Errand>()
+export class Fetcher {
+  readonly #deps: RouterDeps
+  readonly #mapFetch = newFetch(undefined)
+  readonly #active = new Set<Fetch>()
   #fetchedAt = Number.NEGATIVE_INFINITY
   /** The highest epoch heard of: a map below it would only be refused again. */
-  #newest = 0
+  #newestEpoch = 0
   /** Who told of it, until it was asked for its map. */
-  #witness: NodeId | undefined
+  #newestNode: NodeId | undefined
   /** A linked node had no map, or no use for the request. */
-  isRefused = false
+  hasMapFetchFailed = false
   /** Who was asked for the map, the latest last. */
-  readonly #asked = new Set<NodeId>()
+  readonly #queried = new Set<NodeId>()
 
-  constructor(parts: Parts) {
-    this.#parts = parts
+  constructor(deps: RouterDeps) {
+    this.#deps = deps
   }
 
   /** Gets a newer map, soon. */
-  wantMap(now: number): void {
-    if (this.#open.has(this.#map)) return
-    this.#open.add(this.#map)
-    const at = this.#fetchedAt + PAUSE_MS
-    if (at > now) this.#parts.agenda.set(this.#map, at)
-    else this.run(this.#map, now)
+  refreshMap(now: number): void {
+    if (this.#active.has(this.#mapFetch)) return
+    this.#active.add(this.#mapFetch)
+    const at = this.#fetchedAt + FETCH_INTERVAL_MS
+    if (at > now) this.#deps.timerQueue.set(this.#mapFetch, at)
+    else this.run(this.#mapFetch, now)
   }
 
   /** `node` of our cluster has the map of `epoch`. */
-  heard(epoch: number, node: NodeId, now: number): void {
-    if (epoch <= this.#parts.routes.epoch) return
-    if (epoch > this.#newest) {
-      this.#newest = epoch
-      this.#witness = node
+  onEpoch(epoch: number, node: NodeId, now: number): void {
+    if (epoch <= this.#deps.leaders.epoch) return
+    if (epoch > this.#newestEpoch) {
+      this.#newestEpoch = epoch
+      this.#newestNode = node
     }
-    this.wantMap(now)
+    this.refreshMap(now)
   }
 
   /** A map came, from here or elsewhere; if a newer one is known of, the search goes on. */
-  mapCame(now: number): void {
+  onMap(now: number): void {
     this.#fetchedAt = now
-    if (this.#parts.routes.epoch >= this.#newest) this.#close(this.#map)
+    if (this.#deps.leaders.epoch >= this.#newestEpoch) this.#finish(this.#mapFetch)
   }
 
-  wantFreshMap(now: number): void {
-    if (now - this.#fetchedAt > FRESH_MS) this.wantMap(now)
+  refreshMapIfOld(now: number): void {
+    if (now - this.#fetchedAt > MAP_AGE_MS_MAX) this.refreshMap(now)
   }
 
-  wantBasis(route: Route, now: number): void {
-    if (route.basisErrand !== undefined) return
-    const errand = newErrand(route)
-    route.basisErrand = errand
-    this.#open.add(errand)
-    this.run(errand, now)
+  fetchApplied(route: GroupRoute, now: number): void {
+    if (route.appliedFetch !== undefined) return
+    const fetch = newFetch(route)
+    route.appliedFetch = fetch
+    this.#active.add(fetch)
+    this.run(fetch, now)
   }
 
   /** Asks the next node. Whoever was asked before has had its time. */
-  run(errand: Errand, now: number): void {
-    if (errand.pending !== undefined) {
-      this.#parts.outbox.forget(errand.pending)
-      errand.pending = undefined
-      errand.attempt++
+  run(fetch: Fetch, now: number): void {
+    if (fetch.request !== undefined) {
+      this.#deps.requests.forget(fetch.request)
+      fetch.request = undefined
+      fetch.attempt++
     }
-    const node = errand.route === undefined ? this.#source(now) : this.#replica(errand.route, now)
-    const { agenda, random } = this.#parts
+    const node =
+      fetch.route === undefined ? this.#pickMapSource(now) : this.#pickReplica(fetch.route, now)
+    const { timerQueue, random } = this.#deps
     if (node !== undefined) {
-      errand.pending = this.#send(errand, node, now)
-      agenda.set(errand, now + PATIENCE_MS)
+      fetch.request = this.#send(fetch, node, now)
+      timerQueue.set(fetch, now + FETCH_TIMEOUT_MS)
     } else {
-      agenda.set(errand, now + backOff(errand.attempt++, random))
+      timerQueue.set(fetch, now + backOff(fetch.attempt++, random))
     }
   }
 
   /** A link came up: who found nobody to ask may ask it at once. */
-  linkUp(now: number): void {
-    for (const errand of this.#open) if (errand.pending === undefined) this.run(errand, now)
+  onLinkUp(now: number): void {
+    for (const fetch of this.#active) if (fetch.request === undefined) this.run(fetch, now)
   }
 
   /** True: what was asked for has come, and calls that waited for it can go on. */
-  answered(errand: Errand, reply: Reply, now: number): boolean {
-    errand.pending = undefined
+  onReply(fetch: Fetch, reply: Reply, now: number): boolean {
+    fetch.request = undefined
     try {
-      if (reply.outcome === 'ok' && this.#use(errand, reply, now)) return true
+      if (reply.outcome === 'ok' && this.#apply(fetch, reply, now)) return true
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
       // That node does not speak our language; the next one may.
     }
-    this.isRefused ||= errand === this.#map
-    this.lost(errand, now)
+    this.hasMapFetchFailed ||= fetch === this.#mapFetch
+    this.retryLater(fetch, now)
     return false
   }
 
   /** The question or its answer was lost, or no use. */
-  lost(errand: Errand, now: number): void {
-    errand.pending = undefined
-    this.#parts.agenda.set(errand, now + backOff(errand.attempt++, this.#parts.random))
+  retryLater(fetch: Fetch, now: number): void {
+    fetch.request = undefined
+    this.#deps.timerQueue.set(fetch, now + backOff(fetch.attempt++, this.#deps.random))
   }
 
-  #use(errand: Errand, reply: Reply, now: number): boolean {
-    const { route } = errand
+  #apply(fetch: Fetch, reply: Reply, now: number): boolean {
+    const { route } = fetch
     if (route === undefined) {
-      return this.#useView(decodeClusterView(reply.body), now)
+      return this.#applyView(decodeClusterView(reply.body), now)
     }
-    route.basis = Math.max(route.basis ?? 0, reply.applied)
-    this.#close(errand)
-    route.basisErrand = undefined
+    route.knownApplied = Math.max(route.knownApplied ?? 0, reply.applied)
+    this.#finish(fetch)
+    route.appliedFetch = undefined
     return true
   }
 
@@ -146,93 +147,96 @@ export class Errands {
    * in for those who refuse that very epoch. Once as many were asked as there are links, nobody has
    * better; then it is taken, and whoever speaks of the newer one again is asked anew.
    */
-  #useView(view: ClusterView, now: number): boolean {
-    const { peers, routes } = this.#parts
+  #applyView(view: ClusterView, now: number): boolean {
+    const { connections, leaders } = this.#deps
     const { epoch } = view.map
-    if (epoch < this.#newest && this.#map.attempt < peers.links.length) return false
-    if (!routes.adopt(view, false)) return false
-    this.#newest = Math.min(this.#newest, routes.epoch)
-    this.mapCame(now)
+    if (epoch < this.#newestEpoch && this.#mapFetch.attempt < connections.links.length) return false
+    if (!leaders.adopt(view, false)) return false
+    this.#newestEpoch = Math.min(this.#newestEpoch, leaders.epoch)
+    this.onMap(now)
     return true
   }
 
-  #close(errand: Errand): void {
-    this.#open.delete(errand)
-    this.#parts.agenda.remove(errand)
-    if (errand.pending !== undefined) this.#parts.outbox.forget(errand.pending)
-    errand.pending = undefined
-    errand.attempt = 0
+  #finish(fetch: Fetch): void {
+    this.#active.delete(fetch)
+    this.#deps.timerQueue.remove(fetch)
+    if (fetch.request !== undefined) this.#deps.requests.forget(fetch.request)
+    fetch.request = undefined
+    fetch.attempt = 0
   }
 
   /**
    * Any member knows the map; when the first ones asked are silent or have nothing new, more are
    * called. Beyond the witness those linked take turns, over all fetches: none is leant on.
    */
-  #source(now: number): NodeId | undefined {
-    const { peers, routes } = this.#parts
-    const { links } = peers
-    if (links.length === 0 || this.#map.attempt > 1) {
-      peers.reachSeeds(now)
+  #pickMapSource(now: number): NodeId | undefined {
+    const { connections, leaders } = this.#deps
+    const { links } = connections
+    if (links.length === 0 || this.#mapFetch.attempt > 1) {
+      connections.dialSeeds(now)
       let dials = 0
-      for (const node of routes.nodes()) {
-        if (dials >= DIALS_AT_ONCE) break
-        if (peers.reach(node, routes.addresses(node), now) === 'dialling') dials++
+      for (const node of leaders.nodes()) {
+        if (dials >= DIALS_MAX) break
+        if (connections.connect(node, leaders.addresses(node), now) === 'dialling') dials++
       }
     }
-    const node = this.#turn(links)
+    const node = this.#nextLink(links)
     if (node === undefined) return undefined
-    if (node === this.#witness) this.#witness = undefined
-    this.#asked.delete(node)
-    this.#asked.add(node)
+    if (node === this.#newestNode) this.#newestNode = undefined
+    this.#queried.delete(node)
+    this.#queried.add(node)
     return node
   }
 
-  #turn(links: readonly NodeId[]): NodeId | undefined {
-    const witness = this.#witness
-    if (witness !== undefined && links.includes(witness)) return witness
-    const fresh = links.find((node) => !this.#asked.has(node))
-    if (fresh !== undefined) return fresh
-    for (const node of this.#asked) if (links.includes(node)) return node
+  #nextLink(links: readonly NodeId[]): NodeId | undefined {
+    const newestNode = this.#newestNode
+    if (newestNode !== undefined && links.includes(newestNode)) return newestNode
+    const untried = links.find((node) => !this.#queried.has(node))
+    if (untried !== undefined) return untried
+    for (const node of this.#queried) if (links.includes(node)) return node
     return undefined
   }
 
   /** The leader's index is the newest: a replica far behind would give a basis too old to use. */
-  #replica(route: Route, now: number): NodeId | undefined {
-    const { peers, routes } = this.#parts
-    const members = routes.members(route)
+  #pickReplica(route: GroupRoute, now: number): NodeId | undefined {
+    const { connections, leaders } = this.#deps
+    const members = leaders.members(route)
     const { leader } = route
-    const wanted =
+    const candidates =
       leader === undefined ? members : [leader, ...members.filter((node) => node !== leader)]
-    const linked = peers.reachable(wanted, now)
-    if (linked.length < wanted.length) {
-      for (const node of wanted) {
-        if (!peers.isLinked(node) && peers.reach(node, routes.addresses(node), now) === 'dialling')
+    const linked = connections.reachable(candidates, now)
+    if (linked.length < candidates.length) {
+      for (const node of candidates) {
+        if (
+          !connections.isLinked(node) &&
+          connections.connect(node, leaders.addresses(node), now) === 'dialling'
+        )
           break
       }
     }
-    const attempt = route.basisErrand?.attempt ?? 0
+    const attempt = route.appliedFetch?.attempt ?? 0
     return linked[attempt % Math.max(1, linked.length)]
   }
 
-  #send(errand: Errand, node: NodeId, now: number): Errand['pending'] {
-    const { outbox, peers, routes } = this.#parts
-    const { route } = errand
+  #send(fetch: Fetch, node: NodeId, now: number): Fetch['request'] {
+    const { requests, connections, leaders } = this.#deps
+    const { route } = fetch
     const request = {
       kind: route === undefined ? 'map' : 'basis',
-      clusterId: routes.map?.clusterId ?? '',
+      clusterId: leaders.map?.clusterId ?? '',
       group: route?.group ?? SYSTEM_GROUP,
-      epoch: routes.epoch,
-      timeoutMs: PATIENCE_MS,
+      epoch: leaders.epoch,
+      timeoutMs: FETCH_TIMEOUT_MS,
       consistency: 'strong',
       minApplied: 0,
       principal: '',
       trace: '',
-      body: NOTHING
+      body: EMPTY
     } as const
-    return outbox.send({ node, link: peers.linkTo(node, now), now }, request, errand)
+    return requests.send({ node, link: connections.linkTo(node, now), now }, request, fetch)
   }
 }
 
-function newErrand(route: Route | undefined): Errand {
-  return { type: 'errand', at: 0, slot: -1, route, pending: undefined, attempt: 0 }
+function newFetch(route: GroupRoute | undefined): Fetch {
+  return { type: 'errand', at: 0, slot: -1, route, request: undefined, attempt: 0 }
 }

@@ -2,33 +2,33 @@ import type { NodeId } from '../protocol/ids.ts'
 import {
   type Call,
   consistencyOf,
-  isParked,
-  type Load,
-  loadOf,
-  needsLeader,
-  type Route
+  type GroupRoute,
+  isLongPoll,
+  type LoadClass,
+  loadClassOf,
+  needsLeader
 } from './call.ts'
-import type { Reach } from './connections.ts'
-import type { Parts } from './map-refresh.ts'
+import type { Reachability } from './connections.ts'
+import type { RouterDeps } from './map-refresh.ts'
 
 /** How long a group without any reachable member is left alone, when nobody dials for us. */
 const UNREACHABLE_MS = 100
 /** So often reads of the nearest replica have members without a link called. */
-const REACH_MS = 1_000
+const DIAL_INTERVAL_MS = 1_000
 
 export interface Target {
   readonly node: NodeId
   /** It is not known to lead: one copy asks, the others wait for what it learns. */
-  readonly probing: boolean
+  readonly isProbe: boolean
 }
 
 /** Chooses where the next copy of a call goes. */
-export class Targets {
-  readonly #parts: Parts
+export class ReplicaSelector {
+  readonly #deps: RouterDeps
   readonly #self: NodeId | undefined
 
-  constructor(parts: Parts, self: NodeId | undefined) {
-    this.#parts = parts
+  constructor(deps: RouterDeps, self: NodeId | undefined) {
+    this.#deps = deps
     this.#self = self
   }
 
@@ -36,73 +36,74 @@ export class Targets {
    * Undefined: nowhere now; a link, an answer or the route's own alarm will change that. `lost`:
    * the one node that is asked cannot be reached.
    */
-  next(call: Call, route: Route, now: number): Target | 'lost' | undefined {
-    if (call.operation.kind === 'watch') return this.#named(call.operation.node, route, now)
-    if (needsLeader(call)) return this.#leader(call, route, now)
-    const node = this.#replica(call, route, now)
-    return node === undefined ? undefined : { node, probing: false }
+  select(call: Call, route: GroupRoute, now: number): Target | 'lost' | undefined {
+    if (call.operation.kind === 'watch') return this.#selectNamed(call.operation.node, route, now)
+    if (needsLeader(call)) return this.#selectLeader(call, route, now)
+    const node = this.#selectReplica(call, route, now)
+    return node === undefined ? undefined : { node, isProbe: false }
   }
 
-  #named(node: NodeId, route: Route, now: number): Target | 'lost' | undefined {
-    const reach = this.#reach(node, now)
-    if (reach === 'lost') return 'lost'
-    if (reach !== 'dialling') return { node, probing: false }
+  #selectNamed(node: NodeId, route: GroupRoute, now: number): Target | 'lost' | undefined {
+    const reachability = this.#connect(node, now)
+    if (reachability === 'lost') return 'lost'
+    if (reachability !== 'dialling') return { node, isProbe: false }
     this.#awaitRelay(node, route, now)
     return undefined
   }
 
   /** Somebody who was not asked yet and can be at once: what a silent node leaves us. */
-  another(call: Call, route: Route, now: number): NodeId | undefined {
-    if (!needsLeader(call)) return this.#replica(call, route, now)
-    return this.#takers(call, this.#turned(route), now)[0]
+  selectHedge(call: Call, route: GroupRoute, now: number): NodeId | undefined {
+    if (!needsLeader(call)) return this.#selectReplica(call, route, now)
+    return this.#reachableWithoutCopy(call, this.#rotatedMembers(route), now)[0]
   }
 
   /** Whether a read that any replica answers has one left to ask at once. */
-  hasReplica(call: Call, route: Route, now: number): boolean {
-    return this.#able(call, route, now).length > 0
+  hasReplica(call: Call, route: GroupRoute, now: number): boolean {
+    return this.#candidates(call, route, now).length > 0
   }
 
-  #leader(call: Call, route: Route, now: number): Target | undefined {
+  #selectLeader(call: Call, route: GroupRoute, now: number): Target | undefined {
     if (now < route.notBefore) {
-      this.#parts.agenda.set(route, route.notBefore)
+      this.#deps.timerQueue.set(route, route.notBefore)
       return undefined
     }
     const { leader } = route
     if (leader !== undefined) {
       if (holdsCopy(call, leader)) return undefined
-      const reach = this.#reach(leader, now)
-      if (reach === 'linked' || reach === 'relayed') return { node: leader, probing: false }
-      if (reach === 'dialling') {
+      const reachability = this.#connect(leader, now)
+      if (reachability === 'linked' || reachability === 'relayed')
+        return { node: leader, isProbe: false }
+      if (reachability === 'dialling') {
         this.#awaitRelay(leader, route, now)
         return undefined
       }
-      this.#parts.routes.lost(route, leader)
+      this.#deps.leaders.invalidate(route, leader)
     }
     // The others would wait as long as it does for what it learns.
-    if (route.probe !== undefined || isParked(call)) return undefined
-    const node = this.#member(call, route, now)
-    return node === undefined ? undefined : { node, probing: true }
+    if (route.probe !== undefined || isLongPoll(call)) return undefined
+    const node = this.#selectProbe(call, route, now)
+    return node === undefined ? undefined : { node, isProbe: true }
   }
 
   /**
    * The next member that can be asked at once, best without another node in between; on the way to
    * it, those without link are called.
    */
-  #member(call: Call, route: Route, now: number): NodeId | undefined {
+  #selectProbe(call: Call, route: GroupRoute, now: number): NodeId | undefined {
     let dialling = false
     let relayed: NodeId | undefined
-    for (const node of this.#turned(route)) {
-      const reach = this.#reach(node, now)
-      if (reach === 'linked' && !holdsCopy(call, node)) return node
-      if (reach === 'relayed' && !holdsCopy(call, node)) relayed ??= node
-      if (reach !== 'dialling') continue
+    for (const node of this.#rotatedMembers(route)) {
+      const reachability = this.#connect(node, now)
+      if (reachability === 'linked' && !holdsCopy(call, node)) return node
+      if (reachability === 'relayed' && !holdsCopy(call, node)) relayed ??= node
+      if (reachability !== 'dialling') continue
       dialling = true
       this.#awaitRelay(node, route, now)
     }
     if (relayed !== undefined) return relayed
     if (!dialling) {
       route.notBefore = now + UNREACHABLE_MS
-      this.#parts.agenda.set(route, route.notBefore)
+      this.#deps.timerQueue.set(route, route.notBefore)
     }
     return undefined
   }
@@ -111,71 +112,76 @@ export class Targets {
    * For reads that any replica answers: our own node first, then the nearest. To a `session` read
    * that one has refused the leader is the best there is: nobody is further.
    */
-  #replica(call: Call, route: Route, now: number): NodeId | undefined {
-    const { nearest, outbox } = this.#parts
-    const able = this.#open(this.#able(call, route, now), loadOf(call.operation), now)
-    const { leader, tokenFrom } = route
-    if (this.#self !== undefined && able.includes(this.#self)) return this.#self
-    this.#reachAll(route, now)
-    if (able.length === 0) {
-      this.#member(call, route, now)
+  #selectReplica(call: Call, route: GroupRoute, now: number): NodeId | undefined {
+    const { latencies, requests } = this.#deps
+    const candidates = this.#withoutOverloaded(
+      this.#candidates(call, route, now),
+      loadClassOf(call.operation),
+      now
+    )
+    const { leader, minAppliedNode } = route
+    if (this.#self !== undefined && candidates.includes(this.#self)) return this.#self
+    this.#connectAll(route, now)
+    if (candidates.length === 0) {
+      this.#selectProbe(call, route, now)
       return undefined
     }
     const isSession = consistencyOf(call.operation) === 'session'
-    const isBehind = isSession && call.refusers.length > 0
-    if (isBehind && leader !== undefined && able.includes(leader)) return leader
-    const favourite = isSession ? tokenFrom : undefined
-    return nearest.pick(able, now, {
-      turn: call.turn,
-      favourite,
-      owedBy: (node) => outbox.owedBy(node)
+    const isBehind = isSession && call.rejectedBy.length > 0
+    if (isBehind && leader !== undefined && candidates.includes(leader)) return leader
+    const preferred = isSession ? minAppliedNode : undefined
+    return latencies.pick(candidates, now, {
+      randomOffset: call.randomOffset,
+      preferred,
+      inFlightTo: (node) => requests.countFor(node)
     })
   }
 
-  #able(call: Call, route: Route, now: number): readonly NodeId[] {
-    const members = this.#parts.routes.members(route)
-    const { refusers } = call
-    const willing = refusers.length === 0 ? members : members.filter((it) => !refusers.includes(it))
-    return this.#takers(call, willing, now)
+  #candidates(call: Call, route: GroupRoute, now: number): readonly NodeId[] {
+    const members = this.#deps.leaders.members(route)
+    const { rejectedBy } = call
+    const untried =
+      rejectedBy.length === 0 ? members : members.filter((it) => !rejectedBy.includes(it))
+    return this.#reachableWithoutCopy(call, untried, now)
   }
 
   /** Those that do not refuse reads just now; all of them if there are none. */
-  #open(nodes: readonly NodeId[], load: Load, now: number): readonly NodeId[] {
-    const { throttle } = this.#parts
-    const open = nodes.filter((node) => !throttle.isShedding(node, load, now))
-    return open.length > 0 ? open : nodes
+  #withoutOverloaded(nodes: readonly NodeId[], load: LoadClass, now: number): readonly NodeId[] {
+    const { throttle } = this.#deps
+    const accepting = nodes.filter((node) => !throttle.isShedding(node, load, now))
+    return accepting.length > 0 ? accepting : nodes
   }
 
   /** The nearest one is known only when there are links to all. */
-  #reachAll(route: Route, now: number): void {
-    if (now - route.reachedAt < REACH_MS) return
-    route.reachedAt = now
-    for (const node of this.#parts.routes.members(route)) this.#reach(node, now)
+  #connectAll(route: GroupRoute, now: number): void {
+    if (now - route.dialledAt < DIAL_INTERVAL_MS) return
+    route.dialledAt = now
+    for (const node of this.#deps.leaders.members(route)) this.#connect(node, now)
   }
 
-  #turned(route: Route): readonly NodeId[] {
-    const members = this.#parts.routes.members(route)
+  #rotatedMembers(route: GroupRoute): readonly NodeId[] {
+    const members = this.#deps.leaders.members(route)
     if (members.length === 0) return members
     const first = route.cursor % members.length
     return [...members.slice(first), ...members.slice(0, first)]
   }
 
-  #takers(call: Call, nodes: readonly NodeId[], now: number): readonly NodeId[] {
-    const { peers } = this.#parts
+  #reachableWithoutCopy(call: Call, nodes: readonly NodeId[], now: number): readonly NodeId[] {
+    const { connections } = this.#deps
     const free = call.copies.length === 0 ? nodes : nodes.filter((node) => !holdsCopy(call, node))
-    return peers.reachable(free, now)
+    return connections.reachable(free, now)
   }
 
   /** Whoever waits for a dial to `node` gets another way before the dial has timed out. */
-  #awaitRelay(node: NodeId, route: Route, now: number): void {
-    const { agenda, peers } = this.#parts
-    const at = peers.relays.from(node, now)
-    if (at !== undefined && (route.slot < 0 || at < route.at)) agenda.set(route, at)
+  #awaitRelay(node: NodeId, route: GroupRoute, now: number): void {
+    const { timerQueue, connections } = this.#deps
+    const at = connections.relays.availableAt(node, now)
+    if (at !== undefined && (route.slot < 0 || at < route.at)) timerQueue.set(route, at)
   }
 
-  #reach(node: NodeId, now: number): Reach {
-    const { peers, routes } = this.#parts
-    return peers.reach(node, routes.addresses(node), now)
+  #connect(node: NodeId, now: number): Reachability {
+    const { connections, leaders } = this.#deps
+    return connections.connect(node, leaders.addresses(node), now)
   }
 }
 

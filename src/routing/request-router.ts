@@ -1,36 +1,36 @@
 import { unreachable } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import type { ClusterView } from '../protocol/cluster-map.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import type { NodeId, SessionId } from '../protocol/ids.ts'
-import { bothLapses } from '../protocol/read.ts'
+import { mergeExpiries } from '../protocol/read.ts'
 import type { Reply } from '../protocol/request.ts'
 import {
-  abandoned,
   type Call,
-  doubtful,
-  type Errand,
-  expired,
+  cancelFailure,
+  deadlineFailure,
+  type Fetch,
+  type GroupRoute,
   isMutation,
-  loadOf,
+  loadClassOf,
+  localOverload,
   mayApply,
   needsLeader,
   newCall,
-  overloadedHere,
-  type Pending,
-  type Route
+  type SentRequest,
+  unknownOutcome
 } from './call.ts'
-import { Peers } from './connections.ts'
-import { type Answer, Dispatch, Refusals } from './dispatch.ts'
-import { Outbox } from './in-flight.ts'
-import { Nearest } from './latency.ts'
-import { Routes } from './leader-cache.ts'
-import { Errands, type Parts } from './map-refresh.ts'
-import { Targets } from './replica-selection.ts'
-import { readOutcome } from './reply.ts'
+import { Connections } from './connections.ts'
+import { Dispatcher, RejectionHandler, type ReplyContext } from './dispatch.ts'
+import { InFlightRequests } from './in-flight.ts'
+import { LatencyTracker } from './latency.ts'
+import { LeaderCache } from './leader-cache.ts'
+import { Fetcher, type RouterDeps } from './map-refresh.ts'
+import { ReplicaSelector } from './replica-selection.ts'
+import { decodeOutcome } from './reply.ts'
 import { Throttle } from './throttle.ts'
-import { Agenda } from './timer-queue.ts'
+import { TimerQueue } from './timer-queue.ts'
 import type {
   CallOperation,
   CallOutcome,
@@ -49,11 +49,11 @@ const RESTARTING_MS = 3_000
 /** The same for a client that has not seen its cluster yet. */
 const CONNECTING_MS = 700
 /** What fills the queue to a node leaves within a turn or two. */
-const QUEUE_FULL = overloadedHere('the queue to the node is full', 20)
+const QUEUE_FULL = localOverload('the queue to the node is full', 20)
 
 type Transacted = CallOutcome & { readonly ok: true; readonly kind: 'transact' }
 
-const NOBODY: readonly NodeId[] = []
+const NO_NODES: readonly NodeId[] = []
 
 /**
  * The client: finds the leader of each key's group, sends, retries what is safe to retry, and tells
@@ -65,11 +65,11 @@ const NOBODY: readonly NodeId[] = []
  * none was sent; one copy without an answer makes it `unknown`.
  */
 export class ClientMachine {
-  readonly #parts: Parts
-  readonly #errands: Errands
-  readonly #targets: Targets
-  readonly #dispatch: Dispatch
-  readonly #refusals: Refusals
+  readonly #deps: RouterDeps
+  readonly #fetcher: Fetcher
+  readonly #selector: ReplicaSelector
+  readonly #dispatch: Dispatcher
+  readonly #refusals: RejectionHandler
   readonly #inFlightMax: number
   readonly #insideMax: number
   readonly #unqueuedMax: number
@@ -77,29 +77,29 @@ export class ClientMachine {
 
   constructor(options: ClientOptions) {
     const { random, seeds, self } = options
-    const outbox = new Outbox()
-    const dial = (address: string): void => outbox.emit({ type: 'dial', address })
-    this.#parts = {
+    const requests = new InFlightRequests()
+    const dial = (address: string): void => requests.emit({ type: 'dial', address })
+    this.#deps = {
       random,
-      outbox,
-      peers: new Peers(seeds, random, self === undefined ? dial : undefined),
-      routes: new Routes(random),
-      nearest: new Nearest(),
+      requests,
+      connections: new Connections(seeds, random, self === undefined ? dial : undefined),
+      leaders: new LeaderCache(random),
+      latencies: new LatencyTracker(),
       throttle: new Throttle(random),
-      agenda: new Agenda()
+      timerQueue: new TimerQueue()
     }
-    this.#errands = new Errands(this.#parts)
-    this.#targets = new Targets(this.#parts, self)
+    this.#fetcher = new Fetcher(this.#deps)
+    this.#selector = new ReplicaSelector(this.#deps, self)
     this.#inFlightMax = options.inFlightMax ?? IN_FLIGHT_MAX
-    this.#insideMax = options.insideMax ?? INSIDE_MAX
+    this.#insideMax = options.concurrencyMax ?? INSIDE_MAX
     this.#unqueuedMax = options.unqueuedMax ?? Number.POSITIVE_INFINITY
-    this.#dispatch = new Dispatch(this.#parts, this.#errands, this.#targets)
-    this.#refusals = new Refusals(this.#parts, this.#errands, this.#targets, this.#dispatch)
+    this.#dispatch = new Dispatcher(this.#deps, this.#fetcher, this.#selector)
+    this.#refusals = new RejectionHandler(this.#deps, this.#fetcher, this.#selector, this.#dispatch)
   }
 
   /** What it knows of the cluster; undefined before the first map came. */
   get view(): ClusterView | undefined {
-    return this.#parts.routes.view
+    return this.#deps.leaders.view
   }
 
   /** Calls without an answer. */
@@ -109,7 +109,7 @@ export class ClientMachine {
 
   /** Whether some node refuses calls just now. */
   isShedding(now: number): boolean {
-    return this.#parts.throttle.isActive(now)
+    return this.#deps.throttle.isActive(now)
   }
 
   /**
@@ -123,7 +123,7 @@ export class ClientMachine {
 
   /** An id that no request of this machine has. */
   newRequestId(): number {
-    return this.#parts.outbox.newId()
+    return this.#deps.requests.newId()
   }
 
   /** Of mutations first sent now. */
@@ -132,20 +132,20 @@ export class ClientMachine {
   }
 
   /** For messages: what stands between us and the cluster; empty when nothing does. */
-  get situation(): string {
-    const { peers, routes } = this.#parts
-    if (peers.links.length === 0) return `no link${peers.trouble}`
-    return routes.map === undefined ? 'no cluster map yet' : ''
+  get problem(): string {
+    const { connections, leaders } = this.#deps
+    if (connections.links.length === 0) return `no link${connections.dialErrors}`
+    return leaders.map === undefined ? 'no cluster map yet' : ''
   }
 
   /** For messages: addresses of nodes that cannot be dialled, each with the reason. */
   get outOfReach(): readonly string[] {
-    return this.#parts.peers.outOfReach(this.view?.unreachable ?? [])
+    return this.#deps.connections.unreachableAddresses(this.view?.unreachable ?? [])
   }
 
   /** Begins to look for a map without a call, as `call` would. */
   start(now: number): readonly ClientEffect[] {
-    this.#errands.wantMap(now)
+    this.#fetcher.refreshMap(now)
     return this.#settle()
   }
 
@@ -161,16 +161,16 @@ export class ClientMachine {
         if (this.#dispatch.hasLine) this.#wakeAt(now)
         return this.#settle()
       case 'link-up':
-        this.#parts.peers.up(input.node, input.relays ?? false, now)
-        this.#errands.linkUp(now)
-        this.#dispatch.pumpAll(now)
+        this.#deps.connections.onLinkUp(input.node, input.relays ?? false, now)
+        this.#fetcher.onLinkUp(now)
+        this.#dispatch.sendAllWaiting(now)
         break
       case 'link-down':
         this.#linkDown(input.node, now)
         break
       case 'dial-failed':
-        this.#parts.peers.dialFailed(input, now)
-        this.#dispatch.pumpAll(now)
+        this.#deps.connections.onDialFailed(input, now)
+        this.#dispatch.sendAllWaiting(now)
         break
       case 'reply':
         this.#reply(input.node, input.reply, now)
@@ -179,15 +179,15 @@ export class ClientMachine {
         this.#unsent(input.node, input.request, now)
         break
       case 'view':
-        if (this.#parts.routes.adopt(input.view, true)) {
-          this.#errands.mapCame(now)
-          this.#dispatch.mapCame(now)
+        if (this.#deps.leaders.adopt(input.view, true)) {
+          this.#fetcher.onMap(now)
+          this.#dispatch.onMap(now)
         }
         break
       case 'leader': {
-        const route = this.#parts.routes.of(input.group)
-        this.#parts.routes.proved(route, input.node)
-        this.#dispatch.pump(route, now)
+        const route = this.#deps.leaders.of(input.group)
+        this.#deps.leaders.confirmLeader(route, input.node)
+        this.#dispatch.sendWaiting(route, now)
         break
       }
       case 'wake':
@@ -197,27 +197,28 @@ export class ClientMachine {
         unreachable(input)
     }
     this.#dispatch.enterMore(this.#insideMax, now)
-    if (this.#parts.peers.isRejected) this.#endRejected(now)
+    if (this.#deps.connections.isRejected) this.#endRejected(now)
     return this.#settle()
   }
 
   /** Why no node will serve this client, whatever it calls; undefined: one may. */
   rejection(now: number): Failure | undefined {
-    const { peers, routes } = this.#parts
-    const graceMs = routes.map === undefined ? CONNECTING_MS : RESTARTING_MS
-    const rejection = peers.rejection(now, graceMs)
+    const { connections, leaders } = this.#deps
+    const graceMs = leaders.map === undefined ? CONNECTING_MS : RESTARTING_MS
+    const rejection = connections.rejection(now, graceMs)
     if (rejection === undefined) return undefined
     const code = rejection === 'wrong-key' ? 'unauthenticated' : 'wrong_cluster'
     const reason =
       rejection === 'wrong-key' ? 'the cluster has another key' : 'another cluster answers'
-    return failure(code, `${reason}${peers.trouble}. ${CODES[code].advice}`)
+    return failure(code, `${reason}${connections.dialErrors}. ${CODES[code].advice}`)
   }
 
   /** Why a client that does not wait for its cluster gives up; undefined: it may be there. */
   get absence(): Failure | undefined {
-    const { peers } = this.#parts
-    if (peers.isAlone) return failure('unavailable', `no node can be reached${peers.trouble}`)
-    if (!this.#errands.isRefused) return undefined
+    const { connections } = this.#deps
+    if (connections.haveAllSeedsFailed)
+      return failure('unavailable', `no node can be reached${connections.dialErrors}`)
+    if (!this.#fetcher.hasMapFetchFailed) return undefined
     return failure('unavailable', 'the node that answers belongs to no cluster yet')
   }
 
@@ -225,28 +226,28 @@ export class ClientMachine {
     const failed = this.rejection(now)
     if (failed === undefined) return
     for (const call of [...this.#dispatch.calls.values()]) {
-      this.#dispatch.fail(call, mayApply(call) ? doubtful(failed.message) : failed, now)
+      this.#dispatch.fail(call, mayApply(call) ? unknownOutcome(failed.message) : failed, now)
     }
   }
 
   #settle(): readonly ClientEffect[] {
-    const { agenda, outbox } = this.#parts
-    if (agenda.next < this.#alarm) this.#wakeAt(agenda.next)
-    return outbox.drain()
+    const { timerQueue, requests } = this.#deps
+    if (timerQueue.next < this.#alarm) this.#wakeAt(timerQueue.next)
+    return requests.drain()
   }
 
   #wakeAt(at: number): void {
     this.#alarm = at
-    this.#parts.outbox.emit({ type: 'wake-at', at })
+    this.#deps.requests.emit({ type: 'wake-at', at })
   }
 
   #wake(now: number): void {
     this.#alarm = Number.POSITIVE_INFINITY
-    const { agenda } = this.#parts
-    for (let due = agenda.take(now); due !== undefined; due = agenda.take(now)) {
+    const { timerQueue } = this.#deps
+    for (let due = timerQueue.take(now); due !== undefined; due = timerQueue.take(now)) {
       if (due.type === 'call') this.#attend(due, now)
-      else if (due.type === 'errand') this.#errands.run(due, now)
-      else this.#dispatch.pump(due, now)
+      else if (due.type === 'errand') this.#fetcher.run(due, now)
+      else this.#dispatch.sendWaiting(due, now)
     }
   }
 
@@ -256,177 +257,180 @@ export class ClientMachine {
       const message = `${this.inFlight} calls are in flight already; wait for some to end`
       const failed = { ...failure('overloaded', message), retryAfterMs: OVERLOADED_RETRY_MS }
       const outcome: CallOutcome = { ok: false, failure: failed }
-      this.#parts.outbox.emit({ type: 'complete', call: input.call, outcome })
+      this.#deps.requests.emit({ type: 'complete', call: input.call, outcome })
       return
     }
-    const call = newCall(input, now, this.#parts.random)
-    this.#errands.wantFreshMap(now)
+    const call = newCall(input, now, this.#deps.random)
+    this.#fetcher.refreshMapIfOld(now)
     this.#dispatch.enter(call, this.#insideMax, now)
   }
 
   /** The time of a call has come: its end, its next try, or the end of its patience. */
   #attend(call: Call, now: number): void {
     const { route } = call
-    if (now >= call.deadline) this.#dispatch.fail(call, expired(call, this.situation), now)
+    if (now >= call.deadline) this.#dispatch.fail(call, deadlineFailure(call, this.problem), now)
     else if (route === undefined) this.#dispatch.route(call, now)
-    else if (call.state === 'resting') this.#dispatch.wait(call, route, now)
+    else if (call.state === 'resting') this.#dispatch.send(call, route, now)
     else this.#lose(call, route, now)
   }
 
   /** Patience is over. Its copies stay where they are; another node may know better. */
-  #lose(call: Call, route: Route, now: number): void {
-    const { routes, peers, nearest } = this.#parts
-    call.patienceMs = Math.min(PATIENCE_MAX_MS, call.patienceMs * 2)
-    call.impatientAt = now + call.patienceMs
+  #lose(call: Call, route: GroupRoute, now: number): void {
+    const { leaders, connections, latencies } = this.#deps
+    call.hedgeMs = Math.min(PATIENCE_MAX_MS, call.hedgeMs * 2)
+    call.hedgeAt = now + call.hedgeMs
     this.#dispatch.schedule(call)
-    this.#errands.wantMap(now)
-    call.refusers = NOBODY
+    this.#fetcher.refreshMap(now)
+    call.rejectedBy = NO_NODES
     if (call.state === 'sent') {
-      if (needsLeader(call)) route.suspect = true
-      else for (const copy of call.copies) nearest.silent(copy.node, now - copy.sentAt, now)
-      const node = this.#targets.another(call, route, now)
+      if (needsLeader(call)) route.isSuspect = true
+      else
+        for (const copy of call.copies) latencies.recordSilence(copy.node, now - copy.sentAt, now)
+      const node = this.#selector.selectHedge(call, route, now)
       if (node !== undefined) {
-        sometimes('client: asks another node while one is silent')
-        this.#dispatch.copy(call, { node, probing: false }, now)
+        probe('client: asks another node while one is silent')
+        this.#dispatch.sendCopy(call, { node, isProbe: false }, now)
       }
-    } else if (route.leader !== undefined && !peers.isLinked(route.leader)) {
-      routes.lost(route, route.leader)
+    } else if (route.leader !== undefined && !connections.isLinked(route.leader)) {
+      leaders.invalidate(route, route.leader)
     }
-    if (route.probe?.purpose === call) route.probe = undefined
-    this.#dispatch.pump(route, now)
+    if (route.probe?.owner === call) route.probe = undefined
+    this.#dispatch.sendWaiting(route, now)
   }
 
   #reply(link: NodeId, reply: Reply, now: number): void {
-    const pending = this.#parts.outbox.take(link, reply.id)
+    const pending = this.#deps.requests.take(link, reply.id)
     if (pending === undefined) return
     const { node } = pending
     if (node !== link) this.#relayed(node, reply, now)
     // Epochs of other clusters mean nothing here, and a map tells its cluster and epoch itself.
-    const ours = reply.code !== 'wrong_cluster' && !isForMap(pending.purpose)
-    if (ours) this.#errands.heard(reply.epoch, node, now)
-    if (pending.purpose.type === 'errand') {
-      this.#errandAnswered(pending.purpose, reply, now)
+    const ours = reply.code !== 'wrong_cluster' && !isForMap(pending.owner)
+    if (ours) this.#fetcher.onEpoch(reply.epoch, node, now)
+    if (pending.owner.type === 'errand') {
+      this.#errandAnswered(pending.owner, reply, now)
       return
     }
-    const call = pending.purpose
-    const route = call.route as Route
+    const call = pending.owner
+    const route = call.route as GroupRoute
     this.#dispatch.dropCopy(call, route, pending)
     if (call.operation.kind === 'get' && !needsLeader(call) && reply.outcome === 'ok') {
-      this.#parts.nearest.heard(node, now - pending.sentAt, now)
+      this.#deps.latencies.record(node, now - pending.sentAt, now)
     }
     const answer = { call, route, node, reply }
     if (reply.outcome === 'ok') this.#accepted(answer, now)
     else if (reply.outcome === 'unknown') this.#leftOpen(answer, now)
-    else this.#refusals.act(answer, now)
-    this.#dispatch.pump(route, now)
+    else this.#refusals.handle(answer, now)
+    this.#dispatch.sendWaiting(route, now)
   }
 
   /** `closed` is the answer of the relay itself: it has no link to `node`. */
   #relayed(node: NodeId, { code }: Reply, now: number): void {
-    const { relays } = this.#parts.peers
-    if (code === 'closed') relays.missed(node, now)
-    else relays.answered(node, now)
+    const { relays } = this.#deps.connections
+    if (code === 'closed') relays.onMiss(node, now)
+    else relays.onReply(node, now)
   }
 
   /** That copy surely did nothing, and the node did not refuse it: its queue is waited for. */
   #unsent(link: NodeId, request: number, now: number): void {
-    const pending = this.#parts.outbox.take(link, request)
+    const pending = this.#deps.requests.take(link, request)
     if (pending === undefined) return
-    if (pending.purpose.type === 'errand') {
-      this.#errands.lost(pending.purpose, now)
+    if (pending.owner.type === 'errand') {
+      this.#fetcher.retryLater(pending.owner, now)
       return
     }
-    const call = pending.purpose
-    const route = call.route as Route
+    const call = pending.owner
+    const route = call.route as GroupRoute
     this.#dispatch.dropCopy(call, route, pending)
-    call.refusal = QUEUE_FULL
-    this.#dispatch.rest(call, now, QUEUE_FULL.waitMs)
-    this.#dispatch.pump(route, now)
+    call.rejection = QUEUE_FULL
+    this.#dispatch.retryLater(call, now, QUEUE_FULL.waitMs)
+    this.#dispatch.sendWaiting(route, now)
   }
 
-  #errandAnswered(errand: Errand, reply: Reply, now: number): void {
-    if (!this.#errands.answered(errand, reply, now)) return
-    if (errand.route === undefined) this.#dispatch.mapCame(now)
-    else this.#dispatch.pump(errand.route, now)
+  #errandAnswered(fetch: Fetch, reply: Reply, now: number): void {
+    if (!this.#fetcher.onReply(fetch, reply, now)) return
+    if (fetch.route === undefined) this.#dispatch.onMap(now)
+    else this.#dispatch.sendWaiting(fetch.route, now)
   }
 
-  #accepted(answer: Answer, now: number): void {
+  #accepted(answer: ReplyContext, now: number): void {
     const { call, route, node, reply } = answer
     let outcome: CallOutcome
     try {
-      outcome = readOutcome(call, route, reply, this.#parts.routes.map?.settings.partitions ?? 1)
+      outcome = decodeOutcome(call, route, reply, this.#deps.leaders.map?.settings.partitions ?? 1)
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
       const bad = { ...reply, message: `bad answer: ${error.message}` }
       this.#leftOpen({ ...answer, reply: bad }, now)
       return
     }
-    this.#parts.routes.saw(route.group, reply.applied, node)
-    if (outcome.ok && 'lapse' in outcome && outcome.lapse !== undefined) {
-      route.lapse = bothLapses(route.lapse, outcome.lapse)
+    this.#deps.leaders.observeApplied(route.group, reply.applied, node)
+    if (outcome.ok && 'observedExpiry' in outcome && outcome.observedExpiry !== undefined) {
+      route.observedExpiry = mergeExpiries(route.observedExpiry, outcome.observedExpiry)
     }
     if (outcome.ok && outcome.kind === 'transact') this.#transacted(call, outcome)
     if (outcome.ok && outcome.kind === 'watch') {
       // Whoever was shown a change reads nothing older in his session.
-      for (const { group, applied } of outcome.pages) this.#parts.routes.saw(group, applied, node)
+      for (const { group, applied } of outcome.pages)
+        this.#deps.leaders.observeApplied(group, applied, node)
     }
     if (call.operation.kind !== 'watch') {
-      this.#parts.throttle.answered(node, loadOf(call.operation))
+      this.#deps.throttle.onAccepted(node, loadClassOf(call.operation))
     }
-    if (needsLeader(call)) this.#parts.routes.proved(route, node)
+    if (needsLeader(call)) this.#deps.leaders.confirmLeader(route, node)
     this.#dispatch.complete(call, outcome, now)
   }
 
   #transacted({ route, plan = [] }: Call, { decision, groups }: Transacted): void {
-    const { routes } = this.#parts
+    const { leaders } = this.#deps
     for (const { group, applied } of groups) {
-      if (group !== route?.group) routes.saw(group, applied, undefined)
+      if (group !== route?.group) leaders.observeApplied(group, applied, undefined)
     }
     if (decision.type !== 'aborted' || decision.why !== 'ended') return
     // Perhaps because the basis of a part was too old to open the session there: the next attempt
     // asks for another.
-    for (const { group } of plan) if (group !== route?.group) routes.of(group).basis = undefined
+    for (const { group } of plan)
+      if (group !== route?.group) leaders.of(group).knownApplied = undefined
   }
 
   /** This copy was handed over and its fate is not known there: the same bytes will find out. */
-  #leftOpen(answer: Answer, now: number): void {
+  #leftOpen(answer: ReplyContext, now: number): void {
     const { call, route, node, reply } = answer
-    sometimes('client: a node cannot tell what became of a write')
+    probe('client: a node cannot tell what became of a write')
     if (isMutation(call)) call.inDoubt = true
-    call.refusal = reply
-    if (route.leader === node) this.#parts.routes.lost(route, node)
-    this.#dispatch.rest(call, now)
+    call.rejection = reply
+    if (route.leader === node) this.#deps.leaders.invalidate(route, node)
+    this.#dispatch.retryLater(call, now)
   }
 
   #linkDown(node: NodeId, now: number): void {
-    const { outbox, peers, routes } = this.#parts
-    peers.down(node, now)
-    for (const route of routes.all()) if (route.leader === node) routes.lost(route, node)
-    for (const pending of outbox.takeAll(node)) {
-      if (pending.purpose.type === 'errand') this.#errands.lost(pending.purpose, now)
-      else this.#copyLost(pending.purpose, pending, now)
+    const { requests, connections, leaders } = this.#deps
+    connections.onLinkDown(node, now)
+    for (const route of leaders.all()) if (route.leader === node) leaders.invalidate(route, node)
+    for (const pending of requests.takeAll(node)) {
+      if (pending.owner.type === 'errand') this.#fetcher.retryLater(pending.owner, now)
+      else this.#copyLost(pending.owner, pending, now)
     }
-    this.#dispatch.pumpAll(now)
+    this.#dispatch.sendAllWaiting(now)
   }
 
-  #copyLost(call: Call, copy: Pending, now: number): void {
-    const route = call.route as Route
+  #copyLost(call: Call, copy: SentRequest, now: number): void {
+    const route = call.route as GroupRoute
     this.#dispatch.dropCopy(call, route, copy)
-    sometimes('client: a link ends with calls on it')
+    probe('client: a link ends with calls on it')
     if (isMutation(call)) call.inDoubt = true
-    if (call.state === 'sent' && call.copies.length === 0) this.#dispatch.wait(call, route, now)
+    if (call.state === 'sent' && call.copies.length === 0) this.#dispatch.send(call, route, now)
   }
 
   #cancel(id: number, now: number): void {
     const call = this.#dispatch.calls.get(id)
     if (call === undefined) return
-    sometimes('client: a caller stops waiting')
-    const failed = abandoned(call)
-    for (const copy of call.copies) this.#parts.outbox.cancel(copy)
+    probe('client: a caller stops waiting')
+    const failed = cancelFailure(call)
+    for (const copy of call.copies) this.#deps.requests.cancel(copy)
     this.#dispatch.fail(call, failed, now)
   }
 }
 
-function isForMap(purpose: Call | Errand): boolean {
+function isForMap(purpose: Call | Fetch): boolean {
   return purpose.type === 'errand' && purpose.route === undefined
 }

@@ -23,9 +23,9 @@ export function backOff(attempt: number, random: Random): number {
  * - `renumber`: only in a new session.
  * - `stop`: no repetition helps.
  */
-export type Verdict = 'elsewhere' | 'refresh' | 'later' | 'shed' | 'told' | 'renumber' | 'stop'
+export type RetryAction = 'elsewhere' | 'refresh' | 'later' | 'shed' | 'told' | 'renumber' | 'stop'
 
-const VERDICTS: Partial<Record<Code | RoutingCode, Verdict>> = {
+const RETRY_ACTIONS: Partial<Record<Code | RoutingCode, RetryAction>> = {
   not_leader: 'elsewhere',
   wrong_cluster: 'elsewhere',
   unavailable: 'told',
@@ -37,6 +37,6 @@ const VERDICTS: Partial<Record<Code | RoutingCode, Verdict>> = {
   session_expired: 'renumber'
 }
 
-export function verdict(code: Code | RoutingCode | ''): Verdict {
-  return (code === '' ? undefined : VERDICTS[code]) ?? 'stop'
+export function retryActionOf(code: Code | RoutingCode | ''): RetryAction {
+  return (code === '' ? undefined : RETRY_ACTIONS[code]) ?? 'stop'
 }

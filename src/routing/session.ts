@@ -12,10 +12,10 @@ export interface Ticket {
 }
 
 /** Of a group in which a ticket is used. */
-interface Used {
+interface LastCommand {
   readonly seq: number
   /** See Command. */
-  readonly basis: number
+  readonly knownApplied: number
 }
 
 /**
@@ -32,13 +32,13 @@ export class Session {
   /** By group, ascending, because a set keeps the order of insertion. */
   readonly #live = new Map<GroupId, Set<number>>()
   /** Of each group. Each is bound by the one before, so the last one holds the lowest basis. */
-  readonly #last = new Map<GroupId, Used>()
+  readonly #last = new Map<GroupId, LastCommand>()
 
   constructor(random: Random) {
     this.id = hex(random.bytes(16))
   }
 
-  draw(groups: readonly GroupId[]): Ticket {
+  begin(groups: readonly GroupId[]): Ticket {
     const seq = this.#next++
     let ackedUpTo = seq - 1
     for (const group of groups) {
@@ -55,12 +55,12 @@ export class Session {
    * heard of. Requires: `ticket` is live, `group` one of its groups, and no ticket drawn after it
    * has a basis there.
    */
-  basis({ seq }: Ticket, group: GroupId, known: number): number {
+  knownApplied({ seq }: Ticket, group: GroupId, latest: number): number {
     const last = this.#last.get(group)
-    const bound = last !== undefined && last.seq > this.#ackedIn(group)
-    const basis = bound ? Math.min(known, last.basis) : known
-    this.#last.set(group, { seq, basis })
-    return basis
+    const isCapped = last !== undefined && last.seq > this.#ackedIn(group)
+    const knownApplied = isCapped ? Math.min(latest, last.knownApplied) : latest
+    this.#last.set(group, { seq, knownApplied })
+    return knownApplied
   }
 
   /** The answer is known, or nobody asks for it any more: no copy of it will be sent again. */

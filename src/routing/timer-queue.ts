@@ -1,12 +1,12 @@
 /** Something that wants attention at a time of its own. Only the agenda writes these two. */
-export interface Due {
+export interface TimerEntry {
   at: number
   /** Its place in the agenda; -1: it has none. */
   slot: number
 }
 
 /** A binary heap by time whose items can be moved and removed: no item outlives its cause. */
-export class Agenda<T extends Due> {
+export class TimerQueue<T extends TimerEntry> {
   readonly #heap: T[] = []
 
   /** When the first item is due; Infinity when there is none. */
@@ -21,8 +21,8 @@ export class Agenda<T extends Due> {
       item.slot = this.#heap.length
       this.#heap.push(item)
     }
-    this.#rise(item)
-    this.#sink(item)
+    this.#siftUp(item)
+    this.#siftDown(item)
   }
 
   remove(item: T): void {
@@ -31,9 +31,9 @@ export class Agenda<T extends Due> {
     item.slot = -1
     const last = this.#heap.pop() as T
     if (last === item) return
-    this.#place(last, slot)
-    this.#rise(last)
-    this.#sink(last)
+    this.#store(last, slot)
+    this.#siftUp(last)
+    this.#siftDown(last)
   }
 
   /** Takes out the first item if it is due. */
@@ -44,7 +44,7 @@ export class Agenda<T extends Due> {
     return first
   }
 
-  #rise(item: T): void {
+  #siftUp(item: T): void {
     while (item.slot > 0) {
       const parent = this.#heap[(item.slot - 1) >> 1] as T
       if (parent.at <= item.at) return
@@ -52,7 +52,7 @@ export class Agenda<T extends Due> {
     }
   }
 
-  #sink(item: T): void {
+  #siftDown(item: T): void {
     for (;;) {
       const left = this.#heap[item.slot * 2 + 1]
       if (left === undefined) return
@@ -66,11 +66,11 @@ export class Agenda<T extends Due> {
   /** `lower` goes up to the place of its parent `upper`, or the reverse. */
   #swap(upper: T, lower: T): void {
     const { slot } = upper
-    this.#place(upper, lower.slot)
-    this.#place(lower, slot)
+    this.#store(upper, lower.slot)
+    this.#store(lower, slot)
   }
 
-  #place(item: T, slot: number): void {
+  #store(item: T, slot: number): void {
     this.#heap[slot] = item
     item.slot = slot
   }

@@ -8,40 +8,40 @@ import type { Check, Work } from '../protocol/transaction.ts'
 export interface PlannedPart extends Work {
   readonly group: GroupId
   /** Of each write, its index among all writes of the transaction. */
-  readonly places: readonly number[]
+  readonly writeIndexes: readonly number[]
 }
 
 /** Parts by group, ascending, but that the anchor's is the first one. */
 export type Plan = readonly PlannedPart[]
 
-interface Filled {
+interface PartBuilder {
   readonly checks: Check[]
   readonly writes: DataOperation[]
-  readonly places: number[]
+  readonly writeIndexes: number[]
 }
 
 /**
  * Sorts work by the groups of its keys. `home`, if given: the key in whose group the anchor is,
  * whether it has work or not. Requires: some work, or a home.
  */
-export function planOf({ checks, writes }: Work, partitions: number, home?: Uint8Array): Plan {
-  const byGroup = new Map<GroupId, Filled>()
-  const partOf = (key: Uint8Array): Filled => {
+export function planOf({ checks, writes }: Work, partitions: number, anchorKey?: Uint8Array): Plan {
+  const byGroup = new Map<GroupId, PartBuilder>()
+  const partOf = (key: Uint8Array): PartBuilder => {
     const group = groupOf(key, partitions)
-    const known = byGroup.get(group)
-    if (known !== undefined) return known
-    const fresh = { checks: [], writes: [], places: [] }
-    byGroup.set(group, fresh)
-    return fresh
+    const existing = byGroup.get(group)
+    if (existing !== undefined) return existing
+    const part = { checks: [], writes: [], writeIndexes: [] }
+    byGroup.set(group, part)
+    return part
   }
   for (const check of checks) partOf(check.key).checks.push(check)
-  for (const [place, write] of writes.entries()) {
+  for (const [index, write] of writes.entries()) {
     const part = partOf(write.key)
     part.writes.push(write)
-    part.places.push(place)
+    part.writeIndexes.push(index)
   }
-  const anchor = home === undefined ? undefined : groupOf(home, partitions)
-  if (home !== undefined) partOf(home)
+  const anchor = anchorKey === undefined ? undefined : groupOf(anchorKey, partitions)
+  if (anchorKey !== undefined) partOf(anchorKey)
   return [...byGroup]
     .sort(([a], [b]) => Number(b === anchor) - Number(a === anchor) || a - b)
     .map(([group, part]) => ({ group, ...part }))
@@ -58,10 +58,10 @@ export function groupOf(key: Uint8Array, partitions: number): GroupId {
 export function resultsOf(plan: Plan, votes: readonly Vote[]): readonly KeyResult[] | undefined {
   if (votes.length !== plan.length) return undefined
   const results: KeyResult[] = []
-  for (const [i, { group, places }] of plan.entries()) {
+  for (const [i, { group, writeIndexes }] of plan.entries()) {
     const vote = votes[i]
-    if (vote?.group !== group || vote.results.length !== places.length) return undefined
-    for (const [j, place] of places.entries()) results[place] = vote.results[j] as KeyResult
+    if (vote?.group !== group || vote.results.length !== writeIndexes.length) return undefined
+    for (const [j, index] of writeIndexes.entries()) results[index] = vote.results[j] as KeyResult
   }
   return results
 }

@@ -1,28 +1,28 @@
 import type { Random } from '../platform/random.ts'
 import type { ClusterView } from '../protocol/cluster-map.ts'
-import type { Prospect } from '../protocol/cluster-operation.ts'
+import type { PlacementStatus } from '../protocol/cluster-operation.ts'
 import type { Operation } from '../protocol/command.ts'
 import type { Failure } from '../protocol/errors.ts'
-import type { Keyed } from '../protocol/idempotency.ts'
+import type { IdempotentTransaction } from '../protocol/idempotency.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type {
   Granted,
+  LockEntryId,
   LockName,
   LockOperation,
-  LockPlace,
   LockResult,
   LockView,
   Lost
 } from '../protocol/lock.ts'
-import type { Lapse, ReadRecord } from '../protocol/read.ts'
+import type { ObservedExpiry, ReadRecord } from '../protocol/read.ts'
 import type { Consistency, Reply, Request } from '../protocol/request.ts'
 import type {
   AbortReason,
   KeyResult,
-  KnownResult,
   NotRunResult,
-  Result
+  Result,
+  StoredTransactionResult
 } from '../protocol/result.ts'
 import type { ScanPage, ScanRequest } from '../protocol/scan.ts'
 import type { Check, TransactionRef } from '../protocol/transaction.ts'
@@ -30,11 +30,11 @@ import type { WatchPage } from '../protocol/watch.ts'
 import type { DialFailure } from '../transport/transport.ts'
 
 /** What a reader has seen of one group: no `session` read of it may show anything older. */
-export interface Floor {
+export interface MinApplied {
   /** The highest applied index that an answer came from. */
   readonly applied: number
   /** Keys that `eventual` reads found over by a clock alone. */
-  readonly lapse?: Lapse | undefined
+  readonly observedExpiry?: ObservedExpiry | undefined
 }
 
 /** What a call asks for. Keys and values must not change until its `complete`. */
@@ -47,7 +47,7 @@ export type CallOperation =
        * With `session`: what the reader has seen, by group; none: nothing. Absent: whatever this
        * machine was ever answered with.
        */
-      readonly floors?: ReadonlyMap<GroupId, Floor>
+      readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
     }
   /** One page of one group. */
   | {
@@ -56,7 +56,7 @@ export type CallOperation =
       readonly scan: ScanRequest
       readonly consistency: Consistency
       /** As with `get`. */
-      readonly floors?: ReadonlyMap<GroupId, Floor>
+      readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
     }
   | {
       readonly kind: 'mutate'
@@ -75,7 +75,7 @@ export type CallOperation =
       readonly writes: readonly DataOperation[]
       /** See the operation of that name. */
       readonly inOrder: boolean
-      readonly keyed?: Keyed
+      readonly idempotent?: IdempotentTransaction
     }
   /** A command made by somebody else, with its numbers: only between the parts of a transaction. */
   | { readonly kind: 'forward'; readonly group: GroupId; readonly command: Uint8Array }
@@ -86,7 +86,7 @@ export type CallOperation =
   /** Who holds a lock. */
   | ({ readonly kind: 'lock-view' } & LockName)
   /** Ends when the place in the queue does: with a grant most often, and as late as that is. */
-  | ({ readonly kind: 'await-grant' } & LockPlace)
+  | ({ readonly kind: 'await-grant' } & LockEntryId)
   /**
    * Asked of this very node, once: what it cannot tell, the caller asks another. `group` is one of
    * those in the question.
@@ -95,7 +95,7 @@ export type CallOperation =
       readonly kind: 'watch'
       readonly node: NodeId
       readonly group: GroupId
-      readonly question: Uint8Array
+      readonly query: Uint8Array
     }
   /** How far a group has come. */
   | { readonly kind: 'position'; readonly group: GroupId }
@@ -112,11 +112,11 @@ export type CallOutcome =
       readonly group: GroupId
       readonly applied: number
       /** The key is absent by this alone; only of `eventual` reads. */
-      readonly lapse?: Lapse | undefined
+      readonly observedExpiry?: ObservedExpiry | undefined
       /** How old an `eventual` answer may be; 0 for the others. */
       readonly stalenessMs: number
       /** See ReadAnswer. */
-      readonly quietSince?: number
+      readonly absentSince?: number
     }
   | {
       readonly ok: true
@@ -125,7 +125,7 @@ export type CallOutcome =
       readonly group: GroupId
       readonly applied: number
       /** Of keys that the page passed over by the clock alone, if any. */
-      readonly lapse?: Lapse | undefined
+      readonly observedExpiry?: ObservedExpiry | undefined
       readonly stalenessMs: number
     }
   | {
@@ -140,13 +140,13 @@ export type CallOutcome =
       readonly kind: 'transact'
       readonly id: TransactionRef
       readonly decision: Decision
-      readonly groups: readonly SeenGroup[]
+      readonly groups: readonly ObservedGroup[]
     }
   /** What an idempotency key says in the place of what was asked for: nothing was run now. */
   | {
       readonly ok: true
       readonly kind: 'told'
-      readonly result: KnownResult | NotRunResult
+      readonly result: StoredTransactionResult | NotRunResult
       readonly group: GroupId
       readonly applied: number
       /** Of the cluster: tells whose results the votes are. */
@@ -163,7 +163,7 @@ export type CallOutcome =
   | {
       readonly ok: true
       readonly kind: 'prospect'
-      readonly prospect: Prospect
+      readonly placement: PlacementStatus
       readonly group: GroupId
       readonly applied: number
     }
@@ -212,7 +212,7 @@ export type Decision =
   | { readonly type: 'aborted'; readonly why: AbortReason }
 
 /** Who shows this to a session reads nothing older of that group. */
-export interface SeenGroup {
+export interface ObservedGroup {
   readonly group: GroupId
   readonly applied: number
 }
@@ -289,14 +289,14 @@ export interface ClientOptions {
   /** Calls without an answer; more are refused with `overloaded`. Default 100,000. */
   readonly inFlightMax?: number
   /** Of those that queue: so many are under way at once. Default 1,024. */
-  readonly insideMax?: number
+  readonly concurrencyMax?: number
   /**
    * Of those that do not queue; more are refused with `overloaded`. Default: no bound of its own.
    */
   readonly unqueuedMax?: number
 }
 
-export interface DriverCall {
+export interface RequestOptions {
   readonly timeoutMs: number
   readonly trace?: string
   readonly principal?: string

@@ -6,10 +6,10 @@ const MIB = 1024 * 1024
 
 export interface AdmissionBounds {
   /** What is inside leaves in so long. */
-  readonly staySeconds: number
+  readonly targetLatencySeconds: number
   readonly min: number
   /** Before anything was measured. */
-  readonly cold: number
+  readonly initial: number
   readonly max: number
 }
 
@@ -19,19 +19,29 @@ export interface AdmissionBounds {
  * fewer than the least would not leave sooner: they would only be fewer. A cold node takes what one
  * client has in flight at most.
  */
-export const REQUESTS: AdmissionBounds = { staySeconds: 0.6, min: 256, cold: 1_024, max: 10_000 }
+export const REQUEST_BOUNDS: AdmissionBounds = {
+  targetLatencySeconds: 0.6,
+  min: 256,
+  initial: 1_024,
+  max: 10_000
+}
 
 /** Pages of scans: each is the work of a hundred small requests, and waits for others. */
-export const PAGES: AdmissionBounds = { staySeconds: 0.6, min: 128, cold: 256, max: 2_000 }
+export const SCAN_PAGE_BOUNDS: AdmissionBounds = {
+  targetLatencySeconds: 0.6,
+  min: 128,
+  initial: 256,
+  max: 2_000
+}
 
 /**
  * Bytes of their bodies. Large values leave in longer turns, and some of the largest must always
  * pass.
  */
-export const BYTES: AdmissionBounds = {
-  staySeconds: 0.6,
+export const BYTE_BOUNDS: AdmissionBounds = {
+  targetLatencySeconds: 0.6,
   min: 4 * MIB,
-  cold: 8 * MIB,
+  initial: 8 * MIB,
   max: 64 * MIB
 }
 
@@ -39,12 +49,12 @@ export const BYTES: AdmissionBounds = {
  * Of bytes, for the parts of transactions that were let in, here or elsewhere: all those of one of
  * the largest, beside itself. To refuse them would waste what was done for the others.
  */
-export const PARTS_SPARE_BYTES = 2 * COMMAND_BYTES_MAX
+export const PREPARE_EXTRA_BYTES = 2 * COMMAND_BYTES_MAX
 
-const RISE = 0.5
-const FALL = 0.3
+const RISE_WEIGHT = 0.5
+const FALL_WEIGHT = 0.3
 /** A node that is not busy forgets: what it could do a while ago says little about now. */
-const FORGET = 0.1
+const IDLE_DECAY_WEIGHT = 0.1
 
 /**
  * How many requests of one class, or bytes of them, may be inside a node. By Little's law those
@@ -52,30 +62,30 @@ const FORGET = 0.1
  * leaves in a given time, as measured. Pure: time comes as an argument, in milliseconds of a
  * monotonic clock.
  */
-export class Admission {
+export class AdmissionLimiter {
   readonly #bounds: AdmissionBounds
-  #inside = 0
+  #inFlight = 0
   #limit: number
   /** Answered a second. */
   #rate: number
-  #answered = 0
-  #refused = 0
-  #since: number
+  #completed = 0
+  #rejected = 0
+  #windowStart: number
 
   constructor(now: number, bounds: AdmissionBounds) {
     this.#bounds = bounds
-    this.#limit = bounds.cold
-    this.#rate = bounds.cold / bounds.staySeconds
-    this.#since = now
+    this.#limit = bounds.initial
+    this.#rate = bounds.initial / bounds.targetLatencySeconds
+    this.#windowStart = now
   }
 
-  get inside(): number {
-    return this.#inside
+  get inFlight(): number {
+    return this.#inFlight
   }
 
   /** How long who comes now will stay, in ms, as measured. */
-  get stayMs(): number {
-    return (this.#inside / this.#rate) * 1_000
+  get expectedLatencyMs(): number {
+    return (this.#inFlight / this.#rate) * 1_000
   }
 
   /** More is not let in. */
@@ -88,52 +98,52 @@ export class Admission {
    * half of the limit needs no more room than that: else there would be none for it at all while
    * the limit is low. `spare`: above the limit, for this one.
    */
-  admit(cost: number, spare = 0): boolean {
-    if (this.#inside + Math.min(cost, this.#limit / 2) > this.#limit + spare) {
-      this.#refused++
+  admit(cost: number, extra = 0): boolean {
+    if (this.#inFlight + Math.min(cost, this.#limit / 2) > this.#limit + extra) {
+      this.#rejected++
       return false
     }
-    this.#inside += cost
+    this.#inFlight += cost
     return true
   }
 
   /** `served`: it had waited, and was answered; only that tells how fast those who wait leave. */
-  left(cost: number, served: boolean): void {
-    this.#inside -= cost
-    if (served) this.#answered += cost
+  release(cost: number, isCompleted: boolean): void {
+    this.#inFlight -= cost
+    if (isCompleted) this.#completed += cost
   }
 
   /** Ends a window. Call it about ten times a second. */
   tick(now: number): void {
-    const elapsedMs = now - this.#since
+    const elapsedMs = now - this.#windowStart
     if (elapsedMs < WINDOW_MS_MIN) return
-    const { staySeconds, min, cold, max } = this.#bounds
-    const rate = (this.#answered * 1_000) / elapsedMs
+    const { targetLatencySeconds, min, initial, max } = this.#bounds
+    const rate = (this.#completed * 1_000) / elapsedMs
     // Else the callers set the rate, and it does not tell how much the node could answer.
-    const isBusy = this.#refused > 0 || this.#inside > rate * staySeconds
-    if (rate > this.#rate) this.#rate += (rate - this.#rate) * RISE
-    else if (isBusy) this.#rate += (rate - this.#rate) * FALL
-    else this.#rate += (cold / staySeconds - this.#rate) * FORGET
-    this.#limit = Math.min(max, Math.max(min, Math.round(this.#rate * staySeconds)))
-    this.#answered = 0
-    this.#refused = 0
-    this.#since = now
+    const isBusy = this.#rejected > 0 || this.#inFlight > rate * targetLatencySeconds
+    if (rate > this.#rate) this.#rate += (rate - this.#rate) * RISE_WEIGHT
+    else if (isBusy) this.#rate += (rate - this.#rate) * FALL_WEIGHT
+    else this.#rate += (initial / targetLatencySeconds - this.#rate) * IDLE_DECAY_WEIGHT
+    this.#limit = Math.min(max, Math.max(min, Math.round(this.#rate * targetLatencySeconds)))
+    this.#completed = 0
+    this.#rejected = 0
+    this.#windowStart = now
   }
 }
 
 /** With fewer at once each costs more: what a turn costs whatever is in it is shared by fewer. */
-export const WIDTH_MIN = 160
+export const CONCURRENCY_MIN = 160
 /** Whoever is refused waits for a turn to be read, and most of another one to be answered. */
-const LATE_MS_LONG = 16
-const LATE_MS_SHORT = 8
+const LAG_MS_HIGH = 16
+const LAG_MS_LOW = 8
 /** A process that stood still says nothing about its load. */
-const LATE_MS_MAX = 100
+const LAG_MS_MAX = 100
 const SMOOTHING = 0.3
-const GROWTH = 1.25
-const SHRINKING = 0.8
+const GROWTH_FACTOR = 1.25
+const SHRINK_FACTOR = 0.8
 
 /** What a guest takes of a turn, 1 or more. It must not change. */
-interface Guest {
+interface Weighted {
   readonly weight: number
 }
 
@@ -142,18 +152,18 @@ interface Guest {
  * many are served at once makes no difference to how many are served, but turns of the event loop
  * are as long as what is done in them: while turns are long, fewer are served at once. Pure.
  */
-export class Line<G extends Guest> {
-  readonly #serve: (guest: G) => void
+export class RequestQueue<T extends Weighted> {
+  readonly #serve: (request: T) => void
   /** In the order they came. */
-  readonly #waiting = new Set<G>()
-  readonly #served = new Set<G>()
-  #weight = 0
-  #width = Number.POSITIVE_INFINITY
+  readonly #waiting = new Set<T>()
+  readonly #running = new Set<T>()
+  #runningWeight = 0
+  #concurrency = Number.POSITIVE_INFINITY
   /** Smoothed: how late timers come is how long turns still take when they are due. */
-  #lateMs = 0
+  #lagMs = 0
 
   /** `serve` may end in `left` at once. */
-  constructor(serve: (guest: G) => void) {
+  constructor(serve: (request: T) => void) {
     this.#serve = serve
   }
 
@@ -163,52 +173,54 @@ export class Line<G extends Guest> {
   }
 
   /** The weight of those who are served at once; the last of them may be above it. */
-  get width(): number {
-    return this.#width
+  get concurrency(): number {
+    return this.#concurrency
   }
 
-  enter(guest: G): void {
-    if (this.#waiting.size > 0 || this.#weight >= this.#width) this.#waiting.add(guest)
-    else this.#begin(guest)
+  submit(request: T): void {
+    if (this.#waiting.size > 0 || this.#runningWeight >= this.#concurrency)
+      this.#waiting.add(request)
+    else this.#start(request)
   }
 
   /** `guest` needs no place any more, whether it had one or not. Who waits is served by `fill`. */
-  left(guest: G): void {
-    if (this.#served.delete(guest)) this.#weight -= guest.weight
-    else this.#waiting.delete(guest)
+  release(request: T): void {
+    if (this.#running.delete(request)) this.#runningWeight -= request.weight
+    else this.#waiting.delete(request)
   }
 
   /** Gives the places that are free. Returns whether anybody took one. */
-  fill(): boolean {
-    if (this.#waiting.size === 0 || this.#weight >= this.#width) return false
-    for (const guest of this.#waiting) {
-      if (this.#weight >= this.#width) break
-      this.#waiting.delete(guest)
-      this.#begin(guest)
+  startQueued(): boolean {
+    if (this.#waiting.size === 0 || this.#runningWeight >= this.#concurrency) return false
+    for (const request of this.#waiting) {
+      if (this.#runningWeight >= this.#concurrency) break
+      this.#waiting.delete(request)
+      this.#start(request)
     }
     return true
   }
 
   /** Who waits, oldest first; each may leave meanwhile. */
-  queue(): Iterable<G> {
+  queued(): Iterable<T> {
     return this.#waiting
   }
 
   /** A timer came `lateMs` after it was due; at most `most` are inside. Call it at each tick. */
-  tick(lateMs: number, most: number): void {
-    this.#lateMs += (Math.min(LATE_MS_MAX, Math.max(0, lateMs)) - this.#lateMs) * SMOOTHING
-    if (this.#lateMs > LATE_MS_LONG) {
-      const width = Math.min(this.#width, this.#weight) * SHRINKING
-      this.#width = Math.max(WIDTH_MIN, Math.round(width))
-    } else if (this.#lateMs < LATE_MS_SHORT) {
-      const width = this.#width * GROWTH
-      this.#width = width >= most ? Number.POSITIVE_INFINITY : Math.round(width)
+  tick(lagMs: number, admissionLimit: number): void {
+    this.#lagMs += (Math.min(LAG_MS_MAX, Math.max(0, lagMs)) - this.#lagMs) * SMOOTHING
+    if (this.#lagMs > LAG_MS_HIGH) {
+      const concurrency = Math.min(this.#concurrency, this.#runningWeight) * SHRINK_FACTOR
+      this.#concurrency = Math.max(CONCURRENCY_MIN, Math.round(concurrency))
+    } else if (this.#lagMs < LAG_MS_LOW) {
+      const concurrency = this.#concurrency * GROWTH_FACTOR
+      this.#concurrency =
+        concurrency >= admissionLimit ? Number.POSITIVE_INFINITY : Math.round(concurrency)
     }
   }
 
-  #begin(guest: G): void {
-    this.#served.add(guest)
-    this.#weight += guest.weight
-    this.#serve(guest)
+  #start(request: T): void {
+    this.#running.add(request)
+    this.#runningWeight += request.weight
+    this.#serve(request)
   }
 }

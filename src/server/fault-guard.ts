@@ -4,14 +4,14 @@ import type { StateStore } from '../platform/state-store.ts'
 import { LogCorrupt, StoreNewer, StoreUnsupported } from '../storage/errors.ts'
 import type { TransportHandlers } from '../transport/transport.ts'
 import { UnusableData } from './data/identity.ts'
-import type { MachineOptions } from './ports.ts'
+import type { NodeDeps } from './ports.ts'
 
 /**
  * A disk can fail in the middle of anything: a record that was read back is another one, a file
  * cannot be replaced. Whatever a port calls runs behind this guard, so that such a fault ends the
  * node in order, and nothing of a node that failed runs again. Every other exception is ours.
  */
-export class Guard {
+export class FaultGuard {
   readonly #fail: (fault: Error) => void
   #failed = false
 
@@ -35,7 +35,7 @@ export class Guard {
   }
 
   /** All that calls a node, behind this guard; its transport's handlers are to be put there too. */
-  ports(options: MachineOptions): MachineOptions {
+  ports(options: NodeDeps): NodeDeps {
     const { timers, disk, store } = options
     return {
       ...options,
@@ -56,7 +56,7 @@ export class Guard {
    * For those who call from inside this process, who may live on: their calls end in time, and they
    * hear that their locks are lost, also when the node has failed.
    */
-  callersTimers(timers: Timers): Timers {
+  clientTimers(timers: Timers): Timers {
     return {
       after: (delayMs, run) => timers.after(delayMs, () => this.#attempt(run)),
       soon: (run) => timers.soon(() => this.#attempt(run))
@@ -118,8 +118,8 @@ export class Guard {
   }
 }
 
-const FOR_THE_OPERATOR = [UnusableData, LogCorrupt, StoreNewer, StoreUnsupported]
+const PERMANENT_FAULTS = [UnusableData, LogCorrupt, StoreNewer, StoreUnsupported]
 
 /** Whether a new start would find the same: the operator must act first. */
-export const isForTheOperator = (fault: Error): boolean =>
-  isDiskDamage(fault) || FOR_THE_OPERATOR.some((type) => fault instanceof type)
+export const isPermanentFault = (fault: Error): boolean =>
+  isDiskDamage(fault) || PERMANENT_FAULTS.some((type) => fault instanceof type)

@@ -1,6 +1,11 @@
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { CODES } from '../protocol/errors.ts'
-import { isBehind, RELAYS_SINCE, requestSince, tooOld } from '../protocol/formats.ts'
+import {
+  isOlderVersion,
+  RELAYS_SINCE,
+  requestSince,
+  upgradeRequiredMessage
+} from '../protocol/formats.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
 import {
   decodeReply,
@@ -10,21 +15,21 @@ import {
   type Reply,
   type Request
 } from '../protocol/request.ts'
-import { type Answered, rejected, unknown } from '../replication/commands.ts'
+import { type ReplyContent, rejected, unknown } from '../replication/commands.ts'
 import type { PeerId, Transport } from '../transport/transport.ts'
-import { Admission, BYTES, REQUESTS } from './admission-control.ts'
+import { AdmissionLimiter, BYTE_BOUNDS, REQUEST_BOUNDS } from './admission-control.ts'
 import { mayForward } from './local-client.ts'
 
 /** Requests that wait for others, such as those of watches, are bounded by their number alone. */
 const PENDING_MAX = 20_000
 /** A reply that is later than the deadline by so much was lost. */
-const LATE_MS = 1_000
-const SWEEP_MS = 1_000
-const FULL = { waitMs: 250 } as const
-const QUEUE_FULL = { waitMs: 20 } as const
+const REPLY_GRACE_MS = 1_000
+const EXPIRY_CHECK_MS = 1_000
+const OVERLOAD_RETRY = { waitMs: 250 } as const
+const QUEUE_FULL_RETRY = { waitMs: 20 } as const
 
 /** What it needs of the node. */
-export interface RelayDeps {
+export interface ForwarderDeps {
   readonly transport: Pick<Transport, 'send' | 'fill'>
   now(): number
   /** Of a node that is linked. */
@@ -34,16 +39,16 @@ export interface RelayDeps {
 }
 
 /** A request of a client on its way to another node. */
-export interface RelayedRequest {
+export interface ForwardedRequest {
   readonly from: PeerId
   readonly node: NodeId
   readonly request: Request
   /** Called once, unless the client gives the request up. */
-  readonly respond: (answer: Answered | Omit<Reply, 'id'>) => void
+  readonly respond: (answer: ReplyContent | Omit<Reply, 'id'>) => void
 }
 
-interface Pending extends RelayedRequest {
-  readonly until: number
+interface PendingRequest extends ForwardedRequest {
+  readonly expiresAt: number
   readonly isCounted: boolean
 }
 
@@ -52,23 +57,23 @@ interface Pending extends RelayedRequest {
  * nothing and repeats nothing: which node, and whether again, is up to the client, as on a link of
  * its own. What comes from a node goes no further, so a request is sent on once at most.
  */
-export class Relays {
-  readonly #deps: RelayDeps
+export class Forwarder {
+  readonly #deps: ForwarderDeps
   /** By the id that the request has on the link to its node. */
-  readonly #pending = new Map<number, Pending>()
+  readonly #pending = new Map<number, PendingRequest>()
   /** Of each client: the same ids, by those that its requests have on its own link. */
   readonly #clients = new Map<PeerId, Map<number, number>>()
-  readonly #requests: Admission
-  readonly #bytes: Admission
+  readonly #requests: AdmissionLimiter
+  readonly #bytes: AdmissionLimiter
   /** Requests that were sent on since this node started. */
   sent = 0
-  #sweepAt = 0
+  #expiryCheckAt = 0
   #isClosed = false
 
-  constructor(deps: RelayDeps) {
+  constructor(deps: ForwarderDeps) {
     this.#deps = deps
-    this.#requests = new Admission(deps.now(), REQUESTS)
-    this.#bytes = new Admission(deps.now(), BYTES)
+    this.#requests = new AdmissionLimiter(deps.now(), REQUEST_BOUNDS)
+    this.#bytes = new AdmissionLimiter(deps.now(), BYTE_BOUNDS)
   }
 
   /** Requests without a reply. */
@@ -81,65 +86,65 @@ export class Relays {
     this.#isClosed = true
   }
 
-  send(relayed: RelayedRequest): void {
-    const { node, request, respond } = relayed
+  send(forwarded: ForwardedRequest): void {
+    const { node, request, respond } = forwarded
     const version = this.#isClosed ? undefined : this.#deps.versionOf(node)
     if (version === undefined) {
-      sometimes('node: is to send a request on to a node without a link')
+      probe('node: is to send a request on to a node without a link')
       respond(rejected('closed', 'this node has no link to the one that was asked'))
       return
     }
-    const since = isBehind(version) ? requestSince(request) : 1
+    const since = isOlderVersion(version) ? requestSince(request) : 1
     if (since > version) {
-      respond(rejected('too_few_nodes', tooOld(since, version)))
+      respond(rejected('too_few_nodes', upgradeRequiredMessage(since, version)))
       return
     }
     const isCounted = request.kind !== 'await-grant' && request.kind !== 'watch'
-    if (!this.#admits(request, isCounted)) {
+    if (!this.#admit(request, isCounted)) {
       const message = `this node sends on too many requests. ${CODES.overloaded.advice}`
-      respond(rejected('overloaded', message, FULL))
+      respond(rejected('overloaded', message, OVERLOAD_RETRY))
       return
     }
     const id = this.#deps.newRequestId()
-    const own = { ...request, id }
-    const parts = version < RELAYS_SINCE ? encodeRequest(own) : encodeRelay(node, own)
-    const until = this.#deps.now() + request.timeoutMs + LATE_MS
-    this.#pending.set(id, { ...relayed, until, isCounted })
-    const ids = this.#clients.get(relayed.from)
-    if (ids === undefined) this.#clients.set(relayed.from, new Map([[request.id, id]]))
+    const outgoing = { ...request, id }
+    const parts = version < RELAYS_SINCE ? encodeRequest(outgoing) : encodeRelay(node, outgoing)
+    const expiresAt = this.#deps.now() + request.timeoutMs + REPLY_GRACE_MS
+    this.#pending.set(id, { ...forwarded, expiresAt, isCounted })
+    const ids = this.#clients.get(forwarded.from)
+    if (ids === undefined) this.#clients.set(forwarded.from, new Map([[request.id, id]]))
     else ids.set(request.id, id)
     const { transport } = this.#deps
     if (mayForward(transport, node, parts) && transport.send(node, parts)) {
       this.sent++
       return
     }
-    this.#end(id, rejected('overloaded', 'the queue to the node is full', QUEUE_FULL))
+    this.#complete(id, rejected('overloaded', 'the queue to the node is full', QUEUE_FULL_RETRY))
   }
 
   /** A reply of `node`; false: it is not to a request that was sent on. */
-  reply(node: NodeId, head: readonly unknown[], body: Uint8Array): boolean {
+  onReply(node: NodeId, head: readonly unknown[], body: Uint8Array): boolean {
     if (this.#pending.size === 0) return false
     const id = head[1] as number
     const pending = this.#pending.get(id)
     if (pending?.node !== node) return false
-    this.#end(id, decodeReply(head, body))
+    this.#complete(id, decodeReply(head, body))
     return true
   }
 
   /** The client no longer waits for its request `id`. */
-  giveUp(from: PeerId, id: number): void {
-    const own = this.#clients.get(from)?.get(id)
-    if (own !== undefined) this.#drop(own)
+  cancel(from: PeerId, id: number): void {
+    const outgoing = this.#clients.get(from)?.get(id)
+    if (outgoing !== undefined) this.#drop(outgoing)
   }
 
   /** The link to a client or a node is down. */
-  gone(peer: PeerId): void {
+  onLinkDown(peer: PeerId): void {
     for (const id of [...(this.#clients.get(peer)?.values() ?? [])]) this.#drop(id)
     for (const [id, { node, request }] of this.#pending) {
       if (node !== peer) continue
-      sometimes('node: a link ends with requests of clients on it')
-      const lost = 'the link to the node that was asked is down'
-      this.#end(id, request.kind === 'mutate' ? unknown(lost) : rejected('closed', lost))
+      probe('node: a link ends with requests of clients on it')
+      const message = 'the link to the node that was asked is down'
+      this.#complete(id, request.kind === 'mutate' ? unknown(message) : rejected('closed', message))
     }
   }
 
@@ -147,88 +152,94 @@ export class Relays {
   tick(now: number): void {
     this.#requests.tick(now)
     this.#bytes.tick(now)
-    if (now < this.#sweepAt) return
-    this.#sweepAt = now + SWEEP_MS
-    for (const [id, pending] of this.#pending) if (now >= pending.until) this.#leave(id, pending)
+    if (now < this.#expiryCheckAt) return
+    this.#expiryCheckAt = now + EXPIRY_CHECK_MS
+    for (const [id, pending] of this.#pending)
+      if (now >= pending.expiresAt) this.#release(id, pending)
   }
 
-  #admits({ body }: Request, isCounted: boolean): boolean {
+  #admit({ body }: Request, isCounted: boolean): boolean {
     if (this.#pending.size >= PENDING_MAX) return false
     if (!isCounted) return true
     if (!this.#requests.admit(1)) return false
     if (this.#bytes.admit(body.length)) return true
-    this.#requests.left(1, false)
+    this.#requests.release(1, false)
     return false
   }
 
   #drop(id: number): void {
     const pending = this.#pending.get(id)
     if (pending === undefined) return
-    this.#leave(id, pending)
+    this.#release(id, pending)
     this.#deps.transport.send(pending.node, encodeCancel(id))
   }
 
-  #end(id: number, answer: Answered | Reply): void {
+  #complete(id: number, answer: ReplyContent | Reply): void {
     const pending = this.#pending.get(id)
     if (pending === undefined) return
-    this.#leave(id, pending, answer.code === '')
+    this.#release(id, pending, answer.code === '')
     pending.respond(answer)
   }
 
-  #leave(id: number, { from, isCounted, request }: Pending, served = false): void {
+  #release(id: number, { from, isCounted, request }: PendingRequest, isCompleted = false): void {
     this.#pending.delete(id)
     const ids = this.#clients.get(from)
     ids?.delete(request.id)
     if (ids?.size === 0) this.#clients.delete(from)
     if (!isCounted) return
-    this.#requests.left(1, served)
-    this.#bytes.left(request.body.length, served)
+    this.#requests.release(1, isCompleted)
+    this.#bytes.release(request.body.length, isCompleted)
   }
 }
 
 /** Requests that were on their way when the refusal left come sooner than this. */
-const RETURN_MS = 300
+const RETRY_MS_MIN = 300
 /** A client that comes back later than this has another reason. */
-const FORGET_MS = 10_000
+const REDIRECT_TTL_MS = 10_000
 /** Then it is named the leader again: a direct way may have opened. */
-const AWAY_MS = 60_000
+const UNREACHABLE_TTL_MS = 60_000
 
 /** A client that was named the leader of a group. */
-interface SentBack {
+interface Redirect {
   readonly group: GroupId
   readonly at: number
-  until: number
+  expiresAt: number
   /** It came back: it cannot reach that node. */
-  isAway: boolean
+  isUnreachable: boolean
 }
 
 /**
  * Finds clients that cannot reach the leader they were named. Clients of version 1 cannot say so:
  * they send the request to the same follower again.
  */
-export class SentBackClients {
-  readonly #clients = new Map<PeerId, Map<NodeId, SentBack>>()
+export class RedirectTracker {
+  readonly #clients = new Map<PeerId, Map<NodeId, Redirect>>()
 
-  gone(client: PeerId): void {
+  onLinkDown(client: PeerId): void {
     this.#clients.delete(client)
   }
 
   /** `client` is about to be named `leader` for `group`: whether that is of no use to it. */
-  isAway(client: PeerId, leader: NodeId, group: GroupId, now: number): boolean {
+  isUnreachable(client: PeerId, leader: NodeId, group: GroupId, now: number): boolean {
     let leaders = this.#clients.get(client)
     if (leaders === undefined) {
       leaders = new Map()
       this.#clients.set(client, leaders)
     }
-    const known = leaders.get(leader)
-    if (known === undefined || now >= known.until) {
-      leaders.set(leader, { group, at: now, until: now + FORGET_MS, isAway: false })
+    const redirect = leaders.get(leader)
+    if (redirect === undefined || now >= redirect.expiresAt) {
+      leaders.set(leader, {
+        group,
+        at: now,
+        expiresAt: now + REDIRECT_TTL_MS,
+        isUnreachable: false
+      })
       return false
     }
-    if (known.isAway) return true
-    if (known.group !== group || now < known.at + RETURN_MS) return false
-    known.isAway = true
-    known.until = now + AWAY_MS
+    if (redirect.isUnreachable) return true
+    if (redirect.group !== group || now < redirect.at + RETRY_MS_MIN) return false
+    redirect.isUnreachable = true
+    redirect.expiresAt = now + UNREACHABLE_TTL_MS
     return true
   }
 }

@@ -31,26 +31,26 @@ export interface Node<V = unknown> extends AsyncDisposable {
 export async function createNode<V = unknown>(
   options: NodeOptions & { readonly codec?: Codec<V> }
 ): Promise<Node<V>> {
-  const { machine, http, p2p, ready, stop } = await startNode(options)
-  const { clock, timers, random } = machine.gateway
+  const { server, http, p2p, ready, stop } = await startNode(options)
+  const { clock, timers, random } = server.localClient
   // Its own: to close it concerns no caller over HTTP.
   const turns = new Turns()
-  const end = (): Promise<void> => {
-    turns.locksOf(carrier).end(STOPPING, () => {})
+  const stopNode = (): Promise<void> => {
+    turns.locksOf(context).end(STOPPING, () => {})
     return stop()
   }
-  const carrier = {
-    call: machine.call,
+  const context = {
+    call: server.call,
     clock,
     timers,
     random,
     turns,
     get view() {
-      return machine.view()
+      return server.view()
     },
-    close: (done: () => void) => void end().then(done)
+    close: (done: () => void) => void stopNode().then(done)
   }
   const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
-  const kv = openKeyMesh(carrier, defaults, options.codec ?? jsonOrText<V>())
-  return { kv, http, p2p, ready, stop: end, [Symbol.asyncDispose]: end }
+  const kv = openKeyMesh(context, defaults, options.codec ?? jsonOrText<V>())
+  return { kv, http, p2p, ready, stop: stopNode, [Symbol.asyncDispose]: stopNode }
 }

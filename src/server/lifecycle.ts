@@ -2,22 +2,22 @@ import type { Cancel, Clock, Timers } from '../platform/clock.ts'
 import type { Logger } from '../platform/logger.ts'
 import type { StateStore } from '../platform/state-store.ts'
 import type { Transport } from '../transport/transport.ts'
-import { LOOKOUT_MS, Lookout } from './health-log.ts'
-import type { NodeMachine } from './node.ts'
+import { HEALTH_CHECK_MS, HealthLog } from './health-log.ts'
+import type { NodeServer } from './node.ts'
 
 /** What requests over HTTP may take to finish when the node stops, in ms. */
 const HTTP_GRACE_MS = 3_000
 const READY_POLL_MS = 20
 
 /** What is open as long as a node runs. */
-export interface Opened {
+export interface NodeResources {
   readonly store: StateStore
   readonly transport: Transport
   readonly http: { stop(graceMs: number): Promise<void> } | undefined
 }
 
-export interface LifeOptions {
-  readonly opened: Opened
+export interface LifecycleOptions {
+  readonly resources: NodeResources
   readonly clock: Clock
   readonly timers: Timers
   readonly logger: Logger
@@ -25,40 +25,40 @@ export interface LifeOptions {
 }
 
 /** From ready to stopped, or to the fault that ended it. */
-export class Life {
+export class Lifecycle {
   readonly ready: Promise<void>
-  readonly #options: LifeOptions
+  readonly #options: LifecycleOptions
   readonly #settleReady: { resolve(): void; reject(reason: Error): void }
   /** Resolves once everybody was told of the fault. */
-  readonly #told = Promise.withResolvers<void>()
-  #machine: NodeMachine | undefined
-  #lookout: Lookout | undefined
-  #stopLooking: Cancel = () => {}
+  readonly #faultReported = Promise.withResolvers<void>()
+  #server: NodeServer | undefined
+  #healthLog: HealthLog | undefined
+  #cancelHealthCheck: Cancel = () => {}
   #hasFailed = false
   #released: Promise<void> | undefined
   #stopped: Promise<void> | undefined
 
-  constructor(options: LifeOptions) {
+  constructor(options: LifecycleOptions) {
     this.#options = options
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     this.ready = promise
     this.#settleReady = { resolve, reject }
     // Who does not wait for it hears of the fault by `onFatal`.
     this.ready.catch(() => undefined)
-    this.#watch()
+    this.#pollReady()
   }
 
   /** `machine` was started. */
-  run(machine: NodeMachine): void {
-    this.#machine = machine
+  attach(server: NodeServer): void {
+    this.#server = server
     const { logger, clock, timers } = this.#options
-    const lookout = new Lookout(machine, logger, clock)
-    this.#lookout = lookout
-    const look = (): void => {
-      lookout.tick()
-      this.#stopLooking = timers.after(LOOKOUT_MS, look)
+    const healthLog = new HealthLog(server, logger, clock)
+    this.#healthLog = healthLog
+    const checkHealth = (): void => {
+      healthLog.tick()
+      this.#cancelHealthCheck = timers.after(HEALTH_CHECK_MS, checkHealth)
     }
-    look()
+    checkHealth()
   }
 
   /** Of one that fails, also in the middle of this: when all is let go, and that was told. */
@@ -72,18 +72,18 @@ export class Life {
     logger.log('fatal', 'node ended', { reason: fault.message })
     this.#hasFailed = true
     this.#settleReady.reject(fault)
-    const tell = (): void => {
+    const report = (): void => {
       onFatal(fault, exitCode)
-      this.#told.resolve()
+      this.#faultReported.resolve()
     }
-    this.abandon().then(tell, (error: unknown) => {
+    this.abort().then(report, (error: unknown) => {
       logger.log('error', 'not everything closed', { reason: String(error) })
-      tell()
+      report()
     })
   }
 
   /** The cluster does without this node: what is inside is finished, and then it says why. */
-  dismiss(reason: Error): void {
+  stopAfterRemoval(reason: Error): void {
     const { logger, onFatal } = this.#options
     this.#settleReady.reject(reason)
     void this.stop().then(() => {
@@ -94,41 +94,41 @@ export class Life {
   }
 
   /** Lets go of all that is open, without a word to the others: as a crash would. */
-  abandon(): Promise<void> {
+  abort(): Promise<void> {
     this.#released ??= this.#release()
     return this.#released
   }
 
   async #release(): Promise<void> {
-    this.#stopLooking()
-    const { http, transport, store } = this.#options.opened
+    this.#cancelHealthCheck()
+    const { http, transport, store } = this.#options.resources
     await http?.stop(0)
-    await stopped(transport)
-    await closed(store)
+    await stopTransport(transport)
+    await closeStore(store)
   }
 
   async #stop(): Promise<void> {
     this.#settleReady.reject(new Error('the node was stopped'))
-    if (!this.#hasFailed) await this.#options.opened.http?.stop(HTTP_GRACE_MS)
-    if (!this.#hasFailed) await Promise.race([this.#machineStopped(), this.#told.promise])
-    if (this.#hasFailed) await this.#told.promise
-    this.#stopLooking()
+    if (!this.#hasFailed) await this.#options.resources.http?.stop(HTTP_GRACE_MS)
+    if (!this.#hasFailed) await Promise.race([this.#stopServer(), this.#faultReported.promise])
+    if (this.#hasFailed) await this.#faultReported.promise
+    this.#cancelHealthCheck()
   }
 
-  #machineStopped(): Promise<void> {
-    return new Promise((resolve) => this.#machine?.stop(resolve))
+  #stopServer(): Promise<void> {
+    return new Promise((resolve) => this.#server?.stop(resolve))
   }
 
-  #watch(): void {
+  #pollReady(): void {
     if (this.#hasFailed || this.#stopped !== undefined || this.#released !== undefined) return
-    if (this.#machine?.unready.length === 0) {
-      this.#lookout?.lookAtGroups()
+    if (this.#server?.notReadyReasons.length === 0) {
+      this.#healthLog?.checkGroups()
       this.#settleReady.resolve()
-    } else this.#options.timers.after(READY_POLL_MS, () => this.#watch())
+    } else this.#options.timers.after(READY_POLL_MS, () => this.#pollReady())
   }
 }
 
-export const stopped = (transport: Transport): Promise<void> =>
+export const stopTransport = (transport: Transport): Promise<void> =>
   new Promise((resolve) => transport.stop(resolve))
-export const closed = (store: StateStore): Promise<void> =>
+export const closeStore = (store: StateStore): Promise<void> =>
   new Promise((resolve) => store.close(resolve))

@@ -62,7 +62,7 @@ export interface NodeLimits {
   /** A file of this size gives its room back when others take the rest. Default 32 MiB. */
   readonly diskReserveBytes: number
   /** What a flush may take beside what it writes: see writeBufferBytes. Default 16 MiB. */
-  readonly flushRoomBytes: number
+  readonly flushOverheadBytes: number
   /** LevelDB's: changes it gathers before it writes them out as a file. Default 16 MiB. */
   readonly writeBufferBytes: number
 }
@@ -98,7 +98,7 @@ export const NODE_LIMITS: NodeLimits = {
   diskLowBytes: 512 * MIB,
   diskFullBytes: 128 * MIB,
   diskReserveBytes: 32 * MIB,
-  flushRoomBytes: 16 * MIB,
+  flushOverheadBytes: 16 * MIB,
   writeBufferBytes: 16 * MIB
 }
 
@@ -108,18 +108,19 @@ export const NODE_LIMITS: NodeLimits = {
 const LOW_BYTES_MIN = 32 * MIB
 
 /** `limits` for a disk that holds `totalBytes`: below 8 GiB less is kept, and less is gathered. */
-export function limitsFor(totalBytes: number, limits: NodeLimits = NODE_LIMITS): NodeLimits {
-  const share = (of: number, most: number): number => Math.min(most, Math.floor(totalBytes / of))
+export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMITS): NodeLimits {
+  const share = (divisor: number, max: number): number =>
+    Math.min(max, Math.floor(totalBytes / divisor))
   const diskLowBytes = Math.max(
     share(8, limits.diskLowBytes),
     Math.min(LOW_BYTES_MIN, limits.diskLowBytes, share(2, limits.diskLowBytes))
   )
   const logBytesMax = share(8, limits.logBytesMax)
   const writeBufferBytes = share(64, limits.writeBufferBytes)
-  const flushRoomBytes = Math.min(limits.flushRoomBytes, writeBufferBytes)
+  const flushOverheadBytes = Math.min(limits.flushOverheadBytes, writeBufferBytes)
   // A follower holds twice as much, and to flush takes twice what is held: that must fit as long as
   // the disk is not low, or nothing would ever be flushed again.
-  const unflushedBytesMax = Math.floor((diskLowBytes - flushRoomBytes) / 5)
+  const unflushedBytesMax = Math.floor((diskLowBytes - flushOverheadBytes) / 5)
   return {
     ...limits,
     diskLowBytes,
@@ -130,7 +131,7 @@ export function limitsFor(totalBytes: number, limits: NodeLimits = NODE_LIMITS):
     uncommittedBytesMax: Math.min(limits.uncommittedBytesMax, Math.floor(logBytesMax / 8)),
     flushBytes: share(256, limits.flushBytes),
     writeBufferBytes,
-    flushRoomBytes,
+    flushOverheadBytes,
     unflushedBytesMax: Math.min(limits.unflushedBytesMax, unflushedBytesMax)
   }
 }
@@ -158,7 +159,7 @@ const TAILS_BYTES_MAX = 64 * MIB
 const TAIL_BYTES_MIN = 16 * 1024
 
 /** `limits` for each of so many groups. */
-export function limitsAmong(partitions: number, limits: NodeLimits): NodeLimits {
+export function limitsPerGroup(partitions: number, limits: NodeLimits): NodeLimits {
   const share = Math.max(TAIL_BYTES_MIN, Math.floor(TAILS_BYTES_MAX / partitions))
   return { ...limits, tailBytesMax: Math.min(limits.tailBytesMax, share) }
 }

@@ -2,7 +2,7 @@ import type { Clock, Timers } from '../platform/clock.ts'
 import type { Random } from '../platform/random.ts'
 import { concatBytes } from '../protocol/bytes.ts'
 import { encodeHello, type Hello } from '../protocol/handshake.ts'
-import { ClientDriver } from '../routing/driver.ts'
+import { RequestRouter } from '../routing/driver.ts'
 import type { Link, PeerId, Transport, TransportHandlers } from '../transport/transport.ts'
 
 /**
@@ -28,21 +28,21 @@ export function mayForward(
  * The transport of the client that lives in a node (its gateway): frames to the node itself go
  * through its own door, frames to others over the node's links. It dials nobody: the mesh does.
  */
-export class InsideTransport implements Transport {
+export class LocalTransport implements Transport {
   readonly self: PeerId
   readonly #outer: Transport
   readonly #timers: Timers
-  readonly #toDoor: (frame: Uint8Array) => void
+  readonly #onLocalFrame: (frame: Uint8Array) => void
   #handlers: TransportHandlers | undefined
   #toSelf: Uint8Array[] = []
   #fromSelf: Uint8Array[] = []
-  #due = false
+  #isScheduled = false
 
-  constructor(outer: Transport, timers: Timers, toDoor: (frame: Uint8Array) => void) {
+  constructor(outer: Transport, timers: Timers, onLocalFrame: (frame: Uint8Array) => void) {
     this.self = outer.self
     this.#outer = outer
     this.#timers = timers
-    this.#toDoor = toDoor
+    this.#onLocalFrame = onLocalFrame
   }
 
   addresses(): readonly string[] {
@@ -106,15 +106,15 @@ export class InsideTransport implements Transport {
   }
 
   #schedule(): void {
-    if (this.#due) return
-    this.#due = true
+    if (this.#isScheduled) return
+    this.#isScheduled = true
     this.#timers.soon(() => {
-      this.#due = false
+      this.#isScheduled = false
       const requests = this.#toSelf
       const replies = this.#fromSelf
       this.#toSelf = []
       this.#fromSelf = []
-      for (const frame of requests) this.#toDoor(frame)
+      for (const frame of requests) this.#onLocalFrame(frame)
       for (const frame of replies) this.frame(this.self, frame)
     })
   }
@@ -127,23 +127,23 @@ export class InsideTransport implements Transport {
 const CALLS_MAX = 10_000
 
 /** Calls of the node itself: once it is over, nothing of it hears what becomes of them. */
-export function callsUntil(
-  isOver: () => boolean,
-  gateway: () => ClientDriver
-): ClientDriver['call'] {
-  return (operation, asked, done) =>
-    gateway().call(operation, asked, (outcome) => {
-      if (!isOver()) done(outcome)
+export function callsUntilClosed(
+  isClosed: () => boolean,
+  localClient: () => RequestRouter
+): RequestRouter['call'] {
+  return (operation, options, done) =>
+    localClient().call(operation, options, (outcome) => {
+      if (!isClosed()) done(outcome)
     })
 }
 
 /** The client that lives in a node, over `inside`. */
-export function openGateway(
-  inside: InsideTransport,
-  world: { readonly clock: Clock; readonly timers: Timers; readonly random: Random }
-): ClientDriver {
-  const random = world.random.fork('gateway')
-  const { self } = inside
-  const options = { seeds: [], unqueuedMax: CALLS_MAX, transport: inside, random, self }
-  return new ClientDriver({ ...world, ...options })
+export function openLocalClient(
+  transport: LocalTransport,
+  platform: { readonly clock: Clock; readonly timers: Timers; readonly random: Random }
+): RequestRouter {
+  const random = platform.random.fork('gateway')
+  const { self } = transport
+  const options = { seeds: [], unqueuedMax: CALLS_MAX, transport, random, self }
+  return new RequestRouter({ ...platform, ...options })
 }

@@ -12,13 +12,13 @@ interface Batch {
   readonly bodyBytes: number
 }
 
-interface Gathering {
+interface PeerBuffer {
   messages: GroupMessage[]
   bodyBytes: number
   headBytes: number
   /** Appends for which the link has no room yet, in their order. */
-  readonly waiting: Batch[]
-  waitingBytes: number
+  readonly deferred: Batch[]
+  deferredBytes: number
 }
 
 /**
@@ -30,17 +30,17 @@ const HEAD_FILL_BYTES = 96 * 1024
 /** Appends wait while more of the queue of a link is taken: the rest is for what cannot wait. */
 const APPENDS_FILL_MAX = 1 / 8
 /** What all groups send ahead of acknowledgements to a follower on a good link, and to spare. */
-const WAITING_BYTES_MAX = 32 * 1024 * 1024
+const DEFERRED_BYTES_MAX = 32 * 1024 * 1024
 
 /**
  * Gathers what replicas say in one turn into one frame per peer, heartbeats of all groups included.
  * On a link that is behind, appends wait here, so that heartbeats and votes neither find its queue
  * full nor come late. What a full or absent link does not take is dropped: Raft asks again.
  */
-export class NodeOutbox implements Outbox {
+export class MessageBatcher implements Outbox {
   readonly #transport: Transport
   readonly #nonce: number
-  readonly #gathering = new Map<NodeId, Gathering>()
+  readonly #buffers = new Map<NodeId, PeerBuffer>()
 
   constructor(transport: Transport, nonce: number) {
     this.#transport = transport
@@ -48,18 +48,18 @@ export class NodeOutbox implements Outbox {
   }
 
   raft(node: NodeId, group: GroupId, message: Message): void {
-    let gathering = this.#gathering.get(node)
-    if (gathering === undefined) {
-      gathering = { messages: [], bodyBytes: 0, headBytes: 0, waiting: [], waitingBytes: 0 }
-      this.#gathering.set(node, gathering)
+    let buffer = this.#buffers.get(node)
+    if (buffer === undefined) {
+      buffer = { messages: [], bodyBytes: 0, headBytes: 0, deferred: [], deferredBytes: 0 }
+      this.#buffers.set(node, buffer)
     }
-    gathering.messages.push({ group, message })
-    gathering.headBytes += headBytesMax(message)
+    buffer.messages.push({ group, message })
+    buffer.headBytes += headBytesMax(message)
     if (message.type === 'append') {
-      for (const entry of message.entries) gathering.bodyBytes += entry.data.length
+      for (const entry of message.entries) buffer.bodyBytes += entry.data.length
     }
-    const { bodyBytes, headBytes } = gathering
-    if (bodyBytes >= BODY_FILL_BYTES || headBytes >= HEAD_FILL_BYTES) this.#send(node, gathering)
+    const { bodyBytes, headBytes } = buffer
+    if (bodyBytes >= BODY_FILL_BYTES || headBytes >= HEAD_FILL_BYTES) this.#send(node, buffer)
   }
 
   confirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void {
@@ -67,48 +67,48 @@ export class NodeOutbox implements Outbox {
   }
 
   flush(): void {
-    for (const [node, gathering] of this.#gathering) {
-      if (gathering.waiting.length > 0) this.#resume(node, gathering)
-      if (gathering.messages.length > 0) this.#send(node, gathering)
+    for (const [node, buffer] of this.#buffers) {
+      if (buffer.deferred.length > 0) this.#sendDeferred(node, buffer)
+      if (buffer.messages.length > 0) this.#send(node, buffer)
     }
   }
 
-  #send(node: NodeId, gathering: Gathering): void {
-    const { messages, bodyBytes } = gathering
-    gathering.messages = []
-    gathering.bodyBytes = 0
-    gathering.headBytes = 0
-    if (gathering.waiting.length === 0 && this.#hasRoom(node)) {
-      this.#frame(node, messages)
+  #send(node: NodeId, buffer: PeerBuffer): void {
+    const { messages, bodyBytes } = buffer
+    buffer.messages = []
+    buffer.bodyBytes = 0
+    buffer.headBytes = 0
+    if (buffer.deferred.length === 0 && this.#hasCapacity(node)) {
+      this.#sendFrame(node, messages)
       return
     }
     const urgent = messages.filter(({ message }) => message.type !== 'append')
-    if (urgent.length > 0) this.#frame(node, urgent)
-    if (gathering.waitingBytes + bodyBytes > WAITING_BYTES_MAX) return
+    if (urgent.length > 0) this.#sendFrame(node, urgent)
+    if (buffer.deferredBytes + bodyBytes > DEFERRED_BYTES_MAX) return
     const appends = messages.filter(({ message }) => message.type === 'append')
     if (appends.length === 0) return
-    gathering.waiting.push({ messages: appends, bodyBytes })
-    gathering.waitingBytes += bodyBytes
+    buffer.deferred.push({ messages: appends, bodyBytes })
+    buffer.deferredBytes += bodyBytes
   }
 
   /** Sends what waits, as far as there is room. */
-  #resume(node: NodeId, gathering: Gathering): void {
-    const { waiting } = gathering
+  #sendDeferred(node: NodeId, buffer: PeerBuffer): void {
+    const { deferred } = buffer
     let sent = 0
-    for (const { messages, bodyBytes } of waiting) {
-      if (!this.#hasRoom(node)) break
-      this.#frame(node, messages)
-      gathering.waitingBytes -= bodyBytes
+    for (const { messages, bodyBytes } of deferred) {
+      if (!this.#hasCapacity(node)) break
+      this.#sendFrame(node, messages)
+      buffer.deferredBytes -= bodyBytes
       sent++
     }
-    waiting.splice(0, sent)
+    deferred.splice(0, sent)
   }
 
-  #hasRoom(node: NodeId): boolean {
+  #hasCapacity(node: NodeId): boolean {
     return this.#transport.fill(node) <= APPENDS_FILL_MAX
   }
 
-  #frame(node: NodeId, messages: readonly GroupMessage[]): void {
+  #sendFrame(node: NodeId, messages: readonly GroupMessage[]): void {
     const { head, bodies } = encodeGroupMessages(messages)
     this.#transport.send(node, encodeFrame([FRAME.raft, head], bodies))
   }

@@ -2,12 +2,12 @@ import { counter, gauge, labelled, type Metric, type Sample, timing } from '../p
 import { DISK_LEVELS } from '../protocol/limits.ts'
 import type { PeerTraffic } from '../transport/traffic.ts'
 import type { Caller } from './cluster/peer-links.ts'
-import { whyElsewhere } from './node.ts'
-import { GROUP_METRICS, type NodeSource } from './replica-metrics.ts'
-import type { RequestWatch } from './request-log.ts'
+import { readinessProblems } from './node.ts'
+import { GROUP_METRICS, type MetricsSource } from './replica-metrics.ts'
+import type { RequestLog } from './request-log.ts'
 
 /** Of the cluster and its moves. */
-export const CLUSTER_METRICS: readonly Metric<NodeSource>[] = [
+export const CLUSTER_METRICS: readonly Metric<MetricsSource>[] = [
   labelled(
     'gauge',
     {
@@ -15,8 +15,8 @@ export const CLUSTER_METRICS: readonly Metric<NodeSource>[] = [
       help: 'Nodes of the cluster by their state in the map this node goes by.',
       labels: ['state']
     },
-    ({ machine }) => {
-      const nodes = machine.membership.map?.nodes ?? []
+    ({ server }) => {
+      const nodes = server.membership.map?.nodes ?? []
       const states = Map.groupBy(nodes, ({ state }) => state)
       return [...states].map(([state, { length }]) => ({ labels: [state], value: length }))
     }
@@ -28,8 +28,8 @@ export const CLUSTER_METRICS: readonly Metric<NodeSource>[] = [
       help: 'Groups that get other replicas: led here, or waiting if the system group is led here.',
       labels: ['state']
     },
-    ({ machine }) => {
-      const { moving, waiting } = machine.stewardship.told
+    ({ server }) => {
+      const { moving, waiting } = server.placementLoop.report
       return [
         { labels: ['running'], value: moving.length },
         { labels: ['waiting'], value: waiting }
@@ -39,7 +39,7 @@ export const CLUSTER_METRICS: readonly Metric<NodeSource>[] = [
 ]
 
 /** Of locks, at their leaders: added up over all nodes, each lock counts once. */
-export const LOCK_METRICS: readonly Metric<NodeSource>[] = [
+export const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   gauge(
     'keymesh_lock_holders',
     'Held locks of groups led here; a lock counts once for each who shares it.',
@@ -53,7 +53,7 @@ export const LOCK_METRICS: readonly Metric<NodeSource>[] = [
   gauge(
     'keymesh_group_lock_places_max',
     'Holders and waiters of the group led here that has the most; the bound is 20,000.',
-    ({ groups }) => groups.locks.placesMax
+    ({ groups }) => groups.locks.entriesMax
   ),
   gauge(
     'keymesh_lock_waiting',
@@ -63,51 +63,49 @@ export const LOCK_METRICS: readonly Metric<NodeSource>[] = [
   counter(
     'keymesh_lock_grants_total',
     'Locks granted by leaders on this node.',
-    ({ machine }) => machine.host.counts.lockGrants
+    ({ server }) => server.host.counts.lockGrants
   ),
   counter(
     'keymesh_lock_expirations_total',
     'Places at locks, held or waited for, that leaders on this node saw expire.',
-    ({ machine }) => machine.host.counts.lockExpirations
+    ({ server }) => server.host.counts.lockExpirations
   )
 ]
 
 /** Of the log and the state on the disk of a node. */
-export const STORAGE_METRICS: readonly Metric<NodeSource>[] = [
-  gauge(
-    'keymesh_disk_usable_bytes',
-    'What is free on the disk beside the reserve.',
-    ({ machine }) => Math.max(0, machine.room.usableBytes)
+export const STORAGE_METRICS: readonly Metric<MetricsSource>[] = [
+  gauge('keymesh_disk_usable_bytes', 'What is free on the disk beside the reserve.', ({ server }) =>
+    Math.max(0, server.diskMonitor.usableBytes)
   ),
   gauge(
     'keymesh_disk_level',
     'How the disk is: 0 there is room, 1 low (no writes but deletes are taken), 2 full.',
-    ({ machine }) => DISK_LEVELS.indexOf(machine.room.level)
+    ({ server }) => DISK_LEVELS.indexOf(server.diskMonitor.level)
   ),
   gauge(
     'keymesh_disk_reserve_bytes',
     'What the node holds of the disk for bad times.',
-    ({ machine }) => machine.room.reserve.held
+    ({ server }) => server.diskMonitor.reserve.reservedBytes
   ),
   gauge(
     'keymesh_log_bytes',
     'Bytes of the log on the disk.',
-    ({ machine }) => machine.keeping.log.bytes
+    ({ server }) => server.services.log.bytes
   ),
   gauge(
     'keymesh_log_segments',
     'Files of the log.',
-    ({ machine }) => machine.keeping.log.segmentCount
+    ({ server }) => server.services.log.segmentCount
   ),
   counter(
     'keymesh_log_written_bytes_total',
     'Bytes written to the log.',
-    ({ machine }) => machine.keeping.log.bytesWritten
+    ({ server }) => server.services.log.bytesWritten
   ),
   counter(
     'keymesh_log_moved_bytes_total',
     'Bytes of the log written once more, so that its oldest file could go.',
-    ({ machine }) => machine.keeping.flusher.trimmer.movedBytes
+    ({ server }) => server.services.flusher.truncator.movedBytes
   ),
   timing(
     'keymesh_log_sync_duration_seconds',
@@ -117,31 +115,31 @@ export const STORAGE_METRICS: readonly Metric<NodeSource>[] = [
   gauge(
     'keymesh_overlay_bytes',
     'About what the changes hold in memory that are not in the state on the disk yet.',
-    ({ machine }) => machine.keeping.flusher.unflushedBytes
+    ({ server }) => server.services.flusher.unflushedBytes
   ),
   timing(
     'keymesh_flush_duration_seconds',
     'From gathering the changes to their being durable in the state.',
-    ({ machine }) => machine.keeping.flusher.latency
+    ({ server }) => server.services.flusher.latency
   ),
   counter(
     'keymesh_flushed_bytes_total',
     'About what the changes held in memory that were flushed.',
-    ({ machine }) => machine.keeping.flusher.bytes
+    ({ server }) => server.services.flusher.bytes
   )
 ]
 
 /** Of transactions over several groups; one that has all its keys in one group is a mutation. */
-export const TRANSACTION_METRICS: readonly Metric<NodeSource>[] = [
+export const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   counter(
     'keymesh_transactions_started_total',
     'Transactions that this node began to coordinate.',
-    ({ machine }) => machine.transactions.coordinator.counts.started
+    ({ server }) => server.transactions.coordinator.counts.started
   ),
   counter(
     'keymesh_transactions_committed_total',
     'Of these, and of those taken over, how many were committed.',
-    ({ machine }) => machine.transactions.coordinator.counts.committed
+    ({ server }) => server.transactions.coordinator.counts.committed
   ),
   labelled(
     'counter',
@@ -150,8 +148,8 @@ export const TRANSACTION_METRICS: readonly Metric<NodeSource>[] = [
       help: 'How many were aborted, and why.',
       labels: ['reason']
     },
-    ({ machine }) =>
-      [...machine.transactions.coordinator.counts.aborted].map(([reason, value]) => ({
+    ({ server }) =>
+      [...server.transactions.coordinator.counts.aborted].map(([reason, value]) => ({
         labels: [reason],
         value
       }))
@@ -159,17 +157,17 @@ export const TRANSACTION_METRICS: readonly Metric<NodeSource>[] = [
   counter(
     'keymesh_transactions_recovered_total',
     'Records that an earlier leader left and this node took over.',
-    ({ machine }) => machine.transactions.coordinator.counts.recovered
+    ({ server }) => server.transactions.coordinator.counts.recovered
   ),
   counter(
     'keymesh_transactions_pushed_total',
     'Transactions of other coordinators that were waited for too long here, and ended.',
-    ({ machine }) => machine.transactions.resolver.pushed
+    ({ server }) => server.transactions.resolver.pushed
   ),
   gauge(
     'keymesh_transactions_running',
     'Transactions that this node coordinates now.',
-    ({ machine }) => machine.transactions.coordinator.running
+    ({ server }) => server.transactions.coordinator.running
   ),
   labelled(
     'timing',
@@ -178,8 +176,8 @@ export const TRANSACTION_METRICS: readonly Metric<NodeSource>[] = [
       help: 'Of coordinated ones, by phase: to the last vote, from there to the decision, and on.',
       labels: ['phase']
     },
-    ({ machine }) => {
-      const { preparedMs, decidedMs, resolvedMs } = machine.transactions.coordinator.counts
+    ({ server }) => {
+      const { preparedMs, decidedMs, resolvedMs } = server.transactions.coordinator.counts
       return [
         { labels: ['prepare'], value: preparedMs },
         { labels: ['decide'], value: decidedMs },
@@ -215,40 +213,40 @@ export const TRANSACTION_METRICS: readonly Metric<NodeSource>[] = [
 ]
 
 /** Of watches, as the replicas of this node see them. */
-export const WATCH_METRICS: readonly Metric<NodeSource>[] = [
+export const WATCH_METRICS: readonly Metric<MetricsSource>[] = [
   counter(
     'keymesh_watch_changes_told_total',
     'Changes told to watches, once for each watch.',
-    ({ machine }) => machine.host.watches.counts.told
+    ({ server }) => server.host.watches.counts.delivered
   ),
   counter(
     'keymesh_watch_compacted_total',
     'Times a watch asked for changes of a group that are no longer remembered here.',
-    ({ machine }) => machine.host.watches.counts.compacted
+    ({ server }) => server.host.watches.counts.compacted
   ),
   gauge(
     'keymesh_watch_waiting',
     'Questions of watches that wait for something to happen; the bound is 10,000.',
-    ({ machine }) => machine.host.watches.waiting
+    ({ server }) => server.host.watches.waiting
   ),
   gauge(
     'keymesh_watch_history_changes',
     'Changes that replicas on this node remember.',
-    ({ machine }) => machine.host.watches.remembered.changes
+    ({ server }) => server.host.watches.historySize.changes
   ),
   gauge(
     'keymesh_watch_history_bytes',
     'What they take; the bound is 64 MiB.',
-    ({ machine }) => machine.host.watches.remembered.bytes
+    ({ server }) => server.host.watches.historySize.bytes
   )
 ]
 
 const MS_PER_SECOND = 1_000
 const CALLERS: readonly Caller[] = ['client', 'peer', 'self']
 /** Clients come and go under ever new names. */
-const CLIENTS = 'clients'
+const CLIENTS_LABEL = 'clients'
 
-const NODE: readonly Metric<NodeSource>[] = [
+const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
   labelled(
     'gauge',
     {
@@ -256,31 +254,31 @@ const NODE: readonly Metric<NodeSource>[] = [
       help: 'Always 1; the labels say which node of which cluster this is.',
       labels: ['node', 'cluster']
     },
-    ({ machine }) => {
-      const { nodeId, clusterId } = machine.membership.identity
+    ({ server }) => {
+      const { nodeId, clusterId } = server.membership.identity
       return [{ labels: [nodeId, clusterId], value: 1 }]
     }
   ),
-  gauge('keymesh_ready', 'Whether /readyz answers 200.', ({ machine }) =>
-    whyElsewhere(machine).length === 0 ? 1 : 0
+  gauge('keymesh_ready', 'Whether /readyz answers 200.', ({ server }) =>
+    readinessProblems(server).length === 0 ? 1 : 0
   ),
   gauge(
     'keymesh_map_epoch',
     'Epoch of the cluster map this node goes by.',
-    ({ machine }) => machine.membership.map?.epoch
+    ({ server }) => server.membership.map?.epoch
   ),
   gauge(
     'keymesh_clock_offset_seconds',
     'How far the wall clock of this node is ahead of the median of all nodes.',
-    ({ machine }) => {
-      const ms = machine.time.offsetMs
+    ({ server }) => {
+      const ms = server.time.offsetMs
       return ms === undefined ? undefined : ms / MS_PER_SECOND
     }
   ),
   counter(
     'keymesh_peers_refused_total',
     'Links to nodes or clients that were refused.',
-    ({ machine }) => machine.links.refused
+    ({ server }) => server.linkLog.refusedCount
   ),
   counter(
     'keymesh_log_lines_dropped_total',
@@ -289,7 +287,7 @@ const NODE: readonly Metric<NodeSource>[] = [
   )
 ]
 
-const REQUESTS: readonly Metric<NodeSource>[] = [
+const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
   labelled(
     'counter',
     {
@@ -297,7 +295,7 @@ const REQUESTS: readonly Metric<NodeSource>[] = [
       help: 'Requests that replicas of this node answered, by who asked, kind and code.',
       labels: ['door', 'kind', 'code']
     },
-    ({ machine }) => requestEnds(machine.watch)
+    ({ server }) => requestCounts(server.requestLog)
   ),
   labelled(
     'timing',
@@ -306,22 +304,22 @@ const REQUESTS: readonly Metric<NodeSource>[] = [
       help: 'From a request coming in to its answer going out.',
       labels: ['door', 'kind']
     },
-    ({ machine }) => requestTimes(machine.watch)
+    ({ server }) => requestDurations(server.requestLog)
   ),
   gauge(
     'keymesh_requests_inside',
     'Requests being worked on.',
-    ({ machine }) => machine.door.inside
+    ({ server }) => server.requestHandler.inFlight
   ),
   gauge(
     'keymesh_requests_waiting',
     'Requests among them that wait in line, because turns are long.',
-    ({ machine }) => machine.door.waiting
+    ({ server }) => server.requestHandler.waiting
   ),
   gauge(
     'keymesh_requests_inside_bytes',
     'Bytes of the requests being worked on.',
-    ({ machine }) => machine.door.insideBytes
+    ({ server }) => server.requestHandler.inFlightBytes
   ),
   labelled(
     'gauge',
@@ -330,22 +328,25 @@ const REQUESTS: readonly Metric<NodeSource>[] = [
       help: 'How many requests of each class may be worked on, by how fast answers leave.',
       labels: ['class']
     },
-    ({ machine }) =>
-      Object.entries(machine.door.limits).map(([name, value]) => ({ labels: [name], value }))
+    ({ server }) =>
+      Object.entries(server.requestHandler.limits).map(([name, value]) => ({
+        labels: [name],
+        value
+      }))
   ),
   gauge(
     'keymesh_requests_limit_bytes',
     'How many bytes of mutations may be worked on, by how fast answers leave.',
-    ({ machine }) => machine.door.bytesLimit
+    ({ server }) => server.requestHandler.bytesLimit
   ),
   gauge(
     'keymesh_gateway_calls_waiting',
     'Calls of HTTP callers and of this process without an answer yet.',
-    ({ machine }) => machine.gateway.inFlight
+    ({ server }) => server.localClient.inFlight
   )
 ]
 
-const LINKS: readonly Metric<NodeSource>[] = [
+const LINK_METRICS: readonly Metric<MetricsSource>[] = [
   perPeer('gauge', 'keymesh_peer_links', 'Links that stand.', (peer) => peer.links),
   perPeer(
     'gauge',
@@ -381,29 +382,29 @@ const LINKS: readonly Metric<NodeSource>[] = [
 ]
 
 /** Everything a node tells of itself; docs/metrics.md says what it means. */
-export const NODE_METRICS: readonly Metric<NodeSource>[] = [
-  ...NODE,
+export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
+  ...GENERAL_METRICS,
   ...CLUSTER_METRICS,
-  ...REQUESTS,
+  ...REQUEST_METRICS,
   ...GROUP_METRICS,
   ...STORAGE_METRICS,
   ...TRANSACTION_METRICS,
   ...LOCK_METRICS,
   ...WATCH_METRICS,
-  ...LINKS
+  ...LINK_METRICS
 ]
 
-function requestEnds({ tallies }: RequestWatch): Sample[] {
+function requestCounts({ stats }: RequestLog): Sample[] {
   return CALLERS.flatMap((caller) =>
-    [...tallies[caller].kinds].flatMap(([kind, { ends }]) =>
-      [...ends].map(([code, value]) => ({ labels: [caller, kind, code], value }))
+    [...stats[caller].kinds].flatMap(([kind, { outcomes }]) =>
+      [...outcomes].map(([code, value]) => ({ labels: [caller, kind, code], value }))
     )
   )
 }
 
-function requestTimes({ tallies }: RequestWatch): Sample[] {
+function requestDurations({ stats }: RequestLog): Sample[] {
   return CALLERS.flatMap((caller) =>
-    [...tallies[caller].kinds].map(([kind, { latency }]) => ({
+    [...stats[caller].kinds].map(([kind, { latency }]) => ({
       labels: [caller, kind],
       value: latency
     }))
@@ -415,8 +416,8 @@ function perPeer(
   name: string,
   help: string,
   read: (traffic: PeerTraffic) => number
-): Metric<NodeSource> {
+): Metric<MetricsSource> {
   return labelled(type, { name, help, labels: ['peer'] }, ({ traffic }) =>
-    traffic.map((one) => ({ labels: [one.peer || CLIENTS], value: read(one) }))
+    traffic.map((entry) => ({ labels: [entry.peer || CLIENTS_LABEL], value: read(entry) }))
   )
 }

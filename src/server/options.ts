@@ -1,7 +1,7 @@
 import type { Logger } from '../platform/logger.ts'
 import { REPLICAS_MAX, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
 import { multiaddrOf } from '../transport/transport.ts'
-import type { FormingOptions } from './cluster/membership.ts'
+import type { FormationOptions } from './cluster/membership.ts'
 import { NODE_DEFAULTS } from './limits.ts'
 
 /** How a node is started; see docs/operations.md. All but `data` have defaults. */
@@ -46,7 +46,7 @@ export interface NodeOptions {
   readonly onFatal?: (fault: Error, exitCode: 1 | 2) => void
 }
 
-export interface HttpPlace {
+export interface HttpAddress {
   readonly host: string
   readonly port: number
 }
@@ -57,8 +57,8 @@ export interface CheckedOptions {
   readonly listen: readonly string[]
   readonly announce: readonly string[]
   readonly seeds: readonly string[]
-  readonly forming: FormingOptions
-  readonly http: HttpPlace | undefined
+  readonly formation: FormationOptions
+  readonly http: HttpAddress | undefined
   readonly httpToken: string | undefined
   readonly zone: string
   readonly slowMs: number
@@ -71,7 +71,7 @@ export class InvalidOptions extends Error {
 }
 
 /** With `codec`, which `createNode` takes beside them. */
-const NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
+const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   data: true,
   listen: true,
   announce: true,
@@ -113,9 +113,11 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
   const announce = checkAddresses('announce', options.announce ?? [], 1)
   const seeds = checkAddresses('seed', options.seeds ?? [], 1)
   if (options.insecure !== true) {
-    const open = listen.find((address) => !isLoopback(hostOf(address)))
-    if (open !== undefined && clusterKey === undefined) {
-      refuse(`listen: ${open} is reachable from other machines: give a cluster key, or --insecure`)
+    const exposed = listen.find((address) => !isLoopback(hostOf(address)))
+    if (exposed !== undefined && clusterKey === undefined) {
+      refuse(
+        `listen: ${exposed} is reachable from other machines: give a cluster key, or --insecure`
+      )
     }
     if (http !== undefined && !isLoopback(http.host) && httpToken === undefined) {
       refuse(`http: ${http.host} is reachable from other machines: give a token, or --insecure`)
@@ -131,11 +133,11 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     listen,
     announce,
     seeds,
-    forming: checkForming(options, isUnknown({ listen, announce, seeds })),
+    formation: checkFormation(options, hasEphemeralAddress({ listen, announce, seeds })),
     http,
     httpToken,
     zone,
-    slowMs: checkSlow(options.slowMs ?? NODE_DEFAULTS.slowMs),
+    slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
     clusterKey
   }
 }
@@ -143,19 +145,20 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
 /** A misspelt name would be passed over in silence, and `'false'` taken for true. */
 function checkNames(options: NodeOptions): void {
   for (const name of Object.keys(options)) {
-    if (!Object.hasOwn(NAMES, name)) {
-      refuse(`${name}: no such option; there are: ${Object.keys(NAMES).join(', ')}`)
+    if (!Object.hasOwn(OPTION_NAMES, name)) {
+      refuse(`${name}: no such option; there are: ${Object.keys(OPTION_NAMES).join(', ')}`)
     }
   }
   const { bootstrap, insecure }: { bootstrap?: unknown; insecure?: unknown } = options
-  if (!isSwitch(insecure)) refuse('insecure: must be true or false')
-  if (!isSwitch(bootstrap) && bootstrap !== 'auto')
+  if (!isOptionalBoolean(insecure)) refuse('insecure: must be true or false')
+  if (!isOptionalBoolean(bootstrap) && bootstrap !== 'auto')
     refuse("bootstrap: must be true, false or 'auto'")
 }
 
-const isSwitch = (value: unknown): boolean => value === undefined || typeof value === 'boolean'
+const isOptionalBoolean = (value: unknown): boolean =>
+  value === undefined || typeof value === 'boolean'
 
-function checkForming(options: NodeOptions, isAlone: boolean): FormingOptions {
+function checkFormation(options: NodeOptions, isEphemeral: boolean): FormationOptions {
   const bootstrap = options.bootstrap ?? false
   const { expect: least, partitions: parts, replicas: copies } = NODE_DEFAULTS
   const expect = checkCount('expect', options.expect ?? least, EXPECT_MAX)
@@ -176,21 +179,21 @@ function checkForming(options: NodeOptions, isAlone: boolean): FormingOptions {
     expect,
     partitions,
     replicas,
-    ...(isAlone ? { listenMs: 0 } : {})
+    ...(isEphemeral ? { listenMs: 0 } : {})
   }
 }
 
 /** Nobody can know where it listens: it need not wait for a call before it forms a cluster. */
-function isUnknown({
+function hasEphemeralAddress({
   listen,
   announce,
   seeds
 }: Pick<CheckedOptions, 'listen' | 'announce' | 'seeds'>): boolean {
-  const isNew = listen.length > 0 && listen.every((address) => address.endsWith('/tcp/0'))
-  return isNew && announce.length === 0 && seeds.length === 0
+  const usesFreePorts = listen.length > 0 && listen.every((address) => address.endsWith('/tcp/0'))
+  return usesFreePorts && announce.length === 0 && seeds.length === 0
 }
 
-function checkSlow(ms: number): number {
+function checkSlowMs(ms: number): number {
   if (Number.isSafeInteger(ms) && ms >= 0 && ms <= TIMEOUT_MS_MAX) return ms
   refuse(`slow-ms: must be a whole number up to ${TIMEOUT_MS_MAX}, not ${ms}`)
 }
@@ -203,39 +206,40 @@ function checkCount(name: string, value: number, max: number): number {
 }
 
 /** One, or a list, each a multiaddr or `HOST:PORT`. */
-function checkAddresses(name: string, given: unknown, leastPort: 0 | 1): readonly string[] {
-  const list: readonly unknown[] = Array.isArray(given) ? given : [given]
+function checkAddresses(name: string, value: unknown, portMin: 0 | 1): readonly string[] {
+  const list: readonly unknown[] = Array.isArray(value) ? value : [value]
   return list.map((address) => {
-    if (typeof address !== 'string') refuse(noMultiaddr(name, String(address)))
+    if (typeof address !== 'string') refuse(invalidAddressMessage(name, String(address)))
     const multiaddr = multiaddrOf(address)
-    checkAddress(name, multiaddr, leastPort)
+    checkAddress(name, multiaddr, portMin)
     return multiaddr
   })
 }
 
-function checkAddress(name: string, address: string, leastPort: 0 | 1): void {
+function checkAddress(name: string, address: string, portMin: 0 | 1): void {
   const [, protocol = '', host = '', port = ''] = ADDRESS.exec(address) ?? []
-  const known = protocol === 'ip4' ? IP4.test(host) : protocol === 'ip6' ? isIp6(host) : true
-  const named = !protocol.startsWith('dns') || HOST_NAME.test(host)
-  const fits = Number(port) <= PORT_MAX && Number(port) >= leastPort
-  if (protocol === '' || !known || !named || !fits) refuse(noMultiaddr(name, address))
+  const isValidHost = protocol === 'ip4' ? IP4.test(host) : protocol === 'ip6' ? isIp6(host) : true
+  const isValidName = !protocol.startsWith('dns') || HOST_NAME.test(host)
+  const isValidPort = Number(port) <= PORT_MAX && Number(port) >= portMin
+  if (protocol === '' || !isValidHost || !isValidName || !isValidPort)
+    refuse(invalidAddressMessage(name, address))
 }
 
 /** What whoever gave `address` as `name` is told. */
-export function noMultiaddr(name: string, address: string): string {
+export function invalidAddressMessage(name: string, address: string): string {
   const wanted = 'not a multiaddr like /ip4/127.0.0.1/tcp/7101, nor HOST:PORT'
   return `${name}: ${wanted}: ${JSON.stringify(address)}`
 }
 
-function checkHttp(given: string | number): HttpPlace | undefined {
-  if (given === 'off') return undefined
-  const text = /^\d+$/.test(String(given)) ? `127.0.0.1:${given}` : String(given)
+function checkHttp(value: string | number): HttpAddress | undefined {
+  if (value === 'off') return undefined
+  const text = /^\d+$/.test(String(value)) ? `127.0.0.1:${value}` : String(value)
   const at = text.lastIndexOf(':')
   const port = text.slice(at + 1)
   const host = text.slice(0, Math.max(at, 0)).replace(/^\[(.*)\]$/, '$1')
   const bracketed = text.startsWith('[')
-  const known = bracketed ? isIp6(host) : IP4.test(host) || HOST_NAME.test(host)
-  if (!known || !/^\d{1,5}$/.test(port) || Number(port) > PORT_MAX) {
+  const isValidHost = bracketed ? isIp6(host) : IP4.test(host) || HOST_NAME.test(host)
+  if (!isValidHost || !/^\d{1,5}$/.test(port) || Number(port) > PORT_MAX) {
     refuse(`http: not HOST:PORT or off: ${JSON.stringify(text)}`)
   }
   return { host, port: Number(port) }

@@ -3,14 +3,14 @@ import type { Disk } from '../platform/disk.ts'
 import type { Logger } from '../platform/logger.ts'
 import type { Random } from '../platform/random.ts'
 import type { StateStore } from '../platform/state-store.ts'
-import type { Onlooker } from '../replication/ports.ts'
+import type { ReplicaObserver } from '../replication/ports.ts'
 import type { StateLimits } from '../state/state-machine.ts'
 import type { Transport } from '../transport/transport.ts'
-import type { FormingOptions } from './cluster/membership.ts'
+import type { FormationOptions } from './cluster/membership.ts'
 import type { NodeLimits } from './limits.ts'
 
 /** What a node is made of. */
-export interface MachineOptions {
+export interface NodeDeps {
   readonly transport: Transport
   readonly clock: Clock
   /** Undefined: not known. */
@@ -24,7 +24,7 @@ export interface MachineOptions {
   /** Equal on all nodes of a cluster, for ever: others than the usual ones are for tests. */
   readonly stateLimits?: Partial<StateLimits> | undefined
   readonly seeds: readonly string[]
-  readonly forming: FormingOptions
+  readonly formation: FormationOptions
   /** The newest formats that it knows: another version than this program's is for tests. */
   readonly version?: number | undefined
   /** URL of the HTTP API; empty: none. */
@@ -32,9 +32,9 @@ export interface MachineOptions {
   readonly zone: string
   /** Requests that take so long are logged; 0: none is. */
   readonly slowMs: number
-  readonly onlooker?: Onlooker | undefined
+  readonly observer?: ReplicaObserver | undefined
   /** The node was removed from its cluster: it should be stopped, and say why. Called once. */
-  readonly dismissed: (reason: Error) => void
+  readonly onRemoved: (reason: Error) => void
   /** The process must end: 1 for a fault, 2 for a configuration that cannot work. Called once. */
   readonly fatal: (fault: Error, exitCode: 1 | 2) => void
 }

@@ -4,58 +4,58 @@ import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { DiskCounts } from '../storage/disk-metrics.ts'
 import type { PeerTraffic } from '../transport/traffic.ts'
-import type { NodeMachine } from './node.ts'
+import type { NodeServer } from './node.ts'
 
-type Read = (groups: Survey) => number
+type Read = (groups: ReplicaStats) => number
 
 /** Of the replicas of a node, all groups together. */
-export const GROUP_METRICS: readonly Metric<NodeSource>[] = [
-  surveyed('keymesh_groups', 'Groups with a replica on this node.', (it) => it.replicas),
-  surveyed('keymesh_groups_led', 'Groups whose leader is on this node.', (it) => it.led),
-  surveyed(
+export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
+  statsGauge('keymesh_groups', 'Groups with a replica on this node.', (stats) => stats.replicas),
+  statsGauge('keymesh_groups_led', 'Groups whose leader is on this node.', (stats) => stats.led),
+  statsGauge(
     'keymesh_groups_leaderless',
     'Groups with a replica on this node that knows of no leader.',
-    (it) => it.leaderless
+    (stats) => stats.leaderless
   ),
-  surveyed(
+  statsGauge(
     'keymesh_groups_damaged',
     'Groups whose replica on this node was found damaged and serves no more.',
-    (it) => it.damaged
+    (stats) => stats.damaged
   ),
-  surveyed('keymesh_keys', 'Keys that replicas on this node hold.', (it) => it.keys),
+  statsGauge('keymesh_keys', 'Keys that replicas on this node hold.', (stats) => stats.keys),
   counter(
     'keymesh_keys_expired_total',
     'Keys that replicas on this node dropped because their ttl was over.',
-    ({ machine }) => machine.host.counts.keysExpired
+    ({ server }) => server.host.counts.keysExpired
   ),
-  surveyed('keymesh_sessions', 'Sessions that replicas on this node hold.', (it) => {
-    return it.sessions.sum
+  statsGauge('keymesh_sessions', 'Sessions that replicas on this node hold.', (stats) => {
+    return stats.sessions.sum
   }),
-  surveyed(
+  statsGauge(
     'keymesh_group_sessions_max',
     'Sessions of the group that has the most; the bound is 10,000.',
-    (it) => it.sessions.max
+    (stats) => stats.sessions.max
   ),
-  surveyed(
+  statsGauge(
     'keymesh_group_sessions_kept_max',
     'The same, of groups where each session was used within ten minutes: none can make room.',
-    (it) => it.sessionsKept.max
+    (stats) => stats.activeSessions.max
   ),
-  surveyed(
+  statsGauge(
     'keymesh_idempotency_keys',
     'Idempotency keys that replicas on this node remember.',
-    (it) => it.repeats.sum
+    (stats) => stats.idempotencyKeys.sum
   ),
-  surveyed(
+  statsGauge(
     'keymesh_group_idempotency_keys_max',
     'Idempotency keys of the group that has the most; the bound is 50,000.',
-    (it) => it.repeats.max
+    (stats) => stats.idempotencyKeys.max
   ),
-  surveyed('keymesh_raft_term_max', 'Highest term of any group here.', (it) => it.termMax),
+  statsGauge('keymesh_raft_term_max', 'Highest term of any group here.', (stats) => stats.termMax),
   counter(
     'keymesh_raft_elections_total',
     'Elections that replicas on this node called.',
-    ({ machine }) => machine.host.counts.elections
+    ({ server }) => server.host.counts.elections
   ),
   labelled(
     'counter',
@@ -64,30 +64,30 @@ export const GROUP_METRICS: readonly Metric<NodeSource>[] = [
       help: 'Times a replica on this node began to lead its group, or led it no longer.',
       labels: ['event']
     },
-    ({ machine }) => [
-      { labels: ['won'], value: machine.host.counts.leadershipsWon },
-      { labels: ['lost'], value: machine.host.counts.leadershipsLost }
+    ({ server }) => [
+      { labels: ['won'], value: server.host.counts.leadershipsWon },
+      { labels: ['lost'], value: server.host.counts.leadershipsLost }
     ]
   ),
-  surveyed(
+  statsGauge(
     'keymesh_raft_commit_lag_entries',
     'Entries in the logs of this node that are not known to be committed.',
-    (it) => it.commitLag.sum
+    (stats) => stats.commitLag.sum
   ),
-  surveyed(
+  statsGauge(
     'keymesh_raft_commit_lag_max_entries',
     'The same, of the group that has the most.',
-    (it) => it.commitLag.max
+    (stats) => stats.commitLag.max
   ),
-  surveyed(
+  statsGauge(
     'keymesh_raft_apply_lag_entries',
     'Entries that are committed and not applied on this node.',
-    (it) => it.applyLag.sum
+    (stats) => stats.applyLag.sum
   ),
-  surveyed(
+  statsGauge(
     'keymesh_raft_apply_lag_max_entries',
     'The same, of the group that has the most.',
-    (it) => it.applyLag.max
+    (stats) => stats.applyLag.max
   ),
   labelled(
     'gauge',
@@ -101,32 +101,32 @@ export const GROUP_METRICS: readonly Metric<NodeSource>[] = [
   histogram(
     'keymesh_raft_entry_commands',
     'Commands in each entry that a leader on this node proposed.',
-    ({ machine }) => machine.host.counts.entryCommands
+    ({ server }) => server.host.counts.entryCommands
   ),
   counter(
     'keymesh_raft_entries_applied_total',
     'Entries that replicas on this node applied.',
-    ({ machine }) => machine.host.counts.entriesApplied
+    ({ server }) => server.host.counts.entriesApplied
   ),
   timing(
     'keymesh_raft_persist_duration_seconds',
     'From records being handed to the log to their being durable.',
-    ({ machine }) => machine.host.counts.persist
+    ({ server }) => server.host.counts.persist
   ),
   counter(
     'keymesh_read_rounds_total',
     'Rounds in which leaders on this node made sure that they lead, for strong reads.',
-    ({ machine }) => machine.host.reads.rounds
+    ({ server }) => server.host.readIndex.rounds
   ),
   counter(
     'keymesh_read_rounds_retried_total',
     'Of these, rounds whose answers were too late, so that it was asked again.',
-    ({ machine }) => machine.host.reads.retried
+    ({ server }) => server.host.readIndex.retried
   ),
   timing(
     'keymesh_read_round_duration_seconds',
     'From a round being asked to the last of its groups being sure.',
-    ({ machine }) => machine.host.reads.latency
+    ({ server }) => server.host.readIndex.latency
   ),
   labelled(
     'counter',
@@ -135,8 +135,8 @@ export const GROUP_METRICS: readonly Metric<NodeSource>[] = [
       help: 'Transfers of a whole state: sent whole, given up by the sender, taken in.',
       labels: ['event']
     },
-    ({ machine }) => {
-      const { sent, failed, received } = machine.keeping.snapshots.counts
+    ({ server }) => {
+      const { sent, failed, received } = server.services.snapshots.counts
       return [
         { labels: ['sent'], value: sent },
         { labels: ['failed'], value: failed },
@@ -151,8 +151,8 @@ export const GROUP_METRICS: readonly Metric<NodeSource>[] = [
       help: 'Bytes of such transfers, with what was sent more than once.',
       labels: ['direction']
     },
-    ({ machine }) => {
-      const { sentBytes, receivedBytes } = machine.keeping.snapshots.counts
+    ({ server }) => {
+      const { sentBytes, receivedBytes } = server.services.snapshots.counts
       return [
         { labels: ['out'], value: sentBytes },
         { labels: ['in'], value: receivedBytes }
@@ -166,8 +166,8 @@ export const GROUP_METRICS: readonly Metric<NodeSource>[] = [
       help: 'Transfers of a whole state that have not ended.',
       labels: ['direction']
     },
-    ({ machine }) => {
-      const { sending, receiving } = machine.keeping.snapshots.underWay
+    ({ server }) => {
+      const { sending, receiving } = server.services.snapshots.inProgress
       return [
         { labels: ['out'], value: sending },
         { labels: ['in'], value: receiving }
@@ -176,7 +176,7 @@ export const GROUP_METRICS: readonly Metric<NodeSource>[] = [
   )
 ]
 
-function surveyed(name: string, help: string, read: Read): Metric<NodeSource> {
+function statsGauge(name: string, help: string, read: Read): Metric<MetricsSource> {
   return gauge(name, help, ({ groups }) => read(groups))
 }
 
@@ -184,7 +184,7 @@ function surveyed(name: string, help: string, read: Read): Metric<NodeSource> {
  * All replicas of a node at one moment, added up: 4,096 of them are too many to tell one by one.
  * Replicas move away, and their figures with them: a counter must not be read from here.
  */
-export interface Survey {
+export interface ReplicaStats {
   readonly replicas: number
   readonly led: number
   /** Replicas that know of no leader. */
@@ -193,21 +193,21 @@ export interface Survey {
   readonly installing: number
   readonly termMax: number
   /** Entries in the log that are not committed as far as is known here. */
-  readonly commitLag: Spread
+  readonly commitLag: Aggregate
   /** Committed entries that are not applied. */
-  readonly applyLag: Spread
+  readonly applyLag: Aggregate
   readonly keys: number
-  readonly sessions: Spread
-  readonly sessionsKept: Spread
-  readonly repeats: Spread
-  readonly transactions: UndecidedSurvey
-  readonly locks: LockSurvey
+  readonly sessions: Aggregate
+  readonly activeSessions: Aggregate
+  readonly idempotencyKeys: Aggregate
+  readonly transactions: TransactionStats
+  readonly locks: LockStats
   /** Per node: by how many entries its furthest follower of a group that is led here is behind. */
   readonly followerLag: ReadonlyMap<NodeId, number>
 }
 
 /** What transactions hold in the replicas of a node. */
-export interface UndecidedSurvey {
+export interface TransactionStats {
   readonly records: number
   /** Keys that a transaction will change if it commits. */
   readonly intents: number
@@ -220,23 +220,23 @@ export interface UndecidedSurvey {
 }
 
 /** Locks of the groups that are led here. */
-export interface LockSurvey {
+export interface LockStats {
   readonly holders: number
   readonly waiters: number
   /** Both, of the group that has the most. */
-  readonly placesMax: number
+  readonly entriesMax: number
   /** Requests that wait for a grant. */
   readonly waiting: number
 }
 
-export interface Spread {
+export interface Aggregate {
   readonly max: number
   readonly sum: number
 }
 
 /** One pass over all replicas. */
-export function survey(host: ReplicaHost): Survey {
-  const seen = {
+export function collectReplicaStats(host: ReplicaHost): ReplicaStats {
+  const totals = {
     replicas: 0,
     led: 0,
     leaderless: 0,
@@ -245,49 +245,53 @@ export function survey(host: ReplicaHost): Survey {
     termMax: 0,
     keys: 0
   }
-  const [commitLag, applyLag] = [nothing(), nothing()]
-  const [sessions, sessionsKept, repeats] = [nothing(), nothing(), nothing()]
+  const [commitLag, applyLag] = [emptyAggregate(), emptyAggregate()]
+  const [sessions, activeSessions, idempotencyKeys] = [
+    emptyAggregate(),
+    emptyAggregate(),
+    emptyAggregate()
+  ]
   const transactions = { records: 0, intents: 0, readLocks: 0, waiting: 0, oldestMs: 0 }
-  const locks = { holders: 0, waiters: 0, placesMax: 0, waiting: 0 }
+  const locks = { holders: 0, waiters: 0, entriesMax: 0, waiting: 0 }
   const followerLag = new Map<NodeId, number>()
   for (const replica of host.replicas()) {
     const { raft, state, damage, installing } = replica
     const { role, leader, term, commit, lastIndex } = raft.status
-    seen.replicas++
-    if (leader === 0) seen.leaderless++
-    if (damage !== undefined) seen.damaged++
-    if (installing) seen.installing++
-    if (term > seen.termMax) seen.termMax = term
-    seen.keys += state.keyCount
+    totals.replicas++
+    if (leader === 0) totals.leaderless++
+    if (damage !== undefined) totals.damaged++
+    if (installing) totals.installing++
+    if (term > totals.termMax) totals.termMax = term
+    totals.keys += state.keyCount
     add(commitLag, lastIndex - commit)
     add(applyLag, commit - state.applied.index)
     add(sessions, state.sessions.count)
-    add(sessionsKept, state.sessions.kept(replica.time.look()))
-    add(repeats, state.repeatCount)
-    addUndecided(transactions, replica)
+    add(activeSessions, state.sessions.activeCount(replica.clock.peek()))
+    add(idempotencyKeys, state.idempotencyKeyCount)
+    addTransactions(transactions, replica)
     addLocks(locks, replica)
     if (role !== 'leader') continue
-    seen.led++
+    totals.led++
     addFollowers(followerLag, replica)
   }
   return {
-    ...seen,
+    ...totals,
     commitLag,
     applyLag,
     sessions,
-    sessionsKept,
-    repeats,
+    activeSessions,
+    idempotencyKeys,
     transactions,
     locks,
     followerLag
   }
 }
 
-const nothing = (): { max: number; sum: number } => ({ max: 0, sum: 0 })
+const emptyAggregate = (): { max: number; sum: number } => ({ max: 0, sum: 0 })
 
-function add(spread: { max: number; sum: number }, value: number): void {
-  spread.sum += value
-  if (value > spread.max) spread.max = value
+function add(aggregate: { max: number; sum: number }, value: number): void {
+  aggregate.sum += value
+  if (value > aggregate.max) aggregate.max = value
 }
 
 function addFollowers(lags: Map<NodeId, number>, { raft, id }: Replica): void {
@@ -299,21 +303,21 @@ function addFollowers(lags: Map<NodeId, number>, { raft, id }: Replica): void {
   }
 }
 
-function addLocks(sum: Writable<LockSurvey>, { state, locks, isLeader }: Replica): void {
-  sum.waiting += locks.count
+function addLocks(sum: Writable<LockStats>, { state, lockWaits, isLeader }: Replica): void {
+  sum.waiting += lockWaits.count
   if (!isLeader) return
   const { holders, waiters } = state.locks.counts
   sum.holders += holders
   sum.waiters += waiters
-  sum.placesMax = Math.max(sum.placesMax, holders + waiters)
+  sum.entriesMax = Math.max(sum.entriesMax, holders + waiters)
 }
 
 type Writable<T> = { -readonly [P in keyof T]: T[P] }
 
-function addUndecided(sum: Writable<UndecidedSurvey>, replica: Replica): void {
+function addTransactions(sum: Writable<TransactionStats>, replica: Replica): void {
   const { transactions } = replica.state
-  sum.waiting += replica.encounters.count
-  const now = replica.time.look()
+  sum.waiting += replica.intentWaits.count
+  const now = replica.clock.peek()
   for (const { time } of transactions.records()) {
     sum.records++
     sum.oldestMs = Math.max(sum.oldestMs, now - time)
@@ -328,9 +332,9 @@ function addUndecided(sum: Writable<UndecidedSurvey>, replica: Replica): void {
 }
 
 /** What the metrics of a node are read from, once for each scrape. */
-export interface NodeSource {
-  readonly machine: NodeMachine
-  readonly groups: Survey
+export interface MetricsSource {
+  readonly server: NodeServer
+  readonly groups: ReplicaStats
   readonly traffic: readonly PeerTraffic[]
   readonly disk: DiskCounts
   readonly logLinesDropped: number

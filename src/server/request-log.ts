@@ -1,17 +1,17 @@
 import type { Clock } from '../platform/clock.ts'
 import type { Logger, LogLevel } from '../platform/logger.ts'
-import { Tally } from '../platform/metrics.ts'
+import { OperationMetrics } from '../platform/metrics.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../protocol/command.ts'
 import { hash64 } from '../protocol/partitioning.ts'
 import type { Request } from '../protocol/request.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import { keyOf } from '../routing/call.ts'
-import type { ClientDriver } from '../routing/driver.ts'
-import type { CallOperation, CallOutcome, DriverCall } from '../routing/types.ts'
+import type { RequestRouter } from '../routing/driver.ts'
+import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 import type { Caller } from './cluster/peer-links.ts'
 
-export interface RequestWatchOptions {
+export interface RequestLogOptions {
   readonly logger: Logger
   readonly clock: Clock
   /** What takes so long is logged; 0: nothing is. */
@@ -20,29 +20,29 @@ export interface RequestWatchOptions {
 }
 
 /** A request that a replica of this node answered, or refused. */
-export interface Served {
-  readonly door: Caller
+export interface FinishedRequest {
+  readonly caller: Caller
   readonly request: Request
   /** Its code, `ok` or `given_up`. */
-  readonly end: string
+  readonly result: string
   /** When it came in. */
-  readonly at: number
+  readonly startedAt: number
 }
 
 type Fields = Readonly<Record<string, unknown>>
 
-const BEGINNING_MS = 60_000
+const NEW_LEADER_MS = 60_000
 
 /**
  * Sees every request end: counts it, and writes down the slow ones, with where their time went. At
  * level `debug` it writes down all. No line shows a key, only its hash.
  */
-export class RequestWatch {
+export class RequestLog {
   /** How requests ended, by who asked. */
-  readonly tallies: Readonly<Record<Caller, Tally>> = {
-    client: new Tally(),
-    peer: new Tally(),
-    self: new Tally()
+  readonly stats: Readonly<Record<Caller, OperationMetrics>> = {
+    client: new OperationMetrics(),
+    peer: new OperationMetrics(),
+    self: new OperationMetrics()
   }
   /** Requests and calls that ended as `overloaded`. */
   shed = 0
@@ -54,7 +54,7 @@ export class RequestWatch {
   readonly #slowMs: number
   readonly #verbose: boolean
 
-  constructor({ logger, clock, slowMs, host }: RequestWatchOptions) {
+  constructor({ logger, clock, slowMs, host }: RequestLogOptions) {
     this.#clock = clock
     this.#host = host
     this.#logger = logger
@@ -64,86 +64,96 @@ export class RequestWatch {
     this.#verbose = logger.isEnabled?.('debug') ?? false
   }
 
-  served(served: Served): void {
-    const { door, request, end, at } = served
+  record(record: FinishedRequest): void {
+    const { caller, request, result, startedAt } = record
     const now = this.#clock.monotonic()
-    this.tallies[door].record(kindOf(request), end, now - at)
-    if (end === 'overloaded') this.shed++
-    if (now - at >= this.#slowMs && !isPatient(request)) {
-      this.#slowRequests.log('warn', 'slow request', () => this.#servedFields(served, now))
+    this.stats[caller].record(kindOf(request), result, now - startedAt)
+    if (result === 'overloaded') this.shed++
+    if (now - startedAt >= this.#slowMs && !isLongPoll(request)) {
+      this.#slowRequests.log('warn', 'slow request', () => this.#requestFields(record, now))
     } else if (this.#verbose) {
-      this.#logger.log('debug', 'request', this.#servedFields(served, now))
+      this.#logger.log('debug', 'request', this.#requestFields(record, now))
     }
   }
 
   /** The same calls, watched: those of HTTP callers and of this process. */
-  around(gateway: ClientDriver): ClientDriver['call'] {
+  instrument(localClient: RequestRouter): RequestRouter['call'] {
     return (operation, call, done) => {
-      const at = this.#clock.monotonic()
-      return gateway.call(operation, call, (outcome) => {
-        this.#called(operation, call, outcome, at)
+      const startedAt = this.#clock.monotonic()
+      return localClient.call(operation, call, (outcome) => {
+        this.#recordCall(operation, call, outcome, startedAt)
         done(outcome)
       })
     }
   }
 
   /** Asks `gateway` for the same, and counts what it refuses. */
-  shedMs(gateway: ClientDriver, kind: CallOperation['kind'], key: Uint8Array): number {
-    const waitMs = gateway.shedMs(kind, key)
+  shedMs(localClient: RequestRouter, kind: CallOperation['kind'], key: Uint8Array): number {
+    const waitMs = localClient.shedMs(kind, key)
     if (waitMs > 0) this.shed++
     return waitMs
   }
 
-  #called(operation: CallOperation, call: DriverCall, outcome: CallOutcome, at: number): void {
-    const tookMs = this.#clock.monotonic() - at
+  #recordCall(
+    operation: CallOperation,
+    call: RequestOptions,
+    outcome: CallOutcome,
+    startedAt: number
+  ): void {
+    const tookMs = this.#clock.monotonic() - startedAt
     if (!outcome.ok && outcome.failure.code === 'overloaded') this.shed++
-    if (tookMs >= this.#slowMs && !isPatient(operation)) {
-      this.#slowCalls.log('warn', 'slow call', () => calledFields(operation, call, outcome, tookMs))
+    if (tookMs >= this.#slowMs && !isLongPoll(operation)) {
+      this.#slowCalls.log('warn', 'slow call', () => callFields(operation, call, outcome, tookMs))
     } else if (this.#verbose) {
-      this.#logger.log('debug', 'call', calledFields(operation, call, outcome, tookMs))
+      this.#logger.log('debug', 'call', callFields(operation, call, outcome, tookMs))
     }
   }
 
-  #servedFields({ door, request, end, at }: Served, now: number): Fields {
+  #requestFields({ caller, request, result, startedAt }: FinishedRequest, now: number): Fields {
     const { kind, group, trace, body, consistency } = request
     const isStrong = kind === 'get' && consistency === 'strong'
-    const since = this.#host.counts.ledSince.get(group)
+    const since = this.#host.counts.leaderSince.get(group)
     return {
-      door,
+      door: caller,
       kind: kindOf(request),
       group,
-      ...keyFields(keyIn(request)),
+      ...keyFields(keyOfRequest(request)),
       bytes: body.length,
-      code: end,
+      code: result,
       ...(trace === '' ? {} : { trace }),
-      tookMs: rounded(now - at),
-      ...(kind === 'mutate' ? this.#writeFields(at, now) : {}),
-      ...(isStrong ? this.#readFields(at, now) : {}),
-      ...(since !== undefined && now - since < BEGINNING_MS ? { ledMs: rounded(now - since) } : {})
+      tookMs: rounded(now - startedAt),
+      ...(kind === 'mutate' ? this.#writeFields(startedAt, now) : {}),
+      ...(isStrong ? this.#readFields(startedAt, now) : {}),
+      ...(since !== undefined && now - since < NEW_LEADER_MS ? { ledMs: rounded(now - since) } : {})
     }
   }
 
   /** The first records that were handed to the log after it had come were its own. */
-  #writeFields(at: number, now: number): Fields {
+  #writeFields(startedAt: number, now: number): Fields {
     const { syncAgeMs } = this.#host
-    const sync = this.#host.counts.persists.firstFrom(at)
-    const hung = syncAgeMs > 0 ? { syncAgeMs: rounded(syncAgeMs) } : {}
-    if (sync === undefined) return hung
+    const sync = this.#host.counts.persistSpans.firstFrom(startedAt)
+    const pendingSync = syncAgeMs > 0 ? { syncAgeMs: rounded(syncAgeMs) } : {}
+    if (sync === undefined) return pendingSync
     const syncMs = rounded(sync.ended - sync.began)
-    return { turnMs: rounded(sync.began - at), syncMs, restMs: rounded(now - sync.ended), ...hung }
+    return {
+      turnMs: rounded(sync.began - startedAt),
+      syncMs,
+      restMs: rounded(now - sync.ended),
+      ...pendingSync
+    }
   }
 
-  #readFields(at: number, now: number): Fields {
-    const round = this.#host.reads.spans.firstFrom(at)
+  #readFields(startedAt: number, now: number): Fields {
+    const round = this.#host.readIndex.spans.firstFrom(startedAt)
     if (round === undefined) return {}
     const roundMs = rounded(round.ended - round.began)
-    return { turnMs: rounded(round.began - at), roundMs, restMs: rounded(now - round.ended) }
+    return { turnMs: rounded(round.began - startedAt), roundMs, restMs: rounded(now - round.ended) }
   }
 }
 
-function calledFields(
+function callFields(
   operation: CallOperation,
-  { trace }: DriverCall,
+  { trace }: RequestOptions,
   outcome: CallOutcome,
   tookMs: number
 ): Fields {
@@ -165,7 +175,7 @@ function keyOfCall(operation: CallOperation): Uint8Array | undefined {
 }
 
 /** Watches wait because nothing happens, and those in line for a lock because others hold it. */
-function isPatient({ kind }: { readonly kind: string }): boolean {
+function isLongPoll({ kind }: { readonly kind: string }): boolean {
   return kind === 'watch' || kind === 'await-grant'
 }
 
@@ -188,7 +198,7 @@ function kindOf({ kind, consistency, body }: Request): string {
   return consistency === 'session' ? 'get-session' : 'get-eventual'
 }
 
-function keyIn({ kind, body }: Request): Uint8Array | undefined {
+function keyOfRequest({ kind, body }: Request): Uint8Array | undefined {
   if (kind === 'get') return body
   if (kind !== 'mutate') return undefined
   try {
@@ -212,33 +222,33 @@ function rounded(ms: number): number {
 /** So many lines may come at once, */
 const BURST = 10
 /** and then one in so many ms. */
-const PACE_MS = 1_000
+const REFILL_MS = 1_000
 
 /** For events that can come in floods: what is too much is counted, and the next line says so. */
 export class ThrottledLog {
   readonly #logger: Logger
   readonly #clock: Clock
   /** Lines that may be written now, with a fraction. */
-  #allowed = BURST
-  #at: number
+  #tokens = BURST
+  #refilledAt: number
   #suppressed = 0
 
   constructor(logger: Logger, clock: Clock) {
     this.#logger = logger
     this.#clock = clock
-    this.#at = clock.monotonic()
+    this.#refilledAt = clock.monotonic()
   }
 
   /** `fields` is asked only for a line that is written. */
   log(level: LogLevel, event: string, fields: () => Readonly<Record<string, unknown>>): void {
     const now = this.#clock.monotonic()
-    this.#allowed = Math.min(BURST, this.#allowed + (now - this.#at) / PACE_MS)
-    this.#at = now
-    if (this.#allowed < 1) {
+    this.#tokens = Math.min(BURST, this.#tokens + (now - this.#refilledAt) / REFILL_MS)
+    this.#refilledAt = now
+    if (this.#tokens < 1) {
       this.#suppressed++
       return
     }
-    this.#allowed--
+    this.#tokens--
     const suppressed = this.#suppressed
     this.#suppressed = 0
     this.#logger.log(level, event, suppressed === 0 ? fields() : { ...fields(), suppressed })

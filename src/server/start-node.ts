@@ -7,7 +7,7 @@ import { writeFenced } from '../operations/fenced-write.ts'
 import { runTransaction } from '../operations/transaction.ts'
 import { Watcher } from '../operations/watcher.ts'
 import { DiskFault, isOutOfSpace, isTemporaryFault } from '../platform/disk.ts'
-import { type Logger, silent } from '../platform/logger.ts'
+import { type Logger, silentLogger } from '../platform/logger.ts'
 import type { StateStore } from '../platform/state-store.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../platform/system.ts'
 import type { ClusterSettings } from '../protocol/cluster-map.ts'
@@ -29,23 +29,23 @@ import {
   markDataDirectory
 } from './data/data-directory.ts'
 import { UnusableData } from './data/identity.ts'
-import { closed, Life, type Opened, stopped } from './lifecycle.ts'
-import { limitsFor, type NodeLimits } from './limits.ts'
+import { closeStore, Lifecycle, type NodeResources, stopTransport } from './lifecycle.ts'
+import { limitsForDisk, type NodeLimits } from './limits.ts'
 import { NODE_METRICS } from './metrics.ts'
-import { NodeMachine, whyElsewhere } from './node.ts'
+import { NodeServer, readinessProblems } from './node.ts'
 import {
   type CheckedOptions,
   checkOptions,
   InvalidOptions,
+  invalidAddressMessage,
   type NodeOptions,
-  noMultiaddr,
   TemporaryFailure
 } from './options.ts'
-import { type NodeSource, survey } from './replica-metrics.ts'
+import { collectReplicaStats, type MetricsSource } from './replica-metrics.ts'
 
 /** A node of this process, listening. */
 export interface RunningNode {
-  readonly machine: NodeMachine
+  readonly server: NodeServer
   /** Undefined: it has no HTTP API. */
   readonly http: URL | undefined
   /** An address to reach it by, with its `/p2p/ID`. */
@@ -63,7 +63,7 @@ const KEY_FILE = 'node.key'
  * log, the identity and the maps) and `state/` (LevelDB, whose lock is the lock of the whole
  * directory).
  */
-interface Place extends Opened {
+interface OpenedNode extends NodeResources {
   readonly transport: Libp2pTransport
   readonly http: HttpDoor | undefined
 }
@@ -78,22 +78,28 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
   const checked = checkOptions(options)
   for (const seed of checked.seeds) checkDialable('seed', seed)
   for (const address of checked.announce) checkDialable('announce', address)
-  const logger = options.logger ?? silent
+  const logger = options.logger ?? silentLogger
   await loadHash()
   checkDataDirectory(checked.data)
-  makeData(checked.data)
-  const limits = limitsFor(spaceUnder(checked.data).totalBytes)
-  const opened = await open(checked, limits, logger)
-  const { transport, http } = opened
+  createDataDirectory(checked.data)
+  const limits = limitsForDisk(spaceUnder(checked.data).totalBytes)
+  const resources = await openResources(checked, limits, logger)
+  const { transport, http } = resources
   const onFatal = options.onFatal ?? (() => {})
-  const life = new Life({ opened, clock: realClock, timers: realTimers, logger, onFatal })
+  const lifecycle = new Lifecycle({
+    resources,
+    clock: realClock,
+    timers: realTimers,
+    logger,
+    onFatal
+  })
   const disk = new DiskCounts()
-  let machine: NodeMachine
+  let server: NodeServer
   try {
-    machine = new NodeMachine({
+    server = new NodeServer({
       transport,
-      store: opened.store,
-      disk: meteredDisk(openFiles(logIn(checked.data)), realClock, disk),
+      store: resources.store,
+      disk: meteredDisk(openFiles(logDirectory(checked.data)), realClock, disk),
       clock: realClock,
       boot: machineBoot(),
       timers: realTimers,
@@ -101,61 +107,61 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
       logger,
       limits,
       seeds: checked.seeds,
-      forming: listenMs === undefined ? checked.forming : { ...checked.forming, listenMs },
+      formation: listenMs === undefined ? checked.formation : { ...checked.formation, listenMs },
       http: http === undefined ? '' : announcedHttp(http.url, transport.addresses()),
       zone: checked.zone,
       slowMs: checked.slowMs,
-      dismissed: (reason) => life.dismiss(reason),
-      fatal: (fault, exitCode) => life.fail(fault, exitCode)
+      onRemoved: (reason) => lifecycle.stopAfterRemoval(reason),
+      fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)
     })
-    onDisk(`mark ${checked.data}`, () => markDataDirectory(checked.data))
-    machine.start()
+    withDiskFault(`mark ${checked.data}`, () => markDataDirectory(checked.data))
+    server.start()
   } catch (error) {
-    await life.abandon()
+    await lifecycle.abort()
     throw error
   }
-  life.run(machine)
-  tellOpened(machine, options, logger)
+  lifecycle.attach(server)
+  logOpened(server, options, logger)
   const metrics = (): string => {
     const logLinesDropped = logger.linesDropped ?? 0
-    return tellMetrics({ machine, traffic: transport.traffic(), disk, logLinesDropped })
+    return renderMetrics({ server, traffic: transport.traffic(), disk, logLinesDropped })
   }
-  http?.serve(callsOf(machine, metrics))
+  http?.serve(createHttpBackend(server, metrics))
   const p2p = transport.addresses()[0] ?? `/p2p/${transport.self}`
-  return { machine, http: http?.url, p2p, ready: life.ready, stop: () => life.stop() }
+  return { server, http: http?.url, p2p, ready: lifecycle.ready, stop: () => lifecycle.stop() }
 }
 
 /** What it found in its data, and what that makes of its options. */
-function tellOpened(
-  { membership, keeping }: NodeMachine,
-  asked: NodeOptions,
+function logOpened(
+  { membership, services }: NodeServer,
+  options: NodeOptions,
   logger: Logger
 ): void {
   const { nodeId, clusterId } = membership.identity
-  const belongs = clusterId === '' ? {} : { cluster: clusterId }
-  logger.log('info', 'opened', { node: nodeId, ...belongs, logBytes: keeping.log.bytes })
-  if (clusterId === '' && asked.bootstrap !== true && (asked.seeds ?? []).length === 0) {
+  const clusterField = clusterId === '' ? {} : { cluster: clusterId }
+  logger.log('info', 'opened', { node: nodeId, ...clusterField, logBytes: services.log.bytes })
+  if (clusterId === '' && options.bootstrap !== true && (options.seeds ?? []).length === 0) {
     const advice = 'give --seed to join one, or --bootstrap to form one'
     logger.log('warn', 'belongs to no cluster', { advice })
   }
-  const fixed = membership.map?.settings
-  if (fixed !== undefined) tellIgnored(asked, fixed, logger)
+  const settings = membership.map?.settings
+  if (settings !== undefined) logIgnoredSettings(options, settings, logger)
 }
 
 /** What was set when the cluster was formed is not set again by starting a node. */
-function tellIgnored(asked: NodeOptions, fixed: ClusterSettings, logger: Logger): void {
+function logIgnoredSettings(options: NodeOptions, settings: ClusterSettings, logger: Logger): void {
   const ignored = (['partitions', 'replicas'] as const).filter((name) => {
-    return asked[name] !== undefined && asked[name] !== fixed[name]
+    return options[name] !== undefined && options[name] !== settings[name]
   })
   if (ignored.length === 0) return
-  const told = Object.fromEntries(ignored.map((name) => [name, fixed[name]]))
+  const fields = Object.fromEntries(ignored.map((name) => [name, settings[name]]))
   const advice = `${ignored.join(' and ')} were set when the cluster was formed, and stay so`
-  logger.log('warn', 'settings ignored', { ...told, advice })
+  logger.log('warn', 'settings ignored', { ...fields, advice })
 }
 
 /** What follows `/p2p/` must be the id of a node, which only libp2p can tell. */
 function checkDialable(name: string, address: string): void {
-  if (!isDialable(address)) throw new InvalidOptions(noMultiaddr(name, address))
+  if (!isDialable(address)) throw new InvalidOptions(invalidAddressMessage(name, address))
 }
 
 /** What locks end with that are waited for, or held, through a node that stops. */
@@ -165,68 +171,79 @@ export const STOPPING: Failure = failure(
 )
 
 /** What the HTTP API asks of `machine`. */
-function callsOf(machine: NodeMachine, metrics: () => string): Calls {
-  const { clock, timers, random, turns } = machine.gateway
-  const shell = {
-    call: machine.call,
+function createHttpBackend(server: NodeServer, metrics: () => string): Calls {
+  const { clock, timers, random, turns } = server.localClient
+  const context = {
+    call: server.call,
     clock,
     timers,
     random,
     turns,
     get view() {
-      return machine.view()
+      return server.view()
     }
   }
-  const locks = turns.locksOf(shell)
+  const locks = turns.locksOf(context)
   return {
-    call: machine.call,
-    transact: (request, call, done) => runTransaction(shell, request, call, done),
-    lock: (wanted, call, done) => locks.request(wanted, call, done),
-    watch: (request, onNews) => {
-      return new Watcher(shell, { ...request, near: machine.inside.self }, onNews)
+    call: server.call,
+    transact: (request, call, done) => runTransaction(context, request, call, done),
+    lock: (request, call, done) => locks.acquire(request, call, done),
+    watch: (request, onChanges) => {
+      return new Watcher(
+        context,
+        { ...request, preferredNode: server.localTransport.self },
+        onChanges
+      )
     },
-    writeFenced: (change, call, done) => writeFenced(shell, change, call, done),
+    writeFenced: (change, call, done) => writeFenced(context, change, call, done),
     stopping: () => locks.end(STOPPING, () => {}),
-    isShedding: () => machine.gateway.isShedding,
-    shedMs: (kind, key) => machine.watch.shedMs(machine.gateway, kind, key),
-    view: () => machine.view(),
-    map: () => machine.membership.map,
-    learn: (map) => machine.maps.learn(map),
-    clusterId: () => machine.membership.map?.clusterId ?? '',
-    time: () => machine.time.now(),
-    unready: () => whyElsewhere(machine),
-    isReachable: (node) => machine.isReachable(node),
+    isShedding: () => server.localClient.isShedding,
+    shedMs: (kind, key) => server.requestLog.shedMs(server.localClient, kind, key),
+    view: () => server.view(),
+    map: () => server.membership.map,
+    learn: (map) => server.maps.learn(map),
+    clusterId: () => server.membership.map?.clusterId ?? '',
+    time: () => server.time.now(),
+    unready: () => readinessProblems(server),
+    isReachable: (node) => server.isReachable(node),
     metrics
   }
 }
 
-function tellMetrics(source: Omit<NodeSource, 'groups'>): string {
-  return metricsText(NODE_METRICS, { ...source, groups: survey(source.machine.host) })
+function renderMetrics(source: Omit<MetricsSource, 'groups'>): string {
+  return metricsText(NODE_METRICS, { ...source, groups: collectReplicaStats(source.server.host) })
 }
 
-const logIn = (data: string): string => path.join(data, 'log')
+const logDirectory = (data: string): string => path.join(data, 'log')
 
 /** Opens the parts one by one; what is open is closed again when a later one does not. */
-async function open(checked: CheckedOptions, limits: NodeLimits, logger: Logger): Promise<Place> {
+async function openResources(
+  checked: CheckedOptions,
+  limits: NodeLimits,
+  logger: Logger
+): Promise<OpenedNode> {
   const store = await openStore(checked.data, limits)
   let transport: Libp2pTransport | undefined
   try {
-    const privateKey = await nodeKey(path.join(checked.data, KEY_FILE))
+    const privateKey = await loadNodeKey(path.join(checked.data, KEY_FILE))
     const { listen, announce, clusterKey } = checked
-    transport = await listening(
+    transport = await awaitListening(
       listen.join(', '),
       openLibp2p({ privateKey, listen, announce, clusterKey, role: 'node' })
     )
     for (const { address, message } of transport.listenFailures) {
       logger.log('warn', 'not listening', { address, reason: message })
     }
-    const { http: place, httpToken: token } = checked
-    if (place === undefined) return { store, transport, http: undefined }
-    const http = await listening(`${place.host}:${place.port}`, openHttp({ place, token, logger }))
+    const { http: address, httpToken: token } = checked
+    if (address === undefined) return { store, transport, http: undefined }
+    const http = await awaitListening(
+      `${address.host}:${address.port}`,
+      openHttp({ place: address, token, logger })
+    )
     return { store, transport, http }
   } catch (error) {
-    if (transport !== undefined) await stopped(transport)
-    await closed(store)
+    if (transport !== undefined) await stopTransport(transport)
+    await closeStore(store)
     throw error
   }
 }
@@ -251,7 +268,7 @@ async function openStore(data: string, limits: NodeLimits): Promise<StateStore> 
 
 /** On a disk that is full, whatever it reports, the store gets the whole reserve to open. */
 async function openWithReserve(data: string, limits: NodeLimits): Promise<StateStore> {
-  const files = openFiles(logIn(data))
+  const files = openFiles(logDirectory(data))
   releaseToStart(files, limits.diskReserveBytes)
   const directory = path.join(data, 'state')
   try {
@@ -262,7 +279,7 @@ async function openWithReserve(data: string, limits: NodeLimits): Promise<StateS
   }
 }
 
-function makeData(directory: string): void {
+function createDataDirectory(directory: string): void {
   try {
     makeDirectory(directory)
     hideFromGit(directory)
@@ -276,30 +293,30 @@ function makeData(directory: string): void {
 }
 
 /** Rejects with TemporaryFailure, or with InvalidOptions where this user may not listen. */
-async function listening<T>(where: string, opening: Promise<T>): Promise<T> {
+async function awaitListening<T>(address: string, opening: Promise<T>): Promise<T> {
   try {
     return await opening
   } catch (cause) {
     const error =
-      cause instanceof ListenError ? cause : new ListenError([listenFailureOf(where, cause)])
+      cause instanceof ListenError ? cause : new ListenError([listenFailureOf(address, cause)])
     // Whatever else stands in the way may go away: a later start can succeed.
     const isForbidden = error.failures.every(({ problem }) => problem === 'not-permitted')
-    const Failed = isForbidden ? InvalidOptions : TemporaryFailure
-    throw new Failed(error.message, { cause: error })
+    const ErrorClass = isForbidden ? InvalidOptions : TemporaryFailure
+    throw new ErrorClass(error.message, { cause: error })
   }
 }
 
 /** The node's private key, made at the first start: its directory entry is durable before use. */
-async function nodeKey(file: string): Promise<Uint8Array> {
+async function loadNodeKey(file: string): Promise<Uint8Array> {
   if (!fs.existsSync(file)) {
     const fresh = await generateIdentity()
-    onDisk(`write ${file}`, () => {
+    withDiskFault(`write ${file}`, () => {
       fs.writeFileSync(`${file}~`, fresh, { mode: 0o600, flush: true })
       fs.renameSync(`${file}~`, file)
       syncDirectoryNow(path.dirname(file))
     })
   }
-  const key = onDisk(`read ${file}`, () => fs.readFileSync(file))
+  const key = withDiskFault(`read ${file}`, () => fs.readFileSync(file))
   try {
     peerIdOf(key)
   } catch (cause) {
@@ -310,17 +327,17 @@ async function nodeKey(file: string): Promise<Uint8Array> {
   return key
 }
 
-function onDisk<T>(what: string, run: () => T): T {
+function withDiskFault<T>(action: string, run: () => T): T {
   try {
     return run()
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause)
-    throw new DiskFault(`cannot ${what}: ${reason}`, { cause })
+    throw new DiskFault(`cannot ${action}: ${reason}`, { cause })
   }
 }
 
 /** What listens on every address of a machine has none of its own. */
-const EVERYWHERE: ReadonlySet<string> = new Set(['0.0.0.0', '[::]'])
+const WILDCARD_HOSTS: ReadonlySet<string> = new Set(['0.0.0.0', '[::]'])
 
 /**
  * What other machines are told of an HTTP API that listens at `url`: itself, or, if it listens
@@ -328,9 +345,9 @@ const EVERYWHERE: ReadonlySet<string> = new Set(['0.0.0.0', '[::]'])
  * it has none that anybody could use.
  */
 export function announcedHttp(url: URL, addresses: readonly string[]): string {
-  if (!EVERYWHERE.has(url.hostname)) return url.origin
+  if (!WILDCARD_HOSTS.has(url.hostname)) return url.origin
   const hosts = addresses.flatMap((address) => hostIn(address) ?? [])
-  const host = hosts.find((one) => !isLoopback(one)) ?? hosts[0]
+  const host = hosts.find((candidate) => !isLoopback(candidate)) ?? hosts[0]
   if (host === undefined) return ''
   return `${url.protocol}//${host}:${url.port || '80'}`
 }
@@ -338,8 +355,8 @@ export function announcedHttp(url: URL, addresses: readonly string[]): string {
 function hostIn(address: string): string | undefined {
   const [, kind, host] = /^\/(ip4|ip6|dns|dns4|dns6)\/([^/]+)/.exec(address) ?? []
   if (host === undefined) return undefined
-  const written = kind === 'ip6' ? `[${host}]` : host
-  return EVERYWHERE.has(written) ? undefined : written
+  const urlHost = kind === 'ip6' ? `[${host}]` : host
+  return WILDCARD_HOSTS.has(urlHost) ? undefined : urlHost
 }
 
 function isLoopback(host: string): boolean {

@@ -6,34 +6,34 @@ import type { GroupId } from '../protocol/ids.ts'
 import { readResult, writeResult } from '../protocol/result.ts'
 import type { AnchoredTransaction, TransactionRef } from '../protocol/transaction.ts'
 import {
-  type Answered,
-  type Asker,
   ok,
+  type ReplyContent,
+  type Responder,
   rejected,
   type Transact,
   unknown
 } from '../replication/commands.ts'
-import type { Fate } from '../replication/intent-waits.ts'
+import type { TransactionStatus } from '../replication/intent-waits.ts'
 import type { Replica } from '../replication/replica.ts'
-import type { ReplicaHost, TransactionShell } from '../replication/replica-host.ts'
-import type { ClientDriver } from '../routing/driver.ts'
+import type { ReplicaHost, TransactionDeps } from '../replication/replica-host.ts'
+import type { RequestRouter } from '../routing/driver.ts'
 import type { CallOutcome } from '../routing/types.ts'
 import {
   type Anchor,
+  type CommandOutcome,
+  type CommandSender,
   Coordinator,
-  type Courier,
   decisionOf,
-  type Hear,
-  type Told
+  type OutcomeCallback
 } from '../two-phase-commit/coordinator.ts'
 import { Resolver } from '../two-phase-commit/resolver.ts'
 
 /** What the record of a transaction says must come within this time. */
-const ASK_MS = 2_000
-const SWEEP_MS_MAX = 1_000
+const STATUS_TIMEOUT_MS = 2_000
+const ORPHAN_CHECK_MS_MAX = 1_000
 
 /** How soon others see to what a coordinator leaves undone; any time is safe. */
-export interface TransactionPatience {
+export interface TransactionTimeouts {
   /** A transaction that somebody waits for is ended after so long. Default 2,000. */
   readonly waitedForMsMax: number
   /** A part that is not decided for so long has lost its coordinator. Default 3,000. */
@@ -45,52 +45,52 @@ export interface TransactionPatience {
 }
 
 /** The transactions of one node: those it coordinates, and those its replicas hold parts of. */
-export class NodeTransactions implements TransactionShell {
+export class TransactionService implements TransactionDeps {
   readonly coordinator: Coordinator
   readonly resolver: Resolver
-  readonly waitedForMsMax: number
+  readonly pushAfterMs: number
   readonly #clock: Clock
   readonly #partAgeMsMax: number
   readonly #anchors = new WeakMap<Replica, ReplicaAnchor>()
-  #sweepAt = 0
+  #orphanCheckAt = 0
 
-  constructor(clock: Clock, patience: TransactionPatience, call: ClientDriver['call']) {
-    const courier = courierOf(call, patience.stepMsMax)
+  constructor(clock: Clock, timeouts: TransactionTimeouts, call: RequestRouter['call']) {
+    const sender = createCommandSender(call, timeouts.stepMsMax)
     this.#clock = clock
-    this.waitedForMsMax = patience.waitedForMsMax
-    this.#partAgeMsMax = patience.partAgeMsMax
-    this.coordinator = new Coordinator(courier, clock, patience.forgetMs)
-    this.resolver = new Resolver(courier, {
-      outcome: (of, hear) => {
-        const timeoutMs = Math.min(ASK_MS, patience.stepMsMax)
-        call({ kind: 'outcome', of }, { timeoutMs }, (outcome) => hear(toldBy(outcome)))
+    this.pushAfterMs = timeouts.waitedForMsMax
+    this.#partAgeMsMax = timeouts.partAgeMsMax
+    this.coordinator = new Coordinator(sender, clock, timeouts.forgetMs)
+    this.resolver = new Resolver(sender, {
+      outcome: (of, done) => {
+        const timeoutMs = Math.min(STATUS_TIMEOUT_MS, timeouts.stepMsMax)
+        call({ kind: 'outcome', of }, { timeoutMs }, (outcome) => done(outcomeOfCall(outcome)))
       }
     })
   }
 
-  coordinate(replica: Replica, command: Transact, asker: Asker): void {
-    const hear = (told: Told): void => asker.respond(answerTo(told))
-    this.coordinator.begin(this.#anchorOf(replica), command, hear)
+  coordinate(replica: Replica, command: Transact, responder: Responder): void {
+    const done = (outcome: CommandOutcome): void => responder.respond(replyFor(outcome))
+    this.coordinator.begin(this.#anchorOf(replica), command, done)
   }
 
-  ask(ref: TransactionRef, hear: (fate: Fate) => void): void {
-    this.resolver.ask(ref, (told) => hear(fateOf(told)))
+  queryStatus(ref: TransactionRef, done: (status: TransactionStatus) => void): void {
+    this.resolver.queryOutcome(ref, (outcome) => done(statusOf(outcome)))
   }
 
-  settle(ref: AnchoredTransaction, group: GroupId): void {
-    this.resolver.settle(ref, group)
+  push(ref: AnchoredTransaction, group: GroupId): void {
+    this.resolver.push(ref, group)
   }
 
-  leadershipChanged(replica: Replica): void {
-    this.coordinator.leadershipChanged(replica.group)
+  onLeadershipChanged(replica: Replica): void {
+    this.coordinator.onLeadershipChanged(replica.group)
   }
 
   /** Takes over and clears up what others left. Call it at each tick of the node. */
   tick(host: ReplicaHost): void {
     const anchors: Anchor[] = []
     const now = this.#clock.monotonic()
-    const sweeps = now >= this.#sweepAt
-    if (sweeps) this.#sweepAt = now + Math.min(SWEEP_MS_MAX, this.#partAgeMsMax)
+    const checksOrphans = now >= this.#orphanCheckAt
+    if (checksOrphans) this.#orphanCheckAt = now + Math.min(ORPHAN_CHECK_MS_MAX, this.#partAgeMsMax)
     for (const replica of host.replicas()) {
       const { transactions } = replica.state
       const { records, parts } = transactions.counts
@@ -98,17 +98,17 @@ export class NodeTransactions implements TransactionShell {
       // Before its first commit a leader does not know what earlier ones decided.
       if (!replica.isLeader || !replica.raft.committedInTerm) continue
       if (records > 0) anchors.push(this.#anchorOf(replica))
-      if (sweeps && parts > 0) this.#sweep(replica)
+      if (checksOrphans && parts > 0) this.#resolveOrphans(replica)
     }
     this.coordinator.tick(anchors)
   }
 
-  #sweep(replica: Replica): void {
-    const { group, state, time } = replica
+  #resolveOrphans(replica: Replica): void {
+    const { group, state, clock } = replica
     for (const { ref, time: since } of state.transactions.parts()) {
       // Those of its own transactions come back by their records.
-      const isOld = ref.anchor !== group && time.look() - since > this.#partAgeMsMax
-      if (isOld) this.resolver.settle(ref, group)
+      const isOld = ref.anchor !== group && clock.peek() - since > this.#partAgeMsMax
+      if (isOld) this.resolver.push(ref, group)
     }
   }
 
@@ -147,34 +147,34 @@ class ReplicaAnchor implements Anchor {
     return this.replica.state.transactions.records()
   }
 
-  propose(command: Uint8Array, hear: Hear): void {
-    let heard = false
+  propose(command: Uint8Array, done: OutcomeCallback): void {
+    let isAnswered = false
     this.replica.mutate(command, {
       respond: (answer) => {
-        if (heard) return
-        heard = true
-        hear(toldByReply(answer))
+        if (isAnswered) return
+        isAnswered = true
+        done(outcomeOfReply(answer))
       },
       // Whoever began a transaction, its decision is owed to all.
-      isOver: () => heard
+      isExpired: () => isAnswered
     })
   }
 }
 
-function courierOf(call: ClientDriver['call'], stepMsMax: number): Courier {
+function createCommandSender(call: RequestRouter['call'], stepMsMax: number): CommandSender {
   return {
-    send: (group, command, wishedMs, hear) => {
-      const timeoutMs = Math.min(wishedMs, stepMsMax)
+    send: (group, command, requestedMs, done) => {
+      const timeoutMs = Math.min(requestedMs, stepMsMax)
       // What ends a transaction makes room: it is never held back.
       const admitted = isDecisionType(operationTypeOf(command))
       call({ kind: 'forward', group, command }, { timeoutMs, admitted }, (outcome) => {
-        hear(toldBy(outcome))
+        done(outcomeOfCall(outcome))
       })
     }
   }
 }
 
-function toldBy(outcome: CallOutcome): Told {
+function outcomeOfCall(outcome: CallOutcome): CommandOutcome {
   if (outcome.ok) {
     if (outcome.kind !== 'forward' && outcome.kind !== 'outcome') return { type: 'unknown' }
     const { result, applied } = outcome
@@ -186,29 +186,38 @@ function toldBy(outcome: CallOutcome): Told {
   return { type: 'refused', code, message, waitMs: retryAfterMs }
 }
 
-function toldByReply({ outcome, code, message, waitMs, body, applied }: Answered): Told {
+function outcomeOfReply({
+  outcome,
+  code,
+  message,
+  waitMs,
+  body,
+  applied
+}: ReplyContent): CommandOutcome {
   if (outcome === 'unknown') return { type: 'unknown' }
   if (outcome === 'rejected') return { type: 'refused', code, message, waitMs }
   return { type: 'result', result: readResult(new ByteReader(body)), applied }
 }
 
-function answerTo(told: Told): Answered {
-  switch (told.type) {
+function replyFor(outcome: CommandOutcome): ReplyContent {
+  switch (outcome.type) {
     case 'result': {
       const writer = new ByteWriter(64)
-      writeResult(writer, told.result)
-      return ok(told.applied, writer.finish())
+      writeResult(writer, outcome.result)
+      return ok(outcome.applied, writer.finish())
     }
     case 'refused':
-      return rejected(told.code as Code | RoutingCode, told.message, { waitMs: told.waitMs })
+      return rejected(outcome.code as Code | RoutingCode, outcome.message, {
+        waitMs: outcome.waitMs
+      })
     default:
       return unknown('the coordinator of the transaction stepped down before it knew')
   }
 }
 
-function fateOf(told: Told): Fate {
-  if (told.type !== 'result') return 'unknown'
-  const { result } = told
+function statusOf(outcome: CommandOutcome): TransactionStatus {
+  if (outcome.type !== 'result') return 'unknown'
+  const { result } = outcome
   if (result.type === 'pending') return 'pending'
   return result.type === 'gone' ? 'unknown' : (decisionOf(result) ?? 'unknown')
 }

@@ -1,5 +1,5 @@
 import type { Cancel } from '../platform/clock.ts'
-import { ClientDriver } from '../routing/driver.ts'
+import { RequestRouter } from '../routing/driver.ts'
 import type { CallOperation, CallOutcome } from '../routing/types.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { Life, World } from './world.ts'
@@ -11,7 +11,7 @@ export class SimulatedClient {
   readonly #network: SimulatedNetwork
   readonly #seeds: readonly string[]
   #life: Life
-  #driver: ClientDriver
+  #driver: RequestRouter
   #starts = 0
   #lost = new Set<() => void>()
 
@@ -33,7 +33,7 @@ export class SimulatedClient {
   }
 
   /** The library in the program: another one after each death. */
-  get driver(): ClientDriver {
+  get driver(): RequestRouter {
     return this.#driver
   }
 
@@ -65,10 +65,10 @@ export class SimulatedClient {
     for (const each of lost) each()
   }
 
-  #start(): ClientDriver {
+  #start(): RequestRouter {
     const { clock, timers, random } = this.#life
     const transport = this.#network.endpoint(this.#life, this.name, 'client', '')
-    const driver = new ClientDriver({ transport, clock, timers, random, seeds: this.#seeds })
+    const driver = new RequestRouter({ transport, clock, timers, random, seeds: this.#seeds })
     driver.start(() => {})
     return driver
   }

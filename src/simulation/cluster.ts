@@ -1,13 +1,13 @@
 import { DiskFault } from '../platform/disk.ts'
 import type { Logger } from '../platform/logger.ts'
 import type { GroupId } from '../protocol/ids.ts'
-import type { Onlooker } from '../replication/ports.ts'
+import type { ReplicaObserver } from '../replication/ports.ts'
 import type { Replica } from '../replication/replica.ts'
-import type { FormingOptions } from '../server/cluster/membership.ts'
+import type { FormationOptions } from '../server/cluster/membership.ts'
 import { readMap } from '../server/data/identity.ts'
-import { isForTheOperator } from '../server/fault-guard.ts'
+import { isPermanentFault } from '../server/fault-guard.ts'
 import type { NodeLimits } from '../server/limits.ts'
-import type { NodeMachine } from '../server/node.ts'
+import type { NodeServer } from '../server/node.ts'
 import type { StateLimits } from '../state/state-machine.ts'
 import { SimulatedClient } from './client.ts'
 import { storeIll } from './disk-state.ts'
@@ -28,7 +28,7 @@ export interface ClusterOptions {
   /** What `replicas` is set to at least while the cluster runs. Default: it stays. */
   readonly replicasMin?: number
   /** Other settings that the cluster begins with. */
-  readonly moves?: FormingOptions['moves']
+  readonly moves?: FormationOptions['moves']
   readonly partitions: number
   readonly clients: number
   readonly limits: Partial<NodeLimits>
@@ -38,7 +38,7 @@ export interface ClusterOptions {
   readonly logger?: Logger
   /** Of all nodes at first; see SimulatedNode. */
   readonly version?: number
-  readonly program?: typeof NodeMachine
+  readonly program?: typeof NodeServer
   readonly slowMs?: number
 }
 
@@ -84,7 +84,7 @@ export class SimulatedCluster {
         version: options.version,
         program: options.program,
         slowMs: options.slowMs,
-        onlooker: (node) => this.#onlooker(node),
+        observer: (node) => this.#onlooker(node),
         onLost: (node) => this.oracles.lost(node.name),
         onFatal: (node, fault) => this.#fatal(node, fault)
       })
@@ -199,7 +199,7 @@ export class SimulatedCluster {
   /** A node that still works on requests though nobody waits for an answer. */
   get crowded(): string | undefined {
     for (const { name, machine } of this.sound) {
-      const inside = machine?.door.inside ?? 0
+      const inside = machine?.requestHandler.inFlight ?? 0
       if (inside > 0) return `${name}: ${inside}`
     }
     return undefined
@@ -220,7 +220,7 @@ export class SimulatedCluster {
   /** A node whose log holds more than `bytes`. */
   overgrownLog(bytes: number): string | undefined {
     for (const { name, machine } of this.sound) {
-      const held = machine?.keeping.log.bytes ?? 0
+      const held = machine?.services.log.bytes ?? 0
       if (held > bytes) return `${name}: ${held} bytes`
     }
     return undefined
@@ -231,7 +231,7 @@ export class SimulatedCluster {
     let left = this.sound.length
     const ills: string[] = []
     for (const node of this.sound) {
-      node.machine?.keeping.flusher.flush(() => {
+      node.machine?.services.flusher.flush(() => {
         const ill = storeIll(node)
         if (ill !== undefined) ills.push(ill)
         if (--left === 0) done(ills[0])
@@ -239,20 +239,20 @@ export class SimulatedCluster {
     }
   }
 
-  #onlooker(node: SimulatedNode): Onlooker {
+  #onlooker(node: SimulatedNode): ReplicaObserver {
     const oracles = this.oracles.onlooker(node)
     return {
       ...oracles,
-      opened: (replica) => {
-        oracles.opened(replica)
+      onOpened: (replica) => {
+        oracles.onOpened(replica)
         this.steps.opened(node, replica)
       },
-      passes: (replica, passage) => {
-        oracles.passes(replica, passage)
+      onEvent: (replica, passage) => {
+        oracles.onEvent(replica, passage)
         this.steps.passes(node, passage)
       },
-      obeys: (replica, ready) => {
-        oracles.obeys(replica, ready)
+      onReady: (replica, ready) => {
+        oracles.onReady(replica, ready)
         this.steps.obeys(node, replica, ready)
       }
     }
@@ -270,8 +270,8 @@ export class SimulatedCluster {
 
   #fatal(node: SimulatedNode, fault: Error): void {
     // What a node must do when its disk fails; whoever made it fail boots the node again.
-    if (fault instanceof DiskFault && !isForTheOperator(fault)) return
-    if (node.lost !== undefined && isForTheOperator(fault)) return
+    if (fault instanceof DiskFault && !isPermanentFault(fault)) return
+    if (node.lost !== undefined && isPermanentFault(fault)) return
     if (this.#isRemoved(node)) {
       node.leave('removed')
       return
@@ -281,9 +281,9 @@ export class SimulatedCluster {
 }
 
 /** What is wrong with a node, be it ready or not; undefined: nothing. */
-export function problemOf({ unready, room, host }: NodeMachine): string | undefined {
-  if (unready.length > 0) return unready[0]
-  if (room.level !== 'ok') return `its disk is ${room.level}`
+export function problemOf({ notReadyReasons, diskMonitor, host }: NodeServer): string | undefined {
+  if (notReadyReasons.length > 0) return notReadyReasons[0]
+  if (diskMonitor.level !== 'ok') return `its disk is ${diskMonitor.level}`
   for (const { damage } of host.replicas()) if (damage !== undefined) return damage
   return undefined
 }

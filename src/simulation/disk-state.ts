@@ -1,7 +1,7 @@
 import { Malformed, utf8Text } from '../protocol/bytes.ts'
 import type { StoreId } from '../protocol/ids.ts'
-import { LOG_END_KEY, lifeKey, readNote } from '../server/data/node-records.ts'
-import { TableCheck } from '../state/integrity-check.ts'
+import { incarnationKey, LOG_END_KEY, readRecord } from '../server/data/node-records.ts'
+import { IntegrityCheck } from '../state/integrity-check.ts'
 import { decodeRecord } from '../state/keys.ts'
 import { DATA_PREFIX } from '../state/row-keys.ts'
 import { RecordReader } from '../storage/log-records.ts'
@@ -63,7 +63,7 @@ export function settledParts(node: SimulatedNode): {
   readonly noted: readonly Stretch[]
   readonly followed: readonly Stretch[]
 } {
-  const [durable = 0] = readNote(node.store, LOG_END_KEY, 1) ?? []
+  const [durable = 0] = readRecord(node.store, LOG_END_KEY, 1) ?? []
   const image = node.disk.image()
   const newest = newestBatch(image)
   const noted: Stretch[] = []
@@ -94,7 +94,7 @@ function newestBatch(image: DiskImage): number {
 export function knowsBetter(node: SimulatedNode, image: DiskImage): boolean {
   const identity = identityOf(image)
   if (identity === undefined) return false
-  const note = readNote(node.store, lifeKey(identity.storeId), 3)
+  const note = readRecord(node.store, incarnationKey(identity.storeId), 3)
   if (note === undefined) return false
   const [bootCount = 0, , durable = 0] = note
   const isSameLife = bootCount === identity.bootCount
@@ -127,7 +127,7 @@ const SWEPT_MS_MAX = 10_000
  */
 export function storeIll({ name, machine, store }: SimulatedNode): string | undefined {
   if (machine === undefined) return `${name} is down`
-  const { host, flusher, log } = machine.keeping
+  const { host, flusher, log } = machine.services
   let entries = 0
   const found = new Map<number, number>()
   for (const [key, value] of store.all(POINTERS)) {
@@ -136,9 +136,9 @@ export function storeIll({ name, machine, store }: SimulatedNode): string | unde
     const state = store.all(prefixRange(statePrefix(group, generation)))
     entries += state.length
     if (!live) continue
-    const check = new TableCheck()
+    const check = new IntegrityCheck()
     try {
-      const time = host.get(group)?.time.look() ?? 0
+      const time = host.get(group)?.clock.peek() ?? 0
       for (const [stateKey, record] of state) {
         const at = subKeyOf(stateKey)
         check.add(at, record)

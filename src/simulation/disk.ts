@@ -1,5 +1,5 @@
 import { assert } from '../platform/assert.ts'
-import { type AppendFile, type Disk, DiskFault, type Space } from '../platform/disk.ts'
+import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../platform/disk.ts'
 import type { Random } from '../platform/random.ts'
 import { type Life, LifeOver, type World } from './world.ts'
 
@@ -256,7 +256,7 @@ export class SimulatedDisk implements Disk {
     this.#changed()
   }
 
-  space(): Space {
+  space(): DiskSpace {
     return { freeBytes: this.#freeBytes() + this.missingBytes, totalBytes: this.bytesMax }
   }
 

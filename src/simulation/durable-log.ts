@@ -1,6 +1,6 @@
 import type { GroupId } from '../protocol/ids.ts'
-import { decodeMark } from '../raft/codec.ts'
-import type { HardState, Index, SnapshotMark, Term } from '../raft/types.ts'
+import { decodeSnapshotMetadata } from '../raft/codec.ts'
+import type { HardState, Index, SnapshotMetadata, Term } from '../raft/types.ts'
 import {
   decodeCheckpoint,
   decodeCreate,
@@ -31,9 +31,9 @@ const NAME = /^log-(\d{12})\.segment$/
  */
 export class DurableLog {
   readonly #disk: SimulatedDisk
-  readonly #onCut: (group: GroupId, mark: SnapshotMark) => void
+  readonly #onCut: (group: GroupId, mark: SnapshotMetadata) => void
   /** Marks read and not told yet: of a group that has left since, nothing need be in the store. */
-  readonly #marks = new Map<GroupId, SnapshotMark>()
+  readonly #marks = new Map<GroupId, SnapshotMetadata>()
   #groups = new Map<GroupId, DurableGroup>()
   /** 0: none was found yet. */
   #segment = 0
@@ -42,7 +42,7 @@ export class DurableLog {
   #sequence = 0
 
   /** `onCut` hears of each mark that takes the place of entries. */
-  constructor(disk: SimulatedDisk, onCut: (group: GroupId, mark: SnapshotMark) => void) {
+  constructor(disk: SimulatedDisk, onCut: (group: GroupId, mark: SnapshotMetadata) => void) {
     this.#disk = disk
     this.#onCut = onCut
   }
@@ -100,11 +100,11 @@ export class DurableLog {
         this.#checkpoint(payload)
         return
       case RecordKind.create: {
-        const { mark, hardState } = decodeCreate(payload)
-        this.#groups.set(group, { hardState, log: new TermList(mark.index, mark.term) })
+        const { snapshot, hardState } = decodeCreate(payload)
+        this.#groups.set(group, { hardState, log: new TermList(snapshot.index, snapshot.term) })
         return
       }
-      case RecordKind.bury:
+      case RecordKind.tombstone:
         this.#groups.delete(group)
         this.#marks.delete(group)
         return
@@ -123,7 +123,7 @@ export class DurableLog {
       }
       case RecordKind.reset:
       case RecordKind.compact:
-        this.#cut(kind, group, decodeMark(payload))
+        this.#cut(kind, group, decodeSnapshotMetadata(payload))
         return
       default:
         throw new Violation(`a record of kind ${kind}, which the oracles do not know`)
@@ -132,19 +132,19 @@ export class DurableLog {
 
   /** Adds something only where reading began: entries may stand in segments that are gone. */
   #checkpoint(payload: Uint8Array): void {
-    for (const { group, replica, hardState, mark, last } of decodeCheckpoint(payload)) {
+    for (const { group, replica, hardState, snapshot, last } of decodeCheckpoint(payload)) {
       if (replica === 0) continue
       const known = this.#groups.get(group)
       if (known !== undefined) known.hardState = hardState
       else {
-        const log = new TermList(mark.index, mark.term)
+        const log = new TermList(snapshot.index, snapshot.term)
         log.pad(last)
         this.#groups.set(group, { hardState, log })
       }
     }
   }
 
-  #cut(kind: number, group: GroupId, mark: SnapshotMark): void {
+  #cut(kind: number, group: GroupId, mark: SnapshotMetadata): void {
     const { log } = this.#of(group)
     if (kind === RecordKind.reset) log.reset(mark.index, mark.term)
     else log.cut(mark.index, mark.term)

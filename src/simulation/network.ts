@@ -305,8 +305,8 @@ const RETOLD: ReadonlySet<number> = new Set([
   FRAME.raft,
   FRAME.confirm,
   FRAME.confirmReply,
-  FRAME.freshness,
-  FRAME.freshnessReply,
+  FRAME.staleness,
+  FRAME.stalenessReply,
   FRAME.snapshot
 ])
 /**

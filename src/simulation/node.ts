@@ -1,10 +1,10 @@
 import { DiskFault } from '../platform/disk.ts'
-import { type Logger, silent } from '../platform/logger.ts'
-import type { Onlooker } from '../replication/ports.ts'
-import type { FormingOptions } from '../server/cluster/membership.ts'
-import { isForTheOperator } from '../server/fault-guard.ts'
+import { type Logger, silentLogger } from '../platform/logger.ts'
+import type { ReplicaObserver } from '../replication/ports.ts'
+import type { FormationOptions } from '../server/cluster/membership.ts'
+import { isPermanentFault } from '../server/fault-guard.ts'
 import { NODE_LIMITS, type NodeLimits } from '../server/limits.ts'
-import { NodeMachine } from '../server/node.ts'
+import { NodeServer } from '../server/node.ts'
 import type { StateLimits } from '../state/state-machine.ts'
 import { SimulatedDisk } from './disk.ts'
 import type { Blow } from './faults/process.ts'
@@ -21,16 +21,16 @@ export interface SimulatedNodeOptions {
   readonly seeds: readonly string[]
   /** Seeds of those who start here later, as other nodes. Default: the same. */
   readonly neighbours?: readonly string[]
-  readonly forming: FormingOptions
+  readonly forming: FormationOptions
   /** See SimulatedNode. */
   readonly version?: number | undefined
-  readonly program?: typeof NodeMachine | undefined
+  readonly program?: typeof NodeServer | undefined
   /** Whoever starts on its machine after a lost disk has the same flags. Default: only seeds. */
   readonly keepsFlags?: boolean
   readonly limits: Partial<NodeLimits>
   readonly stateLimits?: Partial<StateLimits> | undefined
   /** Watches a life of it; called for each. */
-  readonly onlooker?: (node: SimulatedNode) => Onlooker
+  readonly observer?: (node: SimulatedNode) => ReplicaObserver
   readonly logger?: Logger | undefined
   readonly slowMs?: number | undefined
   /** Its disk is not what it should be. */
@@ -40,7 +40,7 @@ export interface SimulatedNodeOptions {
 }
 
 /** A disk without a bound is never low, and a reserve on it would be only memory. */
-const ENDLESS_DISK = { diskReserveBytes: 0, flushRoomBytes: 0 } as const
+const ENDLESS_DISK = { diskReserveBytes: 0, flushOverheadBytes: 0 } as const
 
 export const addressOf = (name: string): string => `/sim/${name}`
 
@@ -53,14 +53,14 @@ export class SimulatedNode {
   /** The newest formats that the program of its next lives knows; undefined: all there are. */
   version: number | undefined
   /** What its next lives run; undefined: this build. */
-  program: typeof NodeMachine | undefined
+  program: typeof NodeServer | undefined
   /** Where its next lives say that their HTTP API is. */
   http = ''
   readonly #world: World
   readonly #network: SimulatedNetwork
   readonly #options: SimulatedNodeOptions
   #life: Life | undefined
-  #machine: NodeMachine | undefined
+  #machine: NodeServer | undefined
   #boots = 0
   #machineBoots = 1
   #wallShiftMs = 0
@@ -162,7 +162,7 @@ export class SimulatedNode {
   }
 
   /** Undefined while it is down. */
-  get machine(): NodeMachine | undefined {
+  get machine(): NodeServer | undefined {
     return this.#machine
   }
 
@@ -218,7 +218,7 @@ export class SimulatedNode {
     try {
       this.#start(life, fatal)
     } catch (error) {
-      if (!(error instanceof DiskFault || (error instanceof Error && isForTheOperator(error)))) {
+      if (!(error instanceof DiskFault || (error instanceof Error && isPermanentFault(error)))) {
         throw error
       }
       fatal(error)
@@ -228,18 +228,18 @@ export class SimulatedNode {
   #start(life: Life, fatal: (fault: Error) => void): void {
     this.disk.attach(life)
     this.store.attach(life)
-    const { neighbours, limits, stateLimits, onlooker, forming: first } = this.#options
+    const { neighbours, limits, stateLimits, observer, forming: first } = this.#options
     const isAsFirst = this.#isFirst || this.#options.keepsFlags === true
     const seeds = (isAsFirst ? undefined : neighbours) ?? this.#options.seeds
     const forming = { ...first, bootstrap: isAsFirst && first.bootstrap }
-    const { logger = silent, slowMs = 0 } = this.#options
+    const { logger = silentLogger, slowMs = 0 } = this.#options
     const address = addressOf(this.#options.at ?? this.#options.name)
     const transport = this.#network.endpoint(life, this.name, 'node', address)
     const { clock, timers, random } = life
-    this.#machine = new (this.program ?? NodeMachine)({
+    this.#machine = new (this.program ?? NodeServer)({
       transport,
       clock,
-      boot: { id: this.#machineBoots, beforeMs: 0 },
+      boot: { id: this.#machineBoots, uptimeAtStartMs: 0 },
       timers,
       random,
       disk: this.disk,
@@ -248,13 +248,13 @@ export class SimulatedNode {
       limits: { ...NODE_LIMITS, ...ENDLESS_DISK, ...limits },
       stateLimits,
       seeds,
-      forming,
+      formation: forming,
       version: this.version,
       http: this.http,
       zone: this.zone,
       slowMs,
-      onlooker: onlooker?.(this),
-      dismissed: (reason) => this.#machine?.stop(() => fatal(reason)),
+      observer: observer?.(this),
+      onRemoved: (reason) => this.#machine?.stop(() => fatal(reason)),
       fatal
     })
     this.#machine.start()

@@ -1,6 +1,6 @@
 import { type Operation, operationTypeOf } from '../protocol/command.ts'
 import type { Ready } from '../raft/types.ts'
-import type { Passage } from '../replication/ports.ts'
+import type { ReplicaEvent } from '../replication/ports.ts'
 import type { Replica } from '../replication/replica.ts'
 import { decodeBody } from '../state/log-entry.ts'
 import type { SimulatedNode } from './node.ts'
@@ -17,7 +17,7 @@ export type Step =
   | 'members-committed'
   /** A replica is made that waits for its state. */
   | 'blank'
-  | Passage
+  | ReplicaEvent
 
 /** Tells when a replica takes a step, so that a fault can strike between it and the next. */
 export class Steps {
@@ -41,7 +41,7 @@ export class Steps {
   }
 
   /** See Onlooker. */
-  passes(node: SimulatedNode, passage: Passage): void {
+  passes(node: SimulatedNode, passage: ReplicaEvent): void {
     this.#take(node, new Set([passage]))
   }
 

@@ -1,5 +1,5 @@
 import { assert } from '../platform/assert.ts'
-import { DiskFault, diskDamage, type Space } from '../platform/disk.ts'
+import { DiskFault, type DiskSpace, diskDamage } from '../platform/disk.ts'
 import type { Random } from '../platform/random.ts'
 import {
   type KeyRange,
@@ -257,7 +257,7 @@ export class SimulatedStore implements StateStore {
     })
   }
 
-  space(): Space {
+  space(): DiskSpace {
     if (this.bytesMax === Number.POSITIVE_INFINITY) return ENDLESS
     let bytes = 0
     for (const [key, value] of this.#content.values) bytes += key.length + value.length
@@ -320,7 +320,7 @@ export class SimulatedStore implements StateStore {
   }
 }
 
-const ENDLESS: Space = {
+const ENDLESS: DiskSpace = {
   freeBytes: Number.POSITIVE_INFINITY,
   totalBytes: Number.POSITIVE_INFINITY
 }

@@ -16,13 +16,13 @@ import {
   type ClusterChange,
   isOperatorChange,
   type NewSettings,
-  type Wanted
+  type PlacementTarget
 } from '../protocol/cluster-operation.ts'
 import type { Operation } from '../protocol/command.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
 import { REPLICAS_MAX } from '../protocol/limits.ts'
 import type { Result } from '../protocol/result.ts'
-import { hashItem, type ItemHash, type Multiset } from './multiset-hash.ts'
+import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
 import { CLUSTER_MAP_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
@@ -33,21 +33,21 @@ const MAP_BYTES_MAX = 4 * 1024 * 1024
 const DONE: Result = { type: 'done' }
 
 /** The cluster map as the system group keeps it. */
-export class Cluster {
+export class ClusterMapState {
   readonly #table: Table
-  readonly #hash: Multiset
+  readonly #hash: MultisetHash
   #map: ClusterMap | undefined
   /** What of the map stands in the sum. */
-  #counted: ItemHash | undefined
+  #mapHash: ItemHash | undefined
 
   /** Requires: what the table holds is in `hash` already. */
-  constructor(table: Table, hash: Multiset) {
+  constructor(table: Table, hash: MultisetHash) {
     this.#table = table
     this.#hash = hash
     const stored = table.get(CLUSTER_MAP_KEY)
     if (stored === undefined) return
     this.#map = decodeClusterMap(stored)
-    this.#counted = hashItem(CLUSTER_MAP_KEY, stored, 0)
+    this.#mapHash = hashItem(CLUSTER_MAP_KEY, stored, 0)
   }
 
   /** The same object until it changes. */
@@ -57,9 +57,9 @@ export class Cluster {
 
   put(map: ClusterMap): void {
     const bytes = encodeClusterMap(map)
-    if (this.#counted !== undefined) this.#hash.remove(this.#counted)
-    this.#counted = hashItem(CLUSTER_MAP_KEY, bytes, 0)
-    this.#hash.add(this.#counted)
+    if (this.#mapHash !== undefined) this.#hash.remove(this.#mapHash)
+    this.#mapHash = hashItem(CLUSTER_MAP_KEY, bytes, 0)
+    this.#hash.add(this.#mapHash)
     this.#table.set(CLUSTER_MAP_KEY, bytes)
     this.#map = map
   }
@@ -82,15 +82,19 @@ export class Cluster {
     if (known?.state === 'removed') {
       return refused(`node_removed: node ${node.id} was removed and must join as a new one`)
     }
-    const twin = map.nodes.find((other) => other.storeId === node.storeId && other.id !== node.id)
-    if (twin !== undefined) {
-      return refused(`store_duplicate: node ${twin.id} is registered with store ${node.storeId}`)
+    const duplicate = map.nodes.find(
+      (other) => other.storeId === node.storeId && other.id !== node.id
+    )
+    if (duplicate !== undefined) {
+      return refused(
+        `store_duplicate: node ${duplicate.id} is registered with store ${node.storeId}`
+      )
     }
     if (known === undefined) return this.#admit(map, node)
-    const updated = { ...node, state: stateOf(known, node) }
+    const updated = { ...node, state: stateAfterRegister(known, node) }
     if (!isSame(known, updated)) {
       const nodes = map.nodes.map((other) => (other === known ? updated : other))
-      return this.#keep({ ...map, nodes })
+      return this.#commit({ ...map, nodes })
     }
     return DONE
   }
@@ -99,9 +103,9 @@ export class Cluster {
   change(change: ClusterChange): Result {
     const map = this.#map
     assert(map !== undefined, 'the system group has no cluster map')
-    const changed = changedMap(map, change)
+    const changed = applyClusterChange(map, change)
     if (typeof changed === 'string') return refused(changed)
-    return changed === map ? DONE : this.#keep(changed)
+    return changed === map ? DONE : this.#commit(changed)
   }
 
   #admit(map: ClusterMap, node: NodeRecord): Result {
@@ -110,11 +114,11 @@ export class Cluster {
       return refused(`bad_node_record: no node joins as ${node.state}`)
     }
     const nodes = [...map.nodes, node].sort((a, b) => (a.id < b.id ? -1 : 1))
-    return this.#keep({ ...map, nodes })
+    return this.#commit({ ...map, nodes })
   }
 
   /** The map travels whole in one frame, with the leaders: it must never outgrow that. */
-  #keep(map: ClusterMap): Result {
+  #commit(map: ClusterMap): Result {
     const changed = { ...map, epoch: map.epoch + 1 }
     if (encodeClusterMap(changed).length > MAP_BYTES_MAX) {
       return refused('too_many_nodes: the cluster map would be too large')
@@ -135,9 +139,11 @@ function readNode(body: Uint8Array): NodeRecord | undefined {
 }
 
 /** A node tells where it is, not what was decided about it: draining stays draining. */
-function stateOf(known: NodeRecord, told: NodeRecord): NodeRecord['state'] {
-  const maySay = known.state === 'joining' || known.state === 'down'
-  return maySay && (told.state === 'up' || told.state === 'joining') ? told.state : known.state
+function stateAfterRegister(known: NodeRecord, reported: NodeRecord): NodeRecord['state'] {
+  const mayChange = known.state === 'joining' || known.state === 'down'
+  return mayChange && (reported.state === 'up' || reported.state === 'joining')
+    ? reported.state
+    : known.state
 }
 
 function isSame(a: NodeRecord, b: NodeRecord): boolean {
@@ -153,7 +159,7 @@ function isSame(a: NodeRecord, b: NodeRecord): boolean {
 const refused = (reason: string): Result => ({ type: 'refused', reason })
 
 /** The nodes that new replicas may go to. */
-export function homesOf(nodes: readonly NodeRecord[]): readonly NodeRecord[] {
+export function candidateNodes(nodes: readonly NodeRecord[]): readonly NodeRecord[] {
   return nodes.filter(({ state }) => state === 'up' || state === 'joining')
 }
 
@@ -161,25 +167,25 @@ export function homesOf(nodes: readonly NodeRecord[]): readonly NodeRecord[] {
  * `map` after `change`, the same object if that changes nothing, or why it is refused: a code and
  * a sentence. Does not count the epoch.
  */
-export function changedMap(map: ClusterMap, change: ClusterChange): ClusterMap | string {
+export function applyClusterChange(map: ClusterMap, change: ClusterChange): ClusterMap | string {
   if (!isOperatorChange(change) && change.epoch !== map.epoch) {
     return `old_epoch: decided by epoch ${change.epoch}, and it is ${map.epoch}`
   }
   switch (change.type) {
     case 'place':
-      return place(map, change.wanted)
+      return applyTargets(map, change.targets)
     case 'renew':
-      return renew(map, change)
+      return replaceReplica(map, change)
     case 'set':
-      return set(map, change.settings)
+      return changeSettings(map, change.settings)
     case 'upgrade':
       // It never goes back: formats of the newer version are in use.
       return change.version <= map.clusterVersion ? map : { ...map, clusterVersion: change.version }
     case 'drain':
     case 'undrain':
     case 'remove':
-    case 'give-up':
-    case 'strike-off':
+    case 'mark-down':
+    case 'mark-removed':
       return changeNode(map, change.node, change.type)
     default:
       return unreachable(change)
@@ -194,47 +200,47 @@ export const SETTING_BOUNDS: Readonly<Record<SettingName, readonly [number, numb
   moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3]
 }
 
-function set(map: ClusterMap, wanted: NewSettings): ClusterMap | string {
-  const names = Object.keys(wanted) as SettingName[]
+function changeSettings(map: ClusterMap, requested: NewSettings): ClusterMap | string {
+  const names = Object.keys(requested) as SettingName[]
   for (const name of names) {
-    const [least, most] = SETTING_BOUNDS[name]
-    const value = wanted[name] ?? least
-    if (value < least || value > most) return `bad_setting: ${name} is from ${least} to ${most}`
+    const [min, max] = SETTING_BOUNDS[name]
+    const value = requested[name] ?? min
+    if (value < min || value > max) return `bad_setting: ${name} is from ${min} to ${max}`
   }
-  if (names.every((name) => wanted[name] === map.settings[name])) return map
-  return { ...map, settings: { ...map.settings, ...wanted } }
+  if (names.every((name) => requested[name] === map.settings[name])) return map
+  return { ...map, settings: { ...map.settings, ...requested } }
 }
 
 type NodeChange = Exclude<ClusterChange['type'], 'place' | 'renew' | 'set' | 'upgrade'>
 
 /** From which states a change leads where; from the others it changes nothing. */
-const STEPS: Readonly<Record<NodeChange, { from: readonly NodeState[]; to: NodeState }>> = {
+const TRANSITIONS: Readonly<Record<NodeChange, { from: readonly NodeState[]; to: NodeState }>> = {
   drain: { from: ['joining', 'up', 'down', 'removing'], to: 'draining' },
   undrain: { from: ['draining', 'removing'], to: 'up' },
   remove: { from: ['joining', 'up', 'down', 'draining'], to: 'removing' },
-  'give-up': { from: ['joining', 'up'], to: 'down' },
-  'strike-off': { from: ['removing'], to: 'removed' }
+  'mark-down': { from: ['joining', 'up'], to: 'down' },
+  'mark-removed': { from: ['removing'], to: 'removed' }
 }
 
 function changeNode(map: ClusterMap, id: NodeId, type: NodeChange): ClusterMap | string {
   const node = map.nodes.find((one) => one.id === id)
   if (node === undefined) return `unknown_node: there is no node ${id}`
-  const { from, to } = STEPS[type]
+  const { from, to } = TRANSITIONS[type]
   if (node.state === 'removed' && (type === 'drain' || type === 'undrain')) {
     return `unknown_node: node ${id} was removed`
   }
   if (!from.includes(node.state)) return map
-  const refusal = type === 'undrain' ? undefined : objection(map, node, type)
+  const refusal = type === 'undrain' ? undefined : rejectionReason(map, node, type)
   if (refusal !== undefined) return refusal
   return { ...map, nodes: map.nodes.map((one) => (one === node ? { ...node, state: to } : one)) }
 }
 
-function objection(map: ClusterMap, node: NodeRecord, type: NodeChange): string | undefined {
-  if (type === 'strike-off') {
+function rejectionReason(map: ClusterMap, node: NodeRecord, type: NodeChange): string | undefined {
+  if (type === 'mark-removed') {
     const holds = map.placements.some(({ members }) => members.some((one) => one.node === node.id))
     return holds ? `still_placed: node ${node.id} is still to keep replicas` : undefined
   }
-  const left = homesOf(map.nodes).filter((one) => one !== node).length
+  const left = candidateNodes(map.nodes).filter((one) => one !== node).length
   const { replicas } = map.settings
   if (left >= replicas) return undefined
   return (
@@ -243,7 +249,7 @@ function objection(map: ClusterMap, node: NodeRecord, type: NodeChange): string 
   )
 }
 
-function renew(
+function replaceReplica(
   map: ClusterMap,
   { node, group }: { readonly node: NodeId; readonly group: GroupId }
 ): ClusterMap | string {
@@ -258,17 +264,17 @@ function renew(
   return { ...map, placements, nextReplica: map.nextReplica + 1 }
 }
 
-function place(map: ClusterMap, wanted: readonly Wanted[]): ClusterMap | string {
+function applyTargets(map: ClusterMap, requested: readonly PlacementTarget[]): ClusterMap | string {
   const known = new Set(map.nodes.map(({ id }) => id))
-  const changes = new Map(wanted.map((one) => [one.group, one.nodes]))
-  for (const { group, nodes } of wanted) {
-    const isSound = nodes.length > 0 && new Set(nodes).size === nodes.length
-    if (!isSound || !nodes.every((node) => known.has(node))) {
+  const changes = new Map(requested.map((one) => [one.group, one.nodes]))
+  for (const { group, nodes } of requested) {
+    const isValid = nodes.length > 0 && new Set(nodes).size === nodes.length
+    if (!isValid || !nodes.every((node) => known.has(node))) {
       return `bad_placement: of group ${group}`
     }
   }
   let { nextReplica } = map
-  const keep = (placement: Placement, nodes: readonly NodeId[]): readonly Member[] =>
+  const membersFor = (placement: Placement, nodes: readonly NodeId[]): readonly Member[] =>
     nodes.map((node) => {
       const before = placement.members.find((member) => member.node === node)
       return before ?? { replica: nextReplica++, node, voter: true }
@@ -276,7 +282,7 @@ function place(map: ClusterMap, wanted: readonly Wanted[]): ClusterMap | string 
   const placements = map.placements.map((placement) => {
     const nodes = changes.get(placement.group)
     if (!changes.delete(placement.group) || nodes === undefined) return placement
-    return { group: placement.group, members: keep(placement, nodes) }
+    return { group: placement.group, members: membersFor(placement, nodes) }
   })
   if (changes.size > 0) return 'bad_placement: of a group that does not exist'
   return { ...map, placements, nextReplica }

@@ -1,29 +1,38 @@
 import { assert } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { ByteReader, ByteWriter, equalBytes, Malformed } from '../protocol/bytes.ts'
-import { DIGEST_BYTES, type Keyed, type Once } from '../protocol/idempotency.ts'
+import {
+  DIGEST_BYTES,
+  type IdempotentRequest,
+  type IdempotentTransaction
+} from '../protocol/idempotency.ts'
 import {
   type KeyResult,
-  type KnownResult,
-  type NotRun,
-  readKeptResult,
+  type NotRunReason,
+  readStoredResult,
+  type StoredTransactionResult,
   writeResult
 } from '../protocol/result.ts'
-import { lasting } from '../protocol/slab.ts'
-import { hashItem, type Multiset } from './multiset-hash.ts'
-import { REPEAT_BOUNDS_KEY, REPEAT_PREFIX, repeatKey, repeatSlotKey } from './row-keys.ts'
+import { stateSlab } from '../protocol/slab.ts'
+import { hashItem, type MultisetHash } from './multiset-hash.ts'
+import {
+  IDEMPOTENCY_PREFIX,
+  IDEMPOTENCY_QUEUE_KEY,
+  idempotencyRowKey,
+  queueSlotKey
+} from './row-keys.ts'
 import type { Table } from './rows.ts'
 
 /** Part of what a command means: the same on all replicas of a group, for ever. */
-export interface RepeatLimits {
+export interface IdempotencyLimits {
   /** Idempotency keys held; one more is refused until the oldest may go. */
-  readonly repeatsMax: number
+  readonly idempotencyKeysMax: number
   /** How long one is held, in group time after the latest `notAfter` it came with. */
-  readonly keptMs: number
+  readonly retentionMs: number
   /** What may run for more than this is refused: it would be held for as long. */
   readonly aheadMsMax: number
   /** What answers of transactions may take: no new one is let in where there is more. */
-  readonly repeatBytesMax: number
+  readonly idempotencyBytesMax: number
 }
 
 /**
@@ -31,22 +40,22 @@ export interface RepeatLimits {
  * minutes bears a `notAfter` ten minutes behind that of the first: one minute is left for what the
  * clocks of doors differ by. A record of a change has at most 220 bytes, its slot 160.
  */
-export const REPEAT_LIMITS: RepeatLimits = {
-  repeatsMax: 50_000,
-  keptMs: 11 * 60_000,
+export const IDEMPOTENCY_LIMITS: IdempotencyLimits = {
+  idempotencyKeysMax: 50_000,
+  retentionMs: 11 * 60_000,
   aheadMsMax: 5 * 60_000,
-  repeatBytesMax: 64 * 1024 * 1024
+  idempotencyBytesMax: 64 * 1024 * 1024
 }
 
 /** What is remembered of a request. */
-interface Remembered {
+interface IdempotencyRecord {
   readonly digest: Uint8Array
   /** Group time, ms: it is known up to then, that moment included. */
   readonly until: number
   /** Undefined: its key is taken, and it did not run here. */
-  readonly result: KeyResult | KnownResult | undefined
+  readonly result: KeyResult | StoredTransactionResult | undefined
   /** Of a transaction that is under way: what its answer will show. */
-  readonly shown?: Uint8Array
+  readonly responseData?: Uint8Array
 }
 
 /** A place in the queue of those that will be forgotten. */
@@ -57,13 +66,13 @@ interface Slot {
 }
 
 /** Dropped before the commands of one entry, and by each request that may add one. */
-const FORGOTTEN_PER_ENTRY = 8
-const FORGOTTEN_PER_REQUEST = 2
+const EVICTIONS_PER_ENTRY = 8
+const EVICTIONS_PER_REQUEST = 2
 const RECORD_VERSION = 1
 /** Of a transaction under way. */
-const UNDER_WAY_VERSION = 2
+const PENDING_VERSION = 2
 /** What a record may have for nothing: how many there are bounds that. */
-const RECORD_BYTES_FREE = 256
+const RECORD_BASE_BYTES = 256
 const DONE: KeyResult = { type: 'done' }
 
 /**
@@ -78,10 +87,10 @@ const DONE: KeyResult = { type: 'done' }
  *
  * Invariant: each record has one slot, and slots have the numbers first to next - 1.
  */
-export class Repeats {
+export class IdempotencyKeys {
   readonly #table: Table
-  readonly #hash: Multiset
-  readonly #limits: RepeatLimits
+  readonly #hash: MultisetHash
+  readonly #limits: IdempotencyLimits
   #first = 0
   #next = 0
   /** What records have beyond RECORD_BYTES_FREE each. */
@@ -90,11 +99,11 @@ export class Repeats {
   #due = Number.POSITIVE_INFINITY
 
   /** Requires: what the table holds is in `hash` already. */
-  constructor(table: Table, hash: Multiset, limits: RepeatLimits) {
+  constructor(table: Table, hash: MultisetHash, limits: IdempotencyLimits) {
     this.#table = table
     this.#hash = hash
     this.#limits = limits
-    const bounds = table.get(REPEAT_BOUNDS_KEY)
+    const bounds = table.get(IDEMPOTENCY_QUEUE_KEY)
     if (bounds === undefined) return
     const { first, next, bytes } = decodeBounds(bounds)
     this.#first = first
@@ -109,31 +118,31 @@ export class Repeats {
   }
 
   /** Drops what may go at `time`, a bounded number. Called before the commands of every entry. */
-  forget(time: number, most = FORGOTTEN_PER_ENTRY): void {
+  evict(time: number, max = EVICTIONS_PER_ENTRY): void {
     if (time <= this.#due) return
-    for (let left = most; left > 0 && time > this.#due; left--) this.#passFirst(time)
+    for (let left = max; left > 0 && time > this.#due; left--) this.#evictFirst(time)
     this.#writeBounds()
   }
 
   /** Takes the key for the request, if nobody has it. A transaction that ran is told at once. */
-  claim(once: Once, time: number): KeyResult | KnownResult {
-    this.forget(time, FORGOTTEN_PER_REQUEST)
-    const known = this.#known(once.key, time)
+  claim(request: IdempotentRequest, time: number): KeyResult | StoredTransactionResult {
+    this.evict(time, EVICTIONS_PER_REQUEST)
+    const known = this.#find(request.key, time)
     if (known === undefined) {
-      const why = this.#reason(once, time)
+      const why = this.#rejectionReason(request, time)
       if (why !== undefined) return { type: 'not-run', why }
-      this.#remember(once, undefined)
+      this.#store(request, undefined)
       return DONE
     }
-    if (!equalBytes(known.digest, once.digest)) {
-      sometimes('state: an idempotency key is claimed by another request')
+    if (!equalBytes(known.digest, request.digest)) {
+      probe('state: an idempotency key is claimed by another request')
       return { type: 'not-run', why: 'reused' }
     }
     // What it is claimed for may run elsewhere up to its time: the claim must last as long.
-    if (this.#isEarly(once, time)) return { type: 'not-run', why: 'early' }
-    this.#prolong(once, known)
+    if (this.#isEarly(request, time)) return { type: 'not-run', why: 'early' }
+    this.#extend(request, known)
     if (known.result?.type !== 'known') return DONE
-    sometimes('state: a transaction is asked for again and told')
+    probe('state: a transaction is asked for again and told')
     return known.result
   }
 
@@ -141,132 +150,148 @@ export class Repeats {
    * Takes the key for a transaction; undefined: it may run at this time. Whether another one with
    * this key is under way is not looked at.
    */
-  take({ once, shown }: Keyed, time: number): KeyResult | KnownResult | undefined {
-    const claimed = this.claim(once, time)
+  claimForTransaction(
+    { idempotency: request, responseData }: IdempotentTransaction,
+    time: number
+  ): KeyResult | StoredTransactionResult | undefined {
+    const claimed = this.claim(request, time)
     if (claimed.type !== 'done') return claimed
-    if (time > once.notAfter) return { type: 'not-run', why: 'late' }
-    if (this.#bytes + shown.length <= this.#limits.repeatBytesMax) return undefined
+    if (time > request.notAfter) return { type: 'not-run', why: 'late' }
+    if (this.#bytes + responseData.length <= this.#limits.idempotencyBytesMax) return undefined
     return { type: 'not-run', why: 'full' }
   }
 
   /** The transaction runs from now on. Requires: `take` let it, at this time. */
-  begin({ once, shown }: Keyed): void {
-    this.#change(once, (known) => ({ ...known, shown }))
+  begin({ idempotency: request, responseData }: IdempotentTransaction): void {
+    this.#update(request, (known) => ({ ...known, responseData }))
   }
 
   /**
    * It is committed, and answered by `said` and what it shows. Nothing is kept if it took so long
    * that its key was forgotten: whoever asks now asks for something new.
    */
-  keep(name: OnceName, said: Omit<KnownResult, 'type' | 'shown'>): void {
-    this.#change(name, ({ shown, ...known }) => {
-      return { ...known, result: { type: 'known', ...said, shown: shown ?? NOTHING } }
+  commit(
+    name: IdempotencyId,
+    outcome: Omit<StoredTransactionResult, 'type' | 'responseData'>
+  ): void {
+    this.#update(name, ({ responseData, ...known }) => {
+      return {
+        ...known,
+        result: { type: 'known', ...outcome, responseData: responseData ?? NO_BYTES }
+      }
     })
   }
 
   /** It is aborted: its key stays taken, and whoever repeats it may run it. */
-  free(name: OnceName): void {
-    this.#change(name, ({ shown: _, ...known }) => known)
+  abort(name: IdempotencyId): void {
+    this.#update(name, ({ responseData: _, ...known }) => known)
   }
 
   /** The result the request had, or that of `run`, which is then kept. */
-  once(once: Once, time: number, run: () => KeyResult): KeyResult | KnownResult {
-    this.forget(time, FORGOTTEN_PER_REQUEST)
-    const known = this.#known(once.key, time)
-    if (known !== undefined && !equalBytes(known.digest, once.digest)) {
-      sometimes('state: an idempotency key is used by another request')
+  runOnce(
+    runOnce: IdempotentRequest,
+    time: number,
+    run: () => KeyResult
+  ): KeyResult | StoredTransactionResult {
+    this.evict(time, EVICTIONS_PER_REQUEST)
+    const known = this.#find(runOnce.key, time)
+    if (known !== undefined && !equalBytes(known.digest, runOnce.digest)) {
+      probe('state: an idempotency key is used by another request')
       return { type: 'not-run', why: 'reused' }
     }
     if (known?.result !== undefined) {
-      sometimes('state: a repeat is answered by what the first one did')
-      if (!this.#isEarly(once, time)) this.#prolong(once, known)
+      probe('state: a repeat is answered by what the first one did')
+      if (!this.#isEarly(runOnce, time)) this.#extend(runOnce, known)
       return known.result
     }
-    const why = this.#reason(once, time)
+    const why = this.#rejectionReason(runOnce, time)
     if (why !== undefined) return { type: 'not-run', why }
     const result = run()
-    this.#remember(once, result, known?.until)
+    this.#store(runOnce, result, known?.until)
     return result
   }
 
-  #known(key: Uint8Array, time: number): Remembered | undefined {
-    const stored = this.#table.get(repeatKey(key))
-    const record = stored === undefined ? undefined : decodeRemembered(stored)
+  #find(key: Uint8Array, time: number): IdempotencyRecord | undefined {
+    const stored = this.#table.get(idempotencyRowKey(key))
+    const record = stored === undefined ? undefined : decodeIdempotencyRecord(stored)
     return record === undefined || time > record.until ? undefined : record
   }
 
   /** Why what did not run yet may not run now, if so. */
-  #reason(once: Once, time: number): NotRun | undefined {
-    if (time > once.notAfter) return 'late'
-    if (this.#isEarly(once, time)) return 'early'
-    if (this.count < this.#limits.repeatsMax) return undefined
-    return this.#table.get(repeatKey(once.key)) === undefined ? 'full' : undefined
+  #rejectionReason(request: IdempotentRequest, time: number): NotRunReason | undefined {
+    if (time > request.notAfter) return 'late'
+    if (this.#isEarly(request, time)) return 'early'
+    if (this.count < this.#limits.idempotencyKeysMax) return undefined
+    return this.#table.get(idempotencyRowKey(request.key)) === undefined ? 'full' : undefined
   }
 
-  #isEarly({ notAfter }: Once, time: number): boolean {
+  #isEarly({ notAfter }: IdempotentRequest, time: number): boolean {
     return notAfter - time > this.#limits.aheadMsMax
   }
 
-  #until({ notAfter }: Once): number {
-    return Math.min(notAfter + this.#limits.keptMs, Number.MAX_SAFE_INTEGER)
+  #until({ notAfter }: IdempotentRequest): number {
+    return Math.min(notAfter + this.#limits.retentionMs, Number.MAX_SAFE_INTEGER)
   }
 
   /** A record whose time was over, and still there, is replaced where it stands. */
-  #remember(once: Once, result: KeyResult | undefined, least = 0): void {
-    const at = repeatKey(once.key)
-    const before = this.#table.get(at)
-    const until = Math.max(this.#until(once), least)
-    this.#set(at, before, encodeRemembered({ digest: once.digest, until, result }))
+  #store(request: IdempotentRequest, result: KeyResult | undefined, minUntil = 0): void {
+    const rowKey = idempotencyRowKey(request.key)
+    const before = this.#table.get(rowKey)
+    const until = Math.max(this.#until(request), minUntil)
+    this.#set(rowKey, before, encodeIdempotencyRecord({ digest: request.digest, until, result }))
     if (before !== undefined) return
-    this.#append({ due: until, key: once.key })
+    this.#append({ due: until, key: request.key })
     this.#writeBounds()
   }
 
   /** Who repeats a request may repeat it again: ten minutes count from the last time. */
-  #prolong(once: Once, known: Remembered): void {
-    const until = this.#until(once)
+  #extend(request: IdempotentRequest, known: IdempotencyRecord): void {
+    const until = this.#until(request)
     if (until <= known.until) return
-    const at = repeatKey(once.key)
-    this.#set(at, this.#table.get(at), encodeRemembered({ ...known, until }))
+    const rowKey = idempotencyRowKey(request.key)
+    this.#set(rowKey, this.#table.get(rowKey), encodeIdempotencyRecord({ ...known, until }))
   }
 
   /** A record that is there and of this request, its time over or not. */
-  #change({ key, digest }: OnceName, change: (known: Remembered) => Remembered): void {
-    const at = repeatKey(key)
-    const before = this.#table.get(at)
-    const known = before === undefined ? undefined : decodeRemembered(before)
+  #update(
+    { key, digest }: IdempotencyId,
+    change: (known: IdempotencyRecord) => IdempotencyRecord
+  ): void {
+    const rowKey = idempotencyRowKey(key)
+    const before = this.#table.get(rowKey)
+    const known = before === undefined ? undefined : decodeIdempotencyRecord(before)
     if (known === undefined || !equalBytes(known.digest, digest)) return
-    this.#set(at, before, encodeRemembered(change(known)))
+    this.#set(rowKey, before, encodeIdempotencyRecord(change(known)))
   }
 
   /** Forgets what the first slot stands for, or gives it a place at the end if it was prolonged. */
-  #passFirst(time: number): void {
-    const slotAt = repeatSlotKey(this.#first)
-    const slot = this.#stored(slotAt)
+  #evictFirst(time: number): void {
+    const slotKey = queueSlotKey(this.#first)
+    const slot = this.#mustGet(slotKey)
     const { key } = decodeSlot(slot)
-    const at = repeatKey(key)
-    const stored = this.#stored(at)
-    const { until } = decodeRemembered(stored)
-    this.#set(slotAt, slot, undefined)
+    const rowKey = idempotencyRowKey(key)
+    const stored = this.#mustGet(rowKey)
+    const { until } = decodeIdempotencyRecord(stored)
+    this.#set(slotKey, slot, undefined)
     this.#first++
-    if (time > until) this.#set(at, stored, undefined)
+    if (time > until) this.#set(rowKey, stored, undefined)
     else this.#append({ due: until, key })
     this.#due = this.#firstDue()
   }
 
   #append(slot: Slot): void {
     if (this.count === 0) this.#due = slot.due
-    this.#set(repeatSlotKey(this.#next), undefined, encodeSlot(slot))
+    this.#set(queueSlotKey(this.#next), undefined, encodeSlot(slot))
     this.#next++
   }
 
   #firstDue(): number {
     if (this.count === 0) return Number.POSITIVE_INFINITY
-    return decodeSlot(this.#stored(repeatSlotKey(this.#first))).due
+    return decodeSlot(this.#mustGet(queueSlotKey(this.#first))).due
   }
 
-  #stored(at: Uint8Array): Uint8Array {
-    const stored = this.#table.get(at)
+  #mustGet(rowKey: Uint8Array): Uint8Array {
+    const stored = this.#table.get(rowKey)
     assert(stored !== undefined, 'a slot or record of an idempotency key is missing')
     return stored
   }
@@ -274,29 +299,30 @@ export class Repeats {
   #writeBounds(): void {
     const writer = new ByteWriter(24).varint(this.#first).varint(this.#next)
     if (this.#bytes > 0) writer.varint(this.#bytes)
-    const bounds = lasting.copy(writer.finish())
-    this.#set(REPEAT_BOUNDS_KEY, this.#table.get(REPEAT_BOUNDS_KEY), bounds)
+    const bounds = stateSlab.copy(writer.finish())
+    this.#set(IDEMPOTENCY_QUEUE_KEY, this.#table.get(IDEMPOTENCY_QUEUE_KEY), bounds)
   }
 
-  #set(at: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | undefined): void {
-    if (before !== undefined) this.#hash.remove(hashItem(at, before, 0))
-    if (after !== undefined) this.#hash.add(hashItem(at, after, 0))
-    this.#table.set(at, after)
-    const more = at[0] === REPEAT_PREFIX[0] ? beyondFree(after) - beyondFree(before) : 0
-    if (more === 0) return
-    this.#bytes += more
+  #set(rowKey: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | undefined): void {
+    if (before !== undefined) this.#hash.remove(hashItem(rowKey, before, 0))
+    if (after !== undefined) this.#hash.add(hashItem(rowKey, after, 0))
+    this.#table.set(rowKey, after)
+    const growth =
+      rowKey[0] === IDEMPOTENCY_PREFIX[0] ? excessBytes(after) - excessBytes(before) : 0
+    if (growth === 0) return
+    this.#bytes += growth
     this.#writeBounds()
   }
 }
 
 /** What a request is known by. */
-export type OnceName = Pick<Once, 'key' | 'digest'>
+export type IdempotencyId = Pick<IdempotentRequest, 'key' | 'digest'>
 
-const NOTHING = new Uint8Array(0)
+const NO_BYTES = new Uint8Array(0)
 
 /** What a record counts for among those that are too large to be bounded by their number. */
-export function beyondFree(record: Uint8Array | undefined): number {
-  return Math.max(0, (record?.length ?? 0) - RECORD_BYTES_FREE)
+export function excessBytes(record: Uint8Array | undefined): number {
+  return Math.max(0, (record?.length ?? 0) - RECORD_BASE_BYTES)
 }
 
 /** Numbers of the queue's first slot, and of the one behind its last. */
@@ -324,35 +350,43 @@ export function decodeBounds(encoded: Uint8Array): QueueBounds {
  * Layout: version u8 · digest 32 bytes · until varint · result, if it ran, to the end. Of a
  * transaction under way what it will show, in its place.
  */
-function encodeRemembered({ digest, until, result, shown }: Remembered): Uint8Array {
-  const version = shown === undefined ? RECORD_VERSION : UNDER_WAY_VERSION
-  const writer = new ByteWriter(64 + (shown?.length ?? 0)).u8(version).raw(digest).varint(until)
-  if (shown !== undefined) writer.raw(shown)
+function encodeIdempotencyRecord({
+  digest,
+  until,
+  result,
+  responseData
+}: IdempotencyRecord): Uint8Array {
+  const version = responseData === undefined ? RECORD_VERSION : PENDING_VERSION
+  const writer = new ByteWriter(64 + (responseData?.length ?? 0))
+    .u8(version)
+    .raw(digest)
+    .varint(until)
+  if (responseData !== undefined) writer.raw(responseData)
   else if (result !== undefined) writeResult(writer, result)
-  return lasting.copy(writer.finish())
+  return stateSlab.copy(writer.finish())
 }
 
 /** Throws Malformed. */
-export function decodeRemembered(bytes: Uint8Array): Remembered {
+export function decodeIdempotencyRecord(bytes: Uint8Array): IdempotencyRecord {
   const reader = new ByteReader(bytes)
   const version = reader.u8()
-  const isUnderWay = version === UNDER_WAY_VERSION
-  if (version !== RECORD_VERSION && !isUnderWay) {
+  const isPending = version === PENDING_VERSION
+  if (version !== RECORD_VERSION && !isPending) {
     throw new Malformed('unknown version of a remembered request')
   }
   const digest = reader.raw(DIGEST_BYTES)
   const until = reader.varint()
-  if (isUnderWay) {
-    return { digest, until, result: undefined, shown: reader.raw(reader.remaining) }
+  if (isPending) {
+    return { digest, until, result: undefined, responseData: reader.raw(reader.remaining) }
   }
-  const result = reader.remaining > 0 ? readKeptResult(reader) : undefined
+  const result = reader.remaining > 0 ? readStoredResult(reader) : undefined
   reader.end()
   return { digest, until, result }
 }
 
 /** Layout: due varint · idempotency key to the end. */
 function encodeSlot({ due, key }: Slot): Uint8Array {
-  return lasting.copy(new ByteWriter(16 + key.length).varint(due).raw(key).finish())
+  return stateSlab.copy(new ByteWriter(16 + key.length).varint(due).raw(key).finish())
 }
 
 /** Throws Malformed. */

@@ -2,38 +2,38 @@ import { Malformed } from '../protocol/bytes.ts'
 import { decodeClusterMap } from '../protocol/cluster-map.ts'
 import type { SessionId } from '../protocol/ids.ts'
 import type { TransactionId } from '../protocol/transaction.ts'
-import { decodeBounds, decodeRemembered, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
+import { decodeBounds, decodeIdempotencyRecord, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
 import { loadParts } from './intents.ts'
-import { checkExpiry, decodeRecord, isSound, recordHash } from './keys.ts'
+import { checkExpiryRow, decodeRecord, hasValidHash, recordHash } from './keys.ts'
 import { decodeLock } from './locks.ts'
 import { decodeMeta, type Meta } from './meta.ts'
-import { hashItem, Multiset } from './multiset-hash.ts'
+import { hashItem, MultisetHash } from './multiset-hash.ts'
 import {
   CLUSTER_MAP_KEY,
   DATA_PREFIX,
   EXPIRY_PREFIX,
+  IDEMPOTENCY_PREFIX,
+  IDEMPOTENCY_QUEUE_KEY,
+  idempotencyRowKey,
   LOCK_PREFIX,
   META_KEY,
-  REPEAT_BOUNDS_KEY,
-  REPEAT_PREFIX,
-  repeatKey,
-  repeatSlotNumber,
+  queueSlotNumber,
   SESSION_PREFIX,
   TRANSACTION_PREFIX
 } from './row-keys.ts'
 import type { Row } from './rows.ts'
 import { decodeSession } from './sessions.ts'
-import { decodeTransactionRecord, Records } from './transaction-records.ts'
+import { decodeTransactionRecord, TransactionRecords } from './transaction-records.ts'
 
 /**
  * Whether a set of records is all of what one flush left of a group: give it each record once, in
  * any order, then ask. Tells a snapshot with a hole or a flipped bit from a sound one, and one that
  * this version could not read from one it can: the state machine opens whatever passes here.
  */
-export class TableCheck {
-  readonly #data = new Multiset()
-  readonly #sessions = new Multiset()
-  readonly #repeats = new QueueCheck()
+export class IntegrityCheck {
+  readonly #data = new MultisetHash()
+  readonly #sessions = new MultisetHash()
+  readonly #idempotencyKeys = new QueueCheck()
   readonly #transactions: Row[] = []
   readonly #sessionIds = new Set<SessionId>()
   #keyCount = 0
@@ -50,7 +50,7 @@ export class TableCheck {
   add(key: Uint8Array, value: Uint8Array): void {
     switch (key[0]) {
       case DATA_PREFIX[0]:
-        if (!isSound(key, value)) throw new Malformed('a damaged key record')
+        if (!hasValidHash(key, value)) throw new Malformed('a damaged key record')
         decodeRecord(value)
         this.#data.add(recordHash(value))
         this.#keyCount++
@@ -66,9 +66,9 @@ export class TableCheck {
         this.#hasClusterMap = true
         this.#data.add(hashItem(key, value, 0))
         return
-      case REPEAT_PREFIX[0]:
-      case REPEAT_BOUNDS_KEY[0]:
-        this.#repeats.add(key, value)
+      case IDEMPOTENCY_PREFIX[0]:
+      case IDEMPOTENCY_QUEUE_KEY[0]:
+        this.#idempotencyKeys.add(key, value)
         this.#data.add(hashItem(key, value, 0))
         return
       case TRANSACTION_PREFIX[0]:
@@ -80,7 +80,7 @@ export class TableCheck {
         this.#data.add(hashItem(key, value, 0))
         return
       case EXPIRY_PREFIX[0]:
-        checkExpiry(key, value)
+        checkExpiryRow(key, value)
         this.#data.add(hashItem(key, value, 0))
         return
       case META_KEY[0]:
@@ -102,13 +102,13 @@ export class TableCheck {
     if (!meta.dataHash.equals(this.#data) || !meta.sessionHash.equals(this.#sessions)) {
       throw new Malformed('the records are not those of the last flush')
     }
-    this.#repeats.finish()
+    this.#idempotencyKeys.finish()
     this.#checkTransactions()
     return meta
   }
 
   #checkTransactions(): void {
-    const { records, others } = Records.split(this.#transactions)
+    const { records, others } = TransactionRecords.split(this.#transactions)
     const ids: TransactionId[] = loadParts(others).map(({ ref }) => ref)
     for (const [key, value] of records) ids.push(decodeTransactionRecord(key, value).id)
     for (const { session } of ids) {
@@ -117,7 +117,7 @@ export class TableCheck {
   }
 }
 
-const NOTHING = new Uint8Array(0)
+const NO_BYTES = new Uint8Array(0)
 
 /**
  * Whether records of idempotency keys and their queue are whole: each key has one slot, and the
@@ -129,17 +129,17 @@ export class QueueCheck {
   #lowest = Number.POSITIVE_INFINITY
   #highest = Number.NEGATIVE_INFINITY
   /** Keys that slots speak of, less those that there are. */
-  readonly #keys = new Multiset()
+  readonly #keys = new MultisetHash()
 
   /** Throws Malformed. Requires: no key twice. */
   add(key: Uint8Array, value: Uint8Array): void {
-    if (key[0] === REPEAT_PREFIX[0]) {
-      decodeRemembered(value)
-      this.#keys.remove(hashItem(key, NOTHING, 0))
+    if (key[0] === IDEMPOTENCY_PREFIX[0]) {
+      decodeIdempotencyRecord(value)
+      this.#keys.remove(hashItem(key, NO_BYTES, 0))
     } else if (key.length === 1) this.#bounds = decodeBounds(value)
     else {
-      const number = repeatSlotNumber(key)
-      this.#keys.add(hashItem(repeatKey(decodeSlot(value).key), NOTHING, 0))
+      const number = queueSlotNumber(key)
+      this.#keys.add(hashItem(idempotencyRowKey(decodeSlot(value).key), NO_BYTES, 0))
       this.#slots++
       this.#lowest = Math.min(this.#lowest, number)
       this.#highest = Math.max(this.#highest, number)
@@ -150,7 +150,7 @@ export class QueueCheck {
   finish(): void {
     const { first, next } = this.#bounds
     const isFull = this.#slots === 0 || (this.#lowest === first && this.#highest === next - 1)
-    if (this.#slots !== next - first || !isFull || !this.#keys.equals(new Multiset())) {
+    if (this.#slots !== next - first || !isFull || !this.#keys.equals(new MultisetHash())) {
       throw new Malformed('the queue of idempotency keys has holes')
     }
   }

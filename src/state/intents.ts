@@ -5,19 +5,19 @@ import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import type { LockName } from '../protocol/lock.ts'
 import { readVote, type Vote, writeVote } from '../protocol/result.ts'
 import type { KeySpan } from '../protocol/scan.ts'
-import { lasting } from '../protocol/slab.ts'
+import { stateSlab } from '../protocol/slab.ts'
 import type { AnchoredTransaction, TransactionId } from '../protocol/transaction.ts'
 import type { KeyRecord } from './keys.ts'
-import type { Multiset } from './multiset-hash.ts'
+import type { MultisetHash } from './multiset-hash.ts'
 import {
   keyText,
   lockText,
-  nameOf,
   readTransactionKey,
   TRANSACTION_ROW,
-  transactionKey
+  transactionKey,
+  transactionName
 } from './row-keys.ts'
-import { addRows, type Row, type Table, UnwrittenRows } from './rows.ts'
+import { addRows, DirtyRows, type Row, type Table } from './rows.ts'
 
 /** What a transaction will leave under a key if it commits. */
 export interface Intent {
@@ -46,16 +46,16 @@ interface Lock {
  *
  * Invariant: a key has one writer and no reader, or any number of readers.
  */
-export class Prepared {
+export class PreparedParts {
   readonly #parts = new Map<string, PreparedPart>()
   readonly #locks = new Map<string, Lock>()
-  readonly #rows = new UnwrittenRows<PreparedPart>(rowsOf)
+  readonly #rows = new DirtyRows<PreparedPart>(rowsOf)
 
   /** `rows`: those of parts and of what they hold. Throws Malformed unless they fit together. */
   constructor(rows: readonly Row[]) {
     for (const part of loadParts(rows)) {
       this.#index(part)
-      this.#rows.written(nameOf(part.ref), part)
+      this.#rows.markStored(transactionName(part.ref), part)
     }
   }
 
@@ -68,7 +68,7 @@ export class Prepared {
   }
 
   get(id: TransactionId): PreparedPart | undefined {
-    return this.#parts.size === 0 ? undefined : this.#parts.get(nameOf(id))
+    return this.#parts.size === 0 ? undefined : this.#parts.get(transactionName(id))
   }
 
   /** The part that will change `key` if it commits. */
@@ -106,17 +106,17 @@ export class Prepared {
   }
 
   /** Who must be decided before anybody may read `key` in order to rely on it, or change it. */
-  blockerOf(key: Uint8Array, use: 'read' | 'write'): PreparedPart | undefined {
+  blockerOf(key: Uint8Array, access: 'read' | 'write'): PreparedPart | undefined {
     if (this.#locks.size === 0) return undefined
     const lock = this.#locks.get(keyText(key))
     if (lock === undefined) return undefined
-    if (use === 'read' || lock.intent !== undefined) return lock.intent?.part
+    if (access === 'read' || lock.intent !== undefined) return lock.intent?.part
     for (const reader of lock.readers) return reader
     return undefined
   }
 
   /** Who must be decided before this lock may go to somebody else. */
-  keeperOf(lock: LockName): PreparedPart | undefined {
+  partRelyingOn(lock: LockName): PreparedPart | undefined {
     if (this.#locks.size === 0) return undefined
     for (const reader of this.#locks.get(lockText(lock))?.readers ?? []) return reader
     return undefined
@@ -125,17 +125,17 @@ export class Prepared {
   /** Requires: nobody blocks what it holds, and no key is held twice in the same way. */
   add(part: PreparedPart): void {
     // Of its own: what comes in is a view into an entry.
-    const kept = { ...part, holds: part.holds.map(copyHold) }
-    this.#index(kept)
-    this.#rows.changed(nameOf(part.ref), kept)
+    const copy = { ...part, holds: part.holds.map(copyHold) }
+    this.#index(copy)
+    this.#rows.markChanged(transactionName(part.ref), copy)
   }
 
   /** The part is decided: what it held is free. */
   remove(part: PreparedPart): void {
-    const name = nameOf(part.ref)
+    const name = transactionName(part.ref)
     assert(this.#parts.delete(name), 'a part that is not prepared')
     for (const hold of part.holds) this.#unlock(part, hold)
-    this.#rows.changed(name, undefined)
+    this.#rows.markChanged(name, undefined)
   }
 
   flush(table: Table): void {
@@ -143,14 +143,14 @@ export class Prepared {
   }
 
   /** The sum over the rows of all parts. */
-  addTo(hash: Multiset): void {
+  addTo(hash: MultisetHash): void {
     for (const part of this.#parts.values()) addRows(hash, rowsOf(part))
   }
 
   #index(part: PreparedPart): void {
-    this.#parts.set(nameOf(part.ref), part)
+    this.#parts.set(transactionName(part.ref), part)
     for (const hold of part.holds) {
-      const name = heldText(hold)
+      const name = holdText(hold)
       let lock = this.#locks.get(name)
       if (lock === undefined) {
         lock = { intent: undefined, readers: new Set() }
@@ -162,7 +162,7 @@ export class Prepared {
   }
 
   #unlock(part: PreparedPart, hold: Hold): void {
-    const name = heldText(hold)
+    const name = holdText(hold)
     const lock = this.#locks.get(name)
     assert(lock !== undefined, 'a prepared part holds a key that nobody knows of')
     if (hold.type === 'write') lock.intent = undefined
@@ -175,7 +175,7 @@ function rowsOf(part: PreparedPart): readonly Row[] {
   const { ref, holds } = part
   const head: Row = [transactionKey(TRANSACTION_ROW.part, ref), encodePartHead(part)]
   const held = holds.map(
-    (hold, place): Row => [transactionKey(TRANSACTION_ROW.key, ref, place), encodeHold(hold)]
+    (hold, index): Row => [transactionKey(TRANSACTION_ROW.key, ref, index), encodeHold(hold)]
   )
   return [head, ...held]
 }
@@ -186,23 +186,23 @@ export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
   const held = new Map<string, Hold[]>()
   let count = 0
   for (const [key, value] of rows) {
-    const { kind, place, ...id } = readTransactionKey(key)
+    const { kind, index, ...id } = readTransactionKey(key)
     if (kind === TRANSACTION_ROW.part) heads.push({ id, head: decodePartHead(value) })
     else {
-      const holds = held.get(nameOf(id)) ?? []
-      holds[place] = decodeHold(value)
-      held.set(nameOf(id), holds)
+      const holds = held.get(transactionName(id)) ?? []
+      holds[index] = decodeHold(value)
+      held.set(transactionName(id), holds)
       count++
     }
   }
   const parts = heads.map(({ id, head }) => {
-    const holds = held.get(nameOf(id)) ?? []
+    const holds = held.get(transactionName(id)) ?? []
     for (let i = 0; i < Math.max(head.count, holds.length); i++) {
       if (holds[i] === undefined || i >= head.count) throw new Malformed('a part with holes')
     }
     count -= head.count
-    const { anchor, basis, time, vote } = head
-    return { ref: { ...id, anchor, basis }, time, vote, holds }
+    const { anchor, knownApplied, time, vote } = head
+    return { ref: { ...id, anchor, knownApplied }, time, vote, holds }
   })
   if (count !== 0) throw new Malformed('a hold of no part')
   checkLocks(parts)
@@ -215,7 +215,7 @@ function checkLocks(parts: readonly PreparedPart[]): void {
   for (const part of parts) {
     for (const hold of part.holds) {
       const { type } = hold
-      const name = heldText(hold)
+      const name = holdText(hold)
       const other = held.get(name)
       const isShared = type !== 'write' && other?.type === type && other.part !== part
       if (other !== undefined && !isShared) throw new Malformed('a key that is held twice')
@@ -225,7 +225,7 @@ function checkLocks(parts: readonly PreparedPart[]): void {
 }
 
 /** What a hold is of, as text. */
-function heldText(hold: Hold): string {
+function holdText(hold: Hold): string {
   return hold.type === 'lock' ? lockText(hold) : keyText(hold.key)
 }
 
@@ -251,7 +251,7 @@ export interface PreparedPart {
 /** The row of a part, without its holds. */
 export interface PartHead {
   readonly anchor: number
-  readonly basis: number
+  readonly knownApplied: number
   readonly time: number
   readonly vote: Vote
   readonly count: number
@@ -270,9 +270,9 @@ const HAS_ATTRIBUTES = 0x80
 /** Layout: version u8 · anchor, its basis, time, count of holds varints · vote. */
 export function encodePartHead({ ref, time, vote, holds }: PreparedPart): Uint8Array {
   const writer = new ByteWriter(32 + vote.results.length * 12)
-  writer.u8(VERSION).varint(ref.anchor).varint(ref.basis).varint(time).varint(holds.length)
+  writer.u8(VERSION).varint(ref.anchor).varint(ref.knownApplied).varint(time).varint(holds.length)
   writeVote(writer, vote)
-  return lasting.copy(writer.finish())
+  return stateSlab.copy(writer.finish())
 }
 
 /** Throws Malformed. */
@@ -280,12 +280,12 @@ export function decodePartHead(bytes: Uint8Array): PartHead {
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VERSION) throw new Malformed('unknown version of a prepared part')
   const anchor = reader.varint()
-  const basis = reader.varint()
+  const knownApplied = reader.varint()
   const time = reader.varint()
   const count = reader.varint()
   const vote = readVote(reader)
   reader.end()
-  return { anchor, basis, time, count, vote }
+  return { anchor, knownApplied, time, count, vote }
 }
 
 /**
@@ -304,7 +304,7 @@ export function encodeHold(hold: Hold): Uint8Array {
     if (next.attributes !== undefined) writer.raw(encodeAttributes(next.attributes))
     writer.raw(next.value)
   }
-  return lasting.copy(writer.finish())
+  return stateSlab.copy(writer.finish())
 }
 
 /** Of a hold that has a key and nothing else. */
@@ -315,11 +315,11 @@ function kindOf(hold: Hold): number {
 
 /** The same in arrays of its own. */
 export function copyHold(hold: Hold): Hold {
-  const key = lasting.copy(hold.key)
+  const key = stateSlab.copy(hold.key)
   if (hold.type !== 'write') return { ...hold, key }
   const { next } = hold
   if (next === undefined) return { type: 'write', key, next }
-  return { type: 'write', key, next: { ...next, value: lasting.copy(next.value) } }
+  return { type: 'write', key, next: { ...next, value: stateSlab.copy(next.value) } }
 }
 
 /** Throws Malformed. Key and value are views. */

@@ -8,8 +8,8 @@ import {
 import { ByteReader, Malformed } from '../protocol/bytes.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { KeyResult } from '../protocol/result.ts'
-import { lasting } from '../protocol/slab.ts'
-import { hashItem, type ItemHash, type Multiset } from './multiset-hash.ts'
+import { stateSlab } from '../protocol/slab.ts'
+import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
 import { DATA_PREFIX, dataKey, dataLookup, expiryKey, readExpiryKey } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
@@ -27,22 +27,22 @@ export interface KeyRecord {
 }
 
 /** Where in the log a command runs: in which entry, under which number and at which time. */
-export interface Use {
+export interface CommandPosition {
   readonly index: number
   readonly time: number
   readonly number: number
 }
 
 /** A command while it runs. */
-export interface Running extends Use {
+export interface CommandContext extends CommandPosition {
   /** See EntryBody. */
   readonly flagsCounters: boolean
   /** The next number of the counter, for what needs a second one. */
-  draw(): number
+  nextNumber(): number
 }
 
 /** What an operation does: `next` stands there afterwards; undefined: nothing. */
-export interface Change {
+export interface WriteEffect {
   readonly result: KeyResult
   readonly next: KeyRecord | undefined | 'same'
 }
@@ -56,14 +56,14 @@ const HASH_BYTES = 8
 const ABSENT: KeyResult = { type: 'absent' }
 const NOT_A_NUMBER: KeyResult = { type: 'not-a-number' }
 /** What is replaced of a key. */
-interface Standing {
-  readonly at: Uint8Array
+interface StoredKey {
+  readonly rowKey: Uint8Array
   /** Undefined: nothing is stored. */
   readonly stored: Uint8Array | undefined
   /** It is stored, and its ttl is over. */
-  readonly isOver: boolean
+  readonly isExpired: boolean
   /** Of its deletion, if that is not the number of the command. */
-  readonly goneAt?: number
+  readonly deleteRevision?: number
 }
 
 /** The longest safe integer as text: -9007199254740991. */
@@ -77,9 +77,9 @@ export class Keys {
   count: number
   /** Is told every change; undefined: nobody is. */
   listener: ChangeListener | undefined
-  readonly expiries: Expiries
+  readonly expiries: ExpiryIndex
   readonly #table: Table
-  readonly #hash: Multiset
+  readonly #hash: MultisetHash
 
   /** For each bucket, at which index a key of it was created last. */
   readonly #createdAt: Float64Array
@@ -87,117 +87,132 @@ export class Keys {
   /** `opened`: the index the state stands at. */
   constructor(
     table: Table,
-    hash: Multiset,
-    saved: { readonly count: number; readonly opened: number }
+    hash: MultisetHash,
+    saved: { readonly count: number; readonly appliedIndex: number }
   ) {
     this.#table = table
     this.#hash = hash
-    this.expiries = new Expiries(table, hash)
+    this.expiries = new ExpiryIndex(table, hash)
     this.count = saved.count
-    this.#createdAt = new Float64Array(BUCKETS).fill(saved.opened)
+    this.#createdAt = new Float64Array(BUCKETS).fill(saved.appliedIndex)
   }
 
   /** The key at `time`: an expired one is absent. */
   read(key: Uint8Array, time: number): KeyRecord | undefined {
     const stored = this.#table.get(dataLookup(key))
-    return stored === undefined ? undefined : alive(decodeRecord(stored), time)
+    return stored === undefined ? undefined : unlessExpired(decodeRecord(stored), time)
   }
 
   /**
    * No key that is absent now, and shares the bucket of `key`, was created after this index. What
    * was before this object is not known: it begins with the index it was opened at.
    */
-  quietSince(key: Uint8Array): number {
+  absentSince(key: Uint8Array): number {
     return this.#createdAt[bucketOf(key)] as number
   }
 
-  apply(operation: DataOperation, now: Running): KeyResult {
-    const at = dataKey(operation.key)
-    const stored = this.#table.get(at)
-    const current = stored === undefined ? undefined : alive(decodeRecord(stored), now.time)
+  apply(operation: DataOperation, context: CommandContext): KeyResult {
+    const rowKey = dataKey(operation.key)
+    const stored = this.#table.get(rowKey)
+    const current =
+      stored === undefined ? undefined : unlessExpired(decodeRecord(stored), context.time)
     if (operation.ifRevision !== undefined) {
       const revision = current?.revision ?? 0
       if (operation.ifRevision !== revision) return { type: 'conflict', revision }
     }
-    const isOver = stored !== undefined && current === undefined
-    const { result, next } = change(operation, current, isOver ? beyond(operation, now) : now)
-    if (next !== 'same') this.#replace(operation.key, { at, stored, isOver }, next, now)
+    const isExpired = stored !== undefined && current === undefined
+    const { result, next } = evaluateWrite(
+      operation,
+      current,
+      isExpired ? contextAfterExpiry(operation, context) : context
+    )
+    if (next !== 'same') this.#replace(operation.key, { rowKey, stored, isExpired }, next, context)
     return result
   }
 
   /** Whether `key` is stored, and was over at `time`. */
-  isOver(key: Uint8Array, time: number): boolean {
+  isExpired(key: Uint8Array, time: number): boolean {
     const stored = this.#table.get(dataLookup(key))
-    return stored !== undefined && alive(decodeRecord(stored), time) === undefined
+    return stored !== undefined && unlessExpired(decodeRecord(stored), time) === undefined
   }
 
   /** Ends `key` if its ttl is over: it is not stored any more. */
-  end(key: Uint8Array, now: Use): void {
-    const at = dataKey(key)
-    const stored = this.#table.get(at)
+  expire(key: Uint8Array, context: CommandPosition): void {
+    const rowKey = dataKey(key)
+    const stored = this.#table.get(rowKey)
     if (stored === undefined) return
-    const current = alive(decodeRecord(stored), now.time)
+    const current = unlessExpired(decodeRecord(stored), context.time)
     if (current !== undefined) {
       // Whoever asked for it was ahead of the time of this entry, and must look again.
-      this.expiries.expect(current.expiresAt ?? Number.POSITIVE_INFINITY)
+      this.expiries.schedule(current.expiresAt ?? Number.POSITIVE_INFINITY)
       return
     }
-    this.expiries.ended++
-    this.#replace(key, { at, stored, isOver: true }, undefined, now)
+    this.expiries.expiredCount++
+    this.#replace(key, { rowKey, stored, isExpired: true }, undefined, context)
   }
 
   /**
    * What a decided transaction leaves under `key`; `next` undefined: nothing. `prepared`: when it
    * was prepared, and the revision of what it did: the time since does not count.
    */
-  settle(
+  applyIntent(
     key: Uint8Array,
     next: KeyRecord | undefined,
     prepared: { readonly time: number; readonly revision: number },
-    now: Use
+    context: CommandPosition
   ): void {
-    const at = dataKey(key)
-    const stored = this.#table.get(at)
-    const isOver = stored !== undefined && !alive(decodeRecord(stored), prepared.time)
-    this.#replace(key, { at, stored, isOver, goneAt: prepared.revision }, next, now)
+    const rowKey = dataKey(key)
+    const stored = this.#table.get(rowKey)
+    const isExpired = stored !== undefined && !unlessExpired(decodeRecord(stored), prepared.time)
+    this.#replace(
+      key,
+      { rowKey, stored, isExpired, deleteRevision: prepared.revision },
+      next,
+      context
+    )
   }
 
   /** The one place where a key changes. */
-  #replace(key: Uint8Array, standing: Standing, next: KeyRecord | undefined, now: Use): void {
-    const { at, stored, isOver, goneAt: revision = now.number } = standing
+  #replace(
+    key: Uint8Array,
+    previous: StoredKey,
+    next: KeyRecord | undefined,
+    context: CommandPosition
+  ): void {
+    const { rowKey, stored, isExpired, deleteRevision: revision = context.number } = previous
     const { listener } = this
-    const position = now.number
-    if (isOver && listener !== undefined) {
+    const position = context.number
+    if (isExpired && listener !== undefined) {
       // Whoever wrote over it has drawn a number of its own, see `beyond`.
-      const ended = next === undefined ? now.number : next.revision - 1
-      listener({ position, at, record: undefined, revision: ended, expired: true })
+      const expiryRevision = next === undefined ? context.number : next.revision - 1
+      listener({ position, rowKey, record: undefined, revision: expiryRevision, expired: true })
     }
     if (next === undefined) {
       if (stored === undefined) return
-      this.#remove(at, stored)
-      if (!isOver) listener?.({ position, at, record: undefined, revision, expired: false })
+      this.#remove(rowKey, stored)
+      if (!isExpired) listener?.({ position, rowKey, record: undefined, revision, expired: false })
       return
     }
-    if (next.created === next.revision) this.#createdAt[bucketOf(key)] = now.index
-    const record = this.#write(at, stored, next)
-    listener?.({ position, at, record, revision: next.revision, expired: false })
+    if (next.created === next.revision) this.#createdAt[bucketOf(key)] = context.index
+    const record = this.#write(rowKey, stored, next)
+    listener?.({ position, rowKey, record, revision: next.revision, expired: false })
   }
 
-  #write(at: Uint8Array, stored: Uint8Array | undefined, record: KeyRecord): Uint8Array {
+  #write(rowKey: Uint8Array, stored: Uint8Array | undefined, record: KeyRecord): Uint8Array {
     if (stored === undefined) this.count++
     else this.#hash.remove(recordHash(stored))
-    this.expiries.moved(at.subarray(DATA_PREFIX.length), expiryIn(stored), record.expiresAt)
-    const bytes = encodeRecord(at, record)
+    this.expiries.update(rowKey.subarray(DATA_PREFIX.length), expiryIn(stored), record.expiresAt)
+    const bytes = encodeRecord(rowKey, record)
     this.#hash.add(recordHash(bytes))
-    this.#table.set(at, bytes)
+    this.#table.set(rowKey, bytes)
     return bytes
   }
 
-  #remove(at: Uint8Array, stored: Uint8Array): void {
+  #remove(rowKey: Uint8Array, stored: Uint8Array): void {
     this.count--
     this.#hash.remove(recordHash(stored))
-    this.expiries.moved(at.subarray(DATA_PREFIX.length), expiryIn(stored), undefined)
-    this.#table.set(at, undefined)
+    this.expiries.update(rowKey.subarray(DATA_PREFIX.length), expiryIn(stored), undefined)
+    this.#table.set(rowKey, undefined)
   }
 }
 
@@ -208,12 +223,12 @@ export class Keys {
  * without hashing the old value again, and so that a record rotten on disk can be told from a sound
  * one.
  */
-export function encodeRecord(at: Uint8Array, record: KeyRecord): Uint8Array {
+export function encodeRecord(rowKey: Uint8Array, record: KeyRecord): Uint8Array {
   const { value, revision, created, expiresAt, attributes } = record
   const extra = attributes === undefined ? NO_BYTES : encodeAttributes(attributes)
   const expiryLength = expiresAt === undefined ? 0 : varintLength(expiresAt)
   const headLength = HASH_BYTES + 1 + varintLength(revision) + varintLength(created) + expiryLength
-  const bytes = lasting.cut(headLength + extra.length + value.length)
+  const bytes = stateSlab.allocate(headLength + extra.length + value.length)
   bytes[HASH_BYTES] =
     RECORD_VERSION |
     (expiresAt === undefined ? 0 : HAS_EXPIRY) |
@@ -223,7 +238,7 @@ export function encodeRecord(at: Uint8Array, record: KeyRecord): Uint8Array {
   if (expiresAt !== undefined) offset = putVarint(bytes, offset, expiresAt)
   if (attributes !== undefined) bytes.set(extra, offset)
   bytes.set(value, offset + extra.length)
-  const [a, b] = hashItem(at, bytes, HASH_BYTES)
+  const [a, b] = hashItem(rowKey, bytes, HASH_BYTES)
   putU32(bytes, 0, a)
   putU32(bytes, 4, b)
   return bytes
@@ -257,15 +272,15 @@ function expiryIn(stored: Uint8Array | undefined): number | undefined {
 }
 
 /** Whether the record under `at` is, byte for byte, one that was written there. */
-export function isSound(at: Uint8Array, bytes: Uint8Array): boolean {
+export function hasValidHash(rowKey: Uint8Array, bytes: Uint8Array): boolean {
   if (bytes.length <= HASH_BYTES) return false
-  const [a, b] = hashItem(at, bytes, HASH_BYTES)
+  const [a, b] = hashItem(rowKey, bytes, HASH_BYTES)
   return u32At(bytes, 0) === a && u32At(bytes, 4) === b
 }
 
 /** Whether `record` can be one that was written under `subKey`, as far as it alone tells. */
-export function isSoundRecord(subKey: Uint8Array, record: Uint8Array): boolean {
-  return subKey[0] !== DATA_PREFIX[0] || isSound(subKey, record)
+export function isIntactRow(subKey: Uint8Array, record: Uint8Array): boolean {
+  return subKey[0] !== DATA_PREFIX[0] || hasValidHash(subKey, record)
 }
 
 /** What a sound record adds to the state hash. */
@@ -291,14 +306,14 @@ function putU32(bytes: Uint8Array, offset: number, value: number): void {
 
 /** As ByteWriter writes it, straight into a record of the right size. */
 function putVarint(bytes: Uint8Array, offset: number, value: number): number {
-  let at = offset
+  let position = offset
   let rest = value
   while (rest >= 0x80) {
-    bytes[at++] = (rest % 128) | 0x80
+    bytes[position++] = (rest % 128) | 0x80
     rest = Math.floor(rest / 128)
   }
-  bytes[at++] = rest
-  return at
+  bytes[position++] = rest
+  return position
 }
 
 function varintLength(value: number): number {
@@ -308,18 +323,18 @@ function varintLength(value: number): number {
 }
 
 /** What `operation` makes of `current`, whatever its condition. */
-export function change(
+export function evaluateWrite(
   operation: DataOperation,
   current: KeyRecord | undefined,
-  { number, time, flagsCounters }: Running
-): Change {
+  { number, time, flagsCounters }: CommandContext
+): WriteEffect {
   switch (operation.type) {
     case 'put':
     case 'touch': {
       if (operation.type === 'touch' && current === undefined) {
         return { result: ABSENT, next: 'same' }
       }
-      const left = operation.type === 'put' ? written(operation) : (current as KeyRecord)
+      const left = operation.type === 'put' ? contentOf(operation) : (current as KeyRecord)
       const next = successor(current, left, number, expiry(operation.ttlMs, time))
       return { result: { type: 'written', revision: number }, next }
     }
@@ -331,7 +346,7 @@ export function change(
       const value = sum(current, operation.by)
       if (value === undefined) return { result: NOT_A_NUMBER, next: 'same' }
       const isCounter = flagsCounters || current?.attributes !== undefined
-      const counted = { value: digits(value), attributes: isCounter ? COUNTER : undefined }
+      const counted = { value: encodeInteger(value), attributes: isCounter ? COUNTER : undefined }
       const next = successor(current, counted, number, current?.expiresAt)
       const left = next.expiresAt === undefined ? {} : { expiresInMs: next.expiresAt - time }
       return { result: { type: 'counted', value, revision: number, ...left }, next }
@@ -345,8 +360,10 @@ export function change(
  * Where what is written over an expired key gets its number: the expiry is a change as well, with
  * the number below, so that revisions of the key rise with each.
  */
-function beyond({ type }: DataOperation, now: Running): Running {
-  return type === 'put' || type === 'increment' ? { ...now, number: now.draw() } : now
+function contextAfterExpiry({ type }: DataOperation, context: CommandContext): CommandContext {
+  return type === 'put' || type === 'increment'
+    ? { ...context, number: context.nextNumber() }
+    : context
 }
 
 /** FNV-1a. */
@@ -361,7 +378,7 @@ function expiry(ttlMs: number | undefined, time: number): number | undefined {
 }
 
 /** Undefined: its time is over. */
-export function alive(record: KeyRecord, time: number): KeyRecord | undefined {
+export function unlessExpired(record: KeyRecord, time: number): KeyRecord | undefined {
   return record.expiresAt !== undefined && time >= record.expiresAt ? undefined : record
 }
 
@@ -371,7 +388,7 @@ interface Content {
   readonly attributes?: Attributes | undefined
 }
 
-function written(put: DataOperation & { readonly type: 'put' }): Content {
+function contentOf(put: DataOperation & { readonly type: 'put' }): Content {
   const { value, contentEncoding } = put
   return contentEncoding === undefined ? put : { value, attributes: { contentEncoding } }
 }
@@ -419,7 +436,7 @@ export function canonicalInteger(value: Uint8Array): number | undefined {
   return negative ? -magnitude : magnitude
 }
 
-function digits(value: number): Uint8Array {
+function encodeInteger(value: number): Uint8Array {
   const text = String(value)
   const bytes = new Uint8Array(text.length)
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i)
@@ -431,7 +448,7 @@ export interface KeyChange {
   /** The number of the command: rises in the order of apply, equal on all replicas. */
   readonly position: number
   /** The key of the row, see dataKey. */
-  readonly at: Uint8Array
+  readonly rowKey: Uint8Array
   /** What stands there now, as it is stored; undefined: nothing. */
   readonly record: Uint8Array | undefined
   /** Of the key: higher with each change of it. */
@@ -441,11 +458,11 @@ export interface KeyChange {
 }
 
 /** Hears of changes as they are applied, those of one command right after each other. */
-export type ChangeListener = (change: KeyChange) => void
+export type ChangeListener = (evaluateWrite: KeyChange) => void
 
 /** The key that changed: a view. */
-export function changedKey({ at }: KeyChange): Uint8Array {
-  return at.subarray(1)
+export function changedKey({ rowKey }: KeyChange): Uint8Array {
+  return rowKey.subarray(1)
 }
 
 /** The record it has now: its value is a view; undefined: it is gone. */
@@ -460,45 +477,45 @@ const NOTHING = new Uint8Array(0)
  * The keys of one group that have a ttl, in the order in which it ends: a row of the table for
  * each, so that they take no memory, and are in snapshots and there after a start.
  */
-export class Expiries {
+export class ExpiryIndex {
   /** No ttl that was set since ends before this, nor any other, as far as known; ms since 1970. */
   soonest = 0
   /** Keys that ended by their ttl since the state was opened. */
-  ended = 0
+  expiredCount = 0
   readonly #table: Table
-  readonly #hash: Multiset
+  readonly #hash: MultisetHash
 
-  constructor(table: Table, hash: Multiset) {
+  constructor(table: Table, hash: MultisetHash) {
     this.#table = table
     this.#hash = hash
   }
 
   /** The ttl of `key` ended at `before` and ends at `after` now; undefined: it has none. */
-  moved(key: Uint8Array, before: number | undefined, after: number | undefined): void {
+  update(key: Uint8Array, before: number | undefined, after: number | undefined): void {
     if (before === after) return
     if (before !== undefined) this.#remove(expiryKey(before, key))
     if (after === undefined) return
-    const at = expiryKey(after, key)
-    this.#hash.add(hashItem(at, NOTHING, 0))
-    this.#table.set(at, NOTHING)
-    this.expect(after)
+    const rowKey = expiryKey(after, key)
+    this.#hash.add(hashItem(rowKey, NOTHING, 0))
+    this.#table.set(rowKey, NOTHING)
+    this.schedule(after)
   }
 
   /** Something ends at `time`, or may. */
-  expect(time: number): void {
+  schedule(time: number): void {
     if (time < this.soonest) this.soonest = time
   }
 
   /** States that were written before there were rows lack some. */
-  #remove(at: Uint8Array): void {
-    if (this.#table.get(at) === undefined) return
-    this.#hash.remove(hashItem(at, NOTHING, 0))
-    this.#table.set(at, undefined)
+  #remove(rowKey: Uint8Array): void {
+    if (this.#table.get(rowKey) === undefined) return
+    this.#hash.remove(hashItem(rowKey, NOTHING, 0))
+    this.#table.set(rowKey, undefined)
   }
 }
 
 /** Throws Malformed unless `key` and `value` can be such a row. */
-export function checkExpiry(key: Uint8Array, value: Uint8Array): void {
+export function checkExpiryRow(key: Uint8Array, value: Uint8Array): void {
   readExpiryKey(key)
   if (value.length > 0) throw new Malformed('an expiry that says more than when')
 }

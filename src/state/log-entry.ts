@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import { decodeCommand } from '../protocol/command.ts'
-import { ATTRIBUTES_SINCE, commandSince, isBehind } from '../protocol/formats.ts'
+import { ATTRIBUTES_SINCE, commandSince, isOlderVersion } from '../protocol/formats.ts'
 import { PROTOCOL_VERSION } from '../protocol/handshake.ts'
 import { COMMAND_BYTES_MAX, FRAME_BODY_BYTES_MAX } from '../protocol/limits.ts'
 
@@ -66,6 +66,7 @@ export function checkEntry(bytes: Uint8Array, version = PROTOCOL_VERSION): void 
   if (flagsCounters && version < ATTRIBUTES_SINCE) throw new Malformed('newer entry')
   for (const command of commands) {
     const { operation } = decodeCommand(command)
-    if (isBehind(version) && commandSince(operation) > version) throw new Malformed('newer command')
+    if (isOlderVersion(version) && commandSince(operation) > version)
+      throw new Malformed('newer command')
   }
 }

@@ -1,8 +1,8 @@
 import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import { LOG_NUMBER_MAX } from '../protocol/limits.ts'
-import { lasting } from '../protocol/slab.ts'
+import { stateSlab } from '../protocol/slab.ts'
 import type { Index, Term } from '../raft/types.ts'
-import { hashItem, Multiset, readMultiset } from './multiset-hash.ts'
+import { hashItem, MultisetHash, readMultisetHash } from './multiset-hash.ts'
 import { META_KEY } from './row-keys.ts'
 import { addRows, type Row } from './rows.ts'
 import { loadSessions, type Session } from './sessions.ts'
@@ -23,9 +23,9 @@ export interface Meta {
   readonly keys: number
   readonly sessions: number
   /** See Sessions.floor. */
-  readonly sessionFloor: Index
-  readonly dataHash: Multiset
-  readonly sessionHash: Multiset
+  readonly minKnownApplied: Index
+  readonly dataHash: MultisetHash
+  readonly sessionHash: MultisetHash
 }
 
 /** What is read whole when a replica opens its state; by prefix. */
@@ -38,11 +38,11 @@ export interface StoredRows {
 export const NO_ROWS: StoredRows = { sessions: [], transactions: [], locks: [] }
 
 /** A replica's state as its table holds it, apart from the keys, which stay there. */
-export interface Saved {
+export interface SavedState {
   /** Undefined: nothing was ever flushed. */
   readonly meta: Meta | undefined
   /** Of all that is no session's, transaction's or lock; the state machine takes it over. */
-  readonly dataHash: Multiset
+  readonly dataHash: MultisetHash
   readonly sessions: readonly Session[]
   /** As they stand in the table. */
   readonly transactions: readonly Row[]
@@ -60,12 +60,12 @@ export function encodeMeta(meta: Meta): Uint8Array {
   const writer = new ByteWriter(96 + meta.configuration.length)
   writer.u8(META_VERSION).varint(meta.index).varint(meta.term).varint(meta.counter)
   writer.varint(meta.time).varint(meta.configurationIndex).bytes(meta.configuration)
-  writer.varint(meta.keys).varint(meta.sessions).varint(meta.sessionFloor)
+  writer.varint(meta.keys).varint(meta.sessions).varint(meta.minKnownApplied)
   meta.dataHash.write(writer)
   meta.sessionHash.write(writer)
   const [a, b] = hashItem(META_KEY, writer.written, 0)
   writer.u32(a >>> 0).u32(b >>> 0)
-  return lasting.copy(writer.finish())
+  return stateSlab.copy(writer.finish())
 }
 
 /** Throws Malformed. */
@@ -81,18 +81,18 @@ export function decodeMeta(bytes: Uint8Array): Meta {
     configuration: reader.bytes().slice(),
     keys: reader.varint(),
     sessions: reader.varint(),
-    sessionFloor: reader.varint(),
-    dataHash: readMultiset(reader),
-    sessionHash: readMultiset(reader)
+    minKnownApplied: reader.varint(),
+    dataHash: readMultisetHash(reader),
+    sessionHash: readMultisetHash(reader)
   }
   const [a, b] = hashItem(META_KEY, bytes.subarray(0, reader.offset), 0)
-  const isSound = reader.u32() === a >>> 0 && reader.u32() === b >>> 0
+  const isIntact = reader.u32() === a >>> 0 && reader.u32() === b >>> 0
   reader.end()
-  if (!isSound) throw new Malformed('a damaged meta record')
+  if (!isIntact) throw new Malformed('a damaged meta record')
   if (Math.max(meta.index, meta.term, meta.counter) > LOG_NUMBER_MAX) {
     throw new Malformed('a meta record with numbers that nobody counts to')
   }
-  if (meta.sessionFloor > meta.index) throw new Malformed('a floor of sessions above the state')
+  if (meta.minKnownApplied > meta.index) throw new Malformed('a floor of sessions above the state')
   return meta
 }
 
@@ -101,23 +101,23 @@ export function decodeMeta(bytes: Uint8Array): Meta {
  * in any order. Throws Malformed when they are not what one flush left:
  * the state is damaged then, and to be rebuilt from the other replicas.
  */
-export function loadSaved(
+export function loadSavedState(
   meta: Uint8Array | undefined,
   { sessions, transactions, locks }: StoredRows
-): Saved {
+): SavedState {
   if (meta === undefined) {
     const count = sessions.length + transactions.length + locks.length
     if (count > 0) throw new Malformed('sessions, transactions or locks without a meta record')
-    return { meta: undefined, dataHash: new Multiset(), sessions: [], transactions, locks }
+    return { meta: undefined, dataHash: new MultisetHash(), sessions: [], transactions, locks }
   }
   const decoded = decodeMeta(meta)
-  const rows = new Multiset()
+  const rows = new MultisetHash()
   addRows(rows, transactions)
   addRows(rows, locks)
   const dataHash = decoded.dataHash.minus(rows)
   const saved = { meta: decoded, dataHash, sessions: loadSessions(sessions), transactions, locks }
-  const hash = new Multiset()
-  for (const { counted } of saved.sessions) if (counted !== undefined) hash.add(counted)
+  const hash = new MultisetHash()
+  for (const { recordHash } of saved.sessions) if (recordHash !== undefined) hash.add(recordHash)
   if (saved.sessions.length !== saved.meta.sessions || !hash.equals(saved.meta.sessionHash)) {
     throw new Malformed('the sessions are not those of the last flush')
   }

@@ -9,7 +9,7 @@ const { imul } = Math
  * whatever their histories of flushes and snapshots. Guards against faults, not against an
  * adversary.
  */
-export class Multiset {
+export class MultisetHash {
   #a: number
   #b: number
 
@@ -29,16 +29,16 @@ export class Multiset {
   }
 
   /** The hash of both sets together. */
-  plus(other: Multiset): Multiset {
-    return new Multiset(this.#a + other.#a, this.#b + other.#b)
+  plus(other: MultisetHash): MultisetHash {
+    return new MultisetHash(this.#a + other.#a, this.#b + other.#b)
   }
 
   /** Without what `other` is the hash of. */
-  minus(other: Multiset): Multiset {
-    return new Multiset(this.#a - other.#a, this.#b - other.#b)
+  minus(other: MultisetHash): MultisetHash {
+    return new MultisetHash(this.#a - other.#a, this.#b - other.#b)
   }
 
-  equals(other: Multiset): boolean {
+  equals(other: MultisetHash): boolean {
     return this.#a === other.#a && this.#b === other.#b
   }
 
@@ -52,9 +52,9 @@ export class Multiset {
   }
 }
 
-export function readMultiset(reader: ByteReader): Multiset {
+export function readMultisetHash(reader: ByteReader): MultisetHash {
   const a = reader.u32()
-  return new Multiset(a, reader.u32())
+  return new MultisetHash(a, reader.u32())
 }
 
 const digits = (lane: number): string => (lane >>> 0).toString(16).padStart(8, '0')

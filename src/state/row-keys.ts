@@ -3,7 +3,7 @@ import { readSession, writeSession } from '../protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import type { LockName } from '../protocol/lock.ts'
 import type { KeySpan } from '../protocol/scan.ts'
-import { lasting, passing } from '../protocol/slab.ts'
+import { stateSlab, transientSlab } from '../protocol/slab.ts'
 import type { TransactionId } from '../protocol/transaction.ts'
 
 /**
@@ -35,9 +35,9 @@ export const DATA_PREFIX: Uint8Array = Uint8Array.of(0x6b)
 const DATA_END: Uint8Array = Uint8Array.of(0x6c)
 
 /** Every record of an idempotency key begins with it, and nothing else. */
-export const REPEAT_PREFIX: Uint8Array = Uint8Array.of(0x69)
+export const IDEMPOTENCY_PREFIX: Uint8Array = Uint8Array.of(0x69)
 /** Every key of their queue begins with it, and nothing else. */
-export const REPEAT_BOUNDS_KEY: Uint8Array = Uint8Array.of(0x71)
+export const IDEMPOTENCY_QUEUE_KEY: Uint8Array = Uint8Array.of(0x71)
 
 /** Everything of transactions begins with it, and nothing else. */
 export const TRANSACTION_PREFIX: Uint8Array = Uint8Array.of(0x74)
@@ -57,7 +57,7 @@ const EXPIRY_HEAD_BYTES = 9
 export function expiryKey(expiresAt: number, key: Uint8Array): Uint8Array {
   const writer = new ByteWriter(EXPIRY_HEAD_BYTES + key.length).raw(EXPIRY_PREFIX)
   writer.u32(Math.floor(expiresAt / 2 ** 32)).u32(expiresAt >>> 0)
-  return lasting.copy(writer.raw(key).finish())
+  return stateSlab.copy(writer.raw(key).finish())
 }
 
 /** What such a key says; the user's key is a view. Throws Malformed. */
@@ -77,11 +77,11 @@ export function readExpiryKey(row: Uint8Array): {
 
 /** Where the table keeps a lock; a fresh copy. */
 export function lockKey({ guard, key }: LockName): Uint8Array {
-  const at = lasting.cut(key.length + 2)
-  at[0] = LOCK_PREFIX[0] as number
-  at[1] = guard ? 1 : 0
-  at.set(key, 2)
-  return at
+  const rowKey = stateSlab.allocate(key.length + 2)
+  rowKey[0] = LOCK_PREFIX[0] as number
+  rowKey[1] = guard ? 1 : 0
+  rowKey.set(key, 2)
+  return rowKey
 }
 
 /** What such a key says. Throws Malformed. */
@@ -106,45 +106,45 @@ export function lockText({ guard, key }: LockName): string {
 }
 
 /** A transaction's name as text: the same name, the same text. */
-export const nameOf = ({ session, seq }: TransactionId): string => `${session}-${seq}`
+export const transactionName = ({ session, seq }: TransactionId): string => `${session}-${seq}`
 
 /** Where the table keeps a row of a transaction; a fresh copy. */
 export function transactionKey(
   kind: (typeof TRANSACTION_ROW)[keyof typeof TRANSACTION_ROW],
   { session, seq }: TransactionId,
-  place?: number
+  index?: number
 ): Uint8Array {
   const writer = new ByteWriter(2 + TRANSACTION_NAME_BYTES + 4)
   writer.raw(TRANSACTION_PREFIX).u8(kind)
   writeSession(writer, session)
   writer.u32(Math.floor(seq / 2 ** 32)).u32(seq >>> 0)
-  if (place !== undefined) writer.u32(place)
-  return lasting.copy(writer.finish())
+  if (index !== undefined) writer.u32(index)
+  return stateSlab.copy(writer.finish())
 }
 
 /** What such a key says. Throws Malformed. */
 export function readTransactionKey(key: Uint8Array): TransactionId & {
   readonly kind: number
   /** 0 where the kind has none. */
-  readonly place: number
+  readonly index: number
 } {
   const reader = new ByteReader(key)
   reader.u8()
   const kind = reader.u8()
   const session = readSession(reader)
   const seq = reader.u32() * 2 ** 32 + reader.u32()
-  const place = kind === TRANSACTION_ROW.key ? reader.u32() : 0
+  const index = kind === TRANSACTION_ROW.key ? reader.u32() : 0
   reader.end()
   const kinds: readonly number[] = Object.values(TRANSACTION_ROW)
   if (!kinds.includes(kind)) throw new Malformed('a row of no known kind')
-  return { kind, session, seq, place }
+  return { kind, session, seq, index }
 }
 
 /**
  * The user's key that a key of the table stands for; a view. Requires: it is one of DATA_PREFIX.
  */
-export function dataKeyOf(at: Uint8Array): Uint8Array {
-  return at.subarray(DATA_PREFIX.length)
+export function userKeyOf(rowKey: Uint8Array): Uint8Array {
+  return rowKey.subarray(DATA_PREFIX.length)
 }
 
 /** Where the table keeps the keys of `span`, first and behind the last. */
@@ -154,29 +154,29 @@ export function dataSpan({ start, end }: KeySpan): readonly [gte: Uint8Array, lt
 
 /** Where the table keeps a user's key; a fresh copy. */
 export function dataKey(key: Uint8Array): Uint8Array {
-  return behind(DATA_PREFIX, key)
+  return withPrefix(DATA_PREFIX, key)
 }
 
 /** The same, for a look that keeps nothing. */
 export function dataLookup(key: Uint8Array): Uint8Array {
-  return behind(DATA_PREFIX, key, passing)
+  return withPrefix(DATA_PREFIX, key, transientSlab)
 }
 
 /** Where the table keeps an idempotency key; a fresh copy. */
-export function repeatKey(key: Uint8Array): Uint8Array {
-  return behind(REPEAT_PREFIX, key)
+export function idempotencyRowKey(key: Uint8Array): Uint8Array {
+  return withPrefix(IDEMPOTENCY_PREFIX, key)
 }
 
 /** Where the table keeps place `number` of the queue of idempotency keys. */
-export function repeatSlotKey(number: number): Uint8Array {
+export function queueSlotKey(number: number): Uint8Array {
   const high = Math.floor(number / 2 ** 32)
-  const writer = new ByteWriter(9).raw(REPEAT_BOUNDS_KEY)
+  const writer = new ByteWriter(9).raw(IDEMPOTENCY_QUEUE_KEY)
   writer.u32(high).u32(number >>> 0)
-  return lasting.copy(writer.finish())
+  return stateSlab.copy(writer.finish())
 }
 
 /** The number in such a key. Throws Malformed. */
-export function repeatSlotNumber(key: Uint8Array): number {
+export function queueSlotNumber(key: Uint8Array): number {
   const reader = new ByteReader(key)
   reader.u8()
   const number = reader.u32() * 2 ** 32 + reader.u32()
@@ -184,9 +184,9 @@ export function repeatSlotNumber(key: Uint8Array): number {
   return number
 }
 
-function behind(prefix: Uint8Array, key: Uint8Array, slab = lasting): Uint8Array {
-  const at = slab.cut(key.length + 1)
-  at[0] = prefix[0] as number
-  at.set(key, 1)
-  return at
+function withPrefix(prefix: Uint8Array, key: Uint8Array, slab = stateSlab): Uint8Array {
+  const rowKey = slab.allocate(key.length + 1)
+  rowKey[0] = prefix[0] as number
+  rowKey.set(key, 1)
+  return rowKey
 }

@@ -1,4 +1,4 @@
-import { hashItem, type ItemHash, Multiset } from './multiset-hash.ts'
+import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 
 /**
  * The ordered bytes a state machine keeps: one partition's window on the overlay and the store
@@ -19,37 +19,37 @@ export interface Table {
 export type Row = readonly [key: Uint8Array, value: Uint8Array]
 
 /** What changed since the last flush, of things that stand in rows of their own. */
-export class UnwrittenRows<T> {
-  readonly #rowsOf: (thing: T) => readonly Row[]
+export class DirtyRows<T> {
+  readonly #rowsOf: (item: T) => readonly Row[]
   /** By name, as they are now; undefined: gone. */
   readonly #changed = new Map<string, T | undefined>()
   /** By name, the keys that the table has. */
   readonly #written = new Map<string, readonly Uint8Array[]>()
 
-  constructor(rowsOf: (thing: T) => readonly Row[]) {
+  constructor(rowsOf: (item: T) => readonly Row[]) {
     this.#rowsOf = rowsOf
   }
 
   /** The table has `thing` already. */
-  written(name: string, thing: T): void {
+  markStored(name: string, item: T): void {
     this.#written.set(
       name,
-      this.#rowsOf(thing).map(([key]) => key)
+      this.#rowsOf(item).map(([key]) => key)
     )
   }
 
-  changed(name: string, thing: T | undefined): void {
-    if (thing === undefined && !this.#written.has(name)) this.#changed.delete(name)
-    else this.#changed.set(name, thing)
+  markChanged(name: string, item: T | undefined): void {
+    if (item === undefined && !this.#written.has(name)) this.#changed.delete(name)
+    else this.#changed.set(name, item)
   }
 
   /** Brings the table up to date. */
   flush(table: Table): void {
-    for (const [name, thing] of this.#changed) {
+    for (const [name, item] of this.#changed) {
       for (const key of this.#written.get(name) ?? []) table.set(key, undefined)
       this.#written.delete(name)
-      if (thing === undefined) continue
-      const rows = this.#rowsOf(thing)
+      if (item === undefined) continue
+      const rows = this.#rowsOf(item)
       for (const [key, value] of rows) table.set(key, value)
       this.#written.set(
         name,
@@ -60,7 +60,7 @@ export class UnwrittenRows<T> {
   }
 }
 
-export function addRows(hash: Multiset, rows: readonly Row[]): void {
+export function addRows(hash: MultisetHash, rows: readonly Row[]): void {
   for (const [key, value] of rows) hash.add(hashItem(key, value, 0))
 }
 
@@ -68,41 +68,41 @@ export function addRows(hash: Multiset, rows: readonly Row[]): void {
  * Things that stand in one row each, and the sum over these rows. Nothing is encoded before the sum
  * or the table is asked for: whatever changes ten times in between is encoded once.
  */
-export class CountedRows<T> {
-  readonly #rowOf: (thing: T) => Row
+export class HashedRows<T> {
+  readonly #rowOf: (item: T) => Row
   /** By name, as they are now; undefined: gone. */
   readonly #changed = new Map<string, T | undefined>()
   /** By name, what stands in the sum. */
-  readonly #counted = new Map<string, { readonly key: Uint8Array; readonly hash: ItemHash }>()
+  readonly #hashed = new Map<string, { readonly key: Uint8Array; readonly hash: ItemHash }>()
   /** In the sum, and not yet in the table. */
   readonly #unwritten = new Map<string, readonly [Uint8Array, Uint8Array | undefined]>()
-  readonly #hash = new Multiset()
+  readonly #hash = new MultisetHash()
 
-  constructor(rowOf: (thing: T) => Row) {
+  constructor(rowOf: (item: T) => Row) {
     this.#rowOf = rowOf
   }
 
   /** The table has this row already. */
-  written(name: string, row: Row): void {
-    this.#count(name, row)
+  markStored(name: string, row: Row): void {
+    this.#addToHash(name, row)
   }
 
-  changed(name: string, thing: T | undefined): void {
-    this.#changed.set(name, thing)
+  markChanged(name: string, item: T | undefined): void {
+    this.#changed.set(name, item)
   }
 
   /** The sum over all rows. */
-  hash(): Multiset {
-    for (const [name, thing] of this.#changed) {
-      const before = this.#counted.get(name)
+  hash(): MultisetHash {
+    for (const [name, item] of this.#changed) {
+      const before = this.#hashed.get(name)
       if (before !== undefined) {
         this.#hash.remove(before.hash)
-        this.#counted.delete(name)
+        this.#hashed.delete(name)
         this.#unwritten.set(name, [before.key, undefined])
       }
-      if (thing === undefined) continue
-      const row = this.#rowOf(thing)
-      this.#count(name, row)
+      if (item === undefined) continue
+      const row = this.#rowOf(item)
+      this.#addToHash(name, row)
       this.#unwritten.set(name, row)
     }
     this.#changed.clear()
@@ -116,9 +116,9 @@ export class CountedRows<T> {
     this.#unwritten.clear()
   }
 
-  #count(name: string, [key, value]: Row): void {
+  #addToHash(name: string, [key, value]: Row): void {
     const hash = hashItem(key, value, 0)
-    this.#counted.set(name, { key, hash })
+    this.#hashed.set(name, { key, hash })
     this.#hash.add(hash)
   }
 }

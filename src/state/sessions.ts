@@ -1,14 +1,14 @@
 import { assert } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import type { Command } from '../protocol/command.ts'
 import { hex, type SessionId, writeSession } from '../protocol/ids.ts'
-import { SESSION_BASIS_WINDOW } from '../protocol/limits.ts'
+import { SESSION_INDEX_WINDOW } from '../protocol/limits.ts'
 import { type Result, readResult, writeResult } from '../protocol/result.ts'
-import { lasting } from '../protocol/slab.ts'
+import { stateSlab } from '../protocol/slab.ts'
 import type { TransactionId } from '../protocol/transaction.ts'
-import type { Use } from './keys.ts'
-import { hashItem, type ItemHash, Multiset } from './multiset-hash.ts'
+import type { CommandPosition } from './keys.ts'
+import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 import { SESSION_PREFIX } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
@@ -23,7 +23,7 @@ export interface SessionLimits {
   /** Unacknowledged results of all sessions together. */
   readonly resultsMax: number
   /** A session may go after more entries than this unused, and more than `unusedMsMin`. */
-  readonly basisWindow: number
+  readonly indexWindow: number
   readonly unusedMsMin: number
 }
 
@@ -32,14 +32,14 @@ export const SESSION_LIMITS: SessionLimits = {
   sessionResultsMax: 10_000,
   sessionKeysMax: 250_000,
   resultsMax: 100_000,
-  basisWindow: SESSION_BASIS_WINDOW,
+  indexWindow: SESSION_INDEX_WINDOW,
   unusedMsMin: 10 * 60_000
 }
 
 /** Why a command did not run. It left nothing behind, and neither did this copy of it. */
 export type Rejection = 'session_expired' | 'stale_request' | 'overloaded'
 
-const SHARE_OF_NODES = 0.1
+const SHARE_RESERVED_FOR_NODES = 0.1
 
 /**
  * Who asked for what already, so that each command happens once (design §7). All of it is
@@ -56,24 +56,24 @@ export class Sessions {
   /** Least recently used first. */
   readonly #sessions = new Map<SessionId, Session>()
   /** The last of them, if it is known to be. */
-  #youngest: Session | undefined
-  readonly #hash = new Multiset()
+  #mostRecent: Session | undefined
+  readonly #hash = new MultisetHash()
   #results = 0
   /** Whatever was evicted to make room was last used at this index or before. */
-  #floor: number
+  #minKnownApplied: number
   /** Changed since they were last encoded. */
   readonly #changed = new Set<Session>()
   /** Encoded (or gone: undefined) and not yet in the table. */
   readonly #unwritten = new Map<SessionId, Uint8Array | undefined>()
 
   /** `saved`: as loadSessions returns them; `floor`: as it was then. */
-  constructor(limits: SessionLimits, saved: readonly Session[], floor: number) {
+  constructor(limits: SessionLimits, saved: readonly Session[], minKnownApplied: number) {
     this.#limits = limits
-    this.#floor = floor
+    this.#minKnownApplied = minKnownApplied
     for (const session of saved) {
       this.#sessions.set(session.id, session)
       this.#results += session.results.size
-      if (session.counted !== undefined) this.#hash.add(session.counted)
+      if (session.recordHash !== undefined) this.#hash.add(session.recordHash)
     }
   }
 
@@ -82,35 +82,35 @@ export class Sessions {
   }
 
   /** How many there are, if none of them would make room for another at `time`; else 0. */
-  kept(time: number): number {
-    const oldest = this.#oldestBut()
+  activeCount(time: number): number {
+    const oldest = this.#oldestUnpinned()
     return oldest !== undefined && this.#isUnused(oldest, time) ? 0 : this.#sessions.size
   }
 
   /** Whether only the last tenth of the places is free, or less: `isOpenTo` says for whom. */
-  get areMany(): boolean {
-    return this.#sessions.size >= this.#limits.sessionsMax * (1 - SHARE_OF_NODES)
+  get isNearlyFull(): boolean {
+    return this.#sessions.size >= this.#limits.sessionsMax * (1 - SHARE_RESERVED_FOR_NODES)
   }
 
   /**
    * Whether a client may come in whose session is `id`: those who are known, and new ones as long
    * as there are places to spare. The last tenth is for the gateways of nodes, with their callers.
    */
-  isOpenTo(id: SessionId, time: number): boolean {
-    if (!this.areMany || this.#sessions.has(id)) return true
+  admitsClient(id: SessionId, time: number): boolean {
+    if (!this.isNearlyFull || this.#sessions.has(id)) return true
     const { sessionsMax } = this.#limits
-    const kept = sessionsMax * SHARE_OF_NODES
+    const reserved = sessionsMax * SHARE_RESERVED_FOR_NODES
     let spare = sessionsMax - this.#sessions.size
     for (const session of this.#sessions.values()) {
       if (!this.#isUnused(session, time)) break
-      if (session.holds === 0 && ++spare > kept) return true
+      if (session.pins === 0 && ++spare > reserved) return true
     }
     return false
   }
 
   /** A command with a lower basis opens no session. */
-  get floor(): number {
-    return this.#floor
+  get minKnownApplied(): number {
+    return this.#minKnownApplied
   }
 
   find(id: SessionId): Session | undefined {
@@ -120,8 +120,8 @@ export class Sessions {
   /** Drops what may go at this point of the log. Called before the commands of every entry. */
   evict(index: number, time: number): void {
     for (const session of this.#sessions.values()) {
-      if (session.holds > 0) continue
-      if (index - session.used.index <= this.#limits.basisWindow) return
+      if (session.pins > 0) continue
+      if (index - session.lastUsed.index <= this.#limits.indexWindow) return
       if (!this.#isUnused(session, time)) return
       this.#drop(session)
     }
@@ -132,23 +132,28 @@ export class Sessions {
    * Requires: `session` is what `find` returned and has no answer to it; `settle` follows if a
    * session is returned.
    */
-  enter(session: Session | undefined, command: Command, use: Use): Session | Rejection {
+  admit(
+    session: Session | undefined,
+    command: Command,
+    context: CommandPosition
+  ): Session | Rejection {
     const { seq, ackedUpTo } = command
     if (seq <= ackedUpTo) return 'stale_request'
     // No sender can have known an index that the group had not reached.
-    if (command.basis > use.index) return 'session_expired'
-    const floor = session?.floor ?? this.#floorAt(use.index)
-    if (command.basis < floor) return 'session_expired'
-    if (session !== undefined && !this.#takesOne(session, ackedUpTo, use)) return 'overloaded'
-    const entered = session ?? this.#open(command.session, floor, use)
-    if (typeof entered === 'string') return entered
-    this.#acknowledge(entered, ackedUpTo)
-    this.touch(entered, use)
-    return entered
+    if (command.knownApplied > context.index) return 'session_expired'
+    const minKnownApplied = session?.minKnownApplied ?? this.#minKnownAppliedAt(context.index)
+    if (command.knownApplied < minKnownApplied) return 'session_expired'
+    if (session !== undefined && !this.#canStoreResult(session, ackedUpTo, context))
+      return 'overloaded'
+    const admitted = session ?? this.#open(command.session, minKnownApplied, context)
+    if (typeof admitted === 'string') return admitted
+    this.#acknowledge(admitted, ackedUpTo)
+    this.touch(admitted, context)
+    return admitted
   }
 
   /** Keeps the result of the command that entered. */
-  settle(session: Session, seq: number, result: Result): void {
+  storeResult(session: Session, seq: number, result: Result): void {
     session.results.set(seq, result)
     session.keys += keysIn(result)
     this.#results++
@@ -158,12 +163,16 @@ export class Sessions {
    * Keeps what became of a transaction, unless it is kept already or its client said that it will
    * not ask. Opens the session if it is not known. False: there is no room for it.
    */
-  remember({ session: id, seq }: TransactionId, result: Result, use: Use): boolean {
+  storeDecision(
+    { session: id, seq }: TransactionId,
+    result: Result,
+    context: CommandPosition
+  ): boolean {
     const known = this.#sessions.get(id)
-    const session = known ?? this.#open(id, this.#floorAt(use.index), use)
+    const session = known ?? this.#open(id, this.#minKnownAppliedAt(context.index), context)
     if (typeof session === 'string') return false
-    this.touch(session, use)
-    if (seq > session.ackedUpTo && !session.results.has(seq)) this.settle(session, seq, result)
+    this.touch(session, context)
+    if (seq > session.ackedUpTo && !session.results.has(seq)) this.storeResult(session, seq, result)
     return true
   }
 
@@ -173,36 +182,39 @@ export class Sessions {
   }
 
   /** Whether a command of this basis may have run here in a session that is not known any more. */
-  isForgotten(
+  mayBeEvicted(
     { session }: TransactionId,
-    { basis, index }: { readonly basis: number; readonly index: number }
+    { knownApplied, index }: { readonly knownApplied: number; readonly index: number }
   ): boolean {
-    return basis < (this.#sessions.get(session)?.floor ?? this.#floorAt(index))
+    return (
+      knownApplied <
+      (this.#sessions.get(session)?.minKnownApplied ?? this.#minKnownAppliedAt(index))
+    )
   }
 
   /** Requires: the session is known, and `release` follows. */
-  hold(id: SessionId): void {
+  pin(id: SessionId): void {
     const session = this.#sessions.get(id)
     assert(session !== undefined, 'a transaction of no session')
-    session.holds++
+    session.pins++
   }
 
-  release(id: SessionId): void {
+  unpin(id: SessionId): void {
     const session = this.#sessions.get(id)
-    assert(session !== undefined && session.holds > 0, 'a session is released and was not held')
-    session.holds--
+    assert(session !== undefined && session.pins > 0, 'a session is released and was not held')
+    session.pins--
   }
 
   /**
    * Drops all of them. From now on a command with a basis below `floor` opens none. Requires: no
    * transaction holds one.
    */
-  clear(floor: number): void {
+  clear(minKnownApplied: number): void {
     for (const session of this.#sessions.values()) {
-      assert(session.holds === 0, 'a session is dropped while a transaction holds it')
+      assert(session.pins === 0, 'a session is dropped while a transaction holds it')
       this.#drop(session)
     }
-    this.#floor = floor
+    this.#minKnownApplied = minKnownApplied
   }
 
   /** Brings the table up to date. */
@@ -213,7 +225,7 @@ export class Sessions {
   }
 
   /** The sum over all session records. */
-  hash(): Multiset {
+  hash(): MultisetHash {
     this.#encodeChanged()
     return this.#hash
   }
@@ -221,66 +233,66 @@ export class Sessions {
   #encodeChanged(): void {
     for (const session of this.#changed) {
       const record = encodeSession(session)
-      if (session.counted !== undefined) this.#hash.remove(session.counted)
-      session.counted = hashItem(sessionKey(session.id), record, 0)
-      this.#hash.add(session.counted)
+      if (session.recordHash !== undefined) this.#hash.remove(session.recordHash)
+      session.recordHash = hashItem(sessionKey(session.id), record, 0)
+      this.#hash.add(session.recordHash)
       this.#unwritten.set(session.id, record)
     }
     this.#changed.clear()
   }
 
   /** A partition with few writes would else be closed to new senders for as long as it has few. */
-  #open(id: SessionId, floor: number, use: Use): Session | Rejection {
-    return this.#makeRoom(use) ? opened(id, floor, use) : 'overloaded'
+  #open(id: SessionId, minKnownApplied: number, context: CommandPosition): Session | Rejection {
+    return this.#evictForSpace(context) ? newSession(id, minKnownApplied, context) : 'overloaded'
   }
 
   /**
    * For one more result; of `session`, or of one that is to be opened. Those that were not used for
    * long make room, with all the results that their clients never acknowledged.
    */
-  #makeRoom(use: Use, session?: Session): boolean {
+  #evictForSpace(context: CommandPosition, session?: Session): boolean {
     const { sessionsMax, resultsMax } = this.#limits
     const isFull = (): boolean => session === undefined && this.#sessions.size >= sessionsMax
     while (this.#results >= resultsMax || isFull()) {
-      const oldest = this.#oldestBut(session)
-      if (oldest === undefined || !this.#isUnused(oldest, use.time)) return false
-      sometimes('state: a session makes room for another')
-      this.#floor = Math.max(this.#floor, oldest.used.index)
+      const oldest = this.#oldestUnpinned(session)
+      if (oldest === undefined || !this.#isUnused(oldest, context.time)) return false
+      probe('state: a session makes room for another')
+      this.#minKnownApplied = Math.max(this.#minKnownApplied, oldest.lastUsed.index)
       this.#drop(oldest)
     }
     return true
   }
 
   /** Of those that may go. */
-  #oldestBut(one?: Session): Session | undefined {
+  #oldestUnpinned(except?: Session): Session | undefined {
     for (const session of this.#sessions.values()) {
-      if (session.holds === 0 && session !== one) return session
+      if (session.pins === 0 && session !== except) return session
     }
     return undefined
   }
 
-  #floorAt(index: number): number {
-    return Math.max(0, index - this.#limits.basisWindow, this.#floor)
+  #minKnownAppliedAt(index: number): number {
+    return Math.max(0, index - this.#limits.indexWindow, this.#minKnownApplied)
   }
 
-  #isUnused({ used }: Session, time: number): boolean {
-    return time - used.time > this.#limits.unusedMsMin
+  #isUnused({ lastUsed }: Session, time: number): boolean {
+    return time - lastUsed.time > this.#limits.unusedMsMin
   }
 
   #drop(session: Session): void {
     this.#results -= session.results.size
-    if (session.counted !== undefined) this.#hash.remove(session.counted)
+    if (session.recordHash !== undefined) this.#hash.remove(session.recordHash)
     this.#sessions.delete(session.id)
-    if (session === this.#youngest) this.#youngest = undefined
+    if (session === this.#mostRecent) this.#mostRecent = undefined
     this.#changed.delete(session)
     this.#unwritten.set(session.id, undefined)
   }
 
   /** Whether there is room for one more result of `session`. */
-  #takesOne(session: Session, ackedUpTo: number, use: Use): boolean {
+  #canStoreResult(session: Session, ackedUpTo: number, context: CommandPosition): boolean {
     const { sessionResultsMax, sessionKeysMax, resultsMax } = this.#limits
-    const hasRoom = session.results.size < sessionResultsMax && session.keys < sessionKeysMax
-    if (hasRoom && this.#results < resultsMax) return true
+    const hasSpace = session.results.size < sessionResultsMax && session.keys < sessionKeysMax
+    if (hasSpace && this.#results < resultsMax) return true
     let [results, keys] = [0, 0]
     for (const [seq, result] of session.results) {
       if (seq <= ackedUpTo) continue
@@ -288,15 +300,15 @@ export class Sessions {
       keys += keysIn(result)
     }
     if (results >= sessionResultsMax || keys >= sessionKeysMax) return false
-    return results < session.results.size || this.#makeRoom(use, session)
+    return results < session.results.size || this.#evictForSpace(context, session)
   }
 
   /** Moves the session to the young end. Every change of a session comes through here. */
-  touch(session: Session, use: Use): void {
-    session.used = use
+  touch(session: Session, context: CommandPosition): void {
+    session.lastUsed = context
     this.#changed.add(session)
-    if (session === this.#youngest) return
-    this.#youngest = session
+    if (session === this.#mostRecent) return
+    this.#mostRecent = session
     this.#sessions.delete(session.id)
     this.#sessions.set(session.id, session)
   }
@@ -322,39 +334,39 @@ export class Sessions {
 }
 
 /** What `session` answered to `seq` before: its result, or `stale_request`. */
-export function answered(session: Session, seq: number): Result | 'stale_request' | undefined {
+export function storedResult(session: Session, seq: number): Result | 'stale_request' | undefined {
   if (seq > session.ackedUpTo) return session.results.get(seq)
-  sometimes('state: a copy comes after its sender was done with it')
+  probe('state: a copy comes after its sender was done with it')
   return 'stale_request'
 }
 
-function opened(id: SessionId, floor: number, use: Use): Session {
+function newSession(id: SessionId, minKnownApplied: number, context: CommandPosition): Session {
   return {
     id,
-    floor,
+    minKnownApplied,
     ackedUpTo: 0,
-    used: use,
+    lastUsed: context,
     results: new Map(),
     keys: 0,
-    counted: undefined,
-    holds: 0
+    recordHash: undefined,
+    pins: 0
   }
 }
 
 export interface Session {
   readonly id: SessionId
   /** Commands with a lower basis may have run before it was opened: it refuses them. */
-  readonly floor: number
+  readonly minKnownApplied: number
   ackedUpTo: number
-  used: Use
+  lastUsed: CommandPosition
   /** By seq, in the order they came. */
   readonly results: Map<number, Result>
   /** That these tell of. */
   keys: number
   /** What of it stands in the sum: the hash of its record as last counted. */
-  counted: ItemHash | undefined
+  recordHash: ItemHash | undefined
   /** Parts and records of its transactions: it stays as long as there are any. */
-  holds: number
+  pins: number
 }
 
 const SESSION_VERSION = 1
@@ -369,15 +381,15 @@ export function keysIn(result: Result): number {
  * Layout: version u8 · floor, ackedUpTo, used index, time, number, count varints · (seq, result)…
  */
 export function encodeSession(session: Session): Uint8Array {
-  const { floor, ackedUpTo, used, results } = session
+  const { minKnownApplied, ackedUpTo, lastUsed, results } = session
   const writer = new ByteWriter(64 + results.size * 12)
-  writer.u8(SESSION_VERSION).varint(floor).varint(ackedUpTo)
-  writer.varint(used.index).varint(used.time).varint(used.number).varint(results.size)
+  writer.u8(SESSION_VERSION).varint(minKnownApplied).varint(ackedUpTo)
+  writer.varint(lastUsed.index).varint(lastUsed.time).varint(lastUsed.number).varint(results.size)
   for (const [seq, result] of results) {
     writer.varint(seq)
     writeResult(writer, result)
   }
-  return lasting.copy(writer.finish())
+  return stateSlab.copy(writer.finish())
 }
 
 /** Throws Malformed unless this version can read the record. */
@@ -385,9 +397,9 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
   if (key.length !== 17 || key[0] !== SESSION_PREFIX[0]) throw new Malformed('not a session key')
   const reader = new ByteReader(value)
   if (reader.u8() !== SESSION_VERSION) throw new Malformed('unknown session version')
-  const floor = reader.varint()
+  const minKnownApplied = reader.varint()
   const ackedUpTo = reader.varint()
-  const used = { index: reader.varint(), time: reader.varint(), number: reader.varint() }
+  const lastUsed = { index: reader.varint(), time: reader.varint(), number: reader.varint() }
   const count = reader.varint()
   const results = new Map<number, Result>()
   let keys = 0
@@ -400,7 +412,16 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
   reader.end()
   if (results.size !== count) throw new Malformed('a result twice in one session')
   const id = hex(key.subarray(1))
-  return { id, floor, ackedUpTo, used, results, keys, counted: hashItem(key, value, 0), holds: 0 }
+  return {
+    id,
+    minKnownApplied,
+    ackedUpTo,
+    lastUsed,
+    results,
+    keys,
+    recordHash: hashItem(key, value, 0),
+    pins: 0
+  }
 }
 
 /** From the records under SESSION_PREFIX, in any order. Throws Malformed. */
@@ -409,11 +430,11 @@ export function loadSessions(
 ): readonly Session[] {
   const sessions = records.map(([key, value]) => decodeSession(key, value))
   // The counter gives each command a number of its own, so this order is total.
-  return sessions.sort((a, b) => a.used.number - b.used.number)
+  return sessions.sort((a, b) => a.lastUsed.number - b.lastUsed.number)
 }
 
 export function sessionKey(id: SessionId): Uint8Array {
   const writer = new ByteWriter(17).raw(SESSION_PREFIX)
   writeSession(writer, id)
-  return lasting.copy(writer.finish())
+  return stateSlab.copy(writer.finish())
 }

@@ -1,5 +1,5 @@
 import { assert, unreachable } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { ClusterMap } from '../protocol/cluster-map.ts'
 import {
   type Command,
@@ -13,29 +13,29 @@ import type { LockOperation } from '../protocol/lock.ts'
 import type { KeyResult, Result } from '../protocol/result.ts'
 import type { TransactionOperation } from '../protocol/transaction.ts'
 import type { Index, Term } from '../raft/types.ts'
-import { Cluster } from './cluster.ts'
-import { REPEAT_LIMITS, type RepeatLimits, Repeats } from './idempotency-keys.ts'
+import { ClusterMapState } from './cluster.ts'
+import { IDEMPOTENCY_LIMITS, IdempotencyKeys, type IdempotencyLimits } from './idempotency-keys.ts'
 import {
   type ChangeListener,
-  type Expiries,
+  type CommandContext,
+  type CommandPosition,
+  type ExpiryIndex,
   type KeyRecord,
-  Keys,
-  type Running,
-  type Use
+  Keys
 } from './keys.ts'
 import { LOCK_LIMITS, type LockLimits, Locks } from './locks.ts'
 import { decodeBody } from './log-entry.ts'
-import { encodeMeta, type Saved } from './meta.ts'
-import type { Multiset } from './multiset-hash.ts'
+import { encodeMeta, type SavedState } from './meta.ts'
+import type { MultisetHash } from './multiset-hash.ts'
 import { META_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
 import {
-  answered,
   type Rejection,
   SESSION_LIMITS,
   type Session,
   type SessionLimits,
-  Sessions
+  Sessions,
+  storedResult
 } from './sessions.ts'
 import { type Blocked, type Blocker, Transactions } from './transactions.ts'
 
@@ -43,7 +43,7 @@ import { type Blocked, type Blocker, Transactions } from './transactions.ts'
  * What became of one command. `rejected`, `blocked`: this copy did not run and nothing of it is
  * kept.
  */
-export type Answer =
+export type ApplyResult =
   | { readonly type: 'result'; readonly result: Result }
   | { readonly type: 'rejected'; readonly code: Rejection; readonly applied: Index }
   /** What it is about is held by somebody: the same again once it is not. */
@@ -57,26 +57,26 @@ export interface StateMachineOptions {
 }
 
 /** The answer of a command that ran, or never will. */
-export type Given = Exclude<Answer, { readonly type: 'blocked' }>
+export type FinalResult = Exclude<ApplyResult, { readonly type: 'blocked' }>
 
 type DecisionOperation = Extract<TransactionOperation, { readonly type: DecisionType }>
 
 /** Those that are a client's, and happen once by the session table. */
-type GatedOperation = Exclude<Operation, DecisionOperation | OwnOperation>
+type SessionOperation = Exclude<Operation, DecisionOperation | ExpiryOperation>
 
 function isDecision(operation: Operation): operation is DecisionOperation {
   return isDecisionType(operation.type)
 }
 
 /** Where the log stands that a state is the sum of. */
-export interface Applied {
+export interface AppliedEntry {
   readonly index: Index
   readonly term: Term
 }
 
 /** Where a group begins that takes over the state of another one. */
 export interface GroupStart {
-  readonly applied: Applied
+  readonly applied: AppliedEntry
   readonly counter: number
   /** As the driver encodes it. */
   readonly configuration: Uint8Array
@@ -85,12 +85,12 @@ export interface GroupStart {
 }
 
 const wrongGroup = (why: string): Result => ({ type: 'refused', reason: `wrong_group: ${why}` })
-const NOT_HERE = wrongGroup('the system group holds no keys')
+const NOT_A_PARTITION = wrongGroup('the system group holds no keys')
 const NOT_SYSTEM = wrongGroup('only the system group knows the nodes')
-const NOT_ALONE = wrongGroup('a transaction of other groups, or of several')
+const NOT_SINGLE_GROUP = wrongGroup('a transaction of other groups, or of several')
 const DONE: Result = { type: 'done' }
 /** Under this number nothing was run, and nothing will be: a copy asks again under another. */
-const ANSWERED: Result = { type: 'aborted', why: 'ended' }
+const ANSWERED_BY_IDEMPOTENCY_KEY: Result = { type: 'aborted', why: 'ended' }
 const NO_BYTES = new Uint8Array(0)
 
 /**
@@ -104,15 +104,15 @@ const NO_BYTES = new Uint8Array(0)
 export class StateMachine {
   readonly #system: boolean
   readonly #table: Table
-  readonly #hash: Multiset
+  readonly #hash: MultisetHash
   readonly #keys: Keys
   readonly #sessions: Sessions
-  readonly #repeats: Repeats
-  readonly #cluster: Cluster | undefined
+  readonly #idempotencyKeys: IdempotencyKeys
+  readonly #cluster: ClusterMapState | undefined
   readonly #group: GroupId
   readonly transactions: Transactions
   readonly locks: Locks
-  #applied: Applied
+  #applied: AppliedEntry
   #counter: number
   #time: number
   #configuration: Uint8Array
@@ -120,10 +120,10 @@ export class StateMachine {
   #flushed = true
   /** Of the entry that is being applied. */
   #flagsCounters = false
-  readonly #draw = (): number => ++this.#counter
+  readonly #nextNumber = (): number => ++this.#counter
 
   /** Throws Malformed when the table's cluster map cannot be read. */
-  constructor(options: StateMachineOptions, saved: Saved) {
+  constructor(options: StateMachineOptions, saved: SavedState) {
     const { meta } = saved
     this.#group = options.group
     this.#system = options.group === SYSTEM_GROUP
@@ -131,16 +131,20 @@ export class StateMachine {
     this.#hash = saved.dataHash
     this.#keys = new Keys(options.table, this.#hash, {
       count: meta?.keys ?? 0,
-      opened: meta?.index ?? 0
+      appliedIndex: meta?.index ?? 0
     })
     const limits = { ...STATE_LIMITS, ...options.limits }
-    this.#sessions = new Sessions(limits, saved.sessions, meta?.sessionFloor ?? 0)
-    this.#repeats = new Repeats(options.table, this.#hash, limits)
-    this.#cluster = this.#system ? new Cluster(options.table, this.#hash) : undefined
-    this.locks = new Locks(limits, saved.locks, this.#draw)
-    const tables = { keys: this.#keys, sessions: this.#sessions, repeats: this.#repeats }
-    const beside = { ...tables, locks: this.locks }
-    this.transactions = new Transactions(options.group, saved.transactions, beside)
+    this.#sessions = new Sessions(limits, saved.sessions, meta?.minKnownApplied ?? 0)
+    this.#idempotencyKeys = new IdempotencyKeys(options.table, this.#hash, limits)
+    this.#cluster = this.#system ? new ClusterMapState(options.table, this.#hash) : undefined
+    this.locks = new Locks(limits, saved.locks, this.#nextNumber)
+    const tables = {
+      keys: this.#keys,
+      sessions: this.#sessions,
+      idempotencyKeys: this.#idempotencyKeys
+    }
+    const deps = { ...tables, locks: this.locks }
+    this.transactions = new Transactions(options.group, saved.transactions, deps)
     this.#applied = { index: meta?.index ?? 0, term: meta?.term ?? 0 }
     this.#counter = meta?.counter ?? 0
     this.#time = meta?.time ?? 0
@@ -148,7 +152,7 @@ export class StateMachine {
     this.#configurationIndex = meta?.configurationIndex ?? 0
   }
 
-  get applied(): Applied {
+  get applied(): AppliedEntry {
     return this.#applied
   }
 
@@ -182,22 +186,22 @@ export class StateMachine {
   }
 
   /** Keys that have a ttl. */
-  get expiries(): Expiries {
+  get expiries(): ExpiryIndex {
     return this.#keys.expiries
   }
 
   /** Only to ask. */
-  get sessions(): Pick<Sessions, 'areMany' | 'count' | 'isOpenTo' | 'kept'> {
+  get sessions(): Pick<Sessions, 'isNearlyFull' | 'count' | 'admitsClient' | 'activeCount'> {
     return this.#sessions
   }
 
   /** Idempotency keys held. */
-  get repeatCount(): number {
-    return this.#repeats.count
+  get idempotencyKeyCount(): number {
+    return this.#idempotencyKeys.count
   }
 
   /** Starts an empty state at the initial mark of its group. Requires: nothing applied yet. */
-  begin(applied: Applied, configuration: Uint8Array): void {
+  begin(applied: AppliedEntry, configuration: Uint8Array): void {
     assert(this.#applied.index === 0 && this.#counter === 0, 'the state has begun already')
     this.#applied = applied
     this.setConfiguration(configuration, applied.index)
@@ -239,20 +243,20 @@ export class StateMachine {
    * version cannot read: the replica must stop then, for going on would make it differ. So whoever
    * proposes reads each command first, and new kinds wait for `clusterVersion`.
    */
-  apply(index: Index, term: Term, body: Uint8Array): readonly Answer[] {
+  apply(index: Index, term: Term, body: Uint8Array): readonly ApplyResult[] {
     const { time, commands, flagsCounters } = decodeBody(body)
     this.#flagsCounters = flagsCounters
     const decoded = commands.map(decodeCommand)
     this.#advance(index, term)
     if (time > this.#time) this.#time = time
     this.#sessions.evict(index, this.#time)
-    this.#repeats.forget(this.#time)
-    return this.locks.during(this.#counter, () => decoded.map((command) => this.#run(command)))
+    this.#idempotencyKeys.evict(this.#time)
+    return this.locks.duringEntry(this.#counter, () => decoded.map((command) => this.#run(command)))
   }
 
   /** The answer this command has already, if any: ask before proposing it. */
-  lookup(id: SessionId, seq: number): Given | undefined {
-    return this.#answered(this.#sessions.find(id), seq)
+  lookup(id: SessionId, seq: number): FinalResult | undefined {
+    return this.#storedResult(this.#sessions.find(id), seq)
   }
 
   /**
@@ -264,8 +268,8 @@ export class StateMachine {
   }
 
   /** See Keys. */
-  quietSince(key: Uint8Array): Index {
-    return this.#keys.quietSince(key)
+  absentSince(key: Uint8Array): Index {
+    return this.#keys.absentSince(key)
   }
 
   /** System group only; the same object until the map changes. Undefined before the first. */
@@ -296,7 +300,7 @@ export class StateMachine {
       configuration: this.#configuration,
       keys: this.#keys.count,
       sessions: this.#sessions.count,
-      sessionFloor: this.#sessions.floor,
+      minKnownApplied: this.#sessions.minKnownApplied,
       dataHash: this.#hash.plus(this.transactions.hash()).plus(this.locks.hash()),
       sessionHash: this.#sessions.hash()
     })
@@ -308,7 +312,7 @@ export class StateMachine {
    * Equal on all replicas at the same applied index; different, almost surely, if a bit differs.
    */
   digest(): string {
-    const sessions = `${this.#sessions.hash()}-${this.#sessions.floor}`
+    const sessions = `${this.#sessions.hash()}-${this.#sessions.minKnownApplied}`
     const data = this.#hash.plus(this.locks.hash())
     return `${data}-${sessions}-${this.#counter}-${this.#keys.count}`
   }
@@ -320,58 +324,62 @@ export class StateMachine {
     this.#flushed = false
   }
 
-  #run(command: Command): Answer {
+  #run(command: Command): ApplyResult {
     const { index } = this.#applied
-    const use = {
+    const context = {
       index,
       time: this.#time,
       number: ++this.#counter,
       flagsCounters: this.#flagsCounters,
-      draw: this.#draw
+      nextNumber: this.#nextNumber
     }
     const { operation } = command
     if (isDecision(operation)) {
-      return { type: 'result', result: this.#decide(command, operation, use) }
+      return { type: 'result', result: this.#decide(command, operation, context) }
     }
-    if (isOwn(operation)) {
+    if (isExpiry(operation)) {
       const { locks, transactions } = this
       const parts = { keys: this.#keys, locks, transactions }
-      return { type: 'result', result: runOwn(parts, operation, use) }
+      return { type: 'result', result: runExpiry(parts, operation, context) }
     }
     const session = this.#sessions.find(command.session)
-    const before = this.#answered(session, command.seq)
+    const before = this.#storedResult(session, command.seq)
     if (before !== undefined) {
-      sometimes('state: a command stands in the log twice')
-      if (session !== undefined && before.type === 'result') this.#sessions.touch(session, use)
+      probe('state: a command stands in the log twice')
+      if (session !== undefined && before.type === 'result') this.#sessions.touch(session, context)
       return before
     }
-    const entered = this.#sessions.enter(session, command, use)
-    if (typeof entered === 'string') return this.#rejected(entered)
-    const result = this.#execute(command, operation, use)
+    const admitted = this.#sessions.admit(session, command, context)
+    if (typeof admitted === 'string') return this.#rejected(admitted)
+    const result = this.#execute(command, operation, context)
     if ('by' in result) return { type: 'blocked', by: result.by }
     // Of a transaction that is not decided there is nothing to keep: its part is there.
     if (result.type !== 'prepared' && result.type !== 'pending') {
-      this.#sessions.settle(entered, command.seq, result.type === 'known' ? ANSWERED : result)
+      this.#sessions.storeResult(
+        admitted,
+        command.seq,
+        result.type === 'known' ? ANSWERED_BY_IDEMPOTENCY_KEY : result
+      )
     }
     return { type: 'result', result }
   }
 
-  #answered(session: Session | undefined, seq: number): Given | undefined {
-    const before = session === undefined ? undefined : answered(session, seq)
+  #storedResult(session: Session | undefined, seq: number): FinalResult | undefined {
+    const before = session === undefined ? undefined : storedResult(session, seq)
     if (before === undefined) return undefined
     return before === 'stale_request' ? this.#rejected(before) : { type: 'result', result: before }
   }
 
   /** These name a transaction, and are the same whoever sends them: no session is asked. */
-  #decide(id: Command, operation: DecisionOperation, use: Running): Result {
-    if (this.#system) return NOT_HERE
+  #decide(id: Command, operation: DecisionOperation, context: CommandContext): Result {
+    if (this.#system) return NOT_A_PARTITION
     switch (operation.type) {
       case 'commit':
-        return this.transactions.commit(id, operation, use)
+        return this.transactions.commit(id, operation, context)
       case 'abort':
-        return this.transactions.abort(id, operation, use)
+        return this.transactions.abort(id, operation, context)
       case 'resolve':
-        return this.transactions.resolve(id, operation.committed, use)
+        return this.transactions.resolve(id, operation.committed, context)
       case 'forget':
         return this.transactions.forget(operation.transactions)
       default:
@@ -380,23 +388,25 @@ export class StateMachine {
   }
 
   #execute(
-    { session, seq, basis }: Command,
-    operation: GatedOperation,
-    now: Running
+    { session, seq, knownApplied }: Command,
+    operation: SessionOperation,
+    context: CommandContext
   ): Result | Blocked {
     switch (operation.type) {
       case 'put':
       case 'delete':
       case 'increment':
       case 'touch':
-        return this.#change(operation.key, () => this.#keys.apply(operation, now))
+        return this.#writeUnlessBlocked(operation.key, () => this.#keys.apply(operation, context))
       case 'claim':
-        return this.#system ? NOT_HERE : this.#repeats.claim(operation.once, now.time)
+        return this.#system
+          ? NOT_A_PARTITION
+          : this.#idempotencyKeys.claim(operation.idempotency, context.time)
       case 'once': {
-        const run = (): KeyResult => this.#keys.apply(operation.operation, now)
-        const { once } = operation
-        return this.#change(operation.operation.key, () => {
-          return this.#repeats.once(once, now.time, run)
+        const run = (): KeyResult => this.#keys.apply(operation.operation, context)
+        const { idempotency } = operation
+        return this.#writeUnlessBlocked(operation.operation.key, () => {
+          return this.#idempotencyKeys.runOnce(idempotency, context.time, run)
         })
       }
       case 'tick':
@@ -406,50 +416,60 @@ export class StateMachine {
         return this.#cluster?.run(operation) ?? NOT_SYSTEM
       case 'transact': {
         const [part, ...others] = operation.parts
-        if (part?.group !== this.#group || others.length > 0) return NOT_ALONE
-        const { keyed } = operation
-        const work = { work: part, ...(keyed === undefined ? {} : { keyed }) }
-        return this.transactions.transact({ session, seq }, work, now)
+        if (part?.group !== this.#group || others.length > 0) return NOT_SINGLE_GROUP
+        const { idempotent } = operation
+        const work = { work: part, ...(idempotent === undefined ? {} : { idempotent }) }
+        return this.transactions.transact({ session, seq }, work, context)
       }
       case 'create': {
-        const at = { term: this.#applied.term, basis, use: now }
-        return this.#system ? NOT_HERE : this.transactions.create({ session, seq }, operation, at)
+        const at = { term: this.#applied.term, knownApplied, context }
+        return this.#system
+          ? NOT_A_PARTITION
+          : this.transactions.create({ session, seq }, operation, at)
       }
       case 'prepare': {
-        const { anchor, anchorBasis, work } = operation
-        if (this.#system) return NOT_HERE
-        return this.transactions.prepare({ session, seq, anchor, basis: anchorBasis }, work, now)
+        const { anchor, anchorKnownApplied, work } = operation
+        if (this.#system) return NOT_A_PARTITION
+        return this.transactions.prepare(
+          { session, seq, anchor, knownApplied: anchorKnownApplied },
+          work,
+          context
+        )
       }
       case 'acquire':
       case 'renew':
       case 'release':
       case 'leave':
-        return this.#system ? NOT_HERE : runLock(this, operation, now)
+        return this.#system ? NOT_A_PARTITION : runLock(this, operation, context)
       default:
         return unreachable(operation)
     }
   }
 
-  #change(key: Uint8Array, run: () => Result): Result | Blocked {
-    if (this.#system) return NOT_HERE
+  #writeUnlessBlocked(key: Uint8Array, run: () => Result): Result | Blocked {
+    if (this.#system) return NOT_A_PARTITION
     const by = this.transactions.holdsAny ? this.transactions.blockerOf(key) : undefined
     return by === undefined ? run() : { by }
   }
 
-  #rejected(code: Rejection): Given {
+  #rejected(code: Rejection): FinalResult {
     return { type: 'rejected', code, applied: this.#applied.index }
   }
 }
 
 /** Part of what commands mean: equal on all replicas of a group, for ever. */
-export type StateLimits = SessionLimits & RepeatLimits & LockLimits
+export type StateLimits = SessionLimits & IdempotencyLimits & LockLimits
 
-export const STATE_LIMITS: StateLimits = { ...SESSION_LIMITS, ...REPEAT_LIMITS, ...LOCK_LIMITS }
+export const STATE_LIMITS: StateLimits = {
+  ...SESSION_LIMITS,
+  ...IDEMPOTENCY_LIMITS,
+  ...LOCK_LIMITS
+}
 
 /** What a leader proposes by itself: without a session, as doing it again changes nothing. */
-export type OwnOperation = Extract<Operation, { readonly type: 'expire' | 'sweep' }>
+export type ExpiryOperation = Extract<Operation, { readonly type: 'expire' | 'sweep' }>
 
-export function isOwn(operation: Operation): operation is OwnOperation {
+export function isExpiry(operation: Operation): operation is ExpiryOperation {
   return operation.type === 'expire' || operation.type === 'sweep'
 }
 
@@ -459,9 +479,13 @@ interface Parts {
   readonly transactions: Transactions
 }
 
-export function runOwn(parts: Parts, operation: OwnOperation, use: Use): Result {
-  if (operation.type === 'expire') return expirePlaces(parts, operation, use)
-  sweepKeys(parts, operation.keys, use)
+export function runExpiry(
+  parts: Parts,
+  operation: ExpiryOperation,
+  context: CommandPosition
+): Result {
+  if (operation.type === 'expire') return expireLocks(parts, operation, context)
+  sweepKeys(parts, operation.keys, context)
   return DONE
 }
 
@@ -469,50 +493,54 @@ export function runOwn(parts: Parts, operation: OwnOperation, use: Use): Result 
  * Ends the keys whose ttl is over at the time of the entry, and no others. What a prepared
  * transaction holds is what it was when it was prepared: that is looked at again later.
  */
-function sweepKeys({ keys, transactions }: Parts, swept: readonly Uint8Array[], use: Use): void {
+function sweepKeys(
+  { keys, transactions }: Parts,
+  swept: readonly Uint8Array[],
+  context: CommandPosition
+): void {
   for (const key of swept) {
-    if (transactions.holderOf(key) === undefined) keys.end(key, use)
+    if (transactions.holderOf(key) === undefined) keys.expire(key, context)
     else {
-      sometimes('state: a key cannot expire while a transaction holds it')
-      keys.expiries.expect(use.time)
+      probe('state: a key cannot expire while a transaction holds it')
+      keys.expiries.schedule(context.time)
     }
   }
 }
 
 /** Those that somebody asks for: they happen once, by the session table. */
-export type AskedLockOperation = Exclude<LockOperation, { readonly type: 'expire' }>
+export type ClientLockOperation = Exclude<LockOperation, { readonly type: 'expire' }>
 
 /** A lock that a prepared transaction relies on stays with its holder: who releases it waits. */
 export function runLock(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
-  operation: AskedLockOperation,
-  use: Use
+  operation: ClientLockOperation,
+  context: CommandPosition
 ): Result | Blocked {
   switch (operation.type) {
     case 'acquire':
-      return locks.acquire(operation, use)
+      return locks.acquire(operation, context)
     case 'renew':
-      return locks.renew(operation.places)
+      return locks.renew(operation.entries)
     case 'release': {
-      const by = transactions.keeperOfLock(operation)
-      return by === undefined ? locks.release(operation, operation.token, use) : { by }
+      const by = transactions.blockerOfLock(operation)
+      return by === undefined ? locks.release(operation, operation.token, context) : { by }
     }
     case 'leave':
-      return locks.leave(operation, operation.ticket, use)
+      return locks.leave(operation, operation.ticket, context)
     default:
       return unreachable(operation)
   }
 }
 
 /** The same for what the leader found to be over: the lock is looked at again later. */
-export function expirePlaces(
+export function expireLocks(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: Extract<LockOperation, { readonly type: 'expire' }>,
-  use: Use
+  context: CommandPosition
 ): Result {
-  for (const place of operation.places) {
-    if (transactions.keeperOfLock(place) === undefined) locks.expire(place, use)
-    else sometimes('state: a lock cannot expire while a transaction relies on it')
+  for (const entry of operation.entries) {
+    if (transactions.blockerOfLock(entry) === undefined) locks.expire(entry, context)
+    else probe('state: a lock cannot expire while a transaction relies on it')
   }
   return DONE
 }

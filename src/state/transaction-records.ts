@@ -2,12 +2,12 @@ import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import { DIGEST_BYTES } from '../protocol/idempotency.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_GROUPS_MAX } from '../protocol/limits.ts'
-import { lasting } from '../protocol/slab.ts'
+import { stateSlab } from '../protocol/slab.ts'
 import type { TransactionId } from '../protocol/transaction.ts'
-import type { OnceName } from './idempotency-keys.ts'
-import type { Multiset } from './multiset-hash.ts'
-import { nameOf, readTransactionKey, TRANSACTION_ROW, transactionKey } from './row-keys.ts'
-import { addRows, type Row, type Table, UnwrittenRows } from './rows.ts'
+import type { IdempotencyId } from './idempotency-keys.ts'
+import type { MultisetHash } from './multiset-hash.ts'
+import { readTransactionKey, TRANSACTION_ROW, transactionKey, transactionName } from './row-keys.ts'
+import { addRows, DirtyRows, type Row, type Table } from './rows.ts'
 
 const STATES = ['pending', 'committed', 'aborted'] as const
 
@@ -24,23 +24,23 @@ export interface TransactionRecord {
   readonly time: number
   readonly state: (typeof STATES)[number]
   /** The idempotency key it bears. */
-  readonly keyed?: OnceName
+  readonly idempotent?: IdempotencyId
 }
 
 const VERSION = 1
-const KEYED_VERSION = 2
+const IDEMPOTENT_VERSION = 2
 
 /** The records of one group's transactions. */
-export class Records {
+export class TransactionRecords {
   readonly #records = new Map<string, TransactionRecord>()
-  readonly #rows = new UnwrittenRows<TransactionRecord>((record) => [rowOf(record)])
+  readonly #rows = new DirtyRows<TransactionRecord>((record) => [rowOf(record)])
 
   /** Throws Malformed. */
   constructor(rows: readonly Row[]) {
     for (const [key, value] of rows) {
       const record = decodeTransactionRecord(key, value)
       this.#records.set(record.name, record)
-      this.#rows.written(record.name, record)
+      this.#rows.markStored(record.name, record)
     }
   }
 
@@ -60,18 +60,18 @@ export class Records {
   }
 
   get(id: TransactionId): TransactionRecord | undefined {
-    return this.#records.size === 0 ? undefined : this.#records.get(nameOf(id))
+    return this.#records.size === 0 ? undefined : this.#records.get(transactionName(id))
   }
 
   /** Takes the place of one with this name, if there is one. */
   set(record: TransactionRecord): void {
     this.#records.set(record.name, record)
-    this.#rows.changed(record.name, record)
+    this.#rows.markChanged(record.name, record)
   }
 
   remove({ name }: TransactionRecord): void {
     this.#records.delete(name)
-    this.#rows.changed(name, undefined)
+    this.#rows.markChanged(name, undefined)
   }
 
   flush(table: Table): void {
@@ -79,7 +79,7 @@ export class Records {
   }
 
   /** The sum over the rows of all records. */
-  addTo(hash: Multiset): void {
+  addTo(hash: MultisetHash): void {
     for (const record of this.#records.values()) addRows(hash, [rowOf(record)])
   }
 }
@@ -93,16 +93,16 @@ function rowOf(record: TransactionRecord): Row {
  * keyed: the key with its length, the digest.
  */
 function encodeTransactionRecord(record: TransactionRecord): Uint8Array {
-  const { term, time, state, others, keyed } = record
-  const writer = new ByteWriter(32 + others.length * 4 + (keyed === undefined ? 0 : 168))
+  const { term, time, state, others, idempotent } = record
+  const writer = new ByteWriter(32 + others.length * 4 + (idempotent === undefined ? 0 : 168))
   writer
-    .u8(keyed === undefined ? VERSION : KEYED_VERSION)
+    .u8(idempotent === undefined ? VERSION : IDEMPOTENT_VERSION)
     .varint(term)
     .varint(time)
   writer.u8(STATES.indexOf(state)).varint(others.length)
   for (const group of others) writer.varint(group)
-  if (keyed !== undefined) writer.bytes(keyed.key).raw(keyed.digest)
-  return lasting.copy(writer.finish())
+  if (idempotent !== undefined) writer.bytes(idempotent.key).raw(idempotent.digest)
+  return stateSlab.copy(writer.finish())
 }
 
 /** Throws Malformed. */
@@ -110,7 +110,7 @@ export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): Tra
   const { session, seq } = readTransactionKey(key)
   const reader = new ByteReader(value)
   const version = reader.u8()
-  if (version !== VERSION && version !== KEYED_VERSION) {
+  if (version !== VERSION && version !== IDEMPOTENT_VERSION) {
     throw new Malformed('unknown version of a transaction record')
   }
   const term = reader.varint()
@@ -122,13 +122,13 @@ export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): Tra
   }
   const others: GroupId[] = []
   for (let i = 0; i < count; i++) others.push(reader.varint())
-  const keyed = version === KEYED_VERSION ? { keyed: readOnceName(reader) } : {}
+  const idempotent = version === IDEMPOTENT_VERSION ? { idempotent: readIdempotencyId(reader) } : {}
   reader.end()
   const id = { session, seq }
-  return { id, name: nameOf(id), term, time, state, others, ...keyed }
+  return { id, name: transactionName(id), term, time, state, others, ...idempotent }
 }
 
-function readOnceName(reader: ByteReader): OnceName {
+function readIdempotencyId(reader: ByteReader): IdempotencyId {
   const key = reader.bytes(IDEMPOTENCY_KEY_BYTES_MAX).slice()
   return { key, digest: reader.raw(DIGEST_BYTES).slice() }
 }

@@ -1,11 +1,17 @@
 import { assert, unreachable } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { equalBytes } from '../protocol/bytes.ts'
-import type { Keyed } from '../protocol/idempotency.ts'
+import type { IdempotentTransaction } from '../protocol/idempotency.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { LockName } from '../protocol/lock.ts'
-import type { AbortReason, KeyResult, KnownResult, Result, Vote } from '../protocol/result.ts'
+import type {
+  AbortReason,
+  KeyResult,
+  Result,
+  StoredTransactionResult,
+  Vote
+} from '../protocol/result.ts'
 import type { KeySpan } from '../protocol/scan.ts'
 import type {
   AnchoredTransaction,
@@ -15,30 +21,43 @@ import type {
   TransactionId,
   Work
 } from '../protocol/transaction.ts'
-import type { OnceName, Repeats } from './idempotency-keys.ts'
-import { type HeldKey, type Hold, type Intent, Prepared, type PreparedPart } from './intents.ts'
-import { alive, change, type KeyRecord, type Keys, type Running, type Use } from './keys.ts'
-import type { Guarded, Locks } from './locks.ts'
-import { Multiset } from './multiset-hash.ts'
-import { keyText, lockText, nameOf } from './row-keys.ts'
+import type { IdempotencyId, IdempotencyKeys } from './idempotency-keys.ts'
+import {
+  type HeldKey,
+  type Hold,
+  type Intent,
+  type PreparedPart,
+  PreparedParts
+} from './intents.ts'
+import {
+  type CommandContext,
+  type CommandPosition,
+  evaluateWrite,
+  type KeyRecord,
+  type Keys,
+  unlessExpired
+} from './keys.ts'
+import type { LockedKey, Locks } from './locks.ts'
+import { MultisetHash } from './multiset-hash.ts'
+import { keyText, lockText, transactionName } from './row-keys.ts'
 import type { Row, Table } from './rows.ts'
 import type { Sessions } from './sessions.ts'
-import { Records, type TransactionRecord } from './transaction-records.ts'
+import { type TransactionRecord, TransactionRecords } from './transaction-records.ts'
 
 /** What work would do here: nothing of it is done yet. */
-interface Done {
+interface Evaluation {
   readonly results: readonly KeyResult[]
   readonly holds: readonly Hold[]
 }
 
 /** What a transaction does here; `keyed`: under an idempotency key, whose group this is. */
-interface KeyedWork {
+interface LocalWork {
   readonly work: Work
-  readonly keyed?: Keyed
+  readonly idempotent?: IdempotentTransaction
 }
 
 /** What is in the way of a command, for the time being. */
-export type Blocker = AnchoredTransaction | Guarded
+export type Blocker = AnchoredTransaction | LockedKey
 
 /** Another transaction holds a key of it, or somebody its guard. */
 export interface Blocked {
@@ -54,8 +73,11 @@ const PENDING: Result = { type: 'pending' }
 const RECORDS_MAX = 10_000
 const PARTS_MAX = 10_000
 const BLOCKED: Result = { type: 'aborted', why: 'blocked' }
-const CROWDED: Result = { type: 'aborted', why: 'overloaded' }
-const NO_ROOM: Result = { type: 'refused', reason: 'overloaded: the table of sessions is full' }
+const OVERLOADED: Result = { type: 'aborted', why: 'overloaded' }
+const SESSIONS_FULL: Result = {
+  type: 'refused',
+  reason: 'overloaded: the table of sessions is full'
+}
 
 /**
  * What transactions over several groups leave in one of them (docs/transactions.md). All of it is
@@ -66,31 +88,31 @@ export class Transactions {
   readonly #keys: Keys
   readonly #sessions: Sessions
   readonly #locks: Locks
-  readonly #prepared: Prepared
-  readonly #records: Records
-  readonly #keyed: KeyedTransactions
+  readonly #prepared: PreparedParts
+  readonly #records: TransactionRecords
+  readonly #idempotent: IdempotentTransactions
 
   /** Throws Malformed unless `rows`, all those of transactions, fit together. */
   constructor(
     group: GroupId,
     rows: readonly Row[],
-    beside: {
+    deps: {
       readonly keys: Keys
       readonly sessions: Sessions
       readonly locks: Locks
-      readonly repeats: Repeats
+      readonly idempotencyKeys: IdempotencyKeys
     }
   ) {
     this.#group = group
-    this.#keys = beside.keys
-    this.#sessions = beside.sessions
-    this.#locks = beside.locks
-    const { records, others } = Records.split(rows)
-    this.#records = new Records(records)
-    this.#prepared = new Prepared(others)
-    this.#keyed = new KeyedTransactions(beside.repeats, this.#records.all())
-    for (const { id } of this.#records.all()) this.#sessions.hold(id.session)
-    for (const { ref } of this.#prepared.all()) this.#sessions.hold(ref.session)
+    this.#keys = deps.keys
+    this.#sessions = deps.sessions
+    this.#locks = deps.locks
+    const { records, others } = TransactionRecords.split(rows)
+    this.#records = new TransactionRecords(records)
+    this.#prepared = new PreparedParts(others)
+    this.#idempotent = new IdempotentTransactions(deps.idempotencyKeys, this.#records.all())
+    for (const { id } of this.#records.all()) this.#sessions.pin(id.session)
+    for (const { ref } of this.#prepared.all()) this.#sessions.pin(ref.session)
   }
 
   /** Parts that are prepared and not decided, and records that are not forgotten. */
@@ -100,7 +122,7 @@ export class Transactions {
 
   /** Whether any key is held or guarded: else nobody is in anybody's way. */
   get holdsAny(): boolean {
-    return this.#prepared.count > 0 || this.#locks.hasGuards
+    return this.#prepared.count > 0 || this.#locks.hasPessimisticLocks
   }
 
   parts(): Iterable<PreparedPart> {
@@ -140,67 +162,81 @@ export class Transactions {
 
   /** What must be over before `key` may be changed. */
   blockerOf(key: Uint8Array): Blocker | undefined {
-    return this.#prepared.blockerOf(key, 'write')?.ref ?? this.#locks.guardOf(key)
+    return this.#prepared.blockerOf(key, 'write')?.ref ?? this.#locks.pessimisticLockOn(key)
   }
 
   /** The same for all of `work`, but for guards: they refuse a transaction, which may take them. */
   blockerOfWork({ checks, writes }: Work): AnchoredTransaction | undefined {
-    const relied = checks.filter(isOfKey)
-    return (this.#blocker(relied, 'read') ?? this.#blocker(writes, 'write'))?.ref
+    const keyChecks = checks.filter(isKeyCheck)
+    return (this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref
   }
 
   /** The transaction that must be decided before this lock may go to somebody else. */
-  keeperOfLock(lock: LockName): AnchoredTransaction | undefined {
-    return this.#prepared.keeperOf(lock)?.ref
+  blockerOfLock(lock: LockName): AnchoredTransaction | undefined {
+    return this.#prepared.partRelyingOn(lock)?.ref
   }
 
   /** All of a transaction in one step; undefined results in nothing: another one is in the way. */
-  transact(id: TransactionId, { work, keyed }: KeyedWork, use: Running): Result | Blocked {
-    const before = keyed === undefined ? undefined : this.#enter(keyed, use)
+  transact(
+    id: TransactionId,
+    { work, idempotent }: LocalWork,
+    context: CommandContext
+  ): Result | Blocked {
+    const before = idempotent === undefined ? undefined : this.#claim(idempotent, context)
     if (before !== undefined) return before
-    const done = this.#try(work, use)
-    if (typeof done === 'string') return { type: 'aborted', why: done }
-    if ('by' in done) return done
-    const vote = this.#vote(done, use)
-    this.#settle({ ...done, time: use.time, vote }, use)
+    const evaluation = this.#evaluate(work, context)
+    if (typeof evaluation === 'string') return { type: 'aborted', why: evaluation }
+    if ('by' in evaluation) return evaluation
+    const vote = this.#vote(evaluation, context)
+    this.#applyWrites({ ...evaluation, time: context.time, vote }, context)
     const votes = [vote]
-    if (keyed !== undefined) this.#keyed.settle({ session: id.session, seq: id.seq }, keyed, votes)
+    if (idempotent !== undefined)
+      this.#idempotent.commitOnePhase({ session: id.session, seq: id.seq }, idempotent, votes)
     return { type: 'transacted', votes }
   }
 
   /** The part at the anchor, with the record of a coordinator of `term`. */
   create(
     id: TransactionId,
-    { work, others, keyed }: KeyedWork & { readonly others: readonly GroupId[] },
-    at: { readonly term: number; readonly basis: number; readonly use: Running }
+    { work, others, idempotent }: LocalWork & { readonly others: readonly GroupId[] },
+    at: { readonly term: number; readonly knownApplied: number; readonly context: CommandContext }
   ): Result {
     const known = this.#records.get(id)
     if (known !== undefined) {
-      const mine = known.state === 'pending' && known.term === at.term
+      const isSameCoordinator = known.state === 'pending' && known.term === at.term
       const part = this.#prepared.get(id)
-      sometimes('state: a transaction is created twice')
-      return mine && part !== undefined ? { type: 'prepared', vote: part.vote } : this.#decision(id)
+      probe('state: a transaction is created twice')
+      return isSameCoordinator && part !== undefined
+        ? { type: 'prepared', vote: part.vote }
+        : this.#decision(id)
     }
-    if (this.#records.count >= RECORDS_MAX) return CROWDED
-    const before = keyed === undefined ? undefined : this.#enter(keyed, at.use)
+    if (this.#records.count >= RECORDS_MAX) return OVERLOADED
+    const before = idempotent === undefined ? undefined : this.#claim(idempotent, at.context)
     if (before !== undefined) return 'by' in before ? BLOCKED : before
     const { session, seq } = id
-    const ref = { session, seq, anchor: this.#group, basis: at.basis }
-    const result = this.#place(ref, work, at.use)
+    const ref = { session, seq, anchor: this.#group, knownApplied: at.knownApplied }
+    const result = this.#preparePart(ref, work, at.context)
     if (result.type !== 'prepared') return result
-    const { term, use } = at
-    this.#sessions.hold(id.session)
-    const record = { id: { session, seq }, name: nameOf(id), term, others, time: use.time } as const
-    const once = keyed === undefined ? {} : { keyed: this.#keyed.begin(record.id, keyed) }
-    this.#records.set({ ...record, ...once, state: 'pending' })
+    const { term, context } = at
+    this.#sessions.pin(id.session)
+    const record = {
+      id: { session, seq },
+      name: transactionName(id),
+      term,
+      others,
+      time: context.time
+    } as const
+    const idempotency =
+      idempotent === undefined ? {} : { idempotent: this.#idempotent.begin(record.id, idempotent) }
+    this.#records.set({ ...record, ...idempotency, state: 'pending' })
     return result
   }
 
   /** The part of another participant than the anchor. */
-  prepare(ref: AnchoredTransaction, work: Work, use: Running): Result {
+  prepare(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
     const part = this.#prepared.get(ref)
-    if (part === undefined) return this.#place(ref, work, use)
-    sometimes('state: a part is prepared twice')
+    if (part === undefined) return this.#preparePart(ref, work, context)
+    probe('state: a part is prepared twice')
     return { type: 'prepared', vote: part.vote }
   }
 
@@ -208,54 +244,56 @@ export class Transactions {
   commit(
     id: TransactionId,
     { term, votes }: { readonly term: number; readonly votes: readonly Vote[] },
-    use: Use
+    context: CommandPosition
   ): Result {
     const record = this.#records.get(id)
     const part = this.#prepared.get(id)
     if (record?.state !== 'pending' || record.term !== term || part === undefined) {
-      sometimes('state: a commit comes after the decision')
+      probe('state: a commit comes after the decision')
       return this.#decision(id)
     }
     this.#records.set({ ...record, state: 'committed' })
-    this.#end(part, true, use)
+    this.#resolvePart(part, true, context)
     const result = { type: 'transacted', votes: [part.vote, ...votes] } as const
-    this.#keyed.commit(record, result.votes)
-    this.#sessions.remember(id, result, use)
+    this.#idempotent.commit(record, result.votes)
+    this.#sessions.storeDecision(id, result, context)
     return result
   }
 
   /** Aborts what is pending, or was never heard of; says what became of it. */
   abort(
     id: TransactionId,
-    { why, basis }: { readonly why: AbortReason; readonly basis: number },
-    use: Use
+    { why, knownApplied }: { readonly why: AbortReason; readonly knownApplied: number },
+    context: CommandPosition
   ): Result {
     const record = this.#records.get(id)
     if (record?.state === 'pending') {
       this.#records.set({ ...record, state: 'aborted' })
-      this.#keyed.abort(record)
+      this.#idempotent.abort(record)
       const part = this.#prepared.get(id)
-      if (part !== undefined) this.#end(part, false, use)
-      this.#sessions.remember(id, { type: 'aborted', why }, use)
+      if (part !== undefined) this.#resolvePart(part, false, context)
+      this.#sessions.storeDecision(id, { type: 'aborted', why }, context)
       return ABORTED
     }
     const decision = this.#decision(id)
     if (decision !== GONE || this.#sessions.isAcknowledged(id)) return decision
     // It may have been here, and committed, in a session that had to go since.
-    if (this.#sessions.isForgotten(id, { basis, index: use.index })) return decision
+    if (this.#sessions.mayBeEvicted(id, { knownApplied, index: context.index })) return decision
     // A tombstone: its CREATE may still come.
-    sometimes('state: a transaction is aborted before it is known')
-    return this.#sessions.remember(id, { type: 'aborted', why }, use) ? ABORTED : NO_ROOM
+    probe('state: a transaction is aborted before it is known')
+    return this.#sessions.storeDecision(id, { type: 'aborted', why }, context)
+      ? ABORTED
+      : SESSIONS_FULL
   }
 
   /** The decision reaches a participant, for the first time or again. */
-  resolve(id: TransactionId, committed: boolean, use: Use): Result {
+  resolve(id: TransactionId, committed: boolean, context: CommandPosition): Result {
     const part = this.#prepared.get(id)
-    if (part !== undefined) this.#end(part, committed, use)
-    else sometimes('state: a decision finds nothing prepared')
+    if (part !== undefined) this.#resolvePart(part, committed, context)
+    else probe('state: a decision finds nothing prepared')
     const decision = committed ? COMMITTED : ABORTED
     // Without room nobody can prepare under an unknown session either.
-    this.#sessions.remember(id, decision, use)
+    this.#sessions.storeDecision(id, decision, context)
     return decision
   }
 
@@ -265,7 +303,7 @@ export class Transactions {
       const record = this.#records.get(id)
       if (record === undefined || record.state === 'pending') continue
       this.#records.remove(record)
-      this.#sessions.release(id.session)
+      this.#sessions.unpin(id.session)
     }
     return { type: 'done' }
   }
@@ -276,7 +314,7 @@ export class Transactions {
     for (const record of [...this.#records.all()]) {
       assert(record.state !== 'pending', 'a transaction is not decided')
       this.#records.remove(record)
-      this.#sessions.release(record.id.session)
+      this.#sessions.unpin(record.id.session)
     }
   }
 
@@ -287,8 +325,8 @@ export class Transactions {
   }
 
   /** The sum over all rows of transactions. */
-  hash(): Multiset {
-    const hash = new Multiset()
+  hash(): MultisetHash {
+    const hash = new MultisetHash()
     this.#prepared.addTo(hash)
     this.#records.addTo(hash)
     return hash
@@ -302,76 +340,83 @@ export class Transactions {
   }
 
   /** Takes the idempotency key, or tells what there is to answer, or to wait for. */
-  #enter(keyed: Keyed, { time }: Use): Result | Blocked | undefined {
-    const told = this.#keyed.enter(keyed, time)
-    if (told === undefined || 'type' in told) return told
-    const part = this.#prepared.get(told)
+  #claim(
+    idempotent: IdempotentTransaction,
+    { time }: CommandPosition
+  ): Result | Blocked | undefined {
+    const claimResult = this.#idempotent.claim(idempotent, time)
+    if (claimResult === undefined || 'type' in claimResult) return claimResult
+    const part = this.#prepared.get(claimResult)
     assert(part !== undefined, 'a record is pending without its own part')
     return { by: part.ref }
   }
 
   /** With all that is kept of it. */
   #decision(id: TransactionId): Result {
-    const kept = this.#sessions.find(id.session)?.results.get(id.seq)
-    if (kept !== undefined) return kept
+    const stored = this.#sessions.find(id.session)?.results.get(id.seq)
+    if (stored !== undefined) return stored
     const record = this.#records.get(id)
-    return record === undefined ? GONE : told(record)
+    return record === undefined ? GONE : decisionOf(record)
   }
 
-  #place(ref: AnchoredTransaction, work: Work, use: Running): Result {
-    const done = this.#try(work, use)
-    if (typeof done === 'string') return { type: 'aborted', why: done }
-    if ('by' in done) return BLOCKED
-    if (this.#prepared.count >= PARTS_MAX) return CROWDED
-    const vote = this.#vote(done, use)
-    this.#sessions.hold(ref.session)
-    this.#prepared.add({ ref, time: use.time, vote, holds: done.holds })
+  #preparePart(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
+    const evaluation = this.#evaluate(work, context)
+    if (typeof evaluation === 'string') return { type: 'aborted', why: evaluation }
+    if ('by' in evaluation) return BLOCKED
+    if (this.#prepared.count >= PARTS_MAX) return OVERLOADED
+    const vote = this.#vote(evaluation, context)
+    this.#sessions.pin(ref.session)
+    this.#prepared.add({ ref, time: context.time, vote, holds: evaluation.holds })
     return { type: 'prepared', vote }
   }
 
-  #end(part: PreparedPart, committed: boolean, use: Use): void {
+  #resolvePart(part: PreparedPart, committed: boolean, context: CommandPosition): void {
     this.#prepared.remove(part)
-    this.#sessions.release(part.ref.session)
-    if (committed) this.#settle(part, use)
+    this.#sessions.unpin(part.ref.session)
+    if (committed) this.#applyWrites(part, context)
   }
 
-  #settle({ holds, time, vote }: Pick<PreparedPart, 'holds' | 'time' | 'vote'>, use: Use): void {
-    const prepared = { time, revision: revisionIn(vote) ?? use.number }
+  #applyWrites(
+    { holds, time, vote }: Pick<PreparedPart, 'holds' | 'time' | 'vote'>,
+    context: CommandPosition
+  ): void {
+    const prepared = { time, revision: revisionIn(vote) ?? context.number }
     for (const hold of holds) {
-      if (hold.type === 'write') this.#keys.settle(hold.key, hold.next, prepared, use)
-      else if (hold.type === 'lock' && hold.guard) this.#locks.spend(hold, use)
+      if (hold.type === 'write') this.#keys.applyIntent(hold.key, hold.next, prepared, context)
+      else if (hold.type === 'lock' && hold.guard) this.#locks.releaseAfterCommit(hold, context)
     }
   }
 
-  #vote({ results }: Done, { index }: Use): Vote {
+  #vote({ results }: Evaluation, { index }: CommandPosition): Vote {
     return { group: this.#group, applied: index, results }
   }
 
   /** Checks, then writes on paper. */
-  #try({ checks, writes }: Work, use: Running): Done | Blocked | AbortReason {
-    const required = checks.filter(isOfLock).filter(({ guard }) => !guard)
-    const relied = checks.filter(isOfKey)
+  #evaluate({ checks, writes }: Work, context: CommandContext): Evaluation | Blocked | AbortReason {
+    const required = checks.filter(isLockCheck).filter(({ guard }) => !guard)
+    const keyChecks = checks.filter(isKeyCheck)
     // Whoever waits for keys meanwhile may have lost them: he is told that first, and for good.
     if (!required.every((check) => this.#locks.isHeld(check, check.token))) return 'fenced'
-    const guards = guardsOf(this.#locks, { checks, writes })
-    if (isGuarded(this.#locks, { checks, writes }, guards)) return 'guarded'
-    const by = this.blockerOfWork({ checks, writes }) ?? this.#keeperOf(relied, use.time)
+    const ownLocks = heldPessimisticLocks(this.#locks, { checks, writes })
+    if (isLockedByOthers(this.#locks, { checks, writes }, ownLocks)) return 'guarded'
+    const by =
+      this.blockerOfWork({ checks, writes }) ?? this.#holderOfExpiredKey(keyChecks, context.time)
     if (by !== undefined) return { by }
-    for (const check of relied) {
-      if (!holds(check, this.read(check.key, use.time))) return 'moved'
+    for (const check of keyChecks) {
+      if (!isSatisfied(check, this.read(check.key, context.time))) return 'moved'
     }
-    const isOver = writes.some(({ key }) => this.#keys.isOver(key, use.time))
+    const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, context.time))
     // As with a single write over an expired key: the expiry has the number below.
-    const own = isOver ? { ...use, number: use.draw() } : use
-    const paper = onPaper(writes, (key) => this.read(key, use.time), own)
-    if (typeof paper === 'string') return paper
-    const { results, written } = paper
+    const own = overwritesExpired ? { ...context, number: context.nextNumber() } : context
+    const tentative = dryRun(writes, (key) => this.read(key, context.time), own)
+    if (typeof tentative === 'string') return tentative
+    const { results, written } = tentative
     const reads = new Map<string, Hold>()
-    for (const { key } of relied) {
+    for (const { key } of keyChecks) {
       const name = keyText(key)
       if (!written.has(name)) reads.set(name, { type: 'read', key })
     }
-    for (const { guard, key } of [...required, ...guards]) {
+    for (const { guard, key } of [...required, ...ownLocks]) {
       reads.set(lockText({ guard, key }), { type: 'lock', guard, key })
     }
     return { results, holds: [...reads.values(), ...written.values()] }
@@ -381,7 +426,7 @@ export class Transactions {
    * Who keeps a key from expiring that `checks` are about, and whose time is over: a part that
    * relied on it now would begin to hold it too late.
    */
-  #keeperOf(checks: readonly KeyCheck[], time: number): AnchoredTransaction | undefined {
+  #holderOfExpiredKey(checks: readonly KeyCheck[], time: number): AnchoredTransaction | undefined {
     for (const { key } of checks) {
       const holder = this.holderOf(key)
       if (holder === undefined || this.#keys.read(key, time) !== undefined) continue
@@ -391,11 +436,11 @@ export class Transactions {
   }
 
   #blocker(
-    of: readonly { readonly key: Uint8Array }[],
-    use: 'read' | 'write'
+    items: readonly { readonly key: Uint8Array }[],
+    context: 'read' | 'write'
   ): PreparedPart | undefined {
-    for (const { key } of of) {
-      const blocker = this.#prepared.blockerOf(key, use)
+    for (const { key } of items) {
+      const blocker = this.#prepared.blockerOf(key, context)
       if (blocker !== undefined) return blocker
     }
     return undefined
@@ -408,7 +453,7 @@ function revisionIn({ results }: Vote): number | undefined {
   return undefined
 }
 
-function told({ state }: TransactionRecord): Result {
+function decisionOf({ state }: TransactionRecord): Result {
   if (state === 'pending') return PENDING
   return state === 'committed' ? COMMITTED : ABORTED
 }
@@ -420,15 +465,16 @@ function told({ state }: TransactionRecord): Result {
  *
  * Invariant: of one key at most one record is PENDING.
  */
-export class KeyedTransactions {
-  readonly #repeats: Repeats
+export class IdempotentTransactions {
+  readonly #idempotencyKeys: IdempotencyKeys
   /** By the text of the key. Derived from the records. */
   readonly #pending = new Map<string, TransactionId>()
 
-  constructor(repeats: Repeats, records: Iterable<TransactionRecord>) {
-    this.#repeats = repeats
-    for (const { id, state, keyed } of records) {
-      if (state === 'pending' && keyed !== undefined) this.#pending.set(keyText(keyed.key), id)
+  constructor(idempotencyKeys: IdempotencyKeys, records: Iterable<TransactionRecord>) {
+    this.#idempotencyKeys = idempotencyKeys
+    for (const { id, state, idempotent } of records) {
+      if (state === 'pending' && idempotent !== undefined)
+        this.#pending.set(keyText(idempotent.key), id)
     }
   }
 
@@ -436,63 +482,70 @@ export class KeyedTransactions {
    * Takes the key. Undefined: it may run now; a transaction: that one is under way with this key,
    * and what comes of it will be the answer.
    */
-  enter(keyed: Keyed, time: number): KeyResult | KnownResult | TransactionId | undefined {
-    const told = this.#repeats.take(keyed, time)
-    if (told !== undefined) return told
-    const other = this.#pending.get(keyText(keyed.once.key))
-    if (other !== undefined) sometimes('state: a transaction is asked for again while it runs')
+  claim(
+    idempotent: IdempotentTransaction,
+    time: number
+  ): KeyResult | StoredTransactionResult | TransactionId | undefined {
+    const claimResult = this.#idempotencyKeys.claimForTransaction(idempotent, time)
+    if (claimResult !== undefined) return claimResult
+    const other = this.#pending.get(keyText(idempotent.idempotency.key))
+    if (other !== undefined) probe('state: a transaction is asked for again while it runs')
     return other
   }
 
   /** It is PENDING from now on. Requires: `enter` let it, in this entry. */
-  begin(id: TransactionId, keyed: Keyed): OnceName {
-    const { key, digest } = keyed.once
+  begin(id: TransactionId, idempotent: IdempotentTransaction): IdempotencyId {
+    const { key, digest } = idempotent.idempotency
     this.#pending.set(keyText(key), id)
-    this.#repeats.begin(keyed)
+    this.#idempotencyKeys.begin(idempotent)
     return { key: key.slice(), digest: digest.slice() }
   }
 
   /** It is COMMITTED, in this entry. */
-  commit({ id, keyed }: TransactionRecord, votes: readonly Vote[]): void {
-    if (keyed === undefined) return
-    this.#pending.delete(keyText(keyed.key))
-    this.#repeats.keep(keyed, { ...id, votes })
+  commit({ id, idempotent }: TransactionRecord, votes: readonly Vote[]): void {
+    if (idempotent === undefined) return
+    this.#pending.delete(keyText(idempotent.key))
+    this.#idempotencyKeys.commit(idempotent, { ...id, votes })
   }
 
   /** It is ABORTED, in this entry. */
-  abort({ keyed }: TransactionRecord): void {
-    if (keyed === undefined) return
-    this.#pending.delete(keyText(keyed.key))
-    this.#repeats.free(keyed)
+  abort({ idempotent }: TransactionRecord): void {
+    if (idempotent === undefined) return
+    this.#pending.delete(keyText(idempotent.key))
+    this.#idempotencyKeys.abort(idempotent)
   }
 
   /** It ran in one step. Requires: `enter` let it, in this entry. */
-  settle(id: TransactionId, keyed: Keyed, votes: readonly Vote[]): void {
-    this.#repeats.begin(keyed)
-    this.#repeats.keep(keyed.once, { ...id, votes })
+  commitOnePhase(
+    id: TransactionId,
+    idempotent: IdempotentTransaction,
+    votes: readonly Vote[]
+  ): void {
+    this.#idempotencyKeys.begin(idempotent)
+    this.#idempotencyKeys.commit(idempotent.idempotency, { ...id, votes })
   }
 }
 
 /** What writes would leave, by the text of their keys, and answer. */
-export interface Paper {
+export interface TentativeWrites {
   readonly results: readonly KeyResult[]
   readonly written: ReadonlyMap<string, Hold & { readonly type: 'write' }>
 }
 
 /** Each write sees what those before it left. Nothing of it is done. */
-export function onPaper(
+export function dryRun(
   writes: readonly DataOperation[],
   read: (key: Uint8Array) => KeyRecord | undefined,
-  use: Running
-): Paper | AbortReason {
+  context: CommandContext
+): TentativeWrites | AbortReason {
   const written = new Map<string, Hold & { readonly type: 'write' }>()
   const results: KeyResult[] = []
   for (const operation of writes) {
     const { key } = operation
     const name = keyText(key)
     const before = written.get(name)
-    const current = before === undefined ? read(key) : left(before.next, use.time)
-    const { result, next } = change(operation, current, use)
+    const current = before === undefined ? read(key) : visibleRecord(before.next, context.time)
+    const { result, next } = evaluateWrite(operation, current, context)
     if (result.type === 'not-a-number') return 'not_a_number'
     if (next === 'same') return 'absent'
     results.push(result)
@@ -502,17 +555,17 @@ export function onPaper(
 }
 
 /** What an earlier write left: nothing, if its ttl was over at once. */
-function left(next: KeyRecord | undefined, time: number): KeyRecord | undefined {
-  return next === undefined ? undefined : alive(next, time)
+function visibleRecord(next: KeyRecord | undefined, time: number): KeyRecord | undefined {
+  return next === undefined ? undefined : unlessExpired(next, time)
 }
 
 const NONE: readonly LockCheck[] = []
 
-export const isOfKey = (check: Check): check is KeyCheck => check.type !== 'lock'
-export const isOfLock = (check: Check): check is LockCheck => check.type === 'lock'
+export const isKeyCheck = (check: Check): check is KeyCheck => check.type !== 'lock'
+export const isLockCheck = (check: Check): check is LockCheck => check.type === 'lock'
 
 /** Whether it holds where its key has `record`. */
-export function holds(check: KeyCheck, record: KeyRecord | undefined): boolean {
+export function isSatisfied(check: KeyCheck, record: KeyRecord | undefined): boolean {
   switch (check.type) {
     case 'revision':
       return (record?.revision ?? 0) === check.revision
@@ -529,20 +582,20 @@ export function holds(check: KeyCheck, record: KeyRecord | undefined): boolean {
  * The guards that `work` shows and has. One that was lost meanwhile is no condition: it lets nobody
  * pass any more.
  */
-export function guardsOf(locks: Locks, { checks }: Work): readonly LockCheck[] {
-  if (!locks.hasGuards) return NONE
-  return checks.filter(isOfLock).filter((one) => one.guard && locks.isHeld(one, one.token))
+export function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
+  if (!locks.hasPessimisticLocks) return NONE
+  return checks.filter(isLockCheck).filter((one) => one.guard && locks.isHeld(one, one.token))
 }
 
 /** Whether somebody else guards a key of `work`; `own`: the guards it has. */
-export function isGuarded(
+export function isLockedByOthers(
   locks: Locks,
   { checks, writes }: Work,
   own: readonly LockCheck[]
 ): boolean {
-  if (!locks.hasGuards) return false
-  const shown = new Set(own.map(({ key }) => keyText(key)))
-  return [...checks.filter(isOfKey), ...writes].some(({ key }) => {
-    return locks.guardOf(key) !== undefined && !shown.has(keyText(key))
+  if (!locks.hasPessimisticLocks) return false
+  const ownKeys = new Set(own.map(({ key }) => keyText(key)))
+  return [...checks.filter(isKeyCheck), ...writes].some(({ key }) => {
+    return locks.pessimisticLockOn(key) !== undefined && !ownKeys.has(keyText(key))
   })
 }

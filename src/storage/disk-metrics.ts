@@ -28,9 +28,9 @@ function meteredFile(file: AppendFile, clock: Clock, counts: DiskCounts): Append
   return {
     append: (bytes) => file.append(bytes),
     sync: (done) => {
-      const began = clock.monotonic()
+      const startedAt = clock.monotonic()
       file.sync((fault) => {
-        counts.sync.observe(clock.monotonic() - began)
+        counts.sync.observe(clock.monotonic() - startedAt)
         done(fault)
       })
     },

@@ -5,13 +5,13 @@ export interface ReserveOptions {
   /** What it takes up when it is whole; 0: there is none. */
   readonly bytesMax: number
   /** Bytes that no file system makes smaller. */
-  readonly noise: (length: number) => Uint8Array
+  readonly randomBytes: (length: number) => Uint8Array
 }
 
 const NAME = /^reserve-\d\d$/
 const PIECES = 32
 /** Holds `missingBytes` for the next process, as decimal text. */
-const MISSING = 'missing-space'
+const MISSING_SPACE_FILE = 'missing-space'
 
 /**
  * Files that take up space while there is some, and give it back when others have taken the rest:
@@ -19,38 +19,38 @@ const MISSING = 'missing-space'
  * one, right before a write that needs it: whoever fills the disk may take what is given back, too.
  * What is in them means nothing, so they are never synced, and whoever deletes them may.
  */
-export class Reserve {
+export class DiskReserve {
   /** Called when some of it was given back. */
   onRelease: () => void = () => {}
   readonly bytesMax: number
   readonly #disk: Disk
-  readonly #noise: (length: number) => Uint8Array
+  readonly #randomBytes: (length: number) => Uint8Array
   readonly #pieceBytes: number
   readonly #pieces = new Map<string, number>()
-  #held = 0
+  #reservedBytes = 0
   #missingBytes = 0
   /** An earlier process ended of it: whoever writes more may end again. */
-  isWarned = false
+  ranOutOfSpace = false
 
   /** Finds what an earlier life made. */
-  constructor(disk: Disk, { bytesMax, noise }: ReserveOptions) {
+  constructor(disk: Disk, { bytesMax, randomBytes }: ReserveOptions) {
     this.#disk = disk
     this.bytesMax = bytesMax
-    this.#noise = noise
+    this.#randomBytes = randomBytes
     this.#pieceBytes = Math.ceil(bytesMax / PIECES)
     for (const name of disk.list()) {
-      if (NAME.test(name)) this.#count(name, disk.size(name))
+      if (NAME.test(name)) this.#addPiece(name, disk.size(name))
     }
-    while (this.#held > bytesMax) this.#releasePiece()
-    const size = disk.size(MISSING)
-    const missing = size > 0 ? Number(utf8Text(disk.read(MISSING, 0, size))) : 0
-    this.isWarned = missing > 0
+    while (this.#reservedBytes > bytesMax) this.#releasePiece()
+    const size = disk.size(MISSING_SPACE_FILE)
+    const missing = size > 0 ? Number(utf8Text(disk.read(MISSING_SPACE_FILE, 0, size))) : 0
+    this.ranOutOfSpace = missing > 0
     if (missing > 0) this.#missingBytes = Math.min(missing, disk.space().freeBytes)
   }
 
   /** Bytes that it takes up. */
-  get held(): number {
-    return this.#held
+  get reservedBytes(): number {
+    return this.#reservedBytes
   }
 
   /**
@@ -66,13 +66,13 @@ export class Reserve {
    * DiskFault.
    */
   fill(): void {
-    const length = Math.min(this.#pieceBytes, this.bytesMax - this.#held)
+    const length = Math.min(this.#pieceBytes, this.bytesMax - this.#reservedBytes)
     let number = 0
     while (this.#pieces.has(nameOf(number))) number++
     const name = nameOf(number)
     const file = this.#disk.open(name)
     try {
-      file.append(this.#noise(length))
+      file.append(this.#randomBytes(length))
     } catch (error) {
       if (!isOutOfSpace(error)) throw error
       file.close()
@@ -81,33 +81,33 @@ export class Reserve {
       return
     }
     file.close()
-    this.#count(name, length)
+    this.#addPiece(name, length)
     // As much as the reserve holds was there after all: the quota may have been raised.
-    if (this.#held >= this.bytesMax) this.#forget()
+    if (this.#reservedBytes >= this.bytesMax) this.#clearMissing()
   }
 
   /**
    * Somebody who cannot try again found no space, and the process ends: the next one gets all of
    * the reserve, and knows that the disk is full. Throws DiskFault.
    */
-  surrender(): void {
+  releaseForRestart(): void {
     this.#missingBytes = this.#disk.space().freeBytes
-    while (this.#held > 0) this.#releasePiece()
-    this.#disk.replace(MISSING, utf8(String(this.#missingBytes)))
+    while (this.#reservedBytes > 0) this.#releasePiece()
+    this.#disk.replace(MISSING_SPACE_FILE, utf8(String(this.#missingBytes)))
   }
 
-  #forget(): void {
+  #clearMissing(): void {
     this.#missingBytes = 0
-    this.isWarned = false
-    if (this.#disk.size(MISSING) >= 0) this.#disk.remove(MISSING)
+    this.ranOutOfSpace = false
+    if (this.#disk.size(MISSING_SPACE_FILE) >= 0) this.#disk.remove(MISSING_SPACE_FILE)
   }
 
   /** Gives as much back as it takes for `bytes` and a little more to be free, if it has as much. */
-  makeRoom(bytes: number): void {
+  ensureFree(bytes: number): void {
     const needed = bytes + this.#pieceBytes
-    if (this.#held === 0 || this.#freeBytes() >= needed) return
+    if (this.#reservedBytes === 0 || this.#freeBytes() >= needed) return
     do this.#releasePiece()
-    while (this.#held > 0 && this.#freeBytes() < needed)
+    while (this.#reservedBytes > 0 && this.#freeBytes() < needed)
     this.onRelease()
   }
 
@@ -116,13 +116,13 @@ export class Reserve {
   }
 
   /** `write` leaves nothing behind when it finds no space; then it gets some of the reserve. */
-  #insist(write: () => void): void {
+  #retryWithReserve(write: () => void): void {
     for (;;) {
       try {
         write()
         return
       } catch (error) {
-        if (!isOutOfSpace(error) || this.#held === 0) throw error
+        if (!isOutOfSpace(error) || this.#reservedBytes === 0) throw error
         this.#missingBytes = this.#disk.space().freeBytes
         this.#releasePiece()
         this.onRelease()
@@ -131,23 +131,23 @@ export class Reserve {
   }
 
   /** The disk, where whatever is written has the reserve behind it. */
-  guarded(): Disk {
+  wrapDisk(): Disk {
     const disk = this.#disk
     return {
       open: (name) => {
         const file = disk.open(name)
         return {
           append: (bytes) => {
-            this.makeRoom(bytes.length)
-            this.#insist(() => file.append(bytes))
+            this.ensureFree(bytes.length)
+            this.#retryWithReserve(() => file.append(bytes))
           },
           sync: (done) => file.sync(done),
           close: () => file.close()
         }
       },
       replace: (name, bytes) => {
-        this.makeRoom(bytes.length)
-        this.#insist(() => disk.replace(name, bytes))
+        this.ensureFree(bytes.length)
+        this.#retryWithReserve(() => disk.replace(name, bytes))
       },
       list: () => disk.list(),
       size: (name) => disk.size(name),
@@ -160,16 +160,16 @@ export class Reserve {
     }
   }
 
-  #count(name: string, bytes: number): void {
+  #addPiece(name: string, bytes: number): void {
     this.#pieces.set(name, bytes)
-    this.#held += bytes
+    this.#reservedBytes += bytes
   }
 
   #releasePiece(): void {
     for (const [name, bytes] of this.#pieces) {
       if (this.#disk.list().includes(name)) this.#disk.remove(name)
       this.#pieces.delete(name)
-      this.#held -= bytes
+      this.#reservedBytes -= bytes
       return
     }
   }
@@ -182,7 +182,7 @@ const nameOf = (number: number): string => `reserve-${String(number).padStart(2,
  * and the log needs room.
  */
 export function releaseToStart(disk: Disk, bytesMax: number): void {
-  new Reserve(disk, { bytesMax, noise: () => new Uint8Array(0) }).makeRoom(bytesMax)
+  new DiskReserve(disk, { bytesMax, randomBytes: () => new Uint8Array(0) }).ensureFree(bytesMax)
 }
 
 /** The same where a write found no space although some was reported. Returns whether it helps. */

@@ -2,12 +2,12 @@ import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
 import path from 'node:path'
 import { assert } from '../platform/assert.ts'
-import { type AppendFile, type Disk, DiskFault, type Space } from '../platform/disk.ts'
+import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../platform/disk.ts'
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
 
 const NAME = /^[a-z0-9.-]+$/
 /** A file that `replace` has not finished; not a name, so `list` never shows it. */
-const UNFINISHED = '~'
+const TEMPORARY_SUFFIX = '~'
 /** Open files for reading: the log reads the same few segments again and again. */
 const READERS_MAX = 8
 
@@ -50,30 +50,30 @@ export function openFiles(directory: string): Disk {
       const file = at(name)
       readers.close(file)
       attempt(`replace ${name}`, () => {
-        fs.writeFileSync(file + UNFINISHED, bytes, { flush: true })
-        fs.renameSync(file + UNFINISHED, file)
+        fs.writeFileSync(file + TEMPORARY_SUFFIX, bytes, { flush: true })
+        fs.renameSync(file + TEMPORARY_SUFFIX, file)
         syncDirectoryNow(directory)
       })
     },
     space: () => spaceUnder(directory),
     syncDirectory: (done) => {
-      syncDirectory(directory, (error) => done(error && fault(`sync ${directory}`, error)))
+      syncDirectory(directory, (error) => done(error && toDiskFault(`sync ${directory}`, error)))
     }
   }
 }
 
 /** Whatever the file system refuses becomes a DiskFault that says what was tried. */
-function attempt<T>(what: string, run: () => T): T {
+function attempt<T>(action: string, run: () => T): T {
   try {
     return run()
   } catch (cause) {
-    throw fault(what, cause)
+    throw toDiskFault(action, cause)
   }
 }
 
-function fault(what: string, cause: unknown): DiskFault {
+function toDiskFault(action: string, cause: unknown): DiskFault {
   const reason = cause instanceof Error ? cause.message : String(cause)
-  return new DiskFault(`cannot ${what}: ${reason}`, { cause })
+  return new DiskFault(`cannot ${action}: ${reason}`, { cause })
 }
 
 function isFile(file: string): boolean {
@@ -138,7 +138,7 @@ function openAppend(file: string): AppendFile {
       syncing = true
       fs.fdatasync(fd, (error) => {
         syncing = false
-        done(error === null ? undefined : fault(`sync ${file}`, error))
+        done(error === null ? undefined : toDiskFault(`sync ${file}`, error))
       })
     },
     close: () => {
@@ -173,7 +173,7 @@ class Readers {
  * The file system under `directory`, as far as this process may fill it. Throws DiskFault. One that
  * does not tell its size has none that is known.
  */
-export function spaceUnder(directory: string): Space {
+export function spaceUnder(directory: string): DiskSpace {
   try {
     const { bsize, bavail, blocks } = fs.statfsSync(directory)
     if (blocks === 0) return UNKNOWN
@@ -185,7 +185,7 @@ export function spaceUnder(directory: string): Space {
   }
 }
 
-const UNKNOWN: Space = {
+const UNKNOWN: DiskSpace = {
   freeBytes: Number.POSITIVE_INFINITY,
   totalBytes: Number.POSITIVE_INFINITY
 }
@@ -202,8 +202,8 @@ const known = new Map<string, { readonly bsize: number; readonly blockBytes: num
  */
 function blockBytesOf(directory: string, bsize: number): number {
   if (process.platform !== 'linux') return bsize
-  const before = known.get(directory)
-  if (before?.bsize === bsize) return before.blockBytes
+  const cached = known.get(directory)
+  if (cached?.bsize === bsize) return cached.blockBytes
   // Of GNU and of BusyBox alike. An image without any `stat` leaves what Node.js reports.
   const { status, stdout } = spawnSync('stat', ['-f', '-c', '%S', '--', directory], {
     encoding: 'utf8',

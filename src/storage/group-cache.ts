@@ -10,42 +10,42 @@ import {
   decodePointer,
   encodePointer,
   type Generation,
-  garbageKey,
   pointerKey,
+  staleMarkerKey,
   stateKey,
   statePrefix
 } from './store-keys.ts'
 
 /** A sub-key and what was set there; undefined: nothing. */
-export type Changed = readonly [key: Uint8Array, value: Uint8Array | undefined]
+export type Change = readonly [key: Uint8Array, value: Uint8Array | undefined]
 
 const NONE: readonly Slot[] = []
 
-export interface GroupShell {
+export interface GroupCacheDeps {
   readonly store: StateStore
   readonly cache: RecordCache
   /** Whether a record read from the store can be one that was written under this sub-key. */
-  readonly isSound: (key: Uint8Array, record: Uint8Array) => boolean
+  readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
   readonly onDirty: () => void
 }
 
 /** One group's part of the overlay: changes not yet written, over its generation in the store. */
-export class OverlayGroup implements Table {
+export class GroupCache implements Table {
   readonly group: GroupId
   readonly #store: StateStore
   readonly #records: RecordMap
-  readonly #isSound: GroupShell['isSound']
+  readonly #isIntact: GroupCacheDeps['isIntact']
   readonly #onDirty: () => void
   #generation: Generation
   #prefix: Uint8Array
   /** The largest generation number handed out in this life. */
-  #highest: Generation
+  #highestGeneration: Generation
   /** Whether the store says that the group is here. */
   #live: boolean
   /** Changes for the flush to come, which bears this number. */
   #dirty: Slot[] = []
   #dirtyBytes = 0
-  #flush = 1
+  #flushNumber = 1
   /** What the flush under way writes. */
   #flushing: readonly Slot[] | undefined
   #touched = false
@@ -53,18 +53,18 @@ export class OverlayGroup implements Table {
   #switching = false
   receiving = false
 
-  constructor(group: GroupId, shell: GroupShell) {
-    const { store } = shell
+  constructor(group: GroupId, deps: GroupCacheDeps) {
+    const { store } = deps
     this.group = group
     this.#store = store
-    this.#records = new RecordMap(shell.cache)
-    this.#isSound = shell.isSound
-    this.#onDirty = shell.onDirty
+    this.#records = new RecordMap(deps.cache)
+    this.#isIntact = deps.isIntact
+    this.#onDirty = deps.onDirty
     const stored = store.get(pointerKey(group))
     const pointer = stored === undefined ? undefined : decodePointer(stored)
     this.#generation = pointer?.generation ?? 0
     this.#live = pointer?.live ?? false
-    this.#highest = this.#generation
+    this.#highestGeneration = this.#generation
     this.#prefix = statePrefix(group, this.#generation)
   }
 
@@ -88,8 +88,8 @@ export class OverlayGroup implements Table {
     const slot = this.#records.find(key)
     if (slot !== undefined) return slot.value
     const stored = this.#store.get(stateKey(this.#prefix, key))
-    if (stored !== undefined && !this.#isSound(key, stored)) throw this.damage()
-    if (stored !== undefined) this.#records.keep(key, stored)
+    if (stored !== undefined && !this.#isIntact(key, stored)) throw this.damageFault()
+    if (stored !== undefined) this.#records.addClean(key, stored)
     return stored
   }
 
@@ -97,7 +97,7 @@ export class OverlayGroup implements Table {
     assert(!this.#switching, `group ${this.group} changes while its state is replaced`)
     if (this.#dirty.length === 0) this.#onDirty()
     const before = this.#records.find(key)?.value?.length ?? 0
-    const added = this.#records.set(key, value, this.#flush)
+    const added = this.#records.set(key, value, this.#flushNumber)
     if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - before
     else {
       this.#dirty.push(added)
@@ -109,17 +109,17 @@ export class OverlayGroup implements Table {
    * What was set and may not be in the store yet, of the sub-keys gte <= k < lt, in no order. The
    * arrays do not change any more.
    */
-  changesIn(gte: Uint8Array, lt: Uint8Array): readonly Changed[] {
-    const found: Changed[] = []
-    const gather = (slots: readonly Slot[], isOlder: boolean): void => {
+  changesIn(gte: Uint8Array, lt: Uint8Array): readonly Change[] {
+    const found: Change[] = []
+    const collect = (slots: readonly Slot[], isOlder: boolean): void => {
       for (const { key, value, flush } of slots) {
         // It was set again since, so it stands among the younger ones, too.
-        if (isOlder && flush === this.#flush) continue
+        if (isOlder && flush === this.#flushNumber) continue
         if (compareBytes(key, gte) >= 0 && compareBytes(key, lt) < 0) found.push([key, value])
       }
     }
-    gather(this.#flushing ?? NONE, true)
-    gather(this.#dirty, false)
+    collect(this.#flushing ?? NONE, true)
+    collect(this.#dirty, false)
     return found
   }
 
@@ -136,7 +136,7 @@ export class OverlayGroup implements Table {
     this.#flushing = slots
     this.#dirty = []
     this.#dirtyBytes = 0
-    this.#flush++
+    this.#flushNumber++
     this.#touched = false
     if (!this.#live) {
       this.#live = true
@@ -147,25 +147,25 @@ export class OverlayGroup implements Table {
     }
   }
 
-  flushed(): void {
-    if (this.#flushing !== undefined) this.#records.written(this.#flushing, this.#flush - 1)
+  onFlushed(): void {
+    if (this.#flushing !== undefined) this.#records.onFlushed(this.#flushing, this.#flushNumber - 1)
     this.#flushing = undefined
   }
 
   /** Whether a record read from the store can be one that was written under this sub-key. */
-  isSound(key: Uint8Array, record: Uint8Array): boolean {
-    return this.#isSound(key, record)
+  isIntact(key: Uint8Array, record: Uint8Array): boolean {
+    return this.#isIntact(key, record)
   }
 
-  damage(): DiskFault {
+  damageFault(): DiskFault {
     return diskDamage(`the state of group ${this.group} is damaged on disk. ${REPLACE_NODE}`)
   }
 
   /** A generation number that no record in the store bears. */
-  freshGeneration(): Generation {
-    let generation = this.#highest + 1
-    while (this.#store.get(garbageKey(this.group, generation)) !== undefined) generation++
-    this.#highest = generation
+  nextGeneration(): Generation {
+    let generation = this.#highestGeneration + 1
+    while (this.#store.get(staleMarkerKey(this.group, generation)) !== undefined) generation++
+    this.#highestGeneration = generation
     return generation
   }
 
@@ -175,7 +175,7 @@ export class OverlayGroup implements Table {
     this.#switching = true
   }
 
-  switched(generation: Generation, live: boolean): void {
+  finishSwitch(generation: Generation, live: boolean): void {
     this.#generation = generation
     this.#prefix = statePrefix(this.group, generation)
     this.#live = live

@@ -14,15 +14,17 @@ import { spaceUnder } from './files.ts'
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>
 /** What it lets through while the store is open. */
-type Gate = <Told extends unknown[]>(done: (...told: Told) => void) => (...told: Told) => void
+type CallbackFilter = <Args extends unknown[]>(
+  done: (...args: Args) => void
+) => (...args: Args) => void
 
 /** Writes of a batch that are handed over in one turn, 1 us each: requests do not wait for more. */
-const SLICE = 500
+const WRITES_PER_TURN = 500
 /**
  * What the system answers where a file that names another wrongly, or that ends too soon, sends
  * LevelDB to where nothing is. The last is what comes of a name of zeros.
  */
-const MISLED =
+const DAMAGE_IO_ERROR =
   /^IO error: .*(: (No such file or directory|Invalid argument|Is a directory|Not a directory)|\/)$/
 const WRITE_BUFFER_BYTES = 16 * 1024 * 1024
 
@@ -51,21 +53,21 @@ export async function openLevel(
   try {
     await level.open()
   } catch (error) {
-    throw unopened(directory, error)
+    throw toOpenError(directory, error)
   }
   let isClosed = false
-  const unlessClosed: Gate = (done) => {
-    return (...told) => {
-      if (!isClosed) done(...told)
+  const unlessClosed: CallbackFilter = (done) => {
+    return (...args) => {
+      if (!isClosed) done(...args)
     }
   }
   return {
     get: (key) => {
       try {
         const value = level.getSync(key)
-        return value === undefined ? undefined : plain(value)
+        return value === undefined ? undefined : toUint8Array(value)
       } catch (cause) {
-        throw fault('read the state store', cause)
+        throw toDiskFault('read the state store', cause)
       }
     },
     view: () => openView(level, unlessClosed),
@@ -85,33 +87,33 @@ export async function openLevel(
 }
 
 /** Why LevelDB did not open `directory`. */
-function unopened(directory: string, error: unknown): Error {
+function toOpenError(directory: string, error: unknown): Error {
   const cause = error instanceof Error ? error.cause : undefined
   if (cause instanceof Error && 'code' in cause && cause.code === 'LEVEL_LOCKED') {
-    return new StoreLocked(`${directory} is in use by ${otherOf(cause)}`, { cause })
+    return new StoreLocked(`${directory} is in use by ${lockHolder(cause)}`, { cause })
   }
   // LevelDB syncs its directory on every system but Windows, and takes no refusal.
   if (process.platform !== 'win32' && fs.existsSync(directory) && !syncDirectoryNow(directory)) {
     const reason = 'its file system cannot sync directories, which LevelDB needs'
     return new StoreUnsupported(`cannot open ${directory}: ${reason}`, { cause })
   }
-  return fault(`open ${directory}`, cause ?? error)
+  return toDiskFault(`open ${directory}`, cause ?? error)
 }
 
 /** LevelDB notes the directories that this process has open, whichever thread opened them. */
-function otherOf({ message }: Error): string {
+function lockHolder({ message }: Error): string {
   const isOwn = message.includes('already held by process')
   return isOwn ? 'another node of this process' : 'another process'
 }
 
 /** LevelDB hands out Buffers, whose `slice` does not copy as that of any Uint8Array does. */
-function plain(bytes: Uint8Array): Uint8Array {
+function toUint8Array(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
-function fault(what: string, cause: unknown): DiskFault {
+function toDiskFault(action: string, cause: unknown): DiskFault {
   const reason = cause instanceof Error ? cause.message : String(cause)
-  const message = `cannot ${what}: ${reason}`
+  const message = `cannot ${action}: ${reason}`
   if (!isDamage(cause)) return new DiskFault(message, { cause })
   return diskDamage(`${message}. ${REPLACE_NODE}`, { cause })
 }
@@ -119,18 +121,18 @@ function fault(what: string, cause: unknown): DiskFault {
 /** LevelDB found a file of its own missing, or not as it wrote it. */
 function isDamage(cause: unknown): boolean {
   if (!(cause instanceof Error && 'code' in cause)) return false
-  return cause.code === 'LEVEL_CORRUPTION' || MISLED.test(cause.message)
+  return cause.code === 'LEVEL_CORRUPTION' || DAMAGE_IO_ERROR.test(cause.message)
 }
 
 /** What `done` throws is not the disk's fault: an unhandled rejection, which is fatal. */
 function settle(
   work: Promise<void>,
-  what: string,
-  done: (fault: DiskFault | undefined) => void
+  action: string,
+  done: (toDiskFault: DiskFault | undefined) => void
 ): void {
   work.then(
     () => done(undefined),
-    (error: unknown) => done(fault(what, error))
+    (error: unknown) => done(toDiskFault(action, error))
   )
 }
 
@@ -141,11 +143,11 @@ function settle(
 function write(
   level: Level,
   batch: readonly StateWrite[],
-  done: (fault: DiskFault | undefined) => void
+  done: (toDiskFault: DiskFault | undefined) => void
 ): void {
   const chain = level.batch()
   const add = (from: number): void => {
-    const to = Math.min(from + SLICE, batch.length)
+    const to = Math.min(from + WRITES_PER_TURN, batch.length)
     try {
       for (let i = from; i < to; i++) {
         const { key, value } = batch[i] as StateWrite
@@ -153,7 +155,7 @@ function write(
         else chain.put(key, value)
       }
     } catch (cause) {
-      done(fault('write to the state store', cause))
+      done(toDiskFault('write to the state store', cause))
       return
     }
     if (to < batch.length) setImmediate(add, to)
@@ -162,24 +164,24 @@ function write(
   add(0)
 }
 
-function openView(level: Level, unlessClosed: Gate): StateView {
+function openView(level: Level, unlessClosed: CallbackFilter): StateView {
   const snapshot = level.snapshot()
   return {
     page: ({ gte, lt, reverse = false }: KeyRange, limit, done) => {
-      const tell = unlessClosed(done)
+      const report = unlessClosed(done)
       const bounds = { gte, lt, reverse }
       const iterator = level.iterator({ ...bounds, snapshot, highWaterMarkBytes: PAGE_BYTES })
       const entries: [Uint8Array, Uint8Array][] = []
       const read = async (): Promise<void> => {
         try {
           for (const [key, value] of await iterator.nextv(limit)) {
-            entries.push([plain(key), plain(value)])
+            entries.push([toUint8Array(key), toUint8Array(value)])
           }
         } finally {
           await iterator.close()
         }
       }
-      settle(read(), 'read the state store', (failed) => tell(failed, entries))
+      settle(read(), 'read the state store', (failed) => report(failed, entries))
     },
     release: () => {
       // It waits for pages under way; a second call changes nothing.

@@ -1,25 +1,32 @@
 import { assert } from '../platform/assert.ts'
 import type { GroupId, ReplicaId } from '../protocol/ids.ts'
 import { decodeConfiguration } from '../raft/codec.ts'
-import type { Configuration, Entry, HardState, Index, SnapshotMark, Term } from '../raft/types.ts'
-import { type Creation, type GroupSummary, NO_HARD_STATE, NO_MARK } from './log-records.ts'
-import type { Holder } from './log-segments.ts'
+import type {
+  Configuration,
+  Entry,
+  HardState,
+  Index,
+  SnapshotMetadata,
+  Term
+} from '../raft/types.ts'
+import { type Creation, type GroupSummary, NO_HARD_STATE, NO_SNAPSHOT } from './log-records.ts'
+import type { SegmentUsage } from './log-segments.ts'
 
 /** Where a record stands. */
-export interface Place {
+export interface RecordPosition {
   readonly segment: number
   readonly offset: number
   readonly length: number
 }
 
 /** A record that holds the entries [first, end) of a group, and maybe others that are elsewhere. */
-export interface RecordRun extends Place {
+export interface RecordRun extends RecordPosition {
   readonly first: Index
   readonly end: Index
 }
 
 /** Consecutive entries [from, to). */
-export interface Stretch {
+export interface IndexRange {
   readonly from: Index
   readonly to: Index
 }
@@ -36,10 +43,10 @@ export class GroupIndex {
   replica: ReplicaId = 0
   minReplica: ReplicaId = 0
   hardState: HardState = NO_HARD_STATE
-  mark: SnapshotMark = NO_MARK
+  snapshot: SnapshotMetadata = NO_SNAPSHOT
   last: Index = 0
   configurations: (readonly [Index, Configuration])[] = []
-  readonly #holder: Holder
+  readonly #usage: SegmentUsage
   /**
    * Parallel, one element a record, ascending by first index and not overlapping; those before
    * #head are dead. From the end of what was moved on, segments ascend too.
@@ -54,22 +61,22 @@ export class GroupIndex {
   /** Behind the last entry that was ever moved. */
   #movedEnd: Index = 0
 
-  constructor(group: GroupId, holder: Holder) {
+  constructor(group: GroupId, usage: SegmentUsage) {
     this.group = group
-    this.#holder = holder
+    this.#usage = usage
   }
 
   get alive(): boolean {
     return this.replica !== 0
   }
 
-  create({ replica, hardState, mark }: Creation): void {
+  create({ replica, hardState, snapshot }: Creation): void {
     assert(!this.alive, `group ${this.group} has a replica already`)
     assert(replica >= this.minReplica && replica > 0, `replica ${replica} was buried`)
     this.replica = replica
     this.minReplica = replica
     this.hardState = hardState
-    this.reset(mark)
+    this.reset(snapshot)
   }
 
   /**
@@ -80,44 +87,50 @@ export class GroupIndex {
     this.replica = summary.replica
     this.minReplica = summary.minReplica
     this.hardState = summary.hardState
-    this.reset(summary.mark)
+    this.reset(summary.snapshot)
     this.last = summary.last
   }
 
-  reset(mark: SnapshotMark): void {
-    this.mark = mark
-    this.last = mark.index
+  reset(snapshot: SnapshotMetadata): void {
+    this.snapshot = snapshot
+    this.last = snapshot.index
     this.configurations = []
     this.#terms = []
-    this.#cut(this.#head)
-    this.#cut(0)
+    this.#dropFrom(this.#head)
+    this.#dropFrom(0)
     this.#head = 0
     this.#movedEnd = 0
   }
 
   /** Begins a record of the entries [first, end): what stood from `first` on is gone. */
-  place(first: Index, end: Index, place: Place): void {
+  addRecord(first: Index, end: Index, addRecord: RecordPosition): void {
     assert(this.alive, `group ${this.group} has no replica`)
     assert(end > first, 'a record without entries')
-    assert(first > this.mark.index && first <= this.last + 1, `entries from ${first} leave a hole`)
+    assert(
+      first > this.snapshot.index && first <= this.last + 1,
+      `entries from ${first} leave a hole`
+    )
     if (first <= this.last) this.#truncate(first)
-    this.#insert(this.#first.length, 0, [{ first, end, ...place }])
+    this.#insert(this.#first.length, 0, [{ first, end, ...addRecord }])
   }
 
   /** The entries [first, end) stand at `place` now, wherever they stood. Nothing else changes. */
-  move(first: Index, end: Index, place: Place): void {
+  move(first: Index, end: Index, position: RecordPosition): void {
     assert(this.alive, `group ${this.group} has no replica`)
     assert(end > first, 'a record without entries')
-    assert(first > this.mark.index && end <= this.last + 1, `${first}..${end} is not in the log`)
+    assert(
+      first > this.snapshot.index && end <= this.last + 1,
+      `${first}..${end} is not in the log`
+    )
     const from = this.#search(first)
     let to = from
     while (to < this.#first.length && (this.#first[to] as Index) < end) to++
-    const runs: RecordRun[] = [{ first, end, ...place }]
+    const runs: RecordRun[] = [{ first, end, ...position }]
     if (from < to) {
       const left = this.#run(from)
       const right = this.#run(to - 1)
       // What is left before the mark is dead.
-      const isLive = first > this.mark.index + 1
+      const isLive = first > this.snapshot.index + 1
       if (left.first < first && isLive) runs.unshift({ ...left, end: first })
       if (right.end > end) runs.push({ ...right, first: end })
     }
@@ -127,16 +140,16 @@ export class GroupIndex {
 
   /** Whether entries were moved that are still here, as far as that is known cheaply. */
   get hasMoved(): boolean {
-    return this.#movedEnd > this.mark.index + 1
+    return this.#movedEnd > this.snapshot.index + 1
   }
 
   /**
    * Terms and configurations, anew from all entries above the mark, in order: a log read from its
    * oldest checkpoint on meets entries that were moved later than some that follow them.
    */
-  relearn(entries: Iterable<Entry>): void {
+  rebuildTerms(entries: Iterable<Entry>): void {
     const { last } = this
-    this.last = this.mark.index
+    this.last = this.snapshot.index
     this.#terms = []
     this.configurations = []
     for (const entry of entries) this.add(entry)
@@ -154,33 +167,36 @@ export class GroupIndex {
     this.configurations.push([entry.index, decodeConfiguration(entry.data)])
   }
 
-  compact(mark: SnapshotMark): void {
-    assert(mark.index <= this.last, `compaction to ${mark.index} above the last entry ${this.last}`)
-    assert(mark.index >= this.mark.index, `compaction back to ${mark.index}`)
-    this.mark = mark
-    const live = mark.index + 1
+  compact(snapshot: SnapshotMetadata): void {
+    assert(
+      snapshot.index <= this.last,
+      `compaction to ${snapshot.index} above the last entry ${this.last}`
+    )
+    assert(snapshot.index >= this.snapshot.index, `compaction back to ${snapshot.index}`)
+    this.snapshot = snapshot
+    const live = snapshot.index + 1
     while (this.#head < this.#first.length && (this.#end[this.#head] as Index) <= live) {
       this.#release(this.#head)
       this.#head++
     }
     if (this.#head > DEAD_MAX && this.#head * 2 > this.#first.length) this.#dropDead()
     while (this.#terms.length > 1 && (this.#terms[1]?.[0] as Index) <= live) this.#terms.shift()
-    if (this.last === mark.index) this.#terms = []
+    if (this.last === snapshot.index) this.#terms = []
     const firstTerm = this.#terms[0]
     if (firstTerm !== undefined && firstTerm[0] < live) firstTerm[0] = live
-    this.configurations = this.configurations.filter(([index]) => index > mark.index)
+    this.configurations = this.configurations.filter(([index]) => index > snapshot.index)
   }
 
-  bury(minReplica: ReplicaId): void {
-    this.reset(NO_MARK)
+  tombstone(minReplica: ReplicaId): void {
+    this.reset(NO_SNAPSHOT)
     this.hardState = NO_HARD_STATE
     this.replica = 0
     this.minReplica = Math.max(this.minReplica, minReplica)
   }
 
   /** Whether every entry above the mark is here. */
-  complete(): boolean {
-    let next = this.mark.index + 1
+  isComplete(): boolean {
+    let next = this.snapshot.index + 1
     for (let run = this.#head; run < this.#first.length; run++) {
       if ((this.#first[run] as Index) > next) return false
       next = this.#end[run] as Index
@@ -205,14 +221,14 @@ export class GroupIndex {
   }
 
   /** The first live entries in a row that stand in `segment`; undefined: none does. */
-  stretchIn(segment: number): Stretch | undefined {
+  firstRangeIn(segment: number): IndexRange | undefined {
     let run = this.#head
     while (this.#segment[run] !== segment) {
       const passed = this.#first[run] === undefined || (this.#segment[run] as number) > segment
       if (passed && (this.#first[run] ?? this.#movedEnd) >= this.#movedEnd) return undefined
       run++
     }
-    const from = Math.max(this.#first[run] as Index, this.mark.index + 1)
+    const from = Math.max(this.#first[run] as Index, this.snapshot.index + 1)
     let to = this.#end[run++] as Index
     while (this.#segment[run] === segment && this.#first[run] === to) {
       to = this.#end[run++] as Index
@@ -225,7 +241,7 @@ export class GroupIndex {
   }
 
   get lastTerm(): Term {
-    return this.#terms.at(-1)?.[1] ?? this.mark.term
+    return this.#terms.at(-1)?.[1] ?? this.snapshot.term
   }
 
   /** The record that holds entry `index`. Requires: mark.index < index <= last. */
@@ -245,8 +261,8 @@ export class GroupIndex {
   }
 
   summary(): GroupSummary {
-    const { group, minReplica, replica, hardState, last, mark } = this
-    return { group, minReplica, replica, hardState, last, mark }
+    const { group, minReplica, replica, hardState, last, snapshot } = this
+    return { group, minReplica, replica, hardState, last, snapshot }
   }
 
   /** The first live record that ends behind `index`. */
@@ -275,8 +291,8 @@ export class GroupIndex {
     let length = this.#first.length
     while (length > this.#head && (this.#first[length - 1] as Index) >= from) length--
     // Nothing lives any more, though the first record may begin before the mark.
-    if (from === this.mark.index + 1) length = this.#head
-    this.#cut(length)
+    if (from === this.snapshot.index + 1) length = this.#head
+    this.#dropFrom(length)
     if (length > this.#head) {
       this.#end[length - 1] = Math.min(from, this.#end[length - 1] as Index)
     }
@@ -288,7 +304,7 @@ export class GroupIndex {
 
   /** Puts `runs` in the place of `count` records from `at` on. */
   #insert(at: number, count: number, runs: readonly RecordRun[]): void {
-    for (const run of runs) this.#holder.hold(run.segment, run.length)
+    for (const run of runs) this.#usage.retain(run.segment, run.length)
     for (let run = at; run < at + count; run++) this.#release(run)
     const [only] = runs
     if (at === this.#first.length && runs.length === 1 && only !== undefined) {
@@ -307,11 +323,11 @@ export class GroupIndex {
   }
 
   #release(run: number): void {
-    this.#holder.release(this.#segment[run] as number, this.#length[run] as number)
+    this.#usage.release(this.#segment[run] as number, this.#length[run] as number)
   }
 
   /** Drops live records from `length` on. */
-  #cut(length: number): void {
+  #dropFrom(length: number): void {
     for (let run = Math.max(length, this.#head); run < this.#first.length; run++) {
       this.#release(run)
     }

@@ -2,8 +2,8 @@ import { crc32 } from 'node:zlib'
 import { assert } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import type { GroupId, ReplicaId } from '../protocol/ids.ts'
-import { decodeMark, encodeMark } from '../raft/codec.ts'
-import type { Entry, EntryKind, HardState, Index, SnapshotMark, Term } from '../raft/types.ts'
+import { decodeSnapshotMetadata, encodeSnapshotMetadata } from '../raft/codec.ts'
+import type { Entry, EntryKind, HardState, Index, SnapshotMetadata, Term } from '../raft/types.ts'
 
 /*
  * One record. Integers are little-endian, unsigned.
@@ -32,7 +32,7 @@ export const RecordKind = {
   hardState: 4,
   reset: 5,
   compact: 6,
-  bury: 7,
+  tombstone: 7,
   /** Entries that stand further up, once more: nothing of the group changes. */
   moved: 8
 } as const
@@ -91,7 +91,7 @@ export class RecordReader {
    * Whether the bytes at `offset` look like a record numbered in (after, upTo], so that its
    * checksum is worth computing. Cheap: a search for records calls it for every byte.
    */
-  plausible(offset: number, after: number, upTo: number): boolean {
+  isPlausible(offset: number, after: number, upTo: number): boolean {
     const view = this.#view
     const version = this.bytes[offset + 12] as number
     const kind = this.bytes[offset + 13] as number
@@ -102,7 +102,7 @@ export class RecordReader {
 }
 
 /** A buffer this much larger than its use is given back after a burst. */
-const KEPT_BYTES_MAX = 4 * 1024 * 1024
+const RETAINED_BYTES_MAX = 4 * 1024 * 1024
 
 /**
  * Records of one batch, encoded straight into one growing buffer that is used over and over.
@@ -189,8 +189,8 @@ export class RecordBuffer {
 
   clear(): void {
     this.#length = 0
-    if (this.#bytes.length <= KEPT_BYTES_MAX) return
-    this.#bytes = new Uint8Array(KEPT_BYTES_MAX)
+    if (this.#bytes.length <= RETAINED_BYTES_MAX) return
+    this.#bytes = new Uint8Array(RETAINED_BYTES_MAX)
     this.#view = new DataView(this.#bytes.buffer)
   }
 
@@ -232,7 +232,7 @@ export interface GroupSummary {
   readonly replica: ReplicaId
   readonly hardState: HardState
   readonly last: Index
-  readonly mark: SnapshotMark
+  readonly snapshot: SnapshotMetadata
 }
 
 export function writeEntry(buffer: RecordBuffer, entry: Entry): void {
@@ -290,16 +290,20 @@ export class EntryCursor {
 export function encodeCheckpoint(groups: readonly GroupSummary[]): Uint8Array {
   const out = new ByteWriter()
   out.varint(groups.length)
-  for (const { group, minReplica, replica, hardState, last, mark } of groups) {
+  for (const { group, minReplica, replica, hardState, last, snapshot } of groups) {
     out.varint(group).varint(minReplica).varint(replica)
     if (replica === 0) continue
-    out.varint(hardState.term).varint(hardState.vote).varint(last).bytes(encodeMark(mark))
+    out
+      .varint(hardState.term)
+      .varint(hardState.vote)
+      .varint(last)
+      .bytes(encodeSnapshotMetadata(snapshot))
   }
   return out.finish()
 }
 
 export const NO_HARD_STATE: HardState = { term: 0, vote: 0 }
-export const NO_MARK: SnapshotMark = { index: 0, term: 0, configuration: { members: [] } }
+export const NO_SNAPSHOT: SnapshotMetadata = { index: 0, term: 0, configuration: { members: [] } }
 
 export function decodeCheckpoint(payload: Uint8Array): readonly GroupSummary[] {
   const input = new ByteReader(payload)
@@ -309,12 +313,26 @@ export function decodeCheckpoint(payload: Uint8Array): readonly GroupSummary[] {
     const minReplica = input.varint()
     const replica = input.varint()
     if (replica === 0) {
-      groups.push({ group, minReplica, replica, hardState: NO_HARD_STATE, last: 0, mark: NO_MARK })
+      groups.push({
+        group,
+        minReplica,
+        replica,
+        hardState: NO_HARD_STATE,
+        last: 0,
+        snapshot: NO_SNAPSHOT
+      })
       continue
     }
     const hardState = { term: input.varint(), vote: input.varint() }
     const last = input.varint()
-    groups.push({ group, minReplica, replica, hardState, last, mark: decodeMark(input.bytes()) })
+    groups.push({
+      group,
+      minReplica,
+      replica,
+      hardState,
+      last,
+      snapshot: decodeSnapshotMetadata(input.bytes())
+    })
   }
   input.end()
   return groups
@@ -323,21 +341,21 @@ export function decodeCheckpoint(payload: Uint8Array): readonly GroupSummary[] {
 export interface Creation {
   readonly replica: ReplicaId
   readonly hardState: HardState
-  readonly mark: SnapshotMark
+  readonly snapshot: SnapshotMetadata
 }
 
-export function encodeCreate({ replica, hardState, mark }: Creation): Uint8Array {
+export function encodeCreate({ replica, hardState, snapshot }: Creation): Uint8Array {
   const out = new ByteWriter().varint(replica).varint(hardState.term).varint(hardState.vote)
-  return out.bytes(encodeMark(mark)).finish()
+  return out.bytes(encodeSnapshotMetadata(snapshot)).finish()
 }
 
 export function decodeCreate(payload: Uint8Array): Creation {
   const input = new ByteReader(payload)
   const replica = input.varint()
   const hardState = { term: input.varint(), vote: input.varint() }
-  const mark = decodeMark(input.bytes())
+  const snapshot = decodeSnapshotMetadata(input.bytes())
   input.end()
-  return { replica, hardState, mark }
+  return { replica, hardState, snapshot }
 }
 
 export function encodeHardState(hardState: HardState): Uint8Array {
@@ -351,11 +369,11 @@ export function decodeHardState(payload: Uint8Array): HardState {
   return hardState
 }
 
-export function encodeBury(minReplica: ReplicaId): Uint8Array {
+export function encodeTombstone(minReplica: ReplicaId): Uint8Array {
   return new ByteWriter(8).varint(minReplica).finish()
 }
 
-export function decodeBury(payload: Uint8Array): ReplicaId {
+export function decodeTombstone(payload: Uint8Array): ReplicaId {
   const input = new ByteReader(payload)
   const minReplica = input.varint()
   input.end()

@@ -1,17 +1,17 @@
 import { AssertionError, assert } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { Disk } from '../platform/disk.ts'
 import { equalBytes, Malformed } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
-import { decodeMark } from '../raft/codec.ts'
+import { decodeSnapshotMetadata } from '../raft/codec.ts'
 import type { Entry, Index } from '../raft/types.ts'
-import { damaged, newer } from './errors.ts'
-import { GroupIndex, type Place, type RecordRun } from './log-index.ts'
+import { segmentDamaged, segmentTooNew } from './errors.ts'
+import { GroupIndex, type RecordPosition, type RecordRun } from './log-index.ts'
 import {
-  decodeBury,
   decodeCheckpoint,
   decodeCreate,
   decodeHardState,
+  decodeTombstone,
   EntryCursor,
   type GroupSummary,
   HEADER_BYTES,
@@ -60,8 +60,9 @@ function findSegments(disk: Disk): Segment[] {
   }
   segments.sort((a, b) => a.number - b.number)
   for (const [i, segment] of segments.entries()) {
-    const wanted = (segments[0] as Segment).number + i
-    if (segment.number !== wanted) throw damaged(segmentName(wanted), 0, 'the file is missing')
+    const expected = (segments[0] as Segment).number + i
+    if (segment.number !== expected)
+      throw segmentDamaged(segmentName(expected), 0, 'the file is missing')
   }
   return segments
 }
@@ -75,7 +76,7 @@ class Replay {
   newestBatchAt = 0
   #batch = 0
   /** Nothing was read yet: the first record's number and chain are taken as they are. */
-  #first = true
+  #isFirstRecord = true
   readonly #disk: Disk
   readonly #segments: Segments
   #file = ''
@@ -91,8 +92,8 @@ class Replay {
     const bytes = this.#disk.read(this.#file, 0, segment.bytes)
     // Older segments go only once this one's checkpoint is durable, and a newer one comes only
     // then.
-    const mayBeginTorn = newest && (!this.#first || segment.number === 1)
-    if (bytes.length === 0 && !mayBeginTorn) throw this.#bad(0, 'it is empty')
+    const mayBeginTorn = newest && (!this.#isFirstRecord || segment.number === 1)
+    if (bytes.length === 0 && !mayBeginTorn) throw this.#damaged(0, 'it is empty')
     const reader = new RecordReader(bytes)
     let offset = 0
     this.newestBatchAt = 0
@@ -100,12 +101,12 @@ class Replay {
       const header = reader.at(offset)
       if (header === undefined || (newest && this.#isStale(header))) {
         this.#checkTorn(reader, offset, offset > 0 ? newest : mayBeginTorn)
-        sometimes('storage: cuts a torn batch')
-        if (offset === 0) sometimes('storage: begins a torn segment anew')
+        probe('storage: cuts a torn batch')
+        if (offset === 0) probe('storage: begins a torn segment anew')
         this.#disk.truncate(this.#file, offset)
         break
       }
-      this.#follow(header, offset)
+      this.#checkChain(header, offset)
       const payload = bytes.subarray(offset + HEADER_BYTES, offset + header.length)
       this.#replay(header, payload, segment.number, offset)
       offset += header.length
@@ -116,16 +117,16 @@ class Replay {
   /** Checks what holds only once all was read. */
   finish(): void {
     for (const index of this.groups.values()) {
-      if (!index.complete()) {
-        throw damaged(this.#file, 0, `entries of group ${index.group} are in no segment`)
+      if (!index.isComplete()) {
+        throw segmentDamaged(this.#file, 0, `entries of group ${index.group} are in no segment`)
       }
-      if (index.hasMoved) this.#relearn(index)
+      if (index.hasMoved) this.#rebuildTerms(index)
       // The torn part of a batch may have held the hard state that went with entries or a mark that
       // survived. A term seen is a term entered: that never breaks a promise, for no vote of that
       // term can have been sent before its record was durable.
-      const term = Math.max(index.lastTerm, index.mark.term)
+      const term = Math.max(index.lastTerm, index.snapshot.term)
       if (index.alive && term > index.hardState.term) {
-        sometimes('storage: a term outlived the vote in it')
+        probe('storage: a term outlived the vote in it')
         index.hardState = { term, vote: 0 }
       }
     }
@@ -138,15 +139,16 @@ class Replay {
    */
   #checkTorn(reader: RecordReader, offset: number, mayBeTorn: boolean): void {
     const bad = this.sequence + 1
-    if (!mayBeTorn) throw damaged(this.#file, offset, `record ${bad} does not match its checksum`)
+    if (!mayBeTorn)
+      throw segmentDamaged(this.#file, offset, `record ${bad} does not match its checksum`)
     const size = reader.bytes.length
     const upTo = bad + Math.floor((size - offset) / HEADER_BYTES)
     let at = offset + 1
     while (at + HEADER_BYTES <= size) {
-      const header = reader.plausible(at, bad, upTo) ? reader.at(at) : undefined
+      const header = reader.isPlausible(at, bad, upTo) ? reader.at(at) : undefined
       if (header !== undefined && header.batch > bad) {
         const proof = `yet record ${header.sequence} of a later batch follows`
-        throw this.#bad(offset, `record ${bad} does not match its checksum, ${proof}`)
+        throw this.#damaged(offset, `record ${bad} does not match its checksum, ${proof}`)
       }
       at += header?.length ?? 1
     }
@@ -157,20 +159,21 @@ class Replay {
    * log may, by its place, begin with a whole record.
    */
   #isStale({ sequence }: RecordHeader): boolean {
-    return !this.#first && sequence <= this.sequence
+    return !this.#isFirstRecord && sequence <= this.sequence
   }
 
   /** Numbers, batches and checksums must chain; every segment begins a batch with a checkpoint. */
-  #follow(header: RecordHeader, offset: number): void {
+  #checkChain(header: RecordHeader, offset: number): void {
     const { sequence, batch, previous, kind, version, crc } = header
-    if (version !== RECORD_VERSION) throw newer(this.#file, version)
+    if (version !== RECORD_VERSION) throw segmentTooNew(this.#file, version)
     const follows = sequence === this.sequence + 1 && previous === this.crc
-    if (!follows && !this.#first) throw this.#bad(offset, `record ${sequence} breaks the chain`)
+    if (!follows && !this.#isFirstRecord)
+      throw this.#damaged(offset, `record ${sequence} breaks the chain`)
     if (batch !== sequence && batch !== this.#batch) {
-      throw this.#bad(offset, `record ${sequence} is of batch ${batch}, after ${this.#batch}`)
+      throw this.#damaged(offset, `record ${sequence} is of batch ${batch}, after ${this.#batch}`)
     }
     const checkpoint = kind === RecordKind.checkpoint && batch === sequence
-    if (offset === 0 && !checkpoint) throw this.#bad(0, 'it does not begin with a checkpoint')
+    if (offset === 0 && !checkpoint) throw this.#damaged(0, 'it does not begin with a checkpoint')
     if (batch === sequence) this.newestBatchAt = offset
     this.#batch = batch
     this.sequence = sequence
@@ -179,20 +182,20 @@ class Replay {
 
   #replay(header: RecordHeader, payload: Uint8Array, segment: number, offset: number): void {
     try {
-      if (header.kind === RecordKind.checkpoint) this.#checkpoint(decodeCheckpoint(payload))
+      if (header.kind === RecordKind.checkpoint) this.#replayCheckpoint(decodeCheckpoint(payload))
       else if (header.kind === RecordKind.entries || header.kind === RecordKind.moved) {
-        this.#entries(header, payload, { segment, offset, length: header.length })
-      } else this.#change(header, payload)
-      this.#first = false
+        this.#replayEntries(header, payload, { segment, offset, length: header.length })
+      } else this.#replayChange(header, payload)
+      this.#isFirstRecord = false
     } catch (error) {
       // An assertion of the index is not our mistake here: the input is a file.
       if (!(error instanceof Malformed || error instanceof AssertionError)) throw error
-      throw this.#bad(offset, `record ${header.sequence} makes no sense (${error.message})`)
+      throw this.#damaged(offset, `record ${header.sequence} makes no sense (${error.message})`)
     }
   }
 
-  #checkpoint(summaries: readonly GroupSummary[]): void {
-    if (this.#first) {
+  #replayCheckpoint(summaries: readonly GroupSummary[]): void {
+    if (this.#isFirstRecord) {
       for (const summary of summaries) this.#index(summary.group).restore(summary)
       return
     }
@@ -204,66 +207,72 @@ class Replay {
         same && index.last === summary.last,
         `the checkpoint differs in group ${summary.group}`
       )
-      assert(index.mark.index === summary.mark.index, `the mark differs in group ${summary.group}`)
+      assert(
+        index.snapshot.index === summary.snapshot.index,
+        `the mark differs in group ${summary.group}`
+      )
       index.hardState = summary.hardState
     }
   }
 
-  #entries(header: RecordHeader, payload: Uint8Array, place: Place): void {
+  #replayEntries(header: RecordHeader, payload: Uint8Array, position: RecordPosition): void {
     const index = this.#index(header.group)
     const cursor = new EntryCursor(payload)
     const { first, count } = cursor
     if (header.kind === RecordKind.entries) {
-      index.place(first, first + count, place)
+      index.addRecord(first, first + count, position)
       for (const entry of cursor) index.add(entry)
       return
     }
     const moved = [...cursor]
     for (const run of index.runsOf(first, first + count)) this.#compare(run, moved)
-    index.move(first, first + count, place)
+    index.move(first, first + count, position)
   }
 
   /** Where both copies of an entry are still here they must be one entry. */
   #compare(run: RecordRun, moved: readonly Entry[]): void {
     const first = (moved[0] as Entry).index
-    for (const before of this.#cursorAt(run)) {
-      const now = moved[before.index - first]
-      if (now === undefined || before.index < run.first || before.index >= run.end) continue
-      const same = before.term === now.term && before.kind === now.kind
-      assert(same && equalBytes(before.data, now.data), `entry ${now.index} is here in two forms`)
+    for (const original of this.#cursorAt(run)) {
+      const copy = moved[original.index - first]
+      if (copy === undefined || original.index < run.first || original.index >= run.end) continue
+      const same = original.term === copy.term && original.kind === copy.kind
+      assert(
+        same && equalBytes(original.data, copy.data),
+        `entry ${copy.index} is here in two forms`
+      )
     }
   }
 
   /** A record that was replayed before, so that its checksum is known to hold. */
-  #cursorAt({ segment, offset, length }: Place): EntryCursor {
+  #cursorAt({ segment, offset, length }: RecordPosition): EntryCursor {
     const bytes = this.#disk.read(segmentName(segment), offset, length)
     return new EntryCursor(bytes.subarray(HEADER_BYTES))
   }
 
-  #relearn(index: GroupIndex): void {
-    const mark = index.mark.index
-    const runs = index.runsOf(mark + 1, index.last + 1)
+  #rebuildTerms(index: GroupIndex): void {
+    const snapshot = index.snapshot.index
+    const runs = index.runsOf(snapshot + 1, index.last + 1)
     try {
-      index.relearn(this.#entriesOf(runs, mark))
+      index.rebuildTerms(this.#entriesOf(runs, snapshot))
     } catch (error) {
       if (!(error instanceof AssertionError)) throw error
-      throw this.#bad(0, `entries of group ${index.group} make no sense (${error.message})`)
+      throw this.#damaged(0, `entries of group ${index.group} make no sense (${error.message})`)
     }
   }
 
-  *#entriesOf(runs: readonly RecordRun[], mark: Index): Generator<Entry, void> {
+  *#entriesOf(runs: readonly RecordRun[], snapshot: Index): Generator<Entry, void> {
     for (const run of runs) {
       for (const entry of this.#cursorAt(run)) {
         const { index } = entry
-        if (index > mark && index >= run.first && index < run.end) yield entry
+        if (index > snapshot && index >= run.first && index < run.end) yield entry
       }
     }
   }
 
-  #change(header: RecordHeader, payload: Uint8Array): void {
+  #replayChange(header: RecordHeader, payload: Uint8Array): void {
     const index = this.#index(header.group)
     assert(
-      index.alive || header.kind === RecordKind.create || header.kind === RecordKind.bury,
+      index.alive || header.kind === RecordKind.create || header.kind === RecordKind.tombstone,
       'dead'
     )
     switch (header.kind) {
@@ -274,13 +283,13 @@ class Replay {
         index.hardState = decodeHardState(payload)
         break
       case RecordKind.reset:
-        index.reset(decodeMark(payload))
+        index.reset(decodeSnapshotMetadata(payload))
         break
       case RecordKind.compact:
-        index.compact(decodeMark(payload))
+        index.compact(decodeSnapshotMetadata(payload))
         break
-      case RecordKind.bury:
-        index.bury(decodeBury(payload))
+      case RecordKind.tombstone:
+        index.tombstone(decodeTombstone(payload))
         break
       default:
         throw new Malformed(`unknown kind ${header.kind}`)
@@ -296,34 +305,34 @@ class Replay {
     return index
   }
 
-  #bad(offset: number, what: string): Error {
-    return damaged(this.#file, offset, what)
+  #damaged(offset: number, reason: string): Error {
+    return segmentDamaged(this.#file, offset, reason)
   }
 }
 
 /** The entries of the record at `place`, as `bytes` show it now. Throws LogCorrupt. */
-export function cursorOf(bytes: Uint8Array, place: Place): EntryCursor {
+export function cursorOf(bytes: Uint8Array, position: RecordPosition): EntryCursor {
   const header = new RecordReader(bytes).at(0)
   const hasEntries = header?.kind === RecordKind.entries || header?.kind === RecordKind.moved
-  if (header?.length !== place.length || !hasEntries) {
-    throw changed(place, 'a record changed since it was written')
+  if (header?.length !== position.length || !hasEntries) {
+    throw damagedAt(position, 'a record changed since it was written')
   }
   try {
     return new EntryCursor(bytes.subarray(HEADER_BYTES))
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
-    throw changed(place, error.message)
+    throw damagedAt(position, error.message)
   }
 }
 
-const changed = ({ segment, offset }: Place, what: string): Error =>
-  damaged(segmentName(segment), offset, what)
+const damagedAt = ({ segment, offset }: RecordPosition, reason: string): Error =>
+  segmentDamaged(segmentName(segment), offset, reason)
 
 /**
  * `disk` for whoever only reads its log: what opening a log repairs is repaired in memory, and the
  * files stay as they are.
  */
-export function unchangedDisk(disk: Disk): Disk {
+export function readOnlyDisk(disk: Disk): Disk {
   const truncated = new Map<string, number>()
   const size = (name: string): number => truncated.get(name) ?? disk.size(name)
   const refuse = (): never => assertUnchanged()

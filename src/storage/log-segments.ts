@@ -6,25 +6,25 @@ export interface Segment {
 }
 
 /** Whoever keeps track of where records stand tells which of them are still needed. */
-export interface Holder {
+export interface SegmentUsage {
   /** A record of `length` bytes in `segment` is needed. */
-  hold(segment: number, length: number): void
+  retain(segment: number, length: number): void
   /** It no longer is. */
   release(segment: number, length: number): void
 }
 
 /** At most this share of what stands in old segments may be needed for emptying them to pay. */
-const NEEDED_SHARE_MAX = 0.5
+const LIVE_RATIO_MAX = 0.5
 
-interface Needed {
+interface LiveRecords {
   records: number
   bytes: number
 }
 
 /** The files of a log, oldest first, numbered without gaps, and what of each is still needed. */
-export class Segments implements Holder {
+export class Segments implements SegmentUsage {
   readonly #list: Segment[]
-  readonly #needed = new Map<number, Needed>()
+  readonly #needed = new Map<number, LiveRecords>()
 
   constructor(list: Segment[]) {
     this.#list = list
@@ -51,11 +51,11 @@ export class Segments implements Holder {
 
   /** The oldest is gone. */
   shift(): void {
-    const gone = this.#list.shift()
-    if (gone !== undefined) this.#needed.delete(gone.number)
+    const removed = this.#list.shift()
+    if (removed !== undefined) this.#needed.delete(removed.number)
   }
 
-  hold(segment: number, length: number): void {
+  retain(segment: number, length: number): void {
     const needed = this.#needed.get(segment)
     if (needed === undefined) this.#needed.set(segment, { records: 1, bytes: length })
     else {
@@ -94,18 +94,18 @@ export class Segments implements Holder {
    * half of what stands in segments before `first` is needed: what is written to empty them is then
    * no more than what that gives back.
    */
-  worthEmptying(first: number): number | undefined {
+  segmentToEmpty(first: number): number | undefined {
     let bytes = 0
     let needed = 0
     let oldest: number | undefined
     for (const segment of this.#list) {
       if (segment.number >= first) break
       bytes += segment.bytes
-      const held = this.#needed.get(segment.number)
-      if (held === undefined || held.records === 0) continue
-      needed += held.bytes
+      const live = this.#needed.get(segment.number)
+      if (live === undefined || live.records === 0) continue
+      needed += live.bytes
       oldest ??= segment.number
     }
-    return needed <= bytes * NEEDED_SHARE_MAX ? oldest : undefined
+    return needed <= bytes * LIVE_RATIO_MAX ? oldest : undefined
   }
 }

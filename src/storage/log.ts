@@ -1,22 +1,22 @@
 import { assert } from '../platform/assert.ts'
 import { type AppendFile, type Disk, DiskFault } from '../platform/disk.ts'
 import type { GroupId, ReplicaId } from '../protocol/ids.ts'
-import { encodeMark } from '../raft/codec.ts'
+import { encodeSnapshotMetadata } from '../raft/codec.ts'
 import type {
   Configuration,
   Entry,
   HardState,
   Index,
   RaftStart,
-  SnapshotMark
+  SnapshotMetadata
 } from '../raft/types.ts'
-import { GroupIndex, type Place, type RecordRun, type Stretch } from './log-index.ts'
+import { GroupIndex, type IndexRange, type RecordPosition, type RecordRun } from './log-index.ts'
 import {
   type EntryCursor,
-  encodeBury,
   encodeCheckpoint,
   encodeCreate,
   encodeHardState,
+  encodeTombstone,
   RecordBuffer,
   RecordKind,
   writeEntry
@@ -46,14 +46,14 @@ export interface NodeLog {
   readonly segmentCount: number
   groups(): readonly RecoveredGroup[]
   /** Starts a group's log at `mark` (an initial configuration, or a received snapshot). */
-  create(group: GroupId, replica: ReplicaId, mark: SnapshotMark, hardState: HardState): void
+  create(group: GroupId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void
   /** Consecutive entries; the first may overwrite, and what stood from its index on is gone. */
   append(group: GroupId, entries: readonly Entry[]): void
   setHardState(group: GroupId, hardState: HardState): void
   /** A snapshot replaces everything of the group. */
-  reset(group: GroupId, mark: SnapshotMark): void
+  reset(group: GroupId, snapshot: SnapshotMetadata): void
   /** The state below is durable: entries up to mark.index are no longer needed here. */
-  compact(group: GroupId, mark: SnapshotMark): void
+  compact(group: GroupId, snapshot: SnapshotMetadata): void
   /**
    * Of each group with entries in old segments the last one there. A segment is old when newer ones
    * hold `bytes` or more; the newest never is.
@@ -67,7 +67,7 @@ export interface NodeLog {
    */
   moveOldest(bytes: number, bytesMax: number): number
   /** Removes the group for good; replica ids below `minReplica` may not come back. */
-  bury(group: GroupId, minReplica: ReplicaId): void
+  tombstone(group: GroupId, minReplica: ReplicaId): void
   /**
    * Everything handed over before this call goes to the medium, behind at most one sync in flight;
    * then `done`. A fault is final: the log takes nothing more.
@@ -112,18 +112,18 @@ class SegmentedLog implements NodeLog {
   readonly #segments: Segments
   readonly #buffer: RecordBuffer
   /** The segment that `#file` is; behind the last of #segments when a batch begins a new one. */
-  #open: Segment | undefined
+  #openSegment: Segment | undefined
   #file: AppendFile | undefined
   #durable: number
   #written = 0
   /** Who waits for the batch at the disk; undefined when there is none. */
-  #flight: Done[] | undefined
+  #inFlight: Done[] | undefined
   /** Who waits for the gathering batch. */
   #waiting: Done[] = []
   #removing = false
   #fault: DiskFault | undefined
   #closed = false
-  #closing: (() => void) | undefined
+  #onClosed: (() => void) | undefined
 
   constructor(disk: Disk, { groups, segments, sequence, crc }: RecoveredLog, segmentBytes: number) {
     this.#disk = disk
@@ -157,7 +157,7 @@ class SegmentedLog implements NodeLog {
       minReplica: index.minReplica,
       start: {
         hardState: index.hardState,
-        mark: index.mark,
+        snapshot: index.snapshot,
         termRuns: index.termRuns(),
         lastIndex: index.last,
         configurations: [...index.configurations],
@@ -168,8 +168,13 @@ class SegmentedLog implements NodeLog {
     }))
   }
 
-  create(group: GroupId, replica: ReplicaId, mark: SnapshotMark, hardState: HardState): void {
-    const creation = { replica, mark, hardState }
+  create(
+    group: GroupId,
+    replica: ReplicaId,
+    snapshot: SnapshotMetadata,
+    hardState: HardState
+  ): void {
+    const creation = { replica, snapshot, hardState }
     this.#write(RecordKind.create, group, encodeCreate(creation))
     this.#index(group).create(creation)
   }
@@ -185,17 +190,17 @@ class SegmentedLog implements NodeLog {
     index.hardState = hardState
   }
 
-  reset(group: GroupId, mark: SnapshotMark): void {
+  reset(group: GroupId, snapshot: SnapshotMetadata): void {
     const index = this.#live(group)
-    this.#write(RecordKind.reset, group, encodeMark(mark))
-    index.reset(mark)
+    this.#write(RecordKind.reset, group, encodeSnapshotMetadata(snapshot))
+    index.reset(snapshot)
   }
 
-  compact(group: GroupId, mark: SnapshotMark): void {
+  compact(group: GroupId, snapshot: SnapshotMetadata): void {
     const index = this.#live(group)
-    if (mark.index <= index.mark.index) return
-    this.#write(RecordKind.compact, group, encodeMark(mark))
-    index.compact(mark)
+    if (snapshot.index <= index.snapshot.index) return
+    this.#write(RecordKind.compact, group, encodeSnapshotMetadata(snapshot))
+    index.compact(snapshot)
   }
 
   oldEntries(bytes: number): ReadonlyMap<GroupId, Index> {
@@ -210,36 +215,39 @@ class SegmentedLog implements NodeLog {
   }
 
   moveOldest(bytes: number, bytesMax: number): number {
-    const oldest = this.#segments.worthEmptying(this.#segments.firstOfNewest(bytes))
+    const oldest = this.#segments.segmentToEmpty(this.#segments.firstOfNewest(bytes))
     if (oldest === undefined) return 0
     let moved = 0
     for (const index of this.#groups.values()) {
-      let stretch = index.stretchIn(oldest)
-      while (stretch !== undefined && moved < bytesMax) {
-        moved += this.#moveSome(index, stretch)
-        stretch = index.stretchIn(oldest)
+      let range = index.firstRangeIn(oldest)
+      while (range !== undefined && moved < bytesMax) {
+        moved += this.#moveSome(index, range)
+        range = index.firstRangeIn(oldest)
       }
     }
     return moved
   }
 
-  bury(group: GroupId, minReplica: ReplicaId): void {
-    this.#write(RecordKind.bury, group, encodeBury(minReplica))
-    this.#index(group).bury(minReplica)
+  tombstone(group: GroupId, minReplica: ReplicaId): void {
+    this.#write(RecordKind.tombstone, group, encodeTombstone(minReplica))
+    this.#index(group).tombstone(minReplica)
   }
 
   commit(done: Done): void {
     if (this.#fault !== undefined) done(this.#fault)
     else if (this.#buffer.length > 0) {
       this.#waiting.push(done)
-      if (this.#flight === undefined) this.#writeBatch()
-    } else if (this.#flight !== undefined) this.#flight.push(done)
+      if (this.#inFlight === undefined) this.#writeBatch()
+    } else if (this.#inFlight !== undefined) this.#inFlight.push(done)
     else done(undefined)
   }
 
   entries(group: GroupId, from: Index, to: Index, bytesMax: number): readonly Entry[] {
     const index = this.#live(group)
-    assert(from > index.mark.index && to <= index.last + 1, `entries ${from}..${to} are not here`)
+    assert(
+      from > index.snapshot.index && to <= index.last + 1,
+      `entries ${from}..${to} are not here`
+    )
     const out: Entry[] = []
     let bytes = 0
     for (let at = from; at < to; ) {
@@ -261,8 +269,8 @@ class SegmentedLog implements NodeLog {
   close(done: () => void): void {
     assert(!this.#closed, 'the log is closed twice')
     this.#closed = true
-    this.#closing = done
-    if (this.#flight === undefined && !this.#removing) this.#closeFile()
+    this.#onClosed = done
+    if (this.#inFlight === undefined && !this.#removing) this.#closeFile()
   }
 
   #index(group: GroupId): GroupIndex {
@@ -286,25 +294,29 @@ class SegmentedLog implements NodeLog {
     for (let bytes = 0; next + count < entries.length && bytes < RECORD_DATA_BYTES; count++) {
       bytes += (entries[next + count] as Entry).data.length
     }
-    const taken = entries.slice(next, next + count)
-    const first = (taken[0] as Entry).index
-    index.place(first, first + count, this.#writeEntries(RecordKind.entries, index.group, taken))
-    for (const entry of taken) index.add(entry)
+    const batch = entries.slice(next, next + count)
+    const first = (batch[0] as Entry).index
+    index.addRecord(
+      first,
+      first + count,
+      this.#writeEntries(RecordKind.entries, index.group, batch)
+    )
+    for (const entry of batch) index.add(entry)
     return next + count
   }
 
   /** Moves the first entries of `stretch`, one record of them; returns what they took up. */
-  #moveSome(index: GroupIndex, { from, to }: Stretch): number {
-    const taken = this.entries(index.group, from, to, RECORD_DATA_BYTES)
-    const end = from + taken.length
+  #moveSome(index: GroupIndex, { from, to }: IndexRange): number {
+    const batch = this.entries(index.group, from, to, RECORD_DATA_BYTES)
+    const end = from + batch.length
     let bytes = 0
     for (const run of index.runsOf(from, end)) bytes += run.length
-    index.move(from, end, this.#writeEntries(RecordKind.moved, index.group, taken))
+    index.move(from, end, this.#writeEntries(RecordKind.moved, index.group, batch))
     return bytes
   }
 
   /** One record. Requires: there is an entry. */
-  #writeEntries(kind: RecordKind, group: GroupId, entries: readonly Entry[]): Place {
+  #writeEntries(kind: RecordKind, group: GroupId, entries: readonly Entry[]): RecordPosition {
     const buffer = this.#buffer
     const at = this.#begin(kind, group)
     buffer.u64((entries[0] as Entry).index)
@@ -323,14 +335,14 @@ class SegmentedLog implements NodeLog {
   /** Begins a record; returns its place in the buffer. The first of a batch may turn the page. */
   #begin(kind: RecordKind, group: GroupId): number {
     assert(!this.#closed, 'the log is closed')
-    if (this.#buffer.length === 0) this.#turnPage()
+    if (this.#buffer.length === 0) this.#rotateIfFull()
     const at = this.#buffer.length
     this.#buffer.begin(kind, group)
     return at
   }
 
   /** Gives the gathering batch a new segment, begun by a checkpoint, when the last one is full. */
-  #turnPage(): void {
+  #rotateIfFull(): void {
     const last = this.#segments.newest
     const full = last === undefined || last.bytes >= this.#segmentBytes
     if (full) this.#segments.begin()
@@ -347,11 +359,11 @@ class SegmentedLog implements NodeLog {
   }
 
   #writeBatch(): void {
-    const flight = this.#waiting
+    const inFlight = this.#waiting
     this.#waiting = []
-    this.#flight = flight
+    this.#inFlight = inFlight
     const target = this.#target()
-    const opened = this.#open !== target
+    const opened = this.#openSegment !== target
     const batch = this.#buffer.view()
     let file: AppendFile
     try {
@@ -360,7 +372,7 @@ class SegmentedLog implements NodeLog {
         opened || this.#file === undefined
           ? this.#disk.open(segmentName(target.number))
           : this.#file
-      this.#open = target
+      this.#openSegment = target
       this.#file = file
       file.append(batch)
     } catch (error) {
@@ -375,27 +387,27 @@ class SegmentedLog implements NodeLog {
     // Once this batch is durable, so are the checkpoint that begins the newest segment and all
     // compaction marks and moved entries that count here.
     const { oldestNeeded } = this.#segments
-    const synced: Done = (fault) => {
+    const onSynced: Done = (fault) => {
       if (fault !== undefined) this.#fail(fault)
-      else this.#synced(last, oldestNeeded)
+      else this.#onSynced(last, oldestNeeded)
     }
     // A file opened for the first time in this life may not be in its directory for good yet.
     file.sync((fault) => {
-      if (fault === undefined && opened) this.#disk.syncDirectory(synced)
-      else synced(fault)
+      if (fault === undefined && opened) this.#disk.syncDirectory(onSynced)
+      else onSynced(fault)
     })
   }
 
-  #synced(last: number, oldestNeeded: number): void {
-    const flight = this.#flight ?? []
-    this.#flight = undefined
+  #onSynced(last: number, oldestNeeded: number): void {
+    const inFlight = this.#inFlight ?? []
+    this.#inFlight = undefined
     this.#durable = last
     // The disk works on the next batch while the CPU works on what this one allows.
     if (this.#waiting.length > 0) this.#writeBatch()
     // If that failed, the node has ended: what is durable now must not set anything going.
-    for (const done of flight) done(this.#fault)
+    for (const done of inFlight) done(this.#fault)
     this.#removeBelow(oldestNeeded)
-    if (this.#flight === undefined && !this.#removing && this.#closing !== undefined)
+    if (this.#inFlight === undefined && !this.#removing && this.#onClosed !== undefined)
       this.#closeFile()
   }
 
@@ -417,7 +429,7 @@ class SegmentedLog implements NodeLog {
       this.#removing = false
       if (fault !== undefined) this.#fail(fault)
       else this.#removeBelow(oldestNeeded)
-      if (!this.#removing && this.#flight === undefined && this.#closing !== undefined) {
+      if (!this.#removing && this.#inFlight === undefined && this.#onClosed !== undefined) {
         this.#closeFile()
       }
     })
@@ -438,17 +450,17 @@ class SegmentedLog implements NodeLog {
   #fail(fault: DiskFault): void {
     if (this.#fault !== undefined) return
     this.#fault = fault
-    const waiting = [...(this.#flight ?? []), ...this.#waiting]
-    this.#flight = undefined
+    const waiting = [...(this.#inFlight ?? []), ...this.#waiting]
+    this.#inFlight = undefined
     this.#waiting = []
     this.#removing = false
     for (const done of waiting) done(fault)
-    if (this.#closing !== undefined) this.#closeFile()
+    if (this.#onClosed !== undefined) this.#closeFile()
   }
 
   #closeFile(): void {
-    const done = this.#closing
-    this.#closing = undefined
+    const done = this.#onClosed
+    this.#onClosed = undefined
     this.#file?.close()
     this.#file = undefined
     done?.()

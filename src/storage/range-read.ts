@@ -1,11 +1,11 @@
 import type { DiskFault } from '../platform/disk.ts'
 import { type KeyRange, PAGE_BYTES, type StateStore } from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
-import type { Changed, OverlayGroup } from './group-cache.ts'
-import { rangeBehind, stateKey, subKeyOf } from './store-keys.ts'
+import type { Change, GroupCache } from './group-cache.ts'
+import { rangeAfter, stateKey, subKeyOf } from './store-keys.ts'
 
 /** Some of what a group held at one moment, in the order of the range. */
-export interface CutPage {
+export interface RangePage {
   readonly entries: readonly (readonly [key: Uint8Array, value: Uint8Array])[]
   /**
    * What of the range was not looked at: from this sub-key on; in reverse, up to it, without it.
@@ -14,17 +14,17 @@ export interface CutPage {
   readonly next: Uint8Array | undefined
 }
 
-export type CutDone = (fault: DiskFault | undefined, page: CutPage) => void
+export type RangeCallback = (fault: DiskFault | undefined, page: RangePage) => void
 
-const NOTHING: CutPage = { entries: [], next: undefined }
+const EMPTY_PAGE: RangePage = { entries: [], next: undefined }
 
 /** What of a group is wanted. */
-export interface WantedCut {
+export interface RangeOptions {
   /** Of sub-keys. */
   readonly range: KeyRange
   readonly limit: number
   /** What is needed of each value, as bytes of their own; absent: all. */
-  readonly brief?: (value: Uint8Array) => Uint8Array
+  readonly project?: (value: Uint8Array) => Uint8Array
 }
 
 /** Of values that are not shown so many pages are read for one of what is. */
@@ -36,11 +36,11 @@ const PAGES_MAX = 16
  * store is pinned. At most `limit` are read of the store, about PAGE_BYTES; with `brief` up to
  * PAGES_MAX times as much.
  */
-export function readCut(
+export function readRange(
   store: StateStore,
-  group: OverlayGroup,
-  { range, limit, brief }: WantedCut,
-  done: CutDone
+  group: GroupCache,
+  { range, limit, project }: RangeOptions,
+  done: RangeCallback
 ): void {
   const { gte, lt, reverse = false } = range
   const order = reverse ? descending : ascending
@@ -49,40 +49,40 @@ export function readCut(
   const entries: (readonly [Uint8Array, Uint8Array])[] = []
   const fail = (fault: DiskFault | undefined): void => {
     view.release()
-    done(fault, NOTHING)
+    done(fault, EMPTY_PAGE)
   }
   const end = (last: Uint8Array | undefined): void => {
     view.release()
-    done(undefined, merged(entries, changes, { last, order, reverse }))
+    done(undefined, merge(entries, changes, { last, order, reverse }))
   }
   const read = (rest: KeyRange, pagesLeft: number): void => {
-    const most = limit - entries.length
-    view.page(rest, most, (fault, found) => {
+    const pageLimit = limit - entries.length
+    view.page(rest, pageLimit, (fault, found) => {
       if (fault !== undefined) {
         fail(fault)
         return
       }
-      if (!found.every(([key, value]) => group.isSound(subKeyOf(key), value))) {
-        fail(group.damage())
+      if (!found.every(([key, value]) => group.isIntact(subKeyOf(key), value))) {
+        fail(group.damageFault())
         return
       }
-      for (const [key, value] of found) entries.push([subKeyOf(key), brief?.(value) ?? value])
-      const last = isRest(found, most) ? undefined : found.at(-1)?.[0]
+      for (const [key, value] of found) entries.push([subKeyOf(key), project?.(value) ?? value])
+      const last = isLastPage(found, pageLimit) ? undefined : found.at(-1)?.[0]
       if (last === undefined) end(undefined)
-      else if (entries.length < limit && pagesLeft > 1) read(rangeBehind(rest, last), pagesLeft - 1)
+      else if (entries.length < limit && pagesLeft > 1) read(rangeAfter(rest, last), pagesLeft - 1)
       else end(subKeyOf(last))
     })
   }
   const { prefix } = group
   const stored = { gte: stateKey(prefix, gte).slice(), lt: stateKey(prefix, lt).slice(), reverse }
-  read(stored, brief === undefined ? 1 : PAGES_MAX)
+  read(stored, project === undefined ? 1 : PAGES_MAX)
 }
 
 const ascending = (a: Uint8Array, b: Uint8Array): number => compareBytes(a, b)
 const descending = (a: Uint8Array, b: Uint8Array): number => compareBytes(b, a)
 
 /** Whether the store held no more than these: see StateView.page. */
-function isRest(entries: CutPage['entries'], limit: number): boolean {
+function isLastPage(entries: RangePage['entries'], limit: number): boolean {
   if (entries.length >= limit) return false
   let bytes = 0
   for (const [key, value] of entries) bytes += key.length + value.length
@@ -90,25 +90,25 @@ function isRest(entries: CutPage['entries'], limit: number): boolean {
 }
 
 /** `last`: nothing of the store is known behind it; undefined: all is. */
-function merged(
-  entries: CutPage['entries'],
-  changes: readonly Changed[],
-  how: {
+function merge(
+  entries: RangePage['entries'],
+  changes: readonly Change[],
+  options: {
     readonly last: Uint8Array | undefined
     readonly order: (a: Uint8Array, b: Uint8Array) => number
     readonly reverse: boolean
   }
-): CutPage {
-  const { last, order, reverse } = how
+): RangePage {
+  const { last, order, reverse } = options
   const all: (readonly [Uint8Array, Uint8Array])[] = []
   let at = 0
   for (const [key, value] of changes) {
     if (last !== undefined && order(key, last) > 0) break
     for (; at < entries.length; at++) {
       const entry = entries[at] as (typeof entries)[number]
-      const side = order(entry[0], key)
-      if (side > 0) break
-      if (side < 0) all.push(entry)
+      const comparison = order(entry[0], key)
+      if (comparison > 0) break
+      if (comparison < 0) all.push(entry)
     }
     if (value !== undefined) all.push([key, value])
   }

@@ -1,4 +1,4 @@
-import { lasting } from '../protocol/slab.ts'
+import { stateSlab } from '../protocol/slab.ts'
 
 /** A record of one group in memory. */
 export interface Slot {
@@ -44,14 +44,14 @@ export class RecordMap {
 
   constructor(cache: RecordCache) {
     this.#cache = cache
-    cache.join(this)
+    cache.register(this)
   }
 
   /** Undefined: not known here. A slot without a value: the group has no such key. */
   find(key: Uint8Array): Slot | undefined {
     if (key === this.#lastKey) return this.#lastSlot
     const text = keyText(key)
-    const slot = this.#young.get(text) ?? this.#rejuvenate(text)
+    const slot = this.#young.get(text) ?? this.#promote(text)
     this.#lastKey = key
     this.#lastText = text
     this.#lastSlot = slot
@@ -59,13 +59,13 @@ export class RecordMap {
   }
 
   /** The store has `value` under `key`, which `find` just did not find. Copies both. */
-  keep(key: Uint8Array, value: Uint8Array): void {
+  addClean(key: Uint8Array, value: Uint8Array): void {
     if (value.length > RECORD_BYTES_MAX) return
     // What LevelDB gives lives outside of the heap, and the key may be a view of a frame.
-    const slot = { key: lasting.copy(key), value: lasting.copy(value), flush: 0 }
+    const slot = { key: stateSlab.copy(key), value: stateSlab.copy(value), flush: 0 }
     this.#young.set(this.#lastText, slot)
     this.#lastKey = undefined
-    this.#count(slotBytes(slot))
+    this.#addBytes(slotBytes(slot))
     this.#cache.trim()
   }
 
@@ -81,7 +81,7 @@ export class RecordMap {
       this.#lastSlot = added
       return added
     }
-    if (slot.flush <= this.#durable) this.#count(-slotBytes(slot))
+    if (slot.flush <= this.#durable) this.#addBytes(-slotBytes(slot))
     slot.value = value
     if (slot.flush === flush) return undefined
     slot.flush = flush
@@ -89,20 +89,20 @@ export class RecordMap {
   }
 
   /** `flush` is durable; `slots` are those it wrote. */
-  written(slots: readonly Slot[], flush: number): void {
+  onFlushed(slots: readonly Slot[], flush: number): void {
     this.#durable = flush
     let bytes = 0
     for (const slot of slots) {
       if (slot.flush > flush) continue
-      if (slot.value !== undefined && slot.value.length > RECORD_BYTES_MAX) this.#forget(slot)
+      if (slot.value !== undefined && slot.value.length > RECORD_BYTES_MAX) this.#evict(slot)
       else bytes += slotBytes(slot)
     }
-    this.#count(bytes)
+    this.#addBytes(bytes)
     this.#cache.trim()
   }
 
   /** Drops the old generation but for what the store does not have. */
-  age(): void {
+  rotate(): void {
     const dropped = this.#old
     this.#old = this.#young
     this.#young = new Map()
@@ -112,38 +112,38 @@ export class RecordMap {
       if (slot.flush > this.#durable) this.#young.set(text, slot)
       else bytes += slotBytes(slot)
     }
-    this.#count(-bytes)
+    this.#addBytes(-bytes)
   }
 
   clear(): void {
     this.#young = new Map()
     this.#old = new Map()
     this.#lastKey = undefined
-    this.#count(-this.#cleanBytes)
+    this.#addBytes(-this.#cleanBytes)
   }
 
-  #rejuvenate(text: string): Slot | undefined {
+  #promote(text: string): Slot | undefined {
     const slot = this.#old.get(text)
     if (slot === undefined) return undefined
     this.#old.delete(text)
     // A copy: where it stands now, it may be the last of a block that could go.
     const { key, value, flush } = slot
     const isClean = flush <= this.#durable && value !== undefined
-    const moved = isClean ? { key: lasting.copy(key), value: lasting.copy(value), flush } : slot
+    const moved = isClean ? { key: stateSlab.copy(key), value: stateSlab.copy(value), flush } : slot
     this.#young.set(text, moved)
     return moved
   }
 
-  #forget({ key }: Slot): void {
+  #evict({ key }: Slot): void {
     const text = keyText(key)
     this.#young.delete(text)
     this.#old.delete(text)
     this.#lastKey = undefined
   }
 
-  #count(bytes: number): void {
+  #addBytes(bytes: number): void {
     this.#cleanBytes += bytes
-    this.#cache.grew(bytes)
+    this.#cache.addBytes(bytes)
   }
 }
 
@@ -169,18 +169,18 @@ export class RecordCache {
 
   // For record maps alone.
 
-  join(map: RecordMap): void {
+  register(map: RecordMap): void {
     this.#maps.push(map)
   }
 
-  grew(bytes: number): void {
+  addBytes(bytes: number): void {
     this.#bytes += bytes
   }
 
   trim(): void {
     // Twice around, everything that may go is gone.
-    for (let turns = 2 * this.#maps.length; this.#bytes > this.#bytesMax && turns > 0; turns--) {
-      this.#maps[this.#next]?.age()
+    for (let steps = 2 * this.#maps.length; this.#bytes > this.#bytesMax && steps > 0; steps--) {
+      this.#maps[this.#next]?.rotate()
       this.#next = (this.#next + 1) % this.#maps.length
     }
   }

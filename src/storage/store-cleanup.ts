@@ -1,4 +1,4 @@
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { type DiskFault, diskDamage } from '../platform/disk.ts'
 import type { KeyRange, StateStore, StateView, StateWrite } from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
@@ -7,16 +7,16 @@ import type { DiskLevel } from '../protocol/limits.ts'
 import { REPLACE_NODE } from './errors.ts'
 import {
   decodePointer,
-  GARBAGE_MARKS,
   type Generation,
-  garbageKey,
   groupOfStateKey,
   pointerKey,
   prefixRange,
-  rangeBehind,
-  readGarbageKey,
+  rangeAfter,
+  readStaleMarkerKey,
+  STALE_MARKERS,
   STATE_BEGIN,
   STATE_END,
+  staleMarkerKey,
   statePrefix
 } from './store-keys.ts'
 import type { WriteQueue } from './write-queue.ts'
@@ -29,7 +29,7 @@ const BATCH_KEYS = 512
  * bounded synced batches, the mark last, so that a crash in between only leaves work for the next
  * life.
  */
-export class GarbageCollector {
+export class StaleDataCleaner {
   readonly #store: StateStore
   readonly #queue: WriteQueue
   readonly #onFault: (fault: DiskFault) => void
@@ -52,10 +52,10 @@ export class GarbageCollector {
     const find = (range: KeyRange): void => {
       view.page(range, BATCH_KEYS, (fault, entries) => {
         const last = entries.at(-1)
-        if (last !== undefined) sometimes('storage: a life left garbage to the next one')
-        for (const [key] of entries) this.#waiting.push(readGarbageKey(key))
+        if (last !== undefined) probe('storage: a life left garbage to the next one')
+        for (const [key] of entries) this.#waiting.push(readStaleMarkerKey(key))
         if (fault === undefined && last !== undefined && !this.#stopped) {
-          find(rangeBehind(range, last[0]))
+          find(rangeAfter(range, last[0]))
           return
         }
         view.release()
@@ -63,7 +63,7 @@ export class GarbageCollector {
         else this.#onFault(fault)
       })
     }
-    find(GARBAGE_MARKS)
+    find(STALE_MARKERS)
   }
 
   /** Requires: its mark is durable, and no write to it is under way or waiting. */
@@ -93,13 +93,13 @@ export class GarbageCollector {
     this.#busy = true
     const [group, generation] = next
     if (this.#isInUse(group, generation)) {
-      const what = `the state of group ${group} is marked as garbage, and is in use`
-      this.#onFault(diskDamage(`${what}: the store is damaged. ${REPLACE_NODE}`))
+      const problem = `the state of group ${group} is marked as garbage, and is in use`
+      this.#onFault(diskDamage(`${problem}: the store is damaged. ${REPLACE_NODE}`))
       return
     }
     this.#delete(this.#store.view(), prefixRange(statePrefix(group, generation)), (view) => {
       view.release()
-      this.#write([{ key: garbageKey(group, generation), value: undefined }], () => {
+      this.#write([{ key: staleMarkerKey(group, generation), value: undefined }], () => {
         this.#busy = false
         this.#next()
       })
@@ -129,7 +129,7 @@ export class GarbageCollector {
         return
       }
       const batch = entries.map(([key]) => ({ key, value: undefined }))
-      this.#write(batch, () => this.#delete(view, rangeBehind(range, last[0]), done))
+      this.#write(batch, () => this.#delete(view, rangeAfter(range, last[0]), done))
     })
   }
 
@@ -159,13 +159,13 @@ interface Range {
  * keys from the first to the last deleted, one group after the other. Whenever they were deleted: a
  * disk that gets low later, or once more, needs their room as much.
  */
-export class Reclaimer {
+export class CompactionScheduler {
   readonly #store: StateStore
   readonly #onFault: (fault: DiskFault) => void
   /** Where something was deleted since the store was asked for its room. */
   readonly #deleted = new Map<GroupId, Range>()
   /** Nobody knows any more what earlier lives deleted. */
-  #earlier: Range | undefined = { first: STATE_BEGIN, last: STATE_END }
+  #initialRange: Range | undefined = { first: STATE_BEGIN, last: STATE_END }
   #busy = false
   /** When the last delete was seen; undefined: since the last tick. */
   #quietSince: number | undefined
@@ -176,7 +176,7 @@ export class Reclaimer {
   }
 
   /** `batch` was written. */
-  note(batch: readonly StateWrite[]): void {
+  recordDeletes(batch: readonly StateWrite[]): void {
     for (const { key, value } of batch) {
       const group = value === undefined ? groupOfStateKey(key) : undefined
       if (group === undefined) continue
@@ -210,8 +210,8 @@ export class Reclaimer {
       this.#deleted.delete(group)
       return range
     }
-    const earlier = this.#earlier
-    this.#earlier = undefined
-    return earlier
+    const initialRange = this.#initialRange
+    this.#initialRange = undefined
+    return initialRange
   }
 }

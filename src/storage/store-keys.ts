@@ -1,7 +1,7 @@
 import type { KeyRange } from '../platform/state-store.ts'
 import { ByteReader, ByteWriter } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
-import { passing } from '../protocol/slab.ts'
+import { transientSlab } from '../protocol/slab.ts'
 
 /*
  * Keys of the state store. Integers are big-endian, so that byte order is their order.
@@ -15,7 +15,7 @@ export type Generation = number
 
 export const VERSION_KEY: Uint8Array = Uint8Array.of(0x00, 0x76)
 const POINTER = 0x70
-const GARBAGE = 0x67
+const STALE = 0x67
 /** Bytes in front of a sub-key. */
 export const PREFIX_BYTES = 9
 
@@ -27,15 +27,15 @@ export interface Pointer {
 export const pointerKey = (group: GroupId): Uint8Array =>
   new ByteWriter(6).u8(0).u8(POINTER).u32(group).finish()
 
-export const garbageKey = (group: GroupId, generation: Generation): Uint8Array =>
-  new ByteWriter(10).u8(0).u8(GARBAGE).u32(group).u32(generation).finish()
+export const staleMarkerKey = (group: GroupId, generation: Generation): Uint8Array =>
+  new ByteWriter(10).u8(0).u8(STALE).u32(group).u32(generation).finish()
 
 export const POINTERS: KeyRange = prefixRange(Uint8Array.of(0x00, POINTER))
-export const GARBAGE_MARKS: KeyRange = prefixRange(Uint8Array.of(0x00, GARBAGE))
+export const STALE_MARKERS: KeyRange = prefixRange(Uint8Array.of(0x00, STALE))
 
 export const groupOfPointerKey = (key: Uint8Array): GroupId => new ByteReader(key.subarray(2)).u32()
 
-export function readGarbageKey(key: Uint8Array): readonly [GroupId, Generation] {
+export function readStaleMarkerKey(key: Uint8Array): readonly [GroupId, Generation] {
   const input = new ByteReader(key.subarray(2))
   return [input.u32(), input.u32()]
 }
@@ -66,7 +66,7 @@ export const STATE_BEGIN: Uint8Array = Uint8Array.of(1)
 export const STATE_END: Uint8Array = Uint8Array.of(2)
 
 export function stateKey(prefix: Uint8Array, subKey: Uint8Array): Uint8Array {
-  const key = passing.cut(PREFIX_BYTES + subKey.length)
+  const key = transientSlab.allocate(PREFIX_BYTES + subKey.length)
   key.set(prefix)
   key.set(subKey, PREFIX_BYTES)
   return key
@@ -84,7 +84,7 @@ export function prefixRange(prefix: Uint8Array): KeyRange {
 }
 
 /** What is left of `range` behind `key`. */
-export function rangeBehind(
+export function rangeAfter(
   { gte: first, lt, reverse = false }: KeyRange,
   key: Uint8Array
 ): KeyRange {

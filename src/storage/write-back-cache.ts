@@ -1,5 +1,5 @@
 import { assert } from '../platform/assert.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import type { DiskFault } from '../platform/disk.ts'
 import type { StateStore, StateView, StateWrite } from '../platform/state-store.ts'
 import { PROTOCOL_VERSION } from '../protocol/handshake.ts'
@@ -7,17 +7,17 @@ import type { GroupId } from '../protocol/ids.ts'
 import type { DiskLevel } from '../protocol/limits.ts'
 import type { Table } from '../state/rows.ts'
 import { StoreNewer } from './errors.ts'
-import { type GroupShell, OverlayGroup } from './group-cache.ts'
-import { type CutDone, readCut, type WantedCut } from './range-read.ts'
+import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
+import { type RangeCallback, type RangeOptions, readRange } from './range-read.ts'
 import { RecordCache } from './record-cache.ts'
-import { GarbageCollector, Reclaimer } from './store-cleanup.ts'
+import { CompactionScheduler, StaleDataCleaner } from './store-cleanup.ts'
 import {
   decodePointer,
-  garbageKey,
   groupOfPointerKey,
   POINTERS,
   prefixRange,
-  rangeBehind,
+  rangeAfter,
+  staleMarkerKey,
   stateKey,
   statePrefix,
   subKeyOf,
@@ -29,7 +29,7 @@ import { WriteQueue } from './write-queue.ts'
 export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 type Done = (fault: DiskFault | undefined) => void
 
-export interface OverlayOptions {
+export interface WriteBackCacheOptions {
   /** A background write or read failed: the process must end. */
   readonly onFault: (fault: DiskFault) => void
   /** Records of the store kept in memory as well. Default 16 MiB. */
@@ -38,7 +38,7 @@ export interface OverlayOptions {
    * Whether a record read from the store can be one that was written under this sub-key: a lookup
    * that finds another one throws a DiskFault of damage. Default: all can.
    */
-  readonly isSound?: GroupShell['isSound']
+  readonly isIntact?: GroupCacheDeps['isIntact']
   /** The newest formats that can be read. Default: all of this program. */
   readonly version?: number
 }
@@ -65,7 +65,7 @@ export interface GroupView {
 }
 
 /** Takes a snapshot in, beside the state that it will replace. */
-export interface Receiver {
+export interface SnapshotWriter {
   /** Any number at once; each is durable at its `done`. */
   put(entries: readonly StateEntry[], done: Done): void
   /**
@@ -85,15 +85,15 @@ const CACHE_BYTES = 16 * 1024 * 1024
  * writes those of all groups, with their applied indexes, as one synced batch (rule: state and
  * applied index are never in two batches).
  */
-export class Overlay {
+export class WriteBackCache {
   readonly #store: StateStore
   readonly #queue: WriteQueue
-  readonly #garbage: GarbageCollector
-  readonly #reclaimer: Reclaimer
-  readonly #cache: RecordCache
+  readonly #cleaner: StaleDataCleaner
+  readonly #compactions: CompactionScheduler
+  readonly #recordCache: RecordCache
   readonly #onFault: (fault: DiskFault) => void
-  readonly #isSound: GroupShell['isSound']
-  readonly #groups = new Map<GroupId, OverlayGroup>()
+  readonly #isIntact: GroupCacheDeps['isIntact']
+  readonly #groups = new Map<GroupId, GroupCache>()
   readonly #dirty = new Set<GroupId>()
   #flushing = false
   /** See `setVersion`. */
@@ -101,25 +101,25 @@ export class Overlay {
   #versionWritten: number
 
   /** Throws StoreNewer. Begins at once to delete what earlier lives left unfinished. */
-  constructor(store: StateStore, options: OverlayOptions) {
+  constructor(store: StateStore, options: WriteBackCacheOptions) {
     this.#store = store
     this.#onFault = options.onFault
-    this.#cache = new RecordCache(options.cacheBytes ?? CACHE_BYTES)
-    this.#isSound = options.isSound ?? (() => true)
-    const { version: known = PROTOCOL_VERSION } = options
+    this.#recordCache = new RecordCache(options.cacheBytes ?? CACHE_BYTES)
+    this.#isIntact = options.isIntact ?? (() => true)
+    const { version: supported = PROTOCOL_VERSION } = options
     const version = store.get(VERSION_KEY)?.[0] ?? 0
-    if (version > known) {
+    if (version > supported) {
       throw new StoreNewer(
         `the state has format version ${version}, written by a newer version of KeyMesh; ` +
-          `this one knows ${known}. Start the version that wrote it, or a newer one.`
+          `this one knows ${supported}. Start the version that wrote it, or a newer one.`
       )
     }
     this.#versionWritten = version
     this.#version = Math.max(1, version)
-    this.#reclaimer = new Reclaimer(store, options.onFault)
-    this.#queue = new WriteQueue(store, (batch) => this.#reclaimer.note(batch))
-    this.#garbage = new GarbageCollector(store, this.#queue, options.onFault)
-    this.#garbage.start()
+    this.#compactions = new CompactionScheduler(store, options.onFault)
+    this.#queue = new WriteQueue(store, (batch) => this.#compactions.recordDeletes(batch))
+    this.#cleaner = new StaleDataCleaner(store, this.#queue, options.onFault)
+    this.#cleaner.start()
   }
 
   /**
@@ -150,7 +150,7 @@ export class Overlay {
   }
 
   /** Whose state the store holds. */
-  stored(done: (fault: DiskFault | undefined, groups: readonly GroupId[]) => void): void {
+  storedGroups(done: (fault: DiskFault | undefined, groups: readonly GroupId[]) => void): void {
     readAll(this.#store.view(), POINTERS, (fault, entries) => {
       const live = entries.filter(([, value]) => decodePointer(value).live)
       done(
@@ -167,7 +167,7 @@ export class Overlay {
     done: (fault: DiskFault | undefined, entries: readonly StateEntry[]) => void
   ): void {
     const range = prefixRange(stateKey(this.#group(group).prefix, prefix))
-    readAll(this.#store.view(), range, (fault, entries) => done(fault, entries.map(inGroup)))
+    readAll(this.#store.view(), range, (fault, entries) => done(fault, entries.map(withSubKey)))
   }
 
   /**
@@ -175,25 +175,29 @@ export class Overlay {
    * any, before it returns: what that sets goes along, and so do `notes` of the node. One at a
    * time: Requires the `done` of the one before. Without any of these it is done before it returns.
    */
-  flush(prepare: (group: GroupId) => void, done: Done, notes: readonly StateWrite[] = []): void {
+  flush(
+    prepare: (group: GroupId) => void,
+    done: Done,
+    nodeRecords: readonly StateWrite[] = []
+  ): void {
     assert(!this.#flushing, 'two flushes at once')
-    const frozen: OverlayGroup[] = []
+    const frozen: GroupCache[] = []
     for (const group of this.dirtyGroups) {
       prepare(group)
       frozen.push(this.#group(group))
     }
     this.#dirty.clear()
-    const batch: StateWrite[] = [...notes]
+    const batch: StateWrite[] = [...nodeRecords]
     for (const group of frozen) group.freeze(batch)
     if (batch.length === 0) {
-      for (const group of frozen) group.flushed()
+      for (const group of frozen) group.onFlushed()
       done(undefined)
       return
     }
     this.#flushing = true
     this.#write(batch, (fault) => {
       this.#flushing = false
-      if (fault === undefined) for (const group of frozen) group.flushed()
+      if (fault === undefined) for (const group of frozen) group.onFlushed()
       done(fault)
     })
   }
@@ -208,50 +212,50 @@ export class Overlay {
     const range = prefixRange(prefix)
     return {
       page: (after, limit, done) => {
-        const rest = after === undefined ? range : rangeBehind(range, stateKey(prefix, after))
-        view.page(rest, limit, (fault, entries) => done(fault, entries.map(inGroup)))
+        const rest = after === undefined ? range : rangeAfter(range, stateKey(prefix, after))
+        view.page(rest, limit, (fault, entries) => done(fault, entries.map(withSubKey)))
       },
       release: () => view.release()
     }
   }
 
   /** Reads sub-keys of `group` as they are at this moment; see readCut. */
-  cut(group: GroupId, wanted: WantedCut, done: CutDone): void {
-    readCut(this.#store, this.#group(group), wanted, done)
+  readRange(group: GroupId, options: RangeOptions, done: RangeCallback): void {
+    readRange(this.#store, this.#group(group), options, done)
   }
 
   /** Requires: no other receiver of `group` is unfinished. */
-  receive(group: GroupId): Receiver {
-    const into = this.#group(group)
-    assert(!into.receiving, `two snapshots of group ${group} at once`)
-    into.receiving = true
-    const generation = into.freshGeneration()
+  receive(group: GroupId): SnapshotWriter {
+    const target = this.#group(group)
+    assert(!target.receiving, `two snapshots of group ${group} at once`)
+    target.receiving = true
+    const generation = target.nextGeneration()
     const prefix = statePrefix(group, generation)
-    const mark = { key: garbageKey(group, generation), value: Uint8Array.of() }
+    const marker = { key: staleMarkerKey(group, generation), value: Uint8Array.of() }
     const writes = (entries: readonly StateEntry[]): StateWrite[] =>
       entries.map(([key, value]) => ({ key: stateKey(prefix, key), value }))
     let ended = false
     return {
       put: (entries, done) => {
         assert(!ended, 'the receiver has ended')
-        this.#write([mark, ...writes(entries)], done)
+        this.#write([marker, ...writes(entries)], done)
       },
       finish: (extra, done) => {
         assert(!ended, 'the receiver has ended')
         ended = true
-        this.#switch(into, { generation, live: true }, writes(extra), (fault) => {
-          into.receiving = false
+        this.#switch(target, { generation, live: true }, writes(extra), (fault) => {
+          target.receiving = false
           done(fault)
         })
       },
       abort: () => {
         if (ended) return
         ended = true
-        into.receiving = false
-        sometimes('storage: throws half a snapshot away')
+        target.receiving = false
+        probe('storage: throws half a snapshot away')
         // Through the queue: no put of this receiver can still be waiting when it is done.
-        this.#write([mark], (fault) => {
-          if (fault === undefined) this.#garbage.add(group, generation)
+        this.#write([marker], (fault) => {
+          if (fault === undefined) this.#cleaner.add(group, generation)
           else this.#onFault(fault)
         })
       }
@@ -262,31 +266,31 @@ export class Overlay {
   drop(group: GroupId, done: Done): void {
     const from = this.#group(group)
     assert(!from.receiving, `group ${group} receives a snapshot`)
-    this.#switch(from, { generation: from.freshGeneration(), live: false }, [], done)
+    this.#switch(from, { generation: from.nextGeneration(), live: false }, [], done)
   }
 
   /**
    * Deleting takes room before it gives any: on a full disk the background work waits, on a low one
    * what was deleted is given back. Call it a few times a second; `now` is monotonic.
    */
-  tend(now: number, level: DiskLevel): void {
-    this.#garbage.pause(level === 'full')
-    this.#reclaimer.tick(now, level)
+  tick(now: number, level: DiskLevel): void {
+    this.#cleaner.pause(level === 'full')
+    this.#compactions.tick(now, level)
   }
 
   /** Waits for what is being written, ends the background work and closes the store. */
   close(done: () => void): void {
-    this.#garbage.stop()
+    this.#cleaner.stop()
     this.#queue.drain(() => this.#store.close(done))
   }
 
-  #group(group: GroupId): OverlayGroup {
+  #group(group: GroupId): GroupCache {
     let found = this.#groups.get(group)
     if (found === undefined) {
       const onDirty = (): void => void this.#dirty.add(group)
-      const isSound = this.#isSound
-      const shell = { store: this.#store, cache: this.#cache, isSound, onDirty }
-      found = new OverlayGroup(group, shell)
+      const isIntact = this.#isIntact
+      const deps = { store: this.#store, cache: this.#recordCache, isIntact, onDirty }
+      found = new GroupCache(group, deps)
       this.#groups.set(group, found)
     }
     return found
@@ -294,7 +298,7 @@ export class Overlay {
 
   /** One batch: the pointer moves on, the generation before is garbage, the new one is none. */
   #switch(
-    group: OverlayGroup,
+    group: GroupCache,
     to: { generation: number; live: boolean },
     writes: StateWrite[],
     done: Done
@@ -304,13 +308,13 @@ export class Overlay {
     this.#dirty.delete(group.group)
     writes.push(
       group.pointerWrite(to),
-      { key: garbageKey(group.group, to.generation), value: undefined },
-      { key: garbageKey(group.group, before), value: Uint8Array.of() }
+      { key: staleMarkerKey(group.group, to.generation), value: undefined },
+      { key: staleMarkerKey(group.group, before), value: Uint8Array.of() }
     )
     this.#write(writes, (fault) => {
       if (fault === undefined) {
-        group.switched(to.generation, to.live)
-        this.#garbage.add(group.group, before)
+        group.finishSwitch(to.generation, to.live)
+        this.#cleaner.add(group.group, before)
       }
       done(fault)
     })
@@ -325,7 +329,7 @@ export class Overlay {
   }
 }
 
-const inGroup = ([key, value]: StateEntry): StateEntry => [subKeyOf(key), value]
+const withSubKey = ([key, value]: StateEntry): StateEntry => [subKeyOf(key), value]
 
 /** All of `range`, page by page; releases the view. */
 function readAll(
@@ -339,7 +343,7 @@ function readAll(
       for (const entry of entries) all.push(entry)
       const last = entries.at(-1)
       if (fault === undefined && last !== undefined) {
-        read(rangeBehind(rest, last[0]))
+        read(rangeAfter(rest, last[0]))
         return
       }
       view.release()

@@ -13,7 +13,7 @@ export class WriteQueue {
   readonly #waiting: (readonly [readonly StateWrite[], Done])[] = []
   #busy = false
   #fault: DiskFault | undefined
-  #idle: (() => void) | undefined
+  #onIdle: (() => void) | undefined
 
   /** `onWritten` hears of each batch that is durable. */
   constructor(store: StateStore, onWritten: (batch: readonly StateWrite[]) => void) {
@@ -31,18 +31,18 @@ export class WriteQueue {
   }
 
   /** Calls `idle` once nothing is being written any more. */
-  drain(idle: () => void): void {
-    if (!this.#busy) idle()
-    else this.#idle = idle
+  drain(onIdle: () => void): void {
+    if (!this.#busy) onIdle()
+    else this.#onIdle = onIdle
   }
 
   #next(): void {
     if (this.#busy) return
     const first = this.#waiting.shift()
     if (first === undefined) {
-      const idle = this.#idle
-      this.#idle = undefined
-      idle?.()
+      const onIdle = this.#onIdle
+      this.#onIdle = undefined
+      onIdle?.()
       return
     }
     const [batch, done] = first
@@ -52,11 +52,11 @@ export class WriteQueue {
       if (fault !== undefined) this.#fault = fault
       else this.#onWritten(batch)
       // Before `done`, in which the node may end: nothing is begun after that.
-      const isMore = fault === undefined && this.#waiting.length > 0
-      if (isMore) this.#next()
+      const hasMore = fault === undefined && this.#waiting.length > 0
+      if (hasMore) this.#next()
       done(fault)
       if (fault !== undefined) this.#failRest(fault)
-      else if (!isMore) this.#next()
+      else if (!hasMore) this.#next()
     })
   }
 

@@ -44,8 +44,8 @@ export class ListenError extends Error {
   readonly failures: readonly ListenFailure[]
 
   constructor(failures: readonly ListenFailure[], options?: ErrorOptions) {
-    const each = failures.map(({ address, message }) => `${address}: ${message}`)
-    super(`cannot listen on ${each.join('; ')}`, options)
+    const details = failures.map(({ address, message }) => `${address}: ${message}`)
+    super(`cannot listen on ${details.join('; ')}`, options)
     this.name = 'ListenError'
     this.failures = failures
   }

@@ -6,15 +6,15 @@ import type { Traffic } from './traffic.ts'
 /** Frames of one turn are joined up to this size before they go to the stream. */
 const WRITE_BYTES = 256 * 1024
 
-export interface FrameStreamOwner {
+export interface FrameStreamHandlers {
   /** Counted on. */
   readonly traffic: Traffic
   /** May be kept. Called only from the network's events, never from inside a call of ours. */
-  frame(frame: Uint8Array): void
+  onFrame(frame: Uint8Array): void
   /** The peer sends no more. False: then the stream ends. */
-  drained(): boolean
+  onRemoteEnd(): boolean
   /** Once: nothing comes or goes any more. `complete`: after the last frame of both sides. */
-  ended(reason: string, complete: boolean): void
+  onEnd(reason: string, complete: boolean): void
 }
 
 /**
@@ -28,7 +28,7 @@ export interface FrameStreamOwner {
 export class FrameStream {
   readonly #stream: Stream
   readonly #reader: FrameReader
-  readonly #owner: FrameStreamOwner
+  readonly #handlers: FrameStreamHandlers
   readonly #queuedBytesMax: number
   readonly #traffic: Traffic
   /** The length of each frame, then its parts. */
@@ -38,28 +38,28 @@ export class FrameStream {
   #ended = false
   /** We send what is queued, and no more. */
   #retiring = false
-  #isDrained = false
+  #hasRemoteEnded = false
 
   /** `bytesMax` bounds incoming frames until `frameBytesMax` is set. */
   constructor(
     stream: Stream,
-    owner: FrameStreamOwner,
+    handlers: FrameStreamHandlers,
     bounds: { readonly bytesMax: number; readonly queuedBytesMax: number }
   ) {
     this.#stream = stream
-    this.#owner = owner
+    this.#handlers = handlers
     this.#reader = new FrameReader(bounds.bytesMax)
     this.#queuedBytesMax = bounds.queuedBytesMax
-    this.#traffic = owner.traffic
+    this.#traffic = handlers.traffic
     stream.addEventListener('close', (event) => {
-      const complete = event.error === undefined && this.#hasEnded
+      const complete = event.error === undefined && this.#isRetired
       this.#end(event.error?.message ?? 'closed by the peer', complete)
     })
     stream.addEventListener('remoteCloseWrite', () => {
-      raise(() => {
-        this.#isDrained = !this.#ended && owner.drained()
+      runOrCrash(() => {
+        this.#hasRemoteEnded = !this.#ended && handlers.onRemoteEnd()
       })
-      if (!this.#isDrained) this.abort('closed by the peer')
+      if (!this.#hasRemoteEnded) this.abort('closed by the peer')
     })
     // The event, not `onDrain()`, whose promise resolves only for the first time (measured).
     stream.addEventListener('drain', () => this.#schedule())
@@ -116,14 +116,14 @@ export class FrameStream {
 
   /** The peer can send no more than its window until `resume`. */
   pause(): void {
-    this.#tryTo(() => this.#stream.pause())
+    this.#abortOnError(() => this.#stream.pause())
   }
 
   resume(): void {
-    this.#tryTo(() => this.#stream.resume())
+    this.#abortOnError(() => this.#stream.resume())
   }
 
-  #tryTo(run: () => void): void {
+  #abortOnError(run: () => void): void {
     try {
       run()
     } catch (error) {
@@ -152,7 +152,7 @@ export class FrameStream {
     this.#traffic.bytesIn += chunk.length
     this.#reader.feed(chunk, (frame) => {
       this.#traffic.framesIn++
-      raise(() => this.#owner.frame(frame))
+      runOrCrash(() => this.#handlers.onFrame(frame))
       return !this.#ended
     })
   }
@@ -191,8 +191,8 @@ export class FrameStream {
   }
 
   /** Both sides have sent all they had, for a renewal. */
-  get #hasEnded(): boolean {
-    return this.#isDrained && this.#retiring && this.queuedBytes === 0
+  get #isRetired(): boolean {
+    return this.#hasRemoteEnded && this.#retiring && this.queuedBytes === 0
   }
 
   #end(reason: string, complete = false): void {
@@ -200,22 +200,22 @@ export class FrameStream {
     this.#ended = true
     this.#queue = []
     this.#queuedBytes = 0
-    raise(() => this.#owner.ended(reason, complete))
+    runOrCrash(() => this.#handlers.onEnd(reason, complete))
   }
 }
 
-let raised = false
+let hasCrashed = false
 
 /**
  * Runs what belongs to us inside an event of libp2p. libp2p catches some exceptions and lets others
  * end the process; ours always shall, and nothing of ours runs in the moments until then.
  */
-export function raise(run: () => void): void {
-  if (raised) return
+export function runOrCrash(run: () => void): void {
+  if (hasCrashed) return
   try {
     run()
   } catch (error) {
-    raised = true
+    hasCrashed = true
     queueMicrotask(() => {
       throw error
     })
@@ -254,7 +254,7 @@ function putU32(bytes: Uint8Array, offset: number, value: number): void {
  * A frame that is a view pins the chunk it arrived in. One shorter than this share of its chunk is
  * copied, so that whoever keeps a frame keeps at most four times its size alive.
  */
-const VIEW_SHARE = 4
+const PINNED_RATIO_MAX = 4
 
 /**
  * Cuts a byte stream into frames: `u32 length, big endian | bytes`, whatever chunks it arrives in.
@@ -265,9 +265,9 @@ export class FrameReader {
   bytesMax: number
   /** Bytes of an unfinished prefix or frame, in order. */
   #parts: Uint8Array[] = []
-  #have = 0
+  #bufferedBytes = 0
   /** Prefix and frame; 0 while the prefix is unfinished. */
-  #need = 0
+  #neededBytes = 0
 
   constructor(bytesMax: number) {
     this.bytesMax = bytesMax
@@ -280,44 +280,44 @@ export class FrameReader {
    */
   feed(chunk: Uint8Array, frame: (frame: Uint8Array) => boolean): void {
     let rest = chunk
-    if (this.#have > 0) {
+    if (this.#bufferedBytes > 0) {
       this.#parts.push(rest)
-      this.#have += rest.length
-      if (this.#need === 0 && this.#have >= 4) {
-        this.#need = 4 + this.#length(this.#gather(), 0)
+      this.#bufferedBytes += rest.length
+      if (this.#neededBytes === 0 && this.#bufferedBytes >= 4) {
+        this.#neededBytes = 4 + this.#length(this.#concat(), 0)
       }
-      if (this.#need === 0 || this.#have < this.#need) return
-      rest = this.#gather()
+      if (this.#neededBytes === 0 || this.#bufferedBytes < this.#neededBytes) return
+      rest = this.#concat()
       this.#parts = []
-      this.#have = 0
-      this.#need = 0
+      this.#bufferedBytes = 0
+      this.#neededBytes = 0
     }
     let offset = 0
     while (rest.length - offset >= 4) {
       const end = offset + 4 + this.#length(rest, offset)
       if (end > rest.length) {
-        this.#need = end - offset
+        this.#neededBytes = end - offset
         break
       }
-      if (!frame(cut(rest, offset + 4, end))) return
+      if (!frame(sliceFrame(rest, offset + 4, end))) return
       offset = end
     }
     if (offset < rest.length) {
       this.#parts = [rest.subarray(offset)]
-      this.#have = rest.length - offset
+      this.#bufferedBytes = rest.length - offset
     }
   }
 
-  #gather(): Uint8Array {
+  #concat(): Uint8Array {
     if (this.#parts.length === 1) return this.#parts[0] as Uint8Array
-    const whole = new Uint8Array(this.#have)
+    const joined = new Uint8Array(this.#bufferedBytes)
     let offset = 0
     for (const part of this.#parts) {
-      whole.set(part, offset)
+      joined.set(part, offset)
       offset += part.length
     }
-    this.#parts = [whole]
-    return whole
+    this.#parts = [joined]
+    return joined
   }
 
   #length(bytes: Uint8Array, offset: number): number {
@@ -329,7 +329,7 @@ export class FrameReader {
 }
 
 /** A plain Uint8Array either way: `slice` of a Buffer, which chunks may be, would be a view. */
-function cut({ buffer, byteOffset }: Uint8Array, start: number, end: number): Uint8Array {
+function sliceFrame({ buffer, byteOffset }: Uint8Array, start: number, end: number): Uint8Array {
   const view = new Uint8Array(buffer, byteOffset + start, end - start)
-  return view.length * VIEW_SHARE < buffer.byteLength ? view.slice() : view
+  return view.length * PINNED_RATIO_MAX < buffer.byteLength ? view.slice() : view
 }

@@ -1,19 +1,19 @@
 import type { MultiaddrConnection } from '@libp2p/interface'
 import { utf8 } from '../protocol/bytes.ts'
-import { method, type NoiseFactory } from './libp2p-patches.ts'
+import { boundMethod, type NoiseFactory } from './libp2p-patches.ts'
 import type { DialFailure } from './transport.ts'
 
 /**
  * A connection that ended in the middle of a handshake, when only the text of the error is left.
  */
 const BROKEN = /ECONNRESET|EPIPE|closed|reset|ended|EOF/i
-const LATE = /ETIMEDOUT|timed? ?out|abort/i
+const TIMED_OUT = /ETIMEDOUT|timed? ?out|abort/i
 
 /**
  * libp2p keeps only the text of what ended a handshake. These texts are ours, so that they mean
  * exactly one failure.
  */
-const HANDSHAKE = {
+const HANDSHAKE_ERRORS = {
   'wrong-key': 'KeyMesh: the peer has another cluster key',
   'wrong-peer': 'KeyMesh: the peer has another id than expected',
   'not-keymesh': 'KeyMesh: the peer does not speak multistream'
@@ -26,8 +26,8 @@ const CODES: Readonly<Record<string, DialFailure>> = {
   EAI_AGAIN: 'unknown-host'
 }
 
-const LATE_NAMES = ['TimeoutError', 'AbortError']
-const DISAGREED_NAMES = ['UnsupportedProtocolError', 'MuxerUnavailableError']
+const TIMEOUT_ERROR_NAMES = ['TimeoutError', 'AbortError']
+const NEGOTIATION_ERROR_NAMES = ['UnsupportedProtocolError', 'MuxerUnavailableError']
 
 /**
  * What a rejected dial says about the peer. `refused` is definite (nobody listens there: its
@@ -43,15 +43,15 @@ export function dialFailureOf(error: unknown): DialFailure {
   const code = 'code' in error ? String(error.code) : ''
   if (Object.hasOwn(CODES, code)) return CODES[code] as DialFailure
   if (/dial self/.test(message)) return 'self'
-  for (const [failure, text] of Object.entries(HANDSHAKE)) {
-    if (message.includes(text)) return failure as keyof typeof HANDSHAKE
+  for (const [failure, text] of Object.entries(HANDSHAKE_ERRORS)) {
+    if (message.includes(text)) return failure as keyof typeof HANDSHAKE_ERRORS
   }
   // A peer that died in a handshake, or was too slow, said nothing about itself.
-  if (LATE_NAMES.includes(name) || LATE.test(message)) return 'timed-out'
+  if (TIMEOUT_ERROR_NAMES.includes(name) || TIMED_OUT.test(message)) return 'timed-out'
   if (BROKEN.test(message)) return 'unreachable'
   // The peer speaks multistream and knows no noise: some other program of libp2p.
   if (name === 'EncryptionFailedError') return 'not-keymesh'
-  if (DISAGREED_NAMES.includes(name)) return 'incompatible'
+  if (NEGOTIATION_ERROR_NAMES.includes(name)) return 'incompatible'
   return error.cause === undefined ? 'unreachable' : dialFailureOf(error.cause)
 }
 
@@ -59,7 +59,7 @@ export function dialFailureOf(error: unknown): DialFailure {
  * noise that says why it rejects the peer that we dialled, in a text that `dialFailureOf` knows.
  * The message of stage 1 is the first that depends on the cluster key.
  */
-export function explainedNoise(factory: NoiseFactory): NoiseFactory {
+export function withHandshakeErrors(factory: NoiseFactory): NoiseFactory {
   return (components) => {
     const encrypter = factory(components)
     const outbound = encrypter.secureOutbound.bind(encrypter)
@@ -76,25 +76,25 @@ export function explainedNoise(factory: NoiseFactory): NoiseFactory {
 
 function rejectionOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error)
-  if (error.message.startsWith('handshake stage 1')) return HANDSHAKE['wrong-key']
-  return error.name === 'UnexpectedPeerError' ? HANDSHAKE['wrong-peer'] : error.message
+  if (error.message.startsWith('handshake stage 1')) return HANDSHAKE_ERRORS['wrong-key']
+  return error.name === 'UnexpectedPeerError' ? HANDSHAKE_ERRORS['wrong-peer'] : error.message
 }
 
-const GREETING = utf8('\x13/multistream/1.0.0\n')
+const MULTISTREAM_HEADER = utf8('\x13/multistream/1.0.0\n')
 
 /**
  * Ends a connection whose first bytes are not those of multistream-select, with which each side
  * begins: a web server would otherwise be waited for, and look like a slow node.
  */
-export function checkGreeting(connection: MultiaddrConnection): void {
-  const onData = method(connection, 'onData')
+export function checkMultistreamHeader(connection: MultiaddrConnection): void {
+  const onData = boundMethod(connection, 'onData')
   if (onData === undefined) return
-  const inside = connection as unknown as Record<string, unknown>
-  inside.onData = (data: Uint8Array) => {
+  const internals = connection as unknown as Record<string, unknown>
+  internals.onData = (data: Uint8Array) => {
     // What the class defines, again.
-    delete inside.onData
-    if (GREETING.subarray(0, data.length).every((byte, i) => byte === data[i])) {
+    delete internals.onData
+    if (MULTISTREAM_HEADER.subarray(0, data.length).every((byte, i) => byte === data[i])) {
       onData(data as never)
-    } else connection.abort(new Error(HANDSHAKE['not-keymesh']))
+    } else connection.abort(new Error(HANDSHAKE_ERRORS['not-keymesh']))
   }
 }

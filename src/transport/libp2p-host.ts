@@ -6,7 +6,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2p, type Libp2pOptions } from 'libp2p'
 import { utf8 } from '../protocol/bytes.ts'
 import { ListenError, type ListenFailure } from './errors.ts'
-import { checkGreeting } from './libp2p-errors.ts'
+import { checkMultistreamHeader } from './libp2p-errors.ts'
 import { containedMuxer, containListener, containSocket } from './libp2p-exceptions.ts'
 import { Listeners, observedTcp, type TcpFactory } from './libp2p-tcp.ts'
 import type { PeerId } from './transport.ts'
@@ -23,9 +23,12 @@ export interface Host {
   /** Rejects with what libp2p says; see `dialFailureOf`. */
   connect(address: string, signal: AbortSignal): Promise<Connection>
   /** Calls `accept` for each stream of `protocol` that a peer opens. */
-  handle(protocol: string, accept: (stream: Stream, connection: Connection) => void): Promise<void>
+  handle(
+    protocol: string,
+    onStream: (stream: Stream, connection: Connection) => void
+  ): Promise<void>
   /** Calls `opened` for each connection that a peer dialled, before its first stream. */
-  onInbound(opened: (connection: Connection) => void): void
+  onInbound(onConnection: (connection: Connection) => void): void
   stop(): Promise<void>
 }
 
@@ -50,7 +53,7 @@ export async function openHost(options: HostOptions): Promise<Host> {
   const transport = observedTcp(options.tcp, {
     connection: (connection) => {
       containSocket(connection)
-      checkGreeting(connection)
+      checkMultistreamHeader(connection)
     },
     listener: (listener) => {
       containListener(listener)
@@ -64,7 +67,7 @@ export async function openHost(options: HostOptions): Promise<Host> {
     // What fails is in `listeners.failures`, with its reason.
     transportManager: { faultTolerance: FaultTolerance.NO_FATAL },
     connectionEncrypters: options.encrypters,
-    streamMuxers: [containedMuxer(muxer())],
+    streamMuxers: [containedMuxer(createMuxer())],
     connectionManager: {
       maxConnections: options.connectionsMax,
       // The defaults refuse the sixth connection a second of one machine, which a test cluster or a
@@ -83,7 +86,7 @@ export async function openHost(options: HostOptions): Promise<Host> {
     await libp2p.stop()
     throw new ListenError(listeners.failures)
   }
-  return hostOver(libp2p, listeners, options.announce)
+  return createHost(libp2p, listeners, options.announce)
 }
 
 /**
@@ -91,7 +94,7 @@ export async function openHost(options: HostOptions): Promise<Host> {
  * to
  * 4 MiB: above the read buffer's bound a pause would abort the stream (measured).
  */
-function muxer(): ReturnType<typeof yamux> {
+function createMuxer(): ReturnType<typeof yamux> {
   return yamux({
     maxInboundStreams: 8,
     maxOutboundStreams: 8,
@@ -104,7 +107,7 @@ function muxer(): ReturnType<typeof yamux> {
   })
 }
 
-function hostOver(libp2p: Libp2p, listeners: Listeners, announce: readonly string[]): Host {
+function createHost(libp2p: Libp2p, listeners: Listeners, announce: readonly string[]): Host {
   const self = libp2p.peerId.toString()
   // libp2p notes every peer for hours, and each client comes under a new name. We need none of it;
   // a note that cannot be dropped (the store is closing) costs a few bytes and no more.
@@ -124,11 +127,11 @@ function hostOver(libp2p: Libp2p, listeners: Listeners, announce: readonly strin
     // `force`: an existing connection may be one that its other side is about to give up.
     connect: async (address, signal) =>
       await libp2p.dial(multiaddr(address), { signal, force: true }),
-    handle: (protocol, accept) =>
-      libp2p.handle(protocol, accept, { maxInboundStreams: 1, maxOutboundStreams: 1 }),
-    onInbound: (opened) => {
+    handle: (protocol, onStream) =>
+      libp2p.handle(protocol, onStream, { maxInboundStreams: 1, maxOutboundStreams: 1 }),
+    onInbound: (onConnection) => {
       libp2p.addEventListener('connection:open', ({ detail }) => {
-        if (detail.direction === 'inbound') opened(detail)
+        if (detail.direction === 'inbound') onConnection(detail)
       })
     },
     stop: async () => {

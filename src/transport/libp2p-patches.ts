@@ -6,7 +6,7 @@ export type NoiseFactory = ReturnType<typeof noise>
 type TcpFactory = ReturnType<typeof tcp>
 
 /** What of the library had the expected shape. A test asserts that all of it still has. */
-export interface Tuned {
+export interface PatchCounts {
   /** Sockets whose writes are gathered. */
   sockets: number
   /** Connections whose noise decoder was replaced. */
@@ -18,7 +18,7 @@ export interface Tuned {
 }
 
 /** What could be tuned in all transports of this process. */
-export const tuned: Tuned = { sockets: 0, decoders: 0, windows: 0, events: 0 }
+export const patchCounts: PatchCounts = { sockets: 0, decoders: 0, windows: 0, events: 0 }
 
 /**
  * libp2p's tcp with one `writev` per turn in place of a write per buffer: noise writes the two
@@ -26,15 +26,15 @@ export const tuned: Tuned = { sockets: 0, decoders: 0, windows: 0, events: 0 }
  * depth 1 was write system calls). Where the library no longer looks as expected, it is used as it
  * is.
  */
-export function corkedTcp(init: Parameters<typeof tcp>[0], tuned: Tuned): TcpFactory {
+export function corkedTcp(init: Parameters<typeof tcp>[0], patchCounts: PatchCounts): TcpFactory {
   return (components) => {
     const transport = tcp(init)(components)
-    const inside = transport as unknown as Record<string, unknown>
-    const connect = method(inside, '_connect')
+    const internals = transport as unknown as Record<string, unknown>
+    const connect = boundMethod(internals, '_connect')
     if (connect !== undefined) {
-      inside._connect = async (...args: never[]): Promise<unknown> => {
+      internals._connect = async (...args: never[]): Promise<unknown> => {
         const socket = await connect(...args)
-        cork(socket, tuned)
+        cork(socket, patchCounts)
         return socket
       }
     }
@@ -42,28 +42,28 @@ export function corkedTcp(init: Parameters<typeof tcp>[0], tuned: Tuned): TcpFac
     transport.createListener = (options) => {
       const listener = createListener(options)
       const server = (listener as unknown as Record<string, unknown>).server
-      const prepend = method(server, 'prependListener') as
+      const prepend = boundMethod(server, 'prependListener') as
         | ((event: string, listener: (socket: unknown) => void) => void)
         | undefined
-      prepend?.('connection', (socket) => cork(socket, tuned))
+      prepend?.('connection', (socket) => cork(socket, patchCounts))
       return listener
     }
     return transport
   }
 }
 
-function cork(socket: unknown, tuned: Tuned): void {
-  const write = method(socket, 'write')
-  const corkOnce = method(socket, 'cork')
-  const uncork = method(socket, 'uncork')
+function cork(socket: unknown, patchCounts: PatchCounts): void {
+  const write = boundMethod(socket, 'write')
+  const corkOnce = boundMethod(socket, 'cork')
+  const uncork = boundMethod(socket, 'uncork')
   if (write === undefined || corkOnce === undefined || uncork === undefined) return
   let corked = false
   const release = (): void => {
     corked = false
     uncork()
   }
-  const inside = socket as Record<string, unknown>
-  inside.write = (...args: never[]): unknown => {
+  const internals = socket as Record<string, unknown>
+  internals.write = (...args: never[]): unknown => {
     if (!corked) {
       corked = true
       corkOnce()
@@ -71,20 +71,23 @@ function cork(socket: unknown, tuned: Tuned): void {
     }
     return write(...args)
   }
-  tuned.sockets++
+  patchCounts.sockets++
 }
 
 /**
  * noise whose frame decoder does not end every chunk with a thrown and caught RangeError, stack
  * trace included (half of the CPU left at depth 1 once writes are corked).
  */
-export function quietNoise(init: Parameters<typeof noise>[0], tuned: Tuned): NoiseFactory {
+export function patchedNoise(
+  init: Parameters<typeof noise>[0],
+  patchCounts: PatchCounts
+): NoiseFactory {
   return (components) => {
     const encrypter = noise(init)(components)
     const inbound = encrypter.secureInbound.bind(encrypter)
     const outbound = encrypter.secureOutbound.bind(encrypter)
-    encrypter.secureInbound = async (...args) => quieten(await inbound(...args), tuned)
-    encrypter.secureOutbound = async (...args) => quieten(await outbound(...args), tuned)
+    encrypter.secureInbound = async (...args) => patchDecoder(await inbound(...args), patchCounts)
+    encrypter.secureOutbound = async (...args) => patchDecoder(await outbound(...args), patchCounts)
     return encrypter
   }
 }
@@ -98,26 +101,29 @@ interface ByteList {
   consume(bytes: number): void
 }
 
-function quieten<T extends { readonly connection: unknown }>(secured: T, tuned: Tuned): T {
+function patchDecoder<T extends { readonly connection: unknown }>(
+  secured: T,
+  patchCounts: PatchCounts
+): T {
   const { connection } = secured
-  quietEvents(connection)
-  quietEvents((connection as Record<string, unknown>).stream)
+  skipUnobservedEvents(connection)
+  skipUnobservedEvents((connection as Record<string, unknown>).stream)
   const decoder = (secured.connection as Record<string, unknown>).decoder
-  if (method(decoder, 'decode') === undefined) return secured
-  const inside = decoder as Record<string, unknown>
-  const { buffer, maxBufferSize } = inside
+  if (boundMethod(decoder, 'decode') === undefined) return secured
+  const internals = decoder as Record<string, unknown>
+  const { buffer, maxBufferSize } = internals
   const complete = ['append', 'get', 'sublist', 'consume'].every(
-    (name) => method(buffer, name) !== undefined
+    (name) => boundMethod(buffer, name) !== undefined
   )
   if (!complete || typeof maxBufferSize !== 'number') return secured
   const list = buffer as ByteList
-  inside.decode = (bytes: unknown) => records(list, bytes, maxBufferSize)
-  tuned.decoders++
+  internals.decode = (bytes: unknown) => splitRecords(list, bytes, maxBufferSize)
+  patchCounts.decoders++
   return secured
 }
 
 /** The whole noise records at the head of `list` once `bytes` are added: u16 length, ciphertext. */
-function* records(list: ByteList, bytes: unknown, bytesMax: number): Generator<ByteList> {
+function* splitRecords(list: ByteList, bytes: unknown, bytesMax: number): Generator<ByteList> {
   list.append(bytes)
   if (list.byteLength > bytesMax) throw new Error('too much data in one noise record')
   while (list.byteLength >= 2) {
@@ -137,36 +143,36 @@ const ESTABLISHED = 3
  * protocol's first implementation does, not after each message: every update is a record, a write
  * and a wake-up at the other end of its own, as many as the messages themselves.
  */
-export function sparingWindow(stream: unknown): void {
-  const update = method(stream, 'sendWindowUpdate')
-  const inside = stream as Record<string, unknown>
-  const numbers = [inside.recvWindow, inside.recvWindowCapacity, inside.state]
+export function batchWindowUpdates(stream: unknown): void {
+  const update = boundMethod(stream, 'sendWindowUpdate')
+  const internals = stream as Record<string, unknown>
+  const numbers = [internals.recvWindow, internals.recvWindowCapacity, internals.state]
   if (update === undefined || !numbers.every((value) => typeof value === 'number')) return
-  inside.sendWindowUpdate = () => {
-    const { state, recvWindow, recvWindowCapacity } = inside
-    const ample = (recvWindowCapacity as number) * 2 > (recvWindow as number)
-    if (state !== ESTABLISHED || !ample) update()
+  internals.sendWindowUpdate = () => {
+    const { state, recvWindow, recvWindowCapacity } = internals
+    const isOverHalfFree = (recvWindowCapacity as number) * 2 > (recvWindow as number)
+    if (state !== ESTABLISHED || !isOverHalfFree) update()
   }
-  tuned.windows++
+  patchCounts.windows++
 }
 
 /**
  * Keeps a message stream from dispatching an event for which nobody listens: libp2p tells three
  * layers after each message that their queues are empty.
  */
-export function quietEvents(stream: unknown): void {
-  const dispatch = method(stream, 'safeDispatchEvent')
-  const count = method(stream, 'listenerCount') as ((type: unknown) => number) | undefined
+export function skipUnobservedEvents(stream: unknown): void {
+  const dispatch = boundMethod(stream, 'safeDispatchEvent')
+  const count = boundMethod(stream, 'listenerCount') as ((type: unknown) => number) | undefined
   if (dispatch === undefined || count === undefined) return
-  const inside = stream as Record<string, unknown>
-  inside.safeDispatchEvent = (...args: never[]): unknown => {
+  const internals = stream as Record<string, unknown>
+  internals.safeDispatchEvent = (...args: never[]): unknown => {
     return count(args[0]) === 0 ? true : dispatch(...args)
   }
-  tuned.events++
+  patchCounts.events++
 }
 
 /** `name` of `object`, bound to it, if it is a method. */
-export function method(object: unknown, name: string): Method | undefined {
-  const found = (object as Readonly<Record<string, unknown>> | undefined | null)?.[name]
-  return typeof found === 'function' ? (found as Method).bind(object) : undefined
+export function boundMethod(object: unknown, name: string): Method | undefined {
+  const member = (object as Readonly<Record<string, unknown>> | undefined | null)?.[name]
+  return typeof member === 'function' ? (member as Method).bind(object) : undefined
 }

@@ -76,7 +76,7 @@ export class Listeners {
         return { text, isSpare: WILDCARD.test(configured) && LOOPBACK.test(text) }
       })
     )
-    const announced = all.filter(({ isSpare }) => !isSpare)
+    const announced = all.filter(({ isSpare: isFallback }) => !isFallback)
     return [...new Set((announced.length > 0 ? announced : all).map(({ text }) => text))]
   }
 }

@@ -1,8 +1,8 @@
 import type { ListenFailure } from './errors.ts'
-import { explainedNoise } from './libp2p-errors.ts'
+import { withHandshakeErrors } from './libp2p-errors.ts'
 import { containedNoise } from './libp2p-exceptions.ts'
 import { openHost, prologueOf } from './libp2p-host.ts'
-import { corkedTcp, quietNoise, tuned } from './libp2p-patches.ts'
+import { corkedTcp, patchCounts, patchedNoise } from './libp2p-patches.ts'
 import { type LinkBounds, Links } from './links.ts'
 import { countedNoise, RECORDS_MAX } from './nonce-counter.ts'
 import type { PeerTraffic } from './traffic.ts'
@@ -56,8 +56,12 @@ export async function openLibp2p(options: Libp2pTransportOptions): Promise<Libp2
     announce: options.announce,
     connectionsMax: bounds.clientsMax + NODES_MAX,
     dialTimeoutMs: bounds.dialTimeoutMs,
-    tcp: corkedTcp({}, tuned),
-    encrypters: [explainedNoise(containedNoise(countedNoise(quietNoise({ prologueBytes }, tuned))))]
+    tcp: corkedTcp({}, patchCounts),
+    encrypters: [
+      withHandshakeErrors(
+        containedNoise(countedNoise(patchedNoise({ prologueBytes }, patchCounts)))
+      )
+    ]
   })
   const links = new Links(host, options.role, bounds)
   if (options.role === 'node') await links.listen()

@@ -2,9 +2,9 @@ import type { Connection, Stream } from '@libp2p/interface'
 import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import { HELLO_BYTES_MAX } from '../protocol/handshake.ts'
 import { hex } from '../protocol/ids.ts'
-import { FrameStream, type FrameStreamOwner } from './frame-stream.ts'
-import { quietEvents, sparingWindow } from './libp2p-patches.ts'
-import { type RecordCount, recordsOf } from './nonce-counter.ts'
+import { FrameStream, type FrameStreamHandlers } from './frame-stream.ts'
+import { batchWindowUpdates, skipUnobservedEvents } from './libp2p-patches.ts'
+import { type NonceCounter, nonceCounterOf } from './nonce-counter.ts'
 import type { Channel, Link, PeerId } from './transport.ts'
 
 export type Hello = Extract<Greeting, { readonly type: 'hello' }>
@@ -13,43 +13,43 @@ export type Hello = Extract<Greeting, { readonly type: 'hello' }>
  * One connection, from the end of its handshake to its own end. It becomes a link once both sides
  * have said hello. Invariant: when `over`, nothing of it is told to anybody any more.
  */
-export class Conversation {
+export class PeerConnection {
   readonly connection: Connection
   readonly peer: PeerId
   /** The address we dialled; undefined: they dialled. */
-  readonly dialled: string | undefined
+  readonly dialAddress: string | undefined
   role: Link['role'] = 'node'
   main: FrameStream | undefined
   bulk: FrameStream | undefined
   /** Their hello, once it came. */
-  theirs: Hello | undefined
+  peerHello: Hello | undefined
   /** Dialled, and our hello is on its way. */
-  spoken = false
+  hasSentHello = false
   /** Set while the link is up. */
   link: Link | undefined
-  over = false
+  isClosed = false
   /** Opened to take over the link of another connection (see Renewals). */
-  renewal = false
+  isRenewal = false
   /** The connection whose link this one took over, until all its frames have come. */
-  previous: Conversation | undefined
+  previous: PeerConnection | undefined
   /** Its link is moving, or has moved, to another connection. */
-  renewing = false
+  isRenewing = false
   /** The link has moved: we send nothing more by this one. */
-  retired = false
+  isRetired = false
   /** Streams on which the peer sends nothing more, because the link moves. */
   readonly drained = new Set<Channel>()
   /** Streams that both sides have ended for that reason. */
   readonly finished = new Set<Channel>()
   /** Undefined: they cannot be counted. */
-  readonly records: RecordCount | undefined
+  readonly records: NonceCounter | undefined
   readonly #held: Record<Channel, Uint8Array[]> = { main: [], bulk: [] }
   #timer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(connection: Connection, dialled: string | undefined) {
+  constructor(connection: Connection, dialAddress: string | undefined) {
     this.connection = connection
     this.peer = connection.remotePeer.toString()
-    this.dialled = dialled
-    this.records = recordsOf(connection)
+    this.dialAddress = dialAddress
+    this.records = nonceCounterOf(connection)
   }
 
   /** Whether a frame must wait: earlier ones are still to come by the previous connection. */
@@ -73,24 +73,27 @@ export class Conversation {
   }
 
   /** Calls `late` unless `settled`, or `expect` again, comes in time. */
-  expect(timeoutMs: number, late: () => void): void {
+  startTimer(timeoutMs: number, onTimeout: () => void): void {
     clearTimeout(this.#timer)
-    this.#timer = setTimeout(late, timeoutMs)
+    this.#timer = setTimeout(onTimeout, timeoutMs)
   }
 
-  settled(): void {
+  stopTimer(): void {
     clearTimeout(this.#timer)
   }
 
   attach(
     stream: Stream,
     channel: Channel,
-    owner: FrameStreamOwner,
+    handlers: FrameStreamHandlers,
     queuedBytesMax: number
   ): FrameStream {
-    sparingWindow(stream)
-    quietEvents(stream)
-    const frames = new FrameStream(stream, owner, { bytesMax: GREETING_BYTES_MAX, queuedBytesMax })
+    batchWindowUpdates(stream)
+    skipUnobservedEvents(stream)
+    const frames = new FrameStream(stream, handlers, {
+      bytesMax: GREETING_BYTES_MAX,
+      queuedBytesMax
+    })
     if (channel === 'main') this.main = frames
     else this.bulk = frames
     return frames
@@ -102,14 +105,14 @@ export class Conversation {
   }
 
   /** Everything a link needs is here: their hello, and for a node its second stream. */
-  get complete(): boolean {
-    return this.theirs !== undefined && (this.role === 'client' || this.bulk !== undefined)
+  get isReady(): boolean {
+    return this.peerHello !== undefined && (this.role === 'client' || this.bulk !== undefined)
   }
 
   /** Lets what was sent go out, as far as it gets in `timeoutMs`, and ends the connection. */
-  async leave(timeoutMs: number): Promise<void> {
-    this.over = true
-    this.settled()
+  async close(timeoutMs: number): Promise<void> {
+    this.isClosed = true
+    this.stopTimer()
     const signal = AbortSignal.timeout(timeoutMs)
     const ends = [this.main?.finish(signal), this.bulk?.finish(signal)]
     // Whatever keeps it from ending in order: the abort below ends it.

@@ -4,19 +4,19 @@ import { Malformed } from '../protocol/bytes.ts'
 import { HELLO_BYTES_MAX } from '../protocol/handshake.ts'
 import { FRAME_BYTES_MAX } from '../protocol/limits.ts'
 import type { ListenFailure } from './errors.ts'
-import { raise } from './frame-stream.ts'
+import { runOrCrash } from './frame-stream.ts'
 import { dialFailureOf } from './libp2p-errors.ts'
 import type { Host } from './libp2p-host.ts'
 import {
-  Conversation,
   decodeGreeting,
   encodeHello,
   encodeRefused,
   type Greeting,
-  type Hello
+  type Hello,
+  PeerConnection
 } from './link-handshake.ts'
-import { RENEWAL, Renewals } from './link-renewal.ts'
-import { type PeerTraffic, TrafficBook } from './traffic.ts'
+import { RENEWAL_PROTOCOL, Renewals } from './link-renewal.ts'
+import { type PeerTraffic, TrafficStats } from './traffic.ts'
 import type {
   Channel,
   DialFailure,
@@ -51,23 +51,23 @@ export interface LinkBounds {
 }
 
 /** What a stream that a peer opens is for. */
-interface Purpose {
+interface StreamKind {
   readonly role: Link['role']
   readonly channel: Channel
   readonly renewal: boolean
 }
 
-const PURPOSES: readonly (readonly [protocol: string, purpose: Purpose])[] = [
+const STREAM_KINDS: readonly (readonly [protocol: string, purpose: StreamKind])[] = [
   [PROTOCOL.main, { role: 'node', channel: 'main', renewal: false }],
   [PROTOCOL.bulk, { role: 'node', channel: 'bulk', renewal: false }],
   [PROTOCOL.client, { role: 'client', channel: 'main', renewal: false }],
-  [RENEWAL.main, { role: 'node', channel: 'main', renewal: true }],
-  [RENEWAL.bulk, { role: 'node', channel: 'bulk', renewal: true }],
-  [RENEWAL.client, { role: 'client', channel: 'main', renewal: true }]
+  [RENEWAL_PROTOCOL.main, { role: 'node', channel: 'main', renewal: true }],
+  [RENEWAL_PROTOCOL.bulk, { role: 'node', channel: 'bulk', renewal: true }],
+  [RENEWAL_PROTOCOL.client, { role: 'client', channel: 'main', renewal: true }]
 ]
 
 /** A dial that found the peer busy linking with us by another connection. */
-interface Waiting {
+interface PendingDial {
   readonly peer: PeerId
   readonly timer: ReturnType<typeof setTimeout>
 }
@@ -86,18 +86,18 @@ export class Links implements Transport {
   readonly #host: Host
   readonly #role: Link['role']
   readonly #bounds: LinkBounds
-  readonly #traffic = new TrafficBook()
+  readonly #traffic = new TrafficStats()
   readonly #instance = crypto.getRandomValues(new Uint8Array(8))
   #greetings = 0
   #handlers: TransportHandlers | undefined
   #stopped = false
-  readonly #conversations = new Map<Connection, Conversation>()
-  readonly #links = new Map<PeerId, Conversation>()
+  readonly #connections = new Map<Connection, PeerConnection>()
+  readonly #links = new Map<PeerId, PeerConnection>()
   /** Our own dial to a peer, from its connection to its hello. */
-  readonly #outgoing = new Map<PeerId, Conversation>()
+  readonly #outgoing = new Map<PeerId, PeerConnection>()
   /** Addresses whose dial has not ended. */
   readonly #dialling = new Set<string>()
-  readonly #waiting = new Map<string, Waiting>()
+  readonly #pendingDials = new Map<string, PendingDial>()
   readonly #renewals: Renewals
 
   constructor(host: Host, role: Link['role'], bounds: LinkBounds) {
@@ -110,16 +110,16 @@ export class Links implements Transport {
       bounds,
       links: this.#links,
       greeting: () => encodeHello(this.#instance, ++this.#greetings, new Uint8Array(0)),
-      met: (next) => {
-        const isNew = !this.#conversations.has(next.connection)
-        if (isNew) this.#met(next)
+      register: (next) => {
+        const isNew = !this.#connections.has(next.connection)
+        if (isNew) this.#register(next)
         return isNew
       },
       attach: (next, stream, channel) => this.#attach(next, stream, channel),
       refuse: (next) => this.#refuse(next),
-      lost: (conversation, reason) => this.#lost(conversation, reason, 'unreachable'),
-      replace: (old, next) => this.#carry(next, old.link),
-      received: (next, frame, channel) => this.#received(next, frame, channel),
+      fail: (conn, reason) => this.#fail(conn, reason, 'unreachable'),
+      replace: (old, next) => this.#assignLink(next, old.link),
+      onFrame: (next, frame, channel) => this.#onFrame(next, frame, channel),
       close: (peer, reason) => this.close(peer, reason)
     })
   }
@@ -127,11 +127,11 @@ export class Links implements Transport {
   /** Lets peers in. Their hellos are answered from `start` on. */
   async listen(): Promise<void> {
     this.#host.onInbound((connection) => {
-      this.#met(new Conversation(connection, undefined))
+      this.#register(new PeerConnection(connection, undefined))
     })
-    for (const [protocol, purpose] of PURPOSES) {
+    for (const [protocol, kind] of STREAM_KINDS) {
       await this.#host.handle(protocol, (stream, connection) => {
-        this.#accept(stream, connection, purpose)
+        this.#accept(stream, connection, kind)
       })
     }
   }
@@ -148,16 +148,16 @@ export class Links implements Transport {
     assert(this.#handlers === undefined, 'a transport starts once')
     this.#handlers = handlers
     queueMicrotask(() => {
-      for (const conversation of [...this.#conversations.values()]) this.#consider(conversation)
+      for (const conn of [...this.#connections.values()]) this.#answerHello(conn)
     })
   }
 
   dial(address: string): void {
-    const peer = peerIn(address)
+    const peer = peerIdIn(address)
     if (this.#stopped || this.#dialling.has(address)) return
     if (peer !== undefined && this.#links.has(peer)) return
     this.#dialling.add(address)
-    if (peer === this.self) queueMicrotask(() => this.#dialFailed(address, 'self'))
+    if (peer === this.self) queueMicrotask(() => this.#reportDialFailure(address, 'self'))
     else void this.#dial(address)
   }
 
@@ -172,32 +172,32 @@ export class Links implements Transport {
   }
 
   traffic(): readonly PeerTraffic[] {
-    return this.#traffic.told(this.#links.values())
+    return this.#traffic.snapshot(this.#links.values())
   }
 
   close(peer: PeerId, reason: string): void {
-    const conversation = this.#links.get(peer)
-    if (conversation === undefined) return
+    const conn = this.#links.get(peer)
+    if (conn === undefined) return
     this.#links.delete(peer)
-    if (conversation.previous !== undefined) this.#leave(conversation.previous)
-    this.#leave(conversation)
-    queueMicrotask(() => this.#tell((handlers) => handlers.down(peer, reason)))
+    if (conn.previous !== undefined) this.#closeGracefully(conn.previous)
+    this.#closeGracefully(conn)
+    queueMicrotask(() => this.#notify((handlers) => handlers.down(peer, reason)))
   }
 
   stop(done: () => void): void {
     this.#stopped = true
-    for (const { timer } of this.#waiting.values()) clearTimeout(timer)
-    const open = [...this.#conversations.values()]
-    const left = Promise.all(open.map((it) => it.leave(this.#bounds.closeTimeoutMs)))
-    const stopped = left.then(() => this.#host.stop())
+    for (const { timer } of this.#pendingDials.values()) clearTimeout(timer)
+    const open = [...this.#connections.values()]
+    const closed = Promise.all(open.map((it) => it.close(this.#bounds.closeTimeoutMs)))
+    const stopped = closed.then(() => this.#host.stop())
     let ended = false
     const end = (): void => {
-      clearTimeout(late)
+      clearTimeout(stopTimer)
       if (!ended) done()
       ended = true
     }
     // What does not end in order by then is left to the end of the process, and so is its reason.
-    const late = setTimeout(end, this.#bounds.stopTimeoutMs)
+    const stopTimer = setTimeout(end, this.#bounds.stopTimeoutMs)
     stopped.then(end, end)
   }
 
@@ -208,20 +208,21 @@ export class Links implements Transport {
       connection = await this.#host.connect(address, signal)
     } catch (error) {
       // libp2p joins dials to one peer: this one may have ended with the connection of another.
-      const expected = peerIn(address)
-      if (expected !== undefined && this.#isLinking(expected)) this.#wait(address, expected)
-      else this.#dialFailed(address, dialFailureOf(error))
+      const expected = peerIdIn(address)
+      if (expected !== undefined && this.#isLinking(expected))
+        this.#awaitOtherConnection(address, expected)
+      else this.#reportDialFailure(address, dialFailureOf(error))
       return
     }
     const peer = connection.remotePeer.toString()
     // Two dials to one peer by two addresses may end in one connection.
-    const known = this.#conversations.has(connection)
+    const known = this.#connections.has(connection)
     if (this.#stopped || known || this.#isLinking(peer)) {
       if (!known) connection.abort(new Error('one connection is enough'))
-      this.#wait(address, peer)
+      this.#awaitOtherConnection(address, peer)
       return
     }
-    await this.#greet(new Conversation(connection, address))
+    await this.#sendHello(new PeerConnection(connection, address))
   }
 
   #isLinking(peer: PeerId): boolean {
@@ -229,259 +230,259 @@ export class Links implements Transport {
   }
 
   /** Opens the streams of a connection we dialled and says hello. */
-  async #greet(conversation: Conversation): Promise<void> {
-    const { connection, peer } = conversation
-    this.#outgoing.set(peer, conversation)
-    this.#met(conversation)
+  async #sendHello(conn: PeerConnection): Promise<void> {
+    const { connection, peer } = conn
+    this.#outgoing.set(peer, conn)
+    this.#register(conn)
     const signal = AbortSignal.timeout(this.#bounds.helloTimeoutMs)
     const protocols = this.#role === 'client' ? [PROTOCOL.client] : [PROTOCOL.main, PROTOCOL.bulk]
     let streams: Stream[]
     try {
       streams = await Promise.all(protocols.map((it) => connection.newStream(it, { signal })))
     } catch (error) {
-      this.#lost(conversation, 'no stream', dialFailureOf(error))
+      this.#fail(conn, 'no stream', dialFailureOf(error))
       return
     }
-    if (conversation.over) return
+    if (conn.isClosed) return
     if (this.#links.has(peer)) {
-      this.#superseded(conversation)
+      this.#abandonDial(conn)
       return
     }
-    const hello = this.#hello()
+    const hello = this.#buildHello()
     if (hello === undefined) return
     for (const [i, stream] of streams.entries()) {
-      this.#attach(conversation, stream, i === 0 ? 'main' : 'bulk')
+      this.#attach(conn, stream, i === 0 ? 'main' : 'bulk')
     }
-    conversation.spoken = true
-    conversation.main?.send([hello])
+    conn.hasSentHello = true
+    conn.main?.send([hello])
   }
 
   /** A new connection: it must become a link in time. */
-  #met(conversation: Conversation): void {
-    const { connection } = conversation
-    this.#conversations.set(connection, conversation)
+  #register(conn: PeerConnection): void {
+    const { connection } = conn
+    this.#connections.set(connection, conn)
     connection.addEventListener('close', () => {
-      this.#conversations.delete(connection)
-      this.#lost(conversation, 'connection closed', 'unreachable')
+      this.#connections.delete(connection)
+      this.#fail(conn, 'connection closed', 'unreachable')
     })
-    conversation.expect(this.#bounds.helloTimeoutMs, () => {
-      this.#lost(conversation, 'no hello in time', 'timed-out')
+    conn.startTimer(this.#bounds.helloTimeoutMs, () => {
+      this.#fail(conn, 'no hello in time', 'timed-out')
     })
   }
 
   /** A peer opened a stream. */
-  #accept(stream: Stream, connection: Connection, purpose: Purpose): void {
-    const { role, channel, renewal } = purpose
-    const conversation = this.#conversations.get(connection)
+  #accept(stream: Stream, connection: Connection, kind: StreamKind): void {
+    const { role, channel, renewal } = kind
+    const conn = this.#connections.get(connection)
     const expected =
-      conversation !== undefined &&
-      !conversation.over &&
-      conversation.dialled === undefined &&
-      conversation.link === undefined &&
-      conversation[channel] === undefined &&
-      ((role === conversation.role && renewal === conversation.renewal) ||
-        (conversation.main ?? conversation.bulk) === undefined)
+      conn !== undefined &&
+      !conn.isClosed &&
+      conn.dialAddress === undefined &&
+      conn.link === undefined &&
+      conn[channel] === undefined &&
+      ((role === conn.role && renewal === conn.isRenewal) || (conn.main ?? conn.bulk) === undefined)
     if (!expected) {
       stream.abort(new Error('a stream too many'))
       return
     }
-    conversation.role = role
-    conversation.renewal = renewal
-    this.#attach(conversation, stream, channel)
-    this.#consider(conversation)
+    conn.role = role
+    conn.isRenewal = renewal
+    this.#attach(conn, stream, channel)
+    this.#answerHello(conn)
   }
 
-  #attach(conversation: Conversation, stream: Stream, channel: Channel): void {
-    const owner = {
-      traffic: this.#traffic.of(conversation.peer, conversation.role),
-      frame: (frame: Uint8Array) => this.#received(conversation, frame, channel),
-      drained: () => this.#renewals.drained(conversation, channel),
-      ended: (reason: string, complete: boolean) => {
-        if (complete && conversation.retired) this.#renewals.ended(conversation, channel)
-        else this.#lost(conversation, reason, 'unreachable')
+  #attach(conn: PeerConnection, stream: Stream, channel: Channel): void {
+    const handlers = {
+      traffic: this.#traffic.countersFor(conn.peer, conn.role),
+      onFrame: (frame: Uint8Array) => this.#onFrame(conn, frame, channel),
+      onRemoteEnd: () => this.#renewals.onRemoteEnd(conn, channel),
+      onEnd: (reason: string, complete: boolean) => {
+        if (complete && conn.isRetired) this.#renewals.onStreamEnd(conn, channel)
+        else this.#fail(conn, reason, 'unreachable')
       }
     }
-    conversation.attach(stream, channel, owner, this.#bounds.queuedBytesMax)
+    conn.attach(stream, channel, handlers, this.#bounds.queuedBytesMax)
   }
 
-  #received(conversation: Conversation, frame: Uint8Array, channel: Channel): void {
-    if (conversation.over) return
-    if (conversation.link !== undefined) {
-      if (conversation.mustWait(channel)) conversation.hold(frame, channel)
-      else this.#tell((handlers) => handlers.frame(conversation.peer, frame, channel))
+  #onFrame(conn: PeerConnection, frame: Uint8Array, channel: Channel): void {
+    if (conn.isClosed) return
+    if (conn.link !== undefined) {
+      if (conn.mustWait(channel)) conn.hold(frame, channel)
+      else this.#notify((handlers) => handlers.frame(conn.peer, frame, channel))
       return
     }
     let greeting: Greeting
     try {
-      if (channel !== 'main' || conversation.theirs !== undefined) {
+      if (channel !== 'main' || conn.peerHello !== undefined) {
         throw new Malformed('a frame before the hellos')
       }
       greeting = decodeGreeting(frame)
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
-      this.#lost(conversation, error.message, 'incompatible')
+      this.#fail(conn, error.message, 'incompatible')
       return
     }
     if (greeting.type === 'refused') {
-      if (conversation.renewal) this.#lost(conversation, 'no renewal now', 'unreachable')
-      else this.#superseded(conversation)
+      if (conn.isRenewal) this.#fail(conn, 'no renewal now', 'unreachable')
+      else this.#abandonDial(conn)
       return
     }
-    conversation.theirs = greeting
-    if (conversation.dialled === undefined) this.#consider(conversation)
-    else if (conversation.renewal) this.#renewals.answered(conversation)
-    else if (this.#links.has(conversation.peer)) this.#superseded(conversation)
-    else this.#stand(conversation, greeting)
+    conn.peerHello = greeting
+    if (conn.dialAddress === undefined) this.#answerHello(conn)
+    else if (conn.isRenewal) this.#renewals.onAccepted(conn)
+    else if (this.#links.has(conn.peer)) this.#abandonDial(conn)
+    else this.#establish(conn, greeting)
   }
 
   /** Decides about a peer that dialled us, once it has said all it has to say. */
-  #consider(conversation: Conversation): void {
-    const { peer, theirs } = conversation
-    const waits = conversation.over || conversation.link !== undefined || !conversation.complete
-    if (this.#handlers === undefined || waits || theirs === undefined) return
-    if (conversation.dialled !== undefined) return
-    if (conversation.renewal) {
-      this.#renewals.consider(conversation, theirs)
+  #answerHello(conn: PeerConnection): void {
+    const { peer, peerHello } = conn
+    const isNotReady = conn.isClosed || conn.link !== undefined || !conn.isReady
+    if (this.#handlers === undefined || isNotReady || peerHello === undefined) return
+    if (conn.dialAddress !== undefined) return
+    if (conn.isRenewal) {
+      this.#renewals.onRequest(conn, peerHello)
       return
     }
-    const standing = this.#links.get(peer)
-    const isNew = conversation.role === 'client' && standing === undefined
-    if (isNew && this.#clients() >= this.#bounds.clientsMax) {
-      this.#lost(conversation, 'too many clients', 'unreachable')
+    const existing = this.#links.get(peer)
+    const isNew = conn.role === 'client' && existing === undefined
+    if (isNew && this.#countClients() >= this.#bounds.clientsMax) {
+      this.#fail(conn, 'too many clients', 'unreachable')
       return
     }
     const outgoing = this.#outgoing.get(peer)
     if (
-      (standing?.theirs?.instance === theirs.instance && theirs.number < standing.theirs.number) ||
-      (outgoing?.spoken === true && this.self < peer)
+      (existing?.peerHello?.instance === peerHello.instance &&
+        peerHello.number < existing.peerHello.number) ||
+      (outgoing?.hasSentHello === true && this.self < peer)
     ) {
-      this.#refuse(conversation)
+      this.#refuse(conn)
       return
     }
-    if (outgoing !== undefined) this.#superseded(outgoing)
-    if (standing !== undefined) this.#lost(standing, 'replaced by a newer link', 'unreachable')
-    const hello = this.#hello(theirs.hello)
+    if (outgoing !== undefined) this.#abandonDial(outgoing)
+    if (existing !== undefined) this.#fail(existing, 'replaced by a newer link', 'unreachable')
+    const hello = this.#buildHello(peerHello.hello)
     if (hello === undefined) return
-    conversation.main?.send([hello])
-    this.#stand(conversation, theirs)
+    conn.main?.send([hello])
+    this.#establish(conn, peerHello)
   }
 
-  #refuse(conversation: Conversation): void {
-    conversation.main?.send([encodeRefused()])
-    this.#leave(conversation)
+  #refuse(conn: PeerConnection): void {
+    conn.main?.send([encodeRefused()])
+    this.#closeGracefully(conn)
   }
 
-  #clients(): number {
+  #countClients(): number {
     let count = 0
     for (const { role } of this.#links.values()) if (role === 'client') count++
     return count
   }
 
-  #stand(conversation: Conversation, theirs: Hello): void {
-    const { peer, role, dialled: address } = conversation
-    conversation.settled()
-    if (this.#outgoing.get(peer) === conversation) this.#outgoing.delete(peer)
+  #establish(conn: PeerConnection, peerHello: Hello): void {
+    const { peer, role, dialAddress: address } = conn
+    conn.stopTimer()
+    if (this.#outgoing.get(peer) === conn) this.#outgoing.delete(peer)
     if (address !== undefined) this.#dialling.delete(address)
-    const link: Link = { peer, role, hello: theirs.hello, address }
-    this.#carry(conversation, link)
-    this.#renewals.watch(conversation)
-    for (const [waiting, { peer: expected, timer }] of [...this.#waiting]) {
+    const link: Link = { peer, role, hello: peerHello.hello, address }
+    this.#assignLink(conn, link)
+    this.#renewals.watch(conn)
+    for (const [pendingAddress, { peer: expected, timer }] of [...this.#pendingDials]) {
       if (expected !== peer) continue
       clearTimeout(timer)
-      this.#waiting.delete(waiting)
-      this.#answered(waiting, peer)
+      this.#pendingDials.delete(pendingAddress)
+      this.#reportAnswered(pendingAddress, peer)
     }
-    this.#tell((handlers) => handlers.up(link))
+    this.#notify((handlers) => handlers.up(link))
   }
 
   /** Frames of `link` go by `conversation` from now on. */
-  #carry(conversation: Conversation, link: Link | undefined): void {
-    if (conversation.main !== undefined) conversation.main.frameBytesMax = FRAME_BYTES_MAX
-    if (conversation.bulk !== undefined) conversation.bulk.frameBytesMax = FRAME_BYTES_MAX
-    conversation.link = link
-    this.#links.set(conversation.peer, conversation)
+  #assignLink(conn: PeerConnection, link: Link | undefined): void {
+    if (conn.main !== undefined) conn.main.frameBytesMax = FRAME_BYTES_MAX
+    if (conn.bulk !== undefined) conn.bulk.frameBytesMax = FRAME_BYTES_MAX
+    conn.link = link
+    this.#links.set(conn.peer, conn)
   }
 
   /** The end of a conversation that nobody asked for. */
-  #lost(conversation: Conversation, reason: string, failure: DialFailure): void {
-    const { peer, dialled, link } = conversation
-    if (conversation.over) return
-    this.#abort(conversation, reason)
+  #fail(conn: PeerConnection, reason: string, failure: DialFailure): void {
+    const { peer, dialAddress, link } = conn
+    if (conn.isClosed) return
+    this.#abort(conn, reason)
     if (link !== undefined) {
       // Frames may be missing from either connection of a link that was moving.
       const current = this.#links.get(peer)
       this.#links.delete(peer)
       if (current !== undefined) this.#abort(current, reason)
       if (current?.previous !== undefined) this.#abort(current.previous, reason)
-      this.#tell((handlers) => handlers.down(peer, reason))
-    } else if (conversation.renewal) this.#renewals.failed(conversation)
-    else if (dialled !== undefined) this.#dialFailed(dialled, failure)
+      this.#notify((handlers) => handlers.down(peer, reason))
+    } else if (conn.isRenewal) this.#renewals.onFailed(conn)
+    else if (dialAddress !== undefined) this.#reportDialFailure(dialAddress, failure)
   }
 
-  #abort(conversation: Conversation, reason: string): void {
-    if (conversation.over) return
-    conversation.over = true
-    conversation.settled()
-    if (this.#outgoing.get(conversation.peer) === conversation) {
-      this.#outgoing.delete(conversation.peer)
+  #abort(conn: PeerConnection, reason: string): void {
+    if (conn.isClosed) return
+    conn.isClosed = true
+    conn.stopTimer()
+    if (this.#outgoing.get(conn.peer) === conn) {
+      this.#outgoing.delete(conn.peer)
     }
-    conversation.connection.abort(new Error(reason))
+    conn.connection.abort(new Error(reason))
   }
 
   /** Our own dial gives way to another connection with the same peer. */
-  #superseded(conversation: Conversation): void {
-    const { peer, dialled } = conversation
-    if (conversation.over) return
-    if (this.#outgoing.get(peer) === conversation) this.#outgoing.delete(peer)
-    this.#leave(conversation)
-    if (dialled !== undefined) this.#wait(dialled, peer)
+  #abandonDial(conn: PeerConnection): void {
+    const { peer, dialAddress } = conn
+    if (conn.isClosed) return
+    if (this.#outgoing.get(peer) === conn) this.#outgoing.delete(peer)
+    this.#closeGracefully(conn)
+    if (dialAddress !== undefined) this.#awaitOtherConnection(dialAddress, peer)
   }
 
   /**
    * Another connection to `peer` is about to be a link: unless it fails, the dial has succeeded.
    */
-  #wait(address: string, peer: PeerId): void {
+  #awaitOtherConnection(address: string, peer: PeerId): void {
     if (this.#stopped || this.#links.has(peer)) {
-      this.#answered(address, peer)
+      this.#reportAnswered(address, peer)
       return
     }
     const timer = setTimeout(() => {
-      this.#waiting.delete(address)
-      this.#dialFailed(address, 'unreachable')
+      this.#pendingDials.delete(address)
+      this.#reportDialFailure(address, 'unreachable')
     }, this.#bounds.helloTimeoutMs)
-    this.#waiting.set(address, { peer, timer })
+    this.#pendingDials.set(address, { peer, timer })
   }
 
-  #leave(conversation: Conversation): void {
-    conversation.over = true
-    void conversation.leave(this.#bounds.closeTimeoutMs)
+  #closeGracefully(conn: PeerConnection): void {
+    conn.isClosed = true
+    void conn.close(this.#bounds.closeTimeoutMs)
   }
 
   /** In a turn of its own: the link to `peer` may be about to be reported as up. */
-  #answered(address: string, peer: PeerId): void {
+  #reportAnswered(address: string, peer: PeerId): void {
     this.#dialling.delete(address)
-    queueMicrotask(() => this.#tell((handlers) => handlers.answered?.(address, peer)))
+    queueMicrotask(() => this.#notify((handlers) => handlers.answered?.(address, peer)))
   }
 
-  #dialFailed(address: string, failure: DialFailure): void {
+  #reportDialFailure(address: string, failure: DialFailure): void {
     this.#dialling.delete(address)
-    this.#tell((handlers) => handlers.dialFailed(address, failure))
+    this.#notify((handlers) => handlers.dialFailed(address, failure))
   }
 
-  #hello(theirs?: Uint8Array): Uint8Array | undefined {
+  #buildHello(peerHello?: Uint8Array): Uint8Array | undefined {
     let bytes: Uint8Array | undefined
-    this.#tell((handlers) => {
-      const hello = handlers.hello(theirs)
+    this.#notify((handlers) => {
+      const hello = handlers.hello(peerHello)
       assert(hello.length <= HELLO_BYTES_MAX, `hello of ${hello.length} bytes`)
       bytes = encodeHello(this.#instance, ++this.#greetings, hello)
     })
     return bytes
   }
 
-  #tell(run: (handlers: TransportHandlers) => void): void {
+  #notify(run: (handlers: TransportHandlers) => void): void {
     const handlers = this.#handlers
-    if (handlers !== undefined && !this.#stopped) raise(() => run(handlers))
+    if (handlers !== undefined && !this.#stopped) runOrCrash(() => run(handlers))
   }
 }
 
-const peerIn = (address: string): PeerId | undefined => /\/p2p\/([^/]+)$/.exec(address)?.[1]
+const peerIdIn = (address: string): PeerId | undefined => /\/p2p\/([^/]+)$/.exec(address)?.[1]

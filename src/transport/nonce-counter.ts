@@ -5,34 +5,34 @@ import type { NoiseFactory } from './libp2p-patches.ts'
 export const RECORDS_MAX = 2 ** 32
 
 /** How many records went over one connection. */
-export class RecordCount {
+export class NonceCounter {
   #sent = 0
   #received = 0
   #limit = Number.POSITIVE_INFINITY
-  #over: () => void = () => {}
+  #onLimit: () => void = () => {}
 
   /** Of the direction that had more. */
-  get most(): number {
+  get highest(): number {
     return Math.max(this.#sent, this.#received)
   }
 
   /** Changes with each record. */
-  get all(): number {
+  get total(): number {
     return this.#sent + this.#received
   }
 
   /** Calls `over` once, soon after `most` has reached `limit`; replaces what was asked before. */
-  whenOver(limit: number, over: () => void): void {
+  setLimit(limit: number, onLimit: () => void): void {
     this.#limit = limit
-    this.#over = over
-    this.#check(this.most)
+    this.#onLimit = onLimit
+    this.#check(this.highest)
   }
 
-  sent(): void {
+  countSent(): void {
     this.#check(++this.#sent)
   }
 
-  received(): void {
+  countReceived(): void {
     this.#check(++this.#received)
   }
 
@@ -40,12 +40,12 @@ export class RecordCount {
     if (count < this.#limit) return
     this.#limit = Number.POSITIVE_INFINITY
     // noise is in the middle of a record.
-    queueMicrotask(this.#over)
+    queueMicrotask(this.#onLimit)
   }
 }
 
 /** By the connection below noise. */
-const counts = new WeakMap<object, RecordCount>()
+const counters = new WeakMap<object, NonceCounter>()
 
 /** noise that counts records by the counters it has for metrics. */
 export function countedNoise(factory: NoiseFactory): NoiseFactory {
@@ -53,29 +53,32 @@ export function countedNoise(factory: NoiseFactory): NoiseFactory {
     const encrypter = factory(components)
     const inbound = encrypter.secureInbound.bind(encrypter)
     const outbound = encrypter.secureOutbound.bind(encrypter)
-    encrypter.secureInbound = async (below, options) =>
-      counted(below, await inbound(below, options))
-    encrypter.secureOutbound = async (below, options) =>
-      counted(below, await outbound(below, options))
+    encrypter.secureInbound = async (underlying, options) =>
+      attachCounter(underlying, await inbound(underlying, options))
+    encrypter.secureOutbound = async (underlying, options) =>
+      attachCounter(underlying, await outbound(underlying, options))
     return encrypter
   }
 }
 
-function counted<T extends { readonly connection: object }>(below: object, secured: T): T {
-  const inside = secured.connection as Record<string, unknown>
-  if (!('metrics' in inside)) return secured
-  const count = new RecordCount()
-  counts.set(below, count)
-  inside.metrics = {
-    encryptedPackets: { increment: () => count.sent() },
-    decryptedPackets: { increment: () => count.received() },
+function attachCounter<T extends { readonly connection: object }>(
+  underlying: object,
+  secured: T
+): T {
+  const internals = secured.connection as Record<string, unknown>
+  if (!('metrics' in internals)) return secured
+  const count = new NonceCounter()
+  counters.set(underlying, count)
+  internals.metrics = {
+    encryptedPackets: { increment: () => count.countSent() },
+    decryptedPackets: { increment: () => count.countReceived() },
     decryptErrors: { increment: () => undefined }
   }
   return secured
 }
 
 /** Undefined where the library no longer looks as expected; a test asserts that it does. */
-export function recordsOf(connection: Connection): RecordCount | undefined {
+export function nonceCounterOf(connection: Connection): NonceCounter | undefined {
   const { maConn } = connection as unknown as { readonly maConn?: object }
-  return maConn === undefined ? undefined : counts.get(maConn)
+  return maConn === undefined ? undefined : counters.get(maConn)
 }

@@ -25,43 +25,43 @@ const PEERS_MAX = 1_000
 const OTHERS = ''
 
 /** The traffic with each node, and with all clients. It outlives links. */
-export class TrafficBook {
-  readonly #of = new Map<PeerId, Traffic>()
+export class TrafficStats {
+  readonly #byPeer = new Map<PeerId, Traffic>()
 
-  of(peer: PeerId, role: Link['role']): Traffic {
+  countersFor(peer: PeerId, role: Link['role']): Traffic {
     const name = this.#nameOf(peer, role)
-    let traffic = this.#of.get(name)
+    let traffic = this.#byPeer.get(name)
     if (traffic === undefined) {
       traffic = { framesIn: 0, framesOut: 0, bytesIn: 0, bytesOut: 0, framesDropped: 0 }
-      this.#of.set(name, traffic)
+      this.#byPeer.set(name, traffic)
     }
     return traffic
   }
 
   /** `standing`: the links of now. */
-  told(standing: Iterable<StandingLink>): PeerTraffic[] {
-    const now = new Map<PeerId, { links: number; queuedBytes: number }>()
-    for (const { peer, role, queuedBytes } of standing) {
+  snapshot(openLinks: Iterable<OpenLink>): PeerTraffic[] {
+    const current = new Map<PeerId, { links: number; queuedBytes: number }>()
+    for (const { peer, role, queuedBytes } of openLinks) {
       const name = this.#nameOf(peer, role)
-      const before = now.get(name)
-      now.set(name, {
+      const before = current.get(name)
+      current.set(name, {
         links: (before?.links ?? 0) + 1,
         queuedBytes: (before?.queuedBytes ?? 0) + queuedBytes
       })
     }
-    return [...this.#of].map(([peer, traffic]) => {
-      const { links, queuedBytes } = now.get(peer) ?? { links: 0, queuedBytes: 0 }
+    return [...this.#byPeer].map(([peer, traffic]) => {
+      const { links, queuedBytes } = current.get(peer) ?? { links: 0, queuedBytes: 0 }
       return { peer, ...traffic, links, queuedBytes }
     })
   }
 
   #nameOf(peer: PeerId, role: Link['role']): PeerId {
     if (role === 'client') return OTHERS
-    return this.#of.has(peer) || this.#of.size < PEERS_MAX ? peer : OTHERS
+    return this.#byPeer.has(peer) || this.#byPeer.size < PEERS_MAX ? peer : OTHERS
   }
 }
 
-interface StandingLink {
+interface OpenLink {
   readonly peer: PeerId
   readonly role: Link['role']
   readonly queuedBytes: number

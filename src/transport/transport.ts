@@ -40,7 +40,7 @@ export interface TransportHandlers {
    * Called at each new connection: the bytes to introduce ourselves with (<= 64 KiB). `theirs` is
    * the hello of a peer that dialled us, which this one answers.
    */
-  hello(theirs?: Uint8Array): Uint8Array
+  hello(peerHello?: Uint8Array): Uint8Array
   /** Both sides have said hello. Before `up` and after `down`, no frame comes from that peer. */
   up(link: Link): void
   /** The frame is the receiver's: it may be kept, and then holds at most four times its size. */

@@ -1,12 +1,12 @@
 import type { Clock } from '../platform/clock.ts'
-import { sometimes } from '../platform/code-probe.ts'
+import { probe } from '../platform/code-probe.ts'
 import { Histogram } from '../platform/metrics.ts'
 import { type Command, encodeCommand } from '../protocol/command.ts'
 import type { GroupId } from '../protocol/ids.ts'
-import { FORGOTTEN_AT_ONCE_MAX } from '../protocol/limits.ts'
+import { FORGET_BATCH_MAX } from '../protocol/limits.ts'
 import { ABORT_REASONS, type AbortReason, type Result, type Vote } from '../protocol/result.ts'
 import type { Part, TransactionId, TransactionOperation } from '../protocol/transaction.ts'
-import { nameOf } from '../state/row-keys.ts'
+import { transactionName } from '../state/row-keys.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
 
 /** A participant that does not answer within this time makes the transaction abort. */
@@ -14,7 +14,7 @@ const PREPARE_MS = 4_000
 const RESOLVE_MS = 4_000
 /** What earlier leaders left is taken over as far as there is room. */
 const RUNNING_MAX = 4_096
-const ELSEWHERE: Told = {
+const WRONG_ANCHOR: CommandOutcome = {
   type: 'refused',
   code: 'invalid_argument',
   message: 'the first part of a transaction is that of the group which is asked',
@@ -25,18 +25,18 @@ export interface Transact extends Command {
   readonly operation: Extract<TransactionOperation, { readonly type: 'transact' }>
 }
 
-interface Running {
+interface ActiveTransaction {
   readonly name: string
   readonly id: TransactionId
   readonly anchor: Anchor
   readonly term: number
   /** Of the client's command; 0: its record was found. */
-  readonly basis: number
+  readonly knownApplied: number
   readonly others: readonly Part[]
   readonly votes: (Vote | undefined)[]
-  readonly askers: Hear[]
+  readonly callbacks: OutcomeCallback[]
   /** When its phase began. */
-  since: number
+  phaseStartedAt: number
   /** Of the others, how many were sent their part. */
   sent: number
   created: boolean
@@ -52,17 +52,17 @@ interface Running {
  */
 export class Coordinator {
   readonly counts = new TransactionCounts()
-  readonly #courier: Courier
+  readonly #sender: CommandSender
   readonly #clock: Clock
-  readonly #running = new Map<string, Running>()
+  readonly #running = new Map<string, ActiveTransaction>()
   /** Decided, and resolved everywhere. */
   readonly #forgettable = new Map<GroupId, Map<string, TransactionId>>()
   readonly #forgetMs: number
   #forgetAt = 0
 
   /** `forgetMs`: decided records are dropped together, so often. */
-  constructor(courier: Courier, clock: Clock, forgetMs: number) {
-    this.#courier = courier
+  constructor(sender: CommandSender, clock: Clock, forgetMs: number) {
+    this.#sender = sender
     this.#clock = clock
     this.#forgetMs = forgetMs
   }
@@ -74,36 +74,36 @@ export class Coordinator {
 
   /** Whether this name is under way here. */
   isRunning(id: TransactionId): boolean {
-    return this.#running.has(nameOf(id))
+    return this.#running.has(transactionName(id))
   }
 
   /** Requires: `anchor` leads, and knows no result of it. Several parts, the anchor's first. */
-  begin(anchor: Anchor, command: Transact, hear: Hear): void {
-    const name = nameOf(command)
+  begin(anchor: Anchor, command: Transact, onOutcome: OutcomeCallback): void {
+    const name = transactionName(command)
     const known = this.#running.get(name)
     if (known !== undefined) {
-      sometimes('transaction: is asked for again while it runs')
+      probe('transaction: is asked for again while it runs')
       // Decided, and the state has no answer: those who could be told have been.
-      if (known.phase === 'resolving') hear({ type: 'unknown' })
-      else known.askers.push(hear)
+      if (known.phase === 'resolving') onOutcome({ type: 'unknown' })
+      else known.callbacks.push(onOutcome)
       return
     }
     const { session, seq, operation } = command
     const [own, ...others] = operation.parts
     if (own?.group !== anchor.group) {
-      hear(ELSEWHERE)
+      onOutcome(WRONG_ANCHOR)
       return
     }
-    const running: Running = {
+    const running: ActiveTransaction = {
       name,
       id: { session, seq },
       anchor,
       term: anchor.term,
-      basis: command.basis,
+      knownApplied: command.knownApplied,
       others,
       votes: others.map(() => undefined),
-      askers: [hear],
-      since: this.#clock.monotonic(),
+      callbacks: [onOutcome],
+      phaseStartedAt: this.#clock.monotonic(),
       sent: 0,
       created: false,
       phase: 'preparing',
@@ -113,70 +113,77 @@ export class Coordinator {
     this.counts.started++
     const groups = others.map(({ group }) => group)
     const work = { checks: own.checks, writes: own.writes }
-    const once = operation.keyed === undefined ? {} : { keyed: operation.keyed }
-    const create = { type: 'create', others: groups, work, ...once } as const
+    const idempotency =
+      operation.idempotent === undefined ? {} : { idempotent: operation.idempotent }
+    const create = { type: 'create', others: groups, work, ...idempotency } as const
     const bytes = encodeCommand({ ...command, operation: create })
-    anchor.propose(bytes, (told) => this.#created(running, command, told))
+    anchor.propose(bytes, (outcome) => this.#onCreated(running, command, outcome))
     // It may have been answered already: nobody else is to hear of it then.
     if (operation.inOrder || !this.#isCurrent(running, 'preparing')) return
     while (running.sent < others.length) this.#prepareNext(running, command)
   }
 
   /** `group` is not led here any more, or in another term: whoever leads it goes on. */
-  leadershipChanged(group: GroupId): void {
+  onLeadershipChanged(group: GroupId): void {
     this.#forgettable.delete(group)
     for (const running of this.#running.values()) {
       if (running.anchor.group !== group) continue
-      sometimes('transaction: its coordinator falls')
+      probe('transaction: its coordinator falls')
       this.#running.delete(running.name)
-      tell(running, { type: 'unknown' })
+      notify(running, { type: 'unknown' })
     }
   }
 
   /** Takes over what earlier leaders left, forgets what is done. Call it a few times a second. */
   tick(anchors: Iterable<Anchor>): void {
     const now = this.#clock.monotonic()
-    const forgets = now >= this.#forgetAt
-    if (forgets) this.#forgetAt = now + this.#forgetMs
+    const isForgetDue = now >= this.#forgetAt
+    if (isForgetDue) this.#forgetAt = now + this.#forgetMs
     for (const anchor of anchors) {
       for (const record of anchor.records()) this.#adopt(anchor, record, now)
-      if (forgets) this.#forget(anchor)
+      if (isForgetDue) this.#forget(anchor)
     }
   }
 
-  #prepareNext(running: Running, command: Transact): void {
-    const place = running.sent++
-    const { group, basis, checks, writes } = running.others[place] as Part
+  #prepareNext(running: ActiveTransaction, command: Transact): void {
+    const index = running.sent++
+    const { group, knownApplied, checks, writes } = running.others[index] as Part
     const anchor = running.anchor.group
     const work = { checks, writes }
-    const operation = { type: 'prepare', anchor, anchorBasis: command.basis, work } as const
-    const bytes = encodeCommand({ ...command, basis, operation })
-    this.#courier.send(group, bytes, PREPARE_MS, (told) => {
+    const operation = {
+      type: 'prepare',
+      anchor,
+      anchorKnownApplied: command.knownApplied,
+      work
+    } as const
+    const bytes = encodeCommand({ ...command, knownApplied, operation })
+    this.#sender.send(group, bytes, PREPARE_MS, (outcome) => {
       if (!this.#isCurrent(running, 'preparing')) return
-      const vote = told.type === 'result' && told.result.type === 'prepared' && told.result.vote
+      const vote =
+        outcome.type === 'result' && outcome.result.type === 'prepared' && outcome.result.vote
       if (vote) {
-        running.votes[place] = vote
+        running.votes[index] = vote
         this.#advance(running, command)
-      } else this.#abort(running, refusalOf(told))
+      } else this.#abort(running, abortReasonOf(outcome))
     })
   }
 
-  #created(running: Running, command: Transact, told: Told): void {
+  #onCreated(running: ActiveTransaction, command: Transact, outcome: CommandOutcome): void {
     if (!this.#isCurrent(running, 'preparing')) return
-    if (told.type === 'result' && told.result.type === 'prepared') {
+    if (outcome.type === 'result' && outcome.result.type === 'prepared') {
       running.created = true
       this.#advance(running, command)
-    } else if (told.type === 'result' && decisionOf(told.result) !== undefined) {
-      this.#decided(running, told)
-    } else if (told.type === 'result') {
+    } else if (outcome.type === 'result' && decisionOf(outcome.result) !== undefined) {
+      this.#onDecided(running, outcome)
+    } else if (outcome.type === 'result') {
       // A record of an earlier term: nobody but its coordinator could commit it.
       this.#abort(running, 'ended')
-    } else if (told.type === 'refused' && running.sent === 0) this.#drop(running, told)
+    } else if (outcome.type === 'refused' && running.sent === 0) this.#drop(running, outcome)
     // It stands in no log, or nobody knows: only the anchor's next leader can tell.
-    else this.#abort(running, told.type === 'refused' ? refusalOf(told) : 'ended')
+    else this.#abort(running, outcome.type === 'refused' ? abortReasonOf(outcome) : 'ended')
   }
 
-  #advance(running: Running, command: Transact): void {
+  #advance(running: ActiveTransaction, command: Transact): void {
     if (!running.created) return
     const { sent, others } = running
     if (sent < others.length) {
@@ -192,55 +199,59 @@ export class Coordinator {
     const votes = running.votes.filter((vote) => vote !== undefined)
     if (votes.length < running.others.length) return
     running.phase = 'deciding'
-    this.counts.preparedMs.observe(this.#phaseMs(running))
+    this.counts.preparedMs.observe(this.#endPhase(running))
     const commit = decisionCommand(running.id, { type: 'commit', term: running.term, votes })
-    running.anchor.propose(commit, (told) => this.#decided(running, told))
+    running.anchor.propose(commit, (outcome) => this.#onDecided(running, outcome))
   }
 
-  #abort(running: Running, why: AbortReason): void {
+  #abort(running: ActiveTransaction, why: AbortReason): void {
     running.phase = 'deciding'
-    const abort = decisionCommand(running.id, { type: 'abort', why, basis: running.basis })
-    running.anchor.propose(abort, (told) => {
+    const abort = decisionCommand(running.id, {
+      type: 'abort',
+      why,
+      knownApplied: running.knownApplied
+    })
+    running.anchor.propose(abort, (outcome) => {
       // Those who asked are told why, which the command itself does not answer.
-      const isAborted = told.type === 'result' && decisionOf(told.result) === 'aborted'
+      const isAborted = outcome.type === 'result' && decisionOf(outcome.result) === 'aborted'
       const reason: Result = { type: 'aborted', why }
-      this.#decided(
+      this.#onDecided(
         running,
-        isAborted && told.result.type === 'ended' ? { ...told, result: reason } : told
+        isAborted && outcome.result.type === 'ended' ? { ...outcome, result: reason } : outcome
       )
     })
   }
 
   /** The anchor's log has said what becomes of it, or will not say it here. */
-  #decided(running: Running, told: Told): void {
+  #onDecided(running: ActiveTransaction, outcome: CommandOutcome): void {
     if (!this.#isCurrent(running, 'preparing', 'deciding')) return
-    const decision = told.type === 'result' ? decisionOf(told.result) : undefined
+    const decision = outcome.type === 'result' ? decisionOf(outcome.result) : undefined
     if (decision === undefined) {
-      this.#drop(running, told.type === 'result' ? { type: 'unknown' } : told)
+      this.#drop(running, outcome.type === 'result' ? { type: 'unknown' } : outcome)
       return
     }
     running.phase = 'resolving'
-    const decideMs = this.#phaseMs(running)
+    const decideMs = this.#endPhase(running)
     if (decision === 'committed') this.counts.decidedMs.observe(decideMs)
-    this.counts.decided(decision, told)
-    tell(running, answerOf(told))
+    this.counts.recordDecision(decision, outcome)
+    notify(running, clientOutcome(outcome))
     for (const { group } of running.others) this.#resolve(running, group, decision)
   }
 
   /** What it left behind, if anything, is found by its record or by those who meet its intents. */
-  #drop(running: Running, told: Told): void {
+  #drop(running: ActiveTransaction, outcome: CommandOutcome): void {
     this.#running.delete(running.name)
     // A refused decision says nothing about the transaction.
-    const isDefinite = told.type === 'refused' && running.sent === 0 && !running.created
-    tell(running, isDefinite ? told : { type: 'unknown' })
+    const isDefinite = outcome.type === 'refused' && running.sent === 0 && !running.created
+    notify(running, isDefinite ? outcome : { type: 'unknown' })
   }
 
-  #resolve(running: Running, group: GroupId, decision: 'committed' | 'aborted'): void {
+  #resolve(running: ActiveTransaction, group: GroupId, decision: 'committed' | 'aborted'): void {
     const committed = decision === 'committed'
     const bytes = decisionCommand(running.id, { type: 'resolve', committed })
-    this.#courier.send(group, bytes, RESOLVE_MS, (told) => {
+    this.#sender.send(group, bytes, RESOLVE_MS, (outcome) => {
       if (!this.#isCurrent(running, 'resolving')) return
-      if (told.type !== 'result' && committed) {
+      if (outcome.type !== 'result' && committed) {
         // Its record brings it back at the next tick.
         this.#running.delete(running.name)
         return
@@ -249,7 +260,7 @@ export class Coordinator {
       // is lost would else fill its anchors with records, and close them to everybody.
       running.unresolved--
       if (running.unresolved > 0) return
-      this.counts.resolvedMs.observe(this.#phaseMs(running))
+      this.counts.resolvedMs.observe(this.#endPhase(running))
       this.#running.delete(running.name)
       const ids = this.#forgettable.get(running.anchor.group) ?? new Map()
       ids.set(running.name, running.id)
@@ -262,19 +273,24 @@ export class Coordinator {
     const { id, name, state } = record
     if (this.#running.has(name) || this.#forgettable.get(anchor.group)?.has(name)) return
     if (this.#running.size >= RUNNING_MAX) return
-    sometimes('transaction: a record is taken over')
+    probe('transaction: a record is taken over')
     this.counts.recovered++
-    const others = record.others.map((group) => ({ group, basis: 0, checks: [], writes: [] }))
-    const running: Running = {
+    const others = record.others.map((group) => ({
+      group,
+      knownApplied: 0,
+      checks: [],
+      writes: []
+    }))
+    const running: ActiveTransaction = {
       name,
       id,
       anchor,
       term: record.term,
-      basis: 0,
+      knownApplied: 0,
       others,
       votes: [],
-      askers: [],
-      since: now,
+      callbacks: [],
+      phaseStartedAt: now,
       sent: others.length,
       created: true,
       phase: 'preparing',
@@ -290,51 +306,55 @@ export class Coordinator {
 
   #forget(anchor: Anchor): void {
     const ids = this.#forgettable.get(anchor.group)
-    const transactions = [...(ids?.values() ?? [])].slice(0, FORGOTTEN_AT_ONCE_MAX)
+    const transactions = [...(ids?.values() ?? [])].slice(0, FORGET_BATCH_MAX)
     const [first] = transactions
     if (ids === undefined || first === undefined) return
     const command = decisionCommand(first, { type: 'forget', transactions })
     // One whose FORGET was lost is adopted again, resolved again, and forgotten then.
     anchor.propose(command, () => {
-      for (const id of transactions) ids.delete(nameOf(id))
-      if (ids.size >= FORGOTTEN_AT_ONCE_MAX) this.#forget(anchor)
+      for (const id of transactions) ids.delete(transactionName(id))
+      if (ids.size >= FORGET_BATCH_MAX) this.#forget(anchor)
     })
   }
 
   /** How long the phase took that ends now; the next one begins. */
-  #phaseMs(running: Running): number {
-    const { since } = running
-    running.since = this.#clock.monotonic()
-    return running.since - since
+  #endPhase(running: ActiveTransaction): number {
+    const { phaseStartedAt } = running
+    running.phaseStartedAt = this.#clock.monotonic()
+    return running.phaseStartedAt - phaseStartedAt
   }
 
-  #isCurrent(running: Running, ...phases: readonly Running['phase'][]): boolean {
+  #isCurrent(
+    running: ActiveTransaction,
+    ...phases: readonly ActiveTransaction['phase'][]
+  ): boolean {
     return this.#running.get(running.name) === running && phases.includes(running.phase)
   }
 }
 
 /** Why a transaction is aborted by what one of its groups said. */
-function refusalOf(told: Told): AbortReason {
-  if (told.type === 'result') return told.result.type === 'aborted' ? told.result.why : 'ended'
-  return told.type === 'refused' && told.code === 'overloaded' ? 'overloaded' : 'ended'
+function abortReasonOf(outcome: CommandOutcome): AbortReason {
+  if (outcome.type === 'result')
+    return outcome.result.type === 'aborted' ? outcome.result.why : 'ended'
+  return outcome.type === 'refused' && outcome.code === 'overloaded' ? 'overloaded' : 'ended'
 }
 
 /** To the client: a decision, and what it left. */
-function answerOf(told: Told): Told {
+function clientOutcome(outcome: CommandOutcome): CommandOutcome {
   // What is left of a late copy may go; what became of the first one nobody can say.
-  if (told.type === 'result' && told.result.type === 'gone') return { type: 'unknown' }
-  if (told.type !== 'result' || told.result.type !== 'ended') return told
-  if (!told.result.committed) return { ...told, result: { type: 'aborted', why: 'ended' } }
+  if (outcome.type === 'result' && outcome.result.type === 'gone') return { type: 'unknown' }
+  if (outcome.type !== 'result' || outcome.result.type !== 'ended') return outcome
+  if (!outcome.result.committed) return { ...outcome, result: { type: 'aborted', why: 'ended' } }
   // Its results are known to nobody any more: the client acknowledged them.
   return { type: 'unknown' }
 }
 
-function tell(running: Running, told: Told): void {
-  for (const hear of running.askers.splice(0)) hear(told)
+function notify(running: ActiveTransaction, outcome: CommandOutcome): void {
+  for (const onOutcome of running.callbacks.splice(0)) onOutcome(outcome)
 }
 
 /** What became of a command that was handed to a group. */
-export type Told =
+export type CommandOutcome =
   | { readonly type: 'result'; readonly result: Result; readonly applied: number }
   /** It surely did nothing and never will; `waitMs`: when to come back, if it was too much. */
   | {
@@ -346,7 +366,7 @@ export type Told =
   | { readonly type: 'unknown' }
 
 /** Called exactly once. */
-export type Hear = (told: Told) => void
+export type OutcomeCallback = (outcome: CommandOutcome) => void
 
 /** The group at whose leader a coordinator lives. */
 export interface Anchor {
@@ -356,12 +376,12 @@ export interface Anchor {
   record(id: TransactionRecord['id']): TransactionRecord | undefined
   records(): Iterable<TransactionRecord>
   /** Has it committed and applied. */
-  propose(command: Uint8Array, hear: Hear): void
+  propose(command: Uint8Array, onOutcome: OutcomeCallback): void
 }
 
 /** The way to the leaders of all groups, with retries; commands bear their own numbers. */
-export interface Courier {
-  send(group: GroupId, command: Uint8Array, timeoutMs: number, hear: Hear): void
+export interface CommandSender {
+  send(group: GroupId, command: Uint8Array, timeoutMs: number, onOutcome: OutcomeCallback): void
 }
 
 /** A command that anybody may send, any number of times: only its name counts. */
@@ -369,7 +389,7 @@ export function decisionCommand(
   { session, seq }: TransactionId,
   operation: Extract<TransactionOperation, { type: 'commit' | 'abort' | 'resolve' | 'forget' }>
 ): Uint8Array {
-  return encodeCommand({ session, seq, ackedUpTo: 0, basis: 0, operation })
+  return encodeCommand({ session, seq, ackedUpTo: 0, knownApplied: 0, operation })
 }
 
 /**
@@ -408,11 +428,11 @@ export class TransactionCounts {
   /** From the decision to the last participant's having heard of it, ms. */
   readonly resolvedMs = new Histogram()
 
-  decided(decision: 'committed' | 'aborted', told: Told): void {
+  recordDecision(decision: 'committed' | 'aborted', outcome: CommandOutcome): void {
     if (decision === 'committed') this.committed++
     else {
-      const known = told.type === 'result' && told.result.type === 'aborted'
-      const why = known ? told.result.why : 'ended'
+      const known = outcome.type === 'result' && outcome.result.type === 'aborted'
+      const why = known ? outcome.result.why : 'ended'
       this.aborted.set(why, (this.aborted.get(why) ?? 0) + 1)
     }
   }

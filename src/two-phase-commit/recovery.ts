@@ -5,16 +5,16 @@ import type { Vote } from '../protocol/result.ts'
 import type { AnchoredTransaction, TransactionId } from '../protocol/transaction.ts'
 import type { PreparedPart } from '../state/intents.ts'
 import { decodeBody, encodeBody } from '../state/log-entry.ts'
-import { nameOf } from '../state/row-keys.ts'
+import { transactionName } from '../state/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
 import { decisionCommand, decisionOf } from './coordinator.ts'
 
 /** The groups that one disk has, each with its state. */
-export type Survivors = ReadonlyMap<GroupId, StateMachine>
+export type SurvivingGroups = ReadonlyMap<GroupId, StateMachine>
 
 /** How the transactions ended that were undecided, or not resolved everywhere. */
-export interface Resolved {
+export interface ResolutionCounts {
   readonly committed: number
   readonly aborted: number
   /** Committed ones of which a part is in no group of this disk: these writes are lost. */
@@ -37,40 +37,40 @@ export class Decisions {
   add(body: Uint8Array, isCommitted: boolean): void {
     const aborted = new Set<string>()
     for (const command of decisionsIn(body)) {
-      const name = nameOf(command)
+      const name = transactionName(command)
       const { operation } = command
       // Sent only once the decision is committed at the anchor: it proves it wherever it stands.
-      if (operation.type === 'resolve') this.#prove(name, operation.committed)
+      if (operation.type === 'resolve') this.#record(name, operation.committed)
       else if (isCommitted && operation.type === 'abort') aborted.add(name)
       else if (isCommitted && operation.type === 'commit' && !aborted.has(name)) {
-        this.#prove(name, true)
+        this.#record(name, true)
       }
     }
   }
 
   isCommitted(id: TransactionId): boolean | undefined {
-    return this.#known.get(nameOf(id))
+    return this.#known.get(transactionName(id))
   }
 
   /**
    * Whether an entry decides a transaction otherwise than it was decided: then it was never
    * committed, nor was any entry behind it. `state`: that of its group, right before it.
    */
-  disprove(body: Uint8Array, state: StateMachine, groups: Survivors): boolean {
+  contradicts(body: Uint8Array, state: StateMachine, groups: SurvivingGroups): boolean {
     const seen = new Set<string>()
     for (const command of decisionsIn(body)) {
       const { type } = command.operation
-      const name = nameOf(command)
+      const name = transactionName(command)
       const record = state.transactions.record(command)
       if (type === 'resolve' || seen.has(name) || record?.state !== 'pending') continue
       seen.add(name)
-      const decided = this.isCommitted(command) ?? decisionElsewhere(record, groups)
+      const decided = this.isCommitted(command) ?? participantDecision(record, groups)
       if (decided !== undefined && decided !== (type === 'commit')) return true
     }
     return false
   }
 
-  #prove(name: string, committed: boolean): void {
+  #record(name: string, committed: boolean): void {
     this.#known.set(name, committed || this.#known.get(name) === true)
   }
 }
@@ -83,9 +83,9 @@ function* decisionsIn(body: Uint8Array): Iterable<Command> {
 }
 
 /** The decision that another participant has applied. */
-function decisionElsewhere(
+function participantDecision(
   { id, others }: TransactionRecord,
-  groups: Survivors
+  groups: SurvivingGroups
 ): boolean | undefined {
   for (const group of others) {
     const memo = groups.get(group)?.lookup(id.session, id.seq)
@@ -95,7 +95,7 @@ function decisionElsewhere(
 }
 
 /** A transaction that left something in the groups of the disk. */
-interface Left {
+interface UnresolvedTransaction {
   readonly id: TransactionId
   readonly anchor: GroupId
   record: TransactionRecord | undefined
@@ -107,37 +107,46 @@ interface Left {
  * it is aborted, as the next leader of its anchor would do. Applies what a coordinator would have
  * proposed. Afterwards nothing holds a key.
  */
-export function resolveAll(groups: Survivors, decisions: Decisions): Resolved {
+export function resolveAll(groups: SurvivingGroups, decisions: Decisions): ResolutionCounts {
   let [committed, aborted, incomplete] = [0, 0, 0]
-  for (const left of leftIn(groups)) {
-    const isCommitted = outcomeOf(left, groups, decisions)
-    if (isCommitted && isIncomplete(left, groups)) incomplete++
-    if (left.parts.size === 0 && left.record?.state !== 'pending') continue
+  for (const transaction of findUnresolved(groups)) {
+    const isCommitted = outcomeOf(transaction, groups, decisions)
+    if (isCommitted && isIncomplete(transaction, groups)) incomplete++
+    if (transaction.parts.size === 0 && transaction.record?.state !== 'pending') continue
     if (isCommitted) committed++
     else aborted++
-    resolve(left, groups, isCommitted)
+    resolve(transaction, groups, isCommitted)
   }
   return { committed, aborted, incomplete }
 }
 
-function leftIn(groups: Survivors): readonly Left[] {
-  const all = new Map<string, Left>()
-  const at = ({ session, seq, anchor }: Omit<AnchoredTransaction, 'basis'>): Left => {
+function findUnresolved(groups: SurvivingGroups): readonly UnresolvedTransaction[] {
+  const all = new Map<string, UnresolvedTransaction>()
+  const entryFor = ({
+    session,
+    seq,
+    anchor
+  }: Omit<AnchoredTransaction, 'knownApplied'>): UnresolvedTransaction => {
     const id = { session, seq }
-    const known = all.get(nameOf(id))
+    const known = all.get(transactionName(id))
     if (known !== undefined) return known
-    const left = { id, anchor, record: undefined, parts: new Map() }
-    all.set(nameOf(id), left)
-    return left
+    const transaction = { id, anchor, record: undefined, parts: new Map() }
+    all.set(transactionName(id), transaction)
+    return transaction
   }
   for (const [group, { transactions }] of groups) {
-    for (const record of transactions.records()) at({ ...record.id, anchor: group }).record = record
-    for (const part of transactions.parts()) at(part.ref).parts.set(group, part)
+    for (const record of transactions.records())
+      entryFor({ ...record.id, anchor: group }).record = record
+    for (const part of transactions.parts()) entryFor(part.ref).parts.set(group, part)
   }
   return [...all.values()]
 }
 
-function outcomeOf({ id, record }: Left, groups: Survivors, decisions: Decisions): boolean {
+function outcomeOf(
+  { id, record }: UnresolvedTransaction,
+  groups: SurvivingGroups,
+  decisions: Decisions
+): boolean {
   if (record !== undefined && record.state !== 'pending') return record.state === 'committed'
   const proved = decisions.isCommitted(id)
   if (proved !== undefined) return proved
@@ -150,16 +159,23 @@ function outcomeOf({ id, record }: Left, groups: Survivors, decisions: Decisions
 }
 
 /** Whether a participant has neither its part nor a memo of having resolved it. */
-function isIncomplete({ id, anchor, record, parts }: Left, groups: Survivors): boolean {
+function isIncomplete(
+  { id, anchor, record, parts }: UnresolvedTransaction,
+  groups: SurvivingGroups
+): boolean {
   const participants = record === undefined ? [anchor] : record.others
   return participants.some((group) => {
     return !parts.has(group) && groups.get(group)?.lookup(id.session, id.seq) === undefined
   })
 }
 
-function resolve({ id, anchor, record, parts }: Left, groups: Survivors, committed: boolean): void {
+function resolve(
+  { id, anchor, record, parts }: UnresolvedTransaction,
+  groups: SurvivingGroups,
+  committed: boolean
+): void {
   for (const group of parts.keys()) {
-    if (group !== anchor) run(groups.get(group), id, { type: 'resolve', committed })
+    if (group !== anchor) applyDecision(groups.get(group), id, { type: 'resolve', committed })
   }
   if (record?.state === 'pending') {
     const { term, others } = record
@@ -169,13 +185,13 @@ function resolve({ id, anchor, record, parts }: Left, groups: Survivors, committ
     })
     const operation = committed
       ? ({ type: 'commit', term, votes } as const)
-      : ({ type: 'abort', why: 'ended', basis: 0 } as const)
-    run(groups.get(anchor), id, operation)
+      : ({ type: 'abort', why: 'ended', knownApplied: 0 } as const)
+    applyDecision(groups.get(anchor), id, operation)
   }
 }
 
 /** As the next entry of its group. */
-function run(
+function applyDecision(
   state: StateMachine | undefined,
   id: TransactionId,
   operation: Parameters<typeof decisionCommand>[1]

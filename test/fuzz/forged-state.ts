@@ -4,7 +4,7 @@ import type { StateEntry } from '../../src/protocol/node-messages.ts'
 import { encodeConfiguration } from '../../src/raft/codec.ts'
 import { recordHash } from '../../src/state/keys.ts'
 import { encodeMeta, type Meta } from '../../src/state/meta.ts'
-import { hashItem, Multiset } from '../../src/state/multiset-hash.ts'
+import { hashItem, MultisetHash } from '../../src/state/multiset-hash.ts'
 import { META_KEY } from '../../src/state/row-keys.ts'
 import { Runner } from '../unit/state/fixture.ts'
 import { ofBytes, whole } from './spoil.ts'
@@ -18,7 +18,7 @@ function trueRecords(): readonly StateEntry[] {
   for (const key of ['a', 'b', 'c']) on.put(key, key.repeat(9))
   on.put('d', 'brief', { ttlMs: 5 })
   const once = { key: Uint8Array.of(1, 2), digest: new Uint8Array(32), notAfter: on.time }
-  on.run({ type: 'claim', once })
+  on.run({ type: 'claim', idempotency: once })
   const work = {
     checks: [{ type: 'exists', key: Uint8Array.of(1), exists: false }],
     writes: [
@@ -29,20 +29,25 @@ function trueRecords(): readonly StateEntry[] {
   } as const
   on.run({ type: 'create', others: [2, 3], work })
   const writes = [{ type: 'increment', key: utf8('n'), by: 1 }] as const
-  on.run({ type: 'prepare', anchor: 2, anchorBasis: 7, work: { checks: [], writes } })
+  on.run({ type: 'prepare', anchor: 2, anchorKnownApplied: 7, work: { checks: [], writes } })
   const lock = { guard: false, key: utf8('lock') }
   const how = { shared: true, wait: true, ttlMs: 1_000, owner: 'somebody' }
   for (const shared of [true, true, false]) on.run({ type: 'acquire', ...lock, ...how, shared })
   const check = { type: 'lock', ...lock, token: on.machine.counter - 1 } as const
-  on.run({ type: 'prepare', anchor: 2, anchorBasis: 8, work: { checks: [check], writes: [] } })
+  on.run({
+    type: 'prepare',
+    anchor: 2,
+    anchorKnownApplied: 8,
+    work: { checks: [check], writes: [] }
+  })
   on.machine.prepareFlush()
   return [...on.table.records.values()].filter(([key]) => compareBytes(key, META_KEY) !== 0)
 }
 
 /** `entries`, spoiled as may be, and the meta record that makes them whole. */
 function sealed(entries: readonly StateEntry[], more: Partial<Meta>): StateEntry[] {
-  const data = new Multiset()
-  const sessions = new Multiset()
+  const data = new MultisetHash()
+  const sessions = new MultisetHash()
   const counts = { keys: 0, sessions: 0 }
   const sound = entries.map(([key, value]): StateEntry => {
     if (key[0] === SESSION) {
@@ -71,7 +76,7 @@ function sealed(entries: readonly StateEntry[], more: Partial<Meta>): StateEntry
     configurationIndex: 1,
     configuration: encodeConfiguration({ members: [{ replica: 1, node: 'node1', voter: true }] }),
     ...counts,
-    sessionFloor: 0,
+    minKnownApplied: 0,
     dataHash: data,
     sessionHash: sessions,
     ...more
@@ -84,7 +89,7 @@ const metaLie: fc.Arbitrary<Partial<Meta>> = fc.record(
     index: whole,
     term: whole,
     counter: whole,
-    sessionFloor: whole,
+    minKnownApplied: whole,
     time: whole,
     configurationIndex: whole,
     configuration: fc.uint8Array({ maxLength: 12 })

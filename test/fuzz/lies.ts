@@ -96,14 +96,14 @@ export const statusLie: fc.Arbitrary<Recorded> = fc.oneof(
         { maxLength: 4 }
       ),
       waiting: whole,
-      unfit: fc.array(group, { maxLength: 6 }),
+      ineligible: fc.array(group, { maxLength: 6 }),
       disk: fc.constantFrom(...DISK_LEVELS),
       peers: fc.constant([])
     })
     .map((status) => frame(encodeStatus(status))),
   fc
     .tuple(
-      fc.constantFrom(FRAME.confirm, FRAME.confirmReply, FRAME.freshness, FRAME.freshnessReply),
+      fc.constantFrom(FRAME.confirm, FRAME.confirmReply, FRAME.staleness, FRAME.stalenessReply),
       whole,
       whole,
       fc.array(fc.oneof(group, replica, whole), { maxLength: 12 })
@@ -140,7 +140,7 @@ const operation: fc.Arbitrary<DataOperation> = fc.oneof(
     { requiredKeys: ['type', 'key'] }
   )
 )
-const once = fc.record({
+const idempotency = fc.record({
   key: fc.uint8Array({ minLength: 1, maxLength: 128 }),
   digest: fc.uint8Array({ minLength: 32, maxLength: 32 }),
   notAfter: whole
@@ -159,12 +159,12 @@ const command = fc
     session,
     seq: whole,
     ackedUpTo: whole,
-    basis: whole,
+    knownApplied: whole,
     operation: fc.oneof(
       operation,
       transactional,
-      fc.record({ type: fc.constant('claim' as const), once }),
-      fc.record({ type: fc.constant('once' as const), once, operation }),
+      fc.record({ type: fc.constant('claim' as const), idempotency }),
+      fc.record({ type: fc.constant('once' as const), idempotency, operation }),
       fc.constant({ type: 'tick' as const }),
       fc.record({ type: fc.constant('register-node' as const), node: shortBytes })
     )

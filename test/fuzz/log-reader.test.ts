@@ -4,7 +4,7 @@ import { concatBytes } from '../../src/protocol/bytes.ts'
 import { LogCorrupt } from '../../src/storage/errors.ts'
 import { checksum, HEADER_BYTES, RecordReader } from '../../src/storage/log-records.ts'
 import { entries, LogHarness } from '../unit/storage/log-harness.ts'
-import { type ModelState, type Operation, perform, shownOf } from '../unit/storage/log-model.ts'
+import { describeLog, type ModelState, type Operation, perform } from '../unit/storage/log-model.ts'
 import { fuzz, isReplay } from './fuzz.ts'
 import { ofBytes, whole } from './spoil.ts'
 
@@ -19,7 +19,7 @@ const SEGMENT_BYTES = 600
 function trueLog(): LogHarness {
   const harness = new LogHarness('fuzz', SEGMENT_BYTES)
   const state: ModelState = []
-  const random = harness.world.random.fork('work')
+  const random = harness.sim.random.fork('work')
   for (let step = 0; step < 60; step++) {
     const group = 1 + random.below(3)
     const works: readonly Operation[] = [
@@ -136,15 +136,15 @@ function isTaken(files: ReadonlyMap<string, Uint8Array>): boolean {
     return false
   }
   const { log } = harness
-  shownOf(log)
+  describeLog(log)
   for (const { group, replica, start } of log.groups()) {
     const { lastIndex, hardState } = start
     if (replica !== 0) log.append(group, entries(lastIndex + 1, 2, hardState.term))
   }
   expect(harness.commit()).toBeUndefined()
-  const before = shownOf(log)
+  const before = describeLog(log)
   harness.reopen()
-  expect(shownOf(harness.log)).toBe(before)
+  expect(describeLog(harness.log)).toBe(before)
   return true
 }
 

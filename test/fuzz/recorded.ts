@@ -118,7 +118,7 @@ function work(cluster: SmallCluster, client: SimulatedClient, count: number): vo
     }
     const once = { key: utf8(`once ${i}`), digest: new Uint8Array(32), notAfter: WALL_MS }
     left++
-    client.call({ kind: 'mutate', operation: { type: 'claim', once } }, 20_000, done)
+    client.call({ kind: 'mutate', operation: { type: 'claim', idempotency: once } }, 20_000, done)
     for (const consistency of ['strong', 'session', 'eventual'] as const) {
       left++
       client.call({ kind: 'get', key, consistency }, 20_000, done)

@@ -6,10 +6,10 @@ import { encodeSnapshotChunk, encodeStatePage } from '../../src/protocol/node-me
 import {
   encodeConfiguration,
   encodeGroupMessages,
-  encodeMark,
+  encodeSnapshotMetadata,
   type GroupMessage
 } from '../../src/raft/codec.ts'
-import type { Entry, Message, SnapshotMark } from '../../src/raft/types.ts'
+import type { Entry, Message, SnapshotMetadata } from '../../src/raft/types.ts'
 import { encodeBody } from '../../src/state/log-entry.ts'
 import { forgedState } from './forged-state.ts'
 import type { Recorded } from './recorded.ts'
@@ -133,7 +133,7 @@ export function raftLie(
 }
 
 const { index, term } = NUMBERS.bold
-const mark: fc.Arbitrary<SnapshotMark> = fc.record({ index, term, configuration })
+const mark: fc.Arbitrary<SnapshotMetadata> = fc.record({ index, term, configuration })
 const shortBytes = fc.uint8Array({ maxLength: 24 })
 const stateEntry = fc.tuple(
   fc.oneof(
@@ -154,11 +154,11 @@ export function snapshotLie(view: ClusterView, node: string): fc.Arbitrary<Recor
       transfer: fc.nat(1),
       sequence: fc.nat(2),
       last: flag,
-      mark,
+      metadata: mark,
       entries: fc.array(stateEntry, { maxLength: 6 })
     })
-    .map(({ ends, entries, mark: at, ...rest }) => {
-      const chunk = { ...ends, ...rest, mark: encodeMark(at) }
+    .map(({ ends, entries, metadata: at, ...rest }) => {
+      const chunk = { ...ends, ...rest, metadata: encodeSnapshotMetadata(at) }
       const bytes = concatBytes([...encodeSnapshotChunk(chunk, encodeStatePage(entries))])
       return { bytes, channel: 'bulk' }
     })
@@ -174,7 +174,14 @@ export function stateLie(view: ClusterView, node: string): fc.Arbitrary<Recorded
     })
     .map(({ ends, entries, ...rest }) => {
       const told = { index: 1_000, term: 1, configuration: ONE }
-      const chunk = { ...ends, ...rest, term: 9, sequence: 0, last: true, mark: encodeMark(told) }
+      const chunk = {
+        ...ends,
+        ...rest,
+        term: 9,
+        sequence: 0,
+        last: true,
+        metadata: encodeSnapshotMetadata(told)
+      }
       const bytes = concatBytes([...encodeSnapshotChunk(chunk, encodeStatePage(entries))])
       return { bytes, channel: 'bulk' }
     })

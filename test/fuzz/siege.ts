@@ -66,7 +66,7 @@ export class Siege {
 
   /** Of each node, how many requests it works on. */
   crowd(): number[] {
-    return this.cluster.nodes.map(({ machine }) => machine?.door.inside ?? 0)
+    return this.cluster.nodes.map(({ machine }) => machine?.requestHandler.inFlight ?? 0)
   }
 
   /** Every partition takes a change and shows it, and no node ended itself. */

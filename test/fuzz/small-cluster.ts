@@ -47,7 +47,7 @@ export class SmallCluster {
   settle(): void {
     this.waitFor(60_000, () =>
       this.nodes.every(({ machine }) => {
-        if (machine === undefined || machine.unready.length > 0) return false
+        if (machine === undefined || machine.notReadyReasons.length > 0) return false
         return [...machine.host.replicas()].every(({ leaderNode }) => leaderNode !== undefined)
       })
     )

@@ -7,14 +7,14 @@ import {
   encodeStatePage,
   type StateEntry
 } from '../../src/protocol/node-messages.ts'
-import { decodeConfiguration, encodeMark } from '../../src/raft/codec.ts'
+import { decodeConfiguration, encodeSnapshotMetadata } from '../../src/raft/codec.ts'
 import { SnapshotReceiver } from '../../src/replication/snapshot-receiver.ts'
-import { TableCheck } from '../../src/state/integrity-check.ts'
+import { IntegrityCheck } from '../../src/state/integrity-check.ts'
 import { encodeBody } from '../../src/state/log-entry.ts'
-import { loadSaved } from '../../src/state/meta.ts'
+import { loadSavedState } from '../../src/state/meta.ts'
 import { LOCK_PREFIX, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../src/state/row-keys.ts'
 import { StateMachine } from '../../src/state/state-machine.ts'
-import type { Receiver } from '../../src/storage/write-back-cache.ts'
+import type { SnapshotWriter } from '../../src/storage/write-back-cache.ts'
 import { MapTable } from '../unit/state/fixture.ts'
 import { forgedState } from './forged-state.ts'
 import { fuzz, isReplay } from './fuzz.ts'
@@ -70,7 +70,7 @@ const LATE = encodeBody(LATE_MS, [
     session: 'ab'.repeat(16),
     seq: 1,
     ackedUpTo: 0,
-    basis: STANDS.index,
+    knownApplied: STANDS.index,
     operation: { type: 'put', key: utf8('a'), value: utf8('b') }
   })
 ])
@@ -80,10 +80,14 @@ function endAll(state: StateMachine): void {
   const { transactions } = state
   const records = [...transactions.records()].map(({ id }) => id)
   const parts = [...transactions.parts()].map(({ ref }) => ref)
-  const numbers = { ackedUpTo: 0, basis: 0 }
+  const numbers = { ackedUpTo: 0, knownApplied: 0 }
   const commands = [
     ...records.map((id) => {
-      return { ...id, ...numbers, operation: { type: 'abort', why: 'ended', basis: 0 } } as const
+      return {
+        ...id,
+        ...numbers,
+        operation: { type: 'abort', why: 'ended', knownApplied: 0 }
+      } as const
     }),
     ...parts.map(({ session, seq }, i) => {
       const operation = { type: 'resolve', committed: i % 2 === 0 } as const
@@ -101,7 +105,7 @@ function endAll(state: StateMachine): void {
 function received(bytes: Uint8Array): readonly StateEntry[] | undefined {
   let kept: readonly StateEntry[] = []
   let ended: 'complete' | 'damaged' | undefined
-  const into: Receiver = {
+  const into: SnapshotWriter = {
     put: (entries, done) => {
       kept = entries
       done(undefined)
@@ -109,21 +113,28 @@ function received(bytes: Uint8Array): readonly StateEntry[] | undefined {
     finish: (_, done) => done(undefined),
     abort: () => {}
   }
-  const bound = { group: 1, from: 1, to: 2, term: 1, transfer: 1, mark: encodeMark(STANDS) }
+  const bound = {
+    group: 1,
+    from: 1,
+    to: 2,
+    term: 1,
+    transfer: 1,
+    metadata: encodeSnapshotMetadata(STANDS)
+  }
   const chunk = { ...bound, sequence: 0, last: true }
   const receiver = new SnapshotReceiver(chunk, STANDS, into, {
     acknowledge: () => {},
-    complete: () => {
+    onComplete: () => {
       ended = 'complete'
     },
-    damaged: () => {
+    onDamaged: () => {
       ended = 'damaged'
     },
-    fault: (fault) => {
+    onFault: (fault) => {
       throw fault
     }
   })
-  attempt(() => receiver.take({ ...chunk, page: bytes }))
+  attempt(() => receiver.receive({ ...chunk, page: bytes }))
   return ended === 'complete' ? kept : undefined
 }
 
@@ -162,7 +173,7 @@ test('a table: any records are whole or Malformed', async () => {
     1_500,
     fc.property(fc.oneof(forgedState, fc.array(entry, { maxLength: 5 })), (entries) => {
       attempt(() => {
-        const check = new TableCheck()
+        const check = new IntegrityCheck()
         for (const [key, value] of entries) check.add(key, value)
         return check.finish()
       })
@@ -173,7 +184,7 @@ test('a table: any records are whole or Malformed', async () => {
         locks: under(LOCK_PREFIX)
       }
       const meta = entries.find(([key]) => key[0] === 'm'.charCodeAt(0))
-      attempt(() => loadSaved(meta?.[1], rows))
+      attempt(() => loadSavedState(meta?.[1], rows))
     })
   )
 })

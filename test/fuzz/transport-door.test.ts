@@ -18,7 +18,7 @@ import {
 import { prologueOf } from '../../src/transport/libp2p-host.ts'
 import { observedTcp } from '../../src/transport/libp2p-tcp.ts'
 import { encodeHello } from '../../src/transport/link-handshake.ts'
-import { RENEWAL } from '../../src/transport/link-renewal.ts'
+import { RENEWAL_PROTOCOL } from '../../src/transport/link-renewal.ts'
 import { PROTOCOL } from '../../src/transport/links.ts'
 import { type Libp2pStage, libp2pStage, until } from '../contract/libp2p-stage.ts'
 import { Recorder } from '../contract/transport-harness.ts'
@@ -360,7 +360,7 @@ test('renewals of no link, or by somebody who does not end the old streams', asy
   const stream = await linkedAs('client')
   const renew = async (instance: Uint8Array, number: number): Promise<Stream> => {
     const connection = await stranger.dial(multiaddr(node.address()), { force: true })
-    const next = await connection.newStream(RENEWAL.client)
+    const next = await connection.newStream(RENEWAL_PROTOCOL.client)
     next.send(framed(encodeHello(instance, number, new Uint8Array(0))))
     return next
   }

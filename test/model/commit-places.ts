@@ -140,8 +140,8 @@ export class Places {
 
   /** Somebody who met an intent has its record aborted, and what he hears applied. */
   recover(state: State, name: number, luck: Luck): State {
-    const basis = state.coordinators[firstOf(name)]?.bases[0] ?? 0
-    const { next, answer } = this.query(state, name, basis, luck)
+    const knownApplied = state.coordinators[firstOf(name)]?.bases[0] ?? 0
+    const { next, answer } = this.query(state, name, knownApplied, luck)
     const outcome = this.meaning(answer)
     return outcome === undefined ? next : send(next, `resolve ${name} ${outcome}`)
   }
@@ -150,7 +150,7 @@ export class Places {
   query(
     state: State,
     name: number,
-    basis: number,
+    knownApplied: number,
     luck: Luck
   ): { readonly next: State; readonly answer: Answer } {
     const record = state.records[name]?.state
@@ -159,7 +159,7 @@ export class Places {
     const memo = memoOf(state, 0, name)
     if (memo !== '-') return { next: state, answer: memo }
     if (this.#isAcked(state, 0, name)) return { next: state, answer: 'gone' }
-    const isOld = (state.places[0]?.era ?? 0) > basis
+    const isOld = (state.places[0]?.era ?? 0) > knownApplied
     if (isOld && this.#rules.tombstoneFits) return { next: state, answer: 'gone' }
     if (!this.#rules.tombstone) return { next: state, answer: 'absent' }
     if (luck === 'full') {
@@ -224,8 +224,8 @@ export class Places {
   }
 
   #isOld(state: State, at: number, c: number): boolean {
-    const basis = state.coordinators[c]?.bases[at] ?? 0
-    return this.#rules.basisFence && (state.places[at]?.era ?? 0) > basis
+    const knownApplied = state.coordinators[c]?.bases[at] ?? 0
+    return this.#rules.basisFence && (state.places[at]?.era ?? 0) > knownApplied
   }
 }
 

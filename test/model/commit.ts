@@ -158,8 +158,8 @@ class CommitModel implements Model<State> {
     for (let round = 0; round < 4; round++) {
       for (const name of NAMES) {
         if (!calm.places.some(({ part }) => part === name)) continue
-        const basis = calm.coordinators[firstOf(name)]?.bases[0] ?? 0
-        const { next, answer } = this.#places.query(calm, name, basis, 'good')
+        const knownApplied = calm.coordinators[firstOf(name)]?.bases[0] ?? 0
+        const { next, answer } = this.#places.query(calm, name, knownApplied, 'good')
         calm = next
         const outcome = this.#places.meaning(answer)
         if (outcome === undefined) continue

@@ -13,7 +13,7 @@ export interface Rules {
   /** The second time it asks records, too; otherwise it sees what stands there and no intents. */
   readonly collectAsks: boolean
   /** A key that was absent twice holds if no key of its bucket was created since the first time. */
-  readonly quietSince: boolean
+  readonly absentSince: boolean
   /** A transaction's keys are created when it is resolved, not when it is prepared. */
   readonly createdAtResolve: boolean
   /** Revisions are a counter's of the whole group, and never start again with a key. */
@@ -35,7 +35,7 @@ export const RULES: Rules = {
   rereadAbsent: true,
   secondCollect: true,
   collectAsks: true,
-  quietSince: true,
+  absentSince: true,
   createdAtResolve: true,
   revisionsNeverRepeat: true,
   writesMeetIntents: true,

@@ -97,7 +97,7 @@ const WITHOUT: readonly (readonly [Story, Partial<Rules>, string])[] = [
   [SNAPSHOT, { secondCollect: false }, UNORDERED],
   [LONG_FORK, { secondCollect: false }, UNORDERED],
   [SNAPSHOT, { collectAsks: false }, UNORDERED],
-  [SWAPS, { quietSince: false }, UNORDERED],
+  [SWAPS, { absentSince: false }, UNORDERED],
   [SWAPS, { createdAtResolve: false }, UNORDERED],
   [WRITE_UNDER_INTENT, { writesMeetIntents: false }, LATE],
   [WRITE_UNDER_LOCK, { writesMeetLocks: false }, LATE],

@@ -128,7 +128,7 @@ export class IsolationModel implements Model<State> {
   /** Whether a key had not changed from the first read to the second. */
   #holds(first: Seen, second: Seen): boolean {
     if (first.revision !== second.revision) return false
-    return second.revision > 0 || !this.#rules.quietSince || second.created === first.created
+    return second.revision > 0 || !this.#rules.absentSince || second.created === first.created
   }
 
   #prepare(state: State, t: number, to: (label: string, next: State) => void): void {

@@ -1,6 +1,6 @@
 import { Malformed } from '../../src/protocol/bytes.ts'
 import { Group, type Packet } from '../unit/raft/group.ts'
-import { Oracle } from '../unit/raft/oracle.ts'
+import { InvariantChecker } from '../unit/raft/oracle.ts'
 
 // A script is lines of a command and its arguments; replicas are numbers, links are `from>to`.
 //
@@ -39,13 +39,13 @@ export function runScript(text: string): string {
 class Script {
   readonly #group: Group
   readonly #out: (line: string) => void
-  readonly #cuts = new Set<string>()
+  readonly #brokenLinks = new Set<string>()
   readonly #held: boolean
 
   constructor(words: readonly string[], out: (line: string) => void) {
     const option = (name: string): string | undefined =>
       words.find((word) => word.startsWith(`${name}=`))?.slice(name.length + 1)
-    const oracle = new Oracle()
+    const checker = new InvariantChecker()
     this.#out = out
     this.#held = option('disks') === 'held'
     this.#group = new Group({
@@ -53,11 +53,11 @@ class Script {
       replicas: number(words[0]),
       learners: number(option('learners') ?? '0'),
       syncAtOnce: !this.#held,
-      observer: oracle,
+      observer: checker,
       trace: out,
       raft: option('entries-per-append') === '1' ? { appendBytesMax: 1 } : {}
     })
-    oracle.watch(this.#group)
+    checker.watch(this.#group)
   }
 
   run(command: string, words: readonly string[]): void {
@@ -78,14 +78,14 @@ class Script {
         if (this.#at(words) >= 0) throw new Malformed(`it was sent: ${words.join(' ')}`)
         break
       case 'cut':
-        this.#cuts.add(words[0] ?? '')
+        this.#brokenLinks.add(words[0] ?? '')
         break
       case 'isolate':
         for (const id of group.nodes.keys())
-          this.#cuts.add(`${words[0]}>${id}`).add(`${id}>${words[0]}`)
+          this.#brokenLinks.add(`${words[0]}>${id}`).add(`${id}>${words[0]}`)
         break
       case 'heal':
-        this.#cuts.clear()
+        this.#brokenLinks.clear()
         break
       case 'status':
         this.#showStatus()
@@ -93,7 +93,7 @@ class Script {
       default:
         this.#act(command, number(words[0]), words.slice(1))
     }
-    this.#loseCut()
+    this.#dropOnBrokenLinks()
   }
 
   #act(command: string, id: number, words: readonly string[]): void {
@@ -127,18 +127,18 @@ class Script {
     }
   }
 
-  #tick(who: string, count: number): void {
-    const ids = who === 'all' ? [...this.#group.nodes.keys()] : [number(who)]
+  #tick(target: string, count: number): void {
+    const ids = target === 'all' ? [...this.#group.nodes.keys()] : [number(target)]
     for (let i = 0; i < count; i++) {
       for (const id of ids) this.#group.step(id, { type: 'tick' })
-      this.#loseCut()
+      this.#dropOnBrokenLinks()
     }
   }
 
   #settle(): void {
     const { nodes, network } = this.#group
     for (let i = 0; i < SETTLE_MAX; i++) {
-      this.#loseCut()
+      this.#dropOnBrokenLinks()
       let busy = false
       for (const node of nodes.values()) busy = (this.#held && this.#group.sync(node)) || busy
       if (this.#group.network.length > 0) {
@@ -169,16 +169,16 @@ class Script {
     )
   }
 
-  #loseCut(): void {
+  #dropOnBrokenLinks(): void {
     for (let at = this.#group.network.length - 1; at >= 0; at--) {
-      if (this.#cuts.has(linkOf(this.#group.network[at] as Packet))) this.#group.drop(at)
+      if (this.#brokenLinks.has(linkOf(this.#group.network[at] as Packet))) this.#group.drop(at)
     }
   }
 
   #showStatus(): void {
     for (const { id, alive, raft, state } of this.#group.nodes.values()) {
       const { role, term, leader, commit, firstIndex, lastIndex } = raft.status
-      const log = `log=${firstIndex}..${lastIndex} commit=${commit} applied=${state.mark.index}`
+      const log = `log=${firstIndex}..${lastIndex} commit=${commit} applied=${state.snapshot.index}`
       const shown = `${role} term=${term} leader=${leader} ${log}`
       this.#out(`  ${id} ${alive ? shown : 'down'} [${state.items.join(' ')}]`)
     }

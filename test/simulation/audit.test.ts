@@ -95,7 +95,7 @@ test('the one replica that differs stops, says so, and is made anew while others
   expect(second).toContain('a majority')
   const machine = cluster.nodes[1]?.machine
   // It serves the other partitions, and this one through the others.
-  expect(machine?.unready).toEqual([])
+  expect(machine?.notReadyReasons).toEqual([])
   expect(machine?.host.get(1)?.isLeader).toBe(false)
   expect(put(cluster, 'c')).toBe(true)
   const isAnew = (): boolean => machine?.host.get(1)?.isReadable === true
@@ -108,7 +108,7 @@ test('a damaged replica never leads or reads again, though preferred and reboote
   const at = cluster.nodes.findIndex(({ machine }) => machine?.host.get(1)?.isLeader)
   const node = cluster.nodes[at]
   const spoilt = node?.machine?.host.get(1)
-  expect(node?.name).toBe(spoilt?.whereabouts.placement.members[0]?.node)
+  expect(node?.name).toBe(spoilt?.locations.placement.members[0]?.node)
   expect(put(cluster, 'a')).toBe(true)
   spoil(cluster, at, 'rot')
   expect(put(cluster, 'b')).toBe(true)

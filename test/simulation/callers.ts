@@ -1,12 +1,17 @@
 import { Turns } from '../../src/operations/key-queues.ts'
-import type { Shell } from '../../src/operations/retry-loop.ts'
+import type { CallContext } from '../../src/operations/retry-loop.ts'
 import { readSnapshot, type SnapshotOutcome } from '../../src/operations/snapshot-read.ts'
 import type { Cancel } from '../../src/platform/clock.ts'
 import type { Random } from '../../src/platform/random.ts'
 import type { GroupId } from '../../src/protocol/ids.ts'
-import { bothLapses } from '../../src/protocol/read.ts'
+import { mergeExpiries } from '../../src/protocol/read.ts'
 import { consistencyOf } from '../../src/routing/call.ts'
-import type { CallOperation, CallOutcome, Floor, SeenGroup } from '../../src/routing/types.ts'
+import type {
+  CallOperation,
+  CallOutcome,
+  MinApplied,
+  ObservedGroup
+} from '../../src/routing/types.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import {
@@ -46,7 +51,7 @@ export const LOST: CallOutcome = {
  * What the library runs transactions by, for `caller`. A process that dies leaves its transaction
  * to its fate; who waits for it hears so, in `life`.
  */
-export function shellOf(caller: Caller, { clock, timers }: Life, random: Random): Shell {
+export function shellOf(caller: Caller, { clock, timers }: Life, random: Random): CallContext {
   return {
     clock,
     timers,
@@ -101,7 +106,7 @@ export function judged(cluster: SimulatedCluster, caller: Caller): Caller {
 /** As readSnapshot, for `caller`, whose oracle judges whether it ever stood so. */
 export function lookAt(
   { oracle }: Caller,
-  shell: Shell,
+  shell: CallContext,
   { keys, timeoutMs }: { readonly keys: readonly Uint8Array[]; readonly timeoutMs: number },
   done: (read: SnapshotOutcome) => void
 ): void {
@@ -118,7 +123,7 @@ export function lookAt(
 }
 
 /** The moments that an answer shows, one in each group it is about. */
-function seenBy(outcome: CallOutcome & { ok: true }): readonly SeenGroup[] {
+function seenBy(outcome: CallOutcome & { ok: true }): readonly ObservedGroup[] {
   if (outcome.kind === 'watch') return []
   return outcome.kind === 'transact' ? outcome.groups : [outcome]
 }
@@ -170,7 +175,7 @@ export class GatewayCaller implements Caller {
   readonly life: Life
   readonly turns = new Turns()
   readonly #cluster: SimulatedCluster
-  readonly #floors = new Map<GroupId, Floor>()
+  readonly #floors = new Map<GroupId, MinApplied>()
 
   /** Its name is that of its life, which it shares with no other. */
   constructor(cluster: SimulatedCluster, life: Life) {
@@ -204,8 +209,8 @@ export class GatewayCaller implements Caller {
     }
     const floors = new Map(this.#floors)
     const isRead = operation.kind === 'get' || operation.kind === 'scan'
-    const asked = isRead ? { ...operation, floors } : operation
-    return node.machine.gateway.call(asked, { timeoutMs }, (outcome) =>
+    const asked = isRead ? { ...operation, minApplied: floors } : operation
+    return node.machine.localClient.call(asked, { timeoutMs }, (outcome) =>
       end(() => {
         if (outcome.ok) this.#seen(outcome)
         done(outcome)
@@ -214,12 +219,12 @@ export class GatewayCaller implements Caller {
   }
 
   #seen(outcome: CallOutcome & { ok: true }): void {
-    const lapse = 'lapse' in outcome ? outcome.lapse : undefined
+    const observedExpiry = 'observedExpiry' in outcome ? outcome.observedExpiry : undefined
     for (const { group, applied } of seenBy(outcome)) {
       const before = this.#floors.get(group) ?? { applied: 0 }
       this.#floors.set(group, {
         applied: Math.max(applied, before.applied),
-        lapse: bothLapses(before.lapse, lapse)
+        observedExpiry: mergeExpiries(before.observedExpiry, observedExpiry)
       })
     }
   }

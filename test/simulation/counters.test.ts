@@ -3,7 +3,7 @@ import { metricsText } from '../../src/http/metrics.ts'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import type { CallOperation } from '../../src/routing/types.ts'
 import { NODE_METRICS } from '../../src/server/metrics.ts'
-import { survey } from '../../src/server/replica-metrics.ts'
+import { collectReplicaStats } from '../../src/server/replica-metrics.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { DiskCounts } from '../../src/storage/disk-metrics.ts'
 import { fallen, parseMetrics, type Scrape, total } from '../unit/http/metrics-parser.ts'
@@ -43,9 +43,9 @@ class Watcher {
   scrape(): string[] {
     return this.#cluster.nodes.flatMap(({ name, machine }) => {
       if (machine === undefined) return []
-      const groups = survey(machine.host)
+      const groups = collectReplicaStats(machine.host)
       const own = { disk: new DiskCounts(), logLinesDropped: 0 }
-      const source = { machine, groups, traffic: [], ...own }
+      const source = { server: machine, groups, traffic: [], ...own }
       const next = parseMetrics(metricsText(NODE_METRICS, source))
       const before = this.#last.get(machine)
       this.#last.set(machine, next)

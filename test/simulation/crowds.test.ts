@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { runTransaction } from '../../src/operations/transaction.ts'
-import type { Step, TransactionOutcome } from '../../src/operations/transaction-steps.ts'
+import type { TransactionOutcome, TransactionStep } from '../../src/operations/transaction-steps.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
 import type { CallOperation } from '../../src/routing/types.ts'
@@ -29,7 +29,7 @@ function formed(seed: string, clients: number): SimulatedCluster {
 
 function run(
   { driver }: SimulatedClient,
-  steps: readonly Step[],
+  steps: readonly TransactionStep[],
   done: (outcome: TransactionOutcome) => void
 ): void {
   runTransaction(driver, { if: [], steps, otherwise: [] }, { timeoutMs: CROWD_MS_MAX }, done)
@@ -40,7 +40,7 @@ const WRITE: CallOperation = {
   operation: { type: 'put', key: A, value: utf8('0') }
 }
 /** Reads both keys, and changes both by what it read. */
-const BOTH = [A, B].flatMap((key): Step[] => [
+const BOTH = [A, B].flatMap((key): TransactionStep[] => [
   { type: 'get', key },
   { type: 'increment', key, by: 1 }
 ])
@@ -68,7 +68,7 @@ test('who relies on a key that others write without a pause gets through', () =>
   }
   for (const client of writers) for (let i = 0; i < 4; i++) write(client)
   cluster.run(1_000)
-  const steps: Step[] = [
+  const steps: TransactionStep[] = [
     { type: 'get', key: A },
     { type: 'increment', key: B, by: 1 }
   ]

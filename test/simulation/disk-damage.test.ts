@@ -139,7 +139,7 @@ test('of two copies of a disk at most one takes part', () => {
   const store = victim.store.image()
   victim.boot()
   cluster.run(5_000)
-  expect(victim.machine?.unready).toEqual([])
+  expect(victim.machine?.notReadyReasons).toEqual([])
   // The other copy starts: it counts its starts as this one does.
   victim.kill(false)
   victim.disk.restore(disk)
@@ -161,10 +161,10 @@ test('a wiped disk does not come back under its old name, and asks seldom', () =
   cluster.run(60_000)
   expect(victim.machine?.membership.isMember).toBe(false)
   expect([...(victim.machine?.host.replicas() ?? [])]).toEqual([])
-  expect(victim.machine?.unready.join()).toMatch(/store_mismatch/)
+  expect(victim.machine?.notReadyReasons.join()).toMatch(/store_mismatch/)
   for (const { machine } of cluster.sound) {
-    expect(machine?.links.refused).toBeGreaterThan(0)
-    expect(machine?.links.refused).toBeLessThan(120)
+    expect(machine?.linkLog.refusedCount).toBeGreaterThan(0)
+    expect(machine?.linkLog.refusedCount).toBeLessThan(120)
   }
   expect(put(cluster, 'key', 'again')).toBe(true)
 })
@@ -176,7 +176,7 @@ test('a new node at the address of a lost one joins, and serves as a gateway', (
   victim.replace()
   victim.boot()
   cluster.run(10_000)
-  expect(victim.machine?.unready).toEqual([])
+  expect(victim.machine?.notReadyReasons).toEqual([])
   let shown: string | undefined
   const operation = { kind: 'get', key: utf8('key'), consistency: 'strong' } as const
   victim.machine?.call(operation, { timeoutMs: 4_000 }, (outcome) => {

@@ -35,7 +35,9 @@ function formed(seed: string, nodes = 3): SimulatedCluster {
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   const whole = (): boolean =>
-    cluster.nodes.every(({ machine }) => machine?.room.reserve.held === LIMITS.diskReserveBytes)
+    cluster.nodes.every(
+      ({ machine }) => machine?.diskMonitor.reserve.reservedBytes === LIMITS.diskReserveBytes
+    )
   expect(cluster.runTo(10_000, whole)).toBe(true)
   return cluster
 }
@@ -55,7 +57,7 @@ function usedBy(of: SimulatedNode['disk'] | SimulatedNode['store']): number {
   return used
 }
 
-const levelOf = ({ machine }: SimulatedNode): DiskLevel | undefined => machine?.room.level
+const levelOf = ({ machine }: SimulatedNode): DiskLevel | undefined => machine?.diskMonitor.level
 const leads = ({ machine }: SimulatedNode): number =>
   [...(machine?.host.replicas() ?? [])].filter(({ isLeader }) => isLeader).length
 
@@ -94,7 +96,7 @@ test('a node whose disk is low hands over, and leads again when it has room', ()
   expect(cluster.runTo(2_000, () => leads(node) === 0)).toBe(true)
   expect(levelOf(node)).toBe('low')
   // It serves reads and deletes, and writes through the others.
-  expect(node.machine?.unready).toEqual([])
+  expect(node.machine?.notReadyReasons).toEqual([])
   expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
   expect(answers(cluster, 'get')).toEqual(new Set(['ok']))
   const seenBy = (other: SimulatedNode) => other.machine?.view()?.low
@@ -146,7 +148,7 @@ test('others fill all disks in one moment: nobody ends, somebody leads, reads ar
   cluster.run(2_000)
   expect(cluster.nodes.map(levelOf)).toEqual(['full', 'full', 'full'])
   for (const { machine } of cluster.nodes) {
-    expect(machine?.room.reserve.held).toBeLessThan(LIMITS.diskReserveBytes)
+    expect(machine?.diskMonitor.reserve.reservedBytes).toBeLessThan(LIMITS.diskReserveBytes)
   }
   expect(answers(cluster, 'put')).toEqual(new Set(['unavailable not_applied']))
   expect(answers(cluster, 'delete')).toEqual(new Set(['unavailable not_applied']))
@@ -167,7 +169,9 @@ test('others fill all disks in one moment: nobody ends, somebody leads, reads ar
   expect(others.map(({ life }) => life)).toEqual(lives)
   const { diskReserveBytes } = LIMITS
   const isWhole = (): boolean =>
-    cluster.nodes.every(({ machine }) => machine?.room.reserve.held === diskReserveBytes)
+    cluster.nodes.every(
+      ({ machine }) => machine?.diskMonitor.reserve.reservedBytes === diskReserveBytes
+    )
   expect(cluster.runTo(10_000, isWhole)).toBe(true)
 })
 
@@ -191,7 +195,7 @@ test('a low disk gives back what the log kept for others', () => {
   const cluster = formed('trimmed')
   for (let i = 0; i < 12; i++) expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
   const logs = (): number[] =>
-    cluster.nodes.map(({ machine }) => machine?.keeping.log.bytes ?? Number.NaN)
+    cluster.nodes.map(({ machine }) => machine?.services.log.bytes ?? Number.NaN)
   expect(Math.min(...logs())).toBeGreaterThan(30 * KIB)
   for (const node of cluster.nodes) setRoom(node, 80 * KIB)
   expect(cluster.runTo(3_000, () => Math.max(...logs()) < 3 * LIMITS.segmentBytes)).toBe(true)

@@ -1,7 +1,7 @@
 import { utf8 } from '../../src/protocol/bytes.ts'
 import { encodeCommand } from '../../src/protocol/command.ts'
 import type { Request } from '../../src/protocol/request.ts'
-import type { Answered } from '../../src/replication/commands.ts'
+import type { ReplyContent } from '../../src/replication/commands.ts'
 import type { Replica } from '../../src/replication/replica.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
@@ -36,7 +36,7 @@ export function formed(seed: string): Formed {
 
 /** Requests of one sender at the door of a node. */
 export class Sender {
-  readonly answers: Answered[] = []
+  readonly answers: ReplyContent[] = []
   readonly #node: SimulatedNode
   #lastId = 0
 
@@ -45,7 +45,7 @@ export class Sender {
   }
 
   get inside(): number {
-    return this.#node.machine?.door.inside ?? Number.NaN
+    return this.#node.machine?.requestHandler.inFlight ?? Number.NaN
   }
 
   send(kind: 'get' | 'mutate', timeoutMs: number): number {
@@ -64,16 +64,20 @@ export class Sender {
       trace: '',
       body: kind === 'get' ? KEY : put(id)
     }
-    this.#node.machine?.door.enter('sender', request, (answer) => void this.answers.push(answer))
+    this.#node.machine?.requestHandler.handle(
+      'sender',
+      request,
+      (answer) => void this.answers.push(answer)
+    )
     return id
   }
 
   giveUp(id: number): void {
-    this.#node.machine?.door.giveUp('sender', id)
+    this.#node.machine?.requestHandler.cancel('sender', id)
   }
 
   leave(): void {
-    this.#node.machine?.door.gone('sender')
+    this.#node.machine?.requestHandler.onLinkDown('sender')
   }
 
   /** Time goes by, in which all turns are long. */
@@ -88,11 +92,11 @@ export class Sender {
   narrow(): void {
     const { machine } = this.#node
     const now = machine?.host.clock.monotonic() ?? 0
-    for (let i = 0; i < 30; i++) machine?.door.tick(now, 50)
+    for (let i = 0; i < 30; i++) machine?.requestHandler.tick(now, 50)
   }
 
   get waiting(): number {
-    return this.#node.machine?.door.waiting ?? Number.NaN
+    return this.#node.machine?.requestHandler.waiting ?? Number.NaN
   }
 
   /** Codes of the answers so far, with how often each came. */
@@ -105,5 +109,5 @@ export class Sender {
 
 function put(seq: number): Uint8Array {
   const operation = { type: 'put', key: KEY, value: utf8(String(seq)) } as const
-  return encodeCommand({ session: 'a'.repeat(32), seq, ackedUpTo: 0, basis: 0, operation })
+  return encodeCommand({ session: 'a'.repeat(32), seq, ackedUpTo: 0, knownApplied: 0, operation })
 }

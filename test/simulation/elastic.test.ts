@@ -74,7 +74,7 @@ test('a replica that was found damaged is made anew on its node', () => {
   fill(cluster, 20)
   const host = cluster.nodes[0]?.machine?.host
   const before = host?.get(3)
-  before?.condemn('planted')
+  before?.markDamaged('planted')
   cluster.run(30_000)
   const after = host?.get(3)
   expect(after?.id).toBeGreaterThan(before?.id ?? 0)

@@ -39,7 +39,7 @@ test('once a node has ended, nothing of its state is written any more', () => {
   expect(cluster.runTo(10_000, () => cluster.isHealthy)).toBe(true)
   const [{ machine, store } = {}] = cluster.nodes
   if (machine === undefined || store === undefined) throw new Error('no node')
-  const { flusher, host } = machine.keeping
+  const { flusher, host } = machine.services
   const written: string[] = []
   const put = (name: string): void => {
     const operation = { type: 'put', key: utf8(name), value: utf8(name) } as const

@@ -1,13 +1,13 @@
 import { expect } from 'vitest'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
-import type { FormingOptions } from '../../src/server/cluster/membership.ts'
+import type { FormationOptions } from '../../src/server/cluster/membership.ts'
 import { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
 
 export interface Options {
-  readonly bootstrap?: FormingOptions['bootstrap']
+  readonly bootstrap?: FormationOptions['bootstrap']
   readonly expect?: number
   /** Names of nodes. Its own is left out, unless it forms a cluster with them. */
   readonly seeds?: readonly string[]
@@ -85,6 +85,7 @@ export class Stage {
 
 const KEY = utf8('key')
 
-export const reasons = (node: SimulatedNode): readonly string[] => node.machine?.unready ?? ['down']
+export const reasons = (node: SimulatedNode): readonly string[] =>
+  node.machine?.notReadyReasons ?? ['down']
 export const clusterOf = (node: SimulatedNode): string | undefined =>
   node.machine?.membership.identity.clusterId

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { readFoundingMap, readIdentity, readMap } from '../../src/server/data/identity.ts'
+import { readBootstrapMap, readIdentity, readMap } from '../../src/server/data/identity.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { clusterOf, type Options, reasons, Stage } from './formation-stage.ts'
 
@@ -92,7 +92,7 @@ test.each([0, 1, 2])('node %i lost its disk: it joins the cluster as another nod
 function canLose(stage: Stage, node: SimulatedNode): boolean {
   const stores = new Set(stage.nodes.map(storeOf))
   for (const { disk } of stage.nodes.filter((other) => other !== node)) {
-    for (const map of [readFoundingMap(disk), readMap(disk)]) {
+    for (const map of [readBootstrapMap(disk), readMap(disk)]) {
       const lost = map?.nodes.filter(({ storeId }) => !stores.has(storeId)) ?? []
       if (lost.length > 0) return false
     }
@@ -109,7 +109,7 @@ function runTo(stage: Stage, node: SimulatedNode, file: string): void {
   const replace = node.disk.replace.bind(node.disk)
   node.disk.replace = (name, bytes) => {
     replace(name, bytes)
-    if (name === file && readFoundingMap(node.disk) !== undefined) throw new Killed(file)
+    if (name === file && readBootstrapMap(node.disk) !== undefined) throw new Killed(file)
   }
   expect(() => stage.run(20_000)).toThrow(Killed)
   node.disk.replace = replace
@@ -177,7 +177,7 @@ test.each(SEEDS)(
       else if (what < 3) node.life?.pause(random.below(4_000))
       stage.run(random.below([20, 200, 1_500][random.below(3)] as number))
       const serving = stage.nodes.filter(
-        (one) => one.machine !== undefined && one.machine.unready.length === 0
+        (one) => one.machine !== undefined && one.machine.notReadyReasons.length === 0
       )
       expect(new Set(serving.map(clusterOf)).size).toBeLessThanOrEqual(1)
     }

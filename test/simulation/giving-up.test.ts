@@ -26,9 +26,13 @@ test('what waits for a read is let go of at the next tick', () => {
   let asked = 0
   const isOver = (): boolean => ++asked > 0
   const ended = (): void => expect.unreachable('nobody waits for this read')
-  leader.machine?.host.read(replica, { run: ended, fail: ended, isOver })
-  replica.waits.untilApplied(replica.state.applied.index + 1, { run: ended, fail: ended, isOver })
-  replica.waits.untilCommitted({ run: ended, fail: ended, isOver })
+  leader.machine?.host.read(replica, { run: ended, fail: ended, isExpired: isOver })
+  replica.waits.untilApplied(replica.state.applied.index + 1, {
+    run: ended,
+    fail: ended,
+    isExpired: isOver
+  })
+  replica.waits.untilCommitted({ run: ended, fail: ended, isExpired: isOver })
   cluster.run(150)
   expect(asked).toBe(3)
   cluster.run(10_000)
@@ -122,7 +126,7 @@ test('a client that gives its calls up frees the node, and hears what is certain
     client?.call({ kind: 'mutate', operation }, 4_000, done)
   ]
   cluster.run(50)
-  expect(leader.machine?.door.inside).toBe(2)
+  expect(leader.machine?.requestHandler.inFlight).toBe(2)
   for (const cancel of cancels) cancel?.()
   expect(outcomes.slice(2)).toMatchObject([
     { failure: { code: 'timeout', outcome: 'not_applied' } },
@@ -130,7 +134,7 @@ test('a client that gives its calls up frees the node, and hears what is certain
   ])
   cluster.run(50)
   // The write is in the log and stays until its leader knows what becomes of it, or steps down.
-  expect(leader.machine?.door.inside).toBe(1)
+  expect(leader.machine?.requestHandler.inFlight).toBe(1)
   cluster.run(5_000)
-  expect(leader.machine?.door.inside).toBe(0)
+  expect(leader.machine?.requestHandler.inFlight).toBe(0)
 })

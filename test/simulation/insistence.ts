@@ -1,4 +1,4 @@
-import { ONCE_LIFE_MS } from '../../src/protocol/limits.ts'
+import { IDEMPOTENT_REQUEST_TTL_MS } from '../../src/protocol/limits.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
 import type { Caller } from './callers.ts'
@@ -76,7 +76,7 @@ export class Insistence<Request extends Insisted> {
 
   /** Until when a request that is sent now may run, by what its sender takes for the time. */
   get notAfter(): number {
-    return this.#time() + ONCE_LIFE_MS
+    return this.#time() + IDEMPOTENT_REQUEST_TTL_MS
   }
 
   /** Throws Violation where one was refused for a rival that has no answer either. */

@@ -27,7 +27,7 @@ interface Shown {
   /** 0: there was no such key. */
   readonly revision: number
   readonly applied: number
-  readonly quietSince: number
+  readonly absentSince: number
 }
 
 type Told = Decision | { readonly type: 'failed' | 'unknown' }
@@ -261,7 +261,7 @@ export class Ledgers {
       const moved = shown.some((first, i) => {
         const second = again[i] as Shown
         if (first.revision !== second.revision) return true
-        return first.revision === 0 && second.quietSince > first.applied
+        return first.revision === 0 && second.absentSince > first.applied
       })
       told(moved ? { type: 'aborted', why: 'moved' } : { type: 'committed', results: [] })
     })
@@ -303,9 +303,9 @@ export class Ledgers {
     this.#call(caller, get, (outcome) => {
       if (!outcome.ok || outcome.kind !== 'get') done(undefined)
       else {
-        const { record, applied, quietSince = Number.POSITIVE_INFINITY } = outcome
+        const { record, applied, absentSince = Number.POSITIVE_INFINITY } = outcome
         const text = record === undefined ? '' : (utf8Text(record.value) ?? '?')
-        done({ key, text, revision: record?.revision ?? 0, applied, quietSince })
+        done({ key, text, revision: record?.revision ?? 0, applied, absentSince })
       }
     })
   }

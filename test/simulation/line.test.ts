@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../src/protocol/bytes.ts'
-import { WIDTH_MIN } from '../../src/server/admission-control.ts'
+import { CONCURRENCY_MIN } from '../../src/server/admission-control.ts'
 import { formed, KEY, Sender } from './doorstep.ts'
 
 // Goal: while turns are long, few requests are served at once; the others wait in line, and whoever
 // waits in vain hears so while it is certain. Method: requests at the door of a leader whose timers
 // are said to be late.
 
-const MANY = WIDTH_MIN + 240
+const MANY = CONCURRENCY_MIN + 240
 
 test('who finds no place is served after those before him, all in the order they came', () => {
   const { cluster, leader, replica } = formed('line')
@@ -50,7 +50,7 @@ test('who waited for most of his time is refused, and surely nothing was done', 
   sender.crawl(cluster, 200)
   expect(sender.codes).toEqual({ overloaded: 240 })
   expect(sender.answers.every(({ outcome }) => outcome === 'rejected')).toBe(true)
-  expect(sender.inside).toBe(WIDTH_MIN)
+  expect(sender.inside).toBe(CONCURRENCY_MIN)
   expect(replica.raft.status.lastIndex).toBe(lastIndex)
 })
 
@@ -68,7 +68,7 @@ test('who gives up in line leaves it, and changes nothing', () => {
   for (const id of writes.slice(-240)) sender.giveUp(id)
   sender.crawl(cluster, 200)
   expect(sender.waiting).toBe(0)
-  expect(sender.inside).toBe(2 * WIDTH_MIN)
+  expect(sender.inside).toBe(2 * CONCURRENCY_MIN)
   expect(sender.answers).toEqual([])
   expect(replica.raft.status.lastIndex).toBe(lastIndex)
 })
@@ -82,7 +82,7 @@ test('a leader that steps down sends the line on to the next one', () => {
   cluster.run(10)
   for (let i = 0; i < 100 && replica.isLeader; i++) sender.crawl(cluster, 50)
   cluster.run(1_000)
-  expect(sender.codes).toEqual({ not_leader: 240, unknown_outcome: WIDTH_MIN })
+  expect(sender.codes).toEqual({ not_leader: 240, unknown_outcome: CONCURRENCY_MIN })
   expect(sender.inside).toBe(0)
 })
 

@@ -1,6 +1,6 @@
 import type { Random } from '../../src/platform/random.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
-import type { LockOperation, LockResult, LockVerdict } from '../../src/protocol/lock.ts'
+import type { LockOperation, LockResult, RenewalStatus } from '../../src/protocol/lock.ts'
 import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { SINGLE } from '../../src/simulation/invariants/locks.ts'
@@ -281,10 +281,10 @@ export class Locksmiths {
     })
   }
 
-  #renew(stay: Stay, number: number, done: (verdict: LockVerdict | undefined) => void): void {
+  #renew(stay: Stay, number: number, done: (verdict: RenewalStatus | undefined) => void): void {
     const places = [{ ...nameOf(stay), number }]
-    this.#lock(stay, { type: 'renew', places }, (result) => {
-      done(result?.type === 'renewed' ? result.verdicts[0] : undefined)
+    this.#lock(stay, { type: 'renew', entries: places }, (result) => {
+      done(result?.type === 'renewed' ? result.statuses[0] : undefined)
     })
   }
 

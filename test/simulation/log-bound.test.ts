@@ -46,10 +46,10 @@ function putForEver(cluster: SimulatedCluster, key: string, pauseMs = 0): { coun
 
 function aPut(seq: number): Uint8Array {
   const operation = { type: 'put', key: utf8('stuck'), value: new Uint8Array(500) } as const
-  return encodeCommand({ session: 'ab'.repeat(16), seq, ackedUpTo: 0, basis: 1, operation })
+  return encodeCommand({ session: 'ab'.repeat(16), seq, ackedUpTo: 0, knownApplied: 1, operation })
 }
 
-const logBytes = ({ machine }: SimulatedNode): number => machine?.keeping.log.bytes ?? 0
+const logBytes = ({ machine }: SimulatedNode): number => machine?.services.log.bytes ?? 0
 const oldest = ({ disk }: SimulatedNode): string | undefined =>
   disk.list().find((name) => name.endsWith('.segment'))
 
@@ -98,7 +98,7 @@ test('a group without a majority does not hold the log', () => {
   }
   expect(Math.max(...answered.map(({ count }) => count))).toBeGreaterThan(1_000)
   expect(oldest(victim)).not.toBe(before)
-  expect(victim.machine?.keeping.flusher.trimmer.movedBytes).toBeGreaterThan(20_000)
+  expect(victim.machine?.services.flusher.truncator.movedBytes).toBeGreaterThan(20_000)
   const { lastIndex } = stuck.raft.status
   expect(lastIndex).toBeGreaterThanOrEqual(stuck.state.applied.index + 40)
   for (const other of others) other.boot()

@@ -104,7 +104,7 @@ class Run {
   #move(): void {
     const { machine } = this.#node()
     if (machine === undefined) return
-    const { log } = machine.keeping
+    const { log } = machine.services
     this.moved += log.moveOldest(this.#random.below(2) * 4_000, 1 + this.#random.below(2_000))
     if (this.#random.below(2) === 0) log.commit(() => {})
   }

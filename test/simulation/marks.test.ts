@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { sometimes, watchMarks } from '../../src/platform/code-probe.ts'
+import { probe, recordProbes } from '../../src/platform/code-probe.ts'
 import { filesUnder } from '../tidy/source.ts'
 import { MarkTally, marksOf } from './marks.ts'
 
@@ -17,20 +17,20 @@ test('every mark stands in its room, and its name is a literal', () => {
   for (const path of filesUnder('src').filter((file) => file.endsWith('.ts'))) {
     if (path === 'src/platform/code-probe.ts') continue
     const text = readFileSync(path, 'utf8')
-    const calls = [...text.matchAll(/\bsometimes\(/g)].length
-    const named = [...text.matchAll(/\bsometimes\('(\w+): [^']+'\)/g)].map(([, room]) => room)
+    const calls = [...text.matchAll(/\bprobe\(/g)].length
+    const named = [...text.matchAll(/\bprobe\('(\w+): [^']+'\)/g)].map(([, room]) => room)
     expect([path, named.length]).toEqual([path, calls])
     for (const room of named) expect(path.split('/')[1]).toBe(room)
   }
 })
 
 test('marks are noted while somebody watches, by the last who does', () => {
-  sometimes('nobody watches')
-  const first = watchMarks()
-  sometimes('one')
-  sometimes('one')
-  const second = watchMarks()
-  sometimes('two')
+  probe('nobody watches')
+  const first = recordProbes()
+  probe('one')
+  probe('one')
+  const second = recordProbes()
+  probe('two')
   expect([[...first], [...second]]).toEqual([['one'], ['two']])
 })
 

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { filesUnder } from '../tidy/source.ts'
 
-const MARK = /\bsometimes\('([^']+)'\)/g
+const MARK = /\bprobe\('([^']+)'\)/g
 
 /** Every mark in `src`, in the order of files, as often as it stands there. */
 export function marksOf(folder = 'src'): string[] {

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import { decodeRead } from '../../src/protocol/read.ts'
 import type { Consistency } from '../../src/protocol/request.ts'
-import type { Answered } from '../../src/replication/commands.ts'
+import type { ReplyContent } from '../../src/replication/commands.ts'
 import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
@@ -63,7 +63,7 @@ function put(cluster: SimulatedCluster, value: string, more: { ttlMs?: number } 
 }
 
 interface Told {
-  readonly answer: Answered
+  readonly answer: ReplyContent
   readonly afterMs: number
   readonly value: string | undefined
 }
@@ -79,11 +79,11 @@ function ask(
   const map = machine?.membership.map
   if (machine === undefined || map === undefined) throw new Error('it is not up')
   const began = cluster.world.now
-  let answer: Answered | undefined
+  let answer: ReplyContent | undefined
   const { clusterId, epoch } = map
   const head = { id: 1_000_000 + began, kind: 'get', clusterId, group: GROUP, epoch } as const
   const rest = { timeoutMs: 1_000, consistency, minApplied, principal: '', trace: '', body: KEY }
-  machine.door.enter('test', { ...head, ...rest }, (told) => {
+  machine.requestHandler.handle('test', { ...head, ...rest }, (told) => {
     answer = told
   })
   cluster.world.runWhile(began + 5_000, () => answer !== undefined)
@@ -235,7 +235,7 @@ test('a session that has seen more than there is hears so at once, whoever it as
   expect(told.afterMs).toBeLessThanOrEqual(20)
   const floors = new Map([[GROUP, { applied: applied + 1_000 }]])
   const began = cluster.world.now
-  const operation = { kind: 'get', key: KEY, consistency: 'session', floors } as const
+  const operation = { kind: 'get', key: KEY, consistency: 'session', minApplied: floors } as const
   expect(ended(cluster, operation)).toMatchObject({
     ok: false,
     failure: { code: 'invalid_argument', outcome: 'not_applied' }
@@ -260,7 +260,7 @@ test('a replica found to be damaged answers no read', () => {
   // Until followers know for sure that it is committed.
   cluster.run(300)
   const node = followerOf(cluster)
-  node?.machine?.host.get(GROUP)?.condemn('planted')
+  node?.machine?.host.get(GROUP)?.markDamaged('planted')
   for (const consistency of ['eventual', 'session', 'strong'] as const) {
     expect(ask(cluster, node, consistency).answer).toMatchObject({ code: 'not_leader' })
   }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { askProspect, steer } from '../../src/operations/cluster-admin.ts'
+import { changeCluster, fetchPlacementStatus } from '../../src/operations/cluster-admin.ts'
 import { runTransaction } from '../../src/operations/transaction.ts'
 import type { TransactionOutcome } from '../../src/operations/transaction-steps.ts'
 import { Watcher, type WatchItem } from '../../src/operations/watcher.ts'
@@ -8,7 +8,7 @@ import { CLIENT_HELLO, encodeHello } from '../../src/protocol/handshake.ts'
 import { groupOfPartition } from '../../src/protocol/ids.ts'
 import type { LockResult } from '../../src/protocol/lock.ts'
 import { spanOfPrefix } from '../../src/protocol/scan.ts'
-import { ClientDriver } from '../../src/routing/driver.ts'
+import { RequestRouter } from '../../src/routing/driver.ts'
 import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
@@ -107,7 +107,7 @@ test('a lock is granted to whoever waits, as soon as it is free', () => {
   for (const key of KEYS.slice(0, 8)) {
     for (const owner of ['first', 'second']) {
       const options = { timeoutMs: TIMEOUT_MS }
-      locks.request({ ...wanted, key, owner }, options, (outcome) => {
+      locks.acquire({ ...wanted, key, owner }, options, (outcome) => {
         if (!outcome.ok) throw new Error(outcome.failure.message)
         grants.set(`${nameOf(key)} ${owner}`, cluster.world.now)
       })
@@ -151,8 +151,8 @@ test('an operator sees the cluster and changes it', () => {
   const outcomes: unknown[] = []
   const options = { timeoutMs: TIMEOUT_MS }
   const done = (outcome: unknown): void => void outcomes.push(outcome)
-  askProspect(client.driver, options, done)
-  steer(client.driver, { type: 'set', settings: { movesMax: 3 } }, options, done)
+  fetchPlacementStatus(client.driver, options, done)
+  changeCluster(client.driver, { type: 'set', settings: { movesMax: 3 } }, options, done)
   expect(cluster.runTo(TIMEOUT_MS, () => outcomes.length === 2)).toBe(true)
   expect(outcomes).toMatchObject([{ ok: true }, { ok: true }])
 })
@@ -179,12 +179,12 @@ test('a call that is given up is dropped by both nodes', () => {
   cluster.run(500)
   const [first, ...others] = cluster.nodes
   const waiting = (): number =>
-    others.reduce((sum, { machine }) => sum + (machine?.door.inside ?? 0), 0)
-  expect(first?.machine?.relays.size).toBeGreaterThan(5)
-  expect(waiting()).toBe(first?.machine?.relays.size)
+    others.reduce((sum, { machine }) => sum + (machine?.requestHandler.inFlight ?? 0), 0)
+  expect(first?.machine?.forwarder.size).toBeGreaterThan(5)
+  expect(waiting()).toBe(first?.machine?.forwarder.size)
   for (const cancel of cancels) cancel()
   cluster.run(50)
-  expect(first?.machine?.relays.size).toBe(0)
+  expect(first?.machine?.forwarder.size).toBe(0)
   expect(waiting()).toBe(0)
 })
 
@@ -197,10 +197,10 @@ test('a direct way is taken as soon as there is one', () => {
     for (const key of KEYS) call(here, put(key, '2'))
     cluster.run(1_000)
   }
-  const relayed = cluster.nodes[0]?.machine?.relays.sent
+  const relayed = cluster.nodes[0]?.machine?.forwarder.sent
   expect(relayed).toBeGreaterThan(0)
   for (const key of KEYS) call(here, put(key, '3'))
-  expect(cluster.nodes[0]?.machine?.relays.sent).toBe(relayed)
+  expect(cluster.nodes[0]?.machine?.forwarder.sent).toBe(relayed)
 })
 
 test('what only nodes may ask for is refused on the way, too', () => {
@@ -209,7 +209,7 @@ test('what only nodes may ask for is refused on the way, too', () => {
   for (const key of KEYS) {
     const operation = {
       type: 'expire',
-      places: [{ guard: false, key, number: 1, renewals: 0 }]
+      entries: [{ guard: false, key, number: 1, renewals: 0 }]
     } as const
     client.call({ kind: 'mutate', operation }, 5_000, (told) => outcomes.push(told))
   }
@@ -236,7 +236,7 @@ test('a client of version 1 is served for the partitions that its node keeps', (
     get: (target, name) => (name === 'start' ? start : Reflect.get(target, name).bind?.(target))
   })
   const seeds = [addressOf('node1')]
-  const driver = new ClientDriver({ transport, clock, timers, random, seeds })
+  const driver = new RequestRouter({ transport, clock, timers, random, seeds })
   driver.start(() => {})
   const tookMs: number[] = []
   for (let round = 0; round < 2; round++) {

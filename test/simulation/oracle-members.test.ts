@@ -41,9 +41,9 @@ function changes({ cluster, leader, replica }: Led, members: readonly Member[]):
     kind: 'configuration',
     data: encodeConfiguration({ members })
   } as const
-  const nothing = { messages: [], messagesAfterPersist: [], committed: [], snapshotsWanted: [] }
+  const nothing = { messages: [], messagesAfterPersist: [], committed: [], snapshotsNeeded: [] }
   const ready = { ...nothing, entries: [entry], hardState: undefined, reset: undefined }
-  return () => cluster.oracles.onlooker(leader).obeys(replica, ready)
+  return () => cluster.oracles.onlooker(leader).onReady(replica, ready)
 }
 
 test('one voter less, and another learner, are left alone', () => {
@@ -74,14 +74,14 @@ test('a vote for a replica that has not heard that it is a member', () => {
 
 test('a replica that goes and is needed', () => {
   const { cluster, leader, replica } = led('goes')
-  const { passes } = cluster.oracles.onlooker(leader)
-  expect(() => passes(replica, 'leave')).toThrow(/goes, and has a vote/)
+  const { onEvent } = cluster.oracles.onlooker(leader)
+  expect(() => onEvent(replica, 'leave')).toThrow(/goes, and has a vote/)
 })
 
 test('a replica on two nodes, and one that has forgotten its promises', () => {
   const { cluster, leader, replica } = led('twice')
   const other = cluster.nodes.find((node) => node !== leader) as SimulatedNode
-  expect(() => cluster.oracles.onlooker(other).opened(replica)).toThrow(/is on node\d and node\d/)
+  expect(() => cluster.oracles.onlooker(other).onOpened(replica)).toThrow(/is on node\d and node\d/)
   Object.defineProperty(replica.raft, 'currentTerm', { value: 0 })
-  expect(() => cluster.oracles.onlooker(leader).opened(replica)).toThrow(/begins anew/)
+  expect(() => cluster.oracles.onlooker(leader).onOpened(replica)).toThrow(/begins anew/)
 })

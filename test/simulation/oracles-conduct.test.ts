@@ -49,8 +49,8 @@ function reading(cluster: SimulatedCluster, node: SimulatedNode): () => void {
 }
 
 function unconfirmed({ oracles }: SimulatedCluster, node: SimulatedNode): () => void {
-  const wait = { run: () => {}, fail: () => {}, isOver: () => false }
-  return oracles.onlooker(node).reads(replicaOf(node), wait).run
+  const wait = { run: () => {}, fail: () => {}, isExpired: () => false }
+  return oracles.onlooker(node).wrapRead(replicaOf(node), wait).run
 }
 
 /** All others say that they follow `node`. */
@@ -59,7 +59,7 @@ function confirm({ nodes, oracles }: SimulatedCluster, node: SimulatedNode): voi
   for (const other of nodes) {
     const { id: to } = replicaOf(other)
     const asked = { group, from: id, to, term: raft.currentTerm }
-    if (other !== node) oracles.onlooker(other).confirms(replicaOf(other), asked)
+    if (other !== node) oracles.onlooker(other).onConfirm(replicaOf(other), asked)
   }
 }
 
@@ -129,9 +129,9 @@ test('a node that goes back to an older map', () => {
   const membership = leader.machine?.membership
   const map = membership?.map
   if (membership === undefined || map === undefined) throw new Error('no map')
-  membership.changeMap({ ...map, epoch: map.epoch + 1 })
+  membership.setMap({ ...map, epoch: map.epoch + 1 })
   cluster.run(200)
-  membership.changeMap(map)
+  membership.setMap(map)
   expect(() => cluster.run(200)).toThrow(/goes by the map of epoch 1, and before by 2/)
 })
 
@@ -141,7 +141,7 @@ test('entries applied before they are durable', () => {
   const onlooker = cluster.oracles.onlooker(leader)
   const index = replica.raft.status.lastIndex + 1
   const entry = { index, term: replica.raft.currentTerm, kind: 'empty', data: utf8('') } as const
-  const nothing = { messages: [], messagesAfterPersist: [], snapshotsWanted: [], entries: [] }
+  const nothing = { messages: [], messagesAfterPersist: [], snapshotsNeeded: [], entries: [] }
   const ready = { ...nothing, reset: undefined, hardState: undefined, committed: [entry] }
-  expect(() => onlooker.obeys(replica, ready)).toThrow(/applies entry \d+ of term \d+/)
+  expect(() => onlooker.onReady(replica, ready)).toThrow(/applies entry \d+ of term \d+/)
 })

@@ -181,13 +181,13 @@ test('an entry that is skipped, or comes twice', () => {
   const replica = replicaOf(node)
   const { index } = replica.state.applied
   for (let i = 0; i < 3; i++) expect(asked(cluster, 'put')).toBe(true)
-  const log = node.machine?.keeping.log
+  const log = node.machine?.services.log
   const last = replica.raft.commit
   const onlooker = cluster.oracles.onlooker(node)
   for (const at of [index, last]) {
     const entries = log?.entries(1, at, at + 1, 1_000) ?? []
     expect(entries).toHaveLength(1)
-    expect(() => onlooker.applied(replica, entries)).toThrow(/applied entry \d+ behind \d+/)
+    expect(() => onlooker.onApplied(replica, entries)).toThrow(/applied entry \d+ behind \d+/)
   }
 })
 

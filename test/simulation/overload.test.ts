@@ -60,7 +60,7 @@ class Crowd {
     }
     const node = nodes[caller % nodes.length]?.machine
     if (caller % 2 === 0) clients[caller % clients.length]?.call(call, TIMEOUT_MS, done)
-    else node?.gateway.call(call, { timeoutMs: TIMEOUT_MS }, done)
+    else node?.localClient.call(call, { timeoutMs: TIMEOUT_MS }, done)
   }
 
   #note(key: string, outcome: CallOutcome): void {
@@ -100,7 +100,7 @@ test('ten times the load: refused at once, served in time, and well right after'
   const crowd = new Crowd(cluster, 3_000)
   cluster.run(4_000)
   for (const { machine } of cluster.nodes) {
-    expect(machine?.door.inside).toBeLessThan(2_048)
+    expect(machine?.requestHandler.inFlight).toBeLessThan(2_048)
   }
   crowd.stop()
   expect(cluster.runTo(2 * TIMEOUT_MS, () => crowd.inFlight === 0)).toBe(true)

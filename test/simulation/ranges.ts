@@ -1,4 +1,4 @@
-import { type ScanBatch, type ScanShell, ScanStream } from '../../src/operations/scan.ts'
+import { type ScanBatch, type ScanContext, ScanStream } from '../../src/operations/scan.ts'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import { groupOfPartition } from '../../src/protocol/ids.ts'
 import type { DataOperation } from '../../src/protocol/key-operation.ts'
@@ -137,7 +137,7 @@ export class ScannedRanges {
   }
 
   /** `caller`, whose every page is checked as it comes. */
-  #shell(caller: Caller, pages: SeenPage[]): ScanShell {
+  #shell(caller: Caller, pages: SeenPage[]): ScanContext {
     const { clock, timers } = this.#crew.life
     return {
       clock,

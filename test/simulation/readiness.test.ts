@@ -25,8 +25,8 @@ test('a node starts again and is ready though some partitions have lost their ma
   for (const node of [first, second, third]) node.kill()
   third.boot()
   cluster.run(10_000)
-  expect(third.machine?.unready.join()).toMatch(/^\d+ partitions have had no leader yet$/)
-  const isReady = (): boolean => third.machine?.unready.length === 0
+  expect(third.machine?.notReadyReasons.join()).toMatch(/^\d+ partitions have had no leader yet$/)
+  const isReady = (): boolean => third.machine?.notReadyReasons.length === 0
   expect(cluster.runTo(30_000, isReady)).toBe(true)
 })
 
@@ -36,7 +36,7 @@ test('a node that is alone leads nothing, and is never ready', () => {
   for (const node of cluster.nodes) node.kill()
   first.boot()
   cluster.run(60_000)
-  expect(first.machine?.unready).toHaveLength(1)
+  expect(first.machine?.notReadyReasons).toHaveLength(1)
   for (const node of others) node.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
 })
@@ -44,8 +44,8 @@ test('a node that is alone leads nothing, and is never ready', () => {
 test('one of several nodes that refuse this one is no reason, a majority is', () => {
   const cluster = formed('refused', 3)
   const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
-  first.machine?.links.hear(second.name, 'unknown_node')
-  expect(first.machine?.unready).toEqual([])
-  first.machine?.links.hear(third.name, 'unknown_node')
-  expect(first.machine?.unready).toHaveLength(2)
+  first.machine?.linkLog.onRefusedBy(second.name, 'unknown_node')
+  expect(first.machine?.notReadyReasons).toEqual([])
+  first.machine?.linkLog.onRefusedBy(third.name, 'unknown_node')
+  expect(first.machine?.notReadyReasons).toHaveLength(2)
 })

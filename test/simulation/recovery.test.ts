@@ -4,7 +4,7 @@ import { utf8 } from '../../src/protocol/bytes.ts'
 import type { ClusterMap } from '../../src/protocol/cluster-map.ts'
 import { groupOfPartition } from '../../src/protocol/ids.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
-import { encodeWatchQuestion } from '../../src/protocol/watch.ts'
+import { encodeWatchQuery } from '../../src/protocol/watch.ts'
 import { saveMap } from '../../src/server/data/identity.ts'
 import { NUMBERS_PER_CLUSTER, type Recovery } from '../../src/server/data/recovery.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
@@ -116,12 +116,12 @@ test('tokens, revisions and positions given out after its last entry are refused
   const question = { span: { start: utf8('') }, bytesMax: 1_000, holdMs: 0 }
   const places = [{ group, after: revision }]
   const watch = { kind: 'watch', node: 'node1', group } as const
-  const encoded = encodeWatchQuestion({
+  const encoded = encodeWatchQuery({
     ...question,
     span: { start: utf8(''), end: undefined },
-    places
+    positions: places
   })
-  const told = remains.call(client, { ...watch, question: encoded })
+  const told = remains.call(client, { ...watch, query: encoded })
   expect(told).toMatchObject({ pages: [{ verdict: 'compacted' }] })
   // As many numbers as the old cluster gave out, and more.
   for (let i = 0; i < 10; i++) {
@@ -146,7 +146,7 @@ test('clients and nodes of the old cluster are refused, and nothing of theirs ge
   expect(remains.put(old, 'key', 'by an old client')).not.toBeTypeOf('number')
   remains.node(2).boot()
   remains.run(10_000)
-  expect(remains.node(2).machine?.unready).not.toEqual([])
+  expect(remains.node(2).machine?.notReadyReasons).not.toEqual([])
   // Two were not lost at all: they are the majority of the old cluster, and go on as that.
   remains.boot(3)
   remains.run(10_000)
@@ -195,8 +195,8 @@ test('a partition whose state is damaged is lost alone, one that differed is kep
   for (let i = 0; i < 20; i++) expect(remains.put(old, `k${i}`, 'value')).toBeGreaterThan(0)
   remains.run(3_000)
   const survivor = remains.node(1)
-  survivor.machine?.host.get(2)?.condemn('planted')
-  survivor.machine?.maps.noteDamage(2)
+  survivor.machine?.host.get(2)?.markDamaged('planted')
+  survivor.machine?.maps.markDamaged(2)
   for (const node of remains.nodes) node.kill()
   const random = remains.world.random.fork('rot')
   // Opened once more, it has everything in tables.

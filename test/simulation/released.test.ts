@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { type ProspectOutcome, steer } from '../../src/operations/cluster-admin.ts'
+import { changeCluster, type PlacementStatusOutcome } from '../../src/operations/cluster-admin.ts'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import { SYSTEM_GROUP } from '../../src/protocol/ids.ts'
-import type { ClientDriver } from '../../src/routing/driver.ts'
-import type { NodeMachine } from '../../src/server/node.ts'
+import type { RequestRouter } from '../../src/routing/driver.ts'
+import type { NodeServer } from '../../src/server/node.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { addressOf, type SimulatedNode } from '../../src/simulation/node.ts'
 import { releasedBuild } from '../processes/released.ts'
@@ -13,16 +13,18 @@ import { ask, change, fill, formed, lost } from './steering.ts'
 // compiled then, in simulated clusters with nodes of this build.
 
 interface Released {
-  readonly Node: typeof NodeMachine
-  readonly Driver: typeof ClientDriver
+  readonly Node: typeof NodeServer
+  readonly Driver: typeof RequestRouter
 }
 
 const build = releasedBuild()
 const released = build === undefined ? undefined : await load(build.module)
 
 async function load(module: (file: string) => string): Promise<Released> {
-  const node = (await import(module('node/machine.js'))) as { NodeMachine: typeof NodeMachine }
-  const client = (await import(module('client/driver.js'))) as { ClientDriver: typeof ClientDriver }
+  const node = (await import(module('node/machine.js'))) as { NodeMachine: typeof NodeServer }
+  const client = (await import(module('client/driver.js'))) as {
+    ClientDriver: typeof RequestRouter
+  }
   return { Node: node.NodeMachine, Driver: client.ClientDriver }
 }
 
@@ -34,7 +36,7 @@ function formedThen(seed: string, { Node }: Released): SimulatedCluster {
   return cluster
 }
 
-function replace(cluster: SimulatedCluster, node: SimulatedNode, program?: typeof NodeMachine) {
+function replace(cluster: SimulatedCluster, node: SimulatedNode, program?: typeof NodeServer) {
   node.kill(cluster.world.random.fork(`${cluster.world.now}`).below(2) === 0)
   node.program = program
   node.version = undefined
@@ -108,9 +110,9 @@ test.skipIf(released === undefined)('a released node that leads is named by an u
   const leader = cluster.nodes.find(isLeader)
   for (const node of cluster.nodes) if (node !== leader) replace(cluster, node)
   expect(cluster.nodes.filter(isLeader)).toEqual([leader])
-  const driver = cluster.clients[0]?.driver as ClientDriver
-  const outcome = ask<ProspectOutcome>(cluster, (done) =>
-    steer(driver, { type: 'upgrade', version: 2 }, { timeoutMs: 10_000 }, done)
+  const driver = cluster.clients[0]?.driver as RequestRouter
+  const outcome = ask<PlacementStatusOutcome>(cluster, (done) =>
+    changeCluster(driver, { type: 'upgrade', version: 2 }, { timeoutMs: 10_000 }, done)
   )
   const message = expect.stringContaining(`node ${leader?.name} runs version 1`)
   expect(outcome).toMatchObject({ failure: { code: 'too_few_nodes', message } })

@@ -1,9 +1,9 @@
 import { runTransaction } from '../../src/operations/transaction.ts'
 import type {
-  Step,
   StepResult,
   TransactionOutcome,
-  TransactionRequest
+  TransactionRequest,
+  TransactionStep
 } from '../../src/operations/transaction-steps.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
@@ -123,7 +123,7 @@ export class RepeatedTransfers {
     const any = (of: readonly string[]): Uint8Array =>
       utf8(named(of[this.#asking.crew.random.below(of.length)] as string))
     const by = 1 + this.#asking.crew.random.below(9)
-    const steps: Step[] = [
+    const steps: TransactionStep[] = [
       { type: 'increment', key: any(ACCOUNTS), by: -by },
       { type: 'increment', key: any(ACCOUNTS), by }
     ]
@@ -132,10 +132,10 @@ export class RepeatedTransfers {
     const mark = any(MARKS)
     const fresh = drawn < 3
     const check = { type: 'exists', key: mark, exists: !fresh } as const
-    const marked: Step = fresh
+    const marked: TransactionStep = fresh
       ? { type: 'put', key: mark, value: utf8(`m${this.#drawn}`) }
       : { type: 'delete', key: mark }
-    const otherwise: Step[] = [
+    const otherwise: TransactionStep[] = [
       { type: 'get', key: mark },
       { type: 'get', key: any(ACCOUNTS) }
     ]
@@ -158,7 +158,7 @@ export class RepeatedTransfers {
       notAfter: this.#asking.notAfter
     }
     const shell = shellOf(caller, life, random)
-    runTransaction(shell, { ...asked, once }, { timeoutMs: TIMEOUT_MS }, (outcome) => {
+    runTransaction(shell, { ...asked, idempotency: once }, { timeoutMs: TIMEOUT_MS }, (outcome) => {
       this.#judge(request, outcome)
       done()
     })

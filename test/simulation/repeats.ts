@@ -117,7 +117,7 @@ export class RepeatedIncrements {
       return
     }
     const once = { ...asked.repeatable, digest: asked.digest }
-    call({ kind: 'mutate', operation: { type: 'once', once, operation } }, asked, end)
+    call({ kind: 'mutate', operation: { type: 'once', idempotency: once, operation } }, asked, end)
   }
 
   #judge(request: Request, result: Result): void {

@@ -1,6 +1,6 @@
-import type { Shell } from '../../src/operations/retry-loop.ts'
+import type { CallContext } from '../../src/operations/retry-loop.ts'
 import { runTransaction } from '../../src/operations/transaction.ts'
-import type { Step, StepResult } from '../../src/operations/transaction-steps.ts'
+import type { StepResult, TransactionStep } from '../../src/operations/transaction-steps.ts'
 import type { Random } from '../../src/platform/random.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import type { Failure } from '../../src/protocol/errors.ts'
@@ -109,15 +109,15 @@ export class Rush {
   }
 
   /** Everybody who runs transactions, in the lives they have now. */
-  get #shells(): readonly Shell[] {
+  get #shells(): readonly CallContext[] {
     const gateways = this.#cluster.sound.flatMap(({ machine, life }) => {
-      return machine === undefined || life?.paused ? [] : [machine.gateway]
+      return machine === undefined || life?.paused ? [] : [machine.localClient]
     })
     return [...this.#cluster.clients.map(({ driver }) => driver), ...gateways]
   }
 
   /** Most read two keys and write both; some write one without a look. */
-  #change(shell: Shell, timeoutMs: number, done: (end: End) => void): void {
+  #change(shell: CallContext, timeoutMs: number, done: (end: End) => void): void {
     const first = this.#random.below(KEYS.length)
     const second = (first + 1 + this.#random.below(KEYS.length - 1)) % KEYS.length
     const names = [KEYS[first] as string, KEYS[second] as string]
@@ -137,7 +137,7 @@ export class Rush {
     })
   }
 
-  #touch(shell: Shell, name: string, timeoutMs: number, done: (end: End) => void): void {
+  #touch(shell: CallContext, name: string, timeoutMs: number, done: (end: End) => void): void {
     const operation = { type: 'touch', key: utf8(name) } as const
     const end = this.#begin(timeoutMs, done)
     shell.call({ kind: 'mutate', operation }, { timeoutMs }, (outcome) => {
@@ -145,7 +145,12 @@ export class Rush {
     })
   }
 
-  #run(shell: Shell, steps: readonly Step[], timeoutMs: number, done: (end: End) => void): void {
+  #run(
+    shell: CallContext,
+    steps: readonly TransactionStep[],
+    timeoutMs: number,
+    done: (end: End) => void
+  ): void {
     const end = this.#begin(timeoutMs, done)
     runTransaction(shell, { if: [], steps, otherwise: [] }, { timeoutMs }, (outcome) => {
       end(outcome.ok ? { results: outcome.results } : { failed: outcome.failure })

@@ -1,4 +1,4 @@
-import { watchMarks } from '../../src/platform/code-probe.ts'
+import { recordProbes } from '../../src/platform/code-probe.ts'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { runRegisterSeed, type SeedReport } from './register.ts'
 
@@ -12,7 +12,7 @@ await loadHash()
 
 // A process that runs one seed after the other, as they are sent, and answers each.
 process.on('message', (seed: string) => {
-  const marks = watchMarks()
+  const marks = recordProbes()
   const report = runRegisterSeed(seed)
   const answer: SeedAnswer = { report, marks: [...marks] }
   process.send?.(answer)

@@ -1,5 +1,5 @@
 import type { Random } from '../../src/platform/random.ts'
-import type { FormingOptions } from '../../src/server/cluster/membership.ts'
+import type { FormationOptions } from '../../src/server/cluster/membership.ts'
 import type { NodeLimits } from '../../src/server/limits.ts'
 import type { StateLimits } from '../../src/state/state-machine.ts'
 
@@ -16,7 +16,7 @@ export interface Shape {
   /** So small that little work makes logs turn, windows fill and snapshots have many chunks. */
   readonly isTiny: boolean
   /** Nodes come and go, and are soon given up; undefined: they stay what they are. */
-  readonly moves: FormingOptions['moves']
+  readonly moves: FormationOptions['moves']
   /** Nobody asks for fewer. */
   readonly replicasMin: number
 }
@@ -100,7 +100,7 @@ function drawPatience(random: Random): Partial<NodeLimits> {
 function drawSessions(random: Random): Partial<StateLimits> {
   return {
     sessionsMax: 3 + random.below(8),
-    basisWindow: 20 + random.below(500),
+    indexWindow: 20 + random.below(500),
     unusedMsMin: 50 + random.below(1_000)
   }
 }

@@ -72,7 +72,7 @@ test('memory for what the store has not taken yet is bounded: more is refused', 
   for (let i = 0; i < 120; i++) {
     cluster.run(500)
     for (const { machine } of cluster.nodes) {
-      most = Math.max(most, machine?.keeping.flusher.unflushedBytes ?? 0)
+      most = Math.max(most, machine?.services.flusher.unflushedBytes ?? 0)
     }
   }
   expect(most).toBeGreaterThan(unflushedBytesMax)

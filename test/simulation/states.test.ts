@@ -34,10 +34,10 @@ function slowlyMoving(seed: string): SimulatedCluster {
 }
 
 const receiving = ({ nodes }: SimulatedCluster): number =>
-  nodes[3]?.machine?.keeping.snapshots.underWay.receiving ?? 0
+  nodes[3]?.machine?.services.snapshots.inProgress.receiving ?? 0
 
 function sent({ nodes }: SimulatedCluster): { readonly sent: number; readonly failed: number } {
-  const all = nodes.flatMap(({ machine }) => machine?.keeping.snapshots.counts ?? [])
+  const all = nodes.flatMap(({ machine }) => machine?.services.snapshots.counts ?? [])
   const total = (of: 'sent' | 'failed'): number => all.reduce((sum, counts) => sum + counts[of], 0)
   return { sent: total('sent'), failed: total('failed') }
 }
@@ -90,10 +90,10 @@ test('a node whose disk hangs keeps no other waiting for its states', () => {
   sound?.kill()
   fill(cluster, 400)
   hung?.boot()
-  const receives = (): boolean => hung?.machine?.keeping.snapshots.underWay.receiving !== 0
+  const receives = (): boolean => hung?.machine?.services.snapshots.inProgress.receiving !== 0
   expect(cluster.runTo(10_000, receives)).toBe(true)
   hung?.disk.hangSyncs()
   sound?.boot()
-  const isWhole = (): boolean => sound?.machine?.keeping.snapshots.counts.received === 8
+  const isWhole = (): boolean => sound?.machine?.services.snapshots.counts.received === 8
   expect(cluster.runTo(8_000, isWhole)).toBe(true)
 })

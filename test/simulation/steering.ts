@@ -96,5 +96,5 @@ export function held(cluster: SimulatedCluster): Record<NodeId, number> {
 
 export const isCalm = (cluster: SimulatedCluster): boolean =>
   cluster.nodes.every(
-    ({ machine }) => machine === undefined || machine.stewardship.told.moving.length === 0
+    ({ machine }) => machine === undefined || machine.placementLoop.report.moving.length === 0
   )

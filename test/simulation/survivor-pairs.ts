@@ -5,7 +5,7 @@ import { partitionOf } from '../../src/protocol/partitioning.ts'
 import type { Recovery } from '../../src/server/data/recovery.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { openLog } from '../../src/storage/log.ts'
-import { unchangedDisk } from '../../src/storage/log-recovery.ts'
+import { readOnlyDisk } from '../../src/storage/log-recovery.ts'
 import { PARTITIONS, Remains } from './survivor.ts'
 
 // Transactions that write one value under two keys of two partitions are under way when a cluster
@@ -32,11 +32,11 @@ export interface Trial {
 
 /** Text of all entries that the disk has of each group. */
 function logsOf(disk: Disk): ReadonlyMap<GroupId, string> {
-  const log = openLog(unchangedDisk(disk))
+  const log = openLog(readOnlyDisk(disk))
   return new Map(
-    log.groups().flatMap(({ group, replica, start: { mark, lastIndex, stable } }) => {
-      if (replica === 0 || lastIndex === mark.index) return []
-      const entries = stable.entries(mark.index + 1, lastIndex + 1, Number.POSITIVE_INFINITY)
+    log.groups().flatMap(({ group, replica, start: { snapshot, lastIndex, stable } }) => {
+      if (replica === 0 || lastIndex === snapshot.index) return []
+      const entries = stable.entries(snapshot.index + 1, lastIndex + 1, Number.POSITIVE_INFINITY)
       const text = entries.map(({ data }) => Buffer.from(data).toString('latin1')).join('\n')
       return [[group, text] as const]
     })

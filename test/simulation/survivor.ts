@@ -45,9 +45,10 @@ export class Remains {
   /** Starts these, and waits until each replica of theirs has a leader. */
   boot(...numbers: readonly number[]): void {
     for (const number of numbers) this.node(number).boot()
-    const ready = (): boolean => numbers.every((n) => this.node(n).machine?.unready.length === 0)
+    const ready = (): boolean =>
+      numbers.every((n) => this.node(n).machine?.notReadyReasons.length === 0)
     if (!this.runTo(60_000, ready)) {
-      const why = numbers.map((n) => this.node(n).machine?.unready ?? 'down')
+      const why = numbers.map((n) => this.node(n).machine?.notReadyReasons ?? 'down')
       throw new Error(`not ready: ${JSON.stringify(why)}; ${this.ends.join('; ')}`)
     }
   }

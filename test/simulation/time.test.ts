@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../src/protocol/bytes.ts'
-import type { Answered } from '../../src/replication/commands.ts'
+import type { ReplyContent } from '../../src/replication/commands.ts'
 import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import { CLOCK_KEY } from '../../src/server/data/node-records.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../src/simulation/cluster.ts'
@@ -316,11 +316,11 @@ test('a read that needs the time of an overloaded group is told so, and may come
   expect(cluster.runTo(400, () => replica.raft.status.commit < replica.raft.status.lastIndex)).toBe(
     true
   )
-  const answers: Answered[] = []
-  const respond = (answer: Answered): void => void answers.push(answer)
+  const answers: ReplyContent[] = []
+  const respond = (answer: ReplyContent): void => void answers.push(answer)
   const isOver = (): boolean => false
-  const run = (): void => replica.answerRead(utf8('short'), { respond, isOver })
-  host.read(replica, { run, fail: () => {}, isOver })
+  const run = (): void => replica.answerRead(utf8('short'), { respond, isExpired: isOver })
+  host.read(replica, { run, fail: () => {}, isExpired: isOver })
   expect(cluster.runTo(100, () => answers.length === 1)).toBe(true)
   expect(answers[0]).toMatchObject({ outcome: 'rejected', code: 'overloaded' })
   // The client is told at once, too: whether to come again, and when, is for its caller to say.

@@ -3,7 +3,7 @@ import { type GroupId, groupOfPartition } from '../../src/protocol/ids.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
 import type { Entry } from '../../src/raft/types.ts'
 import type { Replica } from '../../src/replication/replica.ts'
-import { loadSaved, NO_ROWS } from '../../src/state/meta.ts'
+import { loadSavedState, NO_ROWS } from '../../src/state/meta.ts'
 import type { Table } from '../../src/state/rows.ts'
 import { type StateLimits, StateMachine } from '../../src/state/state-machine.ts'
 import { type TruthAt, textOf } from './checkers/scans.ts'
@@ -48,7 +48,7 @@ export class TrueKeys {
     for (let partition = 0; partition < partitions; partition++) {
       const group = groupOfPartition(partition)
       const own = keys.filter((key) => partitionOf(utf8(key), partitions) === partition)
-      const saved = loadSaved(undefined, NO_ROWS)
+      const saved = loadSavedState(undefined, NO_ROWS)
       const state = new StateMachine({ group, table: new PlainTable(), limits }, saved)
       state.begin(FIRST, new Uint8Array(0))
       this.#groups.set(group, { state, versions: new Map(own.map((key) => [key, []])) })

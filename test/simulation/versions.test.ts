@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type ProspectOutcome, steer } from '../../src/operations/cluster-admin.ts'
+import { changeCluster, type PlacementStatusOutcome } from '../../src/operations/cluster-admin.ts'
 import { COUNTER } from '../../src/protocol/attributes.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import { encodeCommand } from '../../src/protocol/command.ts'
@@ -9,14 +9,14 @@ import { SYSTEM_GROUP } from '../../src/protocol/ids.ts'
 import type { DataOperation } from '../../src/protocol/key-operation.ts'
 import { decodeRead } from '../../src/protocol/read.ts'
 import { decodeReply, encodeRequest, type Request } from '../../src/protocol/request.ts'
-import type { ClientDriver } from '../../src/routing/driver.ts'
+import type { RequestRouter } from '../../src/routing/driver.ts'
 import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
 import { World } from '../../src/simulation/world.ts'
 import { encodeBody } from '../../src/state/log-entry.ts'
-import { HeardLog } from '../unit/server/heard-log.ts'
+import { RecordingLogger } from '../unit/server/heard-log.ts'
 import { ask, change, fill, formed, lost } from './steering.ts'
 
 // Goal: nodes and clients of different versions work together as far as docs/wire-format.md says.
@@ -115,7 +115,7 @@ const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined =>
 /** For the log itself: no check stands before that. */
 function upgradeEntry({ world }: SimulatedCluster): Uint8Array {
   const operation = { type: 'change-cluster', change: UPGRADE } as const
-  const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, basis: 1, operation }
+  const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
   return encodeBody(world.now, [encodeCommand(command)])
 }
 
@@ -236,8 +236,8 @@ test('an upgrade that an old node would have to decide names that node', () => {
   for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 2)
   expect(leader?.machine?.host.get(SYSTEM_GROUP)?.isLeader).toBe(true)
   const [client] = cluster.clients
-  const outcome = ask<ProspectOutcome>(cluster, (done) =>
-    steer(client?.driver as ClientDriver, UPGRADE, { timeoutMs: 10_000 }, done)
+  const outcome = ask<PlacementStatusOutcome>(cluster, (done) =>
+    changeCluster(client?.driver as RequestRouter, UPGRADE, { timeoutMs: 10_000 }, done)
   )
   expect(outcome).toMatchObject({
     failure: {
@@ -249,7 +249,7 @@ test('an upgrade that an old node would have to decide names that node', () => {
 })
 
 test('a node that is too old for the cluster is refused, and both say why', () => {
-  const log = new HeardLog()
+  const log = new RecordingLogger()
   const cluster = formed('too old', 4, 1, { logger: log })
   const late = cluster.nodes[3] as SimulatedNode
   late.version = 1
@@ -279,7 +279,7 @@ test('a node that goes back to the old program while the cluster is upgraded is 
   third.boot()
   cluster.run(5_000)
   expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([2, 2])
-  expect(third.machine?.unready.join()).toContain('the cluster runs version 2')
+  expect(third.machine?.notReadyReasons.join()).toContain('the cluster runs version 2')
 })
 
 test('a new format that is used too early ends links, and the network counts that', () => {

@@ -1,5 +1,5 @@
 import { runTransaction } from '../../src/operations/transaction.ts'
-import type { Step, TransactionRequest } from '../../src/operations/transaction-steps.ts'
+import type { TransactionRequest, TransactionStep } from '../../src/operations/transaction-steps.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import type { KeyCheck } from '../../src/protocol/transaction.ts'
 import { Violation } from '../../src/simulation/violation.ts'
@@ -122,7 +122,7 @@ export class WanderingCoin {
 
   /** Holds only while the coin lies where it was seen; or while there is none. */
   #request(seen: Seen | undefined, to: string, moves: number): TransactionRequest {
-    const put = (place: string): Step => ({
+    const put = (place: string): TransactionStep => ({
       type: 'put',
       key: utf8(place),
       value: utf8(String(moves))
@@ -135,14 +135,14 @@ export class WanderingCoin {
     }
     const from = utf8(seen.place)
     const lies = { type: 'value', key: from, value: utf8(String(seen.moves)) } as const
-    const hops: Step[] = [{ type: 'delete', key: from }, put(to)]
+    const hops: TransactionStep[] = [{ type: 'delete', key: from }, put(to)]
     // To and fro at once: it lies where it lay, and has moved.
     if (this.#crew.random.below(4) === 0)
       hops.push({ type: 'delete', key: utf8(to) }, put(seen.place))
     // What is read in between is locked and checked, too.
     if (this.#crew.random.below(2) === 0) hops.unshift({ type: 'get', key: from })
     // Whoever comes too late leaves a mark aside.
-    const missed: Step = { type: 'increment', key: utf8('coin/missed'), by: 1 }
+    const missed: TransactionStep = { type: 'increment', key: utf8('coin/missed'), by: 1 }
     const otherwise = this.#crew.random.below(3) === 0 ? [missed] : []
     return { if: [lies], steps: hops, otherwise }
   }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Watcher, type WatchItem, type WatchRequest } from '../../src/operations/watcher.ts'
+import { Watcher, type WatchItem, type WatchSpec } from '../../src/operations/watcher.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import { groupOfPartition } from '../../src/protocol/ids.ts'
 import type { DataOperation } from '../../src/protocol/key-operation.ts'
@@ -33,11 +33,11 @@ class Watched {
   }
 
   /** Of all keys that begin with `a`. */
-  watch(request: Partial<WatchRequest>): Watcher {
+  watch(request: Partial<WatchSpec>): Watcher {
     this.watcher?.close()
     const driver = this.cluster.clients[0]?.driver
     if (driver === undefined) throw new Error('no client')
-    const whole: WatchRequest = {
+    const whole: WatchSpec = {
       span: spanOfPrefix(utf8('a')),
       groupsOf: (count) => Array.from({ length: count }, (_, i) => groupOfPartition(i)),
       timeoutMs: 5_000,
@@ -272,8 +272,8 @@ test('one who reads slowly holds little, and misses nothing', () => {
   for (let i = 0; i < 60; i++) on.put(`a${i % 7}`, value)
   on.cluster.run(5_000)
   let most = 0
-  const { door } = on.leaderOf(1).machine ?? {}
-  most = Math.max(most, door?.insideBytes ?? 0)
+  const { requestHandler } = on.leaderOf(1).machine ?? {}
+  most = Math.max(most, requestHandler?.inFlightBytes ?? 0)
   expect(most).toBeLessThan(100_000)
   expect(told(on.drain(6_000))).toHaveLength(60)
 })

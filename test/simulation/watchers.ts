@@ -1,15 +1,19 @@
-import { readCursor, type Told, type Watched } from '../../src/operations/watch-cursor.ts'
 import {
+  parseCursor,
+  type WatchPosition,
+  type WatchScope
+} from '../../src/operations/watch-cursor.ts'
+import {
+  type WatchContext,
   Watcher,
   type WatchItem,
-  type WatchRequest,
-  type WatchShell
+  type WatchSpec
 } from '../../src/operations/watcher.ts'
 import type { Random } from '../../src/platform/random.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../src/protocol/ids.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
-import { behindKey, spanOfPrefix } from '../../src/protocol/scan.ts'
+import { keyAfter, spanOfPrefix } from '../../src/protocol/scan.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { ChangesOracle } from '../../src/simulation/invariants/changes.ts'
 import { Violation } from '../../src/simulation/violation.ts'
@@ -23,8 +27,8 @@ const BOOKMARKS_MAX = 30
 
 /** Somebody who may carry a watch: a client, or the gateway of a node. */
 interface Place {
-  readonly shell: WatchShell
-  readonly near?: string
+  readonly shell: WatchContext
+  readonly preferredNode?: string
   isHere(): boolean
 }
 
@@ -106,7 +110,7 @@ class OneWatch {
   readonly #courses: Course[] = []
   #watcher: Watcher | undefined
   #place: Place | undefined
-  #watched: Watched | undefined
+  #watched: WatchScope | undefined
   #isHurried = false
   #isStopped = false
 
@@ -228,12 +232,12 @@ class OneWatch {
     if (place === undefined || view === undefined) return
     this.#place = place
     const from = this.#isFresh ? undefined : this.#courses.at(-1)?.cursor
-    const { near } = place
-    const request: WatchRequest = {
+    const { preferredNode } = place
+    const request: WatchSpec = {
       ...this.#what(),
       timeoutMs: TIMEOUT_MS,
       ...(from === undefined ? {} : { from }),
-      ...(near === undefined ? {} : { near })
+      ...(preferredNode === undefined ? {} : { preferredNode })
     }
     const { map } = view
     const groups = request.groupsOf(map.settings.partitions)
@@ -242,7 +246,7 @@ class OneWatch {
     this.#watcher.start()
   }
 
-  #what(): Pick<WatchRequest, 'span' | 'groupsOf'> {
+  #what(): Pick<WatchSpec, 'span' | 'groupsOf'> {
     const key = this.#key
     if (key === undefined) {
       return {
@@ -252,7 +256,7 @@ class OneWatch {
     }
     const start = utf8(key)
     return {
-      span: { start, end: behindKey(start) },
+      span: { start, end: keyAfter(start) },
       groupsOf: (count) => [groupOfPartition(partitionOf(start, count))]
     }
   }
@@ -267,7 +271,7 @@ class OneWatch {
     if (node?.machine !== undefined) {
       const { machine } = node
       const isHere = (): boolean => node.machine === machine && !node.machine.stopping
-      return { shell: machine.gateway, near: node.name, isHere }
+      return { shell: machine.localClient, preferredNode: node.name, isHere }
     }
     const client = cluster.clients[random.below(cluster.clients.length)]
     if (client === undefined) return undefined
@@ -296,21 +300,21 @@ class OneWatch {
   }
 
   #show(course: Course, { change }: Extract<WatchItem, { readonly type: 'change' }>): void {
-    const { position, place, revision, value, expired } = change
+    const { position, ordinal, revision, value, expired } = change
     const key = utf8Text(change.key) ?? ''
     const partitions = this.#watched?.partitions ?? 1
     const group = groupOfPartition(partitionOf(change.key, partitions))
     const seen = course.shown.get(group) ?? []
     course.shown.set(group, seen)
     const text = value === undefined ? undefined : (utf8Text(value) ?? '')
-    seen.push({ position, place, key, revision, value: text, expired })
+    seen.push({ position, place: ordinal, key, revision, value: text, expired })
     this.count++
   }
 
-  #toldAt(cursor: string): ReadonlyMap<GroupId, Told> {
+  #toldAt(cursor: string): ReadonlyMap<GroupId, WatchPosition> {
     const watched = this.#watched
     if (watched === undefined) return new Map()
-    const told = readCursor(cursor, watched)
+    const told = parseCursor(cursor, watched)
     if (typeof told === 'string') throw new Violation(`${this.#name}: ${cursor}: ${told}`)
     return told
   }

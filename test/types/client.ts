@@ -15,7 +15,7 @@ const same = <_T extends true>(): void => {}
 type Identical<A, B> =
   (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
 
-export function promised(): void {
+export function checkPublishedTypes(): void {
   same<Identical<keymesh.Key, published.Key>>()
   same<Identical<keymesh.Multiaddr, published.Multiaddr>>()
   same<Identical<keymesh.Consistency, published.Consistency>>()
@@ -55,7 +55,10 @@ export function promised(): void {
 
 type Flat<T> = { [K in keyof T]: T[K] }
 
-export async function inferred(kv: keymesh.KeyMesh, users: keymesh.KeyMesh<User>): Promise<void> {
+export async function checkInference(
+  kv: keymesh.KeyMesh,
+  users: keymesh.KeyMesh<User>
+): Promise<void> {
   const unknown = await kv.get('a')
   same<Identical<typeof unknown, unknown>>()
   const claimed = await kv.get<User>('a')
@@ -77,7 +80,10 @@ export async function inferred(kv: keymesh.KeyMesh, users: keymesh.KeyMesh<User>
   await kv.has('a', { signal, timeout: 10, consistency: 'eventual' })
 }
 
-export async function transacted(kv: keymesh.KeyMesh, users: keymesh.KeyMesh<User>): Promise<void> {
+export async function checkTransactions(
+  kv: keymesh.KeyMesh,
+  users: keymesh.KeyMesh<User>
+): Promise<void> {
   const ada = { name: 'Ada' }
   const written = await users.batch([{ put: 'a', value: ada }, { delete: 'b' }, { increment: 'n' }])
   type Three = readonly [keymesh.Written, keymesh.Deleted, keymesh.Counted]
@@ -120,7 +126,7 @@ export async function transacted(kv: keymesh.KeyMesh, users: keymesh.KeyMesh<Use
   same<Identical<typeof result, number | undefined>>()
 }
 
-export async function connected(): Promise<void> {
+export async function checkConnect(): Promise<void> {
   const plain = await keymesh.connect()
   same<Identical<typeof plain, keymesh.KeyMesh>>()
   await using texts = await keymesh.connect({ codec: keymesh.text, seeds: ['/ip4/1.2.3.4/tcp/1'] })
@@ -142,13 +148,13 @@ export async function connected(): Promise<void> {
   void connectOwn
 }
 
-interface Given {
+interface Fixtures {
   readonly kv: keymesh.KeyMesh
   readonly users: keymesh.KeyMesh<User>
   readonly entry: keymesh.Entry<User>
 }
 
-export async function refused({ kv, users, entry }: Given): Promise<void> {
+export async function checkCompileErrors({ kv, users, entry }: Fixtures): Promise<void> {
   // @ts-expect-error a value of another type
   await users.put('a', { title: 'Ada' })
   // @ts-expect-error a condition is a number or absent: never undefined
@@ -191,7 +197,7 @@ export async function refused({ kv, users, entry }: Given): Promise<void> {
   await keymesh.connect({ seed: '/ip4/1.2.3.4/tcp/1' })
 }
 
-export function caught(error: unknown): number | string | undefined {
+export function checkErrorNarrowing(error: unknown): number | string | undefined {
   if (error instanceof keymesh.ConflictError) {
     const code: 'conflict' = error.code
     return code.length + error.revision

@@ -1,75 +1,79 @@
-import { promised } from '../../client/promises.ts'
+import { toPromise } from '../../client/promises.ts'
 import { type NodeStatus, settingsStatus } from '../../http/cluster-status.ts'
-import { askProspect, type ProspectOutcome, steer } from '../../operations/cluster-admin.ts'
+import {
+  changeCluster,
+  fetchPlacementStatus,
+  type PlacementStatusOutcome
+} from '../../operations/cluster-admin.ts'
 import { unreachable } from '../../platform/assert.ts'
 import type { Timers } from '../../platform/clock.ts'
 import type { ClusterView, NodeRecord } from '../../protocol/cluster-map.ts'
-import type { OperatorChange, Prospect } from '../../protocol/cluster-operation.ts'
+import type { OperatorChange, PlacementStatus } from '../../protocol/cluster-operation.ts'
 import { errorOf, failure } from '../../protocol/errors.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import type { NodeId } from '../../protocol/ids.ts'
-import type { ClientDriver } from '../../routing/driver.ts'
+import type { RequestRouter } from '../../routing/driver.ts'
 import { InvalidOptions } from '../../server/options.ts'
-import { withDriver } from '../connection.ts'
-import { tell } from '../output.ts'
-import { type Answer, type ClientCall, EXIT } from '../result.ts'
-import { aboutSize, aboutTime } from '../units.ts'
-import { namesIn, statusOf } from './status.ts'
+import { withRouter } from '../connection.ts'
+import { writeStdout } from '../output.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { formatRoundedDuration, formatRoundedSize } from '../units.ts'
+import { shortNodeNames, statusOf } from './status.ts'
 
 type NodeChange = Extract<OperatorChange, { readonly node: NodeId }>['type']
 
 /** `keymesh cluster drain`, `undrain` and `remove`. */
-export async function changeNode(type: NodeChange, call: ClientCall): Promise<Answer> {
-  const [name = ''] = call.words
+export async function changeNode(type: NodeChange, invocation: Invocation): Promise<CommandResult> {
+  const [name = ''] = invocation.args
   let node = ''
-  const { view } = await change(call, ({ map }) => {
-    node = nodeNamed(map.nodes, name)
+  const { view } = await applyChange(invocation, ({ map }) => {
+    node = resolveNodeName(map.nodes, name)
     return { type, node }
   })
-  return changedNode(type, node, view)
+  return nodeChangeResult(type, node, view)
 }
 
 /** Has the change made; with `--wait` it ends when all that follows from it is done. */
-export async function change(
-  { given, connection, signal }: ClientCall,
-  changeIn: (view: ClusterView) => OperatorChange
-): Promise<Prospect> {
+export async function applyChange(
+  { values, connection, signal }: Invocation,
+  buildChange: (view: ClusterView) => OperatorChange
+): Promise<PlacementStatus> {
   const { timeoutMs } = connection
-  return await withDriver(connection, signal, async (driver) => {
-    const { view } = driver
+  return await withRouter(connection, signal, async (router) => {
+    const { view } = router
     if (view === undefined) throw new TypeError('an open client has a view')
-    const wanted = changeIn(view)
-    const { prospect } = await promised<ProspectOutcome>(signal, (done) =>
-      steer(driver, wanted, { timeoutMs }, done)
+    const change = buildChange(view)
+    const { placement } = await toPromise<PlacementStatusOutcome>(signal, (done) =>
+      changeCluster(router, change, { timeoutMs }, done)
     )
-    if (given.get('wait') !== true) return prospect
-    const isTold = given.get('json') !== true
-    const isOver = (at: Prospect): boolean =>
-      isAtRest(at) &&
-      !isLeaving(at.view, wanted) &&
-      !(setsReplicas(wanted) && lackingReplicas(at) > 0)
-    return await follow(driver, prospect, { signal, isTold, isOver })
+    if (values.get('wait') !== true) return placement
+    const showsProgress = values.get('json') !== true
+    const isDone = (current: PlacementStatus): boolean =>
+      isPlacementSettled(current) &&
+      !isBeingRemoved(current.view, change) &&
+      !(setsReplicas(change) && countUnderReplicated(current) > 0)
+    return await waitForMoves(router, placement, { signal, showsProgress, isDone })
   })
 }
 
-const setsReplicas = (wanted: OperatorChange): boolean =>
-  wanted.type === 'set' && wanted.settings.replicas !== undefined
+const setsReplicas = (change: OperatorChange): boolean =>
+  change.type === 'set' && change.settings.replicas !== undefined
 
 /** Nothing is left on it, and it is about to be let go. */
-function isLeaving({ map }: ClusterView, wanted: OperatorChange): boolean {
-  if (wanted.type !== 'remove') return false
-  return map.nodes.some(({ id, state }) => id === wanted.node && state === 'removing')
+function isBeingRemoved({ map }: ClusterView, change: OperatorChange): boolean {
+  if (change.type !== 'remove') return false
+  return map.nodes.some(({ id, state }) => id === change.node && state === 'removing')
 }
 
 /** `keymesh cluster upgrade`. */
-export async function upgrade(call: ClientCall): Promise<Answer> {
-  let before = 0
-  const { view } = await change(call, ({ map }) => {
-    before = map.clusterVersion
+export async function upgrade(invocation: Invocation): Promise<CommandResult> {
+  let previousVersion = 0
+  const { view } = await applyChange(invocation, ({ map }) => {
+    previousVersion = map.clusterVersion
     return { type: 'upgrade', version: PROTOCOL_VERSION }
   })
   const { epoch, clusterVersion } = view.map
-  const already = clusterVersion === before ? 'already ' : ''
+  const already = clusterVersion === previousVersion ? 'already ' : ''
   return {
     json: () => ({ epoch, settings: settingsStatus(view) }),
     plain: () => `the cluster is ${already}at version ${clusterVersion}`,
@@ -77,24 +81,24 @@ export async function upgrade(call: ClientCall): Promise<Answer> {
   }
 }
 
-export function changedNode(type: NodeChange, id: NodeId, view: ClusterView): Answer {
+export function nodeChangeResult(type: NodeChange, id: NodeId, view: ClusterView): CommandResult {
   const status = statusOf(view)
-  const node = status.nodes.find((one) => one.id === id)
+  const node = status.nodes.find((candidate) => candidate.id === id)
   if (node === undefined) throw new TypeError('a node that was changed is none')
   return {
     json: () => node,
-    plain: () => `${namesIn(status)(id)} ${whatOf(type, node)}`,
+    plain: () => `${shortNodeNames(status)(id)} ${describeNodeChange(type, node)}`,
     exitCode: EXIT.done
   }
 }
 
-function whatOf(type: NodeChange, { state, replicas }: NodeStatus): string {
-  const left = `${replicas} ${replicas === 1 ? 'replica' : 'replicas'} to move`
+function describeNodeChange(type: NodeChange, { state, replicas }: NodeStatus): string {
+  const remaining = `${replicas} ${replicas === 1 ? 'replica' : 'replicas'} to move`
   switch (type) {
     case 'drain':
-      return replicas === 0 ? 'is drained: it has no replicas' : `is draining: ${left}`
+      return replicas === 0 ? 'is drained: it has no replicas' : `is draining: ${remaining}`
     case 'remove':
-      return state === 'removed' ? 'is removed' : `is being removed: ${left}`
+      return state === 'removed' ? 'is removed' : `is being removed: ${remaining}`
     case 'undrain':
       return 'may have replicas again'
     default:
@@ -102,104 +106,106 @@ function whatOf(type: NodeChange, { state, replicas }: NodeStatus): string {
   }
 }
 
-const LOOK_EVERY_MS = 1_000
+const POLL_INTERVAL_MS = 1_000
 /** The system group may be without a leader meanwhile: it moves, too. */
-const TIMEOUT_MS = 30_000
+const POLL_TIMEOUT_MS = 30_000
 /** Before that nobody can tell how long the rest will take. */
 const ESTIMATE_AFTER_MS = 5_000
 
-interface Follower {
+interface WaitOptions {
   readonly signal: AbortSignal
   /** People are told how far it is. */
-  readonly isTold: boolean
-  readonly isOver: (prospect: Prospect) => boolean
+  readonly showsProgress: boolean
+  readonly isDone: (placement: PlacementStatus) => boolean
 }
 
 /** Every replica is where it is to be, as far as the cluster can tell. */
-export function isAtRest({ waiting, isSettled }: Prospect): boolean {
+export function isPlacementSettled({ waiting, isSettled }: PlacementStatus): boolean {
   return isSettled && waiting.length === 0
 }
 
 /**
  * How many partitions have fewer replicas than the cluster's setting, for want of nodes or time.
  */
-export function lackingReplicas({ view }: Prospect): number {
+export function countUnderReplicated({ view }: PlacementStatus): number {
   const { replicas } = view.map.settings
-  const hasAll = (members: readonly { readonly voter: boolean }[]): boolean =>
+  const isFullyReplicated = (members: readonly { readonly voter: boolean }[]): boolean =>
     members.filter(({ voter }) => voter).length >= replicas
-  return statusOf(view).partitions.filter((partition) => !hasAll(partition.replicas)).length
+  return statusOf(view).partitions.filter((partition) => !isFullyReplicated(partition.replicas))
+    .length
 }
 
 /** Looks once a second until it is over, and gives what it saw last. */
-export async function follow(
-  driver: ClientDriver,
-  first: Prospect,
-  { signal, isTold, isOver }: Follower
-): Promise<Prospect> {
-  const progress = new Progress(driver.clock.monotonic())
-  let prospect = first
-  let said = ''
-  while (!isOver(prospect)) {
-    const line = progress.lineOf(prospect, driver.clock.monotonic()) || idleLine(prospect)
-    if (isTold && line !== said && line !== '') await tell(`${line}\n`)
-    said = line
-    await pause(driver.timers, signal)
-    const asked = await promised<ProspectOutcome>(signal, (done) =>
-      askProspect(driver, { timeoutMs: TIMEOUT_MS }, done)
+export async function waitForMoves(
+  router: RequestRouter,
+  first: PlacementStatus,
+  { signal, showsProgress, isDone }: WaitOptions
+): Promise<PlacementStatus> {
+  const progress = new MoveProgress(router.clock.monotonic())
+  let placement = first
+  let previousLine = ''
+  while (!isDone(placement)) {
+    const line =
+      progress.describe(placement, router.clock.monotonic()) || describeUnderReplicated(placement)
+    if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
+    previousLine = line
+    await sleepUntilNextPoll(router.timers, signal)
+    const outcome = await toPromise<PlacementStatusOutcome>(signal, (done) =>
+      fetchPlacementStatus(router, { timeoutMs: POLL_TIMEOUT_MS }, done)
     )
-    prospect = asked.prospect
+    placement = outcome.placement
   }
-  return prospect
+  return placement
 }
 
 /** Nothing moves, and it is not over. */
-function idleLine(prospect: Prospect): string {
-  const lacking = lackingReplicas(prospect)
-  const { replicas } = prospect.view.map.settings
-  return lacking === 0
-    ? ''
-    : `${lacking} partitions have fewer than ${replicas} replicas: start nodes`
+function describeUnderReplicated(placement: PlacementStatus): string {
+  const count = countUnderReplicated(placement)
+  const { replicas } = placement.view.map.settings
+  return count === 0 ? '' : `${count} partitions have fewer than ${replicas} replicas: start nodes`
 }
 
 /** How far moves are, and how long the rest may take by how long the others took. */
-export class Progress {
-  readonly #since: number
+export class MoveProgress {
+  readonly #startedAt: number
   /** Moves seen at once. */
-  #most = 0
+  #peakMoves = 0
 
   constructor(now: number) {
-    this.#since = now
+    this.#startedAt = now
   }
 
   /** Empty: there is nothing to tell. */
-  lineOf({ view, waiting }: Prospect, now: number): string {
-    const left = view.moving.length + waiting.length
-    if (left === 0) return ''
-    this.#most = Math.max(this.#most, left)
-    const sent = view.moving.reduce((sum, { sentBytes }) => sum + sentBytes, 0)
-    const ended = this.#most - left
-    const tookMs = now - this.#since
-    const isKnown = ended > 0 && tookMs >= ESTIMATE_AFTER_MS
+  describe({ view, waiting }: PlacementStatus, now: number): string {
+    const remaining = view.moving.length + waiting.length
+    if (remaining === 0) return ''
+    this.#peakMoves = Math.max(this.#peakMoves, remaining)
+    const copiedBytes = view.moving.reduce((sum, { sentBytes }) => sum + sentBytes, 0)
+    const completed = this.#peakMoves - remaining
+    const elapsedMs = now - this.#startedAt
+    const canEstimate = completed > 0 && elapsedMs >= ESTIMATE_AFTER_MS
     return [
-      `${view.moving.length} moving${sent > 0 ? ` (${aboutSize(sent)} copied so far)` : ''}`,
+      `${view.moving.length} moving${copiedBytes > 0 ? ` (${formatRoundedSize(copiedBytes)} copied so far)` : ''}`,
       `${waiting.length} waiting`,
-      ...(isKnown ? [`about ${aboutTime((tookMs / ended) * left)} left`] : [])
+      ...(canEstimate
+        ? [`about ${formatRoundedDuration((elapsedMs / completed) * remaining)} left`]
+        : [])
     ].join(', ')
   }
 }
 
-function pause(timers: Timers, signal: AbortSignal): Promise<void> {
+function sleepUntilNextPoll(timers: Timers, signal: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
-    const give = (): void => {
+    const onAbort = (): void => {
       cancel()
       reject(signal.reason)
     }
-    const cancel = timers.after(LOOK_EVERY_MS, () => {
-      signal.removeEventListener('abort', give)
+    const cancel = timers.after(POLL_INTERVAL_MS, () => {
+      signal.removeEventListener('abort', onAbort)
       resolve()
     })
-    if (signal.aborted) give()
-    else signal.addEventListener('abort', give, { once: true })
+    if (signal.aborted) onAbort()
+    else signal.addEventListener('abort', onAbort, { once: true })
   })
 }
 
@@ -207,19 +213,20 @@ function pause(timers: Timers, signal: AbortSignal): Promise<void> {
  * The node that `name` means: its id, an end of it as the tables show it, or the first words of its
  * host name. Throws InvalidOptions if that could be several, KeyMeshError if it is none.
  */
-export function nodeNamed(nodes: readonly NodeRecord[], name: string): NodeId {
+export function resolveNodeName(nodes: readonly NodeRecord[], name: string): NodeId {
   if (nodes.some(({ id }) => id === name)) return name
-  const found = name === '' ? [] : nodes.filter((node) => isCalled(node, name)).map(({ id }) => id)
-  const [only] = found
-  if (only === undefined) {
+  const matches =
+    name === '' ? [] : nodes.filter((node) => matchesName(node, name)).map(({ id }) => id)
+  const [first] = matches
+  if (first === undefined) {
     const message = `no node has the id or host name ${JSON.stringify(name)}, or an id that ends so`
     throw errorOf(failure('unknown_node', message))
   }
-  if (found.length === 1) return only
-  throw new InvalidOptions(`NODE: ${name} may be ${found.join(' or ')}: give more of the id`)
+  if (matches.length === 1) return first
+  throw new InvalidOptions(`NODE: ${name} may be ${matches.join(' or ')}: give more of the id`)
 }
 
-function isCalled({ id, addresses, state }: NodeRecord, name: string): boolean {
+function matchesName({ id, addresses, state }: NodeRecord, name: string): boolean {
   if (id.endsWith(name)) return true
   // Whoever takes the place of a node that was removed has its host name.
   if (state === 'removed') return false

@@ -1,64 +1,75 @@
-import { promised } from '../../client/promises.ts'
-import { askProspect, type ProspectOutcome, refusalOf } from '../../operations/cluster-admin.ts'
+import { toPromise } from '../../client/promises.ts'
+import {
+  fetchPlacementStatus,
+  type PlacementStatusOutcome,
+  parseRejection
+} from '../../operations/cluster-admin.ts'
 import { targetOf } from '../../placement/placement-driver.ts'
 import type { ClusterMap, NodeRecord } from '../../protocol/cluster-map.ts'
-import type { OperatorChange, Prospect } from '../../protocol/cluster-operation.ts'
+import type { OperatorChange, PlacementStatus } from '../../protocol/cluster-operation.ts'
 import { errorOf, type Failure } from '../../protocol/errors.ts'
 import { type GroupId, type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../protocol/ids.ts'
-import { changedMap, homesOf } from '../../state/cluster.ts'
-import { withDriver } from '../connection.ts'
-import { type Answer, type ClientCall, EXIT } from '../result.ts'
-import type { Given } from '../settings.ts'
-import { table } from '../table.ts'
-import { nodeNamed } from './change.ts'
-import { settingOf } from './set.ts'
+import { applyClusterChange, candidateNodes } from '../../state/cluster.ts'
+import { withRouter } from '../connection.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import type { SettingValues } from '../settings.ts'
+import { formatTable } from '../table.ts'
+import { resolveNodeName } from './change.ts'
+import { parseSetting } from './set.ts'
 import { shortNames } from './status.ts'
 
 /** `keymesh cluster plan`: what moves, or would if the cluster were changed. */
-export async function plan({ given, connection, signal }: ClientCall): Promise<Answer> {
+export async function plan({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const { timeoutMs } = connection
-  const { prospect } = await withDriver(connection, signal, (driver) =>
-    promised<ProspectOutcome>(signal, (done) => askProspect(driver, { timeoutMs }, done))
+  const { placement } = await withRouter(connection, signal, (router) =>
+    toPromise<PlacementStatusOutcome>(signal, (done) =>
+      fetchPlacementStatus(router, { timeoutMs }, done)
+    )
   )
-  const { map } = prospect.view
-  const planned = planOf(prospect, changesIn(given, map.nodes))
+  const { map } = placement.view
+  const planned = computePlan(placement, parseChanges(values, map.nodes))
   if ('code' in planned) throw errorOf(planned)
-  return listPlan(planned, map)
+  return planResult(planned, map)
 }
 
-function changesIn(given: Given, nodes: readonly NodeRecord[]): readonly OperatorChange[] {
-  const named = (type: 'drain' | 'remove'): OperatorChange[] =>
-    ((given.get(type) ?? []) as readonly string[]).map((name) => {
-      return { type, node: nodeNamed(nodes, name) }
+function parseChanges(
+  values: SettingValues,
+  nodes: readonly NodeRecord[]
+): readonly OperatorChange[] {
+  const nodeChanges = (type: 'drain' | 'remove'): OperatorChange[] =>
+    ((values.get(type) ?? []) as readonly string[]).map((name) => {
+      return { type, node: resolveNodeName(nodes, name) }
     })
-  const replicas = given.get('replicas')
-  const settings = replicas === undefined ? [] : [settingOf('replicas', String(replicas))]
+  const replicas = values.get('replicas')
+  const settings = replicas === undefined ? [] : [parseSetting('replicas', String(replicas))]
   // Fewer replicas may be what makes room for a node to go.
   return [
-    ...settings.map((one) => ({ type: 'set', settings: one }) as const),
-    ...named('drain'),
-    ...named('remove')
+    ...settings.map((setting) => ({ type: 'set', settings: setting }) as const),
+    ...nodeChanges('drain'),
+    ...nodeChanges('remove')
   ]
 }
 
-export function listPlan(planned: ClusterPlan, { settings }: ClusterMap): Answer {
+export function planResult(planned: ClusterPlan, { settings }: ClusterMap): CommandResult {
   const { moves, nodes } = planned
   const name = shortNames(nodes.map(({ id }) => id))
-  const ofKeys = moves.filter(({ partition }) => partition !== null)
-  const copies = ofKeys.flatMap(({ from, to }) => to.filter((id) => !from.includes(id))).length
+  const partitionMoves = moves.filter(({ partition }) => partition !== null)
+  const copies = partitionMoves.flatMap(({ from, to }) =>
+    to.filter((id) => !from.includes(id))
+  ).length
   const summary =
-    ofKeys.length === 0
+    partitionMoves.length === 0
       ? 'no partition moves'
-      : `${ofKeys.length} of ${settings.partitions} partitions get other replicas, ` +
+      : `${partitionMoves.length} of ${settings.partitions} partitions get other replicas, ` +
         `${settings.movesMax} at a time; ${copies} copies to make`
   const columns = [
-    { head: 'NODE', of: ({ id }: (typeof nodes)[number]) => name(id) },
-    { head: 'REPLICAS', of: ({ now }: (typeof nodes)[number]) => now },
-    { head: 'LATER', of: ({ later }: (typeof nodes)[number]) => later }
+    { header: 'NODE', cell: ({ id }: (typeof nodes)[number]) => name(id) },
+    { header: 'REPLICAS', cell: ({ now }: (typeof nodes)[number]) => now },
+    { header: 'LATER', cell: ({ later }: (typeof nodes)[number]) => later }
   ]
   return {
     json: () => planned,
-    plain: () => `${summary}\n${table(columns, nodes)}`,
+    plain: () => `${summary}\n${formatTable(columns, nodes)}`,
     exitCode: EXIT.done
   }
 }
@@ -80,14 +91,14 @@ export interface ClusterPlan {
   readonly nodes: readonly { readonly id: NodeId; readonly now: number; readonly later: number }[]
 }
 
-type Keepers = ReadonlyMap<GroupId, readonly NodeId[]>
+type NodesByGroup = ReadonlyMap<GroupId, readonly NodeId[]>
 
 /**
  * Where replicas would go if `changes` were made now; without any, where they are going. A change
  * that would be refused is refused here, too.
  */
-export function planOf(
-  { view, waiting }: Prospect,
+export function computePlan(
+  { view, waiting }: PlacementStatus,
   changes: readonly OperatorChange[]
 ): ClusterPlan | Failure {
   const { placements } = view.map
@@ -96,33 +107,34 @@ export function planOf(
   const now = new Map([...placed, ...moving])
   if (changes.length === 0) {
     const planned = waiting.map(({ group, nodes }) => [group, nodes] as const)
-    return planBetween(view.map, now, new Map([...placed, ...planned]))
+    return diffPlacements(view.map, now, new Map([...placed, ...planned]))
   }
   let { map } = view
   for (const change of changes) {
-    const changed = changedMap(map, change)
-    if (typeof changed === 'string') return refusalOf(changed)
+    const changed = applyClusterChange(map, change)
+    if (typeof changed === 'string') return parseRejection(changed)
     map = changed
   }
-  return planBetween(map, now, targetOf(map, homesOf(map.nodes)))
+  return diffPlacements(map, now, targetOf(map, candidateNodes(map.nodes)))
 }
 
-function planBetween(map: ClusterMap, now: Keepers, then: Keepers): ClusterPlan {
+function diffPlacements(map: ClusterMap, now: NodesByGroup, target: NodesByGroup): ClusterPlan {
   const moves: PlannedMove[] = []
   for (const [group, from] of now) {
-    const to = then.get(group) ?? from
+    const to = target.get(group) ?? from
     if (to.length === from.length && to.every((id) => from.includes(id))) continue
     moves.push({ partition: group === SYSTEM_GROUP ? null : partitionOfGroup(group), from, to })
   }
   const nodes = map.nodes
     .filter(({ state }) => state !== 'removed')
-    .map(({ id }) => ({ id, now: held(now, id), later: held(then, id) }))
+    .map(({ id }) => ({ id, now: countReplicas(now, id), later: countReplicas(target, id) }))
   return { moves, nodes }
 }
 
-function held(keepers: Keepers, id: NodeId): number {
+function countReplicas(nodesByGroup: NodesByGroup, id: NodeId): number {
   let count = 0
-  for (const [group, nodes] of keepers) if (group !== SYSTEM_GROUP && nodes.includes(id)) count++
+  for (const [group, nodes] of nodesByGroup)
+    if (group !== SYSTEM_GROUP && nodes.includes(id)) count++
   return count
 }
 

@@ -1,74 +1,90 @@
 import type { ClusterSettings, ClusterView, SettingName } from '../../protocol/cluster-map.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { SETTING_BOUNDS } from '../../state/cluster.ts'
-import { viewOf } from '../connection.ts'
-import { type Answer, type ClientCall, EXIT } from '../result.ts'
-import { table } from '../table.ts'
-import { durationMs, sizeBytes, sizeText, timeText } from '../units.ts'
-import { change } from './change.ts'
+import { fetchView } from '../connection.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { formatTable } from '../table.ts'
+import { formatDuration, formatSize, parseDuration, parseSize } from '../units.ts'
+import { applyChange } from './change.ts'
 
-interface Amount {
+interface ValueFormat {
   /** For messages. */
-  readonly looks: string
+  readonly description: string
   /** Undefined: it is none. */
-  readonly read: (text: string) => number | undefined
-  readonly show: (amount: number) => string
+  readonly parse: (text: string) => number | undefined
+  readonly format: (amount: number) => string
 }
 
-const COUNT: Amount = {
-  looks: 'a whole number',
-  read: (text) => (/^\d{1,9}$/.test(text) ? Number(text) : undefined),
-  show: String
+const COUNT: ValueFormat = {
+  description: 'a whole number',
+  parse: (text) => (/^\d{1,9}$/.test(text) ? Number(text) : undefined),
+  format: String
 }
-const TIME: Amount = { looks: 'a time as in 90s, 5m or 1h30m', read: durationMs, show: timeText }
-const RATE: Amount = { looks: 'a size as in 64KiB, 32MiB or 32MB', read: sizeBytes, show: sizeText }
+const TIME: ValueFormat = {
+  description: 'a time as in 90s, 5m or 1h30m',
+  parse: parseDuration,
+  format: formatDuration
+}
+const RATE: ValueFormat = {
+  description: 'a size as in 64KiB, 32MiB or 32MB',
+  parse: parseSize,
+  format: formatSize
+}
 
 /** By the names that the command has for them. */
 const SETTINGS: Readonly<
-  Record<string, { readonly setting: SettingName; readonly amount: Amount; readonly means: string }>
+  Record<
+    string,
+    { readonly setting: SettingName; readonly type: ValueFormat; readonly help: string }
+  >
 > = {
-  replicas: { setting: 'replicas', amount: COUNT, means: 'of each partition' },
+  replicas: { setting: 'replicas', type: COUNT, help: 'of each partition' },
   'replace-after': {
     setting: 'replaceAfterMs',
-    amount: TIME,
-    means: 'replicas of a silent node are made anew'
+    type: TIME,
+    help: 'replicas of a silent node are made anew'
   },
-  moves: { setting: 'movesMax', amount: COUNT, means: 'partitions that move at a time' },
+  moves: { setting: 'movesMax', type: COUNT, help: 'partitions that move at a time' },
   'move-rate': {
     setting: 'moveBytesPerSecond',
-    amount: RATE,
-    means: 'a second, from each node, to bring replicas up'
+    type: RATE,
+    help: 'a second, from each node, to bring replicas up'
   }
 }
 
 /** `keymesh cluster set`: without words it tells what is set. */
-export async function set(call: ClientCall): Promise<Answer> {
-  const [name, value] = call.words
-  if (name === undefined) return listSettings(await viewOf(call.connection, call.signal))
-  const settings = settingOf(name, value)
-  const { view } = await change(call, () => ({ type: 'set', settings }))
-  return listSettings(view)
+export async function set(invocation: Invocation): Promise<CommandResult> {
+  const [name, value] = invocation.args
+  if (name === undefined)
+    return settingsResult(await fetchView(invocation.connection, invocation.signal))
+  const settings = parseSetting(name, value)
+  const { view } = await applyChange(invocation, () => ({ type: 'set', settings }))
+  return settingsResult(view)
 }
 
 /** Throws InvalidOptions. */
-export function settingOf(name: string, value: string | undefined): Partial<ClusterSettings> {
-  const found = SETTINGS[name]
-  if (found === undefined) {
+export function parseSetting(name: string, value: string | undefined): Partial<ClusterSettings> {
+  const definition = SETTINGS[name]
+  if (definition === undefined) {
     throw new InvalidOptions(`NAME: must be one of ${Object.keys(SETTINGS).join(', ')}`)
   }
-  const { setting, amount } = found
-  const [least, most] = SETTING_BOUNDS[setting]
-  const wanted = value === undefined ? undefined : amount.read(value)
-  if (value !== undefined && wanted === undefined) {
-    throw new InvalidOptions(`VALUE: ${name} is ${amount.looks}, not ${JSON.stringify(value)}`)
+  const { setting, type: amount } = definition
+  const [min, max] = SETTING_BOUNDS[setting]
+  const parsed = value === undefined ? undefined : amount.parse(value)
+  if (value !== undefined && parsed === undefined) {
+    throw new InvalidOptions(
+      `VALUE: ${name} is ${amount.description}, not ${JSON.stringify(value)}`
+    )
   }
-  if (wanted === undefined || wanted < least || wanted > most) {
-    throw new InvalidOptions(`VALUE: ${name} is from ${amount.show(least)} to ${amount.show(most)}`)
+  if (parsed === undefined || parsed < min || parsed > max) {
+    throw new InvalidOptions(
+      `VALUE: ${name} is from ${amount.format(min)} to ${amount.format(max)}`
+    )
   }
-  return { [setting]: wanted }
+  return { [setting]: parsed }
 }
 
-export function listSettings({ map }: ClusterView): Answer {
+export function settingsResult({ map }: ClusterView): CommandResult {
   const { settings } = map
   return {
     json: () => ({
@@ -76,11 +92,14 @@ export function listSettings({ map }: ClusterView): Answer {
       settings: { ...settings, clusterVersion: map.clusterVersion }
     }),
     plain: () =>
-      table(
+      formatTable(
         [
-          { head: 'SETTING', of: ([name]) => name },
-          { head: 'VALUE', of: ([, { setting, amount }]) => amount.show(settings[setting]) },
-          { head: 'MEANS', of: ([, { means }]) => means }
+          { header: 'SETTING', cell: ([name]) => name },
+          {
+            header: 'VALUE',
+            cell: ([, { setting, type: amount }]) => amount.format(settings[setting])
+          },
+          { header: 'MEANS', cell: ([, { help }]) => help }
         ],
         Object.entries(SETTINGS)
       ),

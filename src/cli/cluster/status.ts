@@ -1,40 +1,41 @@
 import { type ClusterStatus, clusterStatus } from '../../http/cluster-status.ts'
 import type { ClusterView } from '../../protocol/cluster-map.ts'
-import { viewOf } from '../connection.ts'
-import { type Answer, type ClientCall, EXIT } from '../result.ts'
-import { table } from '../table.ts'
+import { fetchView } from '../connection.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { formatTable } from '../table.ts'
 
 /** `keymesh status`. */
-export async function status({ connection, signal }: ClientCall): Promise<Answer> {
-  return summarized(summaryOf(statusOf(await viewOf(connection, signal))))
+export async function status({ connection, signal }: Invocation): Promise<CommandResult> {
+  return statusResult(summarize(statusOf(await fetchView(connection, signal))))
 }
 
 /** A partition without a leader is a no: some keys cannot be had. */
-export function summarized(summary: Summary): Answer {
+export function statusResult(summary: Summary): CommandResult {
   return {
     json: () => summary,
-    plain: () => lines(summary).join('\n'),
+    plain: () => formatSummary(summary).join('\n'),
     exitCode: summary.state === 'unavailable' ? EXIT.no : EXIT.done
   }
 }
 
-function lines(summary: Summary): readonly string[] {
+function formatSummary(summary: Summary): readonly string[] {
   const { state, clusterId, epoch, replicas, nodes, partitions, moves } = summary
   const { clusterVersion, upgradeTo } = summary
   const name = shortNames([...nodes.down, ...nodes.withoutRoom])
-  const listed = (what: string, ids: readonly string[]): string =>
-    ids.length === 0 ? '' : `; ${what}: ${ids.map(name).join(', ')}`
-  const ill = listed('down', nodes.down) + listed('without room', nodes.withoutRoom)
-  const few =
+  const formatNodes = (label: string, ids: readonly string[]): string =>
+    ids.length === 0 ? '' : `; ${label}: ${ids.map(name).join(', ')}`
+  const nodeProblems =
+    formatNodes('down', nodes.down) + formatNodes('without room', nodes.withoutRoom)
+  const tooFewNodes =
     nodes.total < replicas
-      ? `; ${counted(nodes.total, 'node holds', 'nodes hold')} ${nodes.total}`
+      ? `; ${pluralize(nodes.total, 'node holds', 'nodes hold')} ${nodes.total}`
       : ''
   return [
-    `${state}: ${reasons(summary).join('; ')}`,
+    `${state}: ${describeProblems(summary).join('; ')}`,
     `cluster     ${clusterId}, epoch ${epoch}`,
-    `nodes       ${nodes.up} of ${nodes.total} up${ill}`,
+    `nodes       ${nodes.up} of ${nodes.total} up${nodeProblems}`,
     `partitions  ${partitions.withLeader} of ${partitions.total} have a leader`,
-    `replicas    ${replicas} wanted of each partition${few}`,
+    `replicas    ${replicas} wanted of each partition${tooFewNodes}`,
     ...(upgradeTo === undefined
       ? []
       : [`version     ${clusterVersion}; all nodes know ${upgradeTo}: keymesh cluster upgrade`]),
@@ -44,58 +45,60 @@ function lines(summary: Summary): readonly string[] {
   ]
 }
 
-function reasons({ nodes, partitions, system }: Summary): readonly string[] {
+function describeProblems({ nodes, partitions, system }: Summary): readonly string[] {
   const { withoutLeader, degraded } = partitions
-  const found: string[] = []
+  const problems: string[] = []
   if (withoutLeader.length > 0) {
-    found.push(`${counted(withoutLeader.length, 'partition has', 'partitions have')} no leader`)
-  }
-  if (nodes.down.length > 0)
-    found.push(`${counted(nodes.down.length, 'node is', 'nodes are')} down`)
-  if (nodes.withoutRoom.length > 0) {
-    found.push(`${counted(nodes.withoutRoom.length, 'disk is', 'disks are')} almost full`)
-  }
-  if (degraded > 0) {
-    found.push(
-      `${counted(degraded, 'partition has', 'partitions have')} fewer replicas than wanted`
+    problems.push(
+      `${pluralize(withoutLeader.length, 'partition has', 'partitions have')} no leader`
     )
   }
-  if (system !== 'serving') found.push(`the system group is ${system}`)
-  return found.length > 0 ? found : ['all nodes are up, all partitions have a leader']
+  if (nodes.down.length > 0)
+    problems.push(`${pluralize(nodes.down.length, 'node is', 'nodes are')} down`)
+  if (nodes.withoutRoom.length > 0) {
+    problems.push(`${pluralize(nodes.withoutRoom.length, 'disk is', 'disks are')} almost full`)
+  }
+  if (degraded > 0) {
+    problems.push(
+      `${pluralize(degraded, 'partition has', 'partitions have')} fewer replicas than wanted`
+    )
+  }
+  if (system !== 'serving') problems.push(`the system group is ${system}`)
+  return problems.length > 0 ? problems : ['all nodes are up, all partitions have a leader']
 }
 
-function counted(n: number, one: string, many: string): string {
-  return `${n} ${n === 1 ? one : many}`
+function pluralize(n: number, singular: string, plural: string): string {
+  return `${n} ${n === 1 ? singular : plural}`
 }
 
 type Partition = ClusterStatus['partitions'][number]
 
 /** `keymesh cluster nodes`. */
-export async function nodes({ connection, signal }: ClientCall): Promise<Answer> {
-  return listNodes(statusOf(await viewOf(connection, signal)))
+export async function nodes({ connection, signal }: Invocation): Promise<CommandResult> {
+  return nodesResult(statusOf(await fetchView(connection, signal)))
 }
 
 /** `keymesh cluster partitions`. */
-export async function partitions({ connection, signal }: ClientCall): Promise<Answer> {
-  return listPartitions(statusOf(await viewOf(connection, signal)))
+export async function partitions({ connection, signal }: Invocation): Promise<CommandResult> {
+  return partitionsResult(statusOf(await fetchView(connection, signal)))
 }
 
-export function listNodes(status: ClusterStatus): Answer {
-  const name = namesIn(status)
+export function nodesResult(status: ClusterStatus): CommandResult {
+  const name = shortNodeNames(status)
   return {
     json: () => ({ nodes: status.nodes }),
     plain: () =>
-      table(
+      formatTable(
         [
-          { head: 'NODE', of: ({ id }) => name(id) },
-          { head: 'STATE', of: ({ state }) => state },
-          { head: 'DISK', of: ({ disk }) => disk },
-          { head: 'ZONE', of: ({ zone }) => zone },
-          { head: 'LEADS', of: ({ leads }) => leads },
-          { head: 'REPLICAS', of: ({ replicas }) => replicas },
-          { head: 'HTTP', of: ({ http }) => http },
-          { head: 'ADDRESS', of: ({ addresses }) => addresses.map(withoutId).join('\n') },
-          { head: 'VERSION', of: ({ version }) => version ?? '' }
+          { header: 'NODE', cell: ({ id }) => name(id) },
+          { header: 'STATE', cell: ({ state }) => state },
+          { header: 'DISK', cell: ({ disk }) => disk },
+          { header: 'ZONE', cell: ({ zone }) => zone },
+          { header: 'LEADS', cell: ({ leads }) => leads },
+          { header: 'REPLICAS', cell: ({ replicas }) => replicas },
+          { header: 'HTTP', cell: ({ http }) => http },
+          { header: 'ADDRESS', cell: ({ addresses }) => addresses.map(withoutPeerId).join('\n') },
+          { header: 'VERSION', cell: ({ version }) => version ?? '' }
         ],
         status.nodes.filter(({ state }) => state !== 'removed')
       ),
@@ -103,11 +106,11 @@ export function listNodes(status: ClusterStatus): Answer {
   }
 }
 
-export function listPartitions(status: ClusterStatus): Answer {
-  const name = namesIn(status)
+export function partitionsResult(status: ClusterStatus): CommandResult {
+  const name = shortNodeNames(status)
   const states = new Map(status.nodes.map(({ id, state }) => [id, state]))
   const replicasOf = ({ replicas, moving }: Partition): string => {
-    const shown = replicas.map(({ node, voter }) => {
+    const labels = replicas.map(({ node, voter }) => {
       const state = states.get(node) ?? 'gone'
       const notes = [
         ...(state === 'up' ? [] : [state]),
@@ -116,17 +119,17 @@ export function listPartitions(status: ClusterStatus): Answer {
       ]
       return notes.length === 0 ? name(node) : `${name(node)} (${notes.join(', ')})`
     })
-    return shown.join(' ')
+    return labels.join(' ')
   }
   return {
     json: () => ({ partitions: status.partitions }),
     plain: () =>
-      table(
+      formatTable(
         [
-          { head: 'PARTITION', of: ({ partition }) => partition },
-          { head: 'STATE', of: ({ state }) => state },
-          { head: 'LEADER', of: ({ leader }) => (leader === null ? '' : name(leader)) },
-          { head: 'REPLICAS', of: replicasOf }
+          { header: 'PARTITION', cell: ({ partition }) => partition },
+          { header: 'STATE', cell: ({ state }) => state },
+          { header: 'LEADER', cell: ({ leader }) => (leader === null ? '' : name(leader)) },
+          { header: 'REPLICAS', cell: replicasOf }
         ],
         status.partitions
       ),
@@ -135,7 +138,7 @@ export function listPartitions(status: ClusterStatus): Answer {
 }
 
 /** The id has its own column. */
-function withoutId(address: string): string {
+function withoutPeerId(address: string): string {
   return address.replace(/\/p2p\/[^/]+$/, '')
 }
 
@@ -183,7 +186,7 @@ export function statusOf(view: ClusterView): ClusterStatus {
   return clusterStatus(view, (node) => !unreachable.has(node))
 }
 
-export function summaryOf(status: ClusterStatus): Summary {
+export function summarize(status: ClusterStatus): Summary {
   const { clusterId, epoch, settings, partitions, moves, system } = status
   const nodes = status.nodes.filter(({ state }) => state !== 'removed')
   const down = nodes.filter(({ state }) => state === 'down').map(({ id }) => id)
@@ -192,10 +195,10 @@ export function summaryOf(status: ClusterStatus): Summary {
     .filter(({ leader }) => leader === null)
     .map(({ partition }) => partition)
   const degraded = partitions.filter(({ state }) => state === 'degraded').length
-  const ills = down.length + withoutRoom.length + degraded
-  const whole = ills === 0 && system.state === 'serving'
+  const problemCount = down.length + withoutRoom.length + degraded
+  const isHealthy = problemCount === 0 && system.state === 'serving'
   return {
-    state: withoutLeader.length > 0 ? 'unavailable' : whole ? 'healthy' : 'degraded',
+    state: withoutLeader.length > 0 ? 'unavailable' : isHealthy ? 'healthy' : 'degraded',
     clusterId,
     epoch,
     replicas: settings.replicas,
@@ -232,7 +235,7 @@ export function shortNames(ids: Iterable<string>): (id: string) => string {
 }
 
 /** Of the nodes, and of members that are no nodes any more. */
-export function namesIn({ nodes, partitions }: ClusterStatus): (id: string) => string {
+export function shortNodeNames({ nodes, partitions }: ClusterStatus): (id: string) => string {
   const members = partitions.flatMap((partition) => partition.replicas.map(({ node }) => node))
   return shortNames([...nodes.map(({ id }) => id), ...members])
 }

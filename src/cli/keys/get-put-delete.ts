@@ -1,30 +1,35 @@
 import type { Consistency, Deleted, Entry, Written } from '../../client/api.ts'
-import { groupsOf, spanOf } from '../../client/arguments.ts'
-import { promised } from '../../client/promises.ts'
+import { groupsOf, resolveRange } from '../../client/arguments.ts'
+import { toPromise } from '../../client/promises.ts'
 import { jsonBytes } from '../../http/json-bytes.ts'
-import { type AllDeleted, deleteAll } from '../../operations/delete-range.ts'
+import { type DeleteRangeOutcome, deleteRange } from '../../operations/delete-range.ts'
 import { errorOf, failure } from '../../protocol/errors.ts'
 import { TTL_MS_MAX } from '../../protocol/limits.ts'
 import { InvalidOptions } from '../../server/options.ts'
-import { withDriver, withKeys } from '../connection.ts'
-import { argumentBytes, keyOf, keyPartOf, valueOfStdin } from '../input.ts'
-import { type Answer, type ClientCall, EXIT } from '../result.ts'
-import type { Given } from '../settings.ts'
+import { withClient, withRouter } from '../connection.ts'
+import { argumentBytes, parseKey, parseKeyPart, readStdinValue } from '../input.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import type { SettingValues } from '../settings.ts'
 
 /** `keymesh get KEY`. */
-export async function get({ words, given, connection, signal }: ClientCall): Promise<Answer> {
-  const [name = ''] = words
-  const key = keyOf(name, given.get('base64url') === true)
-  const consistency = (given.get('consistency') as Consistency | undefined) ?? 'strong'
-  const entry = await withKeys(connection, signal, (kv, call) =>
+export async function get({
+  args,
+  values,
+  connection,
+  signal
+}: Invocation): Promise<CommandResult> {
+  const [name = ''] = args
+  const key = parseKey(name, values.get('base64url') === true)
+  const consistency = (values.get('consistency') as Consistency | undefined) ?? 'strong'
+  const entry = await withClient(connection, signal, (kv, call) =>
     kv.getEntry(key, { ...call, consistency })
   )
-  if (entry !== undefined) return found(name, entry)
+  if (entry !== undefined) return getResult(name, entry)
   throw errorOf(failure('not_found', `there is no key ${JSON.stringify(name)}`))
 }
 
 /** `name`: how the caller named the key. */
-export function found(name: string, entry: Entry<Uint8Array>): Answer {
+export function getResult(name: string, entry: Entry<Uint8Array>): CommandResult {
   const { value, revision, expiresIn } = entry
   return {
     json: () => {
@@ -39,20 +44,25 @@ export function found(name: string, entry: Entry<Uint8Array>): Answer {
 const STDIN = '-'
 
 /** `keymesh put KEY VALUE`; a VALUE of `-` is standard input. */
-export async function put({ words, given, connection, signal }: ClientCall): Promise<Answer> {
-  const [name = '', text = ''] = words
-  const key = keyOf(name, given.get('base64url') === true)
-  const options = { ...conditionOf(given), ...ttlOf(given) }
+export async function put({
+  args,
+  values,
+  connection,
+  signal
+}: Invocation): Promise<CommandResult> {
+  const [name = '', text = ''] = args
+  const key = parseKey(name, values.get('base64url') === true)
+  const options = { ...parseCondition(values), ...parseTtl(values) }
   const value =
     text === STDIN
-      ? await valueOfStdin(signal)
+      ? await readStdinValue(signal)
       : argumentBytes('VALUE', text, 'give such values on standard input, by -')
-  return written(
-    await withKeys(connection, signal, (kv, call) => kv.put(key, value, { ...call, ...options }))
+  return putResult(
+    await withClient(connection, signal, (kv, call) => kv.put(key, value, { ...call, ...options }))
   )
 }
 
-export function written({ revision }: Written): Answer {
+export function putResult({ revision }: Written): CommandResult {
   return {
     json: () => ({ revision }),
     plain: () => `written at revision ${revision}`,
@@ -60,45 +70,52 @@ export function written({ revision }: Written): Answer {
   }
 }
 
-function conditionOf(given: Given): { readonly ifRevision?: number } {
-  const ifRevision = given.get('ifRevision') as number | undefined
-  if (given.get('ifAbsent') !== true) return ifRevision === undefined ? {} : { ifRevision }
+function parseCondition(values: SettingValues): { readonly ifRevision?: number } {
+  const ifRevision = values.get('ifRevision') as number | undefined
+  if (values.get('ifAbsent') !== true) return ifRevision === undefined ? {} : { ifRevision }
   if (ifRevision === undefined) return { ifRevision: 0 }
   throw new InvalidOptions('--if-absent and --if-revision are two conditions: give one')
 }
 
-function ttlOf(given: Given): { readonly ttl?: number } {
-  const ttl = given.get('ttl') as number | undefined
+function parseTtl(values: SettingValues): { readonly ttl?: number } {
+  const ttl = values.get('ttl') as number | undefined
   if (ttl === undefined) return {}
   if (ttl >= 1 && ttl <= TTL_MS_MAX) return { ttl }
   throw new InvalidOptions(`--ttl: must be from 1ms to ${TTL_MS_MAX / 86_400_000}d`)
 }
 
 /** `keymesh delete KEY`, or `keymesh delete --prefix P`. */
-export async function remove({ words, given, connection, signal }: ClientCall): Promise<Answer> {
-  const [name] = words
-  const prefix = given.get('prefix') as string | undefined
-  if (prefix !== undefined) return await removeAll({ words, given, connection, signal }, prefix)
+export async function remove({
+  args,
+  values,
+  connection,
+  signal
+}: Invocation): Promise<CommandResult> {
+  const [name] = args
+  const prefix = values.get('prefix') as string | undefined
+  if (prefix !== undefined) return await removeAll({ args, values, connection, signal }, prefix)
   if (name === undefined) throw new InvalidOptions('which KEY? Or all of them by --prefix')
-  const key = keyOf(name, given.get('base64url') === true)
-  const ifRevision = given.get('ifRevision') as number | undefined
+  const key = parseKey(name, values.get('base64url') === true)
+  const ifRevision = values.get('ifRevision') as number | undefined
   const condition = ifRevision === undefined ? {} : { ifRevision }
-  const gone = await withKeys(connection, signal, (kv, call) =>
+  const deletion = await withClient(connection, signal, (kv, call) =>
     kv.delete(key, { ...call, ...condition })
   )
-  return deleted(name, gone)
+  return deleteResult(name, deletion)
 }
 
-async function removeAll(call: ClientCall, prefix: string): Promise<Answer> {
-  const { words, given, connection, signal } = call
-  if (words.length > 0) throw new InvalidOptions('--prefix names what to delete: no KEY')
-  if (given.has('ifRevision')) throw new InvalidOptions('--if-revision is for one KEY')
-  const bytes = keyPartOf('--prefix', prefix, given.get('base64url') === true)
-  const spanned = spanOf(NO_PREFIX, { prefix: bytes })
-  const { deleted: count } = await withDriver(connection, signal, async (driver) => {
-    const partitions = driver.view?.map.settings.partitions ?? 0
-    const all = { groups: groupsOf(spanned, partitions), span: spanned.span }
-    return await promised<AllDeleted>(signal, (done) => deleteAll(driver, all, connection, done))
+async function removeAll(call: Invocation, prefix: string): Promise<CommandResult> {
+  const { args, values, connection, signal } = call
+  if (args.length > 0) throw new InvalidOptions('--prefix names what to delete: no KEY')
+  if (values.has('ifRevision')) throw new InvalidOptions('--if-revision is for one KEY')
+  const bytes = parseKeyPart('--prefix', prefix, values.get('base64url') === true)
+  const range = resolveRange(NO_PREFIX, { prefix: bytes })
+  const { deleted: count } = await withRouter(connection, signal, async (router) => {
+    const partitions = router.view?.map.settings.partitions ?? 0
+    const request = { groups: groupsOf(range, partitions), span: range.span }
+    return await toPromise<DeleteRangeOutcome>(signal, (done) =>
+      deleteRange(router, request, connection, done)
+    )
   })
   return {
     json: () => ({ deleted: count }),
@@ -110,13 +127,13 @@ async function removeAll(call: ClientCall, prefix: string): Promise<Answer> {
 const NO_PREFIX = new Uint8Array(0)
 
 /** `name`: how the caller named the key. */
-export function deleted(name: string, gone: Deleted): Answer {
+export function deleteResult(name: string, deletion: Deleted): CommandResult {
   return {
-    json: () => gone,
+    json: () => deletion,
     plain: () =>
-      gone.existed
-        ? `deleted at revision ${gone.revision}`
+      deletion.existed
+        ? `deleted at revision ${deletion.revision}`
         : `there was no key ${JSON.stringify(name)}`,
-    exitCode: gone.existed ? EXIT.done : EXIT.no
+    exitCode: deletion.existed ? EXIT.done : EXIT.no
   }
 }

@@ -8,7 +8,7 @@ const POLL_MS = 50
 /** In a container without an init, nobody ever waits for orphans. */
 const REAPED_MS_MAX = 2_000
 /** A terminal sends these to every process in its foreground by itself. */
-const FROM_KEYBOARD: readonly NodeJS.Signals[] = ['SIGINT', 'SIGQUIT']
+const KEYBOARD_SIGNALS: readonly NodeJS.Signals[] = ['SIGINT', 'SIGQUIT']
 
 /**
  * A command with all processes that it starts. They get a process group of their own, in a session
@@ -16,54 +16,54 @@ const FROM_KEYBOARD: readonly NodeJS.Signals[] = ['SIGINT', 'SIGQUIT']
  * with it passwords, Ctrl-Z and `fg`. So where there is a terminal they stay in the group of this
  * process, and are found by their parents and by `mark`.
  */
-export class CommandGroup {
+export class ProcessGroup {
   readonly child: ChildProcess
-  readonly #isOwn = process.platform !== 'win32' && !hasTerminal()
-  readonly #mark: readonly string[]
+  readonly #hasOwnGroup = process.platform !== 'win32' && !hasTerminal()
+  readonly #envEntries: readonly string[]
   /** Those in the group of this process that were ever found. */
-  readonly #known = new Set<number>()
+  readonly #knownPids = new Set<number>()
   /** The last signal, and who has it; for those in the group of this process. */
-  #sent: { readonly signal: NodeJS.Signals; readonly to: Set<number> } | undefined
+  #lastSignal: { readonly signal: NodeJS.Signals; readonly recipients: Set<number> } | undefined
 
   /** `mark` is added to the environment. */
-  constructor([file = '', ...args]: readonly string[], mark: Readonly<Record<string, string>>) {
-    this.#mark = Object.entries(mark).map(([name, value]) => `${name}=${value}`)
+  constructor([file = '', ...args]: readonly string[], env: Readonly<Record<string, string>>) {
+    this.#envEntries = Object.entries(env).map(([name, value]) => `${name}=${value}`)
     // Node.js restores the signals of a child, too.
-    const ignoring = ['-c', 'trap "" HUP; exec "$@"', 'sh', file, ...args]
-    const [program, line] = ignoresHangUp() ? ['sh', ignoring] : [file, args]
-    this.child = spawn(program, line, {
+    const ignoreHangUp = ['-c', 'trap "" HUP; exec "$@"', 'sh', file, ...args]
+    const [program, argv] = ignoresHangUp() ? ['sh', ignoreHangUp] : [file, args]
+    this.child = spawn(program, argv, {
       stdio: 'inherit',
-      env: { ...process.env, ...mark },
-      detached: this.#isOwn
+      env: { ...process.env, ...env },
+      detached: this.#hasOwnGroup
     })
-    if (this.child.pid !== undefined) this.#known.add(this.child.pid)
+    if (this.child.pid !== undefined) this.#knownPids.add(this.child.pid)
   }
 
   /** Its own group, or the command alone: what `kill` takes. */
   get target(): number {
     const { pid = 0 } = this.child
-    return this.#isOwn ? -pid : pid
+    return this.#hasOwnGroup ? -pid : pid
   }
 
   /** Sends `signal` to all of them. Throws what the system says if it may not. */
   signal(signal: NodeJS.Signals): void {
     if (this.child.pid === undefined) return
-    if (this.#isOwn) {
-      send(this.target, signal)
+    if (this.#hasOwnGroup) {
+      sendSignal(this.target, signal)
     } else if (process.platform === 'win32') {
       spawnSync('taskkill', ['/pid', String(this.child.pid), '/T', '/F'])
     } else {
-      const isSent = FROM_KEYBOARD.includes(signal) && isInForeground()
-      this.#sent = { signal, to: new Set(isSent ? this.#members() : []) }
-      this.#signalNew()
+      const isSent = KEYBOARD_SIGNALS.includes(signal) && isInForeground()
+      this.#lastSignal = { signal, recipients: new Set(isSent ? this.#members() : []) }
+      this.#signalNewMembers()
     }
   }
 
   /** Resolves when none of them is left. */
-  async ended(): Promise<void> {
+  async waitForExit(): Promise<void> {
     while (this.#members().length > 0) {
       await pause(POLL_MS)
-      this.#signalNew()
+      this.#signalNewMembers()
     }
     // To `kill -0` a process exists until its parent, which may be a slow init, has waited for it.
     for (let waited = 0; waited < REAPED_MS_MAX && this.#exists(); waited += POLL_MS) {
@@ -73,43 +73,45 @@ export class CommandGroup {
 
   #exists(): boolean {
     try {
-      return this.#isOwn && process.kill(this.target, 0)
+      return this.#hasOwnGroup && process.kill(this.target, 0)
     } catch {
       return false
     }
   }
 
   /** One may have been started while the signal was sent to the others. */
-  #signalNew(): void {
-    if (this.#sent === undefined) return
-    const { signal, to } = this.#sent
-    for (const pid of this.#members().filter((member) => !to.has(member))) {
-      to.add(pid)
-      send(pid, signal)
+  #signalNewMembers(): void {
+    if (this.#lastSignal === undefined) return
+    const { signal, recipients } = this.#lastSignal
+    for (const pid of this.#members().filter((member) => !recipients.has(member))) {
+      recipients.add(pid)
+      sendSignal(pid, signal)
     }
   }
 
   #members(): number[] {
-    const table = processTable()
+    const table = listProcesses()
     const { pid = 0 } = this.child
-    if (this.#isOwn) return table.filter(({ group }) => group === pid).map((one) => one.pid)
-    const own = table.find((one) => one.pid === process.pid)?.group
-    const others = table.filter((one) => one.group === own && one.pid !== process.pid)
-    for (let before = -1; before !== this.#known.size; ) {
-      before = this.#known.size
-      for (const one of others) {
-        if (this.#known.has(one.parent) || this.#isMarked(one.pid)) this.#known.add(one.pid)
+    if (this.#hasOwnGroup)
+      return table.filter(({ group }) => group === pid).map((entry) => entry.pid)
+    const own = table.find((entry) => entry.pid === process.pid)?.group
+    const others = table.filter((entry) => entry.group === own && entry.pid !== process.pid)
+    for (let before = -1; before !== this.#knownPids.size; ) {
+      before = this.#knownPids.size
+      for (const entry of others) {
+        if (this.#knownPids.has(entry.parent) || this.#hasCommandEnv(entry.pid))
+          this.#knownPids.add(entry.pid)
       }
     }
-    return others.map((one) => one.pid).filter((one) => this.#known.has(one))
+    return others.map((entry) => entry.pid).filter((entry) => this.#knownPids.has(entry))
   }
 
   /** Of one whose parent is gone; known on Linux only. */
-  #isMarked(pid: number): boolean {
-    if (process.platform !== 'linux' || this.#known.has(pid)) return false
+  #hasCommandEnv(pid: number): boolean {
+    if (process.platform !== 'linux' || this.#knownPids.has(pid)) return false
     try {
       const environment = readFileSync(`/proc/${pid}/environ`, 'utf8').split('\0')
-      return this.#mark.every((entry) => environment.includes(entry))
+      return this.#envEntries.every((entry) => environment.includes(entry))
     } catch {
       // It has ended, or is another user's.
       return false
@@ -118,7 +120,7 @@ export class CommandGroup {
 }
 
 /** Whoever has ended needs no signal; whoever is stopped gets it only when it goes on. */
-function send(target: number, signal: NodeJS.Signals): void {
+function sendSignal(target: number, signal: NodeJS.Signals): void {
   try {
     process.kill(target, signal)
     process.kill(target, 'SIGCONT')
@@ -137,7 +139,7 @@ function hasTerminal(): boolean {
 }
 
 function isInForeground(): boolean {
-  const own = processTable().find(({ pid }) => pid === process.pid)
+  const own = listProcesses().find(({ pid }) => pid === process.pid)
   return own !== undefined && own.group === own.foreground
 }
 
@@ -154,13 +156,13 @@ export interface ProcessEntry {
  * The processes that run now, without those that have ended and that nobody has waited for yet.
  * Empty on Windows.
  */
-export function processTable(): ProcessEntry[] {
+export function listProcesses(): ProcessEntry[] {
   if (process.platform === 'win32') return []
-  return process.platform === 'linux' ? fromProc() : fromPs()
+  return process.platform === 'linux' ? listFromProc() : listFromPs()
 }
 
 /** Not every Linux has `ps`: small images leave it out. */
-function fromProc(): ProcessEntry[] {
+function listFromProc(): ProcessEntry[] {
   return readdirSync('/proc').flatMap((name) => {
     if (!/^\d+$/.test(name)) return []
     try {
@@ -168,7 +170,7 @@ function fromProc(): ProcessEntry[] {
       // The name before it, in parentheses, may hold anything.
       const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
       const [state = '', parent, group, , , foreground] = fields
-      return entryOf(state, [name, parent, group, foreground])
+      return parseEntry(state, [name, parent, group, foreground])
     } catch {
       // It has ended meanwhile.
       return []
@@ -176,16 +178,16 @@ function fromProc(): ProcessEntry[] {
   })
 }
 
-function fromPs(): ProcessEntry[] {
+function listFromPs(): ProcessEntry[] {
   const columns = ['-A', '-o', 'stat=,pid=,ppid=,pgid=,tpgid=']
   const lines = execFileSync('ps', columns, { encoding: 'utf8' }).trim().split('\n')
   return lines.flatMap((line) => {
     const [state = '', ...numbers] = line.trim().split(/\s+/)
-    return entryOf(state, numbers)
+    return parseEntry(state, numbers)
   })
 }
 
-function entryOf(state: string, numbers: readonly (string | undefined)[]): ProcessEntry[] {
+function parseEntry(state: string, numbers: readonly (string | undefined)[]): ProcessEntry[] {
   if (/^[ZX]/.test(state)) return []
   const [pid = 0, parent = 0, group = 0, foreground = 0] = numbers.map(Number)
   return [{ pid, parent, group, foreground }]

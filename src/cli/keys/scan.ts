@@ -1,92 +1,92 @@
 import { Buffer } from 'node:buffer'
 import type { Consistency, Entry, KeyEntry, KeyMesh, ScanOptions } from '../../client/api.ts'
 import { jsonBytes } from '../../http/json-bytes.ts'
-import { withKeys } from '../connection.ts'
-import { keyPartOf } from '../input.ts'
-import { tell, Unwritable } from '../output.ts'
-import { type ClientCall, EXIT, failedBy, type Told } from '../result.ts'
-import type { Given } from '../settings.ts'
-import { shownWhole } from '../table.ts'
+import { withClient } from '../connection.ts'
+import { parseKeyPart } from '../input.ts'
+import { OutputError, writeStdout } from '../output.ts'
+import { EXIT, type Invocation, type StreamedResult, toCommandFailure } from '../result.ts'
+import type { SettingValues } from '../settings.ts'
+import { formatBytes } from '../table.ts'
 
-type Found = Entry<Uint8Array> | KeyEntry
+type ScanItem = Entry<Uint8Array> | KeyEntry
 
 /** How entries are told, in pieces that make one text. */
-interface Form {
-  readonly head: string
-  entry(found: Found, isFirst: boolean): string
-  readonly tail: string
+interface OutputFormat {
+  readonly header: string
+  entry(item: ScanItem, isFirst: boolean): string
+  readonly footer: string
 }
 
 /** So much is told at once. Who reads it may be slow: what comes next waits for that. */
 const CHUNK_CHARACTERS = 64 * 1024
 
 /** `keymesh scan`: entries are told as they come. */
-export async function scan({ given, connection, signal }: ClientCall): Promise<Told> {
-  const isBase64url = given.get('base64url') === true
-  const range = rangeOf(given, isBase64url)
-  const consistency = (given.get('consistency') as Consistency | undefined) ?? 'strong'
-  const isJson = given.get('json') === true
-  const form = isJson ? documentOf(isBase64url) : linesOf(isBase64url)
-  return await withKeys(connection, signal, async (kv, call) => {
-    const entries = entriesOf(kv, given, { ...range, ...call, consistency })
-    return await tellAll(entries, form, isJson)
+export async function scan({ values, connection, signal }: Invocation): Promise<StreamedResult> {
+  const isBase64url = values.get('base64url') === true
+  const range = parseRange(values, isBase64url)
+  const consistency = (values.get('consistency') as Consistency | undefined) ?? 'strong'
+  const isJson = values.get('json') === true
+  const format = isJson ? jsonFormat(isBase64url) : textFormat(isBase64url)
+  return await withClient(connection, signal, async (kv, call) => {
+    const entries = startScan(kv, values, { ...range, ...call, consistency })
+    return await printEntries(entries, format, isJson)
   })
 }
 
-async function tellAll(
-  entries: AsyncIterableIterator<Found>,
-  form: Form,
+async function printEntries(
+  entries: AsyncIterableIterator<ScanItem>,
+  format: OutputFormat,
   isJson: boolean
-): Promise<Told> {
-  let text = form.head
+): Promise<StreamedResult> {
+  let text = format.header
   let isFirst = true
   try {
-    for await (const found of entries) {
-      text += form.entry(found, isFirst)
+    for await (const item of entries) {
+      text += format.entry(item, isFirst)
       isFirst = false
       if (text.length < CHUNK_CHARACTERS) continue
       const chunk = text
       text = ''
-      if (!(await tell(chunk))) return { type: 'told', exitCode: EXIT.done }
+      if (!(await writeStdout(chunk))) return { type: 'told', exitCode: EXIT.done }
     }
   } catch (error) {
-    const failed = error instanceof Unwritable || isFirst ? undefined : failedBy(error)
-    if (isJson && failed !== undefined) {
+    const failure = error instanceof OutputError || isFirst ? undefined : toCommandFailure(error)
+    if (isJson && failure !== undefined) {
       // The document has begun: it says itself how it ends.
-      await tell(`${text}],${JSON.stringify(failed.json).slice(1)}\n`)
-      return { type: 'told', exitCode: failed.exitCode }
+      await writeStdout(`${text}],${JSON.stringify(failure.json).slice(1)}\n`)
+      return { type: 'told', exitCode: failure.exitCode }
     }
-    if (!isFirst && !(error instanceof Unwritable)) await tell(text)
+    if (!isFirst && !(error instanceof OutputError)) await writeStdout(text)
     throw error
   }
-  await tell(text + form.tail)
+  await writeStdout(text + format.footer)
   return { type: 'told', exitCode: EXIT.done }
 }
 
 /** One line of JSON. */
-function documentOf(isBase64url: boolean): Form {
+function jsonFormat(isBase64url: boolean): OutputFormat {
   return {
-    head: '{"entries":[',
-    entry: (found, isFirst) => {
-      const { keyBytes, revision, expiresIn } = found
+    header: '{"entries":[',
+    entry: (item, isFirst) => {
+      const { keyBytes, revision, expiresIn } = item
       const key = isBase64url ? base64url(keyBytes) : jsonBytes(keyBytes)
-      const value = 'value' in found ? { value: jsonBytes(found.value) } : {}
+      const value = 'value' in item ? { value: jsonBytes(item.value) } : {}
       const expiry = expiresIn === undefined ? {} : { expiresIn }
       return (isFirst ? '' : ',') + JSON.stringify({ key, ...value, revision, ...expiry })
     },
-    tail: ']}\n'
+    footer: ']}\n'
   }
 }
 
 /** A line for each key, and its value behind a tab. */
-function linesOf(isBase64url: boolean): Form {
+function textFormat(isBase64url: boolean): OutputFormat {
   return {
-    head: '',
-    entry: (found) => {
-      const key = isBase64url ? base64url(found.keyBytes) : shownWhole(found.keyBytes)
-      return 'value' in found ? `${key}\t${shownWhole(found.value)}\n` : `${key}\n`
+    header: '',
+    entry: (item) => {
+      const key = isBase64url ? base64url(item.keyBytes) : formatBytes(item.keyBytes)
+      return 'value' in item ? `${key}\t${formatBytes(item.value)}\n` : `${key}\n`
     },
-    tail: ''
+    footer: ''
   }
 }
 
@@ -94,23 +94,23 @@ function base64url(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('base64url')
 }
 
-function entriesOf(
+function startScan(
   kv: KeyMesh<Uint8Array>,
-  given: Given,
+  values: SettingValues,
   options: ScanOptions
-): AsyncIterableIterator<Found> {
-  const limit = given.get('limit') as number | undefined
-  const reverse = given.get('reverse') === true
-  const how = { ...options, ...(limit === undefined ? {} : { limit }), reverse }
-  if (given.get('keysOnly') === true) return kv.scan({ ...how, keysOnly: true })
-  return kv.scan({ ...how, keysOnly: false })
+): AsyncIterableIterator<ScanItem> {
+  const limit = values.get('limit') as number | undefined
+  const reverse = values.get('reverse') === true
+  const scanOptions = { ...options, ...(limit === undefined ? {} : { limit }), reverse }
+  if (values.get('keysOnly') === true) return kv.scan({ ...scanOptions, keysOnly: true })
+  return kv.scan({ ...scanOptions, keysOnly: false })
 }
 
-function rangeOf(given: Given, isBase64url: boolean): ScanOptions {
+function parseRange(values: SettingValues, isBase64url: boolean): ScanOptions {
   const range: ScanOptions = {}
   for (const name of ['prefix', 'start', 'end'] as const) {
-    const text = given.get(name) as string | undefined
-    if (text !== undefined) range[name] = keyPartOf(`--${name}`, text, isBase64url)
+    const text = values.get(name) as string | undefined
+    if (text !== undefined) range[name] = parseKeyPart(`--${name}`, text, isBase64url)
   }
   return range
 }

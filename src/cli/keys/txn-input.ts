@@ -1,11 +1,11 @@
 import { sized } from '../../http/json-bytes.ts'
-import type { Step, TransactionRequest } from '../../operations/transaction-steps.ts'
+import type { TransactionRequest, TransactionStep } from '../../operations/transaction-steps.ts'
 import { utf8 } from '../../protocol/bytes.ts'
 import { TTL_MS_MAX } from '../../protocol/limits.ts'
 import type { Check } from '../../protocol/transaction.ts'
 import { InvalidOptions } from '../../server/options.ts'
-import { base64urlBytes } from '../input.ts'
-import { durationMs } from '../units.ts'
+import { decodeBase64url } from '../input.ts'
+import { parseDuration } from '../units.ts'
 
 // Transactions as people write them: a line is a condition, an operation or `else`.
 
@@ -13,38 +13,38 @@ import { durationMs } from '../units.ts'
  * Reads all lines; with `isBase64url` every KEY is that. Throws InvalidOptions or BadRequest, which
  * tell the line.
  */
-export function readLines(text: string, isBase64url: boolean): TransactionRequest {
+export function parseLines(text: string, isBase64url: boolean): TransactionRequest {
   const checks: Check[] = []
-  const branches: [steps: Step[], otherwise: Step[]] = [[], []]
+  const branches: [steps: TransactionStep[], otherwise: TransactionStep[]] = [[], []]
   const [steps, otherwise] = branches
   let branch = steps
   // Files of spreadsheets on a Mac have carriage returns alone.
   const lines = text.split(text.includes('\n') ? /\r?\n/ : '\r')
   for (const [i, line] of lines.entries()) {
-    const at = new Line(`line ${i + 1}`, isBase64url, wordsOf(line, `line ${i + 1}`))
-    const first = at.verb()
+    const parser = new LineParser(`line ${i + 1}`, isBase64url, splitWords(line, `line ${i + 1}`))
+    const first = parser.verb()
     if (first === undefined) continue
     if (first === 'else') {
-      if (branch === otherwise) at.refuse('a second else')
-      at.end()
+      if (branch === otherwise) parser.fail('a second else')
+      parser.expectEnd()
       branch = otherwise
     } else if (first === 'if') {
-      if (branch === otherwise) at.refuse('conditions stand before else')
-      checks.push(at.check())
-    } else branch.push(at.step(first))
+      if (branch === otherwise) parser.fail('conditions stand before else')
+      checks.push(parser.check())
+    } else branch.push(parser.step(first))
   }
   return { if: checks, steps, otherwise }
 }
 
 /** One line, read word by word. */
-class Line {
-  readonly #where: string
+class LineParser {
+  readonly #location: string
   readonly #isBase64url: boolean
   readonly #words: readonly string[]
   #next = 0
 
-  constructor(where: string, isBase64url: boolean, words: readonly string[]) {
-    this.#where = where
+  constructor(location: string, isBase64url: boolean, words: readonly string[]) {
+    this.#location = location
     this.#isBase64url = isBase64url
     this.#words = words
   }
@@ -57,29 +57,29 @@ class Line {
   check(): Check {
     const key = this.#key()
     const what = this.#words[this.#next++]
-    const check = this.#checkOf(key, what)
-    this.end()
+    const check = this.#parseCheck(key, what)
+    this.expectEnd()
     return check
   }
 
-  step(verb: string): Step {
-    const step = this.#stepOf(verb)
-    this.end()
+  step(verb: string): TransactionStep {
+    const step = this.#parseStep(verb)
+    this.expectEnd()
     return step
   }
 
   /** Refuses whatever is left. */
-  end(): void {
-    const more = this.#words[this.#next]
-    if (more === undefined) return
-    this.refuse(`too much: ${JSON.stringify(more)}; quote what has spaces`)
+  expectEnd(): void {
+    const extra = this.#words[this.#next]
+    if (extra === undefined) return
+    this.fail(`too much: ${JSON.stringify(extra)}; quote what has spaces`)
   }
 
-  refuse(what: string): never {
-    throw new InvalidOptions(`${this.#where}: ${what}`)
+  fail(what: string): never {
+    throw new InvalidOptions(`${this.#location}: ${what}`)
   }
 
-  #checkOf(key: Uint8Array, what: string | undefined): Check {
+  #parseCheck(key: Uint8Array, what: string | undefined): Check {
     switch (what) {
       case 'revision':
         return { type: 'revision', key, revision: this.#revision() }
@@ -92,13 +92,13 @@ class Line {
       case 'lock':
         return { type: 'lock', key, guard: false, token: this.#token() }
       default:
-        return this.refuse(
+        return this.fail(
           'after the key of a condition comes revision R, exists, absent, = VALUE or lock TOKEN'
         )
     }
   }
 
-  #stepOf(verb: string): Step {
+  #parseStep(verb: string): TransactionStep {
     switch (verb) {
       case 'put': {
         const key = this.#key()
@@ -110,54 +110,54 @@ class Line {
       case 'get':
         return { type: 'get', key: this.#key() }
       case 'increment':
-        return { type: 'increment', key: this.#key(), by: this.#by() }
+        return { type: 'increment', key: this.#key(), by: this.#delta() }
       default:
-        return this.refuse(
+        return this.fail(
           `${JSON.stringify(verb)} is no operation; there are if, put, delete, get, increment, else`
         )
     }
   }
 
   #word(what: string): string {
-    return this.#words[this.#next++] ?? this.refuse(`${what} is missing`)
+    return this.#words[this.#next++] ?? this.fail(`${what} is missing`)
   }
 
   #key(): Uint8Array {
     const word = this.#word('KEY')
-    const key = this.#isBase64url ? base64urlBytes(word) : utf8(word)
-    if (key === undefined) this.refuse(`${JSON.stringify(word)} is not base64url without padding`)
-    return sized(key, 'key', this.#where)
+    const key = this.#isBase64url ? decodeBase64url(word) : utf8(word)
+    if (key === undefined) this.fail(`${JSON.stringify(word)} is not base64url without padding`)
+    return sized(key, 'key', this.#location)
   }
 
   #value(): Uint8Array {
-    return sized(utf8(this.#word('VALUE')), 'value', this.#where)
+    return sized(utf8(this.#word('VALUE')), 'value', this.#location)
   }
 
   #ttl(): { readonly ttlMs?: number } {
     if (this.#words[this.#next] !== 'ttl') return {}
     this.#next++
     const word = this.#word('the TIME of ttl')
-    const ttlMs = durationMs(word)
+    const ttlMs = parseDuration(word)
     if (ttlMs !== undefined && ttlMs >= 1 && ttlMs <= TTL_MS_MAX) return { ttlMs }
-    return this.refuse(`not a time as in 500ms, 10s, 5m or 1h30m: ${word}`)
+    return this.fail(`not a time as in 500ms, 10s, 5m or 1h30m: ${word}`)
   }
 
   #revision(): number {
     const word = this.#word('R')
     const revision = /^\d{1,16}$/.test(word) ? Number(word) : Number.NaN
-    return Number.isSafeInteger(revision) ? revision : this.refuse(`not a revision: ${word}`)
+    return Number.isSafeInteger(revision) ? revision : this.fail(`not a revision: ${word}`)
   }
 
   #token(): number {
     const word = this.#word('TOKEN')
     const token = /^\d{1,16}$/.test(word) ? Number(word) : 0
-    return Number.isSafeInteger(token) && token > 0 ? token : this.refuse(`not a token: ${word}`)
+    return Number.isSafeInteger(token) && token > 0 ? token : this.fail(`not a token: ${word}`)
   }
 
-  #by(): number {
+  #delta(): number {
     const word = this.#words[this.#next++] ?? '1'
     const by = /^[+-]?\d{1,16}$/.test(word) ? Number(word) : Number.NaN
-    return Number.isSafeInteger(by) ? by : this.refuse(`not a whole number: ${word}`)
+    return Number.isSafeInteger(by) ? by : this.fail(`not a whole number: ${word}`)
   }
 }
 
@@ -165,44 +165,44 @@ class Line {
 const TOKEN = /\s+|#.*|"(?:[^"\\]|\\.)*"|'[^']*'|[^\s"']+/y
 
 /** `"…"` has the escapes of JSON, `'…'` none. A `#` where a word could begin begins a comment. */
-function wordsOf(line: string, where: string): readonly string[] {
+function splitWords(line: string, location: string): readonly string[] {
   const words: string[] = []
-  let isApart = true
+  let isSeparated = true
   TOKEN.lastIndex = 0
   while (TOKEN.lastIndex < line.length) {
     const from = TOKEN.lastIndex
     const [token] = TOKEN.exec(line) ?? []
     if (token === undefined) {
       throw new InvalidOptions(
-        `${where}: a quote is open: ${JSON.stringify(line.slice(from, from + 20))}`
+        `${location}: a quote is open: ${JSON.stringify(line.slice(from, from + 20))}`
       )
     }
     const isSpace = /^\s/.test(token)
-    if (!isSpace && !isApart) {
-      throw new InvalidOptions(`${where}: a quote inside a word; put quotes around all of it`)
+    if (!isSpace && !isSeparated) {
+      throw new InvalidOptions(`${location}: a quote inside a word; put quotes around all of it`)
     }
-    isApart = isSpace
+    isSeparated = isSpace
     if (token.startsWith('#')) {
       if (TOKEN.lastIndex === line.length) return words
-      throw new InvalidOptions(`${where}: a carriage return without a line feed after a comment`)
+      throw new InvalidOptions(`${location}: a carriage return without a line feed after a comment`)
     }
     if (/^[\u2018\u201c\u201e]/.test(token)) {
-      throw new InvalidOptions(`${where}: ${token[0]} is a typographic quote; use " or '`)
+      throw new InvalidOptions(`${location}: ${token[0]} is a typographic quote; use " or '`)
     }
-    if (!isSpace) words.push(unquoted(token, where))
+    if (!isSpace) words.push(unquote(token, location))
   }
   return words
 }
 
-function unquoted(token: string, where: string): string {
+function unquote(token: string, location: string): string {
   if (token.startsWith("'")) return token.slice(1, -1)
   if (!token.startsWith('"')) return token
   let text: unknown
   try {
     text = JSON.parse(token)
   } catch {
-    throw new InvalidOptions(`${where}: ${token.slice(0, 40)} has an escape that JSON has not`)
+    throw new InvalidOptions(`${location}: ${token.slice(0, 40)} has an escape that JSON has not`)
   }
   if (typeof text === 'string' && text.isWellFormed()) return text
-  throw new InvalidOptions(`${where}: half a surrogate pair is not UTF-8`)
+  throw new InvalidOptions(`${location}: half a surrogate pair is not UTF-8`)
 }

@@ -9,25 +9,29 @@ import type { TransactionOutcome, TransactionRequest } from '../../operations/tr
 import type { Cancel } from '../../platform/clock.ts'
 import { utf8 } from '../../protocol/bytes.ts'
 import { errorOf, type Failure, failure, UnknownOutcomeError } from '../../protocol/errors.ts'
-import { type TransactionRef, transactionOf, transactionText } from '../../protocol/transaction.ts'
+import {
+  formatTransactionId,
+  parseTransactionId,
+  type TransactionRef
+} from '../../protocol/transaction.ts'
 import { InvalidOptions } from '../../server/options.ts'
-import { withDriver } from '../connection.ts'
-import { bytesOfFile, bytesOfStdin } from '../input.ts'
-import type { Answer, ClientCall } from '../result.ts'
-import { jsonOf, textOf } from '../settings.ts'
-import { readLines } from './txn-input.ts'
-import { became, done } from './txn-output.ts'
+import { withRouter } from '../connection.ts'
+import { readInputFile, readStdin } from '../input.ts'
+import type { CommandResult, Invocation } from '../result.ts'
+import { decodeTextFile, parseJson } from '../settings.ts'
+import { parseLines } from './txn-input.ts'
+import { transactionResult, transactionStateResult } from './txn-output.ts'
 
 const STDIN = '-'
-const BOUND = { bytesMax: TRANSACTION_BODY_BYTES_MAX, what: 'a transaction' } as const
-const OBJECT = '{'
+const INPUT_LIMIT = { bytesMax: TRANSACTION_BODY_BYTES_MAX, subject: 'a transaction' } as const
+const JSON_START = '{'
 
 /** The transaction may have happened: `id` is what to ask for. */
-export class UnknownTransaction extends UnknownOutcomeError {
+export class UnknownTransactionError extends UnknownOutcomeError {
   readonly id: string
 
   constructor(failed: Failure, id: TransactionRef, options?: ErrorOptions) {
-    const text = transactionText(id)
+    const text = formatTransactionId(id)
     const message = `${failed.message.replace(/\.$/, '')}; ask for it by: keymesh txn --id ${text}`
     super({ ...failed, message }, options)
     this.id = text
@@ -35,30 +39,30 @@ export class UnknownTransaction extends UnknownOutcomeError {
 }
 
 /** `keymesh txn [FILE]`, or `keymesh txn --id ID`. */
-export async function txn(call: ClientCall): Promise<Answer> {
-  const { words, given, signal } = call
-  const [file] = words
-  const id = given.get('id') as string | undefined
+export async function txn(invocation: Invocation): Promise<CommandResult> {
+  const { args, values, signal } = invocation
+  const [file] = args
+  const id = values.get('id') as string | undefined
   if (id !== undefined) {
     if (file !== undefined) throw new InvalidOptions('--id asks for another transaction: no FILE')
-    return await ask(call, id)
+    return await queryState(invocation, id)
   }
   const isStdin = file === undefined || file === STDIN
-  const bytes = isStdin ? await bytesOfStdin(signal, BOUND) : bytesOfFile(file, BOUND)
-  const isBase64url = given.get('base64url') === true
-  const request = requestOf(bytes, isBase64url)
-  return done(request, await run(call, request), isBase64url)
+  const bytes = isStdin ? await readStdin(signal, INPUT_LIMIT) : readInputFile(file, INPUT_LIMIT)
+  const isBase64url = values.get('base64url') === true
+  const request = parseTransaction(bytes, isBase64url)
+  return transactionResult(request, await run(invocation, request), isBase64url)
 }
 
 /** Lines, or the JSON of the HTTP API. Throws InvalidOptions or KeyMeshError. */
-export function requestOf(bytes: Uint8Array, isBase64url: boolean): TransactionRequest {
-  const text = textOf(bytes, 'the transaction')
+export function parseTransaction(bytes: Uint8Array, isBase64url: boolean): TransactionRequest {
+  const text = decodeTextFile(bytes, 'the transaction')
   try {
-    if (text.trimStart().startsWith(OBJECT)) {
-      jsonOf(text, 'the transaction')
+    if (text.trimStart().startsWith(JSON_START)) {
+      parseJson(text, 'the transaction')
       return readTransaction(utf8(text), isBase64url ? 'base64url' : undefined)
     }
-    const request = readLines(text, isBase64url)
+    const request = parseLines(text, isBase64url)
     checkTransaction(request)
     return request
   } catch (error) {
@@ -68,53 +72,61 @@ export function requestOf(bytes: Uint8Array, isBase64url: boolean): TransactionR
 }
 
 async function run(
-  { connection, signal }: ClientCall,
+  { connection, signal }: Invocation,
   request: TransactionRequest
 ): Promise<TransactionOutcome & { ok: true }> {
   const { runTransaction } = await import('../../operations/transaction.ts')
   const { timeoutMs } = connection
-  return await withDriver(connection, signal, async (driver) => {
-    const outcome = await ended<TransactionOutcome>(signal, (end) =>
-      runTransaction(driver, request, { timeoutMs }, end)
+  return await withRouter(connection, signal, async (router) => {
+    const outcome = await awaitOutcome<TransactionOutcome>(signal, (done) =>
+      runTransaction(router, request, { timeoutMs }, done)
     )
     if (outcome.ok) return outcome
-    throw failed(outcome.failure, outcome.id, signal)
+    throw toError(outcome.failure, outcome.id, signal)
   })
 }
 
-async function ask({ connection, signal }: ClientCall, text: string): Promise<Answer> {
-  const of = transactionOf(text)
+async function queryState(
+  { connection, signal }: Invocation,
+  text: string
+): Promise<CommandResult> {
+  const of = parseTransactionId(text)
   if (of === undefined) throw new InvalidOptions(`--id: ${JSON.stringify(text)} is no transaction`)
   const { timeoutMs } = connection
-  const outcome = await withDriver(connection, signal, (driver) =>
-    ended<Parameters<Parameters<typeof driver.call>[2]>[0]>(signal, (end) =>
-      driver.call({ kind: 'outcome', of }, { timeoutMs }, end)
+  const outcome = await withRouter(connection, signal, (router) =>
+    awaitOutcome<Parameters<Parameters<typeof router.call>[2]>[0]>(signal, (done) =>
+      router.call({ kind: 'outcome', of }, { timeoutMs }, done)
     )
   )
-  if (!outcome.ok) throw failed(outcome.failure, undefined, signal)
+  if (!outcome.ok) throw toError(outcome.failure, undefined, signal)
   const state = outcome.kind === 'outcome' ? stateOf(outcome.result) : undefined
   if (state === undefined) throw errorOf(failure('internal', 'an answer of another kind'))
-  return became(text, state)
+  return transactionStateResult(text, state)
 }
 
 /** The end of what `begin` begins; an abort of `signal` gives it up. */
-function ended<O>(signal: AbortSignal, begin: (end: (outcome: O) => void) => Cancel): Promise<O> {
+function awaitOutcome<O>(
+  signal: AbortSignal,
+  start: (done: (outcome: O) => void) => Cancel
+): Promise<O> {
   signal.throwIfAborted()
   return new Promise((resolve) => {
     let cancel: Cancel | undefined
-    const giveUp = (): void => cancel?.()
-    signal.addEventListener('abort', giveUp, { once: true })
-    cancel = begin((outcome) => {
-      signal.removeEventListener('abort', giveUp)
+    const onAbort = (): void => cancel?.()
+    signal.addEventListener('abort', onAbort, { once: true })
+    cancel = start((outcome) => {
+      signal.removeEventListener('abort', onAbort)
       resolve(outcome)
     })
   })
 }
 
-function failed(what: Failure, id: TransactionRef | undefined, signal: AbortSignal): unknown {
+function toError(reason: Failure, id: TransactionRef | undefined, signal: AbortSignal): unknown {
   const cause = signal.aborted ? { cause: signal.reason } : {}
-  if (what.outcome === 'unknown') {
-    return id === undefined ? errorOf(what, cause) : new UnknownTransaction(what, id, cause)
+  if (reason.outcome === 'unknown') {
+    return id === undefined
+      ? errorOf(reason, cause)
+      : new UnknownTransactionError(reason, id, cause)
   }
-  return signal.aborted ? signal.reason : errorOf(what)
+  return signal.aborted ? signal.reason : errorOf(reason)
 }

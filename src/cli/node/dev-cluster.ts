@@ -3,17 +3,17 @@ import type { LogLevel } from '../../platform/logger.ts'
 import type { NodeOptions } from '../../server/options.ts'
 import { type RunningNode, startNode } from '../../server/start-node.ts'
 import { StoreLocked } from '../../storage/errors.ts'
-import { linesTo } from '../log-sink.ts'
-import { say } from '../output.ts'
-import { escaped } from '../table.ts'
-import { type DevNode, type DevProcess, logOf, seedsOf, startArguments } from './dev-process.ts'
-import { killLine, tryLines } from './next-steps.ts'
-import { end, start } from './start.ts'
+import { sinkFor } from '../log-sink.ts'
+import { printMessage } from '../output.ts'
+import { escapeControls } from '../table.ts'
+import { type DevNode, type DevProcess, logFileOf, seedsOf, startArguments } from './dev-process.ts'
+import { killCommand, usageExamples } from './next-steps.ts'
+import { exitWithError, start } from './start.ts'
 
 /** A start that takes longer says what it waits for. */
 const SLOW_START_MS = 5_000
 /** With fewer nodes there is no majority without one of them. */
-const SURVIVORS_MIN = 3
+const FAILOVER_NODES_MIN = 3
 const REPLICATED_POLL_MS = 200
 
 export interface DevOptions {
@@ -36,9 +36,9 @@ export async function runDev({ nodes, others, logLevel, json }: DevOptions): Pro
     timeoutMs: 0,
     json,
     open: (options) => cluster.open(options),
-    sayReady: (first) => {
-      linesTo(1).write(json ? cluster.json(first) : cluster.text(first))
-      if (!json && nodes.length >= SURVIVORS_MIN) cluster.tellFailover(first)
+    printReady: (first) => {
+      sinkFor(1).write(json ? cluster.json(first) : cluster.text(first))
+      if (!json && nodes.length >= FAILOVER_NODES_MIN) cluster.printFailoverHint(first)
     }
   })
 }
@@ -59,13 +59,13 @@ class DevCluster {
   async open(options: NodeOptions): Promise<RunningNode> {
     const first = await this.#openFirst(options)
     const others = this.#others.map((other) => {
-      void other.ended.then((reason) => this.#onEnd(first, other, reason))
-      return other.begin()
+      void other.exited.then((reason) => this.#onExit(first, other, reason))
+      return other.start()
     })
-    const slow = setTimeout(() => {
-      say(`not ready yet: ${first.machine.unready.join(', ')}`)
+    const slowStartTimer = setTimeout(() => {
+      printMessage(`not ready yet: ${first.server.notReadyReasons.join(', ')}`)
     }, SLOW_START_MS)
-    const ready = Promise.all([first.ready, ...others]).finally(() => clearTimeout(slow))
+    const ready = Promise.all([first.ready, ...others]).finally(() => clearTimeout(slowStartTimer))
     return {
       ...first,
       ready: ready.then(() => {}),
@@ -101,27 +101,28 @@ class DevCluster {
   text(first: RunningNode): string {
     const { data } = this.#nodes[0] as DevNode
     const count = this.#nodes.length
-    const [what, all] = count === 1 ? ['One node serves', 'it'] : [`${count} nodes serve`, 'them']
-    const use = tryLines({ http: first.http?.origin, seeds: seedsOf(this.#nodes) })
-    const more = count === 1 ? '' : `\n${this.#rows(first)}`
-    return `${what}; Ctrl-C stops ${all}. The data stays in ${escaped(data)}\n${use}${more}`
+    const [subject, pronoun] =
+      count === 1 ? ['One node serves', 'it'] : [`${count} nodes serve`, 'them']
+    const usage = usageExamples({ http: first.http?.origin, seeds: seedsOf(this.#nodes) })
+    const nodeRows = count === 1 ? '' : `\n${this.#rows(first)}`
+    return `${subject}; Ctrl-C stops ${pronoun}. The data stays in ${escapeControls(data)}\n${usage}${nodeRows}`
   }
 
   /** Says how to end a node, as soon as the others have all data: new nodes get it one by one. */
-  tellFailover(first: RunningNode): void {
+  printFailoverHint(first: RunningNode): void {
     if (this.#isStopping) return
     if (!isReplicated(first)) {
-      setTimeout(() => this.tellFailover(first), REPLICATED_POLL_MS)
+      setTimeout(() => this.printFailoverHint(first), REPLICATED_POLL_MS)
       return
     }
     const last = this.#nodes.at(-1) as DevNode
-    const line = killLine(this.#pidOf(last))
-    linesTo(1).write(`\nAll data is on several nodes. Kill one, and the others go on:\n  ${line}\n`)
+    const line = killCommand(this.#pidOf(last))
+    sinkFor(1).write(`\nAll data is on several nodes. Kill one, and the others go on:\n  ${line}\n`)
   }
 
   #rows(first: RunningNode): string {
     const rows = this.#nodes.map((node) => {
-      const log = node.number === 1 ? 'here' : escaped(logOf(node))
+      const log = node.number === 1 ? 'here' : escapeControls(logFileOf(node))
       const url = httpOf(node, first) ?? node.listen
       return `  node ${node.number}   ${url}   pid ${this.#pidOf(node)}   log ${log}\n`
     })
@@ -132,27 +133,28 @@ class DevCluster {
     return this.#others.find(({ node }) => node.number === number)?.pid ?? process.pid
   }
 
-  #onEnd(first: RunningNode, { node, lastWords }: DevProcess, reason: number | string): void {
+  #onExit(first: RunningNode, { node, lastError }: DevProcess, reason: number | string): void {
     if (this.#isStopping) return
-    const cause = lastWords ?? `it ended with ${reason}`
+    const cause = lastError ?? `it ended with ${reason}`
     // Without it there will be no cluster.
-    if (!first.machine.membership.isMember) {
-      end(new Error(`node ${node.number} did not start: ${cause}`), this.#json)
+    if (!first.server.membership.isMember) {
+      exitWithError(new Error(`node ${node.number} did not start: ${cause}`), this.#json)
     }
-    const again = startArguments(node, this.#nodes).map(quoted).join(' ')
-    const goOn = this.#nodes.length >= SURVIVORS_MIN ? 'go on' : 'have no majority without it'
-    say(`node ${node.number} ended: ${cause}; the others ${goOn}`)
-    say(`to start it again: npx keymesh start ${again}`)
+    const restartArguments = startArguments(node, this.#nodes).map(quoteArgument).join(' ')
+    const consequence =
+      this.#nodes.length >= FAILOVER_NODES_MIN ? 'go on' : 'have no majority without it'
+    printMessage(`node ${node.number} ended: ${cause}; the others ${consequence}`)
+    printMessage(`to start it again: npx keymesh start ${restartArguments}`)
   }
 }
 
-const quoted = (word: string): string => (/^[\w./:-]+$/.test(word) ? word : `'${word}'`)
+const quoteArgument = (word: string): string => (/^[\w./:-]+$/.test(word) ? word : `'${word}'`)
 
-function isReplicated({ machine }: RunningNode): boolean {
-  const view = machine.view()
+function isReplicated({ server }: RunningNode): boolean {
+  const view = server.view()
   if (view === undefined || view.moving.length > 0 || view.waiting > 0) return false
   const { placements, settings } = view.map
-  const copies = Math.min(settings.replicas, SURVIVORS_MIN)
+  const copies = Math.min(settings.replicas, FAILOVER_NODES_MIN)
   return placements.every(({ members }) => members.length >= copies)
 }
 

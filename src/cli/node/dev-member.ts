@@ -6,9 +6,9 @@ import process from 'node:process'
 
 process.once('disconnect', () => process.kill(process.pid, 'SIGTERM'))
 // It loads while the first node starts, and touches no data before that one has its own.
-const go = once(process, 'message')
+const startMessage = once(process, 'message')
 await import('./start.ts')
-await go
+await startMessage
 // The channel alone must not keep a command alive that has nothing left to do.
 process.channel?.unref()
 const program = new URL('../../../bin/keymesh.js', import.meta.url).href

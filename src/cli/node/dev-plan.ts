@@ -2,7 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:net'
 import { join } from 'node:path'
 import { NODE_DEFAULTS } from '../../server/limits.ts'
-import { checkOptions, type HttpPlace, InvalidOptions, isLoopback } from '../../server/options.ts'
+import { checkOptions, type HttpAddress, InvalidOptions, isLoopback } from '../../server/options.ts'
 import type { DevNode } from './dev-process.ts'
 
 export const DEV_NODES_MAX = 9
@@ -27,25 +27,25 @@ export interface DevRequest {
 export async function planDev(request: DevRequest): Promise<readonly DevNode[]> {
   const { data, http } = request
   checkDirectory(data)
-  const place = checkHttp(http)
-  const given = checkListen(request.listen)
+  const endpoint = checkHttp(http)
+  const firstListen = checkListen(request.listen)
   const count = checkCount(data, request.nodes)
   const ports = new FreePorts()
   const httpOf = async (number: number): Promise<string> => {
-    if (place === undefined) return 'off'
+    if (endpoint === undefined) return 'off'
     // Another port than the one that was asked for would be a surprise.
     if (number === 1 && http !== undefined) return http
-    const { host, port } = place
-    return `${host}:${await ports.take(host, (port || HTTP_PORT) + number - 1)}`
+    const { host, port } = endpoint
+    return `${host}:${await ports.reserve(host, (port || HTTP_PORT) + number - 1)}`
   }
   try {
     const nodes: DevNode[] = []
     for (let number = 1; number <= count; number++) {
-      const own = number === 1 ? data : join(data, `node-${number}`)
+      const directory = number === 1 ? data : join(data, `node-${number}`)
       const listen =
-        (number === 1 ? given : undefined) ??
-        `/ip4/${HOST}/tcp/${await ports.take(HOST, P2P_PORT + number - 1)}`
-      nodes.push({ number, data: own, listen, http: await httpOf(number) })
+        (number === 1 ? firstListen : undefined) ??
+        `/ip4/${HOST}/tcp/${await ports.reserve(HOST, P2P_PORT + number - 1)}`
+      nodes.push({ number, data: directory, listen, http: await httpOf(number) })
     }
     return nodes
   } finally {
@@ -63,10 +63,10 @@ function checkDirectory(data: string): void {
   )
 }
 
-function checkHttp(http: string = NODE_DEFAULTS.http): HttpPlace | undefined {
-  const place = checkOptions({ data: '.', http, insecure: true }).http
-  if (place === undefined) return undefined
-  const { host, port } = place
+function checkHttp(http: string = NODE_DEFAULTS.http): HttpAddress | undefined {
+  const endpoint = checkOptions({ data: '.', http, insecure: true }).http
+  if (endpoint === undefined) return undefined
+  const { host, port } = endpoint
   if (isLoopback(host)) return { host: host.includes(':') ? `[${host}]` : host, port }
   throw new InvalidOptions(
     `http: keymesh dev serves this machine only, not ${host}: keymesh start serves others`
@@ -83,20 +83,20 @@ function checkListen(listen: string | undefined): string | undefined {
   )
 }
 
-function checkCount(data: string, asked: number | undefined): number {
-  if (asked !== undefined && (asked < 1 || asked > DEV_NODES_MAX)) {
-    throw new InvalidOptions(`nodes: must be from 1 to ${DEV_NODES_MAX}, not ${asked}`)
+function checkCount(data: string, requested: number | undefined): number {
+  if (requested !== undefined && (requested < 1 || requested > DEV_NODES_MAX)) {
+    throw new InvalidOptions(`nodes: must be from 1 to ${DEV_NODES_MAX}, not ${requested}`)
   }
-  const present = nodesIn(data)
-  if (asked === undefined || asked >= present) return asked ?? present
+  const existing = countNodes(data)
+  if (requested === undefined || requested >= existing) return requested ?? existing
   throw new InvalidOptions(
-    `nodes: ${data} holds a cluster of ${present} nodes, which ${asked} cannot serve: ` +
+    `nodes: ${data} holds a cluster of ${existing} nodes, which ${requested} cannot serve: ` +
       'leave --nodes out, or give another --data'
   )
 }
 
 /** How many nodes of the cluster in `data` have their data there; at least 1. */
-function nodesIn(data: string): number {
+function countNodes(data: string): number {
   if (!isMember(data)) return 1
   let count = 1
   for (let number = 2; number <= DEV_NODES_MAX; number++) {
@@ -116,7 +116,7 @@ class FreePorts {
   readonly #servers: Server[] = []
 
   /** `port`, or any other if it is taken. */
-  async take(host: string, port: number): Promise<number> {
+  async reserve(host: string, port: number): Promise<number> {
     const name = host.replace(/^\[(.*)\]$/, '$1')
     return (await this.#listen(name, port)) ?? (await this.#listen(name, 0)) ?? 0
   }

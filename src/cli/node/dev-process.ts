@@ -3,7 +3,7 @@ import { createWriteStream } from 'node:fs'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 
-const MEMBER = fileURLToPath(new URL('dev-member.js', import.meta.url))
+const MEMBER_SCRIPT = fileURLToPath(new URL('dev-member.js', import.meta.url))
 /** Of its log, to find its last line for people in. */
 const TAIL_CHARACTERS = 4_096
 
@@ -22,21 +22,21 @@ export interface DevNode {
 export class DevProcess {
   readonly node: DevNode
   /** Resolves with its exit code or signal. */
-  readonly ended: Promise<number | string>
+  readonly exited: Promise<number | string>
   readonly #child: ChildProcess
   #tail = ''
 
   /** `nodes`: all of the cluster. It loads, and waits for `begin`. */
   constructor(node: DevNode, nodes: readonly DevNode[]) {
     this.node = node
-    const args = [MEMBER, 'start', ...startArguments(node, nodes), '--start-timeout', '0s']
+    const args = [MEMBER_SCRIPT, 'start', ...startArguments(node, nodes), '--start-timeout', '0s']
     // What is set for the command that started it is not meant for this one.
     const own = Object.entries(process.env).filter(([name]) => !name.startsWith('KEYMESH_'))
     this.#child = spawn(process.execPath, args, {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
       env: Object.fromEntries(own)
     })
-    this.ended = new Promise((resolve) => {
+    this.exited = new Promise((resolve) => {
       this.#child.once('error', ({ message }) => resolve(message))
       this.#child.once('close', (code, signal) => resolve(code ?? signal ?? 'unknown'))
     })
@@ -47,7 +47,7 @@ export class DevProcess {
   }
 
   /** Why it ended, if it said so. */
-  get lastWords(): string | undefined {
+  get lastError(): string | undefined {
     return this.#tail
       .match(/^keymesh: .*$/gm)
       ?.at(-1)
@@ -55,26 +55,26 @@ export class DevProcess {
   }
 
   /** Requires: the directory above its data exists. Resolves once it serves, or has ended. */
-  async begin(): Promise<void> {
+  async start(): Promise<void> {
     const { stdout, stderr } = this.#child
-    stderr?.pipe(createWriteStream(logOf(this.node)))
+    stderr?.pipe(createWriteStream(logFileOf(this.node)))
     stderr?.on('data', (chunk: Buffer) => {
       this.#tail = (this.#tail + chunk.toString()).slice(-TAIL_CHARACTERS)
     })
-    const serves = new Promise<void>((resolve) => stdout?.once('data', () => resolve()))
+    const ready = new Promise<void>((resolve) => stdout?.once('data', () => resolve()))
     this.#child.send('begin', () => {
       // One that has ended already does not hear it: see `ended`.
     })
-    await Promise.race([serves, this.ended])
+    await Promise.race([ready, this.exited])
   }
 
   async stop(): Promise<void> {
     this.#child.kill('SIGTERM')
-    await this.ended
+    await this.exited
   }
 }
 
-export const logOf = ({ data }: DevNode): string => `${data}.log`
+export const logFileOf = ({ data }: DevNode): string => `${data}.log`
 
 /** Of all nodes but the one with this number. */
 export function seedsOf(nodes: readonly DevNode[], number = 0): readonly string[] {

@@ -5,7 +5,7 @@ import type { RunningNode } from '../../server/start-node.ts'
 const SEEDS_SHOWN = 3
 
 /** Where a client finds a cluster. */
-export interface ServedAt {
+export interface ClusterAddresses {
   /** Undefined: no node has an HTTP API. */
   readonly http: string | undefined
   readonly seeds: readonly string[]
@@ -15,10 +15,10 @@ export interface ServedAt {
  * Commands that write and read over HTTP, and a program. Each line is whole when it is copied, and
  * works in every shell: no comment, no quotes.
  */
-export function tryLines({ http, seeds }: ServedAt): string {
+export function usageExamples({ http, seeds }: ClusterAddresses): string {
   // One that answers is enough; with three, two may be down.
-  const few = seeds.slice(0, SEEDS_SHOWN).map((seed) => `'${hostAndPort(seed)}'`)
-  const list = few.length === 1 ? few.join() : `[${few.join(', ')}]`
+  const literals = seeds.slice(0, SEEDS_SHOWN).map((seed) => `'${hostAndPort(seed)}'`)
+  const list = literals.length === 1 ? literals.join() : `[${literals.join(', ')}]`
   const curl =
     http === undefined
       ? ''
@@ -36,9 +36,9 @@ From a program, such as hello.mjs:
 }
 
 /** What to do next with a node of `keymesh start` that listens, for a terminal. */
-export function adviceFor({ machine }: RunningNode, options: NodeOptions): string {
+export function joinHint({ server }: RunningNode, options: NodeOptions): string {
   const isWaiting = options.bootstrap !== undefined || (options.seeds ?? []).length > 0
-  if (machine.membership.isMember || isWaiting) return ''
+  if (server.membership.isMember || isWaiting) return ''
   return `
 This node belongs to no cluster. End it (Ctrl-C), and start it again with one of these:
   keymesh start --bootstrap       forms a new cluster
@@ -47,10 +47,10 @@ This node belongs to no cluster. End it (Ctrl-C), and start it again with one of
 }
 
 /** What to do next with a node of `keymesh start` that serves, for a terminal. */
-export function stepsFor({ http, p2p }: RunningNode, options: NodeOptions): string {
-  const seed = withoutId(p2p)
+export function readyHint({ http, p2p }: RunningNode, options: NodeOptions): string {
+  const seed = withoutPeerId(p2p)
   if (options.clusterKey === undefined && options.httpToken === undefined) {
-    return tryLines({ http: http?.origin, seeds: [seed] })
+    return usageExamples({ http: http?.origin, seeds: [seed] })
   }
   const key = options.clusterKey === undefined ? '' : ' --cluster-key-file FILE'
   return `
@@ -59,11 +59,11 @@ Look at the cluster:
 `
 }
 
-const withoutId = (p2p: string): string => p2p.replace(/\/p2p\/.*$/, '')
+const withoutPeerId = (p2p: string): string => p2p.replace(/\/p2p\/.*$/, '')
 
 /** The short form, where there is one. */
 const hostAndPort = (address: string): string => address.replace(/^\/ip4\/([^/]+)\/tcp\//, '$1:')
 
 /** Ends a process at once, as a crash would. */
-export const killLine = (pid: number): string =>
+export const killCommand = (pid: number): string =>
   process.platform === 'win32' ? `taskkill /F /PID ${pid}` : `kill -9 ${pid}`

@@ -3,46 +3,46 @@ import { UnusableData } from '../../server/data/identity.ts'
 import type { RecoveredPartition, Recovery } from '../../server/data/recovery.ts'
 import { NODE_DEFAULTS } from '../../server/limits.ts'
 import { InvalidOptions } from '../../server/options.ts'
-import { LOST, LogCorrupt, REPLACE_NODE, StoreNewer } from '../../storage/errors.ts'
-import { type Answer, EXIT } from '../result.ts'
-import type { Given } from '../settings.ts'
-import { table } from '../table.ts'
-import { aboutTime } from '../units.ts'
-import { draftOf, interruptedIn, resume } from './recovery-files.ts'
+import { DATA_LOST, LogCorrupt, REPLACE_NODE, StoreNewer } from '../../storage/errors.ts'
+import { type CommandResult, EXIT } from '../result.ts'
+import type { SettingValues } from '../settings.ts'
+import { formatTable } from '../table.ts'
+import { formatRoundedDuration } from '../units.ts'
+import { readInterruptedReport, resumeRecovery, stageRecovery } from './recovery-files.ts'
 
 /** `keymesh recover`: a new cluster of one data directory. */
-export async function recover(given: Given): Promise<Answer> {
-  const data = (given.get('data') as string | undefined) ?? NODE_DEFAULTS.data
-  const isDry = given.get('dryRun') === true
-  const accepts = given.get('acceptDataLoss') === true
+export async function recover(values: SettingValues): Promise<CommandResult> {
+  const data = (values.get('data') as string | undefined) ?? NODE_DEFAULTS.data
+  const isDryRun = values.get('dryRun') === true
+  const acceptsLoss = values.get('acceptDataLoss') === true
   try {
-    const interrupted = interruptedIn(data)
+    const interrupted = readInterruptedReport(data)
     if (interrupted !== undefined) {
       const report = JSON.parse(interrupted) as Report
-      return answerOf({
+      return recoveryResult({
         ...report,
-        ...(isDry ? { recovered: false } : { kept: await resume(data) })
+        ...(isDryRun ? { recovered: false } : { kept: await resumeRecovery(data) })
       })
     }
-    const draft = await draftOf(data)
-    const report = reportOf(data, draft.recovery)
-    if (isDry || (needsConsent(report) && !accepts)) {
+    const draft = await stageRecovery(data)
+    const report = buildReport(data, draft.recovery)
+    if (isDryRun || (needsConsent(report) && !acceptsLoss)) {
       await draft.discard()
-      return answerOf({ ...report, recovered: false }, accepts)
+      return recoveryResult({ ...report, recovered: false }, acceptsLoss)
     }
-    const kept = await draft.accept(JSON.stringify(report))
-    return answerOf({ ...report, kept }, accepts)
+    const kept = await draft.commit(JSON.stringify(report))
+    return recoveryResult({ ...report, kept }, acceptsLoss)
   } catch (error) {
-    throw failureIn(data, error)
+    throw toRecoveryError(data, error)
   }
 }
 
 /** In the words of this command: a damaged node of a cluster that lives is advised otherwise. */
-function failureIn(data: string, error: unknown): unknown {
+function toRecoveryError(data: string, error: unknown): unknown {
   if (!(error instanceof Error) || error instanceof InvalidOptions) return error
-  const message = error.message.replace(LOST, '').replace(REPLACE_NODE, '').trim()
-  const isTheirs = [UnusableData, LogCorrupt, StoreNewer].some((type) => error instanceof type)
-  if (isTheirs || isDiskDamage(error)) {
+  const message = error.message.replace(DATA_LOST, '').replace(REPLACE_NODE, '').trim()
+  const isBadData = [UnusableData, LogCorrupt, StoreNewer].some((type) => error instanceof type)
+  if (isBadData || isDiskDamage(error)) {
     return new InvalidOptions(`${data} cannot be recovered: ${message}`, { cause: error })
   }
   if (error instanceof DiskFault) return error
@@ -76,7 +76,7 @@ interface ReportedPartition {
   readonly lastEntryAt: number | null
 }
 
-export function reportOf(
+export function buildReport(
   data: string,
   { before, map, partitions, transactions }: Recovery
 ): Report {
@@ -92,8 +92,8 @@ export function reportOf(
   }
 }
 
-function reportedPartition(one: RecoveredPartition): ReportedPartition {
-  const { partition, lost, differed, keys, committed, applied, time } = one
+function reportedPartition(recovered: RecoveredPartition): ReportedPartition {
+  const { partition, lost, differed, keys, committed, applied, time } = recovered
   const state = lost !== undefined ? 'empty' : differed ? 'differed' : 'recovered'
   const reason = lost === undefined ? {} : { reason: lost }
   const lastEntryAt = time === 0 ? null : time
@@ -105,52 +105,60 @@ export const needsConsent = ({ partitions }: Report): boolean =>
   partitions.some(({ state }) => state !== 'recovered')
 
 /** `accepts`: what cannot be given back may be lost. */
-export function answerOf(report: Report, accepts = true, now = Date.now()): Answer {
-  const isRefused = needsConsent(report) && !accepts
+export function recoveryResult(
+  report: Report,
+  acceptsLoss = true,
+  now = Date.now()
+): CommandResult {
+  const isRefused = needsConsent(report) && !acceptsLoss
   return {
     json: () => report,
-    plain: () => [...linesOf(report, now), ...nextSteps(report, isRefused)].join('\n'),
+    plain: () => [...formatReport(report, now), ...nextSteps(report, isRefused)].join('\n'),
     exitCode: isRefused ? EXIT.no : EXIT.done
   }
 }
 
-function linesOf(report: Report, now: number): readonly string[] {
+function formatReport(report: Report, now: number): readonly string[] {
   const { partitions, transactions, oldClusterId } = report
-  const age = (at: number | null): string => (at === null ? '' : aboutTime(Math.max(0, now - at)))
+  const age = (at: number | null): string =>
+    at === null ? '' : formatRoundedDuration(Math.max(0, now - at))
   const columns = [
-    { head: 'PARTITION', of: (row: ReportedPartition) => row.partition },
-    { head: 'STATE', of: (row: ReportedPartition) => row.state },
-    { head: 'KEYS', of: (row: ReportedPartition) => row.keys },
-    { head: 'COMMITTED', of: (row: ReportedPartition) => row.committed },
-    { head: 'APPLIED', of: (row: ReportedPartition) => row.applied },
-    { head: 'AGE', of: (row: ReportedPartition) => age(row.lastEntryAt) }
+    { header: 'PARTITION', cell: (row: ReportedPartition) => row.partition },
+    { header: 'STATE', cell: (row: ReportedPartition) => row.state },
+    { header: 'KEYS', cell: (row: ReportedPartition) => row.keys },
+    { header: 'COMMITTED', cell: (row: ReportedPartition) => row.committed },
+    { header: 'APPLIED', cell: (row: ReportedPartition) => row.applied },
+    { header: 'AGE', cell: (row: ReportedPartition) => age(row.lastEntryAt) }
   ]
   const newest = Math.max(...partitions.map(({ lastEntryAt }) => lastEntryAt ?? 0))
-  const more = partitions.reduce((sum, { applied, committed }) => sum + applied - committed, 0)
+  const uncommitted = partitions.reduce(
+    (sum, { applied, committed }) => sum + applied - committed,
+    0
+  )
   const { committed, aborted, incomplete } = transactions
   return [
-    table(columns, partitions),
+    formatTable(columns, partitions),
     '',
     newest === 0
       ? `This disk has no entry of cluster ${oldClusterId}.`
       : `Lost: what cluster ${oldClusterId} wrote after the last entry here, which is ` +
         `${age(newest)} old.`,
-    `Applied beyond the last entry known to be committed: ${more} entries.`,
+    `Applied beyond the last entry known to be committed: ${uncommitted} entries.`,
     `Undecided transactions: ${committed} committed, ${aborted} aborted.`,
     ...(incomplete === 0 ? [] : [`Committed transactions that lost a part: ${incomplete}.`]),
-    ...reasonsOf(partitions)
+    ...formatLosses(partitions)
   ]
 }
 
 /** Partitions that are not as they were, a line for each reason. */
-function reasonsOf(partitions: readonly ReportedPartition[]): readonly string[] {
+function formatLosses(partitions: readonly ReportedPartition[]): readonly string[] {
   const byReason = new Map<string, number[]>()
   for (const { partition, state, reason } of partitions) {
     if (state === 'recovered') continue
-    const why = reason === undefined ? DIFFERED : `Empty, ${reason}`
-    byReason.set(why, [...(byReason.get(why) ?? []), partition])
+    const label = reason === undefined ? DIFFERED : `Empty, ${reason}`
+    byReason.set(label, [...(byReason.get(label) ?? []), partition])
   }
-  return [...byReason].map(([why, numbers]) => `${why}: ${numbers.join(', ')}.`)
+  return [...byReason].map(([label, numbers]) => `${label}: ${numbers.join(', ')}.`)
 }
 
 const DIFFERED = 'Found to differ from other replicas, values may be wrong'

@@ -4,9 +4,9 @@ import process from 'node:process'
 import type { StateStore } from '../../platform/state-store.ts'
 import { systemRandom } from '../../platform/system.ts'
 import { loadHash } from '../../protocol/partitioning.ts'
-import { checkDataDirectory, RECOVERED } from '../../server/data/data-directory.ts'
+import { checkDataDirectory, RECOVERED_DIRECTORY } from '../../server/data/data-directory.ts'
 import { type Recovery, recoverCluster } from '../../server/data/recovery.ts'
-import { closed } from '../../server/lifecycle.ts'
+import { closeStore } from '../../server/lifecycle.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { syncDirectoryNow } from '../../storage/directory-sync.ts'
 import { StoreLocked } from '../../storage/errors.ts'
@@ -21,48 +21,49 @@ import { openLevel } from '../../storage/leveldb.ts'
  *   recovered           the same once it is complete: it takes the place of what is there
  *   before-recovery-N   `log` and `state` as they were
  */
-const WORK = 'recovery-'
-const KEPT = 'before-recovery-'
-const REPORT = 'report.json'
+const WORK_PREFIX = 'recovery-'
+const BACKUP_PREFIX = 'before-recovery-'
+const REPORT_FILE = 'report.json'
 
 /** A new cluster beside the old data. */
-export interface Draft {
+export interface StagedRecovery {
   readonly recovery: Recovery
   /**
    * It takes the place of the old data. `report` is kept until it has, for whoever goes on if this
    * process dies. Returns where the old data is.
    */
-  accept(report: string): Promise<string>
+  commit(report: string): Promise<string>
   /** Deletes it: the directory is as it was. */
   discard(): Promise<void>
 }
 
 /** Makes a new cluster of what `data` holds, which stays as it is. Throws InvalidOptions. */
-export async function draftOf(data: string): Promise<Draft> {
+export async function stageRecovery(data: string): Promise<StagedRecovery> {
   checkData(data)
   await loadHash()
-  const work = fs.mkdtempSync(path.join(data, WORK))
+  const work = fs.mkdtempSync(path.join(data, WORK_PREFIX))
   let lock: StateStore | undefined
   const discard = async (): Promise<void> => {
-    if (lock !== undefined) await closed(lock)
+    if (lock !== undefined) await closeStore(lock)
     fs.rmSync(work, { recursive: true, force: true })
   }
   try {
-    lock = await lockOf(path.join(data, 'state'), work, data)
+    lock = await lockStateStore(path.join(data, 'state'), work, data)
     for (const name of fs.readdirSync(data)) {
-      const left = path.join(data, name)
-      if (name.startsWith(WORK) && left !== work) fs.rmSync(left, { recursive: true, force: true })
+      const leftover = path.join(data, name)
+      if (name.startsWith(WORK_PREFIX) && leftover !== work)
+        fs.rmSync(leftover, { recursive: true, force: true })
     }
     copyState(path.join(data, 'state'), path.join(work, 'state'))
-    const recovery = await recovered(data, work)
+    const recovery = await buildCluster(data, work)
     return {
       recovery,
-      accept: async (report) => {
-        fs.writeFileSync(path.join(work, REPORT), report)
-        giveToOwner(work, fs.statSync(path.join(data, 'log')))
-        syncAll(work)
-        move(work, path.join(data, RECOVERED))
-        return await finish(data, lock)
+      commit: async (report) => {
+        fs.writeFileSync(path.join(work, REPORT_FILE), report)
+        chownTree(work, fs.statSync(path.join(data, 'log')))
+        syncTree(work)
+        move(work, path.join(data, RECOVERED_DIRECTORY))
+        return await swapDirectories(data, lock)
       },
       discard
     }
@@ -73,30 +74,33 @@ export async function draftOf(data: string): Promise<Draft> {
 }
 
 /** The report of a recovery that is complete and not in its place yet; undefined: none is. */
-export function interruptedIn(data: string): string | undefined {
-  const file = path.join(data, RECOVERED, REPORT)
+export function readInterruptedReport(data: string): string | undefined {
+  const file = path.join(data, RECOVERED_DIRECTORY, REPORT_FILE)
   return fs.existsSync(file) ? fs.readFileSync(file, 'utf8') : undefined
 }
 
 /** Puts what an interrupted recovery left in its place. Returns where the old data is. */
-export async function resume(data: string): Promise<string> {
-  const work = path.join(data, RECOVERED)
-  return await finish(data, await lockOf(path.join(work, 'old', 'state'), work, data))
+export async function resumeRecovery(data: string): Promise<string> {
+  const work = path.join(data, RECOVERED_DIRECTORY)
+  return await swapDirectories(
+    data,
+    await lockStateStore(path.join(work, 'old', 'state'), work, data)
+  )
 }
 
 /** Throws InvalidOptions unless it can hold what a recovery begins with. */
 function checkData(data: string): void {
-  const refuse = (why: string): never => {
-    throw new InvalidOptions(`data: ${why}`)
+  const refuse = (reason: string): never => {
+    throw new InvalidOptions(`data: ${reason}`)
   }
   const directory = fs.statSync(data, { throwIfNoEntry: false })
   if (directory?.isDirectory() !== true) refuse(`there is no directory ${data}`)
   for (const name of ['log', 'state']) {
     const part = path.join(data, name)
-    const found = fs.lstatSync(part, { throwIfNoEntry: false })
-    if (found === undefined)
+    const stats = fs.lstatSync(part, { throwIfNoEntry: false })
+    if (stats === undefined)
       refuse(`${data} is not the data directory of a node: it has no ${name}`)
-    else if (!found.isDirectory() || found.dev !== directory?.dev) {
+    else if (!stats.isDirectory() || stats.dev !== directory?.dev) {
       refuse(
         `${part} is a link or another file system: copy all of ${data} to one, and recover the copy`
       )
@@ -109,16 +113,16 @@ function checkData(data: string): void {
  * Holds the lock of the state store in `state`, without opening the store: LevelDB would write to
  * it. A store in `work` shares its lock file.
  */
-async function lockOf(state: string, work: string, data: string): Promise<StateStore> {
-  const held = path.join(work, 'lock')
-  const file = path.join(held, 'LOCK')
+async function lockStateStore(state: string, work: string, data: string): Promise<StateStore> {
+  const lockDirectory = path.join(work, 'lock')
+  const file = path.join(lockDirectory, 'LOCK')
   const original = path.join(state, 'LOCK')
-  fs.mkdirSync(held, { recursive: true })
+  fs.mkdirSync(lockDirectory, { recursive: true })
   // A copy of a directory may lack it.
   if (fs.existsSync(state) && !fs.existsSync(original)) fs.writeFileSync(original, '')
   if (!fs.existsSync(file) && fs.existsSync(original)) link(original, file)
   try {
-    return await openLevel(held)
+    return await openLevel(lockDirectory)
   } catch (error) {
     if (!(error instanceof StoreLocked)) throw error
     throw new InvalidOptions(`data: ${data} is in use: stop the node first`, { cause: error })
@@ -152,7 +156,7 @@ function copyState(from: string, to: string): void {
   }
 }
 
-async function recovered(data: string, work: string): Promise<Recovery> {
+async function buildCluster(data: string, work: string): Promise<Recovery> {
   const store = await openLevel(path.join(work, 'state'))
   try {
     const disk = openFiles(path.join(data, 'log'))
@@ -163,7 +167,7 @@ async function recovered(data: string, work: string): Promise<Recovery> {
     if (result instanceof Error) throw result
     return result
   } catch (error) {
-    await closed(store)
+    await closeStore(store)
     throw error
   }
 }
@@ -172,27 +176,27 @@ async function recovered(data: string, work: string): Promise<Recovery> {
  * Each step can be done again after a crash. Between the first and the last the directory has no
  * log, so no node starts on half of it.
  */
-async function finish(data: string, lock: StateStore | undefined): Promise<string> {
-  const from = path.join(data, RECOVERED)
+async function swapDirectories(data: string, lock: StateStore | undefined): Promise<string> {
+  const from = path.join(data, RECOVERED_DIRECTORY)
   const old = path.join(from, 'old')
   const [log, state] = ['log', 'state'] as const
   if (!fs.existsSync(old)) fs.mkdirSync(old)
-  const isThere = (...names: readonly string[]): boolean => fs.existsSync(path.join(...names))
-  if (isThere(from, log)) {
-    if (isThere(data, log)) move(path.join(data, log), path.join(old, log))
-    if (isThere(from, state)) {
-      if (isThere(data, state)) move(path.join(data, state), path.join(old, state))
+  const exists = (...names: readonly string[]): boolean => fs.existsSync(path.join(...names))
+  if (exists(from, log)) {
+    if (exists(data, log)) move(path.join(data, log), path.join(old, log))
+    if (exists(from, state)) {
+      if (exists(data, state)) move(path.join(data, state), path.join(old, state))
       move(path.join(from, state), path.join(data, state))
     }
     move(path.join(from, log), path.join(data, log))
   }
   let number = 1
-  while (isThere(data, KEPT + number)) number++
-  const kept = path.join(data, KEPT + number)
-  if (isThere(old, log)) move(old, kept)
-  if (lock !== undefined) await closed(lock)
+  while (exists(data, BACKUP_PREFIX + number)) number++
+  const backup = path.join(data, BACKUP_PREFIX + number)
+  if (exists(old, log)) move(old, backup)
+  if (lock !== undefined) await closeStore(lock)
   fs.rmSync(from, { recursive: true, force: true })
-  return kept
+  return backup
 }
 
 function move(from: string, to: string): void {
@@ -211,10 +215,10 @@ function sync(file: string): void {
   }
 }
 
-function syncAll(directory: string): void {
+function syncTree(directory: string): void {
   for (const entry of fs.readdirSync(directory, { withFileTypes: true })) {
     const file = path.join(directory, entry.name)
-    if (entry.isDirectory()) syncAll(file)
+    if (entry.isDirectory()) syncTree(file)
     // To close any descriptor of the lock file gives the lock up.
     else if (entry.name !== 'LOCK') sync(file)
   }
@@ -222,12 +226,12 @@ function syncAll(directory: string): void {
 }
 
 /** Whoever is root here need not be when the node starts. */
-function giveToOwner(directory: string, { uid, gid }: fs.Stats): void {
+function chownTree(directory: string, { uid, gid }: fs.Stats): void {
   if (process.getuid?.() !== 0 || uid === 0) return
   fs.chownSync(directory, uid, gid)
   for (const entry of fs.readdirSync(directory, { withFileTypes: true })) {
     const file = path.join(directory, entry.name)
-    if (entry.isDirectory()) giveToOwner(file, { uid, gid } as fs.Stats)
+    if (entry.isDirectory()) chownTree(file, { uid, gid } as fs.Stats)
     else fs.lchownSync(file, uid, gid)
   }
 }

@@ -3,16 +3,16 @@ import { NODE_DEFAULTS } from '../../server/limits.ts'
 import type { NodeOptions } from '../../server/options.ts'
 import {
   choice,
-  clusterKeyOf,
   count,
   duration,
   flag,
-  type Given,
   list,
   path,
+  readClusterKey,
+  readSecret,
   type Setting,
+  type SettingValues,
   type Sources,
-  secret,
   setting
 } from '../settings.ts'
 
@@ -70,39 +70,39 @@ export interface StartSettings {
 }
 
 /** What `given` means to the process, whatever its files say. */
-export function processSettings(given: Given): Omit<StartSettings, 'node'> {
+export function processSettings(values: SettingValues): Omit<StartSettings, 'node'> {
   return {
-    logLevel: (given.get('logLevel') as LogLevel | undefined) ?? 'info',
-    timeoutMs: (given.get('startTimeout') as number | undefined) ?? START_TIMEOUT_MS
+    logLevel: (values.get('logLevel') as LogLevel | undefined) ?? 'info',
+    timeoutMs: (values.get('startTimeout') as number | undefined) ?? START_TIMEOUT_MS
   }
 }
 
 /** What `given` means to a node. Reads the files it names. Throws InvalidOptions. */
-export function startSettings(given: Given, sources: Sources): StartSettings {
-  const text = (name: string): string | undefined => given.get(name) as string | undefined
-  const items = (name: string) => given.get(name) as readonly string[] | undefined
-  const number = (name: string) => given.get(name) as number | undefined
+export function startSettings(values: SettingValues, sources: Sources): StartSettings {
+  const text = (name: string): string | undefined => values.get(name) as string | undefined
+  const items = (name: string) => values.get(name) as readonly string[] | undefined
+  const number = (name: string) => values.get(name) as number | undefined
   const tokenFile = text('httpTokenFile')
-  const token = tokenFile === undefined ? undefined : secret('http-token-file', tokenFile)
+  const token = tokenFile === undefined ? undefined : readSecret('http-token-file', tokenFile)
   const node: NodeOptions = {
     data: text('data') ?? NODE_DEFAULTS.data,
-    ...present('listen', items('listen')),
-    ...present('announce', items('announce')),
-    ...present('seeds', items('seed')),
-    ...present('bootstrap', given.get('bootstrap') as NodeOptions['bootstrap']),
-    ...present('expect', number('expect')),
-    ...present('replicas', number('replicas')),
-    ...present('partitions', number('partitions')),
-    ...present('http', text('http')),
-    ...present('httpToken', token),
-    ...present('zone', text('zone')),
-    ...present('slowMs', number('slowMs')),
-    ...present('clusterKey', clusterKeyOf(given, sources)),
-    ...present('insecure', given.get('insecure') as boolean | undefined)
+    ...optional('listen', items('listen')),
+    ...optional('announce', items('announce')),
+    ...optional('seeds', items('seed')),
+    ...optional('bootstrap', values.get('bootstrap') as NodeOptions['bootstrap']),
+    ...optional('expect', number('expect')),
+    ...optional('replicas', number('replicas')),
+    ...optional('partitions', number('partitions')),
+    ...optional('http', text('http')),
+    ...optional('httpToken', token),
+    ...optional('zone', text('zone')),
+    ...optional('slowMs', number('slowMs')),
+    ...optional('clusterKey', readClusterKey(values, sources)),
+    ...optional('insecure', values.get('insecure') as boolean | undefined)
   }
-  return { node, ...processSettings(given) }
+  return { node, ...processSettings(values) }
 }
 
-function present<N extends string, V>(name: N, value: V | undefined): { [K in N]?: V } {
+function optional<N extends string, V>(name: N, value: V | undefined): { [K in N]?: V } {
   return (value === undefined ? {} : { [name]: value }) as { [K in N]?: V }
 }

@@ -4,16 +4,16 @@ import { isatty } from 'node:tty'
 import { pino } from 'pino'
 import { isTemporaryFault, isUnwritable } from '../../platform/disk.ts'
 import type { Logger, LogLevel } from '../../platform/logger.ts'
-import { isForTheOperator } from '../../server/fault-guard.ts'
+import { isPermanentFault } from '../../server/fault-guard.ts'
 import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../server/options.ts'
 import { type RunningNode, startNode } from '../../server/start-node.ts'
 import { StoreLocked } from '../../storage/errors.ts'
 import { nodeIgnoresHangUp } from '../hang-up.ts'
-import { logText } from '../log-format.ts'
-import { type LogSink, linesTo } from '../log-sink.ts'
-import { say } from '../output.ts'
+import { formatLogEntry } from '../log-format.ts'
+import { type LogSink, sinkFor } from '../log-sink.ts'
+import { printMessage } from '../output.ts'
 import { isMissingFile } from '../settings.ts'
-import { adviceFor, stepsFor } from './next-steps.ts'
+import { joinHint, readyHint } from './next-steps.ts'
 import { LOG_LEVELS } from './start-settings.ts'
 
 /** A stop that takes longer is ended. */
@@ -28,7 +28,7 @@ export interface StartOptions {
   /** Default: `startNode`. */
   readonly open?: (options: NodeOptions) => Promise<RunningNode>
   /** Says that the node serves. Default: the line `ready: …`. */
-  readonly sayReady?: (node: RunningNode, options: NodeOptions) => void
+  readonly printReady?: (node: RunningNode, options: NodeOptions) => void
   /** The reason why it does not start is a line of JSON on standard output. */
   readonly json?: boolean
 }
@@ -44,65 +44,68 @@ export async function start(request: StartOptions): Promise<void> {
   } = request
   try {
     const logger = stderrLogger(logLevel)
-    endOnOwnFault(logger)
+    exitOnUncaughtException(logger)
     logWarnings(logger)
     const stopping = new AbortController()
-    const endAt = performance.now() + timeoutMs
-    const wait = { logger, signal: stopping.signal, endAt }
+    const deadline = performance.now() + timeoutMs
+    const wait = { logger, signal: stopping.signal, deadline }
     // Not before somebody listens to signals.
     const starting = Promise.resolve().then(async () => {
       // Once: what came out of a pipe does not come a second time.
-      const options = await untilPossible(readNode, wait)
-      const node = await untilPossible(() => open({ ...options, logger, onFatal: endWith }), wait)
+      const options = await retryWhileTemporary(readNode, wait)
+      const node = await retryWhileTemporary(
+        () => open({ ...options, logger, onFatal: exitOnFatal }),
+        wait
+      )
       return { node, options }
     })
     stopOnSignals(starting, stopping, logger)
     const { node, options } = await starting
     logger.log('info', 'listening', { p2p: node.p2p, http: node.http?.origin ?? 'off' })
-    if (isatty(1)) linesTo(1).write(adviceFor(node, options))
-    const tellReady = request.sayReady ?? sayReady
+    if (isatty(1)) sinkFor(1).write(joinHint(node, options))
+    const onReady = request.printReady ?? printReady
     node.ready.then(
-      () => tellReady(node, { ...options, logger }),
+      () => onReady(node, { ...options, logger }),
       (reason: Error) => logger.log('debug', 'never was ready', { reason: reason.message })
     )
   } catch (error) {
-    end(error, json)
+    exitWithError(error, json)
   }
 }
 
 /** Programs read the first line; what people can do next stands last on a terminal. */
-function sayReady(node: RunningNode, options: NodeOptions): void {
-  linesTo(1).write(`ready: http=${node.http?.origin ?? 'off'} p2p=${node.p2p}\n`)
+function printReady(node: RunningNode, options: NodeOptions): void {
+  sinkFor(1).write(`ready: http=${node.http?.origin ?? 'off'} p2p=${node.p2p}\n`)
   options.logger?.log('info', 'ready')
-  if (isatty(1)) linesTo(1).write(stepsFor(node, options))
+  if (isatty(1)) sinkFor(1).write(readyHint(node, options))
 }
 
 /** One line, no stack: what a person can act on. */
-export function end(error: unknown, json = false): never {
-  if (error instanceof NotStarted) process.exit(0)
+export function exitWithError(error: unknown, json = false): never {
+  if (error instanceof StartInterrupted) process.exit(0)
   const message = error instanceof Error ? error.message : String(error)
   const retryable = !needsOperator(error)
   if (json) {
     const code = retryable ? 'unavailable' : 'invalid_argument'
     const failure = { error: { code, message, outcome: 'not_applied', retryable } }
-    linesTo(1).write(`${JSON.stringify(failure)}\n`)
-  } else say(message)
+    sinkFor(1).write(`${JSON.stringify(failure)}\n`)
+  } else printMessage(message)
   process.exit(retryable ? 1 : 2)
 }
 
 /** Whether each new start would fail in the same way until somebody changes something. */
 function needsOperator(error: unknown): boolean {
   if (!(error instanceof Error) || isTemporary(error)) return false
-  return error instanceof InvalidOptions || isForTheOperator(error) || isUnwritable(error)
+  return error instanceof InvalidOptions || isPermanentFault(error) || isUnwritable(error)
 }
 /** A fault of a node that ran is in its log. */
-function endWith(fault: Error, exitCode: 1 | 2): never {
-  if (exitCode === 2) say(fault.message)
+function exitOnFatal(fault: Error, exitCode: 1 | 2): never {
+  if (exitCode === 2) printMessage(fault.message)
   process.exit(exitCode)
 }
 
 /** An assertion that failed, or an exception nobody expected: nothing after it can be trusted. */
-function endOnOwnFault(logger: Logger): void {
+function exitOnUncaughtException(logger: Logger): void {
   process.on('uncaughtException', (error: Error) => {
     logger.log('fatal', 'fault', { reason: error.message, stack: error.stack })
     process.exit(1)
@@ -130,29 +133,29 @@ function stopOnSignals(
     stopping = true
     logger.log('info', 'stopping', { signal })
     waiting.abort()
-    const late = setTimeout(() => {
+    const stopTimer = setTimeout(() => {
       logger.log('error', 'ended before all was finished', { afterMs: STOP_MS_MAX })
       process.exit(1)
     }, STOP_MS_MAX)
     const stopped = starting.then(({ node }) => node.stop())
     stopped.then(() => {
-      clearTimeout(late)
+      clearTimeout(stopTimer)
       logger.log('info', 'stopped')
       process.exit(0)
-    }, end)
+    }, exitWithError)
   }
   for (const signal of ['SIGTERM', 'SIGINT', ...(nodeIgnoresHangUp() ? [] : ['SIGHUP'])]) {
     // From here on there is something to finish: see bin/keymesh.js. In this order: where nobody
     // listens for a moment, a signal that has come already is lost.
-    const before = process.listeners(signal as 'SIGTERM')
+    const earlyListeners = process.listeners(signal as 'SIGTERM')
     process.on(signal, stop)
-    for (const listener of before) process.off(signal, listener)
+    for (const listener of earlyListeners) process.off(signal, listener)
   }
 }
 
 /** Lines on standard error: for people on a terminal, else JSON. */
 export function stderrLogger(level: LogLevel): Logger {
-  const lines = linesTo(2)
+  const lines = sinkFor(2)
   return isatty(2) ? terminalLogger(level, lines) : jsonLogger(level, lines)
 }
 
@@ -160,8 +163,8 @@ function jsonLogger(level: LogLevel, lines: LogSink): Logger {
   const formatters = { level: (label: string) => ({ level: label }) }
   const out = pino({ level, base: null, formatters }, lines)
   return {
-    log: (at, event, fields) => out[at](fields ?? {}, event),
-    isEnabled: (at) => out.isLevelEnabled(at),
+    log: (entryLevel, event, fields) => out[entryLevel](fields ?? {}, event),
+    isEnabled: (entryLevel) => out.isLevelEnabled(entryLevel),
     get linesDropped() {
       return lines.dropped
     }
@@ -171,11 +174,12 @@ function jsonLogger(level: LogLevel, lines: LogSink): Logger {
 function terminalLogger(level: LogLevel, lines: LogSink): Logger {
   // Node.js goes by the terminal, NO_COLOR and FORCE_COLOR.
   const hasColors = process.stderr.hasColors?.() === true
-  const isEnabled = (at: LogLevel): boolean => LOG_LEVELS.indexOf(at) <= LOG_LEVELS.indexOf(level)
+  const isEnabled = (entryLevel: LogLevel): boolean =>
+    LOG_LEVELS.indexOf(entryLevel) <= LOG_LEVELS.indexOf(level)
   return {
-    log: (at, event, fields = {}) => {
-      if (!isEnabled(at)) return
-      lines.write(logText({ level: at, time: Date.now(), event, fields }, hasColors))
+    log: (entryLevel, event, fields = {}) => {
+      if (!isEnabled(entryLevel)) return
+      lines.write(formatLogEntry({ level: entryLevel, time: Date.now(), event, fields }, hasColors))
     },
     isEnabled,
     get linesDropped() {
@@ -187,16 +191,16 @@ function terminalLogger(level: LogLevel, lines: LogSink): Logger {
 const RETRY_MS = 1_000
 
 /** A signal came while the node waited for what it needs to start. */
-export class NotStarted extends Error {
+export class StartInterrupted extends Error {
   override readonly name = 'NotStarted'
 }
 
-export interface StartWait {
+export interface RetryOptions {
   readonly logger: Logger
   /** Aborted when the process is to end. */
   readonly signal: AbortSignal
   /** By `performance.now()`. */
-  readonly endAt: number
+  readonly deadline: number
 }
 
 /**
@@ -209,22 +213,23 @@ export function isTemporary(error: unknown): boolean {
 }
 
 /** Repeats `attempt` while it fails for a temporary reason, until `endAt`. */
-export async function untilPossible<T>(
+export async function retryWhileTemporary<T>(
   attempt: () => T | Promise<T>,
-  { logger, signal, endAt }: StartWait
+  { logger, signal, deadline }: RetryOptions
 ): Promise<T> {
-  let logged = ''
+  let lastMessage = ''
   for (;;) {
     try {
       return await attempt()
     } catch (error) {
-      const leftMs = Math.round(endAt - performance.now())
+      const leftMs = Math.round(deadline - performance.now())
       if (!(error instanceof Error) || !isTemporary(error) || leftMs <= 0) throw error
       const { message } = error
-      if (message !== logged) logger.log('warn', 'start is delayed', { reason: message, leftMs })
-      logged = message
+      if (message !== lastMessage)
+        logger.log('warn', 'start is delayed', { reason: message, leftMs })
+      lastMessage = message
     }
     await pause(RETRY_MS, undefined, { signal }).catch(() => undefined)
-    if (signal.aborted) throw new NotStarted('a signal came before the node had started')
+    if (signal.aborted) throw new StartInterrupted('a signal came before the node had started')
   }
 }

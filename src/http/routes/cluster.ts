@@ -1,12 +1,12 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import { steer } from '../../operations/cluster-admin.ts'
+import { changeCluster } from '../../operations/cluster-admin.ts'
 import { realClock } from '../../platform/system.ts'
 import { utf8 } from '../../protocol/bytes.ts'
 import type { ClusterView } from '../../protocol/cluster-map.ts'
 import type { OperatorChange } from '../../protocol/cluster-operation.ts'
 import { failure } from '../../protocol/errors.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
-import type { Once } from '../../protocol/idempotency.ts'
+import type { IdempotentRequest } from '../../protocol/idempotency.ts'
 import type { NodeId } from '../../protocol/ids.ts'
 import { API } from '../api/table.ts'
 import type { Calls } from '../backend.ts'
@@ -42,7 +42,7 @@ const settingsNow = (view: ClusterView): object => {
 interface Steered {
   readonly change: OperatorChange
   readonly timeoutMs: number
-  readonly once: Once | undefined
+  readonly idempotency: IdempotentRequest | undefined
 }
 
 /** `/v1/cluster`. */
@@ -67,9 +67,9 @@ export class ClusterRoutes {
     const repeatable = repeatableBy(request, headers, () => this.#calls().time())
     this.#bodies.read(request, reply, { bytesMax: BODY_BYTES_MAX, timeoutMs }, (body, leftMs) => {
       const settings = readSettings(body)
-      const once = onceOf(repeatable, 'setCluster', NO_KEY, settings)
+      const idempotency = onceOf(repeatable, 'setCluster', NO_KEY, settings)
       const change = { type: 'set', settings } as const
-      this.#steer(reply, { change, timeoutMs: leftMs, once }, settingsNow)
+      this.#steer(reply, { change, timeoutMs: leftMs, idempotency }, settingsNow)
     })
   }
 
@@ -78,8 +78,8 @@ export class ClusterRoutes {
     const { headers, timeoutMs } = READ.upgrade(request)
     const repeatable = repeatableBy(request, headers, () => this.#calls().time())
     const change = { type: 'upgrade', version: PROTOCOL_VERSION } as const
-    const once = onceOf(repeatable, 'upgradeCluster', NO_KEY, change)
-    this.#steer(reply, { change, timeoutMs, once }, settingsNow)
+    const idempotency = onceOf(repeatable, 'upgradeCluster', NO_KEY, change)
+    this.#steer(reply, { change, timeoutMs, idempotency }, settingsNow)
   }
 
   /** `type`: what becomes of the node that the path names. */
@@ -87,8 +87,8 @@ export class ClusterRoutes {
     const { headers, timeoutMs } = READ[type](request)
     const node = restOf(request)
     const repeatable = repeatableBy(request, headers, () => this.#calls().time())
-    const once = onceOf(repeatable, CALLS[type], utf8(node), {})
-    this.#steer(reply, { change: { type, node }, timeoutMs, once }, (view) => {
+    const idempotency = onceOf(repeatable, CALLS[type], utf8(node), {})
+    this.#steer(reply, { change: { type, node }, timeoutMs, idempotency }, (view) => {
       return this.#statusOf(view).nodes.find(({ id }) => id === node) ?? {}
     })
   }
@@ -96,26 +96,26 @@ export class ClusterRoutes {
   /** Answers with what `bodyOf` makes of the cluster as it is after the change. */
   #steer(
     reply: FastifyReply,
-    { change, timeoutMs, once }: Steered,
+    { change, timeoutMs, idempotency }: Steered,
     bodyOf: (view: ClusterView) => object
   ): void {
     const calls = this.#calls()
     const shell = { call: calls.call.bind(calls), clock: realClock }
     const options = { timeoutMs, trace: traceOf(reply.request) }
     const make: Change['make'] = (end) =>
-      steer(shell, change, options, (outcome) => {
+      changeCluster(shell, change, options, (outcome) => {
         if (!outcome.ok) {
           end(outcome)
           return
         }
-        const { view } = outcome.prospect
+        const { view } = outcome.placement
         // Whoever asks this node next must not be told what was before.
         calls.learn?.(view.map)
         end({ ok: true, body: bodyOf(view), groups: [] })
       })
     runFor<AnswerOutcome>(
       reply,
-      (end) => makeChange({ calls, clock: realClock }, { once, make }, options, end),
+      (end) => makeChange({ calls, clock: realClock }, { idempotency, make }, options, end),
       (outcome) => {
         if (outcome.ok) reply.send(outcome.body)
         else fail(reply, outcome.failure)

@@ -1,7 +1,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { FENCED, type FencedChange, type FencedOutcome } from '../../operations/fenced-write.ts'
-import { notRun } from '../../operations/transaction.ts'
-import type { Step, TransactionOutcome } from '../../operations/transaction-steps.ts'
+import { notRunFailure } from '../../operations/transaction.ts'
+import type { TransactionOutcome, TransactionStep } from '../../operations/transaction-steps.ts'
 import { unreachable } from '../../platform/assert.ts'
 import type { Cancel } from '../../platform/clock.ts'
 import { realClock } from '../../platform/system.ts'
@@ -220,7 +220,7 @@ export class KeyRoutes {
     const begin = (end: Done): Cancel => start?.(end) ?? calls.call(how.operation, call, end)
     runFor(reply, begin, (outcome) => {
       reply.headers(momentHeaders(operation, outcome, seen))
-      done(withoutPast(outcome, how.lapse))
+      done(withoutPast(outcome, how.observedExpiry))
     })
   }
 }
@@ -284,7 +284,7 @@ function answerChange(reply: FastifyReply, operation: DataOperation, result: Key
       fail(reply, failure('invalid_argument', result.reason))
       return
     case 'not-run':
-      fail(reply, notRun(result.why))
+      fail(reply, notRunFailure(result.why))
       return
     case 'done':
       reply.send({})
@@ -311,7 +311,7 @@ export function writeFencedOnce(
   const { key } = operation
   const condition: Check[] =
     ifRevision === undefined ? [] : [{ type: 'revision', key, revision: ifRevision }]
-  const otherwise: Step[] = [{ type: 'get', key }]
+  const otherwise: TransactionStep[] = [{ type: 'get', key }]
   const transaction = { if: [fence, ...condition], steps: [step], otherwise }
   const digest = digestOfTransaction(transaction)
   return transactOnce(calls, { transaction, repeatable, digest }, call, (outcome) => {
@@ -327,12 +327,12 @@ function touchFencedOnce(
 ): Cancel {
   const { key, ...rest } = operation
   const said = { ...rest, lock: Buffer.from(fence.key).toString('base64'), token: fence.token }
-  const once = onceOf(repeatable, 'touch', key, said)
+  const idempotency = onceOf(repeatable, 'touch', key, said)
   const make: Change['make'] = (end) =>
     calls.writeFenced({ fence, operation }, call, (outcome) => {
       end(outcome.ok ? { ...outcome, body: outcome.result } : outcome)
     })
-  return makeChange({ calls, clock: realClock }, { once, make }, call, (outcome) => {
+  return makeChange({ calls, clock: realClock }, { idempotency, make }, call, (outcome) => {
     // What `make` put there, now or the first time.
     done(outcome.ok ? { ...outcome, result: outcome.body as KeyResult } : outcome)
   })

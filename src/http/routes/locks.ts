@@ -1,16 +1,16 @@
 import type { ServerResponse } from 'node:http'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { LOCK_TTL_MS_DEFAULT, LOCK_WAIT_MS_DEFAULT } from '../../client/locks.ts'
-import { giveBack } from '../../operations/lock-acquire.ts'
-import type { Grant, LockOutcome, WantedLock } from '../../operations/lock-renewal.ts'
+import { releaseGrant } from '../../operations/lock-acquire.ts'
+import type { Grant, LockOutcome, LockSpec } from '../../operations/lock-renewal.ts'
 import type { Cancel } from '../../platform/clock.ts'
 import { realClock } from '../../platform/system.ts'
 import { utf8 } from '../../protocol/bytes.ts'
 import { CODES, type Failure, failure } from '../../protocol/errors.ts'
-import type { Once } from '../../protocol/idempotency.ts'
+import type { IdempotentRequest } from '../../protocol/idempotency.ts'
 import { LOCK_OWNER_BYTES_MAX } from '../../protocol/limits.ts'
 import type { LockResult, LockView, Renewal } from '../../protocol/lock.ts'
-import type { CallOutcome, DriverCall } from '../../routing/types.ts'
+import type { CallOutcome, RequestOptions } from '../../routing/types.ts'
 import { API } from '../api/table.ts'
 import type { Calls } from '../backend.ts'
 import type { Bodies } from '../body.ts'
@@ -64,12 +64,12 @@ export class LockRoutes {
       const wanted = { key, guard: false, shared, ttlMs: ttl, waitMs: wait, owner }
       const calls = this.#calls()
       const call = { timeoutMs: leftMs, trace: traceOf(request) }
-      const once = onceOf(repeatable, 'lock', key, { ttl, shared, owner })
+      const idempotency = onceOf(repeatable, 'lock', key, { ttl, shared, owner })
       const make: Change['make'] = (end) =>
-        once === undefined
+        idempotency === undefined
           ? lockFor(reply, calls, { wanted, call }, end)
-          : lockOnce({ calls, clock: realClock }, { once, wanted }, call, end)
-      answerChange(reply, calls, { once: undefined, make }, call)
+          : lockOnce({ calls, clock: realClock }, { idempotency, wanted }, call, end)
+      answerChange(reply, calls, { idempotency: undefined, make }, call)
     })
   }
 
@@ -87,9 +87,9 @@ export class LockRoutes {
       }
       const calls = this.#calls()
       const call = { timeoutMs: leftMs, trace: traceOf(request) }
-      const once = onceOf(repeatable, 'keepLock', key, { token, ttl })
+      const idempotency = onceOf(repeatable, 'keepLock', key, { token, ttl })
       const make: Change['make'] = (end) => keepLock(calls, place, call, end)
-      answerChange(reply, calls, { once, make }, call)
+      answerChange(reply, calls, { idempotency, make }, call)
     })
   }
 
@@ -100,9 +100,9 @@ export class LockRoutes {
     const calls = this.#calls()
     const call = { timeoutMs, trace: traceOf(request) }
     const repeatable = repeatableBy(request, headers, () => calls.time())
-    const once = onceOf(repeatable, 'unlock', key, { token })
+    const idempotency = onceOf(repeatable, 'unlock', key, { token })
     const make: Change['make'] = (end) => releaseLock(calls, { key, token }, call, end)
-    answerChange(reply, calls, { once, make }, call)
+    answerChange(reply, calls, { idempotency, make }, call)
   }
 
   state(request: FastifyRequest, reply: FastifyReply): void {
@@ -128,7 +128,7 @@ export class LockRoutes {
 function lockFor(
   { raw }: FastifyReply,
   calls: Calls,
-  { wanted, call }: { readonly wanted: WantedLock; readonly call: DriverCall },
+  { wanted, call }: { readonly wanted: LockSpec; readonly call: RequestOptions },
   end: Parameters<Change['make']>[0]
 ): Cancel {
   probeAtOnce(raw, () => {
@@ -143,7 +143,7 @@ function lockFor(
     }
     const answer = (): void => {
       end(answerOfGrant(outcome))
-      onceGone(raw, () => giveBack(calls, outcome.grant, call))
+      onceGone(raw, () => releaseGrant(calls, outcome.grant, call))
     }
     afterNetwork(() => afterReset(raw, answer))
   })
@@ -197,8 +197,8 @@ export function answerOfGrant({ grant, groups }: LockOutcome & { readonly ok: tr
  */
 export function lockOnce(
   shell: ChangeShell & { readonly calls: Calls },
-  { once, wanted }: { readonly once: Once; readonly wanted: WantedLock },
-  call: DriverCall,
+  { idempotency, wanted }: { readonly idempotency: IdempotentRequest; readonly wanted: LockSpec },
+  call: RequestOptions,
   done: End
 ): Cancel {
   const { calls } = shell
@@ -208,11 +208,11 @@ export function lockOnce(
       if (outcome.ok) own = outcome.grant
       end(outcome.ok ? answerOfGrant(outcome) : outcome)
     })
-  return makeChange(shell, { once, make }, call, (outcome) => {
+  return makeChange(shell, { idempotency, make }, call, (outcome) => {
     const token = outcome.ok && 'token' in outcome.body ? Number(outcome.body.token) : undefined
     const isOwn = token === own?.token
     const isOver = outcome.ok || outcome.failure.outcome === 'not_applied'
-    if (own !== undefined && !isOwn && isOver) giveBack(calls, own, call)
+    if (own !== undefined && !isOwn && isOver) releaseGrant(calls, own, call)
     if (token === undefined || isOwn) {
       done(outcome)
       return
@@ -224,14 +224,14 @@ export function lockOnce(
   })
 }
 
-export function keepLock(calls: Calls, place: Renewal, call: DriverCall, end: End): Cancel {
+export function keepLock(calls: Calls, place: Renewal, call: RequestOptions, end: End): Cancel {
   const { number: token, ttlMs } = place
   const body = ttlMs === undefined ? { token } : { token, ttl: ttlMs }
-  const operation = { type: 'renew', places: [place] } as const
+  const operation = { type: 'renew', entries: [place] } as const
   return calls.call({ kind: 'lock', operation }, call, (outcome) => {
     answer(outcome, end, (result) => {
       if (result.type !== 'renewed') return STRANGE
-      return result.verdicts[0]?.type === 'held' ? { body } : LOST
+      return result.statuses[0]?.type === 'held' ? { body } : LOST
     })
   })
 }
@@ -239,7 +239,7 @@ export function keepLock(calls: Calls, place: Renewal, call: DriverCall, end: En
 export function releaseLock(
   calls: Calls,
   lock: { readonly key: Uint8Array; readonly token: number },
-  call: DriverCall,
+  call: RequestOptions,
   end: End
 ): Cancel {
   const operation = { type: 'release', guard: false, ...lock } as const

@@ -1,15 +1,15 @@
 import { Buffer } from 'node:buffer'
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import { groupsOf, type Spanned } from '../../client/arguments.ts'
-import { deleteAll } from '../../operations/delete-range.ts'
-import { type AllScanned, PAGES_AT_ONCE_MAX, scanAll } from '../../operations/scan.ts'
+import { groupsOf, type KeyRange } from '../../client/arguments.ts'
+import { deleteRange } from '../../operations/delete-range.ts'
+import { type MergedPage, PAGES_IN_FLIGHT_MAX, scanPage } from '../../operations/scan.ts'
 import type { Cancel, Clock, Timers } from '../../platform/clock.ts'
 import { realClock, realTimers } from '../../platform/system.ts'
 import { failure } from '../../protocol/errors.ts'
 import type { GroupId } from '../../protocol/ids.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../protocol/limits.ts'
-import { isPast } from '../../protocol/read.ts'
-import { behindKey, type KeySpan, type ScanEntry } from '../../protocol/scan.ts'
+import { isKnownExpired } from '../../protocol/read.ts'
+import { type KeySpan, keyAfter, type ScanEntry } from '../../protocol/scan.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
 import { API } from '../api/table.ts'
 import type { Calls } from '../backend.ts'
@@ -41,7 +41,7 @@ function timeoutFor(groups: number): number {
 }
 
 type Encoding = 'base64url' | undefined
-type Page = Extract<AllScanned, { readonly ok: true }>
+type Page = Extract<MergedPage, { readonly ok: true }>
 
 interface Shown {
   readonly reverse: boolean
@@ -71,13 +71,13 @@ export class ScanRoutes {
       return
     }
     const isSession = consistency === 'session'
-    const { how, lapse } = isSession
+    const { how, observedExpiry } = isSession
       ? scanInSession(seen.state, groups)
-      : { how: { consistency }, lapse: undefined }
+      : { how: { consistency }, observedExpiry: undefined }
     const scan = { groups, span, reverse, keysOnly, limit, ...how }
     const { timeout = timeoutFor(groups.length) } = query
     const options = { timeoutMs: timeout, trace: traceOf(request) }
-    runFor<AllScanned>(
+    runFor<MergedPage>(
       reply,
       (end) => this.#scan(scan, options, end),
       (page) => {
@@ -90,7 +90,9 @@ export class ScanRoutes {
         if (isEventual) {
           reply.header('keymesh-staleness-ms', String(page.stalenessMs))
         }
-        const entries = page.entries.filter((one) => lapse === undefined || !isPast(one, lapse))
+        const entries = page.entries.filter(
+          (one) => observedExpiry === undefined || !isKnownExpired(one, observedExpiry)
+        )
         const body = jsonOf({ ...page, entries }, { reverse, keysOnly, encoding })
         reply.type('application/json; charset=utf-8').send(body)
       }
@@ -111,25 +113,26 @@ export class ScanRoutes {
       return
     }
     const options = { timeoutMs, trace: traceOf(request) }
-    const once = onceOf(repeatable, 'deleteRange', span.start, {})
+    const idempotency = onceOf(repeatable, 'deleteRange', span.start, {})
     const make: Change['make'] = (end) =>
-      deleteAll(this.#shell(), { groups, span }, options, (outcome) => {
+      deleteRange(this.#shell(), { groups, span }, options, (outcome) => {
         const { deleted } = outcome
         end(outcome.ok ? { ...outcome, body: { deleted } } : outcome)
       })
-    answerChange(reply, calls, { once, make }, options)
+    answerChange(reply, calls, { idempotency, make }, options)
   }
 
   #scan(
-    scan: Parameters<typeof scanAll>[1],
-    options: Parameters<typeof scanAll>[2],
-    end: (page: AllScanned) => void
+    scan: Parameters<typeof scanPage>[1],
+    options: Parameters<typeof scanPage>[2],
+    end: (page: MergedPage) => void
   ): Cancel {
-    if (scan.groups.length <= PAGES_AT_ONCE_MAX) return scanAll(this.#shell(), scan, options, end)
+    if (scan.groups.length <= PAGES_IN_FLIGHT_MAX)
+      return scanPage(this.#shell(), scan, options, end)
     return this.#slots.take(
       options.timeoutMs,
       (timeoutMs, done) =>
-        scanAll(this.#shell(), scan, { ...options, timeoutMs }, (page) => {
+        scanPage(this.#shell(), scan, { ...options, timeoutMs }, (page) => {
           done()
           end(page)
         }),
@@ -142,7 +145,7 @@ export class ScanRoutes {
     return { call: calls.call.bind(calls), clock: realClock, timers: realTimers }
   }
 
-  #groups(spanned: Spanned): readonly GroupId[] | undefined {
+  #groups(spanned: KeyRange): readonly GroupId[] | undefined {
     const partitions = this.#calls().view()?.map.settings.partitions
     return partitions === undefined ? undefined : groupsOf(spanned, partitions)
   }
@@ -159,7 +162,7 @@ function jsonOf({ entries, rest }: Page, shown: Shown): Buffer {
     if (bytes > PAGE_BYTES_MAX && texts.length > 0) {
       const { key } = entry
       // Of what is left only the bound is told.
-      left = { start: key, end: behindKey(key) }
+      left = { start: key, end: keyAfter(key) }
       break
     }
     texts.push(text)

@@ -3,8 +3,12 @@ import type { TransactionOutcome } from '../../operations/transaction-steps.ts'
 import type { Cancel } from '../../platform/clock.ts'
 import { failure } from '../../protocol/errors.ts'
 import type { Result } from '../../protocol/result.ts'
-import { type TransactionRef, transactionOf, transactionText } from '../../protocol/transaction.ts'
-import type { SeenGroup } from '../../routing/types.ts'
+import {
+  formatTransactionId,
+  parseTransactionId,
+  type TransactionRef
+} from '../../protocol/transaction.ts'
+import type { ObservedGroup } from '../../routing/types.ts'
 import { API } from '../api/table.ts'
 import type { Calls } from '../backend.ts'
 import type { Bodies } from '../body.ts'
@@ -90,14 +94,14 @@ function answer(reply: FastifyReply, outcome: TransactionOutcome, seen: Seen): v
 }
 
 function refOf(text: string): TransactionRef {
-  const ref = transactionOf(text)
+  const ref = parseTransactionId(text)
   if (ref !== undefined) return ref
   throw new BadRequest('this is no id of a transaction: send it as it was answered, whole')
 }
 
 function answerState(
   reply: FastifyReply,
-  outcome: SeenGroup & { readonly result: Result },
+  outcome: ObservedGroup & { readonly result: Result },
   { of, seen }: { readonly of: TransactionRef; readonly seen: Seen }
 ): void {
   const state = stateOf(outcome.result)
@@ -106,5 +110,5 @@ function answerState(
     return
   }
   raiseSession(reply, seen, [outcome])
-  reply.send({ id: transactionText(of), state })
+  reply.send({ id: formatTransactionId(of), state })
 }

@@ -2,13 +2,13 @@ import { Buffer } from 'node:buffer'
 import type { ServerResponse } from 'node:http'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { groupsOf } from '../../client/arguments.ts'
-import type { OpenWatch, WatchItem, WatchRequest } from '../../operations/watcher.ts'
+import type { OpenWatch, WatchItem, WatchSpec } from '../../operations/watcher.ts'
 import type { Cancel } from '../../platform/clock.ts'
 import { realTimers } from '../../platform/system.ts'
 import { type Failure, failure } from '../../protocol/errors.ts'
 import { groupOfPartition } from '../../protocol/ids.ts'
 import { partitionOf } from '../../protocol/partitioning.ts'
-import { behindKey } from '../../protocol/scan.ts'
+import { keyAfter } from '../../protocol/scan.ts'
 import { API } from '../api/table.ts'
 import type { Calls } from '../backend.ts'
 import { probeAtOnce } from '../connections.ts'
@@ -227,7 +227,7 @@ function traced(reply: FastifyReply): Readonly<Record<string, string>> {
 function watched(
   { key, prefix }: { readonly key?: string; readonly prefix?: string },
   encoding: Encoding
-): Pick<WatchRequest, 'span' | 'groupsOf'> {
+): Pick<WatchSpec, 'span' | 'groupsOf'> {
   if ((key === undefined) === (prefix === undefined)) {
     throw new BadRequest('name what to watch: either key or prefix, which may be empty')
   }
@@ -235,7 +235,7 @@ function watched(
     // Decoded once already, as all of a query is: what is left of % stands for itself.
     const bytes = keyOf(encoding === undefined ? encodeURIComponent(key) : key, encoding)
     return {
-      span: { start: bytes, end: behindKey(bytes) },
+      span: { start: bytes, end: keyAfter(bytes) },
       groupsOf: (partitions) => [groupOfPartition(partitionOf(bytes, partitions))]
     }
   }

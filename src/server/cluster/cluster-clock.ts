@@ -1,16 +1,16 @@
 import type { Clock } from '../../platform/clock.ts'
-import { sometimes } from '../../platform/code-probe.ts'
+import { probe } from '../../platform/code-probe.ts'
 import type { NodeId } from '../../protocol/ids.ts'
 import type { TrustedClock } from '../../replication/group-clock.ts'
 
 /** Further than this from the median of all nodes, a time is taken to be wrong. */
 const SKEW_MS_MAX = 5_000
 /** A wall clock that moved so much against the monotonic one was set, not merely disciplined. */
-export const STEP_MS = 500
+export const CLOCK_STEP_MS = 500
 /** Statuses come once per tick: a node that was silent for so many no longer counts. */
 const SILENT_TICKS_MAX = 5
 /** After a pause of this process, statuses of before the pause come first. */
-const PATIENCE_TICKS = 3
+const CORRECTION_DELAY_TICKS = 3
 
 /** What another node reported, beyond our monotonic clock, and how many ticks ago. */
 interface Reading {
@@ -18,7 +18,7 @@ interface Reading {
   readonly wall: number
   /** Whether `time` is that of the cluster for sure; see TimeStart. */
   readonly isKnown: boolean
-  silent: number
+  silentTicks: number
 }
 
 /** What a node reports of time. */
@@ -28,13 +28,13 @@ export interface ReportedTime {
 }
 
 /** Which reading counts: the cluster time of a node, or its wall clock. */
-type Kind = 'time' | 'wall'
+type ClockKind = 'time' | 'wall'
 
 /** What cluster time begins with when a process does. */
-export interface TimeStart {
+export interface InitialTime {
   readonly time: number
   /** How far the wall clock was set while no process ran, as far as that is known. */
-  readonly setMs: number
+  readonly stepMs: number
   /** The wall clock began behind that: how long no process ran is not known. */
   readonly isGuess?: boolean
   /**
@@ -56,30 +56,34 @@ export class ClusterClock implements TrustedClock {
   readonly #clock: Clock
   readonly #readings = new Map<NodeId, Reading>()
   /** Nodes of the cluster. */
-  readonly #nodes: () => number
+  readonly #nodeCount: () => number
   /** Of `#readings`, ascending; `known`: the times of those that know it. */
-  #others: Readonly<Record<Kind | 'known', readonly number[]>> = { time: [], wall: [], known: [] }
+  #others: Readonly<Record<ClockKind | 'known', readonly number[]>> = {
+    time: [],
+    wall: [],
+    known: []
+  }
   /** Cluster time, less the monotonic clock. */
   #offset: number
   /** The wall clock when it was last read, less the monotonic clock. */
-  #wall: number
-  #setMs: number
-  #takenMs = 0
-  #unfitTicks = 0
+  #wallOffset: number
+  #stepMs: number
+  #correctionMs = 0
+  #skewedTicks = 0
   #isGuess: boolean
   #isKnown: boolean
 
   constructor(
     clock: Clock,
-    start: TimeStart = { time: clock.wall(), setMs: 0 },
-    nodes: () => number = () => 1
+    start: InitialTime = { time: clock.wall(), stepMs: 0 },
+    nodeCount: () => number = () => 1
   ) {
     this.#clock = clock
-    this.#nodes = nodes
+    this.#nodeCount = nodeCount
     this.#isKnown = start.isNew !== true
-    this.#wall = clock.wall() - clock.monotonic()
+    this.#wallOffset = clock.wall() - clock.monotonic()
     this.#offset = start.time - clock.monotonic()
-    this.#setMs = start.setMs
+    this.#stepMs = start.stepMs
     this.#isGuess = start.isGuess === true
   }
 
@@ -93,10 +97,14 @@ export class ClusterClock implements TrustedClock {
   }
 
   /** `node` reports its wall clock and its cluster time; one of version 1 goes by the former. */
-  hear(node: NodeId, wall: number, reported: ReportedTime = { time: wall, isKnown: true }): void {
+  onReport(
+    node: NodeId,
+    wall: number,
+    reported: ReportedTime = { time: wall, isKnown: true }
+  ): void {
     const monotonic = this.#clock.monotonic()
     const { time, isKnown } = reported
-    const reading = { time: time - monotonic, wall: wall - monotonic, isKnown, silent: 0 }
+    const reading = { time: time - monotonic, wall: wall - monotonic, isKnown, silentTicks: 0 }
     this.#readings.set(node, reading)
     this.#sort()
   }
@@ -105,15 +113,15 @@ export class ClusterClock implements TrustedClock {
   now(): number {
     const monotonic = this.#clock.monotonic()
     const wall = this.#clock.wall() - monotonic
-    const step = wall - this.#wall
-    this.#wall = wall
-    if (Math.abs(step) <= STEP_MS) this.#offset += step
-    else this.#setMs += step
+    const step = wall - this.#wallOffset
+    this.#wallOffset = wall
+    if (Math.abs(step) <= CLOCK_STEP_MS) this.#offset += step
+    else this.#stepMs += step
     return Math.round(monotonic + this.#offset)
   }
 
   /** Whether cluster time here is, as far as is known, within 5 s of an agreed median. */
-  get fit(): boolean {
+  get isReliable(): boolean {
     const median = this.#agreedTime()
     return median !== undefined && Math.abs(this.#offset - median) <= SKEW_MS_MAX
   }
@@ -128,7 +136,7 @@ export class ClusterClock implements TrustedClock {
   }
 
   /** The agreed time, else the own one. */
-  likely(): number {
+  estimate(): number {
     return this.agreed() ?? this.now()
   }
 
@@ -138,12 +146,12 @@ export class ClusterClock implements TrustedClock {
    */
   get offsetMs(): number | undefined {
     const own = this.#clock.wall() - this.#clock.monotonic()
-    const median = this.#others.wall.length === 0 ? undefined : agreedWith(this.#others.wall, own)
+    const median = this.#others.wall.length === 0 ? undefined : agreedMedian(this.#others.wall, own)
     return median === undefined ? undefined : own - median
   }
 
   /** Whether leadership may go to `node`: its time, if it was reported, is near the median. */
-  isFit(node: NodeId): boolean {
+  isPeerInSync(node: NodeId): boolean {
     const reading = this.#readings.get(node)
     if (reading === undefined) return true
     const median = this.#agreedTime()
@@ -153,47 +161,50 @@ export class ClusterClock implements TrustedClock {
   /** Call it as often as statuses are sent. */
   tick(): void {
     for (const [node, reading] of this.#readings) {
-      if (++reading.silent > SILENT_TICKS_MAX) this.#readings.delete(node)
+      if (++reading.silentTicks > SILENT_TICKS_MAX) this.#readings.delete(node)
     }
     this.#sort()
     this.now()
     const median = this.#agreedTime()
-    const isWrong = median !== undefined && !this.fit
-    this.#unfitTicks = isWrong ? this.#unfitTicks + 1 : 0
-    if (this.fit) this.#isKnown = true
-    if (this.fit && this.#others.time.length > 0) this.#isGuess = false
-    if (!isWrong || this.#unfitTicks < PATIENCE_TICKS) return
-    sometimes('node: takes the time of the others')
-    this.#takenMs += median - this.#offset
+    const isSkewed = median !== undefined && !this.isReliable
+    this.#skewedTicks = isSkewed ? this.#skewedTicks + 1 : 0
+    if (this.isReliable) this.#isKnown = true
+    if (this.isReliable && this.#others.time.length > 0) this.#isGuess = false
+    if (!isSkewed || this.#skewedTicks < CORRECTION_DELAY_TICKS) return
+    probe('node: takes the time of the others')
+    this.#correctionMs += median - this.#offset
     this.#offset = median
     this.#isGuess = false
     this.#isKnown = true
-    this.#unfitTicks = 0
+    this.#skewedTicks = 0
   }
 
   /**
    * What happened since the last call: by how much the wall clock was set, which cluster time did
    * not follow, and by how much cluster time was corrected to that of the others.
    */
-  takeNews(): { readonly setMs: number; readonly takenMs: number } {
-    const news = { setMs: Math.round(this.#setMs), takenMs: Math.round(this.#takenMs) }
-    this.#setMs = 0
-    this.#takenMs = 0
-    return news
+  takeAdjustments(): { readonly stepMs: number; readonly correctionMs: number } {
+    const adjustments = {
+      stepMs: Math.round(this.#stepMs),
+      correctionMs: Math.round(this.#correctionMs)
+    }
+    this.#stepMs = 0
+    this.#correctionMs = 0
+    return adjustments
   }
 
   /** What those agree on who know the time; where nobody does, a majority of the cluster. */
   #agreedTime(): number | undefined {
     const { known, time } = this.#others
-    if (this.#isKnown) return agreedWith(known, this.#offset)
-    if (known.length > 0) return agreedWith(known.slice(1), known[0] as number)
-    return agreedWith(time, this.#offset, this.#nodes())
+    if (this.#isKnown) return agreedMedian(known, this.#offset)
+    if (known.length > 0) return agreedMedian(known.slice(1), known[0] as number)
+    return agreedMedian(time, this.#offset, this.#nodeCount())
   }
 
   #sort(): void {
     const readings = [...this.#readings.values()]
-    const sorted = (kind: Kind, of = readings): readonly number[] =>
-      of.map((reading) => reading[kind]).sort((a, b) => a - b)
+    const sorted = (kind: ClockKind, source = readings): readonly number[] =>
+      source.map((reading) => reading[kind]).sort((a, b) => a - b)
     const known = readings.filter(({ isKnown }) => isKnown)
     this.#others = { time: sorted('time'), wall: sorted('wall'), known: sorted('time', known) }
   }
@@ -204,12 +215,12 @@ export class ClusterClock implements TrustedClock {
  * than half of `nodes`. Of two in the middle the one behind: time that lags lets keys live longer,
  * time that leads destroys them.
  */
-function agreedWith(others: readonly number[], own: number, nodes = 0): number | undefined {
+function agreedMedian(others: readonly number[], own: number, nodeCount = 0): number | undefined {
   const middle = others.length >> 1
   const below = others[middle - 1] ?? Number.NEGATIVE_INFINITY
   const above = others[middle] ?? Number.POSITIVE_INFINITY
   const median = Math.min(Math.max(own, below), above)
   let near = Math.abs(own - median) <= SKEW_MS_MAX ? 1 : 0
   for (const other of others) if (Math.abs(other - median) <= SKEW_MS_MAX) near++
-  return near * 2 > Math.max(others.length, nodes) ? median : undefined
+  return near * 2 > Math.max(others.length, nodeCount) ? median : undefined
 }

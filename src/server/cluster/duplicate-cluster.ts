@@ -20,9 +20,11 @@ const FILE = 'superseded-by'
  */
 export function isDuplicateOf(
   other: ClusterId,
-  { map, founding }: { readonly map: ClusterMap; readonly founding: ClusterMap | undefined }
+  { map, bootstrapMap }: { readonly map: ClusterMap; readonly bootstrapMap: ClusterMap | undefined }
 ): boolean {
-  return founding?.nodes.length === 1 && map.nodes.length === 1 && isYounger(map.clusterId, other)
+  return (
+    bootstrapMap?.nodes.length === 1 && map.nodes.length === 1 && isYounger(map.clusterId, other)
+  )
 }
 
 /** Durable when it returns. */
@@ -34,11 +36,11 @@ export function markSuperseded(disk: Disk, other: ClusterId): void {
 export function checkSuperseded(disk: Disk, own: ClusterId): void {
   const size = disk.size(FILE)
   if (size < 0) return
-  throw superseded(own, utf8Text(disk.read(FILE, 0, size)) ?? 'unknown')
+  throw supersededError(own, utf8Text(disk.read(FILE, 0, size)) ?? 'unknown')
 }
 
 /** What the operator reads. */
-export function superseded(own: ClusterId, other: ClusterId): UnusableData {
+export function supersededError(own: ClusterId, other: ClusterId): UnusableData {
   return new UnusableData(
     `the data directory belongs to cluster ${own}, which this node formed without data. But ` +
       `cluster ${other} is running, and misses the member that had this node's address: was a ` +

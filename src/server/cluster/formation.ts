@@ -4,8 +4,13 @@ import type { NodeRecord } from '../../protocol/cluster-map.ts'
 import type { Hello } from '../../protocol/handshake.ts'
 import type { Status } from '../../protocol/node-messages.ts'
 import type { PeerId } from '../../transport/transport.ts'
-import { type FormingOptions, type Membership, recordOf, type Self } from './membership.ts'
-import type { Mesh } from './peer-links.ts'
+import {
+  type FormationOptions,
+  type Membership,
+  type NodeLocation,
+  recordOf
+} from './membership.ts'
+import type { PeerLinks } from './peer-links.ts'
 
 /** Members of a cluster dial a node that they lost at least so often: see mesh.ts. */
 export const LISTEN_MS = 1_000
@@ -13,16 +18,16 @@ export const LISTEN_MS = 1_000
 const STEP_MS_MAX = 200
 
 export interface FormationDeps {
-  readonly options: FormingOptions
+  readonly options: FormationOptions
   readonly membership: Membership
-  readonly mesh: Mesh
+  readonly peerLinks: PeerLinks
   readonly clock: Clock
   readonly logger: Logger
 }
 
 /** Nobody to form a cluster with yet: what this node waits for, in words. */
-interface Waiting {
-  readonly for: readonly string[]
+interface Blocked {
+  readonly waitsFor: readonly string[]
 }
 
 /**
@@ -43,15 +48,15 @@ export class Formation {
   #lastTick: number | undefined
   #listenedMs = 0
   /** What it waited for when it was last looked at, and what the log says. */
-  #seen = ''
-  #logged = ''
+  #lastReason = ''
+  #loggedReason = ''
 
   constructor(deps: FormationDeps) {
     this.#deps = deps
   }
 
   /** `peer` said how it is. */
-  report(peer: PeerId, status: Pick<Status, 'epoch' | 'peers'>): void {
+  onStatus(peer: PeerId, status: Pick<Status, 'epoch' | 'peers'>): void {
     if (!this.#deps.membership.isMember) this.#reports.set(peer, status)
   }
 
@@ -59,7 +64,7 @@ export class Formation {
    * A link with `peer` came or went. With `auto` all have to say again whom they are linked with:
    * what one of them said before may be older than a map that it has from a node that is gone.
    */
-  linksChanged(peer: PeerId): void {
+  onLinkChange(peer: PeerId): void {
     if (this.#deps.options.bootstrap !== 'auto') this.#reports.delete(peer)
     else {
       this.#reports.clear()
@@ -71,14 +76,14 @@ export class Formation {
    * The nodes to form a cluster of now, in the order of their ids, or undefined. Call it at every
    * tick since others can call this node.
    */
-  tick(self: Self): readonly NodeRecord[] | undefined {
+  tick(self: NodeLocation): readonly NodeRecord[] | undefined {
     const { membership, clock, options } = this.#deps
     if (membership.isMember) return undefined
     const now = clock.monotonic()
     this.#listenedMs += Math.min(now - (this.#lastTick ?? now), STEP_MS_MAX)
     this.#lastTick = now
-    const others = this.#others()
-    if ('for' in others) {
+    const others = this.#initialPeers()
+    if ('waitsFor' in others) {
       if (options.bootstrap === 'auto') this.#listenedMs = 0
       return undefined
     }
@@ -90,70 +95,74 @@ export class Formation {
 
   /** What keeps this node from belonging to a cluster, in words; empty: nothing known. */
   get waitsFor(): readonly string[] {
-    const others = this.#deps.membership.isMember ? [] : this.#others()
-    return 'for' in others ? others.for : []
+    const others = this.#deps.membership.isMember ? [] : this.#initialPeers()
+    return 'waitsFor' in others ? others.waitsFor : []
   }
 
   /** Writes down what this node waits for, if that lasts. Call it once a second. */
-  log(): void {
+  logWaitReason(): void {
     const { waitsFor } = this
     const text = waitsFor.join(', ')
-    if (text === this.#seen && text !== this.#logged && text !== '') {
+    if (text === this.#lastReason && text !== this.#loggedReason && text !== '') {
       this.#deps.logger.log('info', 'waits for a cluster', { waitsFor })
-      this.#logged = text
+      this.#loggedReason = text
     }
-    this.#seen = text
+    this.#lastReason = text
   }
 
   /** The nodes to form a cluster with. */
-  #others(): readonly Hello[] | Waiting {
+  #initialPeers(): readonly Hello[] | Blocked {
     const { membership, options } = this.#deps
     const { clusterId } = membership.map ?? {}
-    if (clusterId !== undefined) return { for: [`cluster ${clusterId} to admit this node`] }
+    if (clusterId !== undefined) return { waitsFor: [`cluster ${clusterId} to admit this node`] }
     const hellos = [...membership.hellos].sort((a, b) => (a.nodeId < b.nodeId ? -1 : 1))
     const member = hellos.find((hello) => this.#knowsCluster(hello))
-    if (member !== undefined) return { for: [`the cluster map of node ${member.nodeId}`] }
+    if (member !== undefined) return { waitsFor: [`the cluster map of node ${member.nodeId}`] }
     if (options.bootstrap === 'auto') return this.#nodesAtSeeds(hellos)
-    return options.bootstrap ? this.#expected(hellos) : { for: [] }
+    return options.bootstrap ? this.#expectedPeers(hellos) : { waitsFor: [] }
   }
 
-  #expected(hellos: readonly Hello[]): readonly Hello[] | Waiting {
-    const { mesh, options } = this.#deps
+  #expectedPeers(hellos: readonly Hello[]): readonly Hello[] | Blocked {
+    const { peerLinks, options } = this.#deps
     const { expect } = options
     const count = hellos.length + 1
-    if (count < expect) return { for: [`more nodes: ${count} of ${expect} are linked`] }
-    if (expect === 1 && !mesh.seedsReached) return { for: ['its seeds: not all were reached'] }
-    const first = hellos.find((hello) => this.#goesFirst(hello))
-    if (first !== undefined) return { for: [`node ${first.nodeId} to form the cluster`] }
+    if (count < expect) return { waitsFor: [`more nodes: ${count} of ${expect} are linked`] }
+    if (expect === 1 && !peerLinks.seedsReached)
+      return { waitsFor: ['its seeds: not all were reached'] }
+    const first = hellos.find((hello) => this.#hasPriority(hello))
+    if (first !== undefined) return { waitsFor: [`node ${first.nodeId} to form the cluster`] }
     return hellos.slice(0, expect - 1)
   }
 
-  #nodesAtSeeds(hellos: readonly Hello[]): readonly Hello[] | Waiting {
-    const { membership, mesh } = this.#deps
-    const missing = mesh.seeds.filter(({ node }) => node === undefined)
-    if (missing.length > 0) return { for: missing.map(({ address }) => `the seed ${address}`) }
+  #nodesAtSeeds(hellos: readonly Hello[]): readonly Hello[] | Blocked {
+    const { membership, peerLinks } = this.#deps
+    const missing = peerLinks.seeds.filter(({ node }) => node === undefined)
+    if (missing.length > 0) return { waitsFor: missing.map(({ address }) => `the seed ${address}`) }
     const self = membership.identity.nodeId
-    const nodes = new Set(mesh.seeds.map(({ node }) => node as PeerId))
-    if (!nodes.has(self)) return { for: ['the nodes at its seeds, none of which is this node'] }
-    const told = hellos.find(({ bootstrap }) => bootstrap)
-    if (told !== undefined) return { for: [`node ${told.nodeId}, started with --bootstrap`] }
+    const nodes = new Set(peerLinks.seeds.map(({ node }) => node as PeerId))
+    if (!nodes.has(self))
+      return { waitsFor: ['the nodes at its seeds, none of which is this node'] }
+    const bootstrapper = hellos.find(({ bootstrap }) => bootstrap)
+    if (bootstrapper !== undefined)
+      return { waitsFor: [`node ${bootstrapper.nodeId}, started with --bootstrap`] }
     const others = hellos.filter(({ nodeId }) => nodes.has(nodeId))
-    const apart = others.find(({ nodeId }) => !this.#seesTheSame(nodeId, nodes))
-    if (apart !== undefined) return { for: [`node ${apart.nodeId} to reach the same nodes`] }
+    const mismatch = others.find(({ nodeId }) => !this.#hasSamePeers(nodeId, nodes))
+    if (mismatch !== undefined)
+      return { waitsFor: [`node ${mismatch.nodeId} to reach the same nodes`] }
     const [first] = others
     if (first === undefined || self < first.nodeId) return others
-    return { for: [`node ${first.nodeId} to form the cluster`] }
+    return { waitsFor: [`node ${first.nodeId} to form the cluster`] }
   }
 
   /** Whether `peer` says that it is linked with all `nodes`, and with nobody whom we do not see. */
-  #seesTheSame(peer: PeerId, nodes: ReadonlySet<PeerId>): boolean {
-    const { membership, mesh } = this.#deps
+  #hasSamePeers(peer: PeerId, nodes: ReadonlySet<PeerId>): boolean {
+    const { membership, peerLinks } = this.#deps
     const linked = this.#reports.get(peer)?.peers.map(({ node }) => node)
     if (linked === undefined) return false
     const self = membership.identity.nodeId
     const known = new Set([...linked, peer])
     if ([...nodes].some((node) => !known.has(node))) return false
-    return linked.every((node) => node === self || mesh.link(node) !== undefined)
+    return linked.every((node) => node === self || peerLinks.link(node) !== undefined)
   }
 
   /** A hello is as old as its link: who belonged to no cluster then may do so now. */
@@ -162,7 +171,7 @@ export class Formation {
   }
 
   /** Of two that would each form a cluster of one, the one with the lower id does. */
-  #goesFirst({ nodeId, bootstrap, expect }: Hello): boolean {
+  #hasPriority({ nodeId, bootstrap, expect }: Hello): boolean {
     if (!bootstrap || expect > 1) return false
     return this.#deps.options.expect > 1 || nodeId < this.#deps.membership.identity.nodeId
   }

@@ -1,6 +1,6 @@
 import { initialPlacement } from '../../placement/planner.ts'
 import type { Clock } from '../../platform/clock.ts'
-import { sometimes } from '../../platform/code-probe.ts'
+import { probe } from '../../platform/code-probe.ts'
 import type { Random } from '../../platform/random.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import {
@@ -11,16 +11,21 @@ import {
   isNodeRecord,
   type NodeRecord
 } from '../../protocol/cluster-map.ts'
-import { decodeHello, type Hello, serves, speaks } from '../../protocol/handshake.ts'
+import {
+  decodeHello,
+  type Hello,
+  isClientCompatible,
+  isPeerCompatible
+} from '../../protocol/handshake.ts'
 import { type ClusterId, newClusterId, type StoreId, SYSTEM_GROUP } from '../../protocol/ids.ts'
-import type { ClientDriver } from '../../routing/driver.ts'
+import type { RequestRouter } from '../../routing/driver.ts'
 import type { Link, PeerId, Transport } from '../../transport/transport.ts'
 import type { Identity } from '../data/identity.ts'
-import type { Lives } from '../data/rollback-detection.ts'
+import type { RollbackDetector } from '../data/rollback-detection.ts'
 import { MOVE_DEFAULTS } from '../limits.ts'
 
 /** What a node was told at its start about forming a cluster. */
-export interface FormingOptions {
+export interface FormationOptions {
   /** `auto`: the nodes at the seeds form it together, once all of them are there without data. */
   readonly bootstrap: boolean | 'auto'
   readonly expect: number
@@ -36,26 +41,26 @@ export interface FormingOptions {
 }
 
 /** What this node is to others; part of its hello and of its record in the map. */
-export interface Self {
+export interface NodeLocation {
   readonly addresses: readonly string[]
   readonly http: string
   readonly zone: string
 }
 
-export function selfOf(place: {
+export function locationOf(node: {
   readonly transport: Pick<Transport, 'addresses'>
   readonly http: string
   readonly zone: string
-}): Self {
-  const addresses = place.transport
+}): NodeLocation {
+  const addresses = node.transport
     .addresses()
     .slice(0, ADDRESSES_MAX)
     .map((address) => address.replace(/\/p2p\/.*$/, ''))
-  return { addresses, http: place.http, zone: place.zone }
+  return { addresses, http: node.http, zone: node.zone }
 }
 
 /** The link must be closed with this reason, told to the life of the peer that the nonce names. */
-export interface Refusal {
+export interface LinkRefusal {
   readonly type: 'refuse'
   readonly reason: string
   readonly bootNonce: number
@@ -68,9 +73,9 @@ export const LOST_MEMBER_ADDRESS = 'lost_member_address'
 
 const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/|dns[46]?\/localhost\/)/
 
-export type Verdict =
+export type HandshakeResult =
   | { readonly type: 'welcome'; readonly hello: Hello }
-  | Refusal
+  | LinkRefusal
   /** We must end: two nodes were told to form a cluster. */
   | { readonly type: 'two-bootstrappers' }
 
@@ -80,31 +85,31 @@ export type Verdict =
  * to no cluster yet. Decides; the node machine acts.
  */
 export class Membership {
-  readonly #forming: FormingOptions
+  readonly #formation: FormationOptions
   #identity: Identity
   #map: ClusterMap | undefined
   #mapFrom: PeerId | undefined
-  readonly #lives: Lives
+  readonly #rollbackDetector: RollbackDetector
   /** See Hello.version. */
   readonly version: number
   readonly #hellos = new Map<PeerId, Hello>()
 
   constructor(
     identity: Identity,
-    shell: {
+    deps: {
       readonly map: ClusterMap | undefined
-      readonly forming: FormingOptions
-      readonly lives: Lives
+      readonly formation: FormationOptions
+      readonly rollbackDetector: RollbackDetector
       readonly version: number
     }
   ) {
     this.#identity = identity
     // A map without membership is what a crash left of joining: it is learnt anew.
-    this.#map = identity.clusterId === '' ? undefined : shell.map
-    if (this.#map !== shell.map) sometimes('node: joined only halfway in its last life')
-    this.#forming = shell.forming
-    this.#lives = shell.lives
-    this.version = shell.version
+    this.#map = identity.clusterId === '' ? undefined : deps.map
+    if (this.#map !== deps.map) probe('node: joined only halfway in its last life')
+    this.#formation = deps.formation
+    this.#rollbackDetector = deps.rollbackDetector
+    this.version = deps.version
   }
 
   get map(): ClusterMap | undefined {
@@ -120,11 +125,11 @@ export class Membership {
   }
 
   get wantsToForm(): boolean {
-    return this.#forming.bootstrap === true && !this.isMember
+    return this.#formation.bootstrap === true && !this.isMember
   }
 
-  get expects(): number {
-    return this.wantsToForm ? this.#forming.expect : 0
+  get expectedNodes(): number {
+    return this.wantsToForm ? this.#formation.expect : 0
   }
 
   /** What linked nodes said of themselves when their links were made. */
@@ -141,43 +146,43 @@ export class Membership {
     return this.#hellos.get(peer)
   }
 
-  changeIdentity(identity: Identity): void {
+  setIdentity(identity: Identity): void {
     this.#identity = identity
   }
 
   /** `from`: who sent it, to a node that is no member: without that node it knows of no cluster. */
-  changeMap(map: ClusterMap, from?: PeerId): void {
+  setMap(map: ClusterMap, from?: PeerId): void {
     this.#map = map
     this.#mapFrom = from
   }
 
-  judge(link: Link): Verdict {
+  checkHandshake(link: Link): HandshakeResult {
     const hello = readHello(link.hello)
     if (hello === undefined) return refuse('malformed hello')
-    const understands = hello.client ? serves : speaks
-    if (!understands(hello.version, this.version)) {
+    const isCompatible = hello.client ? isClientCompatible : isPeerCompatible
+    if (!isCompatible(hello.version, this.version)) {
       const versions = `version ${hello.version}, and this node runs version ${this.version}`
       return refuse(`protocol version: it runs ${versions}`, hello)
     }
     if (hello.client !== (link.role === 'client')) return refuse('role')
-    if (hello.client) return this.#judgeClient(hello)
+    if (hello.client) return this.#checkClient(hello)
     if (hello.nodeId !== link.peer) return refuse('node id is not the peer id')
     if (!isNodeRecord(recordOf(hello))) return refuse('its addresses or names are out of bounds')
-    const reason = this.isMember ? this.#judgeNode(hello, link.address) : undefined
+    const reason = this.isMember ? this.#nodeRefusalReason(hello, link.address) : undefined
     if (reason !== undefined) return refuse(reason, hello)
-    if (this.wantsToForm && hello.bootstrap && this.expects > 1 && hello.expect > 1) {
+    if (this.wantsToForm && hello.bootstrap && this.expectedNodes > 1 && hello.expect > 1) {
       return { type: 'two-bootstrappers' }
     }
     this.#hellos.set(link.peer, hello)
-    this.#lives.saw(hello)
+    this.#rollbackDetector.observe(hello)
     return { type: 'welcome', hello }
   }
 
-  gone(peer: PeerId): void {
+  onLinkDown(peer: PeerId): void {
     const storeId = this.#hellos.get(peer)?.storeId
     this.#hellos.delete(peer)
     if (!this.isMember && peer === this.#mapFrom) this.#map = undefined
-    if (storeId !== undefined && !this.isRegistered(storeId)) this.#lives.forget(storeId)
+    if (storeId !== undefined && !this.isRegistered(storeId)) this.#rollbackDetector.forget(storeId)
   }
 
   /** Whether the map names a node with this disk. */
@@ -186,13 +191,13 @@ export class Membership {
   }
 
   /** A status from `peer`: what its disk must never fall behind again. */
-  durable(peer: PeerId, sequence: number): void {
+  onDurableSequence(peer: PeerId, sequence: number): void {
     const hello = this.#hellos.get(peer)
-    if (hello !== undefined) this.#lives.advanced(hello.storeId, sequence)
+    if (hello !== undefined) this.#rollbackDetector.advance(hello.storeId, sequence)
   }
 
   /** What keeps this node from adopting `map` as its own, or undefined. */
-  objection(map: ClusterMap): string | undefined {
+  mapRejectionReason(map: ClusterMap): string | undefined {
     const { clusterId, nodeId, storeId } = this.#identity
     if (clusterId !== '' && map.clusterId !== clusterId) return 'a map of another cluster'
     if (map.clusterVersion > this.version) {
@@ -206,20 +211,20 @@ export class Membership {
     return undefined
   }
 
-  #judgeClient(hello: Hello): Verdict {
+  #checkClient(hello: Hello): HandshakeResult {
     const { clusterId } = this.#identity
     if (hello.clusterId !== '' && hello.clusterId !== clusterId) return refuse('wrong_cluster')
     return { type: 'welcome', hello }
   }
 
   /** Whether `peer`, which was let in, is too old since the cluster was upgraded. */
-  refusalOf(peer: PeerId): Refusal | undefined {
+  refusalOf(peer: PeerId): LinkRefusal | undefined {
     const hello = this.#hellos.get(peer)
-    const reason = hello === undefined ? undefined : this.#tooOld(hello)
+    const reason = hello === undefined ? undefined : this.#outdatedReason(hello)
     return reason === undefined ? undefined : refuse(reason, hello)
   }
 
-  #tooOld({ version }: Hello): string | undefined {
+  #outdatedReason({ version }: Hello): string | undefined {
     const { clusterVersion = 1 } = this.#map ?? {}
     if (version >= clusterVersion) return undefined
     return (
@@ -228,27 +233,27 @@ export class Membership {
     )
   }
 
-  #judgeNode(hello: Hello, address: string | undefined): string | undefined {
+  #nodeRefusalReason(hello: Hello, address: string | undefined): string | undefined {
     if (hello.clusterId !== '' && hello.clusterId !== this.#identity.clusterId) {
-      return this.#isOfLostMember(address) ? LOST_MEMBER_ADDRESS : 'wrong_cluster'
+      return this.#isLostMemberAddress(address) ? LOST_MEMBER_ADDRESS : 'wrong_cluster'
     }
     const record = this.#map?.nodes.find((node) => node.id === hello.nodeId)
     if (record !== undefined && record.storeId !== hello.storeId) {
-      sometimes('node: refuses a known node with another disk')
+      probe('node: refuses a known node with another disk')
       return 'store_mismatch'
     }
     if (record === undefined && hello.clusterId !== '') {
       if (hello.epoch <= (this.#map?.epoch ?? 0)) return 'unknown_node'
     }
     if (record?.state === 'removed') {
-      sometimes('node: refuses a node that was removed')
+      probe('node: refuses a node that was removed')
       return 'removed'
     }
-    const tooOld = this.#tooOld(hello)
+    const tooOld = this.#outdatedReason(hello)
     if (tooOld !== undefined) return tooOld
     // A disk put back from a copy would vote twice and forget what it promised.
-    if (!this.#lives.isStale(hello)) return undefined
-    sometimes('node: refuses a disk that went back')
+    if (!this.#rollbackDetector.isStale(hello)) return undefined
+    probe('node: refuses a disk that went back')
     return 'stale_disk'
   }
 
@@ -256,7 +261,7 @@ export class Membership {
    * Whether the map lists `address`, which we dialled, as that of a member that is not linked. A
    * loopback address of a member that has others is one of its own machine, not of ours.
    */
-  #isOfLostMember(address: string | undefined): boolean {
+  #isLostMemberAddress(address: string | undefined): boolean {
     if (address === undefined) return false
     const bare = address.replace(/\/p2p\/.*$/, '')
     return (
@@ -270,7 +275,7 @@ export class Membership {
   }
 }
 
-function refuse(reason: string, hello?: Hello): Refusal {
+function refuse(reason: string, hello?: Hello): LinkRefusal {
   const { bootNonce = 0, clusterId = '' } = hello ?? {}
   return { type: 'refuse', reason, bootNonce, clusterId }
 }
@@ -294,9 +299,9 @@ export function recordOf(hello: Hello): NodeRecord {
  * The map that a cluster of `nodes` begins with, formed at `wallMs` (Unix, ms). All of them know
  * `version`.
  */
-export function firstMap(
+export function createBootstrapMap(
   nodes: readonly NodeRecord[],
-  { partitions, replicas, moves }: FormingOptions,
+  { partitions, replicas, moves }: FormationOptions,
   {
     random,
     wallMs,
@@ -311,52 +316,56 @@ export function firstMap(
   return { clusterId, ...versions, settings, nodes, placements, firstReplicas, nextReplica }
 }
 
-const TIMEOUT_MS = 5_000
-const RETRY_MS = 1_000
+const REGISTER_TIMEOUT_MS = 5_000
+const REGISTER_RETRY_MS = 1_000
 
 /**
  * Makes the cluster know this node as it is now: asks the system group to admit it, or to take its
  * new addresses, until the map shows them.
  */
 export class Registration {
-  readonly #gateway: ClientDriver
+  readonly #localClient: RequestRouter
   readonly #membership: Membership
   readonly #clock: Clock
   #busy = false
   #notBefore = 0
 
-  constructor(gateway: ClientDriver, membership: Membership, clock: Clock) {
-    this.#gateway = gateway
+  constructor(localClient: RequestRouter, membership: Membership, clock: Clock) {
+    this.#localClient = localClient
     this.#membership = membership
     this.#clock = clock
   }
 
   /** Call it a few times a second. */
-  tick(self: Self): void {
+  tick(location: NodeLocation): void {
     const { map, identity, record } = this.#membership
     if (map === undefined || this.#busy || this.#clock.monotonic() < this.#notBefore) return
-    if (record !== undefined && isCurrent(record, self)) return
+    if (record !== undefined && isCurrent(record, location)) return
     // A first member waits for the founding map, which is pushed to it.
     if (record !== undefined && !this.#membership.isMember) return
     const { nodeId: id, storeId } = identity
-    this.#ask(map, { id, storeId, ...self, state: 'up' })
+    this.#register(map, { id, storeId, ...location, state: 'up' })
   }
 
-  #ask(map: ClusterMap, node: NodeRecord): void {
+  #register(map: ClusterMap, node: NodeRecord): void {
     this.#busy = true
     const operation = { type: 'register-node', node: encodeNodeRecord(node) } as const
     const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
-    this.#gateway.call(call, { timeoutMs: TIMEOUT_MS, trace: `register-${map.epoch}` }, () => {
-      // Whatever came of it, the map shows: it is asked again until that names us as we are.
-      this.#busy = false
-      this.#notBefore = this.#clock.monotonic() + RETRY_MS
-    })
+    this.#localClient.call(
+      call,
+      { timeoutMs: REGISTER_TIMEOUT_MS, trace: `register-${map.epoch}` },
+      () => {
+        // Whatever came of it, the map shows: it is asked again until that names us as we are.
+        this.#busy = false
+        this.#notBefore = this.#clock.monotonic() + REGISTER_RETRY_MS
+      }
+    )
   }
 }
 
 /** Whoever was given up and is back says so. */
-function isCurrent(record: NodeRecord, self: Self): boolean {
+function isCurrent(record: NodeRecord, location: NodeLocation): boolean {
   if (record.state === 'down') return false
-  const same = record.http === self.http && record.zone === self.zone
-  return same && record.addresses.join(' ') === self.addresses.join(' ')
+  const same = record.http === location.http && record.zone === location.zone
+  return same && record.addresses.join(' ') === location.addresses.join(' ')
 }

@@ -1,6 +1,6 @@
 import type { ClusterMap } from '../../protocol/cluster-map.ts'
 import type { Operation } from '../../protocol/command.ts'
-import { commandSince, isBehind, tooOld } from '../../protocol/formats.ts'
+import { commandSince, isOlderVersion, upgradeRequiredMessage } from '../../protocol/formats.ts'
 import type { NodeId } from '../../protocol/ids.ts'
 import type { PeerId } from '../../transport/transport.ts'
 
@@ -25,11 +25,11 @@ export class Versions {
     this.#map = map
   }
 
-  up(peer: PeerId, version: number): void {
+  onLinkUp(peer: PeerId, version: number): void {
     this.#peers.set(peer, version)
   }
 
-  down(peer: PeerId): void {
+  onLinkDown(peer: PeerId): void {
     this.#peers.delete(peer)
   }
 
@@ -39,7 +39,7 @@ export class Versions {
   }
 
   /** Of those of `nodes` that are linked. */
-  among(nodes: readonly NodeId[]): ReadonlyMap<NodeId, number> {
+  ofNodes(nodes: readonly NodeId[]): ReadonlyMap<NodeId, number> {
     const known = new Map<NodeId, number>()
     for (const node of nodes) {
       const version = this.of(node)
@@ -54,31 +54,31 @@ export class Versions {
   }
 
   /** Why `operation` must not get into a log now; undefined: it may. */
-  objection(operation: Operation): string | undefined {
+  rejectionReason(operation: Operation): string | undefined {
     if (operation.type === 'change-cluster' && operation.change.type === 'upgrade') {
-      return this.#upgradeObjection(operation.change.version)
+      return this.#upgradeRejectionReason(operation.change.version)
     }
-    if (!isBehind(this.cluster)) return undefined
+    if (!isOlderVersion(this.cluster)) return undefined
     const since = commandSince(operation)
-    return since > this.cluster ? tooOld(since, this.cluster) : undefined
+    return since > this.cluster ? upgradeRequiredMessage(since, this.cluster) : undefined
   }
 
   /**
    * Requires: this node leads the system group. A node that goes back to an older program after
    * this check is refused by all others as soon as they have the new map.
    */
-  #upgradeObjection(version: number): string | undefined {
+  #upgradeRejectionReason(version: number): string | undefined {
     const { nodes = [] } = this.#map() ?? {}
     if (version <= this.cluster) return undefined
-    const late = nodes.flatMap(({ id, state }) => {
+    const blockers = nodes.flatMap(({ id, state }) => {
       const known = this.of(id)
       if (state === 'removed' || (known !== undefined && known >= version)) return []
       return known === undefined ? [`${id} is down`] : [`${id} runs version ${known}`]
     })
-    if (late.length === 0) return undefined
+    if (blockers.length === 0) return undefined
     return (
       `the cluster stays at version ${this.cluster}, as some nodes are not ready for version ` +
-      `${version}: ${late.join(', ')}. Update and start them, or remove them, and run it again`
+      `${version}: ${blockers.join(', ')}. Update and start them, or remove them, and run it again`
     )
   }
 }

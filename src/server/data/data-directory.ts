@@ -8,7 +8,7 @@ import { UnusableData } from './identity.ts'
 const FORMAT_FILE = 'format'
 const FORMAT = 1
 /** Holds a recovered cluster until it is in its place: see `keymesh recover`. */
-export const RECOVERED = 'recovered'
+export const RECOVERED_DIRECTORY = 'recovered'
 
 /**
  * Throws UnusableData when `directory` is of a newer format, or was a node's once and what made it
@@ -22,7 +22,7 @@ export function checkDataDirectory(directory: string): void {
     throw new UnusableData(`${directory} was written by a newer version of KeyMesh`)
   }
   if (!fs.existsSync(path.join(directory, 'log', 'identity.json'))) {
-    if (fs.existsSync(path.join(directory, RECOVERED))) {
+    if (fs.existsSync(path.join(directory, RECOVERED_DIRECTORY))) {
       throw new UnusableData(
         `a recovery of ${directory} was interrupted: run keymesh recover on it again`
       )
@@ -63,12 +63,12 @@ export function claimDataDirectory(directory: string): () => void {
   const shared = globalThis as { [CLAIMED]?: Set<string> }
   shared[CLAIMED] ??= new Set()
   const claimed = shared[CLAIMED]
-  const place = fs.realpathSync(directory)
-  if (claimed.has(place)) {
+  const location = fs.realpathSync(directory)
+  if (claimed.has(location)) {
     throw new StoreLocked(`${directory} is in use by another node of this process`)
   }
-  claimed.add(place)
-  return () => claimed.delete(place)
+  claimed.add(location)
+  return () => claimed.delete(location)
 }
 
 function read(file: string): string {
@@ -90,18 +90,18 @@ export function makeDirectory(directory: string): void {
   let at = path.resolve(directory)
   // A root that does not exist, such as a drive of Windows, has nothing above it.
   for (; !fs.existsSync(at) && at !== path.dirname(at); at = path.dirname(at)) missing.push(at)
-  for (const one of missing.reverse()) {
+  for (const ancestor of missing.reverse()) {
     try {
-      fs.mkdirSync(one)
+      fs.mkdirSync(ancestor)
     } catch (error) {
       // Another process may have made it meanwhile.
-      if (!isDirectory(one)) throw error
+      if (!isDirectory(ancestor)) throw error
     }
-    syncParentNow(one)
+    syncParentNow(ancestor)
   }
   if (!isDirectory(directory)) throw new Error('it is not a directory')
 }
 
-function isDirectory(place: string): boolean {
-  return fs.statSync(place, { throwIfNoEntry: false })?.isDirectory() === true
+function isDirectory(location: string): boolean {
+  return fs.statSync(location, { throwIfNoEntry: false })?.isDirectory() === true
 }

@@ -3,12 +3,12 @@ import type { Random } from '../../platform/random.ts'
 import type { StateStore } from '../../platform/state-store.ts'
 import type { NodeId } from '../../protocol/ids.ts'
 import type { DiskLevel } from '../../protocol/limits.ts'
-import type { Room } from '../../replication/disk-space.ts'
-import { Reserve } from '../../storage/disk-reserve.ts'
+import type { DiskSpace } from '../../replication/disk-space.ts'
+import { DiskReserve } from '../../storage/disk-reserve.ts'
 import type { NodeLimits } from '../limits.ts'
-import type { MachineOptions } from '../ports.ts'
+import type { NodeDeps } from '../ports.ts'
 
-export interface DiskRoomOptions {
+export interface DiskMonitorOptions {
   readonly self: NodeId
   readonly disk: Disk
   readonly store: StateStore
@@ -18,8 +18,8 @@ export interface DiskRoomOptions {
 }
 
 /** A level ends only when there is so much more than where it began: what is freed is used. */
-const LOW_ENDS = 1.25
-const FULL_ENDS = 2
+const LOW_EXIT_FACTOR = 1.25
+const FULL_EXIT_FACTOR = 2
 /**
  * Ticks between attempts to fill the reserve where the disk has less than it reports: nothing else
  * shows that a quota was raised.
@@ -30,33 +30,33 @@ const RETRY_TICKS = 600
  * Knows how much room there is, here and at the other nodes, and keeps the reserve. `low` begins at
  * diskLowBytes beside the reserve, `full` at diskFullBytes.
  */
-export class DiskRoom implements Room {
+export class DiskMonitor implements DiskSpace {
   /** Of this node's log, with the reserve behind every write. */
   readonly disk: Disk
-  readonly reserve: Reserve
+  readonly reserve: DiskReserve
   /** What may still be written before the reserve is touched; negative: it is. */
   usableBytes = Number.POSITIVE_INFINITY
   level: DiskLevel = 'ok'
   /** What is in the log and not in the store yet, and so in memory. Say so a few times a second. */
   unflushedBytes = 0
-  readonly #options: DiskRoomOptions
+  readonly #options: DiskMonitorOptions
   /** Only those that are not `ok`. */
-  readonly #others = new Map<NodeId, DiskLevel>()
+  readonly #peerLevels = new Map<NodeId, DiskLevel>()
   /** Since the last attempt. */
-  #ticks = 0
+  #ticksSinceRetry = 0
   /** What was told last. */
-  #told: DiskLevel = 'ok'
+  #reportedLevel: DiskLevel = 'ok'
 
   /** Throws DiskFault. */
-  constructor(options: DiskRoomOptions) {
+  constructor(options: DiskMonitorOptions) {
     this.#options = options
     const { disk, limits, random } = options
     const noise = random.fork('reserve')
-    this.reserve = new Reserve(disk, {
+    this.reserve = new DiskReserve(disk, {
       bytesMax: limits.diskReserveBytes,
-      noise: (length) => noise.bytes(length)
+      randomBytes: (length) => noise.bytes(length)
     })
-    this.disk = this.reserve.guarded()
+    this.disk = this.reserve.wrapDisk()
     this.#measure()
     this.reserve.onRelease = () => this.#measure()
   }
@@ -66,12 +66,12 @@ export class DiskRoom implements Room {
     return this.unflushedBytes > this.#options.limits.unflushedBytesMax
   }
 
-  get isOverrun(): boolean {
+  get isBacklogged(): boolean {
     return this.unflushedBytes > 2 * this.#options.limits.unflushedBytesMax
   }
 
-  get isShort(): boolean {
-    return this.level !== 'ok' || this.#others.size > 0
+  get isLow(): boolean {
+    return this.level !== 'ok' || this.#peerLevels.size > 0
   }
 
   /** As much as half of the reserve stays: for votes, and for what ends transactions. */
@@ -80,10 +80,10 @@ export class DiskRoom implements Room {
   }
 
   /** The process ends of `fault`, and the next one must be able to start. */
-  end(fault: Error): void {
+  onFatal(fault: Error): void {
     if (!isOutOfSpace(fault)) return
     try {
-      this.reserve.surrender()
+      this.reserve.releaseForRestart()
     } catch (error) {
       // There is no space for a word about it, and `fault` is reported.
       if (!(error instanceof DiskFault)) throw error
@@ -91,20 +91,20 @@ export class DiskRoom implements Room {
   }
 
   levelOf(node: NodeId): DiskLevel {
-    return node === this.#options.self ? this.level : (this.#others.get(node) ?? 'ok')
+    return node === this.#options.self ? this.level : (this.#peerLevels.get(node) ?? 'ok')
   }
 
   /** What `node` says of itself. */
-  hear(node: NodeId, level: DiskLevel): void {
-    if (level === 'ok') this.#others.delete(node)
-    else this.#others.set(node, level)
+  onPeerLevel(node: NodeId, level: DiskLevel): void {
+    if (level === 'ok') this.#peerLevels.delete(node)
+    else this.#peerLevels.set(node, level)
   }
 
   fits(bytes: number): boolean {
-    const needed = 2 * bytes + this.#options.limits.flushRoomBytes
-    if (this.#storeBytes() >= needed) return true
-    this.reserve.makeRoom(needed)
-    return this.#storeBytes() >= needed
+    const needed = 2 * bytes + this.#options.limits.flushOverheadBytes
+    if (this.#storeFreeBytes() >= needed) return true
+    this.reserve.ensureFree(needed)
+    return this.#storeFreeBytes() >= needed
   }
 
   /** Looks how it is, and fills the reserve; call it a few times a second. */
@@ -112,12 +112,12 @@ export class DiskRoom implements Room {
     try {
       this.#measure()
       const { diskLowBytes } = this.#options.limits
-      const isRoomy = this.usableBytes >= diskLowBytes * LOW_ENDS
-      const { held, bytesMax, missingBytes, isWarned } = this.reserve
-      const isRetry = missingBytes > 0 && !isWarned && ++this.#ticks >= RETRY_TICKS
-      if ((isRoomy || isRetry) && held < bytesMax) this.reserve.fill()
+      const hasSpace = this.usableBytes >= diskLowBytes * LOW_EXIT_FACTOR
+      const { reservedBytes, bytesMax, missingBytes, ranOutOfSpace } = this.reserve
+      const isRetry = missingBytes > 0 && !ranOutOfSpace && ++this.#ticksSinceRetry >= RETRY_TICKS
+      if ((hasSpace || isRetry) && reservedBytes < bytesMax) this.reserve.fill()
       // What succeeds goes on at the next tick.
-      if (isRetry && this.reserve.held === held) this.#ticks = 0
+      if (isRetry && this.reserve.reservedBytes === reservedBytes) this.#ticksSinceRetry = 0
     } catch (error) {
       if (!(error instanceof DiskFault)) throw error
       this.#options.fatal(error)
@@ -125,37 +125,37 @@ export class DiskRoom implements Room {
   }
 
   /** Whether the level is another than at the last call: the other nodes should know. */
-  takeNews(): boolean {
-    const isNews = this.level !== this.#told
-    this.#told = this.level
-    return isNews
+  takeLevelChange(): boolean {
+    const hasChanged = this.level !== this.#reportedLevel
+    this.#reportedLevel = this.level
+    return hasChanged
   }
 
   /** Free for the store, which is on the same disk as a rule. */
-  #storeBytes(): number {
+  #storeFreeBytes(): number {
     return Math.max(0, this.#options.store.space().freeBytes - this.reserve.missingBytes)
   }
 
   #measure(): void {
-    const free = Math.min(this.disk.space().freeBytes, this.#storeBytes())
-    this.usableBytes = free - (this.reserve.bytesMax - this.reserve.held)
-    this.level = this.#next()
+    const free = Math.min(this.disk.space().freeBytes, this.#storeFreeBytes())
+    this.usableBytes = free - (this.reserve.bytesMax - this.reserve.reservedBytes)
+    this.level = this.#nextLevel()
   }
 
-  #next(): DiskLevel {
+  #nextLevel(): DiskLevel {
     const { diskLowBytes, diskFullBytes } = this.#options.limits
     const wasLow = this.level !== 'ok'
     const wasFull = this.level === 'full'
-    if (this.usableBytes < diskFullBytes * (wasFull ? FULL_ENDS : 1)) return 'full'
-    return this.usableBytes < diskLowBytes * (wasLow ? LOW_ENDS : 1) ? 'low' : 'ok'
+    if (this.usableBytes < diskFullBytes * (wasFull ? FULL_EXIT_FACTOR : 1)) return 'full'
+    return this.usableBytes < diskLowBytes * (wasLow ? LOW_EXIT_FACTOR : 1) ? 'low' : 'ok'
   }
 }
 
 /** `ports` with the disk that has the reserve behind it. Throws DiskFault. */
-export function openRoom(
-  ports: MachineOptions,
+export function openDiskMonitor(
+  ports: NodeDeps,
   fatal: (fault: Error) => void
-): { readonly room: DiskRoom; readonly options: MachineOptions } {
-  const room = new DiskRoom({ ...ports, self: ports.transport.self, fatal })
-  return { room, options: { ...ports, disk: room.disk } }
+): { readonly diskMonitor: DiskMonitor; readonly options: NodeDeps } {
+  const diskMonitor = new DiskMonitor({ ...ports, self: ports.transport.self, fatal })
+  return { diskMonitor, options: { ...ports, disk: diskMonitor.disk } }
 }

@@ -26,23 +26,25 @@ export class UnusableData extends Error {
 }
 
 /** Whoever gave this seed, or this data directory, meant another one. */
-export function otherCluster({ clusterId }: Identity, seed: string): UnusableData {
+export function otherClusterError({ clusterId }: Identity, seed: string): UnusableData {
   const other = `not to that of the node at the seed ${seed}`
   return new UnusableData(`the data directory belongs to cluster ${clusterId}, ${other}`)
 }
 
-const FILE = 'identity.json'
+const IDENTITY_FILE = 'identity.json'
 /** 2 added `check`. */
-const FORMAT = 2
+const IDENTITY_FORMAT = 2
 
 /**
  * Reads the identity and counts this start, durably; makes a new one in an empty directory. Throws
  * UnusableData when the directory is another node's, damaged, or written by a newer version.
  */
 export function openIdentity(disk: Disk, nodeId: NodeId, random: Random): Identity {
-  const before = readIdentity(disk)
-  if (before === undefined && disk.list().length > 0) {
-    throw new UnusableData(`the data directory has data but no ${FILE}: restore it or use another`)
+  const stored = readIdentity(disk)
+  if (stored === undefined && disk.list().length > 0) {
+    throw new UnusableData(
+      `the data directory has data but no ${IDENTITY_FILE}: restore it or use another`
+    )
   }
   const fresh = {
     nodeId,
@@ -52,7 +54,7 @@ export function openIdentity(disk: Disk, nodeId: NodeId, random: Random): Identi
     logBorn: false,
     damaged: []
   }
-  const identity = before ?? fresh
+  const identity = stored ?? fresh
   if (identity.nodeId !== nodeId) {
     throw new UnusableData(
       `the data directory belongs to node ${identity.nodeId}, not to ${nodeId}`
@@ -62,18 +64,21 @@ export function openIdentity(disk: Disk, nodeId: NodeId, random: Random): Identi
 }
 
 export function saveIdentity(disk: Disk, identity: Identity): Identity {
-  const check = checkOf(identity)
-  disk.replace(FILE, utf8(`${JSON.stringify({ format: FORMAT, ...identity, check }, null, 2)}\n`))
+  const check = identityChecksum(identity)
+  disk.replace(
+    IDENTITY_FILE,
+    utf8(`${JSON.stringify({ format: IDENTITY_FORMAT, ...identity, check }, null, 2)}\n`)
+  )
   return identity
 }
 
 /** Undefined: there is none. Throws UnusableData. */
 export function readIdentity(disk: Disk): Identity | undefined {
-  const size = disk.size(FILE)
+  const size = disk.size(IDENTITY_FILE)
   if (size < 0) return undefined
-  const fields = parse(utf8Text(disk.read(FILE, 0, size)) ?? '')
+  const fields = parse(utf8Text(disk.read(IDENTITY_FILE, 0, size)) ?? '')
   const { format, nodeId, storeId, clusterId, bootCount, logBorn, damaged, check } = fields
-  if (typeof format === 'number' && format > FORMAT) {
+  if (typeof format === 'number' && format > IDENTITY_FORMAT) {
     throw new UnusableData('the data directory was written by a newer version of KeyMesh')
   }
   if (
@@ -84,24 +89,32 @@ export function readIdentity(disk: Disk): Identity | undefined {
     typeof logBorn !== 'boolean' ||
     !isNumbers(damaged)
   ) {
-    throw rotten()
+    throw damagedIdentityError()
   }
   const identity = { nodeId, storeId, clusterId, bootCount, logBorn, damaged }
-  if (format !== 1 && (format !== FORMAT || check !== checkOf(identity))) throw rotten()
+  if (format !== 1 && (format !== IDENTITY_FORMAT || check !== identityChecksum(identity)))
+    throw damagedIdentityError()
   return identity
 }
 
 /** A flipped bit can make another valid identity: an older boot count, a group not damaged. */
-function checkOf({ nodeId, storeId, clusterId, bootCount, logBorn, damaged }: Identity): number {
+function identityChecksum({
+  nodeId,
+  storeId,
+  clusterId,
+  bootCount,
+  logBorn,
+  damaged
+}: Identity): number {
   const fields = [nodeId, storeId, clusterId, bootCount, logBorn, damaged]
   return checksum(utf8(JSON.stringify(fields)))
 }
 
-const rotten = (): UnusableData =>
-  new UnusableData(`${FILE} in the data directory is damaged: restore it or use another`)
+const damagedIdentityError = (): UnusableData =>
+  new UnusableData(`${IDENTITY_FILE} in the data directory is damaged: restore it or use another`)
 
 function isNumbers(value: unknown): value is readonly number[] {
-  return Array.isArray(value) && value.every((one) => Number.isSafeInteger(one))
+  return Array.isArray(value) && value.every((item) => Number.isSafeInteger(item))
 }
 
 function parse(text: string): Readonly<Record<string, unknown>> {
@@ -114,51 +127,55 @@ function parse(text: string): Readonly<Record<string, unknown>> {
 }
 
 /** The latest map this node knows: how it finds the others after a restart. */
-const LATEST = 'cluster-map'
+const MAP_FILE = 'cluster-map'
 /**
  * The map the cluster was formed with, on its first members only: where the system group begins.
  */
-const FOUNDING = 'founding-map'
+const BOOTSTRAP_MAP_FILE = 'founding-map'
 
 export function readMap(disk: Disk): ClusterMap | undefined {
-  return read(disk, LATEST)
+  return readMapFile(disk, MAP_FILE)
 }
 
-export function readFoundingMap(disk: Disk): ClusterMap | undefined {
-  return read(disk, FOUNDING)
+export function readBootstrapMap(disk: Disk): ClusterMap | undefined {
+  return readMapFile(disk, BOOTSTRAP_MAP_FILE)
 }
 
 export function saveMap(disk: Disk, map: ClusterMap): void {
-  disk.replace(LATEST, sealed(encodeClusterMap(map)))
+  disk.replace(MAP_FILE, addChecksum(encodeClusterMap(map)))
 }
 
-export function saveFoundingMap(disk: Disk, map: ClusterMap): void {
-  disk.replace(FOUNDING, sealed(encodeClusterMap(map)))
+export function saveBootstrapMap(disk: Disk, map: ClusterMap): void {
+  disk.replace(BOOTSTRAP_MAP_FILE, addChecksum(encodeClusterMap(map)))
 }
 
 /* A file is 02 · CRC-32 of the map, u32 · the map. */
-const SEALED = 2
-const HEAD_BYTES = 5
+const MAP_FORMAT = 2
+const MAP_HEADER_BYTES = 5
 
 /** A flipped bit can make another valid map, with other members of a group. */
-function sealed(map: Uint8Array): Uint8Array {
-  return new ByteWriter(HEAD_BYTES + map.length).u8(SEALED).u32(checksum(map)).raw(map).finish()
+function addChecksum(map: Uint8Array): Uint8Array {
+  return new ByteWriter(MAP_HEADER_BYTES + map.length)
+    .u8(MAP_FORMAT)
+    .u32(checksum(map))
+    .raw(map)
+    .finish()
 }
 
-function unsealed(bytes: Uint8Array): Uint8Array {
+function verifyChecksum(bytes: Uint8Array): Uint8Array {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== SEALED) throw new Malformed('not a map')
+  if (reader.u8() !== MAP_FORMAT) throw new Malformed('not a map')
   const crc = reader.u32()
   const map = reader.raw(reader.remaining)
   if (checksum(map) !== crc) throw new Malformed('a wrong checksum')
   return map
 }
 
-function read(disk: Disk, name: string): ClusterMap | undefined {
+function readMapFile(disk: Disk, name: string): ClusterMap | undefined {
   const size = disk.size(name)
   if (size < 0) return undefined
   try {
-    return decodeClusterMap(unsealed(disk.read(name, 0, size)))
+    return decodeClusterMap(verifyChecksum(disk.read(name, 0, size)))
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
     const problem = `${name} in the data directory cannot be read (${error.message})`

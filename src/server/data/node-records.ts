@@ -19,10 +19,10 @@ export const LOG_END_KEY: Uint8Array = Uint8Array.of(0x00, 0x64)
 export const CLOCK_KEY: Uint8Array = Uint8Array.of(0x00, 0x63)
 const CRC_BYTES = 4
 
-export const lifeKey = (storeId: StoreId): Uint8Array =>
+export const incarnationKey = (storeId: StoreId): Uint8Array =>
   concatBytes([Uint8Array.of(0x00, 0x6e), utf8(storeId)])
 
-export function noteWrite(key: Uint8Array, numbers: readonly number[]): StateWrite {
+export function recordWrite(key: Uint8Array, numbers: readonly number[]): StateWrite {
   const writer = new ByteWriter()
   for (const number of numbers) writer.varint(number)
   const body = writer.finish()
@@ -31,7 +31,7 @@ export function noteWrite(key: Uint8Array, numbers: readonly number[]): StateWri
 }
 
 /** The `count` numbers noted under `key`, or undefined. Throws DiskFault. */
-export function readNote(
+export function readRecord(
   store: Pick<StateStore, 'get'>,
   key: Uint8Array,
   count: number

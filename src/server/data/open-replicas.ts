@@ -1,4 +1,4 @@
-import { sometimes } from '../../platform/code-probe.ts'
+import { probe } from '../../platform/code-probe.ts'
 import type { Random } from '../../platform/random.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import type { ClusterMap, Placement } from '../../protocol/cluster-map.ts'
@@ -10,15 +10,15 @@ import type {
   Index,
   RaftOptions,
   RaftStart,
-  SnapshotMark,
+  SnapshotMetadata,
   StableLog,
   Term
 } from '../../raft/types.ts'
 import type { Flusher } from '../../replication/flusher.ts'
 import { isPreferred, Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
-import { TableCheck } from '../../state/integrity-check.ts'
-import { loadSaved, type StoredRows } from '../../state/meta.ts'
+import { IntegrityCheck } from '../../state/integrity-check.ts'
+import { loadSavedState, type StoredRows } from '../../state/meta.ts'
 import { LOCK_PREFIX, META_KEY, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../state/row-keys.ts'
 import type { Row } from '../../state/rows.ts'
 import {
@@ -27,97 +27,97 @@ import {
   type StateMachineOptions
 } from '../../state/state-machine.ts'
 import type { NodeLog, RecoveredGroup } from '../../storage/log.ts'
-import { NO_HARD_STATE, NO_MARK } from '../../storage/log-records.ts'
-import type { Overlay, StateEntry } from '../../storage/write-back-cache.ts'
+import { NO_HARD_STATE, NO_SNAPSHOT } from '../../storage/log-records.ts'
+import type { StateEntry, WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { NodeLimits } from '../limits.ts'
 import { UnusableData } from './identity.ts'
 
-export interface OpenShell {
+export interface OpenDeps {
   readonly host: ReplicaHost
   readonly log: NodeLog
-  readonly overlay: Overlay
+  readonly cache: WriteBackCache
   readonly flusher: Flusher
   readonly random: Random
   readonly limits: NodeLimits
   readonly stateLimits: Partial<StateLimits> | undefined
   readonly fatal: (fault: Error) => void
   /** The map the cluster was formed with: what the system group's state begins as. */
-  readonly founding: () => ClusterMap
+  readonly bootstrapMap: () => ClusterMap
   readonly isOnlyNode: boolean
 }
 
 /** Every group begins here on all its first members, so that their logs agree from the start. */
-export const FIRST_MARK = { index: 1, term: 1 } as const
+export const INITIAL_POSITION = { index: 1, term: 1 } as const
 /** States that are read at once: each holds a page of up to a megabyte. */
-const OPENED_AT_ONCE_MAX = 8
-const FIRST_HARD_STATE: HardState = { term: 1, vote: 0 }
+const CONCURRENT_OPENS_MAX = 8
+const INITIAL_HARD_STATE: HardState = { term: 1, vote: 0 }
 
 /**
  * Makes these replicas, from what log and store remember or new; `done` when all are in the host.
  * Requires: none of their groups is there.
  */
 export function openReplicas(
-  shell: OpenShell,
-  openings: readonly Opening[],
+  deps: OpenDeps,
+  specs: readonly ReplicaSpec[],
   done: () => void
 ): void {
-  let left = openings.length
-  let begun = 0
+  let remaining = specs.length
+  let nextIndex = 0
   let failed = false
   const fatal = (fault: Error): void => {
-    if (!failed) shell.fatal(fault)
+    if (!failed) deps.fatal(fault)
     failed = true
   }
-  if (left === 0) {
+  if (remaining === 0) {
     done()
     return
   }
   // After a fault, or when the node stops, nothing more may be asked of log and store.
-  const ended = (): boolean => failed || shell.host.isStopped
+  const isClosed = (): boolean => failed || deps.host.isStopped
   const openNext = (): void => {
-    const opening = openings[begun++]
-    if (opening === undefined || ended()) return
+    const spec = specs[nextIndex++]
+    if (spec === undefined || isClosed()) return
     const open = (state: StateMachine): void => {
       try {
-        shell.host.add(openReplica(shell, opening, state))
+        deps.host.add(openReplica(deps, spec, state))
       } catch (error) {
         if (!(error instanceof UnusableData)) throw error
         fatal(error)
         return
       }
-      left--
-      if (left === 0) done()
+      remaining--
+      if (remaining === 0) done()
       else openNext()
     }
-    const { group } = opening.placement
-    const { overlay, stateLimits } = shell
-    const verified = (): void => {
-      if (!ended()) openState({ overlay, stateLimits, fatal, ended }, group, open)
+    const { group } = spec.placement
+    const { cache, stateLimits } = deps
+    const onVerified = (): void => {
+      if (!isClosed()) openState({ cache, stateLimits, fatal, isClosed }, group, open)
     }
-    verifyState(overlay, group, verified, fatal)
+    verifyState(cache, group, onVerified, fatal)
   }
-  for (let i = 0; i < OPENED_AT_ONCE_MAX; i++) openNext()
+  for (let i = 0; i < CONCURRENT_OPENS_MAX; i++) openNext()
 }
 
 /** The state machine of `group` as the store has it. */
 export function openState(
-  shell: Pick<OpenShell, 'overlay' | 'stateLimits' | 'fatal'> & { readonly ended: () => boolean },
+  deps: Pick<OpenDeps, 'cache' | 'stateLimits' | 'fatal'> & { readonly isClosed: () => boolean },
   group: GroupId,
   done: (state: StateMachine) => void
 ): void {
-  const options = { group, table: shell.overlay.table(group), limits: shell.stateLimits }
+  const options = { group, table: deps.cache.table(group), limits: deps.stateLimits }
   const scan = (prefix: Uint8Array, next: (rows: readonly Row[]) => void): void => {
-    shell.overlay.scan(group, prefix, (fault, rows) => {
-      if (shell.ended()) return
+    deps.cache.scan(group, prefix, (fault, rows) => {
+      if (deps.isClosed()) return
       if (fault === undefined) next(rows)
-      else shell.fatal(fault)
+      else deps.fatal(fault)
     })
   }
   scan(SESSION_PREFIX, (sessions) => {
     scan(TRANSACTION_PREFIX, (transactions) => {
       scan(LOCK_PREFIX, (locks) => {
         const state = readState(options, { sessions, transactions, locks })
-        if (state instanceof Error) shell.fatal(state)
+        if (state instanceof Error) deps.fatal(state)
         else done(state)
       })
     })
@@ -129,17 +129,17 @@ function readState(
   rows: StoredRows
 ): StateMachine | UnusableData {
   try {
-    const saved = loadSaved(table.get(META_KEY), rows)
+    const saved = loadSavedState(table.get(META_KEY), rows)
     return new StateMachine({ group, table, limits }, saved)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
-    return damaged(group, error)
+    return damagedStateError(group, error)
   }
 }
 
-function openReplica(shell: OpenShell, opening: Opening, state: StateMachine): Replica {
-  const { placement, id } = opening
-  if (opening.origin === 'log') return recoverReplica(shell, opening, opening.known, state)
+function openReplica(deps: OpenDeps, spec: ReplicaSpec, state: StateMachine): Replica {
+  const { placement, id } = spec
+  if (spec.origin === 'log') return recoverReplica(deps, spec, spec.known, state)
   const { group } = placement
   if (state.applied.index > 0) {
     throw new UnusableData(
@@ -147,65 +147,70 @@ function openReplica(shell: OpenShell, opening: Opening, state: StateMachine): R
         'lost; start with an empty one, the node rejoins and copies its data'
     )
   }
-  const isFirst = opening.origin === 'founding'
-  const hardState = isFirst ? FIRST_HARD_STATE : NO_HARD_STATE
-  const mark = isFirst ? firstMark(shell, group) : NO_MARK
-  shell.log.create(group, id, mark, hardState)
-  if (isFirst) beginState(shell, group, state, mark)
-  const stable = { entries: shell.log.entries.bind(shell.log, group) }
-  return makeReplica(shell, { placement, id, start: startAt(mark, hardState, stable), state })
+  const isInitialMember = spec.origin === 'bootstrap'
+  const hardState = isInitialMember ? INITIAL_HARD_STATE : NO_HARD_STATE
+  const mark = isInitialMember ? initialSnapshot(deps, group) : NO_SNAPSHOT
+  deps.log.create(group, id, mark, hardState)
+  if (isInitialMember) initializeState(deps, group, state, mark)
+  const stable = { entries: deps.log.entries.bind(deps.log, group) }
+  return createReplica(deps, { placement, id, start: startAt(mark, hardState, stable), state })
 }
 
 /** Written once, when the cluster was formed; wherever the group went since. */
-function firstMark({ founding }: OpenShell, group: GroupId): SnapshotMark {
-  const placement = founding().placements.find((one) => one.group === group)
-  return { ...FIRST_MARK, configuration: { members: placement?.members ?? [] } }
+function initialSnapshot({ bootstrapMap }: OpenDeps, group: GroupId): SnapshotMetadata {
+  const placement = bootstrapMap().placements.find((candidate) => candidate.group === group)
+  return { ...INITIAL_POSITION, configuration: { members: placement?.members ?? [] } }
 }
 
 function recoverReplica(
-  shell: OpenShell,
-  { placement, id }: Opening,
+  deps: OpenDeps,
+  { placement, id }: ReplicaSpec,
   { start }: RecoveredGroup,
   state: StateMachine
 ): Replica {
   const { applied } = state
-  shell.flusher.setDurable(placement.group, applied)
-  if (applied.index === 0 && start.mark.index === FIRST_MARK.index) {
+  deps.flusher.setDurable(placement.group, applied)
+  if (applied.index === 0 && start.snapshot.index === INITIAL_POSITION.index) {
     // It was created and stopped before its first flush: all it knew is in the log.
-    sometimes('node: a group was never flushed in its first life')
-    beginState(shell, placement.group, state, start.mark)
-    return makeReplica(shell, { placement, id, start: { ...start, applied: 1 }, state })
+    probe('node: a group was never flushed in its first life')
+    initializeState(deps, placement.group, state, start.snapshot)
+    return createReplica(deps, { placement, id, start: { ...start, applied: 1 }, state })
   }
-  if (applied.index < start.mark.index) {
+  if (applied.index < start.snapshot.index) {
     throw new UnusableData(
       `the state of group ${placement.group} is older than its log: a part of the data directory ` +
         'was put back or lost; start with an empty one, the node rejoins and copies its data'
     )
   }
   if (termAt(start, applied.index) === applied.term) {
-    return makeReplica(shell, { placement, id, start: { ...start, applied: applied.index }, state })
+    return createReplica(deps, {
+      placement,
+      id,
+      start: { ...start, applied: applied.index },
+      state
+    })
   }
   // A snapshot was switched in and its mark had not reached the log yet: what stands there, shorter
   // or longer than the mark, conflicts with it.
-  sometimes('node: a snapshot was put in and the log did not know of it')
+  probe('node: a snapshot was put in and the log did not know of it')
   const mark = { ...applied, configuration: decodeConfiguration(state.configuration) }
-  shell.log.reset(placement.group, mark)
+  deps.log.reset(placement.group, mark)
   const { stable } = start
   let { hardState } = start
   if (hardState.term < mark.term) {
     hardState = { term: mark.term, vote: 0 }
-    shell.log.setHardState(placement.group, hardState)
+    deps.log.setHardState(placement.group, hardState)
   }
   const reset = startAt(mark, hardState, stable)
-  return makeReplica(shell, { placement, id, start: reset, state })
+  return createReplica(deps, { placement, id, start: reset, state })
 }
 
 /** Nothing in the log behind `mark`, and the state is there. */
-function startAt(mark: SnapshotMark, hardState: HardState, stable: StableLog): RaftStart {
+function startAt(mark: SnapshotMetadata, hardState: HardState, stable: StableLog): RaftStart {
   const { index } = mark
   return {
     hardState,
-    mark,
+    snapshot: mark,
     termRuns: [],
     lastIndex: index,
     configurations: [],
@@ -215,32 +220,35 @@ function startAt(mark: SnapshotMark, hardState: HardState, stable: StableLog): R
 }
 
 /** The term of the log at `index`; 0 where it has none. */
-export function termAt({ mark, termRuns, lastIndex }: RecoveredGroup['start'], index: Index): Term {
-  if (index > lastIndex || index < mark.index) return 0
-  let { term } = mark
-  for (const [first, of] of termRuns) if (first <= index) term = of
+export function termAt(
+  { snapshot, termRuns, lastIndex }: RecoveredGroup['start'],
+  index: Index
+): Term {
+  if (index > lastIndex || index < snapshot.index) return 0
+  let { term } = snapshot
+  for (const [first, runTerm] of termRuns) if (first <= index) term = runTerm
   return term
 }
 
-export function beginState(
-  shell: Pick<OpenShell, 'founding'>,
+export function initializeState(
+  deps: Pick<OpenDeps, 'bootstrapMap'>,
   group: GroupId,
   state: StateMachine,
-  mark: SnapshotMark
+  mark: SnapshotMetadata
 ): void {
-  if (group === SYSTEM_GROUP) state.seedClusterMap(shell.founding())
-  state.begin(FIRST_MARK, encodeConfiguration(mark.configuration))
+  if (group === SYSTEM_GROUP) state.seedClusterMap(deps.bootstrapMap())
+  state.begin(INITIAL_POSITION, encodeConfiguration(mark.configuration))
 }
 
-interface Making {
+interface ReplicaParts {
   readonly placement: Placement
   readonly id: ReplicaId
   readonly start: RaftStart
   readonly state: StateMachine
 }
 
-function makeReplica(shell: OpenShell, { placement, id, start, state }: Making): Replica {
-  const { limits, random, host } = shell
+function createReplica(deps: OpenDeps, { placement, id, start, state }: ReplicaParts): Replica {
+  const { limits, random, host } = deps
   const options: RaftOptions = {
     group: placement.group,
     self: id,
@@ -253,52 +261,52 @@ function makeReplica(shell: OpenShell, { placement, id, start, state }: Making):
     uncommittedBytesMax: limits.uncommittedBytesMax,
     tailBytesMax: limits.tailBytesMax,
     preferred: isPreferred(placement, id),
-    isOnlyNode: shell.isOnlyNode
+    isOnlyNode: deps.isOnlyNode
   }
   return new Replica({ placement, id }, new Raft(options, start), state, host)
 }
 
 /** How a replica comes to be on this node. */
-export type Opening = {
+export type ReplicaSpec = {
   readonly placement: Placement
   readonly id: ReplicaId
 } & (
   | { readonly origin: 'log'; readonly known: RecoveredGroup }
   /** One of the group's first members: they all begin at the same mark, with the founding map. */
-  | { readonly origin: 'founding' }
+  | { readonly origin: 'bootstrap' }
   /**
    * It joins a group that is there already, and knows nothing until a leader sends it the state.
    */
   | { readonly origin: 'joining' }
 )
 
-export interface OpeningsShell {
+export interface ReplicaSources {
   readonly self: NodeId
   /** What the log remembers. */
   readonly groups: readonly RecoveredGroup[]
-  readonly founding: ClusterMap | undefined
+  readonly bootstrapMap: ClusterMap | undefined
 }
 
 /**
  * The replicas that this node has to run by `map`. One that the log has stays, whatever the map
  * says: it may be needed until its group has agreed on others.
  */
-export function openingsOf(
+export function replicasToOpen(
   map: ClusterMap,
-  { self, groups, founding }: OpeningsShell
-): readonly Opening[] {
+  { self, groups, bootstrapMap }: ReplicaSources
+): readonly ReplicaSpec[] {
   const recovered = new Map(groups.map((group) => [group.group, group]))
-  const first = new Map(founding?.placements.map((placement) => [placement.group, placement]))
-  const here = (placement: Placement | undefined): ReplicaId =>
+  const first = new Map(bootstrapMap?.placements.map((placement) => [placement.group, placement]))
+  const localReplicaId = (placement: Placement | undefined): ReplicaId =>
     placement?.members.find((member) => member.node === self)?.replica ?? 0
-  return map.placements.flatMap((placement): readonly Opening[] => {
+  return map.placements.flatMap((placement): readonly ReplicaSpec[] => {
     const known = recovered.get(placement.group)
     if (known !== undefined && known.replica !== 0) {
       return [{ placement, id: known.replica, origin: 'log', known }]
     }
-    const firstId = known === undefined ? here(first.get(placement.group)) : 0
-    if (firstId !== 0) return [{ placement, id: firstId, origin: 'founding' }]
-    const id = here(placement)
+    const firstId = known === undefined ? localReplicaId(first.get(placement.group)) : 0
+    if (firstId !== 0) return [{ placement, id: firstId, origin: 'bootstrap' }]
+    const id = localReplicaId(placement)
     // A map of before the last one left.
     if (id === 0 || id < (known?.minReplica ?? 0)) return []
     return [{ placement, id, origin: 'joining' }]
@@ -313,24 +321,24 @@ const PAGE_ENTRIES = 512
  * gone, and nobody would know. About 3 us a record; `done` when it is whole, or there is none.
  */
 export function verifyState(
-  overlay: Overlay,
+  cache: WriteBackCache,
   group: GroupId,
   done: () => void,
   fatal: (fault: Error) => void
 ): void {
-  const check = new TableCheck()
-  const view = overlay.snapshot(group)
-  let any = false
+  const check = new IntegrityCheck()
+  const view = cache.snapshot(group)
+  let hasEntries = false
   const read = (after: Uint8Array | undefined): void => {
     view.page(after, PAGE_ENTRIES, (fault, entries) => {
-      const problem = fault ?? added(check, entries, any)
+      const problem = fault ?? checkPage(check, entries, hasEntries)
       if (problem !== undefined || entries.length === 0) {
         view.release()
         if (problem === undefined) done()
-        else fatal(problem instanceof Malformed ? damaged(group, problem) : problem)
+        else fatal(problem instanceof Malformed ? damagedStateError(group, problem) : problem)
         return
       }
-      any = true
+      hasEntries = true
       read(entries.at(-1)?.[0])
     })
   }
@@ -338,14 +346,14 @@ export function verifyState(
 }
 
 /** Counts `entries` in; at the end, which has none, asks whether they were all. */
-function added(
-  check: TableCheck,
+function checkPage(
+  check: IntegrityCheck,
   entries: readonly StateEntry[],
-  any: boolean
+  hasEntries: boolean
 ): Malformed | undefined {
   try {
     for (const [key, value] of entries) check.add(key, value)
-    if (entries.length === 0 && any) check.finish()
+    if (entries.length === 0 && hasEntries) check.finish()
     return undefined
   } catch (error) {
     if (error instanceof Malformed) return error
@@ -354,7 +362,7 @@ function added(
 }
 
 /** What an operator reads when the state of `group` cannot be what was written. */
-export function damaged(group: GroupId, cause: Malformed): UnusableData {
+export function damagedStateError(group: GroupId, cause: Malformed): UnusableData {
   return new UnusableData(
     `the state of group ${group} is damaged (${cause.message}): this node will not start on it. ` +
       'Remove it from the cluster and start it with an empty data directory: it rejoins as a ' +

@@ -15,27 +15,33 @@ import {
 import { LOG_NUMBER_MAX } from '../../protocol/limits.ts'
 import { encodeConfiguration } from '../../raft/codec.ts'
 import type { Entry, Index, Term } from '../../raft/types.ts'
-import { isSoundRecord } from '../../state/keys.ts'
+import { isIntactRow } from '../../state/keys.ts'
 import { clusterVersionIn } from '../../state/log-entry.ts'
 import type { StateLimits, StateMachine } from '../../state/state-machine.ts'
 import { openLog, type RecoveredGroup } from '../../storage/log.ts'
-import { unchangedDisk } from '../../storage/log-recovery.ts'
-import { Overlay } from '../../storage/write-back-cache.ts'
-import { Decisions, type Resolved, resolveAll } from '../../two-phase-commit/recovery.ts'
-import { Guard } from '../fault-guard.ts'
+import { readOnlyDisk } from '../../storage/log-recovery.ts'
+import { WriteBackCache } from '../../storage/write-back-cache.ts'
+import { Decisions, type ResolutionCounts, resolveAll } from '../../two-phase-commit/recovery.ts'
+import { FaultGuard } from '../fault-guard.ts'
 import { NODE_LIMITS } from '../limits.ts'
 import {
   type Identity,
-  readFoundingMap,
+  readBootstrapMap,
   readIdentity,
   readMap,
   saveIdentity,
   saveMap,
   UnusableData
 } from './identity.ts'
-import { LOG_END_KEY, lifeKey, noteWrite } from './node-records.ts'
-import { beginState, FIRST_MARK, openState, termAt, verifyState } from './open-replicas.ts'
-import { openWholeLog } from './replica-services.ts'
+import { incarnationKey, LOG_END_KEY, recordWrite } from './node-records.ts'
+import {
+  INITIAL_POSITION,
+  initializeState,
+  openState,
+  termAt,
+  verifyState
+} from './open-replicas.ts'
+import { openVerifiedLog } from './replica-services.ts'
 
 /** What is left of a cluster, and where the new one begins. */
 export interface RecoveryPorts {
@@ -70,7 +76,7 @@ export interface Recovery {
   /** The map that the new cluster begins with. */
   readonly map: ClusterMap
   readonly partitions: readonly RecoveredPartition[]
-  readonly transactions: Resolved
+  readonly transactions: ResolutionCounts
 }
 
 /**
@@ -84,9 +90,9 @@ export const NUMBERS_PER_CLUSTER: number = 2 ** 40
 const UNFLUSHED_BYTES_MAX = 32 * 1024 * 1024
 const READ_BYTES = 1024 * 1024
 
-const NOT_HERE = 'this disk has no replica of it'
-const NOT_FILLED = 'its replica on this disk had not received its state yet'
-const TOO_OLD = 'its state on this disk is older than its log'
+const NO_REPLICA = 'this disk has no replica of it'
+const NO_STATE = 'its replica on this disk had not received its state yet'
+const STATE_TOO_OLD = 'its state on this disk is older than its log'
 
 /** A group of which the disk has a state. */
 interface Survivor {
@@ -107,7 +113,7 @@ type Done = (result: Recovery | Error) => void
  * may stand behind the last entry that it knows to be committed.
  */
 export function recoverCluster(ports: RecoveryPorts, done: Done): void {
-  const guard = new Guard(done)
+  const guard = new FaultGuard(done)
   const fatal = (fault: Error): void => {
     guard.run(() => {
       throw fault
@@ -122,7 +128,7 @@ class ClusterRecovery {
   readonly #ports: RecoveryPorts
   readonly #fatal: (fault: Error) => void
   readonly #identity: Identity
-  readonly #overlay: Overlay
+  readonly #cache: WriteBackCache
   readonly #logs: ReadonlyMap<GroupId, RecoveredGroup>
   #map: ClusterMap
   readonly #survivors = new Map<GroupId, Survivor>()
@@ -137,23 +143,23 @@ class ClusterRecovery {
     const { disk, store } = ports
     this.#ports = ports
     this.#fatal = fatal
-    this.#identity = memberIn(disk)
+    this.#identity = readMemberIdentity(disk)
     const map = readMap(disk)
     if (map === undefined) throw new UnusableData('the cluster map is gone')
     this.#map = map
-    const log = openWholeLog(
-      { disk: unchangedDisk(disk), store, limits: NODE_LIMITS },
+    const log = openVerifiedLog(
+      { disk: readOnlyDisk(disk), store, limits: NODE_LIMITS },
       this.#identity
     )
     this.#logs = new Map(log.groups().map((known) => [known.group, known]))
-    this.#overlay = new Overlay(store, { onFault: fatal, isSound: isSoundRecord })
+    this.#cache = new WriteBackCache(store, { onFault: fatal, isIntact: isIntactRow })
   }
 
   run(done: Done): void {
     const groups = this.#map.placements.map(({ group }) => group)
-    this.#overlay.stored((fault, stored) => {
+    this.#cache.storedGroups((fault, stored) => {
       if (fault !== undefined) this.#fatal(fault)
-      else this.#openAll(groups, new Set(stored), () => this.#decide(done))
+      else this.#openAll(groups, new Set(stored), () => this.#collectDecisions(done))
     })
   }
 
@@ -165,67 +171,72 @@ class ClusterRecovery {
     }
     const next = (): void => this.#openAll(rest, stored, done)
     const known = this.#logs.get(group)
-    const lose = (why: string): void => this.#lose(group, why, stored.has(group), next)
-    if (known === undefined || known.replica === 0) lose(NOT_HERE)
-    else this.#open(known, lose, next)
+    const onLost = (reason: string): void =>
+      this.#resetGroup(group, reason, stored.has(group), next)
+    if (known === undefined || known.replica === 0) onLost(NO_REPLICA)
+    else this.#open(known, onLost, next)
   }
 
-  #open({ group, start }: RecoveredGroup, lose: (why: string) => void, done: () => void): void {
+  #open(
+    { group, start }: RecoveredGroup,
+    onLost: (reason: string) => void,
+    done: () => void
+  ): void {
     // A state that is not what was written is lost; a disk that cannot be read ends all of it.
-    const refused = (fault: Error): void => {
-      if (fault instanceof UnusableData) lose(reasonOf(fault))
+    const onFault = (fault: Error): void => {
+      if (fault instanceof UnusableData) onLost(reasonOf(fault))
       else this.#fatal(fault)
     }
-    const opened = (state: StateMachine): void => {
+    const onOpened = (state: StateMachine): void => {
       const { index } = state.applied
-      if (index === 0 && start.mark.index === 0) lose(NOT_FILLED)
-      else if (index === 0 && start.mark.index === FIRST_MARK.index) {
-        beginState({ founding: () => this.#founding() }, group, state, start.mark)
-        this.#survivors.set(group, { state, start, committed: FIRST_MARK.index })
+      if (index === 0 && start.snapshot.index === 0) onLost(NO_STATE)
+      else if (index === 0 && start.snapshot.index === INITIAL_POSITION.index) {
+        initializeState({ bootstrapMap: () => this.#bootstrapMap() }, group, state, start.snapshot)
+        this.#survivors.set(group, { state, start, committed: INITIAL_POSITION.index })
         done()
-      } else if (index < start.mark.index) lose(TOO_OLD)
+      } else if (index < start.snapshot.index) onLost(STATE_TOO_OLD)
       else {
         this.#survivors.set(group, { state, start, committed: index })
         done()
       }
     }
-    verifyState(this.#overlay, group, () => this.#openState(group, opened, refused), refused)
+    verifyState(this.#cache, group, () => this.#openState(group, onOpened, onFault), onFault)
   }
 
-  #openState(group: GroupId, opened: (state: StateMachine) => void, fatal = this.#fatal): void {
+  #openState(group: GroupId, onOpened: (state: StateMachine) => void, fatal = this.#fatal): void {
     const { stateLimits } = this.#ports
-    openState({ overlay: this.#overlay, stateLimits, fatal, ended: () => false }, group, opened)
+    openState({ cache: this.#cache, stateLimits, fatal, isClosed: () => false }, group, onOpened)
   }
 
-  #founding(): ClusterMap {
-    const map = readFoundingMap(this.#ports.disk)
+  #bootstrapMap(): ClusterMap {
+    const map = readBootstrapMap(this.#ports.disk)
     if (map === undefined) throw new UnusableData('the founding map is gone')
     return map
   }
 
   /** The group begins empty. */
-  #lose(group: GroupId, why: string, isStored: boolean, done: () => void): void {
+  #resetGroup(group: GroupId, reason: string, isStored: boolean, done: () => void): void {
     const open = (): void => {
       this.#openState(group, (state) => {
         this.#empty.set(group, state)
-        this.#note(group, { lost: why, keys: 0, committed: 0, applied: 0, time: 0 })
+        this.#addResult(group, { lost: reason, keys: 0, committed: 0, applied: 0, time: 0 })
         done()
       })
     }
     if (!isStored) open()
-    else this.#overlay.drop(group, (fault) => (fault === undefined ? open() : this.#fatal(fault)))
+    else this.#cache.drop(group, (fault) => (fault === undefined ? open() : this.#fatal(fault)))
   }
 
-  #note(group: GroupId, told: Omit<RecoveredPartition, 'partition' | 'differed'>): void {
+  #addResult(group: GroupId, result: Omit<RecoveredPartition, 'partition' | 'differed'>): void {
     if (group === SYSTEM_GROUP) return
-    const differed = told.lost === undefined && this.#identity.damaged.includes(group)
-    this.#partitions.push({ partition: partitionOfGroup(group), differed, ...told })
+    const differed = result.lost === undefined && this.#identity.damaged.includes(group)
+    this.#partitions.push({ partition: partitionOfGroup(group), differed, ...result })
   }
 
   /** All logs are looked through before any is applied: one may disprove the end of another. */
-  #decide(done: Done): void {
+  #collectDecisions(done: Done): void {
     for (const { start, committed } of this.#survivors.values()) {
-      for (const { index, kind, data } of entriesOf(start, start.mark.index)) {
+      for (const { index, kind, data } of entriesAfter(start, start.snapshot.index)) {
         if (kind !== 'command') continue
         this.#decisions.add(data, index <= committed)
         this.#clusterVersion = Math.max(this.#clusterVersion, clusterVersionIn(data))
@@ -240,8 +251,8 @@ class ClusterRecovery {
       // A snapshot whose mark had not reached the log: what stands there is of before.
       if (termAt(start, committed) === state.applied.term) this.#applyLog(group, state, start)
       const { keyCount: keys, time, applied } = state
-      this.#note(group, { lost: undefined, keys, committed, applied: applied.index, time })
-      if (this.#overlay.dirtyBytes > UNFLUSHED_BYTES_MAX) {
+      this.#addResult(group, { lost: undefined, keys, committed, applied: applied.index, time })
+      if (this.#cache.dirtyBytes > UNFLUSHED_BYTES_MAX) {
         this.#flush(() => this.#apply(groups, done))
         return
       }
@@ -251,15 +262,15 @@ class ClusterRecovery {
 
   #applyLog(group: GroupId, state: StateMachine, start: Survivor['start']): void {
     const states = this.#states()
-    for (const { index, term, kind, data } of entriesOf(start, state.applied.index)) {
+    for (const { index, term, kind, data } of entriesAfter(start, state.applied.index)) {
       try {
         if (kind !== 'command') state.skip(index, term)
-        else if (this.#decisions.disprove(data, state, states)) return
+        else if (this.#decisions.contradicts(data, state, states)) return
         else state.apply(index, term, data)
       } catch (cause) {
         if (!(cause instanceof Malformed)) throw cause
-        const what = `entry ${index} of group ${group} cannot be read (${cause.message})`
-        throw new UnusableData(what, { cause })
+        const message = `entry ${index} of group ${group} cannot be read (${cause.message})`
+        throw new UnusableData(message, { cause })
       }
     }
   }
@@ -277,7 +288,7 @@ class ClusterRecovery {
     // Without a time in it: members of the old cluster give way to this one, see `isYounger`.
     const clusterVersion = Math.max(this.#map.clusterVersion, this.#clusterVersion)
     const latest = { ...this.#map, clusterVersion }
-    const map = mapOf(latest, node, hex(this.#ports.random.bytes(16)))
+    const map = singleNodeMap(latest, node, hex(this.#ports.random.bytes(16)))
     this.#partitions.sort((a, b) => a.partition - b.partition)
     this.#restart(map, node, () =>
       done({ before, map, partitions: this.#partitions, transactions })
@@ -294,7 +305,7 @@ class ClusterRecovery {
   }
 
   /** Where all groups begin. */
-  #start(): { readonly index: Index; readonly term: Term } {
+  #startPosition(): { readonly index: Index; readonly term: Term } {
     let [index, term] = [0, 0]
     for (const { state } of this.#survivors.values()) {
       index = Math.max(index, state.counter, state.applied.index)
@@ -314,7 +325,7 @@ class ClusterRecovery {
   #restart(map: ClusterMap, { id: nodeId, storeId }: NodeRecord, done: () => void): void {
     const { target } = this.#ports
     const log = openLog(target)
-    const start = this.#start()
+    const start = this.#startPosition()
     for (const { group, members } of map.placements) {
       const state = this.#survivors.get(group)?.state ?? this.#empty.get(group)
       const [member] = members
@@ -324,46 +335,46 @@ class ClusterRecovery {
       state.restart({ applied: start, counter: start.index, configuration, ...system })
       const mark = { ...start, configuration: { members } }
       // Its new numbers have to be written also if no row of it changed.
-      this.#overlay.table(group).touch()
+      this.#cache.table(group).touch()
       log.create(group, member.replica, mark, { term: start.term, vote: 0 })
     }
     const { clusterId } = map
     const identity = { nodeId, storeId, clusterId, bootCount: 0, logBorn: true, damaged: [] }
-    const saved = (): void => {
+    const onFlushed = (): void => {
       saveMap(target, map)
       saveIdentity(target, identity)
-      log.close(() => this.#overlay.close(done))
+      log.close(() => this.#cache.close(done))
     }
     log.commit((fault) => {
-      if (fault === undefined) this.#flush(saved, this.#notes(log.durableSequence))
+      if (fault === undefined) this.#flush(onFlushed, this.#nodeRecords(log.durableSequence))
       else this.#fatal(fault)
     })
   }
 
   /** What the state remembers of the log, and of the disks of other nodes. */
-  #notes(logEnd: number): readonly StateWrite[] {
-    const lives = this.#map.nodes.map(({ storeId }) => ({
-      key: lifeKey(storeId),
+  #nodeRecords(logEnd: number): readonly StateWrite[] {
+    const incarnations = this.#map.nodes.map(({ storeId }) => ({
+      key: incarnationKey(storeId),
       value: undefined
     }))
-    return [noteWrite(LOG_END_KEY, [logEnd]), ...lives]
+    return [recordWrite(LOG_END_KEY, [logEnd]), ...incarnations]
   }
 
-  #flush(done: () => void, notes: readonly StateWrite[] = []): void {
+  #flush(done: () => void, records: readonly StateWrite[] = []): void {
     const prepare = (group: GroupId): void => {
       const state = this.#survivors.get(group)?.state ?? this.#empty.get(group)
       state?.prepareFlush()
     }
-    const written = (fault: DiskFault | undefined): void => {
+    const onWritten = (fault: DiskFault | undefined): void => {
       if (fault === undefined) done()
       else this.#fatal(fault)
     }
-    this.#overlay.flush(prepare, written, notes)
+    this.#cache.flush(prepare, onWritten, records)
   }
 }
 
 /** Throws UnusableData unless `disk` is that of a node which is a member of a cluster. */
-function memberIn(disk: Disk): Identity {
+function readMemberIdentity(disk: Disk): Identity {
   const identity = readIdentity(disk)
   if (identity === undefined) throw new UnusableData('no node has its log there')
   if (identity.clusterId === '') {
@@ -373,7 +384,7 @@ function memberIn(disk: Disk): Identity {
 }
 
 /** The map of a cluster of `node` alone, with the partitions and settings of `before`. */
-function mapOf(before: ClusterMap, node: NodeRecord, clusterId: ClusterId): ClusterMap {
+function singleNodeMap(before: ClusterMap, node: NodeRecord, clusterId: ClusterId): ClusterMap {
   const { settings, epoch } = before
   const { placements, nextReplica } = initialPlacement([node], settings, before.nextReplica)
   const replicas = { firstReplicas: nextReplica - 1, nextReplica }
@@ -381,7 +392,7 @@ function mapOf(before: ClusterMap, node: NodeRecord, clusterId: ClusterId): Clus
 }
 
 /** All entries of the log behind `index`. */
-function* entriesOf({ stable, lastIndex }: Survivor['start'], index: Index): Iterable<Entry> {
+function* entriesAfter({ stable, lastIndex }: Survivor['start'], index: Index): Iterable<Entry> {
   for (let next = index + 1; next <= lastIndex; ) {
     const entries = stable.entries(next, lastIndex + 1, READ_BYTES)
     yield* entries

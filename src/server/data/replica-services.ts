@@ -3,182 +3,193 @@ import type { ClusterMap } from '../../protocol/cluster-map.ts'
 import type { GroupId, NodeId } from '../../protocol/ids.ts'
 import {
   type DigestClaim,
-  encodeFreshness,
-  encodeFreshnessReply
+  encodeStalenessQuery,
+  encodeStalenessReply
 } from '../../protocol/node-messages.ts'
-import { Audit } from '../../replication/consistency-check.ts'
-import type { Room } from '../../replication/disk-space.ts'
+import { ConsistencyCheck } from '../../replication/consistency-check.ts'
+import type { DiskSpace } from '../../replication/disk-space.ts'
 import { Flusher } from '../../replication/flusher.ts'
-import { ReplicaHost, type TransactionShell } from '../../replication/replica-host.ts'
+import { ReplicaHost, type TransactionDeps } from '../../replication/replica-host.ts'
 import { Scans } from '../../replication/scans.ts'
 import { Snapshots } from '../../replication/snapshots.ts'
-import { FreshnessRounds } from '../../replication/staleness.ts'
-import { Sweeper } from '../../replication/ttl-sweeper.ts'
-import { isSoundRecord } from '../../state/keys.ts'
-import { cutShort } from '../../storage/errors.ts'
+import { StalenessRounds } from '../../replication/staleness.ts'
+import { TtlSweeper } from '../../replication/ttl-sweeper.ts'
+import { isIntactRow } from '../../state/keys.ts'
+import { logTruncated } from '../../storage/errors.ts'
 import { type NodeLog, openLog } from '../../storage/log.ts'
-import { Overlay } from '../../storage/write-back-cache.ts'
+import { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { ClusterClock } from '../cluster/cluster-clock.ts'
 import type { Versions } from '../cluster/versions.ts'
 import { MOVE_DEFAULTS } from '../limits.ts'
-import { NodeOutbox } from '../message-batching.ts'
-import type { MachineOptions } from '../ports.ts'
-import type { ClockNote } from './clock-record.ts'
+import { MessageBatcher } from '../message-batching.ts'
+import type { NodeDeps } from '../ports.ts'
+import type { ClockRecord } from './clock-record.ts'
 import { type Identity, UnusableData } from './identity.ts'
-import { LOG_END_KEY, readNote } from './node-records.ts'
+import { LOG_END_KEY, readRecord } from './node-records.ts'
 import { openState } from './open-replicas.ts'
-import { NodeNotes } from './rollback-detection.ts'
+import { NodeRecords } from './rollback-detection.ts'
 
 /** Everything that keeps this node's replicas: what is on disk, and who moves it there and back. */
-export interface Keeping {
+export interface ReplicaServices {
   readonly log: NodeLog
-  readonly overlay: Overlay
+  readonly cache: WriteBackCache
   readonly host: ReplicaHost
   readonly flusher: Flusher
   readonly snapshots: Snapshots
   readonly scans: Scans
-  readonly audit: Audit
-  readonly freshness: FreshnessRounds
+  readonly consistencyCheck: ConsistencyCheck
+  readonly staleness: StalenessRounds
   /** What goes on by time alone; call it at each tick of the node, `now` monotonic. */
   readonly tick: (now: number) => void
 }
 
-export interface KeepingShell {
+export interface ReplicaServicesDeps {
   /** What is new of the disks of others, to be kept. */
-  readonly lifeNotes: () => readonly StateWrite[]
+  readonly incarnationWrites: () => readonly StateWrite[]
   readonly bootNonce: number
   readonly time: ClusterClock
-  readonly clockNote: ClockNote
-  readonly room: Room & { unflushedBytes: number }
-  readonly transactions: TransactionShell
+  readonly clockRecord: ClockRecord
+  readonly diskMonitor: DiskSpace & { unflushedBytes: number }
+  readonly transactions: TransactionDeps
   /** See HostOptions. */
-  readonly leads: (group: GroupId) => void
+  readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
   readonly isLinked: (node: NodeId) => boolean
-  readonly tellDigests: (claims: readonly DigestClaim[]) => void
+  readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
   /** A replica was found damaged: it must stay so over restarts. */
   readonly onDamage: (group: GroupId) => void
   readonly fatal: (fault: Error) => void
   /** See HostOptions. */
-  readonly fill: () => boolean
+  readonly startQueued: () => boolean
   /** The latest one. */
   readonly map: () => ClusterMap | undefined
   /** The node has ended: what is still on its way from the disk finds nothing open. */
-  readonly ended: () => boolean
+  readonly isClosed: () => boolean
 }
 
 /** Opens log and state. Throws UnusableData, LogCorrupt, StoreNewer, or DiskFault. */
-export function openKeeping(
-  options: MachineOptions,
+export function openReplicaServices(
+  options: NodeDeps,
   identity: Identity,
-  shell: KeepingShell
-): Keeping {
+  deps: ReplicaServicesDeps
+): ReplicaServices {
   const { transport, clock, timers, limits } = options
-  const { fatal, isLinked, room } = shell
-  const log = openWholeLog(options, identity)
-  const overlay = new Overlay(options.store, {
+  const { fatal, isLinked, diskMonitor } = deps
+  const log = openVerifiedLog(options, identity)
+  const cache = new WriteBackCache(options.store, {
     onFault: fatal,
-    isSound: isSoundRecord,
-    version: shell.versions.own
+    isIntact: isIntactRow,
+    version: deps.versions.own
   })
   const host = new ReplicaHost({
     self: transport.self,
     clock,
-    trusted: shell.time,
+    trusted: deps.time,
     timers,
     log,
-    room,
-    outbox: new NodeOutbox(transport, shell.bootNonce),
+    diskSpace: diskMonitor,
+    outbox: new MessageBatcher(transport, deps.bootNonce),
     fatal,
-    onlooker: options.onlooker,
-    fill: shell.fill,
-    transactions: shell.transactions,
+    observer: options.observer,
+    admitQueued: deps.startQueued,
+    transactions: deps.transactions,
     limits,
-    leads: shell.leads,
-    objection: (operation) => shell.versions.objection(operation),
-    clusterVersion: () => shell.versions.cluster,
+    onElected: deps.onLeadership,
+    checkOperation: (operation) => deps.versions.rejectionReason(operation),
+    clusterVersion: () => deps.versions.cluster,
     syncStallMs: limits.syncStallMs,
-    snapshotsWanted: (replica, to) => snapshots.want(replica, to)
+    snapshotsNeeded: (replica, to) => snapshots.request(replica, to)
   })
-  const notes = new NodeNotes({ ...shell, clock, log, lives: shell.lifeNotes })
-  const flusher = new Flusher(host, overlay, { ...limits, clock, fatal, isLinked, notes })
-  const snapshots = snapshotsOf({ host, overlay, flusher }, options, shell)
-  const audit = auditOf(host, options, shell)
-  const freshness = freshnessOf(host, options, shell.bootNonce)
-  const sweeper = new Sweeper(host, overlay, fatal)
+  const records = new NodeRecords({
+    ...deps,
+    clock,
+    log,
+    incarnationWrites: deps.incarnationWrites
+  })
+  const flusher = new Flusher(host, cache, {
+    ...limits,
+    clock,
+    fatal,
+    isLinked,
+    nodeRecords: records
+  })
+  const snapshots = createSnapshots({ host, cache, flusher }, options, deps)
+  const consistencyCheck = createConsistencyCheck(host, options, deps)
+  const staleness = createStalenessTracker(host, options, deps.bootNonce)
+  const sweeper = new TtlSweeper(host, cache, fatal)
   const tick = (now: number): void => {
-    room.unflushedBytes = flusher.unflushedBytes
-    overlay.tend(now, room.level)
+    diskMonitor.unflushedBytes = flusher.unflushedBytes
+    cache.tick(now, diskMonitor.level)
     snapshots.tick()
-    freshness.tick(now)
-    if (room.level !== 'full') sweeper.tick(now)
+    staleness.tick(now)
+    if (diskMonitor.level !== 'full') sweeper.tick(now)
   }
-  const scans = new Scans(host, overlay, fatal)
-  return { log, overlay, host, flusher, snapshots, scans, audit, freshness, tick }
+  const scans = new Scans(host, cache, fatal)
+  return { log, cache, host, flusher, snapshots, scans, consistencyCheck, staleness, tick }
 }
 
 /** Throws when the log is not all that was durable once. */
-export function openWholeLog(
-  { disk, store, limits }: Pick<MachineOptions, 'disk' | 'store' | 'limits'>,
+export function openVerifiedLog(
+  { disk, store, limits }: Pick<NodeDeps, 'disk' | 'store' | 'limits'>,
   identity: Identity
 ): NodeLog {
   const log = openLog(disk, { segmentBytes: limits.segmentBytes })
   if (identity.logBorn && log.groups().length === 0) {
     throw new UnusableData('the log of this data directory is gone: start with an empty one')
   }
-  const [logEnd = 0] = readNote(store, LOG_END_KEY, 1) ?? []
-  if (log.durableSequence < logEnd) throw cutShort(log.durableSequence, logEnd)
+  const [logEnd = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
+  if (log.durableSequence < logEnd) throw logTruncated(log.durableSequence, logEnd)
   return log
 }
 
-function snapshotsOf(
-  { host, overlay, flusher }: Pick<Keeping, 'host' | 'overlay' | 'flusher'>,
-  { transport, clock, timers, limits, stateLimits }: MachineOptions,
-  { fatal, isLinked, map, ended }: KeepingShell
+function createSnapshots(
+  { host, cache, flusher }: Pick<ReplicaServices, 'host' | 'cache' | 'flusher'>,
+  { transport, clock, timers, limits, stateLimits }: NodeDeps,
+  { fatal, isLinked, map, isClosed }: ReplicaServicesDeps
 ): Snapshots {
-  return new Snapshots(host, overlay, flusher, {
+  return new Snapshots(host, cache, flusher, {
     clock,
     timers,
     bytesPerSecond: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,
     send: (node, parts) => transport.send(node, parts, 'bulk'),
-    answer: (node, parts) => transport.send(node, parts),
+    sendReply: (node, parts) => transport.send(node, parts),
     isLinked,
-    openState: (group, opened) => openState({ overlay, stateLimits, fatal, ended }, group, opened),
+    openState: (group, opened) => openState({ cache, stateLimits, fatal, isClosed }, group, opened),
     fatal,
     limits
   })
 }
 
-function auditOf(
+function createConsistencyCheck(
   host: ReplicaHost,
-  { transport, logger }: MachineOptions,
-  { tellDigests, onDamage }: KeepingShell
-): Audit {
-  return new Audit(host, {
+  { transport, logger }: NodeDeps,
+  { broadcastDigests, onDamage }: ReplicaServicesDeps
+): ConsistencyCheck {
+  return new ConsistencyCheck(host, {
     self: transport.self,
-    tell: tellDigests,
+    broadcast: broadcastDigests,
     onDamage: (replica, reason) => {
       if (replica.damage !== undefined) return
       logger.log('error', 'replica damaged', { reason })
-      replica.condemn(reason)
+      replica.markDamaged(reason)
       onDamage(replica.group)
     }
   })
 }
 
-function freshnessOf(
+function createStalenessTracker(
   host: ReplicaHost,
-  { timers, transport }: MachineOptions,
+  { timers, transport }: NodeDeps,
   bootNonce: number
-): FreshnessRounds {
-  return new FreshnessRounds({
+): StalenessRounds {
+  return new StalenessRounds({
     host,
     timers,
-    ask: (node, round, groups) => {
-      transport.send(node, encodeFreshness({ nonce: bootNonce, round, groups }))
+    sendQuery: (node, round, groups) => {
+      transport.send(node, encodeStalenessQuery({ nonce: bootNonce, round, groups }))
     },
-    tell: (node, nonce, told) => {
-      transport.send(node, encodeFreshnessReply({ nonce, ...told }))
+    sendReport: (node, nonce, progress) => {
+      transport.send(node, encodeStalenessReply({ nonce, ...progress }))
     }
   })
 }

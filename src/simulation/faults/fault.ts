@@ -84,8 +84,8 @@ function groupsOf({ sound }: SimulatedCluster): readonly Group[] {
   const wanted = new Map<number, Configuration>()
   let epoch = 0
   for (const { machine } of sound) {
-    for (const { group, start } of machine?.keeping.log.groups() ?? []) {
-      const known = [start.mark.configuration, ...start.configurations.map(([, one]) => one)]
+    for (const { group, start } of machine?.services.log.groups() ?? []) {
+      const known = [start.snapshot.configuration, ...start.configurations.map(([, one]) => one)]
       found.set(group, [...(found.get(group) ?? []), ...known.slice(-2)])
     }
     const map = machine?.membership.map

@@ -3,7 +3,7 @@ import type { Random } from '../../platform/random.ts'
 import type { ClusterMap } from '../../protocol/cluster-map.ts'
 import type { OperatorChange } from '../../protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../protocol/ids.ts'
-import { homesOf } from '../../state/cluster.ts'
+import { candidateNodes } from '../../state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { Life } from '../world.ts'
 import { between, canSpare, type Lasts, pick } from './fault.ts'
@@ -104,7 +104,7 @@ export class Migrations {
   #lose(): boolean {
     const node = pick(this.#random, this.#cluster.sound)
     const map = newestMap(this.#cluster)
-    const homes = homesOf(map?.nodes ?? [])
+    const homes = candidateNodes(map?.nodes ?? [])
     if (map === undefined || homes.length <= map.settings.replicas) return false
     if (!canSpare(this.#cluster, node)) return false
     node.leave('dead')

@@ -1,6 +1,6 @@
 import { unreachable } from '../../platform/assert.ts'
 import type { Replica } from '../../replication/replica.ts'
-import type { NodeMachine } from '../../server/node.ts'
+import type { NodeServer } from '../../server/node.ts'
 import type { SimulatedNode } from '../node.ts'
 import { type FaultShell, type Lasts, pick } from './fault.ts'
 
@@ -27,7 +27,7 @@ export function strikeReplica(shell: FaultShell, fault: ReplicaFault): void {
   const node = pick(random, cluster.nodes)
   const { machine, life } = node
   if (machine === undefined || machine.stopping || life?.paused) return
-  const { flusher, snapshots } = machine.keeping
+  const { flusher, snapshots } = machine.services
   const replicas = [...machine.host.replicas()]
   if (replicas.length === 0) return
   const led = replicas.filter((replica) => replica.isLeader)
@@ -37,7 +37,7 @@ export function strikeReplica(shell: FaultShell, fault: ReplicaFault): void {
       flusher.flush(() => {})
       return
     case 'snapshot':
-      if (replica.isLeader) snapshots.want(replica, othersOf(replica))
+      if (replica.isLeader) snapshots.request(replica, othersOf(replica))
       return
     case 'race-snapshots':
       raceSnapshots(shell, node)
@@ -84,14 +84,14 @@ function raceSnapshots({ cluster, random, later }: FaultShell, node: SimulatedNo
 }
 
 /** `by` sends the state of a group it leads, if `to` is behind in one. */
-function sendState({ host, keeping }: NodeMachine, to: SimulatedNode): void {
-  const { flusher, snapshots } = keeping
-  if (flusher.busy || snapshots.underWay.sending > 0) return
+function sendState({ host, services }: NodeServer, to: SimulatedNode): void {
+  const { flusher, snapshots } = services
+  if (flusher.busy || snapshots.inProgress.sending > 0) return
   for (const replica of host.replicas()) {
     const copy = to.machine?.host.get(replica.group)
     if (!replica.isLeader || copy === undefined) continue
     if (copy.state.applied.index >= replica.state.applied.index) continue
-    flusher.flush(() => snapshots.want(replica, [copy.id]))
+    flusher.flush(() => snapshots.request(replica, [copy.id]))
     return
   }
 }

@@ -1,6 +1,6 @@
 import type { GroupId, NodeId } from '../../protocol/ids.ts'
 import type { Entry, Index, Message, Ready } from '../../raft/types.ts'
-import type { Onlooker } from '../../replication/ports.ts'
+import type { ReplicaObserver } from '../../replication/ports.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { SimulatedNode } from '../node.ts'
 import { AnswersOracle } from './answers.ts'
@@ -55,7 +55,7 @@ export class Oracles {
   readonly #conduct = new ConductOracle()
   readonly #unsound = new Set<NodeId>()
   #keptAt = 0
-  readonly #watchers: Onlooker['applied'][] = []
+  readonly #watchers: ReplicaObserver['onApplied'][] = []
 
   constructor() {
     this.#commits = new CommitsOracle(this.#terms)
@@ -69,33 +69,33 @@ export class Oracles {
   }
 
   /** Shows `watcher` all that replicas apply from now on. */
-  watch(watcher: Onlooker['applied']): void {
+  watch(watcher: ReplicaObserver['onApplied']): void {
     this.#watchers.push(watcher)
   }
 
   /** For a new life of `node`. */
-  onlooker(node: Media): Onlooker {
+  onlooker(node: Media): ReplicaObserver {
     this.#durability.opened(node)
     return {
-      opened: (replica) => {
+      onOpened: (replica) => {
         this.#commits.opened(replica)
         this.#members.opened(node.name, replica, !this.#durability.isLost(node.name))
       },
-      passes: (replica, passage) => {
+      onEvent: (replica, passage) => {
         if (passage === 'leave') this.#members.leaves(replica)
       },
-      obeys: (replica, ready) => this.#obeys(node.name, replica, ready),
-      reads: (replica, read) => this.#reads.watched(replica, read),
-      inquires: (inquiries) => this.transactions.inquires(inquiries),
-      confirms: (replica, asked) => this.#reads.confirms(replica, asked),
-      sends: (group, message) => this.#sends(node.name, group, message),
-      ran: (replica, entry, answers) => {
+      onReady: (replica, ready) => this.#obeys(node.name, replica, ready),
+      wrapRead: (replica, read) => this.#reads.watched(replica, read),
+      wrapResolver: (inquiries) => this.transactions.inquires(inquiries),
+      onConfirm: (replica, asked) => this.#reads.confirms(replica, asked),
+      onSend: (group, message) => this.#sends(node.name, group, message),
+      onExecuted: (replica, entry, answers) => {
         const isSound = !this.#unsound.has(node.name)
         this.transactions.ran(replica, entry, { answers, isSound })
         this.effects.ran(replica, entry, answers)
         if (isSound) this.#locks.ran(replica, entry, answers)
       },
-      applied: (replica, entries) => this.#applied(node.name, replica, entries)
+      onApplied: (replica, entries) => this.#applied(node.name, replica, entries)
     }
   }
 

@@ -3,7 +3,7 @@ import { type GroupId, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import type { Entry } from '../../raft/types.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { changedKey, changedRecord, type KeyChange } from '../../state/keys.ts'
-import { loadSaved } from '../../state/meta.ts'
+import { loadSavedState } from '../../state/meta.ts'
 import { DATA_PREFIX } from '../../state/row-keys.ts'
 import type { Table } from '../../state/rows.ts'
 import { type StateLimits, StateMachine } from '../../state/state-machine.ts'
@@ -91,7 +91,7 @@ export class ChangesOracle {
     if (known !== undefined) return known
     const table = new NotingTable()
     const options = { group, table, limits: this.#limits }
-    const state = new StateMachine(options, loadSaved(undefined, NO_ROWS))
+    const state = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
     const shadow: Shadow = { table, state, changes: [], told: [] }
     state.listener = (change) => shadow.told.push(change)
     state.begin({ index: 1, term: 1 }, new Uint8Array(0))
@@ -107,11 +107,15 @@ export class ChangesOracle {
     // An expiry that is written over is a change, and no write of its own.
     const written = told.filter((one, i) => {
       const next = told[i + 1]
-      return !(one.expired && next?.position === one.position && equalBytes(next.at, one.at))
+      return !(
+        one.expired &&
+        next?.position === one.position &&
+        equalBytes(next.rowKey, one.rowKey)
+      )
     })
-    const isSame = written.every(({ at, record }, i) => {
+    const isSame = written.every(({ rowKey, record }, i) => {
       const write = writes[i]
-      return write !== undefined && equalBytes(write.at, at) && write.record === record
+      return write !== undefined && equalBytes(write.at, rowKey) && write.record === record
     })
     if (!isSame || written.length !== writes.length) {
       throw new Violation(`group ${group}: ${writes.length} writes, told are ${written.length}`)

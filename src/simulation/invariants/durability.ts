@@ -6,7 +6,7 @@ import type {
   Index,
   Message,
   Ready,
-  SnapshotMark,
+  SnapshotMetadata,
   Term
 } from '../../raft/types.ts'
 import { decodeMeta } from '../../state/meta.ts'
@@ -50,7 +50,7 @@ export class DurabilityOracle {
 
   /** A new life of the node, or another disk in its place: what it has must be read anew. */
   opened({ name, disk, store }: Media): void {
-    const onCut = (group: GroupId, mark: SnapshotMark): void => {
+    const onCut = (group: GroupId, mark: SnapshotMetadata): void => {
       if (!this.#lost.has(name)) checkCut(name, store, group, mark)
     }
     this.#logs.set(name, new DurableLog(disk, onCut))
@@ -169,7 +169,12 @@ function holds(durable: DurableGroup | undefined, index: Index, term: Term): boo
 }
 
 /** The log was cut at `mark`: what stood there must be in the store by now. */
-function checkCut(name: NodeId, store: SimulatedStore, group: GroupId, mark: SnapshotMark): void {
+function checkCut(
+  name: NodeId,
+  store: SimulatedStore,
+  group: GroupId,
+  mark: SnapshotMetadata
+): void {
   const stored = storedIndex(store, group)
   if (stored >= mark.index) return
   throw new Violation(

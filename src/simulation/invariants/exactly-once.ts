@@ -5,7 +5,7 @@ import type { DataOperation } from '../../protocol/key-operation.ts'
 import type { Entry, Index } from '../../raft/types.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { decodeBody } from '../../state/log-entry.ts'
-import type { Answer } from '../../state/state-machine.ts'
+import type { ApplyResult } from '../../state/state-machine.ts'
 import { Violation } from '../violation.ts'
 
 /** What is known of one session in one group. */
@@ -44,7 +44,7 @@ export class EffectsOracle {
   readonly #touched = new WeakMap<Replica, Set<string>>()
 
   /** `replica` ran `entry`, and its commands were answered so. */
-  ran(replica: Replica, entry: Entry, answers: readonly Answer[]): void {
+  ran(replica: Replica, entry: Entry, answers: readonly ApplyResult[]): void {
     if (replica.group === SYSTEM_GROUP || entry.kind !== 'command') return
     const touched = this.#touched.get(replica) ?? new Set()
     this.#touched.set(replica, touched)
@@ -87,7 +87,10 @@ export class EffectsOracle {
   #run(
     effects: GroupEffects,
     { index, data }: Entry,
-    { answers, touched }: { readonly answers: readonly Answer[]; readonly touched: Set<string> }
+    {
+      answers,
+      touched
+    }: { readonly answers: readonly ApplyResult[]; readonly touched: Set<string> }
   ): void {
     const isNew = index > effects.applied
     effects.applied = Math.max(effects.applied, index)
@@ -107,7 +110,7 @@ export class EffectsOracle {
 function takes(
   sessions: Map<SessionId, Known>,
   { session, seq, ackedUpTo }: Command,
-  answer: Answer | undefined
+  answer: ApplyResult | undefined
 ): boolean {
   let known = sessions.get(session)
   if (known === undefined) {

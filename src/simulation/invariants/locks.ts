@@ -4,10 +4,10 @@ import type { LockName } from '../../protocol/lock.ts'
 import type { Result } from '../../protocol/result.ts'
 import type { LockCheck, Work } from '../../protocol/transaction.ts'
 import type { Entry, Index } from '../../raft/types.ts'
-import type { LockRecord, Place } from '../../state/locks.ts'
+import type { LockEntry, LockRecord } from '../../state/locks.ts'
 import { decodeBody } from '../../state/log-entry.ts'
-import { lockText, nameOf } from '../../state/row-keys.ts'
-import type { Answer, StateMachine } from '../../state/state-machine.ts'
+import { lockText, transactionName } from '../../state/row-keys.ts'
+import type { ApplyResult, StateMachine } from '../../state/state-machine.ts'
 import { Violation } from '../violation.ts'
 
 interface SeenPlace {
@@ -53,7 +53,7 @@ export class LocksOracle {
   readonly #before = new WeakMap<object, Before>()
 
   /** `replica` ran this entry just now. */
-  ran({ group, state }: Seen, { data, kind, index }: Entry, answers: readonly Answer[]): void {
+  ran({ group, state }: Seen, { data, kind, index }: Entry, answers: readonly ApplyResult[]): void {
     if (kind !== 'command') return
     const { locks, transactions } = state
     const before = this.#before.get(locks)
@@ -62,10 +62,10 @@ export class LocksOracle {
     if (before === undefined && holders + waiters === 0) return
     const after = new Map<string, SeenLock>()
     const keeperOf = (lock: LockName): string | undefined => {
-      const keeper = transactions.keeperOfLock(lock)
-      return keeper === undefined ? undefined : nameOf(keeper)
+      const keeper = transactions.blockerOfLock(lock)
+      return keeper === undefined ? undefined : transactionName(keeper)
     }
-    for (const [lock] of locks.places()) {
+    for (const [lock] of locks.entries()) {
       if (!after.has(lock.name)) after.set(lock.name, seen(lock, keeperOf(lock)))
     }
     this.#before.set(locks, { locks: after, counter })
@@ -80,7 +80,7 @@ export class LocksOracle {
 
 function seen(lock: LockRecord, keeper: string | undefined): SeenLock {
   const { token, holders, queue } = lock
-  const copies = (places: readonly Place[]) => places.map((place) => ({ ...place }))
+  const copies = (places: readonly LockEntry[]) => places.map((place) => ({ ...place }))
   return { lock, token, keeper, holders: copies(holders), queue: copies(queue) }
 }
 
@@ -156,7 +156,11 @@ export function illStep(was: SeenLock, is: SeenLock): string | undefined {
 function staleFence(
   before: ReadonlyMap<string, SeenLock> | undefined,
   after: ReadonlyMap<string, SeenLock>,
-  { index, data, answers }: Pick<Entry, 'index' | 'data'> & { readonly answers: readonly Answer[] }
+  {
+    index,
+    data,
+    answers
+  }: Pick<Entry, 'index' | 'data'> & { readonly answers: readonly ApplyResult[] }
 ): string | undefined {
   const { commands } = decodeBody(data)
   for (const [i, answer] of answers.entries()) {
@@ -205,7 +209,7 @@ function endsIn(entry: Uint8Array): Ends {
       if (asked || commands.some((command) => spends(command, of))) return undefined
       const number = place.token > 0 ? place.token : place.ticket
       const expiries = operations
-        .flatMap((operation) => (operation.type === 'expire' ? operation.places : []))
+        .flatMap((operation) => (operation.type === 'expire' ? operation.entries : []))
         .filter((expiry) => expiry.number === number)
       if (expiries.length === 0) return `place ${number} is gone, and nobody gave it up`
       if (expiries.some(({ renewals }) => renewals >= place.renewals)) return undefined
@@ -231,7 +235,7 @@ function spends(command: Command, { lock, keeper, holders }: SeenLock): boolean 
   }
   const commits =
     operation.type === 'commit' || (operation.type === 'resolve' && operation.committed)
-  return commits && nameOf(command) === keeper
+  return commits && transactionName(command) === keeper
 }
 
 function isAscending(numbers: readonly number[]): boolean {
@@ -242,7 +246,7 @@ function isAscending(numbers: readonly number[]): boolean {
 type Holders = ReadonlyMap<string, { readonly holders: readonly { readonly token: number }[] }>
 
 interface Ran extends Pick<Entry, 'index' | 'data'> {
-  readonly answers: readonly Answer[]
+  readonly answers: readonly ApplyResult[]
   /** Of the group, before the entry. */
   readonly counter: number
 }

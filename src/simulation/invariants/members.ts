@@ -121,7 +121,7 @@ export class MembersOracle {
   }
 
   #checkChange({ group, id, raft }: Replica, { index }: Entry, next: Configuration): void {
-    const before = raft.markAt(index - 1)?.configuration ?? { members: [] }
+    const before = raft.snapshotMetadataAt(index - 1)?.configuration ?? { members: [] }
     const voted = votersOf(before)
     const votes = votersOf(next)
     const came = next.members.filter(({ replica, voter }) => voter && !voted.has(replica))

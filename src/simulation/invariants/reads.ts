@@ -2,7 +2,7 @@ import type { ReplicaId } from '../../protocol/ids.ts'
 import type { ConfirmGroup } from '../../protocol/node-messages.ts'
 import { isMajority } from '../../raft/quorum.ts'
 import type { Configuration, Term } from '../../raft/types.ts'
-import type { ReadWait } from '../../replication/read-index.ts'
+import type { PendingRead } from '../../replication/read-index.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { Violation } from '../violation.ts'
 import type { CommitsOracle } from './commits.ts'
@@ -41,7 +41,7 @@ export class ReadsOracle {
   }
 
   /** `read` came to `replica` now; what is returned takes its place. */
-  watched(replica: Replica, read: ReadWait): ReadWait {
+  watched(replica: Replica, read: PendingRead): PendingRead {
     const { group } = replica
     // Once confirmed it may be served by a leader that has fallen meanwhile.
     const term = replica.raft.currentTerm
@@ -70,7 +70,7 @@ export class ReadsOracle {
         read.run()
       },
       fail: () => read.fail(),
-      isOver: (now) => read.isOver(now)
+      isExpired: (now) => read.isExpired(now)
     }
   }
 

@@ -1,7 +1,7 @@
 import { targetOf } from '../../placement/placement-driver.ts'
 import type { ClusterMap, Placement } from '../../protocol/cluster-map.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../protocol/ids.ts'
-import { homesOf } from '../../state/cluster.ts'
+import { candidateNodes } from '../../state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import { newestMap } from '../faults/membership.ts'
 import type { SimulatedNode } from '../node.ts'
@@ -19,7 +19,7 @@ export function unsettled(cluster: SimulatedCluster): string | undefined {
   if (map === undefined) return 'there is no map'
   const living = livingMembers(cluster)
   const there = new Set(living.map(({ name }) => name))
-  const homes = homesOf(map.nodes)
+  const homes = candidateNodes(map.nodes)
   const missing = homes.find(({ id }) => !there.has(id))
   if (missing !== undefined && cluster.isElastic && homes.length > map.settings.replicas) {
     return `${missing.id} is missing, and nobody takes its place`
@@ -67,7 +67,7 @@ function misplaced(
 }
 
 function unplanned(map: ClusterMap): string | undefined {
-  const target = targetOf(map, homesOf(map.nodes))
+  const target = targetOf(map, candidateNodes(map.nodes))
   for (const { group, members } of map.placements) {
     const placed = members.map(({ node }) => node).join(' ')
     const planned = target.get(group)?.join(' ')
@@ -81,7 +81,7 @@ function overloaded(
   living: readonly SimulatedNode[],
   { settings, nodes }: ClusterMap
 ): string | undefined {
-  const homes = homesOf(nodes).length
+  const homes = candidateNodes(nodes).length
   const replicas = settings.partitions * Math.min(settings.replicas, homes)
   const most = Math.ceil((replicas / homes) * OVERLOAD - 1e-9)
   for (const { name, machine } of living) {

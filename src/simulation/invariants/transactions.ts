@@ -9,10 +9,10 @@ import type {
   Work
 } from '../../protocol/transaction.ts'
 import type { Entry, Index } from '../../raft/types.ts'
-import type { Fate, Inquiries } from '../../replication/intent-waits.ts'
+import type { IntentResolver, TransactionStatus } from '../../replication/intent-waits.ts'
 import { decodeBody } from '../../state/log-entry.ts'
-import { nameOf } from '../../state/row-keys.ts'
-import type { Answer, StateMachine } from '../../state/state-machine.ts'
+import { transactionName } from '../../state/row-keys.ts'
+import type { ApplyResult, StateMachine } from '../../state/state-machine.ts'
 import { Violation } from '../violation.ts'
 
 type Decision = 'committed' | 'aborted'
@@ -66,7 +66,7 @@ export class TransactionsOracle {
   ran(
     replica: Seen,
     { index, kind, data }: Entry,
-    { answers, isSound }: { readonly answers: readonly Answer[]; readonly isSound: boolean }
+    { answers, isSound }: { readonly answers: readonly ApplyResult[]; readonly isSound: boolean }
   ): void {
     const { group, state } = replica
     const parts = this.#partsOf(group)
@@ -104,14 +104,14 @@ export class TransactionsOracle {
   }
 
   /** Whoever asks is told what was decided when it asked, or since. */
-  inquires(inquiries: Inquiries): Inquiries {
+  inquires(inquiries: IntentResolver): IntentResolver {
     return {
-      waitedForMsMax: inquiries.waitedForMsMax,
-      settle: (ref, group) => inquiries.settle(ref, group),
-      ask: (ref, hear) => {
+      pushAfterMs: inquiries.pushAfterMs,
+      push: (ref, group) => inquiries.push(ref, group),
+      queryStatus: (ref, hear) => {
         const known = this.#of(ref)
         const before = known.decision
-        inquiries.ask(ref, (fate) => {
+        inquiries.queryStatus(ref, (fate) => {
           if (!this.#isBlind) checkFate(known, fate, before)
           hear(fate)
         })
@@ -139,7 +139,7 @@ export class TransactionsOracle {
         return
       case 'prepare':
         if (ran.result.type === 'prepared') this.#prepared(ran, operation.work, ran.result.vote)
-        else if (ran.result.type === 'aborted') ran.parts.end(nameOf(ran.command))
+        else if (ran.result.type === 'aborted') ran.parts.end(transactionName(ran.command))
         return
       case 'commit':
         this.#committed(ran)
@@ -164,7 +164,7 @@ export class TransactionsOracle {
     if (change === undefined || change.revision <= before) return
     if (this.keys.isKnown(change)) return
     const part: Part = { checks: [], changes: [change], written: new Set([change.key]) }
-    this.#checkFree(parts, nameOf(command), part)
+    this.#checkFree(parts, transactionName(command), part)
     this.keys.changed(part.changes)
   }
 
@@ -199,7 +199,7 @@ export class TransactionsOracle {
   }
 
   #prepared({ parts, command }: Ran, work: Work, vote: Vote): void {
-    const name = nameOf(command)
+    const name = transactionName(command)
     if (parts.isOver(name)) {
       fail(this.#of(command), `is prepared in group ${parts.group}, and was over there`)
     }
@@ -303,7 +303,7 @@ export class TransactionsOracle {
   }
 
   #of(id: TransactionId): Known {
-    const name = nameOf(id)
+    const name = transactionName(id)
     let known = this.#known.get(name)
     if (known === undefined) {
       known = { name, decision: undefined, isGone: false, anchor: undefined, others: [] }
@@ -313,7 +313,7 @@ export class TransactionsOracle {
   }
 }
 
-function checkFate(known: Known, fate: Fate, before: Decision | undefined): void {
+function checkFate(known: Known, fate: TransactionStatus, before: Decision | undefined): void {
   const isTrue = fate === 'pending' ? before === undefined : fate === known.decision
   if (fate === 'unknown' || isTrue) return
   fail(known, `is said to be ${fate} to a read, and it is ${wordOf(known)}`)

@@ -9,7 +9,7 @@ import {
   HttpWatch,
   metricsText
 } from '../../../src/http/metrics.ts'
-import { silent } from '../../../src/platform/logger.ts'
+import { silentLogger } from '../../../src/platform/logger.ts'
 import type { Metric } from '../../../src/platform/metrics.ts'
 import { NODE_METRICS } from '../../../src/server/metrics.ts'
 import { parseMetrics } from '../http/metrics-parser.ts'
@@ -36,7 +36,7 @@ test('docs/metrics.md explains the alerts that there are', () => {
 test('the rules name metrics, labels and values that nodes have from their start', () => {
   const used = [...TEXT.matchAll(/\b((?:keymesh|nodejs)_\w+)(?:\{([^}]*)\})?/g)]
   expect(used.length).toBeGreaterThanOrEqual(NAMES.length)
-  const http = parseMetrics(metricsText(HTTP_METRICS, new HttpWatch(silent)))
+  const http = parseMetrics(metricsText(HTTP_METRICS, new HttpWatch(silentLogger)))
   for (const [, name = '', matchers = ''] of used) {
     const metric = METRICS.get(name) ?? METRICS.get(name.replace(/_bucket$/, ''))
     expect(metric, name).toBeDefined()

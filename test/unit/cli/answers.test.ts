@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { argumentBytes, keyOf } from '../../../src/cli/input.ts'
-import { deleted, found } from '../../../src/cli/keys/get-put-delete.ts'
+import { argumentBytes, parseKey } from '../../../src/cli/input.ts'
+import { deleteResult, getResult } from '../../../src/cli/keys/get-put-delete.ts'
 import { plainBytes } from '../../../src/cli/output.ts'
-import { EXIT, failedBy } from '../../../src/cli/result.ts'
+import { EXIT, toCommandFailure } from '../../../src/cli/result.ts'
 import { jsonBytes } from '../../../src/http/json-bytes.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import {
@@ -21,7 +21,7 @@ test('each code has its exit code; what is unknown is 4 whatever the code', () =
   const exits = (outcome: 'not_applied' | 'unknown') =>
     Object.fromEntries(
       (Object.keys(CODES) as Code[]).map((code) => {
-        return [code, failedBy(errorOf(failure(code, '', outcome)))?.exitCode]
+        return [code, toCommandFailure(errorOf(failure(code, '', outcome)))?.exitCode]
       })
     )
   expect(exits('not_applied')).toEqual({
@@ -54,11 +54,11 @@ test('each code has its exit code; what is unknown is 4 whatever the code', () =
 })
 
 test('a failure in JSON is the one of HTTP; what nobody expected is none', () => {
-  expect(failedBy(new ConflictError(7, 3))?.json.error).toMatchObject({
+  expect(toCommandFailure(new ConflictError(7, 3))?.json.error).toMatchObject({
     code: 'conflict',
     revision: 7
   })
-  expect(failedBy(new InvalidOptions('so it is'))).toEqual({
+  expect(toCommandFailure(new InvalidOptions('so it is'))).toEqual({
     exitCode: EXIT.usage,
     message: 'so it is',
     json: {
@@ -70,16 +70,16 @@ test('a failure in JSON is the one of HTTP; what nobody expected is none', () =>
       }
     }
   })
-  expect(failedBy(new TypeError('a fault'))).toBeUndefined()
+  expect(toCommandFailure(new TypeError('a fault'))).toBeUndefined()
 })
 
 test('a value is told as it is; a terminal gets the line end it lacks', () => {
-  const told = (value: string, isTerminal: boolean) =>
+  const print = (value: string, isTerminal: boolean) =>
     new TextDecoder().decode(plainBytes(utf8(value), isTerminal))
-  expect(told('a', false)).toBe('a')
-  expect(told('a', true)).toBe('a\n')
-  expect(told('a\n', true)).toBe('a\n')
-  expect(told('', true)).toBe('')
+  expect(print('a', false)).toBe('a')
+  expect(print('a', true)).toBe('a\n')
+  expect(print('a\n', true)).toBe('a\n')
+  expect(print('', true)).toBe('')
 })
 
 test('bytes in JSON are text if they are UTF-8', () => {
@@ -87,26 +87,26 @@ test('bytes in JSON are text if they are UTF-8', () => {
   expect(jsonBytes(Uint8Array.of(0xef, 0xbb, 0xbf, 0x61))).toBe('\ufeffa')
   expect(jsonBytes(Uint8Array.of(0xff))).toEqual({ base64: '/w==' })
   const entry = { key: 'k', keyBytes: utf8('k'), value: utf8('v'), revision: 3, expiresIn: 5 }
-  expect(JSON.stringify(found('k', entry).json())).toBe(
+  expect(JSON.stringify(getResult('k', entry).json())).toBe(
     '{"key":"k","value":"v","revision":3,"expiresIn":5}'
   )
 })
 
 test('a delete of what is not there is a no', () => {
-  expect(deleted('k', { existed: false })).toMatchObject({ exitCode: EXIT.no })
-  expect(deleted('k', { existed: true, revision: 4 })).toMatchObject({ exitCode: EXIT.done })
+  expect(deleteResult('k', { existed: false })).toMatchObject({ exitCode: EXIT.no })
+  expect(deleteResult('k', { existed: true, revision: 4 })).toMatchObject({ exitCode: EXIT.done })
 })
 
 test('a key is the UTF-8 of its word, or what its base64url says', () => {
-  expect(keyOf('ü', false)).toEqual(utf8('ü'))
-  expect(keyOf('_wA', true)).toEqual(Uint8Array.of(0xff, 0))
+  expect(parseKey('ü', false)).toEqual(utf8('ü'))
+  expect(parseKey('_wA', true)).toEqual(Uint8Array.of(0xff, 0))
   for (const text of ['_wB', '_wA=', '/wA', 'a', '_w A']) {
-    expect(() => keyOf(text, true)).toThrow(/is not base64url/)
+    expect(() => parseKey(text, true)).toThrow(/is not base64url/)
   }
-  expect(() => keyOf('', true)).toThrow(KeyMeshError)
+  expect(() => parseKey('', true)).toThrow(KeyMeshError)
 })
 
 test('what Node.js could not read of a command line is not taken for something else', () => {
   expect(() => argumentBytes('VALUE', 'a\ufffd', 'do that')).toThrow(/not UTF-8.*do that$/)
-  expect(() => keyOf('\ud800', false)).toThrow(InvalidOptions)
+  expect(() => parseKey('\ud800', false)).toThrow(InvalidOptions)
 })

@@ -16,9 +16,9 @@ import process from 'node:process'
 import { afterAll, expect, type TestContext, test } from 'vitest'
 import { CLIENT_SETTINGS } from '../../../src/cli/client-settings.ts'
 import { START_SETTINGS, startSettings } from '../../../src/cli/node/start-settings.ts'
-import { gather, variableOf } from '../../../src/cli/settings.ts'
+import { resolveSettings, variableOf } from '../../../src/cli/settings.ts'
 import { openHttp } from '../../../src/http/server.ts'
-import { silent } from '../../../src/platform/logger.ts'
+import { silentLogger } from '../../../src/platform/logger.ts'
 import { checkOptions } from '../../../src/server/options.ts'
 
 // Goal: the files of cluster/deploy tell nodes what `keymesh start` understands, and the tools they
@@ -45,13 +45,16 @@ const IMAGE = Object.fromEntries(
 )
 
 /** Throws what `keymesh start` would say; files with secrets are there, wherever they should be. */
-function check(given: Environment): void {
+function check(variables: Environment): void {
   const environment = Object.fromEntries(
-    Object.entries(given).map(([name, value]) => [name, name.endsWith('_FILE') ? secret : value])
+    Object.entries(variables).map(([name, value]) => [
+      name,
+      name.endsWith('_FILE') ? secret : value
+    ])
   )
   const sources = { flags: {}, environment }
-  const vocabulary = { settings: START_SETTINGS, flags: [], known: START_SETTINGS }
-  checkOptions(startSettings(gather(sources, vocabulary), sources).node)
+  const spec = { settings: START_SETTINGS, flags: [], fileSettings: START_SETTINGS }
+  checkOptions(startSettings(resolveSettings(sources, spec), sources).node)
 }
 
 /** What a tool says, which must be happy; skips the test if there is no such tool. */
@@ -80,9 +83,9 @@ test('whatever the image is built of is there, and let in by .dockerignore', () 
     /^COPY (?!--from)(.+) \S+$/gm
   )
   const sources = [...copies].flatMap(([, names = '']) => names.split(' '))
-  const letIn = readFileSync('.dockerignore', 'utf8').match(/(?<=^!).+/gm) ?? []
+  const included = readFileSync('.dockerignore', 'utf8').match(/(?<=^!).+/gm) ?? []
   expect(sources.filter((name) => !existsSync(name))).toEqual([])
-  expect([...new Set(sources)].sort()).toEqual([...letIn].sort())
+  expect([...new Set(sources)].sort()).toEqual([...included].sort())
 })
 
 test('a service of systemd: the unit is sound, its settings work', (context) => {
@@ -103,17 +106,17 @@ test('a container is healthy while its process answers, ready or not', async () 
   const command = /^HEALTHCHECK [^[]*(\[.*\])$/m.exec(readFileSync(`${SOURCE}/Dockerfile`, 'utf8'))
   const [, flag = '', script = ''] = JSON.parse(command?.[1] ?? '') as string[]
   expect(script).toContain(':8101/')
-  const place = { host: '127.0.0.1', port: 0 }
+  const endpoint = { host: '127.0.0.1', port: 0 }
   // Nothing is behind it, so it is not ready.
-  const door = await openHttp({ place, token: 'secret', logger: silent })
-  expect((await fetch(new URL('/readyz', door.url))).status).toBe(503)
-  const ask = async (): Promise<unknown> => {
-    const process = spawn('node', [flag, script.replace(':8101/', `:${door.url.port}/`)])
+  const server = await openHttp({ place: endpoint, token: 'secret', logger: silentLogger })
+  expect((await fetch(new URL('/readyz', server.url))).status).toBe(503)
+  const runHealthCheck = async (): Promise<unknown> => {
+    const process = spawn('node', [flag, script.replace(':8101/', `:${server.url.port}/`)])
     return (await once(process, 'exit'))[0]
   }
-  expect(await ask()).toBe(0)
-  await door.stop(0)
-  expect(await ask()).toBe(1)
+  expect(await runHealthCheck()).toBe(0)
+  await server.stop(0)
+  expect(await runHealthCheck()).toBe(1)
 })
 
 interface Probe {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { durationMs } from '../../../src/cli/units.ts'
+import { parseDuration } from '../../../src/cli/units.ts'
 
 test.each([
   ['500ms', 500],
@@ -14,12 +14,12 @@ test.each([
   ['1.5h', 5_400_000],
   ['10 s', 10_000]
 ])('%s is %d ms', (text, ms) => {
-  expect(durationMs(text)).toBe(ms)
+  expect(parseDuration(text)).toBe(ms)
 })
 
 test.each([
   ...['', '10', 's', '10S', ' 10s', '-1s', '+1s', '1e3ms', '1w', '30m1h', '1m1m', '1h30', '0.5ms'],
   '999999999999d'
 ])('%o is none', (text) => {
-  expect(durationMs(text)).toBeUndefined()
+  expect(parseDuration(text)).toBeUndefined()
 })

@@ -1,30 +1,30 @@
 import { expect, test } from 'vitest'
-import { logText } from '../../../src/cli/log-format.ts'
+import { formatLogEntry } from '../../../src/cli/log-format.ts'
 
 // Goal: the log for people reads as text, and no field of it can look like another line or reach
 // the terminal as a command.
 
 const TIME = new Date(2026, 0, 2, 3, 4, 5).getTime()
 
-const shown = (event: string, fields: Readonly<Record<string, unknown>>): string =>
-  logText({ level: 'warn', time: TIME, event, fields }, false)
+const format = (event: string, fields: Readonly<Record<string, unknown>>): string =>
+  formatLogEntry({ level: 'warn', time: TIME, event, fields }, false)
 
 test('time, level, message, and fields in words', () => {
   const fields = { reason: 'the port is in use', leftMs: 119_823, tookMs: 5, logBytes: 7 }
-  expect(shown('start is delayed', fields)).toBe(
+  expect(format('start is delayed', fields)).toBe(
     '03:04:05 WARN  start is delayed: the port is in use, left 120 s, took 5 ms, log 7 bytes\n'
   )
-  expect(shown('leads', { groups: [1, 2], gone: undefined, name: 'a, b 1', at: null })).toBe(
+  expect(format('leads', { groups: [1, 2], gone: undefined, name: 'a, b 1', at: null })).toBe(
     '03:04:05 WARN  leads: groups 1 2, name "a, b 1", at null\n'
   )
-  expect(logText({ level: 'error', time: TIME, event: 'x', fields: {} }, true)).toBe(
+  expect(formatLogEntry({ level: 'error', time: TIME, event: 'x', fields: {} }, true)).toBe(
     '03:04:05 \u001b[31mERROR\u001b[0m x\n'
   )
 })
 
 test('text from outside forges no line and sends nothing to the terminal', () => {
   const forged = 'x\n03:04:06 INFO  ready\r\u001b[2J\u009b1A\u202eend\u2028'
-  const places = [
+  const cases = [
     { reason: forged },
     { name: forged },
     { list: [forged] },
@@ -32,8 +32,8 @@ test('text from outside forges no line and sends nothing to the terminal', () =>
     { [forged]: 1 },
     { stack: `Error: ${forged}\n    at ${forged}` }
   ]
-  for (const fields of places) {
-    const [first = '', ...rest] = shown(forged, fields).split('\n')
+  for (const fields of cases) {
+    const [first = '', ...rest] = format(forged, fields).split('\n')
     expect(first).toMatch(/^03:04:05 WARN {2}x/)
     expect(rest.pop()).toBe('')
     // Only frames of a stack follow, each indented.

@@ -18,7 +18,7 @@ function sinkWith(space: number, code = 'EAGAIN') {
   const retries: (() => void)[] = []
   const report = (lines: number): string => `${lines} dropped\n`
   const later = (run: () => void): void => void retries.push(run)
-  return { file, retries, sink: new LogSink({ write, report, later }) }
+  return { file, retries, sink: new LogSink({ write, formatDropNotice: report, schedule: later }) }
 }
 
 test.each(['EAGAIN', 'EPIPE', 'ENOSPC'])('after %s lines come out in order and once', (code) => {
@@ -73,7 +73,7 @@ test('the end waits for a reader that reads, and not for one that does not', () 
     file.text += utf8Text(bytes.subarray(0, 3))
     return Math.min(3, bytes.length)
   }
-  const slow = new LogSink({ write, report: String, later: () => {} })
+  const slow = new LogSink({ write, formatDropNotice: String, schedule: () => {} })
   slow.write('why it ends\n')
   slow.end()
   expect(file.text).toBe('why it ends\n')

@@ -7,9 +7,9 @@ import {
   count,
   duration,
   flag,
-  gather,
   list,
   path,
+  resolveSettings,
   setting,
   variableOf
 } from '../../../src/cli/settings.ts'
@@ -28,14 +28,14 @@ const settings = [
   flag('json', '')
 ]
 const flags = [duration('ttl', ''), count('ifRevision', 'R', '')]
-const known = [...settings, setting('data', 'DIR', '')]
+const fileSettings = [...settings, setting('data', 'DIR', '')]
 
-function from(
-  given: Readonly<Record<string, unknown>>,
+function resolve(
+  flagValues: Readonly<Record<string, unknown>>,
   environment: Readonly<Record<string, string>> = {}
 ): Record<string, unknown> {
-  const vocabulary = { settings, flags, known }
-  return Object.fromEntries(gather({ flags: given, environment }, vocabulary))
+  const spec = { settings, flags, fileSettings }
+  return Object.fromEntries(resolveSettings({ flags: flagValues, environment }, spec))
 }
 
 let files = 0
@@ -46,42 +46,42 @@ function config(fields: unknown): string {
 }
 
 test('each kind takes its form from text and from JSON', () => {
-  const told = { zone: 'a', seed: ['x,y', 'z'], timeout: '2s', mood: 'bad', json: true }
-  const expected = { ...told, seed: ['x', 'y', 'z'], timeout: 2_000 }
-  expect(from({ ...told, ttl: '1m', ifRevision: '0' })).toEqual({
+  const input = { zone: 'a', seed: ['x,y', 'z'], timeout: '2s', mood: 'bad', json: true }
+  const expected = { ...input, seed: ['x', 'y', 'z'], timeout: 2_000 }
+  expect(resolve({ ...input, ttl: '1m', ifRevision: '0' })).toEqual({
     ...expected,
     ttl: 60_000,
     ifRevision: 0
   })
-  const fields = { ...told, timeout: 2_000 }
-  expect(from({ config: config(fields) })).toEqual(expected)
+  const fields = { ...input, timeout: 2_000 }
+  expect(resolve({ config: config(fields) })).toEqual(expected)
   const texts = { zone: 'a', seed: 'x, y,z', timeout: '2s', mood: 'bad', json: 'true' }
   const variables = Object.entries(texts).map(([name, value]) => [variableOf(name), value])
-  expect(from({}, Object.fromEntries(variables))).toEqual(expected)
+  expect(resolve({}, Object.fromEntries(variables))).toEqual(expected)
 })
 
 test('what is meant for one call comes from no variable and no file', () => {
-  expect(from({}, { KEYMESH_TTL: '1s', KEYMESH_IF_REVISION: '1' })).toEqual({})
-  expect(() => from({ config: config({ ttl: '1s' }) })).toThrow(/unknown setting ttl/)
+  expect(resolve({}, { KEYMESH_TTL: '1s', KEYMESH_IF_REVISION: '1' })).toEqual({})
+  expect(() => resolve({ config: config({ ttl: '1s' }) })).toThrow(/unknown setting ttl/)
 })
 
 test('a file may say what is for other commands, if it is of the right type', () => {
-  expect(from({ config: config({ data: 'd', zone: 'a' }) })).toEqual({ zone: 'a' })
-  expect(() => from({ config: config({ data: 1 }) })).toThrow(/^data in .*: must be text$/)
+  expect(resolve({ config: config({ data: 'd', zone: 'a' }) })).toEqual({ zone: 'a' })
+  expect(() => resolve({ config: config({ data: 1 }) })).toThrow(/^data in .*: must be text$/)
 })
 
 test('what env files, editors and shells leave around a setting is no part of it', () => {
   const texts = ['a\r', ' a ', '"a"', "'a'\r\n", '\ufeffa']
   for (const zone of texts) {
-    expect(from({ zone }), zone).toEqual({ zone: 'a' })
-    expect(from({}, { KEYMESH_ZONE: zone })).toEqual({ zone: 'a' })
-    expect(from({ config: `${config({ zone })}\r` })).toEqual({ zone: 'a' })
+    expect(resolve({ zone }), zone).toEqual({ zone: 'a' })
+    expect(resolve({}, { KEYMESH_ZONE: zone })).toEqual({ zone: 'a' })
+    expect(resolve({ config: `${config({ zone })}\r` })).toEqual({ zone: 'a' })
   }
-  expect(from({}, { KEYMESH_JSON: 'true\r', KEYMESH_TIMEOUT: '"2s"' })).toEqual({
+  expect(resolve({}, { KEYMESH_JSON: 'true\r', KEYMESH_TIMEOUT: '"2s"' })).toEqual({
     json: true,
     timeout: 2_000
   })
-  expect(() => from({ zone: 'a\rb' })).toThrow('--zone: has a control character: "a\\rb"')
+  expect(() => resolve({ zone: 'a\rb' })).toThrow('--zone: has a control character: "a\\rb"')
 })
 
 test('a directory that exists under the literal name is used, with a warning', () => {
@@ -93,9 +93,11 @@ test('a directory that exists under the literal name is used, with a warning', (
       environment: {},
       warn: (line: string) => warnings.push(line)
     }
-    return gather(sources, { settings: [path('data', 'DIR', '')], flags: [], known: [] }).get(
-      'data'
-    )
+    return resolveSettings(sources, {
+      settings: [path('data', 'DIR', '')],
+      flags: [],
+      fileSettings: []
+    }).get('data')
   }
   expect(read(literal)).toBe(literal.trim())
   mkdirSync(literal)
@@ -111,10 +113,12 @@ test.each([
   [{ ifRevision: '9007199254740993' }, /^--if-revision: not a whole number: 9007199254740993$/],
   [{ config: config({ timeout: true }) }, /^timeout in .*: must be a time$/],
   [{ config: config({ json: 'true' }) }, /^json in .*: must be true or false, without quotes$/]
-])('%o is refused', (given, line) => {
-  expect(() => from(given)).toThrow(line)
+])('%o is refused', (flagValues, line) => {
+  expect(() => resolve(flagValues)).toThrow(line)
 })
 
 test('revisions may be as large as they come', () => {
-  expect(from({ ifRevision: '9007199254740991' })).toEqual({ ifRevision: Number.MAX_SAFE_INTEGER })
+  expect(resolve({ ifRevision: '9007199254740991' })).toEqual({
+    ifRevision: Number.MAX_SAFE_INTEGER
+  })
 })

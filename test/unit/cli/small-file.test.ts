@@ -53,6 +53,6 @@ test.runIf(isUnix)('a command may say it late, as in --http-token-file <(command
   const reading = `import(${JSON.stringify(MODULE)})
     .then(({ readSmallFile }) => process.stdout.write(readSmallFile('/dev/stdin', 100)))`
   const line = '(sleep 0.2; echo token) | "$0" --no-warnings -e "$1"'
-  const told = execFileSync('sh', ['-c', line, process.execPath, reading])
-  expect(told.toString()).toBe('token\n')
+  const output = execFileSync('sh', ['-c', line, process.execPath, reading])
+  expect(output.toString()).toBe('token\n')
 })

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { jsonOf, textOf } from '../../../src/cli/settings.ts'
+import { decodeTextFile, parseJson } from '../../../src/cli/settings.ts'
 
 // Goal: files as editors on all systems save them are read, or refused with the place and the
 // cause.
@@ -7,19 +7,20 @@ import { jsonOf, textOf } from '../../../src/cli/settings.ts'
 const TEXT = '{"data":"donn\u00e9es"}'
 
 test('UTF-8 is read, with or without a byte order mark', () => {
-  for (const mark of ['', '\ufeff']) expect(textOf(Buffer.from(mark + TEXT), 'x')).toBe(TEXT)
-  expect(textOf(new Uint8Array(0), 'x')).toBe('')
+  for (const mark of ['', '\ufeff'])
+    expect(decodeTextFile(Buffer.from(mark + TEXT), 'x')).toBe(TEXT)
+  expect(decodeTextFile(new Uint8Array(0), 'x')).toBe('')
 })
 
 test('other encodings are refused with the place of the first letter that shows it', () => {
   const latin1 = Buffer.from(`{\r\n${TEXT.slice(1)}`, 'latin1')
-  expect(() => textOf(latin1, 'config')).toThrow(
+  expect(() => decodeTextFile(latin1, 'config')).toThrow(
     'config is not UTF-8 (byte 0xe9 at line 2, column 13); save it as UTF-8'
   )
   for (const mark of ['', '\ufeff']) {
     const utf16 = Buffer.from(mark + TEXT, 'utf16le')
     for (const file of [utf16, Buffer.from(utf16).swap16()]) {
-      expect(() => textOf(file, 'config')).toThrow('config is UTF-16; save it as UTF-8')
+      expect(() => decodeTextFile(file, 'config')).toThrow('config is UTF-16; save it as UTF-8')
     }
   }
 })
@@ -32,5 +33,5 @@ test.each([
   ['', 'value expected at line 1, column 1'],
   ['{"a":1,\r"a":2}', 'has "a" twice: again at line 2, column 1']
 ])('%j is refused with the place', (text, message) => {
-  expect(() => jsonOf(text, 'x')).toThrow(message)
+  expect(() => parseJson(text, 'x')).toThrow(message)
 })

@@ -1,40 +1,40 @@
 import { expect, test } from 'vitest'
 import {
-  aboutSize,
-  aboutTime,
-  durationMs,
-  sizeBytes,
-  sizeText,
-  timeText
+  formatDuration,
+  formatRoundedDuration,
+  formatRoundedSize,
+  formatSize,
+  parseDuration,
+  parseSize
 } from '../../../src/cli/units.ts'
 
 // Goal: what is shown can be typed again and means the same.
 
 test.each([65_536, 33_554_432, 17_179_869_184, 1_610_612_736])('%d bytes', (bytes) => {
-  expect(sizeBytes(sizeText(bytes))).toBe(bytes)
+  expect(parseSize(formatSize(bytes))).toBe(bytes)
 })
 
 test.each([1, 10_000, 90_000, 300_000, 2_592_000_000])('%d ms', (ms) => {
-  expect(durationMs(timeText(ms))).toBe(ms)
+  expect(parseDuration(formatDuration(ms))).toBe(ms)
 })
 
 test('a size has a unit that has one meaning', () => {
-  expect(['5MB', '1.5 MiB', '64kB', '2tib', '7B'].map(sizeBytes)).toEqual([
+  expect(['5MB', '1.5 MiB', '64kB', '2tib', '7B'].map(parseSize)).toEqual([
     5_000_000, 1_572_864, 64_000, 2_199_023_255_552, 7
   ])
   for (const text of ['5', '5M', '5iB', 'MiB', '-1KiB', '1.0001KiB', '9999999999999GiB']) {
-    expect(sizeBytes(text), text).toBeUndefined()
+    expect(parseSize(text), text).toBeUndefined()
   }
 })
 
 test('for people two digits are enough', () => {
-  expect([900, 5_000_000, 50_000_000, 3_000_000_000].map(aboutSize)).toEqual([
+  expect([900, 5_000_000, 50_000_000, 3_000_000_000].map(formatRoundedSize)).toEqual([
     '0.9 KiB',
     '4.8 MiB',
     '48 MiB',
     '2.8 GiB'
   ])
-  expect([10, 1_400, 119_000, 125_000, 7_300_000].map(aboutTime)).toEqual([
+  expect([10, 1_400, 119_000, 125_000, 7_300_000].map(formatRoundedDuration)).toEqual([
     '1s',
     '1s',
     '119s',

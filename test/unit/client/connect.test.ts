@@ -3,13 +3,13 @@ import { type AddressInfo, createServer } from 'node:net'
 import { expect, test } from 'vitest'
 import { connect } from '../../../src/client/index.ts'
 
-const NOBODY = '/ip4/127.0.0.1/tcp/1'
+const DEAD_ADDRESS = '/ip4/127.0.0.1/tcp/1'
 
 test('goal: without a node connect rejects in time and says whom it tried', async () => {
   const start = performance.now()
   const failed = { code: 'unavailable', outcome: 'not_applied', retryable: true }
-  const message = expect.stringContaining(NOBODY)
-  await expect(connect({ seeds: NOBODY, timeout: 300 })).rejects.toMatchObject({
+  const message = expect.stringContaining(DEAD_ADDRESS)
+  await expect(connect({ seeds: DEAD_ADDRESS, timeout: 300 })).rejects.toMatchObject({
     ...failed,
     message
   })
@@ -22,8 +22,8 @@ test('goal: of several seeds each is told, with what came of it', async () => {
   const { port } = silent.address() as AddressInfo
   const mute = `/ip4/127.0.0.1/tcp/${port}`
   const start = performance.now()
-  const failed = connect({ seeds: [NOBODY, mute], timeout: 500 })
-  await expect(failed).rejects.toThrow(`${NOBODY}: refused`)
+  const failed = connect({ seeds: [DEAD_ADDRESS, mute], timeout: 500 })
+  await expect(failed).rejects.toThrow(`${DEAD_ADDRESS}: refused`)
   await expect(failed).rejects.toThrow(`${mute}: no answer yet`)
   expect(performance.now() - start).toBeLessThan(5_000)
   silent.close()
@@ -31,10 +31,10 @@ test('goal: of several seeds each is told, with what came of it', async () => {
 
 test('goal: an abort ends connect with its reason, before and while it tries', async () => {
   const reason = new Error('enough')
-  const early = { seeds: NOBODY, signal: AbortSignal.abort(reason) }
+  const early = { seeds: DEAD_ADDRESS, signal: AbortSignal.abort(reason) }
   await expect(connect(early)).rejects.toBe(reason)
   const controller = new AbortController()
-  const trying = connect({ seeds: NOBODY, signal: controller.signal })
+  const trying = connect({ seeds: DEAD_ADDRESS, signal: controller.signal })
   controller.abort(reason)
   await expect(trying).rejects.toBe(reason)
 })
@@ -60,10 +60,18 @@ test('goal: wrong options are refused before anything is dialled', async () => {
     await expect(connect(wrong({ codec }))).rejects.toMatchObject(refused)
   }
   const unlike = ['/ip4/127.0.0.1', '/ip4/999.1.1.1/tcp/1', '/foo/bar', '/ip4/127.0.0.1/tcp/99999']
-  const others = ['/ip4/127.0.0.1/udp/5', `${NOBODY}/p2p/zzz`, '/ip4/127.0.0.1/tcp/0', `${NOBODY} `]
+  const others = [
+    '/ip4/127.0.0.1/udp/5',
+    `${DEAD_ADDRESS}/p2p/zzz`,
+    '/ip4/127.0.0.1/tcp/0',
+    `${DEAD_ADDRESS} `
+  ]
   for (const seeds of [...unlike, ...others]) {
     const message = expect.stringContaining(seeds)
-    await expect(connect({ seeds: [NOBODY, seeds] })).rejects.toMatchObject({ ...refused, message })
+    await expect(connect({ seeds: [DEAD_ADDRESS, seeds] })).rejects.toMatchObject({
+      ...refused,
+      message
+    })
   }
   for (const clusterKey of ['0'.repeat(63), '0'.repeat(66), `${'0'.repeat(63)}g`, 7, []]) {
     await expect(connect(wrong({ clusterKey }))).rejects.toMatchObject(refused)

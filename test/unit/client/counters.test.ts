@@ -11,25 +11,25 @@ import { open } from './open-model.ts'
 const CODECS = { numbers: msgpack<number>() }
 
 test('a counter reads as its number, and text and bytes show its digits', async () => {
-  const { kv, end } = open()
+  const { kv, settle } = open()
   const numbers = kv.namespace('', { codec: CODECS.numbers })
-  await end(numbers.batch([{ increment: 'n', by: 31 }]))
-  expect(await end(numbers.get('n'))).toBe(31)
-  expect(await end(numbers.getMany(['n', 'm']))).toEqual([31, undefined])
-  expect(await end(kv.get('n'))).toBe(31)
-  expect(await end(kv.namespace('', { codec: text }).get('n'))).toBe('31')
-  expect(await end(kv.namespace('', { codec: bytes }).get('n'))).toEqual(utf8('31'))
-  await end(numbers.batch([{ put: 'n', value: 49 }]))
-  expect(await end(numbers.get('n'))).toBe(49)
-  const refused = end(numbers.batch([{ increment: 'n' }]))
+  await settle(numbers.batch([{ increment: 'n', by: 31 }]))
+  expect(await settle(numbers.get('n'))).toBe(31)
+  expect(await settle(numbers.getMany(['n', 'm']))).toEqual([31, undefined])
+  expect(await settle(kv.get('n'))).toBe(31)
+  expect(await settle(kv.namespace('', { codec: text }).get('n'))).toBe('31')
+  expect(await settle(kv.namespace('', { codec: bytes }).get('n'))).toEqual(utf8('31'))
+  await settle(numbers.batch([{ put: 'n', value: 49 }]))
+  expect(await settle(numbers.get('n'))).toBe(49)
+  const refused = settle(numbers.batch([{ increment: 'n' }]))
   await expect(refused).rejects.toMatchObject({ code: 'not_a_number' })
 })
 
 test('a transaction sees its own counters, and commits them as counters', async () => {
-  const { kv, end } = open()
+  const { kv, settle } = open()
   const numbers = kv.namespace('', { codec: CODECS.numbers })
-  await end(numbers.batch([{ put: 'gone', value: 5 }, { increment: 'old' }]))
-  const seen = await end(
+  await settle(numbers.batch([{ put: 'gone', value: 5 }, { increment: 'old' }]))
+  const seen = await settle(
     numbers.transaction((tx: Tx<number>) => {
       tx.delete('gone')
       tx.increment('gone', 1)
@@ -42,21 +42,21 @@ test('a transaction sees its own counters, and commits them as counters', async 
     })
   )
   expect(seen).toEqual([3, 7, 8, 9])
-  expect(await end(numbers.getMany(['gone', 'old', 'new', 'text']))).toEqual(seen)
-  const answers = await end(numbers.txn({ ops: [{ increment: 'old' }, { get: 'old' }] }))
+  expect(await settle(numbers.getMany(['gone', 'old', 'new', 'text']))).toEqual(seen)
+  const answers = await settle(numbers.txn({ ops: [{ increment: 'old' }, { get: 'old' }] }))
   expect(answers.results).toMatchObject([{ value: 8 }, { value: 8 }])
 })
 
 test('a condition on a number holds for a counter, and for a number in one byte', async () => {
-  const { kv, end } = open()
+  const { kv, settle } = open()
   const numbers = kv.namespace('', { codec: CODECS.numbers })
   const stored = kv.namespace('', { codec: bytes })
   // 49 as the codec wrote it before it kept clear of digits.
-  await end(stored.batch([{ put: 'early', value: Uint8Array.of(49) }]))
-  await end(numbers.batch([{ increment: 'n', by: 7 }]))
+  await settle(stored.batch([{ put: 'early', value: Uint8Array.of(49) }]))
+  await settle(numbers.batch([{ increment: 'n', by: 7 }]))
   const holds = async (key: string, value: number): Promise<boolean> => {
-    const asked = numbers.txn({ if: [{ key, value }], ops: [{ put: `is ${key}`, value }] })
-    return (await end(asked)).committed
+    const request = numbers.txn({ if: [{ key, value }], ops: [{ put: `is ${key}`, value }] })
+    return (await settle(request)).committed
   }
   expect([await holds('early', 49), await holds('early', 1)]).toEqual([true, false])
   expect([await holds('n', 7), await holds('n', 55)]).toEqual([true, false])

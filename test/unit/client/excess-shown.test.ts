@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
 import { Turns } from '../../../src/operations/key-queues.ts'
 import { runTransaction } from '../../../src/operations/transaction.ts'
-import type { Step, TransactionOutcome } from '../../../src/operations/transaction-steps.ts'
+import type {
+  TransactionOutcome,
+  TransactionStep
+} from '../../../src/operations/transaction-steps.ts'
 import { realClock, realTimers, systemRandom } from '../../../src/platform/system.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
@@ -9,19 +12,20 @@ import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 const MIB = 1024 * 1024
 const LARGE = new Uint8Array(MIB)
 
-const get = (key: string): Step => ({ type: 'get', key: utf8(key) })
-const many = (count: number, step: Step): Step[] => Array.from({ length: count }, () => step)
+const get = (key: string): TransactionStep => ({ type: 'get', key: utf8(key) })
+const many = (count: number, step: TransactionStep): TransactionStep[] =>
+  Array.from({ length: count }, () => step)
 
 /** Every key has the same large value; what is to be committed, is. */
-function run(steps: readonly Step[]): { outcome?: TransactionOutcome; writes: number } {
-  const heard: { outcome?: TransactionOutcome; writes: number } = { writes: 0 }
+function run(steps: readonly TransactionStep[]): { outcome?: TransactionOutcome; writes: number } {
+  const result: { outcome?: TransactionOutcome; writes: number } = { writes: 0 }
   const answer = (operation: CallOperation): CallOutcome => {
     const where = { ok: true, group: 1, applied: 1 } as const
     if (operation.kind === 'get') {
       return { ...where, kind: 'get', record: { value: LARGE, revision: 1 }, stalenessMs: 0 }
     }
     if (operation.kind !== 'transact') throw new TypeError(operation.kind)
-    heard.writes += operation.writes.length
+    result.writes += operation.writes.length
     const results = operation.writes.map(() => ({ type: 'written', revision: 2 }) as const)
     const id = { session: '0'.repeat(32), seq: 1, anchor: 1 }
     return { ok: true, kind: 'transact', id, decision: { type: 'committed', results }, groups: [] }
@@ -31,15 +35,15 @@ function run(steps: readonly Step[]): { outcome?: TransactionOutcome; writes: nu
     return () => {}
   }
   const [random, turns] = [systemRandom(), new Turns()]
-  const shell = { call, clock: realClock, timers: realTimers, random, turns }
+  const context = { call, clock: realClock, timers: realTimers, random, turns }
   const request = { if: [], steps, otherwise: [] }
-  runTransaction(shell, request, { timeoutMs: 1_000 }, (outcome) => {
-    heard.outcome = outcome
+  runTransaction(context, request, { timeoutMs: 1_000 }, (outcome) => {
+    result.outcome = outcome
   })
-  return heard
+  return result
 }
 
-const put: Step = { type: 'put', key: utf8('own'), value: LARGE }
+const put: TransactionStep = { type: 'put', key: utf8('own'), value: LARGE }
 
 test.each([
   ['one value read often', many(9, get('a'))],
@@ -55,6 +59,6 @@ test('goal: 8 MiB are shown', () => {
   expect(run(many(8, get('a'))).outcome).toMatchObject({ ok: true, committed: true })
   const { outcome, writes } = run([put, ...many(4, get('own')), ...many(4, get('a'))])
   expect([outcome?.ok, writes]).toEqual([true, 1])
-  const gone: Step = { type: 'delete', key: utf8('a') }
+  const gone: TransactionStep = { type: 'delete', key: utf8('a') }
   expect(run([get('a'), gone, ...many(1_000, get('a'))]).outcome).toMatchObject({ ok: true })
 })

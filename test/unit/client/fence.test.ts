@@ -1,39 +1,39 @@
 import { expect, test } from 'vitest'
 import type { Lock } from '../../../src/client/api.ts'
 import { ConflictError } from '../../../src/protocol/errors.ts'
-import { type Opened, open } from './open-model.ts'
+import { type Fixture, open } from './open-model.ts'
 
 /** A client with a lock that is held, and one that was. */
-async function withLocks(): Promise<Opened & { readonly lock: Lock; readonly old: Lock }> {
-  const opened = open()
-  const { kv, end } = opened
-  const old = await end(kv.lock('job'))
-  await end(old.release())
-  const lock = await end(kv.lock('job'))
-  return { ...opened, lock, old }
+async function withLocks(): Promise<Fixture & { readonly lock: Lock; readonly old: Lock }> {
+  const fixture = open()
+  const { kv, settle } = fixture
+  const old = await settle(kv.lock('job'))
+  await settle(old.release())
+  const lock = await settle(kv.lock('job'))
+  return { ...fixture, lock, old }
 }
 
 const FENCED = { code: 'fenced', outcome: 'not_applied', retryable: false }
 
 test('goal: every change of a key takes a fence, and does what it does without one', async () => {
-  const { kv, end, lock } = await withLocks()
-  const { revision } = await end(kv.put('a', 1, { fence: lock }))
-  expect(await end(kv.get('a'))).toBe(1)
-  expect(await end(kv.increment('a', 2, { fence: lock }))).toMatchObject({ value: 3 })
+  const { kv, settle, lock } = await withLocks()
+  const { revision } = await settle(kv.put('a', 1, { fence: lock }))
+  expect(await settle(kv.get('a'))).toBe(1)
+  expect(await settle(kv.increment('a', 2, { fence: lock }))).toMatchObject({ value: 3 })
   const put = kv.put('a', 2, { fence: lock, ifRevision: revision })
-  await expect(end(put)).rejects.toMatchObject({ code: 'conflict', revision: revision + 1 })
-  await expect(end(put.catch((error) => error))).resolves.toBeInstanceOf(ConflictError)
-  await end(kv.put('a', 2, { fence: lock, ifRevision: revision + 1 }))
-  expect(await end(kv.delete('a', { fence: lock }))).toMatchObject({ existed: true })
-  expect(await end(kv.delete('a', { fence: lock }))).toEqual({ existed: false })
-  await end(kv.put('t', 'text', { fence: lock }))
+  await expect(settle(put)).rejects.toMatchObject({ code: 'conflict', revision: revision + 1 })
+  await expect(settle(put.catch((error) => error))).resolves.toBeInstanceOf(ConflictError)
+  await settle(kv.put('a', 2, { fence: lock, ifRevision: revision + 1 }))
+  expect(await settle(kv.delete('a', { fence: lock }))).toMatchObject({ existed: true })
+  expect(await settle(kv.delete('a', { fence: lock }))).toEqual({ existed: false })
+  await settle(kv.put('t', 'text', { fence: lock }))
   const counting = kv.increment('t', 1, { fence: lock })
-  await expect(end(counting)).rejects.toMatchObject({ code: 'not_a_number' })
+  await expect(settle(counting)).rejects.toMatchObject({ code: 'not_a_number' })
 })
 
 test('goal: a lock’s worth ends with it: nothing is written under an old token', async () => {
-  const { store, kv, end, old } = await withLocks()
-  await end(kv.batch([{ put: 'a', value: 1 }]))
+  const { store, kv, settle, old } = await withLocks()
+  await settle(kv.batch([{ put: 'a', value: 1 }]))
   const changes: (() => Promise<unknown>)[] = [
     () => kv.put('a', 2, { fence: old }),
     () => kv.put('a', 2, { fence: { key: 'job', token: old.token } }),
@@ -43,22 +43,22 @@ test('goal: a lock’s worth ends with it: nothing is written under an old token
     () => kv.touch('a', 100, { fence: old })
   ]
   for (const change of changes) {
-    await expect(end(change())).rejects.toMatchObject(FENCED)
+    await expect(settle(change())).rejects.toMatchObject(FENCED)
   }
   expect(store.text('a')).toBe('1')
 })
 
 test('goal: whoever lost the lock hears that first, wherever it stands', async () => {
-  const { store, kv, end, lock, old } = await withLocks()
-  const { revision } = await end(kv.put('a', 1, { fence: lock }))
-  await end(kv.put('text', 'no number', { fence: lock }))
-  for (const judgesLocksLast of [false, true]) {
-    store.judgesLocksLast = judgesLocksLast
+  const { store, kv, settle, lock, old } = await withLocks()
+  const { revision } = await settle(kv.put('a', 1, { fence: lock }))
+  await settle(kv.put('text', 'no number', { fence: lock }))
+  for (const checksLocksLast of [false, true]) {
+    store.checksLocksLast = checksLocksLast
     const both = kv.put('a', 2, { fence: old, ifRevision: revision + 7 })
-    await expect(end(both)).rejects.toMatchObject(FENCED)
+    await expect(settle(both)).rejects.toMatchObject(FENCED)
     const moved = kv.put('a', 2, { fence: lock, ifRevision: revision + 7 })
-    await expect(end(moved)).rejects.toMatchObject({ code: 'conflict', revision })
-    const count = (fence: Lock): Promise<unknown> => end(kv.increment('text', 1, { fence }))
+    await expect(settle(moved)).rejects.toMatchObject({ code: 'conflict', revision })
+    const count = (fence: Lock): Promise<unknown> => settle(kv.increment('text', 1, { fence }))
     await expect(count(old)).rejects.toMatchObject(FENCED)
     await expect(count(lock)).rejects.toMatchObject({ code: 'not_a_number' })
   }
@@ -66,15 +66,15 @@ test('goal: whoever lost the lock hears that first, wherever it stands', async (
 })
 
 test('goal: a fenced write goes on when others were in its way', async () => {
-  const { store, kv, end, lock } = await withLocks()
-  store.troubles = { abort: 60, unknown: 0, fail: 0 }
-  for (let i = 0; i < 20; i++) await end(kv.put('a', i, { fence: lock, timeout: 10_000 }))
+  const { store, kv, settle, lock } = await withLocks()
+  store.faultRates = { abort: 60, unknown: 0, fail: 0 }
+  for (let i = 0; i < 20; i++) await settle(kv.put('a', i, { fence: lock, timeout: 10_000 }))
   expect(store.text('a')).toBe('19')
 })
 
 test('goal: a transaction that requires a lock commits only while it is held', async () => {
-  const { store, kv, end, lock, old } = await withLocks()
-  await end(
+  const { store, kv, settle, lock, old } = await withLocks()
+  await settle(
     kv.transaction(async (tx) => {
       tx.require(lock)
       tx.put('n', ((await tx.get<number>('n')) ?? 0) + 1)
@@ -87,32 +87,32 @@ test('goal: a transaction that requires a lock commits only while it is held', a
     tx.require(old)
     tx.put('n', 6 + ((await tx.get<number>('n')) ?? 0))
   })
-  await expect(end(late)).rejects.toMatchObject(FENCED)
+  await expect(settle(late)).rejects.toMatchObject(FENCED)
   expect(runs).toBe(1)
   // Also one that writes nothing: what it read is worth something only under the lock.
   const reading = kv.transaction(async (tx) => {
     tx.require(old)
     return await tx.get('n')
   })
-  await expect(end(reading)).rejects.toMatchObject(FENCED)
+  await expect(settle(reading)).rejects.toMatchObject(FENCED)
   const seen = kv.transaction(async (tx) => {
     tx.require(lock)
     return await tx.get('n')
   })
-  expect(await end(seen)).toBe(1)
-  const spoiled = kv.transaction(async (tx) => tx.require({ key: 'job', token: 0 }))
-  await expect(end(spoiled)).rejects.toMatchObject({ code: 'invalid_argument' })
+  expect(await settle(seen)).toBe(1)
+  const invalid = kv.transaction(async (tx) => tx.require({ key: 'job', token: 0 }))
+  await expect(settle(invalid)).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 
 test('goal: a txn takes conditions on locks and on keys, and tells which failed', async () => {
-  const { kv, end, lock, old } = await withLocks()
+  const { kv, settle, lock, old } = await withLocks()
   const held = { lock: 'job', token: lock.token }
   const gone = { lock: 'job', token: old.token }
   const ops = [{ put: 'a', value: 1 }] as const
-  expect(await end(kv.txn({ if: [held], ops }))).toMatchObject({ committed: true })
-  const failed = await end(kv.txn({ if: [held, gone], ops, else: [{ get: 'a' }] }))
+  expect(await settle(kv.txn({ if: [held], ops }))).toMatchObject({ committed: true })
+  const failed = await settle(kv.txn({ if: [held, gone], ops, else: [{ get: 'a' }] }))
   expect(failed).toMatchObject({ committed: false, failed: [1], results: [{ value: 1 }] })
-  const both = await end(
+  const both = await settle(
     kv.txn({
       if: [{ key: 'a', exists: false }, gone, held],
       ops,
@@ -120,15 +120,15 @@ test('goal: a txn takes conditions on locks and on keys, and tells which failed'
     })
   )
   expect(both).toMatchObject({ committed: false, failed: [0, 1] })
-  expect(await end(kv.get('b'))).toBe(2)
-  const onlyReads = await end(kv.txn({ if: [held], ops: [{ get: 'a' }] }))
+  expect(await settle(kv.get('b'))).toBe(2)
+  const onlyReads = await settle(kv.txn({ if: [held], ops: [{ get: 'a' }] }))
   expect(onlyReads).toMatchObject({ committed: true, results: [{ value: 1 }] })
-  const none = await end(kv.txn({ if: [gone], ops: [] }))
+  const none = await settle(kv.txn({ if: [gone], ops: [] }))
   expect(none).toEqual({ committed: false, failed: [0], results: [] })
 })
 
 test('goal: a lock that is lost between look and commit is found out', async () => {
-  const { store, kv, end, lock } = await withLocks()
+  const { store, kv, settle, lock } = await withLocks()
   let transacts = 0
   store.onEffect = (operation) => {
     // The first asks whether the lock is held, the second commits.
@@ -136,7 +136,7 @@ test('goal: a lock that is lost between look and commit is found out', async () 
     const { token } = lock
     store.locks.apply({ type: 'release', key: Buffer.from('job'), guard: false, token })
   }
-  const outcome = await end(
+  const outcome = await settle(
     kv.txn({
       if: [{ lock: 'job', token: lock.token }],
       ops: [{ get: 'a' }, { put: 'a', value: 1 }]
@@ -147,14 +147,14 @@ test('goal: a lock that is lost between look and commit is found out', async () 
 })
 
 test('goal: where no write was sent none may have happened', async () => {
-  const { store, kv, end, lock } = await withLocks()
-  await end(kv.batch([{ put: 'a', value: 1 }]))
+  const { store, kv, settle, lock } = await withLocks()
+  await settle(kv.batch([{ put: 'a', value: 1 }]))
   // The answers to whether the lock is held get lost; nothing else is a transaction without writes.
   store.isLost = (one) => one.kind === 'transact' && one.writes.length === 0
   const condition = { lock: 'job', token: lock.token }
   const request = { if: [condition], ops: [{ get: 'a' }, { put: 'b', value: 1 }] } as const
-  const surely = { outcome: 'not_applied' }
-  await expect(end(kv.txn(request, { timeout: 500 }))).rejects.toMatchObject(surely)
+  const notApplied = { outcome: 'not_applied' }
+  await expect(settle(kv.txn(request, { timeout: 500 }))).rejects.toMatchObject(notApplied)
   const moved = kv.put('a', 2, { fence: lock, ifRevision: 99, timeout: 500 })
-  await expect(end(moved)).rejects.toMatchObject(surely)
+  await expect(settle(moved)).rejects.toMatchObject(notApplied)
 })

@@ -11,23 +11,23 @@ const put = (key: string, value: string) =>
   ({ type: 'put', key: utf8(key), value: utf8(value) }) as const
 
 test('batch: results in order, keys of the namespace, all or nothing', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   const users = kv.namespace('user:', { codec: json<{ name: string }>() })
-  const results = await end(
+  const results = await settle(
     users.batch([{ put: '1', value: { name: 'Ada' } }, { delete: '2' }, { increment: 'n', by: 3 }])
   )
   expect(results).toEqual([{ revision: 1 }, { existed: false }, { value: 3, revision: 2 }])
   expect(store.text('user:1')).toBe('{"name":"Ada"}')
   const failing = users.batch([{ put: '2', value: { name: 'B' } }, { increment: '1' }])
-  await expect(end(failing)).rejects.toMatchObject({ code: 'not_a_number' })
+  await expect(settle(failing)).rejects.toMatchObject({ code: 'not_a_number' })
   expect(store.text('user:2')).toBeUndefined()
-  expect(await end(kv.batch([]))).toEqual([])
+  expect(await settle(kv.batch([]))).toEqual([])
 })
 
 test('txn: checks are encoded by the codec, gets are entries, else runs otherwise', async () => {
-  const { kv, end } = open()
+  const { kv, settle } = open()
   const ns = kv.namespace('p:')
-  await end(ns.batch([{ put: 'a', value: [1] }]))
+  await settle(ns.batch([{ put: 'a', value: [1] }]))
   const request = {
     if: [
       { key: 'a', value: [1] },
@@ -37,7 +37,7 @@ test('txn: checks are encoded by the codec, gets are entries, else runs otherwis
     ops: [{ put: 'b', value: 'x' }, { get: 'b' }, { get: 'c' }],
     else: [{ get: Uint8Array.of(0x62) }]
   } as const
-  expect(await end(ns.txn(request))).toEqual({
+  expect(await settle(ns.txn(request))).toEqual({
     committed: true,
     results: [
       { revision: 2 },
@@ -45,17 +45,17 @@ test('txn: checks are encoded by the codec, gets are entries, else runs otherwis
       undefined
     ]
   })
-  expect(await end(ns.txn(request))).toEqual({
+  expect(await settle(ns.txn(request))).toEqual({
     committed: false,
     failed: [1],
     results: [{ key: 'b', keyBytes: utf8('b'), value: 'x', revision: 2 }]
   })
-  const bare = await end(kv.txn({ if: [{ key: 'z', exists: true }], ops: [{ delete: 'z' }] }))
+  const bare = await settle(kv.txn({ if: [{ key: 'z', exists: true }], ops: [{ delete: 'z' }] }))
   expect(bare).toEqual({ committed: false, failed: [0], results: [] })
 })
 
 test('what makes no sense is refused before anything is sent', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   const any = (value: unknown): never => value as never
   const wrong: (() => Promise<unknown>)[] = [
     () => kv.batch(any([{ get: 'a' }])),
@@ -83,23 +83,23 @@ test('what makes no sense is refused before anything is sent', async () => {
     () => kv.transaction(any(undefined))
   ]
   for (const call of wrong) {
-    await expect(end(call()), String(call)).rejects.toMatchObject({ code: 'invalid_argument' })
+    await expect(settle(call()), String(call)).rejects.toMatchObject({ code: 'invalid_argument' })
   }
   expect(store.operations).toEqual([])
 })
 
 test('getMany: strong ones of one moment, others each by itself', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   store.write(put('a', '1'), put('b', '2'))
-  expect(await end(kv.getMany(['b', 'c', 'a', 'b']))).toEqual([2, undefined, 1, 2])
+  expect(await settle(kv.getMany(['b', 'c', 'a', 'b']))).toEqual([2, undefined, 1, 2])
   expect(store.operations).toHaveLength(6)
-  const near = kv.getMany<number>(['a', 'c', 'a'], { consistency: 'eventual' })
-  expect(await end(near)).toEqual([1, undefined, 1])
+  const eventual = kv.getMany<number>(['a', 'c', 'a'], { consistency: 'eventual' })
+  expect(await settle(eventual)).toEqual([1, undefined, 1])
   expect(store.operations.slice(6)).toMatchObject([
     { consistency: 'eventual' },
     { consistency: 'eventual' }
   ])
-  expect(await end(kv.getMany([]))).toEqual([])
+  expect(await settle(kv.getMany([]))).toEqual([])
 })
 
 const account = async (tx: Tx, key: string): Promise<number> => (await tx.get<number>(key)) ?? 0
@@ -114,17 +114,17 @@ async function transfer(kv: KeyMesh, amount: number): Promise<number> {
 }
 
 test('transaction: many at once lose nothing, and each takes effect once', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   store.write(put('from', '100'))
   const all = Array.from({ length: 10 }, (_, i) => transfer(kv, i))
-  const attempts = await end(Promise.all(all))
+  const attempts = await settle(Promise.all(all))
   expect(store.text('from')).toBe('55')
   expect(store.text('to')).toBe('45')
   expect(Math.max(...attempts)).toBeGreaterThan(1)
 })
 
 test('transaction: reads repeat and see its own writes; nothing is sent before', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   store.write(put('a', '1'), put('n', '5'), put('t', '"text"'))
   const ended = kv.transaction(async (tx) => {
     const first = await tx.getEntry('a')
@@ -150,7 +150,7 @@ test('transaction: reads repeat and see its own writes; nothing is sent before',
     expect(store.transactions).toHaveLength(tx.attempt - 1)
     return first?.revision
   })
-  expect(await end(ended)).toBe(4)
+  expect(await settle(ended)).toBe(4)
   expect([store.text('a'), store.text('n'), store.text('sp:x')]).toEqual(['4', '8', 'y'])
   const { checks = [], writes = [] } = store.transactions.at(-1) ?? {}
   expect(checks.map(({ key }) => new TextDecoder().decode(key))).toEqual([
@@ -171,54 +171,57 @@ test('transaction: reads repeat and see its own writes; nothing is sent before',
 })
 
 test('transaction: what only reads is read again, and run again if it moved', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   store.write(put('a', '1'), put('b', '1'))
   const sum = kv.transaction(async (tx) => {
     const a = await account(tx, 'a')
     if (tx.attempt === 1) store.write(put('a', '2'), put('b', '0'))
     return a + (await account(tx, 'b'))
   })
-  expect(await end(sum)).toBe(2)
+  expect(await settle(sum)).toBe(2)
   expect(store.transactions).toEqual([])
-  store.tellsQuiet = false
-  expect(await end(kv.transaction((tx) => tx.getMany(['x', 'y'])))).toEqual([undefined, undefined])
+  store.reportsQuietSince = false
+  expect(await settle(kv.transaction((tx) => tx.getMany(['x', 'y'])))).toEqual([
+    undefined,
+    undefined
+  ])
   expect(store.transactions).toMatchObject([{ writes: [], checks: [{}, {}] }])
   const { length } = store.operations
-  expect(await end(kv.transaction((tx) => tx.get('a')))).toBe(2)
+  expect(await settle(kv.transaction((tx) => tx.get('a')))).toBe(2)
   expect(store.operations).toHaveLength(length + 1)
 })
 
 test('transaction: an error of the callback is its end; afterwards tx is of no use', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   const fault = new Error('mine')
-  let kept: Tx | undefined
+  let leaked: Tx | undefined
   const failing = kv.transaction(async (tx) => {
-    kept = tx
+    leaked = tx
     tx.put('a', 1)
     await tx.get('b')
     throw fault
   })
-  await expect(end(failing)).rejects.toBe(fault)
+  await expect(settle(failing)).rejects.toBe(fault)
   expect(store.transactions).toEqual([])
-  const tx = kept as unknown as Tx
+  const tx = leaked as unknown as Tx
   expect(() => tx.put('a', 1)).toThrow(expect.objectContaining({ code: 'closed' }))
   expect(() => tx.namespace('x').delete('a')).toThrow(expect.objectContaining({ code: 'closed' }))
   await expect(tx.get('a')).rejects.toMatchObject({ code: 'closed' })
   const careless = kv.transaction(() => {
     throw fault
   })
-  await expect(end(careless)).rejects.toBe(fault)
+  await expect(settle(careless)).rejects.toBe(fault)
 })
 
 test('transaction: given up it rejects with the reason, or as unknown', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   const controller = new AbortController()
   const reason = new Error('left')
-  let heard: unknown
+  let abortReason: unknown
   const waiting = kv.transaction(
     async (tx) => {
       tx.signal.addEventListener('abort', () => {
-        heard = tx.signal.reason
+        abortReason = tx.signal.reason
       })
       await new Promise(() => {})
     },
@@ -226,12 +229,12 @@ test('transaction: given up it rejects with the reason, or as unknown', async ()
   )
   store.run(10)
   controller.abort(reason)
-  await expect(end(waiting)).rejects.toBe(reason)
-  expect(heard).toBe(reason)
+  await expect(settle(waiting)).rejects.toBe(reason)
+  expect(abortReason).toBe(reason)
   const early = kv.transaction(() => Promise.resolve(1), { signal: controller.signal })
-  await expect(end(early)).rejects.toBe(reason)
+  await expect(settle(early)).rejects.toBe(reason)
   const late = new AbortController()
-  store.wayMs = 50
+  store.latencyMs = 50
   store.onEffect = () => late.abort(reason)
   const sent = kv.transaction(
     (tx) => {
@@ -240,76 +243,76 @@ test('transaction: given up it rejects with the reason, or as unknown', async ()
     },
     { signal: late.signal }
   )
-  const error = await end(sent).catch((caught: unknown) => caught)
+  const error = await settle(sent).catch((caught: unknown) => caught)
   expect(error).toBeInstanceOf(UnknownOutcomeError)
   expect(error).toMatchObject({ code: 'unknown_outcome', cause: reason })
 })
 
 test('transaction: time is for all attempts, and its end tells what is certain', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   const slow = kv.transaction(() => new Promise<never>(() => {}), { timeout: 100 })
-  await expect(end(slow)).rejects.toMatchObject({ code: 'timeout', outcome: 'not_applied' })
-  store.troubles = { abort: 100, unknown: 0, fail: 0 }
-  const began = store.world.now
+  await expect(settle(slow)).rejects.toMatchObject({ code: 'timeout', outcome: 'not_applied' })
+  store.faultRates = { abort: 100, unknown: 0, fail: 0 }
+  const began = store.sim.now
   const blocked = transfer(kv, 1)
-  await expect(end(blocked)).rejects.toMatchObject({
+  await expect(settle(blocked)).rejects.toMatchObject({
     code: 'contention',
     outcome: 'not_applied',
     retryable: true
   })
-  expect(store.world.now - began).toBeGreaterThan(29_000)
-  expect(store.world.now - began).toBeLessThan(30_100)
-  store.troubles = { abort: 0, unknown: 100, fail: 0 }
-  const unknown = end(transfer(kv, 1))
+  expect(store.sim.now - began).toBeGreaterThan(29_000)
+  expect(store.sim.now - began).toBeLessThan(30_100)
+  store.faultRates = { abort: 0, unknown: 100, fail: 0 }
+  const unknown = settle(transfer(kv, 1))
   await expect(unknown).rejects.toMatchObject({ code: 'unknown_outcome', retryable: false })
-  store.tellsQuiet = false
+  store.reportsQuietSince = false
   const reading = kv.transaction((tx) => tx.getMany(['x', 'y']), { timeout: 500 })
-  await expect(end(reading)).rejects.toMatchObject({ outcome: 'not_applied' })
+  await expect(settle(reading)).rejects.toMatchObject({ outcome: 'not_applied' })
 })
 
 test('transaction: no more than 1,024 operations, reads and writes together', async () => {
-  const { kv, end } = open()
+  const { kv, settle } = open()
   const raw = kv.namespace('', { codec: bytes })
   const large = raw.transaction(async (tx) => {
     await tx.get('read')
     for (let i = 0; i < 1_024; i++) tx.put(`k${i}`, utf8('x'))
   })
-  await expect(end(large)).rejects.toMatchObject({ code: 'too_large', outcome: 'not_applied' })
+  await expect(settle(large)).rejects.toMatchObject({ code: 'too_large', outcome: 'not_applied' })
 })
 
 test('txn: a value that cannot be read hides no write that came with it', async () => {
-  const { store, kv: all, end } = open()
+  const { store, kv: all, settle } = open()
   const kv = all.namespace('', { codec: json() })
   store.write(put('odd', '{'))
   const wrote = kv.txn({ ops: [{ put: 'a', value: 1 }, { get: 'odd' }] })
-  await expect(end(wrote)).rejects.toMatchObject({ code: 'undecodable', outcome: 'unknown' })
+  await expect(settle(wrote)).rejects.toMatchObject({ code: 'undecodable', outcome: 'unknown' })
   expect(store.text('a')).toBe('1')
   const read = kv.txn({ ops: [{ get: 'odd' }] })
-  await expect(end(read)).rejects.toMatchObject({ code: 'undecodable', outcome: 'not_applied' })
+  await expect(settle(read)).rejects.toMatchObject({ code: 'undecodable', outcome: 'not_applied' })
 })
 
 test('transaction: what only reads ends, although others always hold its keys', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   store.write(put('a', '1'), put('b', '1'))
-  store.troubles = { abort: 100, unknown: 0, fail: 0 }
+  store.faultRates = { abort: 100, unknown: 0, fail: 0 }
   const sum = kv.transaction(async (tx) => {
     const a = await account(tx, 'a')
     if (tx.attempt < 4) store.write(put('a', `${tx.attempt}`))
     return a + (await account(tx, 'b'))
   })
-  expect(await end(sum)).toBe(4)
+  expect(await settle(sum)).toBe(4)
   expect(store.transactions).toEqual([])
 })
 
 test('goal: close lets end what takes several calls, and its fences with it', async () => {
-  const { kv, end } = open()
-  await end(
+  const { kv, settle } = open()
+  await settle(
     kv.batch([
       { put: 'a', value: 1 },
       { put: 'n', value: 1 }
     ])
   )
-  const lock = await end(kv.lock('job'))
+  const lock = await settle(kv.lock('job'))
   const ongoing = Promise.all([
     kv.getMany(['a', 'n']),
     kv.txn({ ops: [{ get: 'a' }, { increment: 'n' }] }),
@@ -320,7 +323,7 @@ test('goal: close lets end what takes several calls, and its fences with it', as
     }),
     kv.put('c', 1, { fence: lock })
   ])
-  await end(kv.close())
+  await settle(kv.close())
   expect(await ongoing).toMatchObject([
     [1, 1],
     { committed: true },
@@ -330,25 +333,25 @@ test('goal: close lets end what takes several calls, and its fences with it', as
 })
 
 test('goal: close waits no longer than its grace, and gives locks back before', async () => {
-  const { store, kv, end } = open()
-  const lock = await end(kv.lock('job'))
+  const { store, kv, settle } = open()
+  const lock = await settle(kv.lock('job'))
   const endless = kv.transaction(() => new Promise<never>(() => {}))
   endless.catch(() => {})
-  const began = store.world.now
+  const began = store.sim.now
   const closing = kv.close()
   for (const late of [kv.get('a'), kv.put('a', 1), kv.delete('a'), kv.increment('n')]) {
     await expect(late).rejects.toMatchObject({ code: 'closed' })
   }
-  await end(closing)
+  await settle(closing)
   expect(lock.signal.reason).toMatchObject({ code: 'closed' })
-  expect(store.world.now - began).toBeLessThan(5_100)
+  expect(store.sim.now - began).toBeLessThan(5_100)
   expect(store.locks.view({ key: Buffer.from('job'), guard: false }).holders).toBe(0)
 })
 
 test('after close nothing is begun, not even what needs no store', async () => {
-  const { kv, end } = open()
+  const { kv, settle } = open()
   const ns = kv.namespace('x')
-  await end(kv.close())
+  await settle(kv.close())
   const calls = [
     () => ns.transaction(() => Promise.resolve(1)),
     () => ns.batch([]),

@@ -22,16 +22,16 @@ const STEPS_MAX = 200_000
 class Trial {
   readonly store: ModelStore
   readonly held = new Set<Lock>()
-  readonly #chance: Random
+  readonly #random: Random
   readonly #clients: readonly KeyMesh[]
   grants = 0
   losses = 0
 
   constructor(seed: string) {
     this.store = new ModelStore(seed)
-    this.#chance = this.store.world.random.fork('trial')
+    this.#random = this.store.sim.random.fork('trial')
     const { call, clock, timers, random, turns } = this.store
-    const carrier = {
+    const context = {
       call,
       clock,
       timers,
@@ -41,12 +41,12 @@ class Trial {
       close: (done: () => void) => done()
     }
     const defaults = { timeoutMs: 300, consistency: 'strong' } as const
-    this.#clients = Array.from({ length: CLIENTS }, () => openKeyMesh(carrier, defaults))
+    this.#clients = Array.from({ length: CLIENTS }, () => openKeyMesh(context, defaults))
   }
 
   /** Each holds a lock for up to `holdMs`. */
   async run(percentLost: number, holdMs: number): Promise<void> {
-    this.store.isLost = () => this.#chance.below(100) < percentLost
+    this.store.isLost = () => this.#random.below(100) < percentLost
     const all = Promise.all(Array.from({ length: ACTORS }, () => this.#act(holdMs)))
     let isOver = false
     const over = (): void => {
@@ -55,21 +55,21 @@ class Trial {
     all.then(over, over)
     for (let steps = 0; !isOver && steps < STEPS_MAX; steps++) {
       for (let turns = 0; turns < 10; turns++) await Promise.resolve()
-      if (percentLost > 0 && this.#chance.below(500) === 0) this.#beSilent()
+      if (percentLost > 0 && this.#random.below(500) === 0) this.#startOutage()
       this.store.run(1)
-      this.#look()
+      this.#checkHeldLocks()
     }
     await all
   }
 
-  #beSilent(): void {
+  #startOutage(): void {
     this.store.silent = true
-    this.store.life.timers.after(this.#chance.below(2 * TTL_MS), () => {
+    this.store.process.timers.after(this.#random.below(2 * TTL_MS), () => {
       this.store.silent = false
     })
   }
 
-  #look(): void {
+  #checkHeldLocks(): void {
     for (const lock of this.held) {
       if (lock.signal.aborted) {
         this.losses++
@@ -78,26 +78,26 @@ class Trial {
       }
       const key = Buffer.from(lock.key as string)
       const isHeld = this.store.locks.holds({ type: 'lock', key, guard: false, token: lock.token })
-      expect(isHeld, `token ${lock.token} at ${this.store.world.now} ms`).toBe(true)
+      expect(isHeld, `token ${lock.token} at ${this.store.sim.now} ms`).toBe(true)
     }
   }
 
   async #act(holdMs: number): Promise<void> {
     for (let round = 0; round < ROUNDS; round++) {
-      const kv = this.#clients[this.#chance.below(CLIENTS)] as KeyMesh
-      const key = KEYS[this.#chance.below(KEYS.length)] as string
+      const kv = this.#clients[this.#random.below(CLIENTS)] as KeyMesh
+      const key = KEYS[this.#random.below(KEYS.length)] as string
       const controller = new AbortController()
       const gaveUp = new Error('gave up')
-      if (this.#chance.below(3) === 0) {
-        this.store.life.timers.after(this.#chance.below(300), () => controller.abort(gaveUp))
+      if (this.#random.below(3) === 0) {
+        this.store.process.timers.after(this.#random.below(300), () => controller.abort(gaveUp))
       }
       const { signal } = controller
-      const options = { ttl: TTL_MS, wait: this.#chance.below(600), signal }
+      const options = { ttl: TTL_MS, wait: this.#random.below(600), signal }
       try {
-        const lock = await kv.lock(key, { ...options, shared: this.#chance.below(4) === 0 })
+        const lock = await kv.lock(key, { ...options, shared: this.#random.below(4) === 0 })
         this.grants++
         this.held.add(lock)
-        await this.#after(this.#chance.below(holdMs))
+        await this.#after(this.#random.below(holdMs))
         this.held.delete(lock)
         await lock.release()
       } catch (error) {
@@ -108,7 +108,7 @@ class Trial {
 
   #after(ms: number): Promise<void> {
     return new Promise((resolve) => {
-      this.store.life.timers.after(ms, resolve)
+      this.store.process.timers.after(ms, resolve)
     })
   }
 }

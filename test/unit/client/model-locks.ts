@@ -1,18 +1,18 @@
 import { nameOfKey } from '../../../src/operations/transaction-steps.ts'
 import type {
   Granted,
+  LockEntryId,
   LockHolder,
   LockName,
   LockOperation,
-  LockPlace,
   LockResult,
-  LockVerdict,
   LockView,
-  Lost
+  Lost,
+  RenewalStatus
 } from '../../../src/protocol/lock.ts'
 import type { LockCheck } from '../../../src/protocol/transaction.ts'
 
-interface Place {
+interface QueueEntry {
   readonly ticket: number
   readonly shared: boolean
   readonly owner: string
@@ -28,7 +28,7 @@ type Acquire = Extract<LockOperation, { type: 'acquire' }>
 /** What locks mean, in the plainest words: one list of places for each, in the order they came. */
 export class ModelLocks {
   readonly #now: () => number
-  readonly #locks = new Map<string, Place[]>()
+  readonly #locks = new Map<string, QueueEntry[]>()
   readonly #last = new Map<string, number>()
   readonly #awaited = new Map<number, (end: Granted | Lost) => void>()
   #counter = 100
@@ -48,19 +48,19 @@ export class ModelLocks {
       case 'acquire':
         return this.#acquire(operation)
       case 'renew':
-        return { type: 'renewed', verdicts: operation.places.map((place) => this.#renew(place)) }
+        return { type: 'renewed', statuses: operation.entries.map((entry) => this.#renew(entry)) }
       case 'release': {
-        const place = this.#find(operation, operation.token)
-        if (place === undefined || place.token === 0) return { type: 'lost' }
-        this.#remove(operation, place)
+        const entry = this.#find(operation, operation.token)
+        if (entry === undefined || entry.token === 0) return { type: 'lost' }
+        this.#remove(operation, entry)
         return { type: 'released' }
       }
       case 'leave': {
-        const place = this.#find(operation, operation.ticket)
-        if (place === undefined) return { type: 'lost' }
-        if (place.token > 0) return granted(place)
+        const entry = this.#find(operation, operation.ticket)
+        if (entry === undefined) return { type: 'lost' }
+        if (entry.token > 0) return granted(entry)
         const holder = this.#holder(operation)
-        this.#remove(operation, place)
+        this.#remove(operation, entry)
         return { type: 'left', holder }
       }
       default:
@@ -71,13 +71,13 @@ export class ModelLocks {
   /** Those whose time is over lose their places, and others are granted what they held. */
   expire(): void {
     const now = this.#now()
-    for (const [name, places] of this.#locks) {
-      const over = places.filter(({ endsAt }) => endsAt <= now)
-      if (over.length === 0) continue
-      const left = places.filter(({ endsAt }) => endsAt > now)
-      this.#locks.set(name, left)
-      for (const { ticket } of over) this.#end(ticket, { type: 'lost' })
-      this.#grant(name, left)
+    for (const [name, entries] of this.#locks) {
+      const expired = entries.filter(({ endsAt }) => endsAt <= now)
+      if (expired.length === 0) continue
+      const remaining = entries.filter(({ endsAt }) => endsAt > now)
+      this.#locks.set(name, remaining)
+      for (const { ticket } of expired) this.#end(ticket, { type: 'lost' })
+      this.#grant(name, remaining)
     }
   }
 
@@ -88,9 +88,9 @@ export class ModelLocks {
 
   view(lock: LockName): LockView {
     this.expire()
-    const places = this.#places(lock)
-    const holders = places.filter(({ token }) => token > 0)
-    const waiters = places.length - holders.length
+    const entries = this.#entries(lock)
+    const holders = entries.filter(({ token }) => token > 0)
+    const waiters = entries.length - holders.length
     const token = this.#last.get(nameOf(lock)) ?? 0
     const [first] = holders
     if (first === undefined) return { token, waiters, holders: 0 }
@@ -102,13 +102,13 @@ export class ModelLocks {
 
   holds(check: LockCheck): boolean {
     this.expire()
-    return this.#places(check).some(({ token }) => token === check.token)
+    return this.#entries(check).some(({ token }) => token === check.token)
   }
 
   /** `onEnd` hears when the place is granted or lost, perhaps at once. */
-  awaitGrant(place: LockPlace, onEnd: (end: Granted | Lost) => void): void {
+  awaitGrant(entry: LockEntryId, onEnd: (end: Granted | Lost) => void): void {
     this.expire()
-    const found = this.#find(place, place.number)
+    const found = this.#find(entry, entry.number)
     if (found === undefined) onEnd({ type: 'lost' })
     else if (found.token > 0) onEnd(granted(found))
     else this.#awaited.set(found.ticket, onEnd)
@@ -116,45 +116,45 @@ export class ModelLocks {
 
   #acquire(operation: Acquire): LockResult {
     const { shared, owner, ttlMs, wait } = operation
-    const places = this.#places(operation)
+    const entries = this.#entries(operation)
     const isFree = shared
-      ? places.every((place) => place.token > 0 && place.shared)
-      : places.length === 0
+      ? entries.every((entry) => entry.token > 0 && entry.shared)
+      : entries.length === 0
     if (!isFree && !wait) return { type: 'locked', holder: this.#holder(operation) }
     const endsAt = this.#now() + ttlMs
     const ticket = ++this.#counter
-    const place = { ticket, shared, owner, ttlMs, token: 0, grantedAt: 0, endsAt }
-    const ahead = places.filter(({ token }) => token === 0).length
-    places.push(place)
-    this.#locks.set(nameOf(operation), places)
-    if (isFree) this.#hold(nameOf(operation), place, ticket)
-    if (isFree) return granted(place)
+    const entry = { ticket, shared, owner, ttlMs, token: 0, grantedAt: 0, endsAt }
+    const ahead = entries.filter(({ token }) => token === 0).length
+    entries.push(entry)
+    this.#locks.set(nameOf(operation), entries)
+    if (isFree) this.#hold(nameOf(operation), entry, ticket)
+    if (isFree) return granted(entry)
     return { type: 'waiting', ticket, ahead, holder: this.#holder(operation) }
   }
 
-  #renew(renewal: LockPlace & { readonly ttlMs?: number }): LockVerdict {
-    const place = this.#find(renewal, renewal.number)
-    if (place === undefined) return { type: 'lost' }
-    place.ttlMs = renewal.ttlMs ?? place.ttlMs
-    place.endsAt = this.#now() + place.ttlMs
-    if (place.token === 0) return { type: 'queued', ahead: 0 }
-    return renewal.number === place.token ? { type: 'held' } : granted(place)
+  #renew(renewal: LockEntryId & { readonly ttlMs?: number }): RenewalStatus {
+    const entry = this.#find(renewal, renewal.number)
+    if (entry === undefined) return { type: 'lost' }
+    entry.ttlMs = renewal.ttlMs ?? entry.ttlMs
+    entry.endsAt = this.#now() + entry.ttlMs
+    if (entry.token === 0) return { type: 'queued', ahead: 0 }
+    return renewal.number === entry.token ? { type: 'held' } : granted(entry)
   }
 
-  #grant(name: string, places: readonly Place[]): void {
-    for (const place of places) {
-      const holders = places.filter(({ token }) => token > 0)
-      if (place.token > 0) continue
-      const isNext = holders.length === 0 || (place.shared && holders.every(({ shared }) => shared))
+  #grant(name: string, entries: readonly QueueEntry[]): void {
+    for (const entry of entries) {
+      const holders = entries.filter(({ token }) => token > 0)
+      if (entry.token > 0) continue
+      const isNext = holders.length === 0 || (entry.shared && holders.every(({ shared }) => shared))
       if (!isNext) return
-      this.#hold(name, place, ++this.#counter)
-      this.#end(place.ticket, granted(place))
+      this.#hold(name, entry, ++this.#counter)
+      this.#end(entry.ticket, granted(entry))
     }
   }
 
-  #hold(name: string, place: Place, token: number): void {
-    place.token = token
-    place.grantedAt = this.#now()
+  #hold(name: string, entry: QueueEntry, token: number): void {
+    entry.token = token
+    entry.grantedAt = this.#now()
     this.#last.set(name, token)
     this.tokens.push(token)
   }
@@ -165,29 +165,29 @@ export class ModelLocks {
     onEnd?.(end)
   }
 
-  #remove(lock: LockName, place: Place): void {
-    const left = this.#places(lock).filter((other) => other !== place)
-    this.#locks.set(nameOf(lock), left)
-    this.#end(place.ticket, { type: 'lost' })
-    this.#grant(nameOf(lock), left)
+  #remove(lock: LockName, entry: QueueEntry): void {
+    const remaining = this.#entries(lock).filter((other) => other !== entry)
+    this.#locks.set(nameOf(lock), remaining)
+    this.#end(entry.ticket, { type: 'lost' })
+    this.#grant(nameOf(lock), remaining)
   }
 
   #holder(lock: LockName): LockHolder {
-    const first = this.#places(lock).find(({ token }) => token > 0)
+    const first = this.#entries(lock).find(({ token }) => token > 0)
     const heldMs = first === undefined ? 0 : Math.floor(this.#now() - first.grantedAt)
     return { owner: first?.owner ?? '', heldMs }
   }
 
-  #places(lock: LockName): Place[] {
+  #entries(lock: LockName): QueueEntry[] {
     return this.#locks.get(nameOf(lock)) ?? []
   }
 
-  #find(lock: LockName, number: number): Place | undefined {
-    return this.#places(lock).find(({ token, ticket }) => token === number || ticket === number)
+  #find(lock: LockName, number: number): QueueEntry | undefined {
+    return this.#entries(lock).find(({ token, ticket }) => token === number || ticket === number)
   }
 }
 
-function granted({ token, ttlMs }: Place): Granted {
+function granted({ token, ttlMs }: QueueEntry): Granted {
   return { type: 'granted', token, ttlMs }
 }
 

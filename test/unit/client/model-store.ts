@@ -1,5 +1,5 @@
 import { Turns } from '../../../src/operations/key-queues.ts'
-import type { Shell } from '../../../src/operations/retry-loop.ts'
+import type { CallContext } from '../../../src/operations/retry-loop.ts'
 import { holds, nameOfKey } from '../../../src/operations/transaction-steps.ts'
 import type { Random } from '../../../src/platform/random.ts'
 import { COUNTER } from '../../../src/protocol/attributes.ts'
@@ -26,7 +26,7 @@ export interface Version {
 }
 
 /** What may happen to calls, in percent. */
-export interface Troubles {
+export interface FaultRates {
   readonly abort: number
   readonly unknown: number
   readonly fail: number
@@ -39,47 +39,47 @@ const ABORTS: readonly AbortReason[] = ['blocked', 'ended', 'overloaded']
  * What stands behind the calls of transactions, with everything in one group: each call takes
  * effect at one moment of virtual time between its beginning and its answer. All states are kept.
  */
-export class ModelStore implements Shell {
-  readonly world: World
+export class ModelStore implements CallContext {
+  readonly sim: World
   readonly random: Random
-  readonly life: Life
-  readonly clock: Shell['clock']
-  readonly timers: Shell['timers']
+  readonly process: Life
+  readonly clock: CallContext['clock']
+  readonly timers: CallContext['timers']
   readonly turns = new Turns()
-  readonly locks = new ModelLocks(() => this.world.now)
+  readonly locks = new ModelLocks(() => this.sim.now)
   readonly versions: Version[] = [{ since: 0, table: new Map(), id: undefined }]
   readonly operations: CallOperation[] = []
   readonly timeouts: number[] = []
   /** As where a lock stands in another partition than the keys, and answers later. */
-  judgesLocksLast = false
-  troubles: Troubles = { abort: 0, unknown: 0, fail: 0 }
+  checksLocksLast = false
+  faultRates: FaultRates = { abort: 0, unknown: 0, fail: 0 }
   /** Nothing is answered, only what is given up. */
   silent = false
   /** A call takes each way at most so many ms. */
-  wayMs = 5
+  latencyMs = 5
   /** Calls that get no answer, though they take effect. */
   isLost: (operation: CallOperation) => boolean = () => false
   /** Called before each call takes effect. */
   onEffect: (operation: CallOperation) => void = () => {}
   /** Whether absent keys come with what is known of their neighbours. */
-  tellsQuiet = true
+  reportsQuietSince = true
   #createdAt = 0
   #applied = 1
   #revision = 0
   #seq = 0
   #nextExpiry = 0
-  readonly #chance: Random
+  readonly #random: Random
   /** Goes on while the client is paused. */
   readonly #server: Life
 
   constructor(seed: string) {
-    this.world = new World(seed)
-    this.#server = this.world.life('store')
-    this.life = this.world.life('client')
-    this.clock = this.life.clock
-    this.timers = this.life.timers
-    this.random = this.world.random.fork('client')
-    this.#chance = this.world.random.fork('store')
+    this.sim = new World(seed)
+    this.#server = this.sim.life('store')
+    this.process = this.sim.life('client')
+    this.clock = this.process.clock
+    this.timers = this.process.timers
+    this.random = this.sim.random.fork('client')
+    this.#random = this.sim.random.fork('store')
   }
 
   get table(): Table {
@@ -91,7 +91,7 @@ export class ModelStore implements Shell {
   }
 
   run(ms: number): void {
-    this.world.runUntil(this.world.now + ms)
+    this.sim.runUntil(this.sim.now + ms)
   }
 
   text(key: string): string | undefined {
@@ -104,7 +104,7 @@ export class ModelStore implements Shell {
     this.#commit({ kind: 'transact', checks: [], writes, inOrder: false }, undefined)
   }
 
-  call: Shell['call'] = (operation, { timeoutMs }, done) => {
+  call: CallContext['call'] = (operation, { timeoutMs }, done) => {
     this.operations.push(operation)
     this.timeouts.push(timeoutMs)
     let isOver = false
@@ -116,10 +116,10 @@ export class ModelStore implements Shell {
       done(outcome)
     }
     const ref = { session: 'a'.repeat(32), seq: ++this.#seq, anchor: GROUP }
-    const late = (): void => end(lost(operation, ref, isSent))
-    const stopTimer = this.life.timers.after(timeoutMs, late)
+    const onTimeout = (): void => end(lost(operation, ref, isSent))
+    const stopTimer = this.process.timers.after(timeoutMs, onTimeout)
     if (!this.silent) {
-      this.#onItsWay(this.#server, () => {
+      this.#deliver(this.#server, () => {
         isSent = true
         this.onEffect(operation)
         if (operation.kind === 'await-grant') {
@@ -127,20 +127,20 @@ export class ModelStore implements Shell {
           return
         }
         const outcome = this.#serve(operation, ref)
-        if (outcome === undefined) this.#later(late)
+        if (outcome === undefined) this.#later(onTimeout)
         else if (!this.isLost(operation)) this.#later(() => end(outcome))
       })
     }
-    return late
+    return onTimeout
   }
 
   #await(
-    place: Extract<CallOperation, { kind: 'await-grant' }>,
+    entry: Extract<CallOperation, { kind: 'await-grant' }>,
     end: (outcome: CallOutcome) => void
   ): void {
-    this.locks.awaitGrant(place, (result) => {
+    this.locks.awaitGrant(entry, (result) => {
       const where = { group: GROUP, applied: this.#applied }
-      if (!this.isLost(place)) {
+      if (!this.isLost(entry)) {
         this.#later(() => end({ ok: true, kind: 'await-grant', result, ...where }))
       }
     })
@@ -150,33 +150,34 @@ export class ModelStore implements Shell {
     const { nextEnd } = this.locks
     if (nextEnd === this.#nextExpiry || !Number.isFinite(nextEnd)) return
     this.#nextExpiry = nextEnd
-    this.world.schedule(this.#server, Math.max(0, nextEnd - this.world.now), 'expiry', () => {
+    this.sim.schedule(this.#server, Math.max(0, nextEnd - this.sim.now), 'expiry', () => {
       this.locks.expire()
       this.#expireInTime()
     })
   }
 
   #later(run: () => void): void {
-    this.#onItsWay(this.life, run)
+    this.#deliver(this.process, run)
   }
 
-  #onItsWay(to: Life, run: () => void): void {
-    this.world.schedule(to, this.#chance.below(this.wayMs * 10) / 10, 'store', run)
+  #deliver(to: Life, run: () => void): void {
+    this.sim.schedule(to, this.#random.below(this.latencyMs * 10) / 10, 'store', run)
   }
 
   #happens(percent: number): boolean {
-    return percent > 0 && this.#chance.below(100) < percent
+    return percent > 0 && this.#random.below(100) < percent
   }
 
   /** Undefined: nobody will know what became of it. */
   #serve(operation: CallOperation, id: TransactionRef): CallOutcome | undefined {
-    if (this.#happens(this.troubles.fail)) {
+    if (this.#happens(this.faultRates.fail)) {
       return { ok: false, failure: failure('unavailable', 'no leader') }
     }
     const group = GROUP
     if (operation.kind === 'get') {
       const record = this.table.get(nameOfKey(operation.key))
-      const quiet = record === undefined && this.tellsQuiet ? { quietSince: this.#createdAt } : {}
+      const quiet =
+        record === undefined && this.reportsQuietSince ? { absentSince: this.#createdAt } : {}
       const applied = this.#applied
       return { ok: true, kind: 'get', record, group, applied, stalenessMs: 0, ...quiet }
     }
@@ -186,7 +187,7 @@ export class ModelStore implements Shell {
       return { ok: true, kind: 'lock', result, group, applied: ++this.#applied }
     }
     if (operation.kind !== 'transact') throw new Error(`nobody calls ${operation.kind} here`)
-    const isUnknown = this.#happens(this.troubles.unknown)
+    const isUnknown = this.#happens(this.faultRates.unknown)
     if (isUnknown && this.#happens(50)) return undefined
     const decision = this.#decide(operation, id)
     if (isUnknown) return undefined
@@ -197,15 +198,15 @@ export class ModelStore implements Shell {
     operation: Transact,
     id: TransactionRef
   ): Extract<CallOutcome, { kind: 'transact' }>['decision'] {
-    if (this.#happens(this.troubles.abort)) {
-      return { type: 'aborted', why: ABORTS[this.#chance.below(ABORTS.length)] as AbortReason }
+    if (this.#happens(this.faultRates.abort)) {
+      return { type: 'aborted', why: ABORTS[this.#random.below(ABORTS.length)] as AbortReason }
     }
     if (this.#isGuarded(operation)) return { type: 'aborted', why: 'guarded' }
     const { checks, writes } = operation
-    if (this.judgesLocksLast && runWrites(this.table, writes, () => 0) === undefined) {
+    if (this.checksLocksLast && runWrites(this.table, writes, () => 0) === undefined) {
       return { type: 'aborted', why: 'not_a_number' }
     }
-    for (const check of this.judgesLocksLast ? checks.toReversed() : checks) {
+    for (const check of this.checksLocksLast ? checks.toReversed() : checks) {
       if (check.type === 'lock') {
         if (!check.guard && !this.locks.holds(check)) return { type: 'aborted', why: 'fenced' }
         continue
@@ -229,13 +230,13 @@ export class ModelStore implements Shell {
 
   #commit({ writes }: Transact, id: TransactionRef | undefined): readonly KeyResult[] | undefined {
     const applied = ++this.#applied
-    const ran = runWrites(this.table, writes, () => ++this.#revision)
-    if (ran === undefined) return undefined
-    for (const key of ran.table.keys()) if (!this.table.has(key)) this.#createdAt = applied
+    const effects = runWrites(this.table, writes, () => ++this.#revision)
+    if (effects === undefined) return undefined
+    for (const key of effects.table.keys()) if (!this.table.has(key)) this.#createdAt = applied
     // A key that was made and deleted again was made all the same.
-    if (ran.created) this.#createdAt = applied
-    if (writes.length > 0) this.versions.push({ since: this.world.now, table: ran.table, id })
-    return ran.results
+    if (effects.created) this.#createdAt = applied
+    if (writes.length > 0) this.versions.push({ since: this.sim.now, table: effects.table, id })
+    return effects.results
   }
 }
 
@@ -247,7 +248,7 @@ function lost(operation: CallOperation, id: TransactionRef, isSent: boolean): Ca
   return { ok: false, failure: unknown, ...(operation.kind === 'transact' ? { id } : {}) }
 }
 
-export interface Ran {
+export interface WriteEffects {
   readonly table: Table
   readonly results: readonly KeyResult[]
   /** Whether any key was made, if only for a moment. */
@@ -259,7 +260,7 @@ export function runWrites(
   before: Table,
   writes: readonly DataOperation[],
   nextRevision: () => number
-): Ran | undefined {
+): WriteEffects | undefined {
   const table = new Map(before)
   const results: KeyResult[] = []
   let created = false

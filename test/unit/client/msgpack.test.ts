@@ -39,11 +39,11 @@ const { value: anything } = fc.letrec((tie) => ({
   )
 }))
 
-const comesBack = (value: unknown): boolean =>
+const roundTrips = (value: unknown): boolean =>
   isDeepStrictEqual(codec.decode(codec.encode(value)), unsigned(value))
 
 test('goal: every value of the supported types comes back as it was', () => {
-  fc.assert(fc.property(anything, comesBack))
+  fc.assert(fc.property(anything, roundTrips))
 })
 
 test('goal: sizes around every change of the format come back', () => {
@@ -51,10 +51,10 @@ test('goal: sizes around every change of the format come back', () => {
     const numbers = Array.from({ length: size }, (_, i) => i)
     const names = Object.fromEntries(numbers.map((i) => [`k${i}`, i]))
     for (const value of ['x'.repeat(size), 'é'.repeat(size), numbers, names]) {
-      expect(comesBack(value)).toBe(true)
+      expect(roundTrips(value)).toBe(true)
     }
     const filled = new Uint8Array(size).fill(7)
-    expect(comesBack(filled)).toBe(true)
+    expect(roundTrips(filled)).toBe(true)
   }
   const edges = [2 ** 31, 2 ** 32, 2 ** 53, -(2 ** 31), -(2 ** 31) - 1, -(2 ** 53), 0xff, -0x81]
   expect(codec.decode(codec.encode(edges))).toEqual(edges)
@@ -127,16 +127,16 @@ test('bytes made by chance or changed give a value that can be written again, or
       return
     }
     read++
-    expect(comesBack(value)).toBe(true)
+    expect(roundTrips(value)).toBe(true)
   }
   fc.assert(fc.property(fc.uint8Array({ maxLength: 40 }), tryRead), { numRuns: 1_000 })
   const changed = fc.tuple(anything, fc.nat(), fc.integer({ min: 0, max: 255 }))
-  const spoil = ([value, at, byte]: [unknown, number, number]): void => {
+  const corrupt = ([value, at, byte]: [unknown, number, number]): void => {
     const bytes = codec.encode(value).slice()
     bytes[at % bytes.length] = byte
     tryRead(bytes)
   }
-  fc.assert(fc.property(changed, spoil), { numRuns: 300 })
+  fc.assert(fc.property(changed, corrupt), { numRuns: 300 })
   expect(read).toBeGreaterThan(50)
 })
 

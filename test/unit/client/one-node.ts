@@ -18,7 +18,7 @@ import {
   type Request
 } from '../../../src/protocol/request.ts'
 import { type Result, writeResult } from '../../../src/protocol/result.ts'
-import { ClientDriver } from '../../../src/routing/driver.ts'
+import { RequestRouter } from '../../../src/routing/driver.ts'
 import { type Life, World } from '../../../src/simulation/world.ts'
 import type { Transport, TransportHandlers } from '../../../src/transport/transport.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
@@ -36,9 +36,9 @@ interface Stored {
 /** One model node behind a transport in virtual time, and a driver that talks to it. */
 export class OneNode implements Transport {
   readonly self = 'client1'
-  readonly world = new World('one node')
-  readonly life: Life = this.world.life('client')
-  readonly driver: ClientDriver
+  readonly sim = new World('one node')
+  readonly process: Life = this.sim.life('client')
+  readonly driver: RequestRouter
   readonly requests: Request[] = []
   readonly closed: string[] = []
   readonly cancels: number[] = []
@@ -54,21 +54,21 @@ export class OneNode implements Transport {
   #counter = 0
 
   constructor() {
-    this.driver = new ClientDriver({
-      random: this.life.random,
+    this.driver = new RequestRouter({
+      random: this.process.random,
       seeds: ['/ip4/127.0.0.1/tcp/1'],
       transport: this,
-      timers: this.life.timers,
-      clock: this.life.clock
+      timers: this.process.timers,
+      clock: this.process.clock
     })
   }
 
   get now(): number {
-    return this.world.now
+    return this.sim.now
   }
 
   run(ms: number): void {
-    this.world.runUntil(this.now + ms)
+    this.sim.runUntil(this.now + ms)
   }
 
   fill(): number {
@@ -122,7 +122,7 @@ export class OneNode implements Transport {
   }
 
   #later(run: () => void): void {
-    this.world.schedule(this.life, 1, 'node', run)
+    this.sim.schedule(this.process, 1, 'node', run)
   }
 
   #serve(request: Request): Reply {
@@ -149,13 +149,13 @@ export class OneNode implements Transport {
 
   #view(): Uint8Array {
     const members = [{ replica: 1, node: NODE, voter: true }]
-    const place = { addresses: [], http: '', zone: '', state: 'up' } as const
+    const record = { addresses: [], http: '', zone: '', state: 'up' } as const
     const map = {
       clusterId: ID,
       epoch: 1,
       clusterVersion: 1,
       settings: { ...SETTINGS, partitions: 1, replicas: 1 },
-      nodes: [{ id: NODE, storeId: ID, ...place }],
+      nodes: [{ id: NODE, storeId: ID, ...record }],
       placements: [0, 1].map((group) => ({ group, members })),
       firstReplicas: 0,
       nextReplica: 2

@@ -1,23 +1,23 @@
 import type { KeyMesh } from '../../../src/client/api.ts'
-import { type Carrier, openKeyMesh } from '../../../src/client/keymesh.ts'
+import { type ClientContext, openKeyMesh } from '../../../src/client/keymesh.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { ModelStore } from './model-store.ts'
 
 const STEPS_MAX = 100_000
 
-export interface Opened {
+export interface Fixture {
   readonly store: ModelStore
   readonly kv: KeyMesh
   /** Lets virtual time go on until `call` settles. */
-  readonly end: <T>(call: Promise<T>) => Promise<T>
+  readonly settle: <T>(call: Promise<T>) => Promise<T>
 }
 
 /** The programming interface over a model of the cluster. */
-export function open(): Opened {
+export function open(): Fixture {
   const store = new ModelStore('api')
   const { clock, timers, random, turns } = store
   let isClosed = false
-  const call: Carrier['call'] = (operation, options, done) => {
+  const call: ClientContext['call'] = (operation, options, done) => {
     if (!isClosed) return store.call(operation, options, done)
     done({ ok: false, failure: failure('closed', 'as a driver says it') })
     return () => {}
@@ -26,12 +26,12 @@ export function open(): Opened {
     isClosed = true
     done()
   }
-  const carrier = { call, clock, timers, random, turns, view: undefined, close }
-  const kv = openKeyMesh(carrier, { timeoutMs: 1_000, consistency: 'strong' })
-  return { store, kv, end: (promise) => settled(store, promise) }
+  const context = { call, clock, timers, random, turns, view: undefined, close }
+  const kv = openKeyMesh(context, { timeoutMs: 1_000, consistency: 'strong' })
+  return { store, kv, settle: (promise) => runUntilSettled(store, promise) }
 }
 
-async function settled<T>(store: ModelStore, promise: Promise<T>): Promise<T> {
+async function runUntilSettled<T>(store: ModelStore, promise: Promise<T>): Promise<T> {
   let isOver = false
   const over = (): void => {
     isOver = true

@@ -3,16 +3,16 @@ import { lockAll } from '../../../src/client/locks.ts'
 import { open } from './open-model.ts'
 
 test('goal: keys of locks are read when they are given: a Buffer may be used again', async () => {
-  const { store, kv, end } = open()
+  const { store, kv, settle } = open()
   const [a, b, c] = [Buffer.from('a'), Buffer.from('b'), Buffer.from('c')]
   const locking = lockAll(kv, [a, b])
   const single = kv.lock(c)
   for (const one of [a, b, c]) one.write('x')
-  const locks = [...(await end(locking)).all, await end(single)]
+  const locks = [...(await settle(locking)).all, await settle(single)]
   const names = locks.map(({ key }) => Buffer.from(key as Uint8Array).toString())
   expect(names).toEqual(['a', 'b', 'c'])
-  const asked = store.operations.flatMap((one) => {
+  const sentKeys = store.operations.flatMap((one) => {
     return one.kind === 'lock' && 'key' in one.operation ? [one.operation.key] : []
   })
-  expect(new Set(asked.map((key) => Buffer.from(key).toString()))).toEqual(new Set(names))
+  expect(new Set(sentKeys.map((key) => Buffer.from(key).toString()))).toEqual(new Set(names))
 })

@@ -1,15 +1,15 @@
 import { expect, test } from 'vitest'
-import { promised } from '../../../src/client/promises.ts'
+import { toPromise } from '../../../src/client/promises.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 
 test('goal: an end that comes before the call returns is heard, signal or not', async () => {
   for (const signal of [undefined, new AbortController().signal]) {
-    const good = promised<{ readonly ok: true }>(signal, (done) => {
+    const good = toPromise<{ readonly ok: true }>(signal, (done) => {
       done({ ok: true })
       return () => {}
     })
     expect(await good).toEqual({ ok: true })
-    const refused = promised(signal, (done) => {
+    const refused = toPromise(signal, (done) => {
       done({ ok: false, failure: failure('closed', 'this client was closed') })
       return () => {}
     })

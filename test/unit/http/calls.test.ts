@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { NOBODY } from '../../../src/http/backend.ts'
 import { type HttpDoor, openHttp } from '../../../src/http/server.ts'
-import { silent } from '../../../src/platform/logger.ts'
+import { silentLogger } from '../../../src/platform/logger.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { type Answer, ask, codeOf, messageOf, type Question } from './ask.ts'
 import { LAST, lines, RawHttp } from './raw-http.ts'
@@ -14,7 +14,11 @@ let door: HttpDoor
 let calls: TableCalls
 
 async function open(token?: string): Promise<HttpDoor> {
-  const opened = await openHttp({ place: { host: '127.0.0.1', port: 0 }, token, logger: silent })
+  const opened = await openHttp({
+    place: { host: '127.0.0.1', port: 0 },
+    token,
+    logger: silentLogger
+  })
   opened.serve(calls)
   return opened
 }

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { type HttpDoor, openHttp } from '../../../src/http/server.ts'
-import { silent } from '../../../src/platform/logger.ts'
+import { silentLogger } from '../../../src/platform/logger.ts'
 import { LAST, lines, RawHttp } from './raw-http.ts'
 import { TableCalls } from './table-calls.ts'
 
@@ -10,7 +10,7 @@ let door: HttpDoor
 let calls: TableCalls
 
 async function open(host = '127.0.0.1', token?: string): Promise<HttpDoor> {
-  const opened = await openHttp({ place: { host, port: 0 }, token, logger: silent })
+  const opened = await openHttp({ place: { host, port: 0 }, token, logger: silentLogger })
   opened.serve(calls)
   return opened
 }

@@ -7,7 +7,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { CODES, failure } from '../../../src/protocol/errors.ts'
 import { hex } from '../../../src/protocol/ids.ts'
 import type { DataOperation } from '../../../src/protocol/key-operation.ts'
-import { ONCE_LIFE_MS } from '../../../src/protocol/limits.ts'
+import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../src/protocol/limits.ts'
 import type { KeyResult } from '../../../src/protocol/result.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import type { TableCalls } from './table-calls.ts'
@@ -66,7 +66,7 @@ test('it claims the key, then asks for the change in what is left of the time', 
   const mark = {
     key: Uint8Array.of(0xe9, 0xff),
     digest: digestOf(COUNT),
-    notAfter: 1_000 + ONCE_LIFE_MS
+    notAfter: 1_000 + IDEMPOTENT_REQUEST_TTL_MS
   }
   expect(on.calls).toMatchObject([
     { operation: { kind: 'mutate', operation: { type: 'claim' } }, timeoutMs: 300 }
@@ -78,7 +78,7 @@ test('it claims the key, then asks for the change in what is left of the time', 
     return operation.kind === 'mutate' ? operation.operation : undefined
   })
   for (const sent of [claim, change]) {
-    const carried = sent?.type === 'claim' || sent?.type === 'once' ? sent.once : undefined
+    const carried = sent?.type === 'claim' || sent?.type === 'once' ? sent.idempotency : undefined
     expect(carried?.notAfter).toBe(mark.notAfter)
     expect(hex(carried?.key ?? utf8(''))).toBe(hex(mark.key))
     expect(hex(carried?.digest ?? utf8(''))).toBe(hex(mark.digest))

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { HttpDoor } from '../../../src/http/server.ts'
 import { failure } from '../../../src/protocol/errors.ts'
-import type { Once } from '../../../src/protocol/idempotency.ts'
+import type { IdempotentRequest } from '../../../src/protocol/idempotency.ts'
 import { type Answer, ask, codeOf, messageOf } from './ask.ts'
 import { type TableCalls, TRANSACTION } from './table-calls.ts'
 import { openTableDoor } from './table-door.ts'
@@ -22,9 +22,9 @@ const KEY = { 'idempotency-key': 'order 7' }
 const say = (body: string, query = '', headers: Record<string, string> = KEY): Promise<Answer> =>
   ask(door.url, `POST /v1/txn${query}`, { body, headers })
 
-async function onceOf(body: string, query = ''): Promise<Once | undefined> {
+async function onceOf(body: string, query = ''): Promise<IdempotentRequest | undefined> {
   expect((await say(body, query)).status).toBe(200)
-  return calls.transactions.at(-1)?.once
+  return calls.transactions.at(-1)?.idempotency
 }
 const digestOf = async (body: string, query = ''): Promise<string> =>
   Buffer.from((await onceOf(body, query))?.digest ?? []).toString('hex')
@@ -34,7 +34,7 @@ test('the key, and a minute to run from when it came; without the header neither
   const once = await onceOf('{"ops":[{"put":"a","value":"1"}]}')
   expect([Buffer.from(once?.key ?? []).toString(), once?.notAfter]).toEqual(['order 7', 65_000])
   await say('{"ops":[{"get":"a"}]}', '', {})
-  expect(calls.transactions.at(-1)?.once).toBeUndefined()
+  expect(calls.transactions.at(-1)?.idempotency).toBeUndefined()
 })
 
 test('one request however its JSON is spelled', async () => {

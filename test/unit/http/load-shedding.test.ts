@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { type HttpDoor, openHttp } from '../../../src/http/server.ts'
-import { silent } from '../../../src/platform/logger.ts'
+import { silentLogger } from '../../../src/platform/logger.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { parseMetrics, total } from './metrics-parser.ts'
 import { LAST, lines, RawHttp } from './raw-http.ts'
@@ -13,7 +13,7 @@ let calls: TableCalls
 
 async function open(token?: string): Promise<HttpDoor> {
   const place = { host: '127.0.0.1', port: 0 }
-  const opened = await openHttp({ place, token, logger: silent })
+  const opened = await openHttp({ place, token, logger: silentLogger })
   opened.serve(calls)
   return opened
 }

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import { API } from '../../../src/http/api/table.ts'
 import type { ApiCall } from '../../../src/http/api/types.ts'
 import { type HttpDoor, openHttp } from '../../../src/http/server.ts'
-import { silent } from '../../../src/platform/logger.ts'
+import { silentLogger } from '../../../src/platform/logger.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { parseMetrics, type Scrape, total } from './metrics-parser.ts'
 import type { TableCalls } from './table-calls.ts'
@@ -114,7 +114,7 @@ test('the process is told of, and the node where there is one', async () => {
 })
 
 test('a node with a token tells only who has it', async () => {
-  const guarded = await openHttp({ place: PLACE, token: 'secret', logger: silent })
+  const guarded = await openHttp({ place: PLACE, token: 'secret', logger: silentLogger })
   const url = new URL('/metrics', guarded.url)
   expect((await fetch(url)).status).toBe(401)
   const headers = { authorization: 'Bearer secret' }

@@ -3,7 +3,7 @@ import { request as httpRequest } from 'node:http'
 import { connect } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { type HttpDoor, openHttp } from '../../../src/http/server.ts'
-import { silent } from '../../../src/platform/logger.ts'
+import { silentLogger } from '../../../src/platform/logger.ts'
 import { CODES, failure } from '../../../src/protocol/errors.ts'
 import type { TableCalls } from './table-calls.ts'
 import { openTableDoor } from './table-door.ts'
@@ -233,7 +233,7 @@ test('probes tell why a node is not ready', async () => {
 })
 
 test('with a token, only who sends it is served; probes are open', async () => {
-  const guarded = await openHttp({ place: PLACE, token: 'secret', logger: silent })
+  const guarded = await openHttp({ place: PLACE, token: 'secret', logger: silentLogger })
   guarded.serve(calls)
   const status = async (path: string, authorization?: string): Promise<number> => {
     const headers = authorization === undefined ? {} : { authorization }

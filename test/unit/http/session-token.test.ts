@@ -14,8 +14,8 @@ import {
 } from '../../../src/http/session-token.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { VALUE_BYTES_MAX } from '../../../src/protocol/limits.ts'
-import type { Lapse } from '../../../src/protocol/read.ts'
-import type { Floor } from '../../../src/routing/types.ts'
+import type { ObservedExpiry } from '../../../src/protocol/read.ts'
+import type { MinApplied } from '../../../src/routing/types.ts'
 import type { TableCalls } from './table-calls.ts'
 import { openTableDoor } from './table-door.ts'
 import { viewOf } from './table-scans.ts'
@@ -26,31 +26,31 @@ const ELSEWHERE = 'fedcba9876543210fedcba9876543210'
 const clusterAt = (clusterVersion: number, id = HERE) => {
   return { id, map: () => ({ clusterVersion, settings: { partitions: 4_096 } }) }
 }
-const floorsOf = (token: string | undefined, id: string) => sessionOf(token, id).floors
+const floorsOf = (token: string | undefined, id: string) => sessionOf(token, id).minApplied
 const tokenAfter = (
-  floors: SessionState['floors'],
+  floors: SessionState['minApplied'],
   id: string,
   told: Parameters<typeof stateAfter>[1][number]
-): string => tokenOf(stateAfter({ floors }, [told]), clusterAt(1, id)) ?? ''
+): string => tokenOf(stateAfter({ minApplied: floors }, [told]), clusterAt(1, id)) ?? ''
 
 const number = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER })
 const seen = fc.record({
   group: fc.nat({ max: 0xffff_ffff }),
   applied: number,
-  lapse: fc.option(fc.record({ revision: number, expiresAt: number }), { nil: undefined })
+  observedExpiry: fc.option(fc.record({ revision: number, expiresAt: number }), { nil: undefined })
 })
 
 test('a token keeps the highest of each group that it was ever told of', () => {
   fc.assert(
     fc.property(fc.array(seen, { minLength: 1, maxLength: 50 }), (answers) => {
       let token: string | undefined
-      const expected = new Map<number, Floor>()
+      const expected = new Map<number, MinApplied>()
       for (const answer of answers) {
         token = tokenAfter(floorsOf(token, HERE), HERE, answer)
-        const { applied = 0, lapse } = expected.get(answer.group) ?? {}
+        const { applied = 0, observedExpiry } = expected.get(answer.group) ?? {}
         expected.set(answer.group, {
           applied: Math.max(answer.applied, applied),
-          ...latest(answer.lapse, lapse)
+          ...latest(answer.observedExpiry, observedExpiry)
         })
       }
       expect(new Map(floorsOf(token, HERE))).toEqual(expected)
@@ -60,14 +60,17 @@ test('a token keeps the highest of each group that it was ever told of', () => {
 })
 
 /** As `toEqual` wants it: without a field for what there is not. */
-function latest(one: Lapse | undefined, other: Lapse | undefined): Pick<Floor, 'lapse'> {
+function latest(
+  one: ObservedExpiry | undefined,
+  other: ObservedExpiry | undefined
+): Pick<MinApplied, 'observedExpiry'> {
   if (one === undefined && other === undefined) return {}
   const { revision = 0, expiresAt = 0 } = other ?? {}
-  const lapse = {
+  const observedExpiry = {
     revision: Math.max(revision, one?.revision ?? 0),
     expiresAt: Math.max(expiresAt, one?.expiresAt ?? 0)
   }
-  return { lapse }
+  return { observedExpiry }
 }
 
 test('the form of a token does not change: others keep them', () => {
@@ -76,8 +79,8 @@ test('the form of a token does not change: others keep them', () => {
   const two = tokenAfter(floorsOf(one, HERE), HERE, { group: 40, applied: 36 ** 5 })
   expect(two).toBe('1.0123456789abcdef.5-25_14-100000')
   expect(tokenAfter(floorsOf(two, HERE), HERE, { group: 5, applied: 3 })).toBe(two)
-  const lapse = { revision: 36, expiresAt: 36 ** 2 }
-  const three = tokenAfter(floorsOf(two, HERE), HERE, { group: 5, applied: 3, lapse })
+  const observedExpiry = { revision: 36, expiresAt: 36 ** 2 }
+  const three = tokenAfter(floorsOf(two, HERE), HERE, { group: 5, applied: 3, observedExpiry })
   expect(three).toBe('1.0123456789abcdef.5-25-10-100_14-100000')
   expect(tokenAfter(floorsOf(three, HERE), HERE, { group: 5, applied: 3 })).toBe(three)
 })
@@ -157,7 +160,7 @@ test('goal: with thousands of partitions a token stays short, and no read goes b
           const latest = (committed.get(group) ?? 1_000_000) + (kind === 'write' ? 1 : 0)
           committed.set(group, latest)
           const floor = scanInSession(state, [group]).how
-          const replica = Math.max(latest - behind, floor.floors?.get(group)?.applied ?? 0)
+          const replica = Math.max(latest - behind, floor.minApplied?.get(group)?.applied ?? 0)
           const isNear = isEventual || (kind === 'session' && floor.consistency === 'session')
           const applied = isEventual ? latest - behind : isNear ? replica : latest
           const seen = seenOf.get(group) ?? 0
@@ -177,7 +180,7 @@ test('goal: with thousands of partitions a token stays short, and no read goes b
 const many = Array.from({ length: 4_096 }, (_, i) => ({ group: i + 1, applied: 1_000_000 + i }))
 
 test('goal: nodes of the version before get no token that they cannot read', () => {
-  const state = stateAfter({ floors: new Map() }, many)
+  const state = stateAfter({ minApplied: new Map() }, many)
   const long = tokenOf(state, clusterAt(1)) ?? ''
   expect(long).toMatch(/^1\./)
   expect(floorsOf(long, HERE).size).toBe(many.length)
@@ -186,19 +189,24 @@ test('goal: nodes of the version before get no token that they cannot read', () 
 })
 
 test('goal: what a session saw end by a clock stays absent, also if the token is full', () => {
-  const lapse = { revision: 7, expiresAt: 5_000 }
-  const seenEnd = stateAfter({ floors: new Map() }, [{ group: 4_000, applied: 9, lapse }])
+  const observedExpiry = { revision: 7, expiresAt: 5_000 }
+  const seenEnd = stateAfter({ minApplied: new Map() }, [
+    { group: 4_000, applied: 9, observedExpiry }
+  ])
   const state = sessionOf(tokenOf(stateAfter(seenEnd, many.slice(0, 3_000)), clusterAt(2)), HERE)
-  expect(state.others).toEqual({ lapse })
+  expect(state.others).toEqual({ observedExpiry })
   const map = () => undefined
   const read = { kind: 'get', key: Uint8Array.of(1), consistency: 'session' } as const
   const how = inSession(read, state, { id: HERE, map })
-  expect(how).toEqual({ operation: { ...read, consistency: 'strong' }, lapse })
+  expect(how).toEqual({ operation: { ...read, consistency: 'strong' }, observedExpiry })
   const answer = { ok: true, kind: 'get', group: 4_000, applied: 9, stalenessMs: 0 } as const
   const record = { value: Uint8Array.of(1), revision: 7, expiresAt: 5_000, expiresInMs: 3 }
-  expect(withoutPast({ ...answer, record }, how.lapse)).toEqual({ ...answer, record: undefined })
+  expect(withoutPast({ ...answer, record }, how.observedExpiry)).toEqual({
+    ...answer,
+    record: undefined
+  })
   const later = { ...answer, record: { ...record, revision: 8 } }
-  expect(withoutPast(later, how.lapse)).toBe(later)
+  expect(withoutPast(later, how.observedExpiry)).toBe(later)
 })
 
 let door: HttpDoor
@@ -247,16 +255,16 @@ test('the floors of a session read are those of its token, and of nothing else',
   calls.applied = 50
   const read = '/v1/kv/a?consistency=session'
   await ask(read)
-  expect(calls.operations.at(-1)).toMatchObject({ consistency: 'session', floors: new Map() })
+  expect(calls.operations.at(-1)).toMatchObject({ consistency: 'session', minApplied: new Map() })
   calls.group = 2
   expect((await ask(read, withToken('1-a_3-7'))).session).toBe(at('1-a_2-1e_3-7'))
   const floors = new Map([
     [1, { applied: 10 }],
     [3, { applied: 7 }]
   ])
-  expect(calls.operations.at(-1)).toMatchObject({ floors })
+  expect(calls.operations.at(-1)).toMatchObject({ minApplied: floors })
   await ask('/v1/kv/a', withToken('1-a'))
-  expect(calls.operations.at(-1)).not.toHaveProperty('floors')
+  expect(calls.operations.at(-1)).not.toHaveProperty('minApplied')
 })
 
 test('a failure gives the token back as it came', async () => {

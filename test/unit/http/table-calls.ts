@@ -4,7 +4,7 @@ import {
   type FencedChange,
   type FencedOutcome
 } from '../../../src/operations/fenced-write.ts'
-import type { LockOutcome, WantedLock } from '../../../src/operations/lock-renewal.ts'
+import type { LockOutcome, LockSpec } from '../../../src/operations/lock-renewal.ts'
 import type {
   TransactionOutcome,
   TransactionRequest
@@ -16,17 +16,22 @@ import type { Operation } from '../../../src/protocol/command.ts'
 import { type Failure, failure } from '../../../src/protocol/errors.ts'
 import { isDataOperation } from '../../../src/protocol/key-operation.ts'
 import type { ReadRecord } from '../../../src/protocol/read.ts'
-import type { KeyResult, KnownResult, NotRunResult, Result } from '../../../src/protocol/result.ts'
+import type {
+  KeyResult,
+  NotRunResult,
+  Result,
+  StoredTransactionResult
+} from '../../../src/protocol/result.ts'
 import type { TransactionRef } from '../../../src/protocol/transaction.ts'
 import type {
   CallOperation,
   CallOutcome,
-  DriverCall,
-  SeenGroup
+  ObservedGroup,
+  RequestOptions
 } from '../../../src/routing/types.ts'
-import { changedMap } from '../../../src/state/cluster.ts'
-import { REPEAT_LIMITS, Repeats } from '../../../src/state/idempotency-keys.ts'
-import { Multiset } from '../../../src/state/multiset-hash.ts'
+import { applyClusterChange } from '../../../src/state/cluster.ts'
+import { IDEMPOTENCY_LIMITS, IdempotencyKeys } from '../../../src/state/idempotency-keys.ts'
+import { MultisetHash } from '../../../src/state/multiset-hash.ts'
 import { ModelLocks } from '../client/model-locks.ts'
 import { MapTable } from '../state/fixture.ts'
 import { pageOf } from './table-scans.ts'
@@ -77,11 +82,11 @@ export class TableCalls implements Calls {
   /** What waits while `holding`. */
   readonly held: (() => void)[] = []
   #revision = 0
-  readonly #repeats = new Repeats(new MapTable(), new Multiset(), REPEAT_LIMITS)
+  readonly #repeats = new IdempotencyKeys(new MapTable(), new MultisetHash(), IDEMPOTENCY_LIMITS)
 
   call(
     operation: CallOperation,
-    { timeoutMs, trace = '', admitted = false }: DriverCall,
+    { timeoutMs, trace = '', admitted = false }: RequestOptions,
     done: (outcome: CallOutcome) => void
   ): () => void {
     this.timeouts.push(timeoutMs)
@@ -116,7 +121,7 @@ export class TableCalls implements Calls {
 
   /** Waits for nothing but the hand of the test. */
   lock(
-    { waitMs, ...wanted }: WantedLock,
+    { waitMs, ...wanted }: LockSpec,
     { timeoutMs }: TransactionCall,
     done: (outcome: LockOutcome) => void
   ): () => void {
@@ -176,7 +181,7 @@ export class TableCalls implements Calls {
   /** What every transaction is told to have become, when set; and what is asked for one. */
   transacting: TransactionOutcome | undefined
   outcome: Result = { type: 'gone' }
-  groups: readonly SeenGroup[] = [{ group: 1, applied: 1 }]
+  groups: readonly ObservedGroup[] = [{ group: 1, applied: 1 }]
   readonly transactions: TransactionRequest[] = []
 
   /** Serves what is held at place `index`. */
@@ -219,7 +224,7 @@ export class TableCalls implements Calls {
   #steer(change: ClusterChange): KeyResult {
     assert(this.shown !== undefined, 'no cluster to steer')
     const { map } = this.shown
-    const changed = changedMap(map, change)
+    const changed = applyClusterChange(map, change)
     if (typeof changed === 'string') return { type: 'refused', reason: changed }
     if (changed !== map) this.shown = { ...this.shown, map: { ...changed, epoch: map.epoch + 1 } }
     return { type: 'done' }
@@ -231,7 +236,7 @@ export class TableCalls implements Calls {
     if (operation.kind === 'prospect') {
       assert(this.shown !== undefined, 'no cluster to look at')
       const prospect = { view: this.shown, waiting: [], isSettled: true }
-      return { ...where, kind: 'prospect', prospect }
+      return { ...where, kind: 'prospect', placement: prospect }
     }
     if (operation.kind === 'mutate') {
       const result = this.answering ?? this.#change(operation.operation)
@@ -257,26 +262,26 @@ export class TableCalls implements Calls {
   }
 
   /** The only transaction that comes by here: one that writes nothing but an answer. */
-  #keep({ keyed }: CallOperation & { readonly kind: 'transact' }): CallOutcome {
-    assert(keyed !== undefined, 'a transaction that keeps nothing')
+  #keep({ idempotent }: CallOperation & { readonly kind: 'transact' }): CallOutcome {
+    assert(idempotent !== undefined, 'a transaction that keeps nothing')
     const { session, seq, anchor } = TRANSACTION
-    const told = this.keeping ?? this.#repeats.take(keyed, this.now)
+    const told = this.keeping ?? this.#repeats.claimForTransaction(idempotent, this.now)
     if (told?.type === 'known' || told?.type === 'not-run') {
       const where = { group: this.group, applied: this.applied, partitions: 1 }
       return { ok: true, kind: 'told', result: told, ...where }
     }
-    this.#repeats.begin(keyed)
-    this.#repeats.keep(keyed.once, { session, seq, votes: [] })
+    this.#repeats.begin(idempotent)
+    this.#repeats.commit(idempotent.idempotency, { session, seq, votes: [] })
     const decision = { type: 'committed', results: [] } as const
     return { ok: true, kind: 'transact', id: { session, seq, anchor }, decision, groups: [] }
   }
 
-  #change(operation: Operation): KeyResult | KnownResult {
+  #change(operation: Operation): KeyResult | StoredTransactionResult {
     if (operation.type === 'change-cluster') return this.#steer(operation.change)
-    if (operation.type === 'claim') return this.#repeats.claim(operation.once, this.now)
+    if (operation.type === 'claim') return this.#repeats.claim(operation.idempotency, this.now)
     if (operation.type === 'once') {
       const run = (): KeyResult => ofChange(this.#change(operation.operation))
-      return this.#repeats.once(operation.once, this.now, run)
+      return this.#repeats.runOnce(operation.idempotency, this.now, run)
     }
     if (!isDataOperation(operation)) return { type: 'refused', reason: 'not for users' }
     const key = name(operation.key)
@@ -306,7 +311,7 @@ export class TableCalls implements Calls {
 }
 
 /** No single change is answered as what was kept of another. */
-function ofChange(result: KeyResult | KnownResult): KeyResult {
+function ofChange(result: KeyResult | StoredTransactionResult): KeyResult {
   assert(result.type !== 'known', 'a change is answered as a transaction')
   return result
 }

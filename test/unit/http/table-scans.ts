@@ -5,7 +5,7 @@ import type { ClusterView } from '../../../src/protocol/cluster-map.ts'
 import { groupOfPartition } from '../../../src/protocol/ids.ts'
 import { partitionOf } from '../../../src/protocol/partitioning.ts'
 import type { ReadRecord } from '../../../src/protocol/read.ts'
-import { behindKey, type ScanEntry, type ScanPage } from '../../../src/protocol/scan.ts'
+import { keyAfter, type ScanEntry, type ScanPage } from '../../../src/protocol/scan.ts'
 import type { CallOperation } from '../../../src/routing/types.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 
@@ -58,5 +58,5 @@ export function pageOf(
   const next = found[count]?.key
   const shown = found.slice(0, count)
   const entries = keysOnly ? shown.map((one) => ({ ...one, value: new Uint8Array(0) })) : shown
-  return { entries, next: next && reverse ? behindKey(next) : next }
+  return { entries, next: next && reverse ? keyAfter(next) : next }
 }

@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
 import type {
-  Step,
   StepResult,
-  TransactionRequest
+  TransactionRequest,
+  TransactionStep
 } from '../../../src/operations/transaction-steps.ts'
 import type { ReadRecord } from '../../../src/protocol/read.ts'
 import type { Check, LockCheck } from '../../../src/protocol/transaction.ts'
@@ -37,7 +37,7 @@ function holds({ table, locks }: Tables, check: Check): boolean {
   return found !== undefined && Buffer.from(found.value).equals(check.value)
 }
 
-function take(table: Records, step: Step, next: () => number): StepResult {
+function take(table: Records, step: TransactionStep, next: () => number): StepResult {
   const key = name(step.key)
   const found = table.get(key)
   if (step.type === 'get') return { type: 'got', record: found }

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { type HttpDoor, openHttp } from '../../../src/http/server.ts'
-import { HeardLog } from '../server/heard-log.ts'
+import { RecordingLogger } from '../server/heard-log.ts'
 import { TableCalls } from './table-calls.ts'
 
 // Goal: a caller can follow a request by a name of its own, and pays nothing who does not.
@@ -10,10 +10,10 @@ const ID = '4bf92f3577b34da6a3ce929d0e0e4736'
 
 let door: HttpDoor
 let calls: TableCalls
-let log: HeardLog
+let log: RecordingLogger
 
 async function open(debug: boolean): Promise<void> {
-  log = new HeardLog(debug)
+  log = new RecordingLogger(debug)
   calls = new TableCalls()
   door = await openHttp({ place: PLACE, token: undefined, logger: log })
   door.serve(calls)

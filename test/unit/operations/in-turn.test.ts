@@ -10,7 +10,7 @@ import { open } from '../client/open-model.ts'
 const put = (key: string, value: string) =>
   ({ type: 'put', key: utf8(key), value: utf8(value) }) as const
 
-async function move(kv: KeyMesh, timeout = 60_000): Promise<number> {
+async function transfer(kv: KeyMesh, timeout = 60_000): Promise<number> {
   return await kv.transaction(
     async (tx) => {
       const [x = 0, y = 0] = await tx.getMany<number>(['x', 'y'])
@@ -22,88 +22,92 @@ async function move(kv: KeyMesh, timeout = 60_000): Promise<number> {
   )
 }
 
-function expectNobody({ turns }: ModelStore): void {
-  expect(turns.gates.size).toBe(0)
-  expect(turns.line.waiting).toBe(0)
+function expectQueuesEmpty({ turns }: ModelStore): void {
+  expect(turns.keyQueues.size).toBe(0)
+  expect(turns.limiter.waiting).toBe(0)
 }
 
-interface Slow {
+interface SlowTransaction {
   readonly done: Promise<number>
-  readonly go: () => void
+  readonly resume: () => void
 }
 
 /** A transaction over `x` that was moved once and is at the gates until `go`. */
-async function atTheGates({ store, kv, end }: ReturnType<typeof open>): Promise<Slow> {
-  let go = (): void => {}
-  const gone = new Promise<void>((resolve) => {
-    go = resolve
+async function startSlowTransaction({
+  store,
+  kv,
+  settle
+}: ReturnType<typeof open>): Promise<SlowTransaction> {
+  let resume = (): void => {}
+  const resumed = new Promise<void>((resolve) => {
+    resume = resolve
   })
-  let isThere = (): void => {}
-  const there = new Promise<void>((resolve) => {
-    isThere = resolve
+  let onPaused = (): void => {}
+  const paused = new Promise<void>((resolve) => {
+    onPaused = resolve
   })
   const done = kv.transaction(async (tx) => {
     const x = (await tx.get<number>('x')) ?? 0
     if (tx.attempt === 1) store.write(put('x', '7'))
     else {
-      isThere()
-      await gone
+      onPaused()
+      await resumed
     }
     tx.put('x', x + 1)
     return tx.attempt
   })
-  await end(there)
-  return { done, go }
+  await settle(paused)
+  return { done, resume }
 }
 
 test('a thousand at once all commit, without a vain commit, and leave nothing', async () => {
-  const { store, kv, end } = open()
-  let waitingMost = 0
-  let keysMost = 0
-  const { line } = store.turns
+  const { store, kv, settle } = open()
+  let waitingMax = 0
+  let keysMax = 0
+  const { limiter } = store.turns
   store.onEffect = () => {
-    waitingMost = Math.max(waitingMost, line.waiting)
-    keysMost = Math.max(keysMost, store.turns.gates.size)
+    waitingMax = Math.max(waitingMax, limiter.waiting)
+    keysMax = Math.max(keysMax, store.turns.keyQueues.size)
   }
-  const attempts = await end(Promise.all(Array.from({ length: 1_000 }, () => move(kv))))
+  const attempts = await settle(Promise.all(Array.from({ length: 1_000 }, () => transfer(kv))))
   expect([store.text('x'), store.text('y')]).toEqual(['1000', '-1000'])
   expect(store.transactions).toHaveLength(1_000)
   expect(Math.max(...attempts)).toBe(2)
-  expect(waitingMost).toBeGreaterThan(0)
-  expect(keysMost).toBe(2)
-  expectNobody(store)
+  expect(waitingMax).toBeGreaterThan(0)
+  expect(keysMax).toBe(2)
+  expectQueuesEmpty(store)
 })
 
 test('a transaction alone sends what it always did', async () => {
-  const { store, kv, end } = open()
-  expect(await end(move(kv))).toBe(1)
+  const { store, kv, settle } = open()
+  expect(await settle(transfer(kv))).toBe(1)
   expect(store.operations.map(({ kind }) => kind)).toEqual(['get', 'get', 'transact'])
-  expectNobody(store)
+  expectQueuesEmpty(store)
 })
 
 test('those on the same keys wait; those on others, and reads, do not', async () => {
-  const opened = open()
-  const { store, kv, end } = opened
-  const slow = await atTheGates(opened)
+  const model = open()
+  const { store, kv, settle } = model
+  const slow = await startSlowTransaction(model)
   const sent = store.transactions.length
   const writing = kv.batch([{ put: 'x', value: 1 }])
   const counting = kv.txn({ if: [{ key: 'x', exists: true }], ops: [{ increment: 'n' }] })
-  await end(kv.batch([{ put: 'z', value: 1 }]))
-  expect(await end(kv.getMany(['x', 'z']))).toEqual([7, 1])
+  await settle(kv.batch([{ put: 'z', value: 1 }]))
+  expect(await settle(kv.getMany(['x', 'z']))).toEqual([7, 1])
   store.run(500)
   expect(store.transactions).toHaveLength(sent + 1)
-  slow.go()
-  expect(await end(slow.done)).toBe(2)
-  await end(Promise.all([writing, counting]))
+  slow.resume()
+  expect(await settle(slow.done)).toBe(2)
+  await settle(Promise.all([writing, counting]))
   // Neither was in the way of the other: one attempt each.
   expect(store.transactions).toHaveLength(sent + 4)
   expect(store.text('x')).toBe('1')
-  expectNobody(store)
+  expectQueuesEmpty(store)
 })
 
 test('a callback that fails lets the others go on', async () => {
-  const opened = open()
-  const { store, kv, end } = opened
+  const model = open()
+  const { store, kv, settle } = model
   const fault = new Error('mine')
   const failing = kv.transaction(async (tx) => {
     await tx.get('x')
@@ -111,17 +115,17 @@ test('a callback that fails lets the others go on', async () => {
     store.write(put('x', '1'))
     tx.put('x', 2)
   })
-  const others = Promise.all([move(kv), move(kv)])
-  await expect(end(failing)).rejects.toBe(fault)
-  await end(others)
+  const others = Promise.all([transfer(kv), transfer(kv)])
+  await expect(settle(failing)).rejects.toBe(fault)
+  await settle(others)
   expect(store.text('y')).toBe('-2')
-  expectNobody(store)
+  expectQueuesEmpty(store)
 })
 
 test('given up while it waits it rejects at once, and is in nobody’s way', async () => {
-  const opened = open()
-  const { store, kv, end } = opened
-  const slow = await atTheGates(opened)
+  const model = open()
+  const { store, kv, settle } = model
+  const slow = await startSlowTransaction(model)
   const controller = new AbortController()
   const { signal } = controller
   const reason = new Error('left')
@@ -134,44 +138,47 @@ test('given up while it waits it rejects at once, and is in nobody’s way', asy
   controller.abort(reason)
   const rejected = { status: 'rejected', reason }
   expect(await ends).toEqual([rejected, rejected])
-  slow.go()
-  expect(await end(slow.done)).toBe(2)
-  expectNobody(store)
+  slow.resume()
+  expect(await settle(slow.done)).toBe(2)
+  expectQueuesEmpty(store)
 })
 
 test('a wait that takes all of its time ends as contention', async () => {
-  const opened = open()
-  const { store, kv, end } = opened
-  const slow = await atTheGates(opened)
-  const began = store.world.now
+  const model = open()
+  const { store, kv, settle } = model
+  const slow = await startSlowTransaction(model)
+  const began = store.sim.now
   const sent = store.transactions.length
-  const late = { code: 'contention', outcome: 'not_applied', retryable: true }
+  const contention = { code: 'contention', outcome: 'not_applied', retryable: true }
   const batch = kv.batch([{ put: 'x', value: 1 }], { timeout: 300 })
-  await expect(end(batch)).rejects.toMatchObject(late)
-  await expect(end(move(kv, 300))).rejects.toMatchObject(late)
-  expect(store.world.now - began).toBeLessThan(650)
+  await expect(settle(batch)).rejects.toMatchObject(contention)
+  await expect(settle(transfer(kv, 300))).rejects.toMatchObject(contention)
+  expect(store.sim.now - began).toBeLessThan(650)
   expect(store.transactions).toHaveLength(sent)
-  slow.go()
-  await end(slow.done)
-  expectNobody(store)
+  slow.resume()
+  await settle(slow.done)
+  expectQueuesEmpty(store)
 })
 
 test('one whose turn comes with the end of its time is not sent: it would be unknown', async () => {
-  const opened = open()
-  const { store, kv, end } = opened
-  const slow = await atTheGates(opened)
-  const batch = end(kv.batch([{ put: 'x', value: 1 }], { timeout: 200 }))
-  const told = expect(batch).rejects.toMatchObject({ code: 'contention', outcome: 'not_applied' })
-  store.timers.after(155, slow.go)
-  await told
-  await end(slow.done)
+  const model = open()
+  const { store, kv, settle } = model
+  const slow = await startSlowTransaction(model)
+  const batch = settle(kv.batch([{ put: 'x', value: 1 }], { timeout: 200 }))
+  const rejection = expect(batch).rejects.toMatchObject({
+    code: 'contention',
+    outcome: 'not_applied'
+  })
+  store.timers.after(155, slow.resume)
+  await rejection
+  await settle(slow.done)
   expect(store.text('x')).toBe('8')
-  expectNobody(store)
+  expectQueuesEmpty(store)
 })
 
 test('one that waits for another on its own keys inside its callback stops nobody', async () => {
-  const opened = open()
-  const { store, kv, end } = opened
+  const model = open()
+  const { store, kv, settle } = model
   const outer = kv.transaction(async (tx) => {
     const x = (await tx.get<number>('x')) ?? 0
     if (tx.attempt === 1) store.write(put('x', '1'))
@@ -179,17 +186,17 @@ test('one that waits for another on its own keys inside its callback stops nobod
     tx.put('x', x + 100)
     return tx.attempt
   })
-  expect(await end(outer)).toBe(3)
+  expect(await settle(outer)).toBe(3)
   expect(store.text('x')).toBe('111')
-  expectNobody(store)
+  expectQueuesEmpty(store)
 })
 
 test('a snapshot that never finds its keys at rest has its turn like everyone', async () => {
-  const { store, kv, end } = open()
-  store.wayMs = 20
-  const moving = Promise.all(Array.from({ length: 60 }, () => move(kv)))
-  const [x = 0, y = 0] = await end(kv.getMany<number>(['x', 'y'], { timeout: 20_000 }))
+  const { store, kv, settle } = open()
+  store.latencyMs = 20
+  const moving = Promise.all(Array.from({ length: 60 }, () => transfer(kv)))
+  const [x = 0, y = 0] = await settle(kv.getMany<number>(['x', 'y'], { timeout: 20_000 }))
   expect(x + y).toBe(0)
-  await end(moving)
-  expectNobody(store)
+  await settle(moving)
+  expectQueuesEmpty(store)
 })

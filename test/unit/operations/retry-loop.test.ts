@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { Turns } from '../../../src/operations/key-queues.ts'
-import { Course } from '../../../src/operations/retry-loop.ts'
+import { RetryLoop } from '../../../src/operations/retry-loop.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { type Failure, failure } from '../../../src/protocol/errors.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
@@ -10,38 +10,38 @@ import { ModelStore } from '../client/model-store.ts'
 // until there is no time left.
 
 const GET: CallOperation = { kind: 'get', key: utf8('a'), consistency: 'strong' }
-const REFUSAL: Failure = { ...failure('overloaded', 'full'), retryAfterMs: 100 }
+const OVERLOADED: Failure = { ...failure('overloaded', 'full'), retryAfterMs: 100 }
 
-interface Desk {
+interface Fixture {
   readonly store: ModelStore
-  readonly course: Course
+  readonly loop: RetryLoop
   /** Times at which it was called. */
   readonly calls: number[]
   readonly outcomes: CallOutcome[]
-  readonly ask: () => () => void
+  readonly send: () => () => void
 }
 
 /** What `answer` has for the calls, one after another; undefined: what the store says. */
-function desk(answer: (call: number) => Failure | undefined, timeoutMs = 1_000): Desk {
+function setUp(respond: (call: number) => Failure | undefined, timeoutMs = 1_000): Fixture {
   const store = new ModelStore('desk')
   const { clock, timers, random, turns } = store
   const calls: number[] = []
   const outcomes: CallOutcome[] = []
   const call: ModelStore['call'] = (operation, options, done) => {
-    const failed = answer(calls.length)
-    calls.push(store.world.now)
+    const failed = respond(calls.length)
+    calls.push(store.sim.now)
     if (failed === undefined) return store.call(operation, options, done)
     done({ ok: false, failure: failed })
     return () => {}
   }
-  const course = new Course({ call, clock, timers, random, turns }, { timeoutMs })
-  const ask = () => course.call(GET, (outcome) => void outcomes.push(outcome))
-  return { store, course, calls, outcomes, ask }
+  const loop = new RetryLoop({ call, clock, timers, random, turns }, { timeoutMs })
+  const send = () => loop.call(GET, (outcome) => void outcomes.push(outcome))
+  return { store, loop, calls, outcomes, send }
 }
 
 test('what is refused for load comes back, no sooner than it was told, until it is served', () => {
-  const { store, calls, outcomes, ask } = desk((call) => (call < 3 ? REFUSAL : undefined))
-  ask()
+  const { store, calls, outcomes, send } = setUp((call) => (call < 3 ? OVERLOADED : undefined))
+  send()
   store.run(1_000)
   expect(outcomes).toMatchObject([{ ok: true, kind: 'get' }])
   const waits = calls.slice(1).map((time, i) => time - (calls[i] as number))
@@ -50,54 +50,54 @@ test('what is refused for load comes back, no sooner than it was told, until it 
 })
 
 test('without time for another try it ends as refused; what may be applied is not repeated', () => {
-  const { store, calls, outcomes, ask } = desk(() => REFUSAL)
-  ask()
+  const { store, calls, outcomes, send } = setUp(() => OVERLOADED)
+  send()
   store.run(2_000)
-  expect(outcomes).toEqual([{ ok: false, failure: REFUSAL }])
+  expect(outcomes).toEqual([{ ok: false, failure: OVERLOADED }])
   expect(calls.length).toBeGreaterThan(2)
-  expect(store.world.now).toBeGreaterThan(0)
-  const doubt = failure('overloaded', 'one of its copies', 'unknown')
-  const doubtful = desk(() => doubt)
-  doubtful.ask()
-  doubtful.store.run(2_000)
-  expect(doubtful.outcomes).toEqual([{ ok: false, failure: doubt }])
-  expect(doubtful.calls).toHaveLength(1)
+  expect(store.sim.now).toBeGreaterThan(0)
+  const unknown = failure('overloaded', 'one of its copies', 'unknown')
+  const inDoubt = setUp(() => unknown)
+  inDoubt.send()
+  inDoubt.store.run(2_000)
+  expect(inDoubt.outcomes).toEqual([{ ok: false, failure: unknown }])
+  expect(inDoubt.calls).toHaveLength(1)
 })
 
 test('given up or over it comes back no more', () => {
-  const given = desk(() => REFUSAL)
-  const cancel = given.ask()
+  const cancelled = setUp(() => OVERLOADED)
+  const cancel = cancelled.send()
   cancel()
   cancel()
-  expect(given.outcomes).toMatchObject([{ ok: false, failure: { code: 'timeout' } }])
-  const over = desk(() => REFUSAL)
-  over.ask()
-  over.course.end()
-  over.store.run(2_000)
-  given.store.run(2_000)
-  expect(over.outcomes).toEqual([{ ok: false, failure: REFUSAL }])
-  expect([given.calls, over.calls].map(({ length }) => length)).toEqual([1, 1])
+  expect(cancelled.outcomes).toMatchObject([{ ok: false, failure: { code: 'timeout' } }])
+  const ended = setUp(() => OVERLOADED)
+  ended.send()
+  ended.loop.end()
+  ended.store.run(2_000)
+  cancelled.store.run(2_000)
+  expect(ended.outcomes).toEqual([{ ok: false, failure: OVERLOADED }])
+  expect([cancelled.calls, ended.calls].map(({ length }) => length)).toEqual([1, 1])
 })
 
 test('who finds the line full waits, and is told so when its time is over', () => {
   const store = new ModelStore('line')
   const { clock, timers, random, call } = store
   const turns = new Turns(2)
-  const course = new Course({ call, clock, timers, random, turns }, { timeoutMs: 100 })
+  const loop = new RetryLoop({ call, clock, timers, random, turns }, { timeoutMs: 100 })
   const outcomes: CallOutcome[] = []
-  const ask = () => course.call(GET, (outcome) => void outcomes.push(outcome))
+  const send = () => loop.call(GET, (outcome) => void outcomes.push(outcome))
   store.silent = true
-  const first = ask()
-  ask()
-  const third = ask()
-  ask()
+  const first = send()
+  send()
+  const third = send()
+  send()
   expect(store.operations).toHaveLength(2)
   third()
   first()
   expect(store.operations).toHaveLength(3)
-  ask()
+  send()
   store.run(200)
-  expect(turns.line.waiting).toBe(0)
+  expect(turns.limiter.waiting).toBe(0)
   expect(outcomes).toHaveLength(5)
   expect(outcomes.at(-1)).toMatchObject({ ok: false, failure: { outcome: 'not_applied' } })
   const codes = outcomes.map((outcome) => (outcome.ok ? 'ok' : outcome.failure.code))

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type AllScanned, scanAll } from '../../../src/operations/scan.ts'
+import { type MergedPage, scanPage } from '../../../src/operations/scan.ts'
 import type { Cancel } from '../../../src/platform/clock.ts'
 import { compareBytes, utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { failure } from '../../../src/protocol/errors.ts'
@@ -16,13 +16,13 @@ const GROUPS = 4_096
 
 /** A node that leads `GROUPS` groups, each with a key of its own. */
 class Node {
-  readonly world = new World('pages')
-  readonly life = this.world.life('client')
+  readonly sim = new World('pages')
+  readonly process = this.sim.life('client')
   /** Pages of others that it reads for all the time. */
   others = 0
   inFlight = 0
-  most = 0
-  refused = 0
+  max = 0
+  rejections = 0
 
   readonly call = (
     operation: CallOperation,
@@ -32,15 +32,15 @@ class Node {
     if (operation.kind !== 'scan') throw new Error(operation.kind)
     const { group, scan } = operation
     if (this.inFlight + this.others >= PAGES_MAX) {
-      this.refused++
+      this.rejections++
       done({ ok: false, failure: { ...failure('overloaded', 'full'), retryAfterMs: 250 } })
       return () => {}
     }
-    this.most = Math.max(this.most, ++this.inFlight)
+    this.max = Math.max(this.max, ++this.inFlight)
     const key = utf8(`k${String(group).padStart(4, '0')}`)
     const isWithin = compareBytes(key, scan.start) >= 0
     const entries: ScanEntry[] = isWithin ? [{ key, value: utf8('v'), revision: 1 }] : []
-    return this.life.timers.after(1, () => {
+    return this.process.timers.after(1, () => {
       this.inFlight--
       done({
         ok: true,
@@ -53,7 +53,7 @@ class Node {
     })
   }
 
-  scan(limit: number): { page: AllScanned | undefined; cancel: Cancel } {
+  scan(limit: number): { page: MergedPage | undefined; cancel: Cancel } {
     const query = {
       groups: Array.from({ length: GROUPS }, (_, i) => i + 1),
       span: { start: utf8(''), end: undefined },
@@ -62,50 +62,50 @@ class Node {
       consistency: 'strong',
       limit
     } as const
-    const { call, life } = this
-    const shell = { call, clock: life.clock, timers: life.timers }
-    const scan: { page: AllScanned | undefined; cancel: Cancel } = {
+    const { call, process } = this
+    const context = { call, clock: process.clock, timers: process.timers }
+    const scan: { page: MergedPage | undefined; cancel: Cancel } = {
       page: undefined,
       cancel: () => {}
     }
-    scan.cancel = scanAll(shell, query, { timeoutMs: 5_000 }, (page) => {
+    scan.cancel = scanPage(context, query, { timeoutMs: 5_000 }, (page) => {
       scan.page = page
     })
     return scan
   }
 
-  pass(ms: number): void {
-    this.world.runUntil(this.world.now + ms)
+  run(ms: number): void {
+    this.sim.runUntil(this.sim.now + ms)
   }
 }
 
-const keysOf = (page: AllScanned | undefined): readonly string[] =>
+const keysOf = (page: MergedPage | undefined): readonly string[] =>
   page?.ok ? page.entries.map(({ key }) => utf8Text(key) ?? '') : []
 
 test('a page over 4,096 groups comes from a node that takes 256 pages at a time', () => {
   const node = new Node()
   const scan = node.scan(100)
-  node.pass(5_000)
+  node.run(5_000)
   expect(keysOf(scan.page)).toHaveLength(100)
   expect(keysOf(scan.page)[0]).toBe('k0001')
-  expect(node.refused).toBe(0)
-  expect(node.most).toBeLessThanOrEqual(PAGES_MAX / 2)
+  expect(node.rejections).toBe(0)
+  expect(node.max).toBeLessThanOrEqual(PAGES_MAX / 2)
 })
 
 test('a node that refuses pages is called again, until the time of the scan is over', () => {
   const node = new Node()
   node.others = PAGES_MAX
   const scan = node.scan(100)
-  node.pass(1_000)
-  expect([scan.page, node.refused > 0]).toEqual([undefined, true])
+  node.run(1_000)
+  expect([scan.page, node.rejections > 0]).toEqual([undefined, true])
   node.others = 0
-  node.pass(4_000)
+  node.run(4_000)
   expect(keysOf(scan.page)).toHaveLength(100)
 
   node.others = PAGES_MAX
-  const late = node.scan(100)
-  node.pass(5_000)
-  expect(late.page).toMatchObject({ ok: false, failure: { code: 'overloaded' } })
+  const expired = node.scan(100)
+  node.run(5_000)
+  expect(expired.page).toMatchObject({ ok: false, failure: { code: 'overloaded' } })
 })
 
 test('a scan that is given up calls for nothing more', () => {
@@ -113,12 +113,12 @@ test('a scan that is given up calls for nothing more', () => {
     const node = new Node()
     node.others = others
     const scan = node.scan(100)
-    node.pass(3)
+    node.run(3)
     scan.cancel()
-    const { refused, most } = node
+    const { rejections, max } = node
     node.others = 0
-    node.pass(5_000)
+    node.run(5_000)
     expect(scan.page).toMatchObject({ ok: false })
-    expect([node.refused, node.most]).toEqual([refused, most])
+    expect([node.rejections, node.max]).toEqual([rejections, max])
   }
 })

@@ -17,22 +17,22 @@ import { type Life, World } from '../../../src/simulation/world.ts'
 // Method: groups in memory that answer late, in any order, with pages cut anywhere.
 
 class Groups {
-  readonly world: World
-  readonly life: Life
+  readonly sim: World
+  readonly process: Life
   readonly keys: readonly (readonly string[])[]
   /** Pages on their way, by group. */
-  readonly asked = new Map<number, number>()
+  readonly inFlight = new Map<number, number>()
   calls = 0
   cancelled = 0
   /** Calls to be refused as too many, from now on. */
-  refused = 0
+  rejections = 0
   failed = false
   readonly #random: World['random']
 
   constructor(seed: string, groups: number) {
-    this.world = new World(seed)
-    this.life = this.world.life('client')
-    this.#random = this.world.random.fork('groups')
+    this.sim = new World(seed)
+    this.process = this.sim.life('client')
+    this.#random = this.sim.random.fork('groups')
     const all = Array.from({ length: groups }, (): string[] => [])
     const count = this.#random.below(120)
     for (let i = 0; i < count; i++) {
@@ -49,27 +49,27 @@ class Groups {
     if (operation.kind !== 'scan') throw new Error(operation.kind)
     const { group, scan } = operation
     this.calls++
-    this.asked.set(group, (this.asked.get(group) ?? 0) + 1)
-    expect(this.asked.get(group)).toBe(1)
-    let isOver = false
-    this.world.schedule(this.life, this.#random.below(5), 'answer', () => {
-      if (isOver) return
-      isOver = true
-      this.asked.set(group, 0)
+    this.inFlight.set(group, (this.inFlight.get(group) ?? 0) + 1)
+    expect(this.inFlight.get(group)).toBe(1)
+    let isDone = false
+    this.sim.schedule(this.process, this.#random.below(5), 'answer', () => {
+      if (isDone) return
+      isDone = true
+      this.inFlight.set(group, 0)
       done(this.#answer(group, scan))
     })
     return () => {
-      if (isOver) return
-      isOver = true
+      if (isDone) return
+      isDone = true
       this.cancelled++
-      this.asked.set(group, 0)
+      this.inFlight.set(group, 0)
       done({ ok: false, failure: failure('timeout', 'given up') })
     }
   }
 
   #answer(group: number, scan: ScanRequest): CallOutcome {
-    if (this.refused > 0) {
-      this.refused--
+    if (this.rejections > 0) {
+      this.rejections--
       return { ok: false, failure: { ...failure('overloaded', 'full'), retryAfterMs: 3 } }
     }
     if (this.failed) return { ok: false, failure: failure('unavailable', 'nobody there') }
@@ -81,14 +81,14 @@ class Groups {
   #page(keys: readonly string[], { start, end, reverse, entriesMax }: ScanRequest): ScanPage {
     const from = utf8Text(start) ?? ''
     const to = end === undefined ? '~' : (utf8Text(end) ?? '')
-    const left = keys.filter((key) => key >= from && key < to)
-    if (reverse) left.reverse()
-    const shown = left.slice(0, Math.min(entriesMax, this.#random.below(8)))
-    const entries = shown.map(
+    const remaining = keys.filter((key) => key >= from && key < to)
+    if (reverse) remaining.reverse()
+    const pageKeys = remaining.slice(0, Math.min(entriesMax, this.#random.below(8)))
+    const entries = pageKeys.map(
       (key): ScanEntry => ({ key: utf8(key), value: utf8('v'), revision: 1 })
     )
-    if (shown.length === left.length) return { entries, next: undefined }
-    const next = left[shown.length] as string
+    if (pageKeys.length === remaining.length) return { entries, next: undefined }
+    const next = remaining[pageKeys.length] as string
     return { entries, next: utf8(reverse ? `${next}\0` : next) }
   }
 }
@@ -106,10 +106,10 @@ function query(groups: number, more: Partial<ScanQuery> = {}): ScanQuery {
 }
 
 /** Takes batches until the end or `most` entries. */
-function taken(groups: Groups, wanted: ScanQuery, most = Number.POSITIVE_INFINITY) {
-  const { call, life } = groups
-  const shell = { call, clock: life.clock, timers: life.timers }
-  const stream = new ScanStream(shell, wanted, { timeoutMs: 1_000 })
+function consume(groups: Groups, expected: ScanQuery, max = Number.POSITIVE_INFINITY) {
+  const { call, process } = groups
+  const context = { call, clock: process.clock, timers: process.timers }
+  const stream = new ScanStream(context, expected, { timeoutMs: 1_000 })
   const keys: string[] = []
   let last: ScanBatch | undefined
   const next = (): void => {
@@ -117,12 +117,12 @@ function taken(groups: Groups, wanted: ScanQuery, most = Number.POSITIVE_INFINIT
       last = batch
       if (!batch.ok || batch.entries.length === 0) return
       for (const { key } of batch.entries) keys.push(utf8Text(key) ?? '?')
-      if (keys.length < most) next()
+      if (keys.length < max) next()
       else stream.stop()
     })
   }
   next()
-  groups.world.runUntil(groups.world.now + 5_000)
+  groups.sim.runUntil(groups.sim.now + 5_000)
   return { keys, last }
 }
 
@@ -134,42 +134,42 @@ test('every key once, in order, from any number of groups', () => {
     const end = seed % 3 === 0 ? undefined : utf8('k060')
     const limit = seed % 5 === 0 ? 1 + (seed % 17) : undefined
     const span = { start: utf8(seed % 4 === 0 ? '' : 'k020'), end }
-    const { keys } = taken(groups, query(count, { reverse, limit, span }))
+    const { keys } = consume(groups, query(count, { reverse, limit, span }))
     const within = groups.keys
       .flat()
       .filter((key) => key >= (utf8Text(span.start) ?? '') && (!end || key < 'k060'))
-    const wanted = within.sort()
-    if (reverse) wanted.reverse()
-    expect(keys).toEqual(wanted.slice(0, limit))
-    expect([...groups.asked.values()].every((asked) => asked === 0)).toBe(true)
+    const expected = within.sort()
+    if (reverse) expected.reverse()
+    expect(keys).toEqual(expected.slice(0, limit))
+    expect([...groups.inFlight.values()].every((inFlight) => inFlight === 0)).toBe(true)
   }
 })
 
 test('whoever leaves early leaves nothing on its way', () => {
   for (let seed = 0; seed < 40; seed++) {
     const groups = new Groups(`early ${seed}`, 5)
-    taken(groups, query(5), 3)
+    consume(groups, query(5), 3)
     const { calls } = groups
-    groups.world.runUntil(groups.world.now + 1_000)
+    groups.sim.runUntil(groups.sim.now + 1_000)
     expect(groups.calls).toBe(calls)
-    expect([...groups.asked.values()].every((asked) => asked === 0)).toBe(true)
+    expect([...groups.inFlight.values()].every((inFlight) => inFlight === 0)).toBe(true)
   }
 })
 
 test('a node that has too much to do is asked again; any other failure ends the scan', () => {
   const busy = new Groups('busy', 4)
-  busy.refused = 9
-  expect(taken(busy, query(4)).keys).toEqual(busy.keys.flat().sort())
-  const gone = new Groups('gone', 4)
-  gone.failed = true
-  const { last } = taken(gone, query(4))
+  busy.rejections = 9
+  expect(consume(busy, query(4)).keys).toEqual(busy.keys.flat().sort())
+  const failing = new Groups('gone', 4)
+  failing.failed = true
+  const { last } = consume(failing, query(4))
   expect(last).toMatchObject({ ok: false, failure: { code: 'unavailable' } })
-  expect([...gone.asked.values()].every((asked) => asked === 0)).toBe(true)
+  expect([...failing.inFlight.values()].every((inFlight) => inFlight === 0)).toBe(true)
 })
 
 test('an empty span asks nobody', () => {
   const groups = new Groups('none', 3)
-  expect(taken(groups, query(0)).last).toEqual({ ok: true, entries: [] })
+  expect(consume(groups, query(0)).last).toEqual({ ok: true, entries: [] })
   expect(groups.calls).toBe(0)
 })
 

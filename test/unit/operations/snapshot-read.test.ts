@@ -10,21 +10,21 @@ const put = (key: string, value: string) =>
   ({ type: 'put', key: utf8(key), value: utf8(value) }) as const
 const remove = (key: string) => ({ type: 'delete', key: utf8(key) }) as const
 
-interface Reading {
+interface PendingRead {
   outcome?: SnapshotOutcome
   cancel: () => void
 }
 
-function read(store: ModelStore, keys: readonly string[], timeoutMs = 1_000): Reading {
-  const reading: Reading = { cancel: () => {} }
-  reading.cancel = readSnapshot(store, keys.map(utf8), { timeoutMs }, (outcome) => {
-    expect(reading.outcome).toBeUndefined()
-    reading.outcome = outcome
+function read(store: ModelStore, keys: readonly string[], timeoutMs = 1_000): PendingRead {
+  const pending: PendingRead = { cancel: () => {} }
+  pending.cancel = readSnapshot(store, keys.map(utf8), { timeoutMs }, (outcome) => {
+    expect(pending.outcome).toBeUndefined()
+    pending.outcome = outcome
   })
-  return reading
+  return pending
 }
 
-function textsOf({ outcome }: Reading): readonly (string | undefined)[] {
+function textsOf({ outcome }: PendingRead): readonly (string | undefined)[] {
   if (!outcome?.ok) throw new Error(outcome?.failure.message ?? 'no outcome')
   return outcome.records.map((record) => record && new TextDecoder().decode(record.value))
 }
@@ -56,10 +56,10 @@ test('a key that was made and deleted between two reads of it was not absent all
     if (effects.length === 1 && key === 'b') store.write(put('a', '1'), put('b', 'new'))
     if (effects.length === 2 && key === 'a') store.write(remove('a'))
   }
-  const reading = read(store, ['b', 'a'])
+  const pending = read(store, ['b', 'a'])
   store.run(100)
   expect(effects.slice(0, 2)).toEqual(['b', 'a'])
-  expect(textsOf(reading)).toEqual(['new', undefined])
+  expect(textsOf(pending)).toEqual(['new', undefined])
 })
 
 test('a key that is made and deleted again is noticed, though it is absent in both rounds', () => {
@@ -70,18 +70,18 @@ test('a key that is made and deleted again is noticed, though it is absent in bo
     if (++reads === 3) store.write(put('a', '1'))
     if (reads === 3) store.write(remove('a'))
   }
-  const reading = read(store, ['a', 'b'])
+  const pending = read(store, ['a', 'b'])
   store.run(100)
-  expect(textsOf(reading)).toEqual([undefined, undefined])
+  expect(textsOf(pending)).toEqual([undefined, undefined])
   expect(store.operations).toHaveLength(6)
 })
 
 test('a store that does not tell of absent keys is asked by a transaction', () => {
   const store = new ModelStore('untold')
-  store.tellsQuiet = false
-  const reading = read(store, ['a', 'b'])
+  store.reportsQuietSince = false
+  const pending = read(store, ['a', 'b'])
   store.run(200)
-  expect(textsOf(reading)).toEqual([undefined, undefined])
+  expect(textsOf(pending)).toEqual([undefined, undefined])
   const [transaction, ...more] = store.transactions
   expect(more).toEqual([])
   expect(transaction).toMatchObject({ writes: [], checks: [{ revision: 0 }, { revision: 0 }] })
@@ -93,18 +93,18 @@ test('keys that never stand still are held by a transaction; without time it is 
   let writes = 0
   store.onEffect = ({ kind }) => {
     const value = `${++writes}`
-    const isRestless = kind === 'get' && store.operations.length < 20
-    if (isRestless) store.write(put('a', value), put('b', value))
+    const isChanging = kind === 'get' && store.operations.length < 20
+    if (isChanging) store.write(put('a', value), put('b', value))
   }
-  const reading = read(store, ['a', 'b'])
+  const pending = read(store, ['a', 'b'])
   store.run(1_000)
-  const [a, b] = textsOf(reading)
+  const [a, b] = textsOf(pending)
   expect(a).toBe(b)
   expect(store.transactions).toHaveLength(2)
   store.onEffect = () => store.write(put('a', `${++writes}`), put('b', `${writes}`))
-  const hopeless = read(store, ['a', 'b'], 300)
+  const contended = read(store, ['a', 'b'], 300)
   store.run(400)
-  expect(hopeless.outcome).toMatchObject({
+  expect(contended.outcome).toMatchObject({
     ok: false,
     failure: { code: 'contention', outcome: 'not_applied' }
   })
@@ -114,26 +114,26 @@ test('keys that never stand still are held by a transaction; without time it is 
 test('keys that others always hold are read in a moment in which none of them moves', () => {
   const store = new ModelStore('always held')
   store.write(put('a', '0'), put('b', '0'))
-  store.troubles = { abort: 100, unknown: 0, fail: 0 }
+  store.faultRates = { abort: 100, unknown: 0, fail: 0 }
   let writes = 0
   store.onEffect = () => {
     const value = `${++writes}`
     if (store.transactions.length < 2) store.write(put('a', value), put('b', value))
   }
-  const reading = read(store, ['a', 'b'])
+  const pending = read(store, ['a', 'b'])
   store.run(1_000)
-  const [a, b] = textsOf(reading)
+  const [a, b] = textsOf(pending)
   expect(a).toBe(b)
   expect(store.transactions).toHaveLength(2)
 })
 
 test('what only reads is never of unknown outcome', () => {
   const store = new ModelStore('unknown')
-  store.tellsQuiet = false
-  store.troubles = { abort: 0, unknown: 100, fail: 0 }
-  const reading = read(store, ['a', 'b'])
+  store.reportsQuietSince = false
+  store.faultRates = { abort: 0, unknown: 100, fail: 0 }
+  const pending = read(store, ['a', 'b'])
   store.run(200)
-  expect(reading.outcome).toMatchObject({ failure: { code: 'timeout', outcome: 'not_applied' } })
+  expect(pending.outcome).toMatchObject({ failure: { code: 'timeout', outcome: 'not_applied' } })
 })
 
 test('too many keys are refused before anything is sent, too many bytes as they come', () => {
@@ -157,27 +157,27 @@ test('too many keys are refused before anything is sent, too many bytes as they 
 test('at most 64 reads are without an answer', () => {
   const store = new ModelStore('window')
   store.silent = true
-  const reading = read(
+  const pending = read(
     store,
     Array.from({ length: 1_000 }, (_, i) => `k${i}`)
   )
   expect(store.operations).toHaveLength(64)
-  reading.cancel()
-  expect(reading.outcome).toMatchObject({ failure: { code: 'timeout' } })
-  reading.cancel()
+  pending.cancel()
+  expect(pending.outcome).toMatchObject({ failure: { code: 'timeout' } })
+  pending.cancel()
   store.run(2_000)
   expect(store.operations).toHaveLength(64)
 })
 
 test('the first failure ends it, and what is out is given up', () => {
   const store = new ModelStore('failing')
-  const given: number[] = []
+  const cancelled: number[] = []
   const call: ModelStore['call'] = (operation, options, done) => {
     const number = store.operations.length
     const cancel = store.call(operation, options, done)
     if (number === 2) done({ ok: false, failure: failure('unavailable', 'no leader') })
     return () => {
-      given.push(number)
+      cancelled.push(number)
       cancel()
     }
   }
@@ -192,5 +192,5 @@ test('the first failure ends it, and what is out is given up', () => {
   )
   store.run(200)
   expect(outcomes).toMatchObject([{ ok: false, failure: { code: 'unavailable' } }])
-  expect(given).toEqual([0, 1])
+  expect(cancelled).toEqual([0, 1])
 })

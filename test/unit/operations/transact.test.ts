@@ -17,7 +17,7 @@ const inGroup = (group: number): string[] =>
 const [A = '', A2 = ''] = inGroup(1)
 const [B = ''] = inGroup(2)
 
-function started(): ModelCluster {
+function startCluster(): ModelCluster {
   const cluster = new ModelCluster('transact')
   cluster.start()
   cluster.run(50)
@@ -32,21 +32,23 @@ const transactions = (cluster: ModelCluster): Request[] =>
     )
 
 test('it goes to the leader of the lowest group, with a basis of each, fetched once', () => {
-  const cluster = started()
+  const cluster = startCluster()
   cluster.putAll(1, [B, A, A2])
   cluster.run(50)
-  const bases = cluster.sent.filter(({ request }) => request.kind === 'basis')
-  expect(bases.map(({ request }) => request.group).sort()).toEqual([1, 2])
+  const fetches = cluster.sent.filter(({ request }) => request.kind === 'basis')
+  expect(fetches.map(({ request }) => request.group).sort()).toEqual([1, 2])
   const [request, ...more] = transactions(cluster)
   expect(more).toEqual([])
   expect(request).toMatchObject({ group: 1, consistency: 'strong' })
-  const { operation, basis } = decodeCommand(request?.body ?? new Uint8Array(0))
+  const { operation, knownApplied } = decodeCommand(request?.body ?? new Uint8Array(0))
   expect(operation).toMatchObject({ inOrder: false, parts: [{ group: 1 }, { group: 2 }] })
-  expect(basis).toBe(operation.type === 'transact' ? operation.parts[0]?.basis : undefined)
+  expect(knownApplied).toBe(
+    operation.type === 'transact' ? operation.parts[0]?.knownApplied : undefined
+  )
 })
 
 test('results come in the order of the writes, with what was seen of every group', () => {
-  const cluster = started()
+  const cluster = startCluster()
   cluster.put(1, B)
   cluster.run(50)
   cluster.putAll(2, [B, A, A2])
@@ -69,7 +71,7 @@ test('results come in the order of the writes, with what was seen of every group
 })
 
 test('what it saw of other groups binds session reads and later commands', () => {
-  const cluster = started()
+  const cluster = startCluster()
   cluster.putAll(1, [A, B])
   cluster.run(50)
   const applied = cluster.groups[2]?.applied
@@ -79,18 +81,18 @@ test('what it saw of other groups binds session reads and later commands', () =>
   cluster.run(50)
   const read = cluster.sent.find(({ request }) => request.kind === 'get')
   expect(read?.request.minApplied).toBe(applied)
-  expect(cluster.commands().at(-1)).toMatchObject({ seq: 2, ackedUpTo: 1, basis: applied })
+  expect(cluster.commands().at(-1)).toMatchObject({ seq: 2, ackedUpTo: 1, knownApplied: applied })
   expect(cluster.outcome(2)).toMatchObject({ ok: true, record: { revision: 1 } })
 })
 
 test('all copies are the same bytes, also when a lost answer makes it go again', () => {
-  const cluster = started()
+  const cluster = startCluster()
   for (const [call, key] of [A, B].entries()) cluster.put(8 + call, key)
   cluster.run(50)
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
   cluster.putAll(1, [A, B], 6_000)
   cluster.run(100)
-  cluster.cut(cluster.groups[1]?.leader ?? '')
+  cluster.dropLink(cluster.groups[1]?.leader ?? '')
   cluster.faults = NO_FAULTS
   cluster.run(4_000)
   expect(cluster.outcome(1)).toMatchObject({ decision: { type: 'committed' } })
@@ -101,7 +103,7 @@ test('all copies are the same bytes, also when a lost answer makes it go again',
 })
 
 test('an outcome that is unknown names the attempt; one that is known does not need to', () => {
-  const cluster = started()
+  const cluster = startCluster()
   cluster.put(2, A)
   cluster.put(3, B)
   cluster.run(50)
@@ -123,7 +125,7 @@ test('an outcome that is unknown names the attempt; one that is known does not n
 })
 
 test('in a group that forgot the session it goes on in a new one, with new bases', () => {
-  const cluster = started()
+  const cluster = startCluster()
   cluster.putAll(1, [A, B])
   cluster.run(50)
   const before = cluster.machine.session
@@ -136,7 +138,7 @@ test('in a group that forgot the session it goes on in a new one, with new bases
 })
 
 test('if only a part is refused for its basis, the next attempt brings a newer one', () => {
-  const cluster = started()
+  const cluster = startCluster()
   cluster.putAll(1, [A, B])
   cluster.run(50)
   cluster.groups[2]?.age()
@@ -149,7 +151,7 @@ test('if only a part is refused for its basis, the next attempt brings a newer o
 })
 
 test('checks go with the parts of their keys, and what moved aborts all of it', () => {
-  const cluster = started()
+  const cluster = startCluster()
   const operation = {
     kind: 'transact',
     checks: [{ type: 'revision', key: utf8(B), revision: 7 }],
@@ -171,7 +173,7 @@ test('checks go with the parts of their keys, and what moved aborts all of it', 
 })
 
 test('one that waits for a basis and is given up leaves nothing behind', () => {
-  const cluster = started()
+  const cluster = startCluster()
   for (const node of NODES) cluster.frozen.add(node)
   cluster.putAll(1, [A, B], 200)
   cluster.run(100)
@@ -183,7 +185,7 @@ test('one that waits for a basis and is given up leaves nothing behind', () => {
 })
 
 test('a forwarded command keeps its bytes and its number, whatever becomes of sessions', () => {
-  const cluster = started()
+  const cluster = startCluster()
   cluster.put(1, A)
   cluster.run(50)
   const { session } = cluster.machine
@@ -207,16 +209,16 @@ test('a forwarded command keeps its bytes and its number, whatever becomes of se
 })
 
 test('an outcome is asked of the leader of the anchor, and asking is no mutation', () => {
-  const cluster = started()
+  const cluster = startCluster()
   const of = { session: 'a'.repeat(32), seq: 3, anchor: 2 }
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
   cluster.step({ type: 'call', call: 1, operation: { kind: 'outcome', of }, timeoutMs: 100 })
   cluster.run(150)
   expect(cluster.outcome(1)).toMatchObject({ failure: { outcome: 'not_applied', code: 'timeout' } })
-  const asked = cluster.sent.find(({ request }) => request.kind === 'outcome')
-  expect(asked).toMatchObject({
+  const sent = cluster.sent.find(({ request }) => request.kind === 'outcome')
+  expect(sent).toMatchObject({
     node: cluster.groups[2]?.leader,
     request: { group: 2, consistency: 'strong' }
   })
-  expect(hex(asked?.request.body ?? new Uint8Array(0))).toBe(`${of.session}03`)
+  expect(hex(sent?.request.body ?? new Uint8Array(0))).toBe(`${of.session}03`)
 })

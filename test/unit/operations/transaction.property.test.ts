@@ -4,18 +4,18 @@ import { runTransaction } from '../../../src/operations/transaction.ts'
 import {
   holds,
   nameOfKey,
-  type Step,
   type StepResult,
   type TransactionOutcome,
-  type TransactionRequest
+  type TransactionRequest,
+  type TransactionStep
 } from '../../../src/operations/transaction-steps.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/protocol/key-operation.ts'
 import {
+  type FaultRates,
   ModelStore,
   runWrites,
   type Table,
-  type Troubles,
   type Version
 } from '../client/model-store.ts'
 
@@ -27,7 +27,7 @@ import {
 const KEYS = ['a', 'b', 'c', 'd'].map(utf8)
 const key = fc.constantFrom(...KEYS)
 const value = fc.constantFrom('1', '2', 'x').map(utf8)
-const write: fc.Arbitrary<Step> = fc.oneof(
+const write: fc.Arbitrary<TransactionStep> = fc.oneof(
   fc.record({ type: fc.constant('put' as const), key, value }),
   fc.record({ type: fc.constant('delete' as const), key }),
   fc.record({ type: fc.constant('increment' as const), key, by: fc.integer({ min: -2, max: 2 }) })
@@ -45,7 +45,7 @@ const request: fc.Arbitrary<TransactionRequest> = fc.record({
   otherwise: steps
 })
 const percent = fc.constantFrom(0, 0, 10, 30)
-const troubles: fc.Arbitrary<Troubles> = fc.record({
+const faults: fc.Arbitrary<FaultRates> = fc.record({
   abort: percent,
   unknown: percent,
   fail: fc.constantFrom(0, 0, 5)
@@ -65,7 +65,7 @@ interface Expected {
 }
 
 /** What a request does alone, if it may take `revisions` for its writes; undefined: it fails. */
-function alone(
+function runSerially(
   before: Table,
   { if: checks, ...request }: TransactionRequest,
   revisions: readonly number[]
@@ -104,7 +104,7 @@ function statesOf({ began, ended }: Run, versions: readonly Version[]): readonly
     .map(({ table }) => table)
 }
 
-function judge(run: Run, { versions }: ModelStore): void {
+function verify(run: Run, { versions }: ModelStore): void {
   const { outcome } = run
   if (outcome === undefined) throw new Error('it did not end')
   const { id } = outcome
@@ -118,7 +118,7 @@ function judge(run: Run, { versions }: ModelStore): void {
   const { committed, failed, results } = outcome
   const revisions = revisionsIn(results)
   const before = own < 1 ? statesOf(run, versions) : [(versions[own - 1] as Version).table]
-  const possible = before.map((table) => alone(table, run.request, revisions))
+  const possible = before.map((table) => runSerially(table, run.request, revisions))
   expect(possible).toContainEqual({ committed, failed, results })
 }
 
@@ -128,12 +128,12 @@ function play(store: ModelStore, events: readonly (readonly [number, Transaction
   const runs: Run[] = []
   for (const [pause, request] of events) {
     store.run(pause)
-    const run: Run = { request, began: store.world.now, ended: 0, outcome: undefined }
+    const run: Run = { request, began: store.sim.now, ended: 0, outcome: undefined }
     runs.push(run)
     runTransaction(store, request, { timeoutMs: 400 }, (outcome) => {
       expect(run.outcome).toBeUndefined()
       run.outcome = outcome
-      run.ended = store.world.now
+      run.ended = store.sim.now
     })
   }
   store.run(1_000)
@@ -141,14 +141,14 @@ function play(store: ModelStore, events: readonly (readonly [number, Transaction
 }
 
 test('goal: what is answered is what a serial execution answers', () => {
-  const property = fc.property(fc.nat(), troubles, schedule, (seed, mix, events) => {
+  const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const store = new ModelStore(`${seed}`)
-    store.troubles = mix
+    store.faultRates = mix
     const runs = play(store, events)
-    for (const run of runs) judge(run, store)
+    for (const run of runs) verify(run, store)
     // Nobody tries again what may have been done.
-    const told = runs.map(({ outcome }) => outcome?.id?.seq)
-    for (const { id } of store.versions.slice(1)) expect(told).toContain(id?.seq)
+    const reported = runs.map(({ outcome }) => outcome?.id?.seq)
+    for (const { id } of store.versions.slice(1)) expect(reported).toContain(id?.seq)
   })
   fc.assert(property, { numRuns: 400 })
 })

@@ -6,7 +6,7 @@ import type {
 } from '../../../src/operations/transaction-steps.ts'
 import { COUNTER } from '../../../src/protocol/attributes.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { DriverCall } from '../../../src/routing/types.ts'
+import type { RequestOptions } from '../../../src/routing/types.ts'
 import { ModelStore } from '../client/model-store.ts'
 
 const put = (key: string, value: string) =>
@@ -26,15 +26,15 @@ interface Running {
 function start(
   store: ModelStore,
   request: Partial<TransactionRequest>,
-  options: Partial<DriverCall> = {}
+  options: Partial<RequestOptions> = {}
 ): Running {
   const running: Running = { cancel: () => {} }
   const whole = { if: [], steps: [], otherwise: [], ...request }
-  const asked = { timeoutMs: 1_000, ...options }
-  running.cancel = runTransaction(store, whole, asked, (outcome) => {
+  const allOptions = { timeoutMs: 1_000, ...options }
+  running.cancel = runTransaction(store, whole, allOptions, (outcome) => {
     expect(running.outcome).toBeUndefined()
     running.outcome = outcome
-    running.endedAt = store.world.now
+    running.endedAt = store.sim.now
   })
   return running
 }
@@ -112,9 +112,9 @@ test('goal: what writes nothing leaves no record', () => {
 
 test('goal: after an abort comes another attempt, ever later, from the third in order', () => {
   const store = new ModelStore('aborted')
-  store.troubles = { abort: 100, unknown: 0, fail: 0 }
+  store.faultRates = { abort: 100, unknown: 0, fail: 0 }
   const at: number[] = []
-  store.onEffect = () => void at.push(store.world.now)
+  store.onEffect = () => void at.push(store.sim.now)
   const outcome = run(store, { steps: [put('a', '1')] }, 3_000)
   expect(outcome).toMatchObject({
     ok: false,
@@ -136,7 +136,7 @@ test('goal: after an abort comes another attempt, ever later, from the third in 
 
 test('goal: an outcome that is unknown ends it, names the attempt, and nothing follows', () => {
   const store = new ModelStore('unknown')
-  store.troubles = { abort: 0, unknown: 100, fail: 0 }
+  store.faultRates = { abort: 0, unknown: 100, fail: 0 }
   const outcome = run(store, { steps: [add('n', 1)] })
   expect(outcome).toMatchObject({
     ok: false,
@@ -148,7 +148,7 @@ test('goal: an outcome that is unknown ends it, names the attempt, and nothing f
 
 test('goal: giving up ends it at once, wherever it is, with what is certain', () => {
   const store = new ModelStore('given up')
-  store.wayMs = 20
+  store.latencyMs = 20
   const request = { if: [exists('a', false)], steps: [put('a', '1')] }
   const sent = start(store, request)
   store.run(0.01)
@@ -161,14 +161,14 @@ test('goal: giving up ends it at once, wherever it is, with what is certain', ()
     failure: { outcome: 'not_applied', code: 'unavailable' }
   })
   store.silent = false
-  store.wayMs = 1
-  store.troubles = { abort: 100, unknown: 0, fail: 0 }
+  store.latencyMs = 1
+  store.faultRates = { abort: 100, unknown: 0, fail: 0 }
   const waiting = start(store, { steps: [put('b', '1')] })
   store.run(3)
   waiting.cancel()
   waiting.cancel()
   expect(waiting.outcome).toMatchObject({ failure: { outcome: 'not_applied' } })
-  expect(waiting.endedAt).toBe(store.world.now)
+  expect(waiting.endedAt).toBe(store.sim.now)
   const sentBefore = store.operations.length
   store.run(2_000)
   expect(store.operations).toHaveLength(sentBefore)
@@ -202,7 +202,7 @@ test('goal: what is too large is refused before anything is sent', () => {
 
 test('goal: definite failures of calls are passed on as they are', () => {
   const store = new ModelStore('down')
-  store.troubles = { abort: 0, unknown: 0, fail: 100 }
+  store.faultRates = { abort: 0, unknown: 0, fail: 100 }
   const failed = { ok: false, failure: { code: 'unavailable', message: 'no leader' } }
   expect(run(store, { steps: [put('a', '1')] })).toMatchObject(failed)
   expect(run(store, { steps: [get('a'), get('b')] })).toMatchObject(failed)

@@ -16,13 +16,13 @@ const TRANSACT: CallOperation = {
 const DELETE: CallOperation = { kind: 'mutate', operation: { type: 'delete', key: KEY } }
 
 function call(node: OneNode, operation: CallOperation, timeoutMs: number): CallOutcome {
-  let heard: CallOutcome | undefined
+  let result: CallOutcome | undefined
   node.driver.call(operation, { timeoutMs }, (outcome) => {
-    heard = outcome
+    result = outcome
   })
   node.run(timeoutMs + 50)
-  if (heard === undefined) throw new Error('a call without an end')
-  return heard
+  if (result === undefined) throw new Error('a call without an end')
+  return result
 }
 
 /** What the last change that `node` heard of says of itself. */
@@ -32,7 +32,7 @@ function lastTicket(node: OneNode): { session: string; seq: number; ackedUpTo: n
   return { session, seq, ackedUpTo }
 }
 
-function started(): OneNode {
+function startNode(): OneNode {
   const node = new OneNode()
   node.driver.start(() => {})
   node.run(100)
@@ -41,7 +41,7 @@ function started(): OneNode {
 }
 
 test('no later command acknowledges a transaction that may have happened', () => {
-  const node = started()
+  const node = startNode()
   node.silent = true
   const unknown = call(node, TRANSACT, 500)
   const { session, seq } = lastTicket(node)
@@ -58,7 +58,7 @@ test('no later command acknowledges a transaction that may have happened', () =>
 })
 
 test('of many in a row the first is kept, and the rest as before: sessions are few', () => {
-  const node = started()
+  const node = startNode()
   node.silent = true
   call(node, TRANSACT, 500)
   call(node, TRANSACT, 500)
@@ -75,7 +75,7 @@ test('of many in a row the first is kept, and the rest as before: sessions are f
 })
 
 test('a change whose outcome is unknown has no name, so its session goes on', () => {
-  const node = started()
+  const node = startNode()
   const { session, seq } = lastTicket(node)
   node.silent = true
   call(node, DELETE, 500)

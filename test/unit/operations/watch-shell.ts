@@ -1,17 +1,17 @@
-import type { WatchRequest, WatchShell } from '../../../src/operations/watcher.ts'
+import type { WatchContext, WatchSpec } from '../../../src/operations/watcher.ts'
 import { realClock, realTimers, systemRandom } from '../../../src/platform/system.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { ClusterView } from '../../../src/protocol/cluster-map.ts'
 import {
-  decodeWatchQuestion,
+  decodeWatchQuery,
   type WatchedChange,
   type WatchPage,
-  type WatchQuestion
+  type WatchQuery
 } from '../../../src/protocol/watch.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 
 /** All keys of a cluster with two partitions. */
-export const EVERYTHING: WatchRequest = {
+export const EVERYTHING: WatchSpec = {
   span: { start: new Uint8Array(0), end: undefined },
   groupsOf: () => [1, 2],
   timeoutMs: 5_000
@@ -24,10 +24,10 @@ export const cursorAt = (first: string): string => `1-abcdef01-2-${first}.a`
  * Two partitions, each with one replica: on one node, or on two. `answer` says what a question
  * hears, by its number; undefined: nothing.
  */
-export function watchShell(
-  answer: (question: WatchQuestion, number: number) => readonly WatchPage[] | undefined,
+export function watchContext(
+  answer: (query: WatchQuery, number: number) => readonly WatchPage[] | undefined,
   nodes: readonly [string, string] = ['a', 'a']
-): WatchShell {
+): WatchContext {
   const placements = nodes.map((node, i) => {
     return { group: i + 1, members: [{ replica: 1, node, voter: true }] }
   })
@@ -44,7 +44,7 @@ export function watchShell(
           const { group } = operation
           done({ ok: true, kind: 'position', position: 10, group, applied: 10 })
         } else if (operation.kind === 'watch') {
-          const pages = answer(decodeWatchQuestion(operation.question), number++)
+          const pages = answer(decodeWatchQuery(operation.query), number++)
           if (pages !== undefined) done({ ok: true, kind: 'watch', pages })
         }
       })
@@ -53,15 +53,15 @@ export function watchShell(
   }
 }
 
-export const told = (
+export const pageOf = (
   group: number,
   upTo: number,
   ...changes: readonly WatchedChange[]
-): WatchPage => ({ group, verdict: 'told', upTo, applied: upTo, changes })
+): WatchPage => ({ group, verdict: 'ok', upTo, applied: upTo, changes })
 
 export const putAt = (position: number, key: string): WatchedChange => ({
   position,
-  place: 0,
+  ordinal: 0,
   key: utf8(key),
   revision: position,
   value: utf8('v'),

@@ -1,9 +1,9 @@
 import {
-  type GroupSight,
+  type GroupStatus,
   isSettled,
-  mayLeave,
-  nextStep,
-  type Step
+  type MembershipStep,
+  mayRemoveReplica,
+  nextStep
 } from '../../../src/placement/membership-change.ts'
 import { assert } from '../../../src/platform/assert.ts'
 import type { ClusterMap, Member } from '../../../src/protocol/cluster-map.ts'
@@ -11,19 +11,19 @@ import type { ClusterChange } from '../../../src/protocol/cluster-operation.ts'
 import type { NodeId, ReplicaId } from '../../../src/protocol/ids.ts'
 import { isMajority } from '../../../src/raft/quorum.ts'
 import type { Configuration } from '../../../src/raft/types.ts'
-import { changedMap } from '../../../src/state/cluster.ts'
+import { applyClusterChange } from '../../../src/state/cluster.ts'
 import { clusterMap, nodeRecord } from '../state/cluster-maps.ts'
 
 export const NODES = ['a', 'b', 'c', 'd'] as const
 
-interface Resident {
+interface ModelReplica {
   readonly id: ReplicaId
   /** What it has of the log. */
   match: number
   damaged?: boolean
 }
 
-interface Agreed {
+interface CommittedConfiguration {
   readonly index: number
   readonly term: number
   readonly members: readonly Member[]
@@ -35,10 +35,10 @@ interface Agreed {
  */
 export class MovingGroup {
   readonly #maps: ClusterMap[]
-  readonly #here = new Map<NodeId, Resident>()
+  readonly #replicas = new Map<NodeId, ModelReplica>()
   readonly #lost = new Set<NodeId>()
   /** Every configuration it had. */
-  readonly #agreed: Agreed[]
+  readonly #configurations: CommittedConfiguration[]
   #last = 1
   #term = 1
   #leader: ReplicaId = 1
@@ -50,16 +50,16 @@ export class MovingGroup {
     )
     this.#maps = [map]
     const members = map.placements[0]?.members ?? []
-    this.#agreed = [{ index: 1, term: 1, members }]
-    for (const { node, replica } of members) this.#here.set(node, { id: replica, match: 1 })
+    this.#configurations = [{ index: 1, term: 1, members }]
+    for (const { node, replica } of members) this.#replicas.set(node, { id: replica, match: 1 })
   }
 
   get members(): readonly Member[] {
-    return (this.#agreed.at(-1) as Agreed).members
+    return (this.#configurations.at(-1) as CommittedConfiguration).members
   }
 
   get isSettled(): boolean {
-    return isSettled({ members: this.members }, this.#wanted(0), this.#isDamaged)
+    return isSettled({ members: this.members }, this.#desired(0), this.#isDamaged)
   }
 
   get #epoch(): number {
@@ -70,29 +70,29 @@ export class MovingGroup {
     return NODES.filter((node) => !this.#lost.has(node))
   }
 
-  want(nodes: readonly NodeId[]): void {
-    this.#ask({ type: 'place', epoch: this.#epoch, wanted: [{ group: 0, nodes }] })
+  setPlacement(nodes: readonly NodeId[]): void {
+    this.#changeMap({ type: 'place', epoch: this.#epoch, targets: [{ group: 0, nodes }] })
   }
 
   /** The state of the replica on `node` cannot be trusted any more: it never leads. */
   damage(node: NodeId): void {
-    const resident = this.#here.get(node)
-    if (resident !== undefined && resident.id !== this.#leader) resident.damaged = true
+    const local = this.#replicas.get(node)
+    if (local !== undefined && local.id !== this.#leader) local.damaged = true
   }
 
   /** Damaged replicas that the map wants are to be made anew. */
   renew(): void {
-    for (const { node, replica } of this.#wanted(0)) {
-      const resident = this.#here.get(node)
-      const isDue = resident?.damaged === true && resident.id === replica
-      if (isDue) this.#ask({ type: 'renew', epoch: this.#epoch, node, group: 0 })
+    for (const { node, replica } of this.#desired(0)) {
+      const local = this.#replicas.get(node)
+      const isDue = local?.damaged === true && local.id === replica
+      if (isDue) this.#changeMap({ type: 'renew', epoch: this.#epoch, node, group: 0 })
     }
   }
 
   /** The map changes as the system group changes it. */
-  #ask(change: ClusterChange): void {
+  #changeMap(change: ClusterChange): void {
     const map = this.#maps.at(-1) as ClusterMap
-    const changed = changedMap(map, change)
+    const changed = applyClusterChange(map, change)
     assert(typeof changed !== 'string', `refused: ${changed}`)
     this.#maps.push({ ...changed, epoch: map.epoch + 1 })
     this.#open()
@@ -104,94 +104,100 @@ export class MovingGroup {
   }
 
   /** Every member gets up to so many of the entries that it lacks. */
-  learn(entries: number): void {
+  catchUp(entries: number): void {
     for (const { node, replica } of this.members) {
       if (this.#matchOf(node, replica) === undefined) continue
-      const resident = this.#here.get(node) as Resident
-      resident.match = Math.min(this.#last, resident.match + entries)
+      const local = this.#replicas.get(node) as ModelReplica
+      local.match = Math.min(this.#last, local.match + entries)
     }
   }
 
   /** `node` falls silent, unless the group could not go on. */
-  lose(node: NodeId): void {
-    if (this.#here.get(node)?.id === this.#leader) return
+  disconnect(node: NodeId): void {
+    if (this.#replicas.get(node)?.id === this.#leader) return
     this.#lost.add(node)
     if (!this.#isAlive(this.members)) this.#lost.delete(node)
   }
 
-  find(node: NodeId): void {
+  reconnect(node: NodeId): void {
     this.#lost.delete(node)
     this.#open()
   }
 
   /** Another voter leads: any that is there may have had everything. */
   elect(node: NodeId): void {
-    const resident = this.#here.get(node)
-    if (resident === undefined || resident.damaged === true || this.#lost.has(node)) return
-    if (!votersOf(this.members).includes(resident.id)) return
-    this.#leader = resident.id
+    const local = this.#replicas.get(node)
+    if (local === undefined || local.damaged === true || this.#lost.has(node)) return
+    if (!votersOf(this.members).includes(local.id)) return
+    this.#leader = local.id
     this.#term++
-    resident.match = this.#last
+    local.match = this.#last
     this.write(1)
   }
 
   /** The leader takes its next step, by a map that is `late` changes old. */
-  step(late: number): Step | undefined {
-    const step = nextStep(this.#sight(), this.#wanted(late))
-    if (step?.type === 'change') this.#change(step.configuration, this.#wanted(late).length)
+  step(mapLag: number): MembershipStep | undefined {
+    const step = nextStep(this.#status(), this.#desired(mapLag))
+    if (step?.type === 'change') this.#change(step.configuration, this.#desired(mapLag).length)
     else if (step?.type === 'transfer') {
-      const heir = this.members.find(({ replica }) => replica === step.to)
-      assert(heir?.voter === true && heir.replica !== this.#leader, 'a transfer to who cannot lead')
-      this.elect(heir.node)
+      const successor = this.members.find(({ replica }) => replica === step.to)
+      assert(
+        successor?.voter === true && successor.replica !== this.#leader,
+        'a transfer to who cannot lead'
+      )
+      this.elect(successor.node)
     }
     return step
   }
 
   /** All who are not wanted hear of all that the group ever was, and go as soon as they may. */
-  tell(late: number): void {
-    for (const [node, { id }] of this.#here) {
-      const isWanted = this.#wanted(late).some(({ replica }) => replica === id)
+  announceRemovals(mapLag: number): void {
+    for (const [node, { id }] of this.#replicas) {
+      const isWanted = this.#desired(mapLag).some(({ replica }) => replica === id)
       if (isWanted || this.#lost.has(node)) continue
-      for (const told of this.#agreed) {
-        if (!told.members.some(({ replica }) => replica === id)) this.#hear(node, told)
+      for (const excludedAt of this.#configurations) {
+        if (!excludedAt.members.some(({ replica }) => replica === id))
+          this.#onRemoval(node, excludedAt)
       }
     }
     this.#open()
   }
 
-  #hear(node: NodeId, told: Agreed): void {
-    const resident = this.#here.get(node)
-    if (resident === undefined) return
-    const { id, match } = resident
-    const known = this.#agreed.findLast(({ index }) => index <= match)
+  #onRemoval(node: NodeId, excludedAt: CommittedConfiguration): void {
+    const local = this.#replicas.get(node)
+    if (local === undefined) return
+    const { id, match } = local
+    const known = this.#configurations.findLast(({ index }) => index <= match)
     const { term, index, members } = known ?? { term: 0, index: 0, members: [] }
-    if (!mayLeave(id, { term, index, configuration: { members } }, told)) return
+    if (!mayRemoveReplica(id, { term, index, configuration: { members } }, excludedAt)) return
     assert(!votersOf(this.members).includes(id), `${id} leaves and votes`)
-    this.#here.delete(node)
+    this.#replicas.delete(node)
   }
 
   /** What the leader asks Raft for must be allowed, and never put the group at risk. */
-  #change({ members }: Configuration, wanted: number): void {
+  #change({ members }: Configuration, desired: number): void {
     const before = votersOf(this.members)
     const after = votersOf(members)
     const kept = after.filter((id) => before.includes(id)).length
     assert(before.length + after.length - 2 * kept <= 1, 'more than one voter changes')
     assert(after.includes(this.#leader), 'the leader leaves')
-    assert(after.length <= Math.max(before.length, wanted + 1), 'two voters too many')
+    assert(after.length <= Math.max(before.length, desired + 1), 'two voters too many')
     // A node has room for one replica of a group; and who is silent is of no use as a voter.
     const gone = this.members.find(({ replica }) => !members.some((one) => one.replica === replica))
     const isOfUse = ({ node, replica }: Member): boolean =>
       !this.#isDamaged(node) && this.#matchOf(node, replica) !== undefined
     const spared = gone === undefined || isOfUse(gone) ? 0 : 1
-    assert(after.length >= Math.min(before.length, wanted) - spared, 'too few voters')
+    assert(after.length >= Math.min(before.length, desired) - spared, 'too few voters')
     assert(this.#isAlive(members), 'a majority is not there')
     this.#last++
-    this.#agreed.push({ index: this.#last, term: this.#term, members })
+    this.#configurations.push({ index: this.#last, term: this.#term, members })
     this.#replicate()
   }
 
-  #sight(): GroupSight {
-    const { members, index: configurationIndex } = this.#agreed.at(-1) as Agreed
+  #status(): GroupStatus {
+    const { members, index: configurationIndex } = this.#configurations.at(
+      -1
+    ) as CommittedConfiguration
     return {
       self: this.#leader,
       configuration: { members },
@@ -209,12 +215,12 @@ export class MovingGroup {
     }
   }
 
-  readonly #isDamaged = (node: NodeId): boolean => this.#here.get(node)?.damaged === true
+  readonly #isDamaged = (node: NodeId): boolean => this.#replicas.get(node)?.damaged === true
 
   /** Undefined: it is not there. */
   #matchOf(node: NodeId, replica: ReplicaId): number | undefined {
-    const resident = this.#here.get(node)
-    return resident?.id === replica && !this.#lost.has(node) ? resident.match : undefined
+    const local = this.#replicas.get(node)
+    return local?.id === replica && !this.#lost.has(node) ? local.match : undefined
   }
 
   #isAlive(members: readonly Member[]): boolean {
@@ -226,25 +232,26 @@ export class MovingGroup {
   /** All is committed: the leader has it, and as many others as it takes, the furthest first. */
   #replicate(): void {
     const voting = this.members.filter(({ voter }) => voter)
-    const residents = voting.flatMap(({ node, replica }) => {
+    const replicas = voting.flatMap(({ node, replica }) => {
       const isThere = this.#matchOf(node, replica) !== undefined
-      return isThere ? [this.#here.get(node) as Resident] : []
+      return isThere ? [this.#replicas.get(node) as ModelReplica] : []
     })
-    const rank = ({ id, match }: Resident): number => (id === this.#leader ? Infinity : match)
-    residents.sort((a, b) => rank(b) - rank(a) || a.id - b.id)
+    const rank = ({ id, match }: ModelReplica): number => (id === this.#leader ? Infinity : match)
+    replicas.sort((a, b) => rank(b) - rank(a) || a.id - b.id)
     const needed = Math.floor(voting.length / 2) + 1
-    for (const resident of residents.slice(0, needed)) resident.match = this.#last
+    for (const local of replicas.slice(0, needed)) local.match = this.#last
   }
 
-  #wanted(late: number): readonly Member[] {
-    const map = this.#maps.at(-1 - Math.min(late, this.#maps.length - 1))
+  #desired(mapLag: number): readonly Member[] {
+    const map = this.#maps.at(-1 - Math.min(mapLag, this.#maps.length - 1))
     return map?.placements[0]?.members ?? []
   }
 
   /** A node keeps one replica of a group; the next one comes when it has gone. */
   #open(): void {
-    for (const { node, replica: id } of this.#wanted(0)) {
-      if (!this.#here.has(node) && !this.#lost.has(node)) this.#here.set(node, { id, match: 0 })
+    for (const { node, replica: id } of this.#desired(0)) {
+      if (!this.#replicas.has(node) && !this.#lost.has(node))
+        this.#replicas.set(node, { id, match: 0 })
     }
   }
 }

@@ -11,10 +11,11 @@ const node = fc.constantFrom(...NODES)
 const nodes = fc.uniqueArray(node, { minLength: 1, maxLength: 4 })
 const late = fc.constantFrom(0, 0, 1, 1, 2)
 
-type Act = (group: MovingGroup) => void
-const named = (name: string, act: Act): Act => Object.assign(act, { toString: () => name })
+type Action = (group: MovingGroup) => void
+const named = (name: string, action: Action): Action =>
+  Object.assign(action, { toString: () => name })
 
-const act: fc.Arbitrary<Act> = fc.oneof(
+const action: fc.Arbitrary<Action> = fc.oneof(
   {
     weight: 8,
     arbitrary: late.map((by) => named(`step ${by}`, (group) => void group.step(by)))
@@ -23,26 +24,29 @@ const act: fc.Arbitrary<Act> = fc.oneof(
     weight: 3,
     arbitrary: fc
       .constantFrom(1, 2, 300, 10_000)
-      .map((count) => named(`learn ${count}`, (group) => group.learn(count)))
+      .map((count) => named(`learn ${count}`, (group) => group.catchUp(count)))
   },
-  { weight: 2, arbitrary: late.map((by) => named(`tell ${by}`, (group) => group.tell(by))) },
+  {
+    weight: 2,
+    arbitrary: late.map((by) => named(`tell ${by}`, (group) => group.announceRemovals(by)))
+  },
   fc.constantFrom(1, 300).map((count) => named(`write ${count}`, (group) => group.write(count))),
-  nodes.map((wanted) => named(`want ${wanted}`, (group) => group.want(wanted))),
+  nodes.map((desired) => named(`want ${desired}`, (group) => group.setPlacement(desired))),
   node.map((one) => named(`damage ${one}`, (group) => group.damage(one))),
   fc.constant(named('renew', (group) => group.renew())),
-  node.map((one) => named(`lose ${one}`, (group) => group.lose(one))),
-  node.map((one) => named(`find ${one}`, (group) => group.find(one))),
+  node.map((one) => named(`lose ${one}`, (group) => group.disconnect(one))),
+  node.map((one) => named(`find ${one}`, (group) => group.reconnect(one))),
   node.map((one) => named(`elect ${one}`, (group) => group.elect(one)))
 )
 
 /** Nothing more is lost or found, and only nodes that are there are wanted. */
 function settle(group: MovingGroup, count: number): void {
-  group.want(group.present.slice(-count))
+  group.setPlacement(group.present.slice(-count))
   const seen = new Set<string>()
   for (let round = 0; round < 60; round++) {
     group.renew()
-    group.learn(100_000)
-    group.tell(0)
+    group.catchUp(100_000)
+    group.announceRemovals(0)
     const step = group.step(0)
     if (step === undefined && group.isSettled) return
     if (step?.type !== 'change') continue
@@ -57,12 +61,12 @@ test('a group gets from any members to any others, safely and without detours', 
   fc.assert(
     fc.property(
       nodes,
-      fc.array(act, { maxLength: 40 }),
+      fc.array(action, { maxLength: 40 }),
       fc.integer({ min: 1, max: 5 }),
       (...all) => {
-        const [first, acts, count] = all
+        const [first, actions, count] = all
         const group = new MovingGroup(first)
-        for (const one of acts) one(group)
+        for (const one of actions) one(group)
         settle(group, count)
       }
     ),

@@ -27,7 +27,7 @@ interface Situation {
 }
 
 function stepOf({ has, wants, leader = 1, silent = [], damaged, match = {} }: Situation): string {
-  const sight = {
+  const status = {
     self: leader,
     configuration: { members: read(has) },
     configurationIndex: 900,
@@ -40,7 +40,7 @@ function stepOf({ has, wants, leader = 1, silent = [], damaged, match = {} }: Si
       return { match: reached, next: reached + 1, state: 'replicate', recentActive } as const
     }
   }
-  const step = nextStep(sight, read(wants))
+  const step = nextStep(status, read(wants))
   if (step === undefined) return 'waits'
   return step.type === 'transfer' ? `to ${step.to}` : show(step.configuration.members)
 }

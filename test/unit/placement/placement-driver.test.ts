@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Steward } from '../../../src/placement/placement-driver.ts'
+import { PlacementDriver } from '../../../src/placement/placement-driver.ts'
 import { clusterMap, nodeRecord, SETTINGS } from '../state/cluster-maps.ts'
 
 test('no partition begins to move to a node that is silent', () => {
@@ -7,13 +7,13 @@ test('no partition begins to move to a node that is silent', () => {
   const all = ['a', 'b', 'c']
   const map = clusterMap(nodes, [all, all, all, all, all, all, all, all, all])
   const decided = (silent: string): string => {
-    const change = new Steward().decide({
+    const change = new PlacementDriver().decide({
       map,
       now: 0,
       isLinked: (node) => node !== silent,
       isSettled: () => true,
       isDamaged: () => false,
-      hasRoom: () => true
+      hasDiskSpace: () => true
     })
     return JSON.stringify(change ?? {})
   }
@@ -25,23 +25,23 @@ test('moves are as many as may be at once, whoever stays and has a low disk', ()
   const nodes = ['a', 'b', 'c', 'd'].map((id) => nodeRecord(id))
   const all = ['a', 'b', 'c']
   const first = Array.from({ length: 33 }, () => all)
-  const steward = new Steward()
+  const driver = new PlacementDriver()
   const begun = new Set<number>()
   const decide = (placements: readonly (readonly string[])[], low: string): number => {
-    const change = steward.decide({
+    const change = driver.decide({
       map: clusterMap(nodes, placements, { settings: { ...SETTINGS, partitions: 32 } }),
       now: 0,
       isLinked: () => true,
       isSettled: (group) => !begun.has(group),
       isDamaged: () => false,
-      hasRoom: (node) => node !== low
+      hasDiskSpace: (node) => node !== low
     })
     if (change?.type !== 'place') return 0
-    for (const { group, nodes: wanted } of change.wanted) {
+    for (const { group, nodes: desired } of change.targets) {
       begun.add(group)
-      placed[group] = wanted
+      placed[group] = desired
     }
-    return change.wanted.length
+    return change.targets.length
   }
   const placed: (readonly string[])[] = [...first]
   expect(decide(placed, 'b')).toBe(SETTINGS.movesMax)

@@ -49,23 +49,23 @@ function zoneNames(nodes: readonly PlannedNode[]): Map<string, string> {
 }
 
 /** Everything that is true of any plan. */
-function check(nodes: readonly PlannedNode[], made: Plan, cluster: Omit<Cluster, 'zones'>): void {
+function check(nodes: readonly PlannedNode[], result: Plan, cluster: Omit<Cluster, 'zones'>): void {
   const { partitions } = cluster
   const replicas = Math.min(cluster.replicas, nodes.length)
   const sorted = [...nodes].sort((a, b) => (a.id < b.id ? -1 : 1))
   const shares = sharesOf(sorted, partitions, replicas)
   const zones = zoneNames(nodes)
   const zoneCount = new Set(zones.values()).size
-  expect(made.desired.length).toBe(partitions)
-  const wrong = made.desired.filter((list) => {
+  expect(result.desired.length).toBe(partitions)
+  const wrong = result.desired.filter((list) => {
     const used = new Set(list.map((id) => zones.get(id)))
     const isSpread = used.size === Math.min(zoneCount, replicas)
     return list.length !== replicas || new Set(list).size !== replicas || !isSpread
   })
   expect(wrong, 'lists of the wrong length, or not in distinct zones').toEqual([])
-  expect(made.desired.flat().filter((id) => !zones.has(id))).toEqual([])
-  const loads = loadsOf(made.desired)
-  const leaders = loadsOf(made.desired.map((list) => list.slice(0, 1)))
+  expect(result.desired.flat().filter((id) => !zones.has(id))).toEqual([])
+  const loads = loadsOf(result.desired)
+  const leaders = loadsOf(result.desired.map((list) => list.slice(0, 1)))
   for (const [i, { id }] of sorted.entries()) {
     const load = loads.get(id) ?? 0
     expect(load, `bound of ${id}`).toBeLessThanOrEqual(shares[i]?.bound ?? -1)
@@ -77,36 +77,36 @@ function check(nodes: readonly PlannedNode[], made: Plan, cluster: Omit<Cluster,
   }
 }
 
-function movedReplicas(made: Plan): number {
-  return made.moves.reduce((sum, { add }) => sum + add.length, 0)
+function movedReplicas(result: Plan): number {
+  return result.moves.reduce((sum, { add }) => sum + add.length, 0)
 }
 
 /** Plans step by step, each from the one before, as a cluster does in its life. */
-function live(
+function replay(
   start: Cluster,
   history: readonly ({ join: string } | { leave: number } | { replicas: number })[],
-  seen: (nodes: readonly PlannedNode[], made: Plan, cluster: Omit<Cluster, 'zones'>) => void
-): { nodes: readonly PlannedNode[]; made: Plan; replicas: number } {
+  seen: (nodes: readonly PlannedNode[], result: Plan, cluster: Omit<Cluster, 'zones'>) => void
+): { nodes: readonly PlannedNode[]; result: Plan; replicas: number } {
   const { partitions } = start
   let { replicas } = start
   let nodes: readonly PlannedNode[] = nodesIn(start.zones)
-  let made = plan({ nodes, settings: { partitions, replicas }, current: [] })
-  seen(nodes, made, { partitions, replicas })
+  let result = plan({ nodes, settings: { partitions, replicas }, current: [] })
+  seen(nodes, result, { partitions, replicas })
   let next = nodes.length
   for (const event of history) {
     if ('join' in event) nodes = [...nodes, { id: `later-${next++}`, zone: event.join }]
     else if ('replicas' in event) replicas = event.replicas
     else if (nodes.length > 1) nodes = nodes.toSpliced(event.leave % nodes.length, 1)
-    made = plan({ nodes, settings: { partitions, replicas }, current: made.desired })
-    seen(nodes, made, { partitions, replicas })
+    result = plan({ nodes, settings: { partitions, replicas }, current: result.desired })
+    seen(nodes, result, { partitions, replicas })
   }
-  return { nodes, made, replicas }
+  return { nodes, result, replicas }
 }
 
 test('bounds are kept, zones spread and leaders even, whatever happens', () => {
   fc.assert(
     fc.property(anyCluster, anyHistory, (start, history) => {
-      live(start, history, check)
+      replay(start, history, check)
     }),
     { numRuns: 60 }
   )
@@ -115,9 +115,9 @@ test('bounds are kept, zones spread and leaders even, whatever happens', () => {
 test('the same input gives the same plan, in whatever order the nodes come', () => {
   fc.assert(
     fc.property(anyCluster, anyHistory, (start, history) => {
-      const { nodes, made, replicas } = live(start, history, () => undefined)
+      const { nodes, result, replicas } = replay(start, history, () => undefined)
       const settings = { partitions: start.partitions, replicas }
-      const current = made.desired.map((list) => list.slice(1))
+      const current = result.desired.map((list) => list.slice(1))
       const again = plan({ nodes, settings, current })
       expect(plan({ nodes: nodes.toReversed(), settings, current })).toEqual(again)
     }),
@@ -128,10 +128,10 @@ test('the same input gives the same plan, in whatever order the nodes come', () 
 test('a plan that is carried out leaves nothing to do', () => {
   fc.assert(
     fc.property(anyCluster, (start) => {
-      const { nodes, made, replicas } = live(start, [], () => undefined)
+      const { nodes, result, replicas } = replay(start, [], () => undefined)
       const settings = { partitions: start.partitions, replicas }
-      const again = plan({ nodes, settings, current: made.desired })
-      expect(again).toEqual({ desired: made.desired, moves: [] })
+      const again = plan({ nodes, settings, current: result.desired })
+      expect(again).toEqual({ desired: result.desired, moves: [] })
     }),
     { numRuns: 100 }
   )
@@ -195,8 +195,8 @@ test('a heavier node gets more', () => {
     { id: 'a', zone: '', weight: 2 },
     ...['b', 'c', 'd'].map((id) => ({ id, zone: '' }))
   ]
-  const made = plan({ nodes, settings: { partitions: 100, replicas: 1 }, current: [] })
-  const loads = loadsOf(made.desired)
+  const result = plan({ nodes, settings: { partitions: 100, replicas: 1 }, current: [] })
+  const loads = loadsOf(result.desired)
   expect(loads.get('a')).toBeGreaterThanOrEqual(40)
   expect(loads.get('b')).toBeLessThanOrEqual(22)
 })

@@ -1,6 +1,11 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { BATCH_SIZES, Histogram, LATENCY_MS, Tally } from '../../../src/platform/metrics.ts'
+import {
+  BATCH_SIZES,
+  Histogram,
+  LATENCY_MS,
+  OperationMetrics
+} from '../../../src/platform/metrics.ts'
 
 test('each value is in the first bucket that it does not exceed', () => {
   fc.assert(
@@ -27,12 +32,15 @@ test('bounds rise', () => {
 })
 
 test('a tally keeps kinds and ends apart', () => {
-  const tally = new Tally()
-  tally.record('get', 'ok', 1)
-  tally.record('get', 'ok', 2)
-  tally.record('get', 'overloaded', 0)
-  tally.record('put', 'ok', 4)
-  expect(Object.fromEntries(tally.kinds.get('get')?.ends ?? [])).toEqual({ ok: 2, overloaded: 1 })
-  expect(tally.kinds.get('get')?.latency.sum).toBe(3)
-  expect(tally.kinds.get('put')?.latency.count).toBe(1)
+  const metrics = new OperationMetrics()
+  metrics.record('get', 'ok', 1)
+  metrics.record('get', 'ok', 2)
+  metrics.record('get', 'overloaded', 0)
+  metrics.record('put', 'ok', 4)
+  expect(Object.fromEntries(metrics.kinds.get('get')?.outcomes ?? [])).toEqual({
+    ok: 2,
+    overloaded: 1
+  })
+  expect(metrics.kinds.get('get')?.latency.sum).toBe(3)
+  expect(metrics.kinds.get('put')?.latency.count).toBe(1)
 })

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
-import { Spans } from '../../../src/platform/metrics.ts'
+import { RecentSpans } from '../../../src/platform/metrics.ts'
 
 test('the first to begin after a moment is found, whatever ended first', () => {
-  const spans = new Spans()
+  const spans = new RecentSpans()
   expect(spans.firstFrom(0)).toBeUndefined()
   expect(spans.longestFrom(0)).toBe(0)
-  spans.remember(10, 15)
-  spans.remember(30, 31)
-  spans.remember(20, 40)
+  spans.record(10, 15)
+  spans.record(30, 31)
+  spans.record(20, 40)
   expect(spans.firstFrom(5)).toEqual({ began: 10, ended: 15 })
   expect(spans.firstFrom(10)).toEqual({ began: 10, ended: 15 })
   expect(spans.firstFrom(11)).toEqual({ began: 20, ended: 40 })
@@ -17,8 +17,8 @@ test('the first to begin after a moment is found, whatever ended first', () => {
 })
 
 test('what is long past is forgotten', () => {
-  const spans = new Spans()
-  for (let at = 0; at < 10_000; at++) spans.remember(at, at + 1)
+  const spans = new RecentSpans()
+  for (let at = 0; at < 10_000; at++) spans.record(at, at + 1)
   expect(spans.firstFrom(0)?.began).toBeGreaterThan(5_000)
   expect(spans.firstFrom(9_000)).toEqual({ began: 9_000, ended: 9_001 })
 })

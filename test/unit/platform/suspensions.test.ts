@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Suspensions } from '../../../src/platform/suspensions.ts'
+import { SuspendAwareClock } from '../../../src/platform/suspensions.ts'
 
 // Goal: elapsed time goes on while the machine is suspended, and by nothing else.
 
@@ -10,14 +10,14 @@ class Machine {
   wall = 1_700_000_000_000
   uptime = 500_000
   reads = 0
-  readonly clock: Suspensions
+  readonly clock: SuspendAwareClock
 
   constructor(hasUptime = true) {
     const uptime = (): number => {
       this.reads++
       return Math.floor(this.uptime / 10) * 10
     }
-    this.clock = new Suspensions({
+    this.clock = new SuspendAwareClock({
       running: () => this.running,
       wall: () => this.wall,
       uptime: hasUptime ? uptime : undefined

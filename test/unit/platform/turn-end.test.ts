@@ -2,13 +2,13 @@ import { expect, test } from 'vitest'
 import { TurnEnd } from '../../../src/platform/system.ts'
 
 /** A turn end whose turns the test ends: `turns` are those that wait. */
-function staged(): { readonly end: TurnEnd; readonly turns: (() => void)[] } {
+function manualTurnEnd(): { readonly end: TurnEnd; readonly turns: (() => void)[] } {
   const turns: (() => void)[] = []
   return { end: new TurnEnd((run) => turns.push(run)), turns }
 }
 
 test('goal: what work of a turn asks for ends with it, and what carries it away comes last', () => {
-  const { end, turns } = staged()
+  const { end, turns } = manualTurnEnd()
   const order: string[] = []
   end.last(() => order.push('leaves'))
   end.soon(() => {
@@ -28,7 +28,7 @@ test('goal: what work of a turn asks for ends with it, and what carries it away 
 })
 
 test('goal: what always asks for more lets the network have its turn', () => {
-  const { end, turns } = staged()
+  const { end, turns } = manualTurnEnd()
   let runs = 0
   const again = (): void => {
     runs++
@@ -43,7 +43,7 @@ test('goal: what always asks for more lets the network have its turn', () => {
 })
 
 test('goal: what throws takes nobody with it', () => {
-  const { end, turns } = staged()
+  const { end, turns } = manualTurnEnd()
   const ran: string[] = []
   end.soon(() => {
     throw new Error('planted')

@@ -3,10 +3,10 @@ import { expect, test } from 'vitest'
 import { type Attributes, COUNTER } from '../../../src/protocol/attributes.ts'
 import { Malformed, utf8 } from '../../../src/protocol/bytes.ts'
 import { decodeCommand, encodeCommand, operationTypeOf } from '../../../src/protocol/command.ts'
-import { bodyFor, commandSince } from '../../../src/protocol/formats.ts'
+import { commandSince, downgradeBody } from '../../../src/protocol/formats.ts'
 import { decodeRead, encodeRead, type ReadRecord } from '../../../src/protocol/read.ts'
 import { decodeScanPage, encodeScanPage } from '../../../src/protocol/scan.ts'
-import { decodeWatchAnswer, encodeWatchAnswer } from '../../../src/protocol/watch.ts'
+import { decodeWatchResponse, encodeWatchResponse } from '../../../src/protocol/watch.ts'
 
 // Goal: answers carry the attributes of records to those who can read them, and to clients of the
 // released version the same answers without them.
@@ -19,47 +19,53 @@ const attributes: fc.Arbitrary<Attributes> = fc.constantFrom(
 const revision = fc.integer({ min: 1, max: 2 ** 50 })
 const value = fc.uint8Array({ maxLength: 20 })
 const expiry = fc.constantFrom({}, { expiresInMs: 5, expiresAt: 1_005 })
-const some: fc.Arbitrary<ReadRecord> = fc
+const anyRecord: fc.Arbitrary<ReadRecord> = fc
   .record({ value, revision, attributes: fc.option(attributes, { nil: undefined }), expiry })
-  .map(({ expiry: ends, attributes: its, ...record }) => {
-    return its === undefined ? { ...record, ...ends } : { ...record, ...ends, attributes: its }
+  .map(({ expiry: ends, attributes: recordAttributes, ...record }) => {
+    return recordAttributes === undefined
+      ? { ...record, ...ends }
+      : { ...record, ...ends, attributes: recordAttributes }
   })
 
-function bare<T extends { readonly attributes?: Attributes }>(record: T): object {
+function withoutAttributes<T extends { readonly attributes?: Attributes }>(record: T): object {
   const { attributes: _, ...rest } = record
   return rest
 }
 
 test('a read, a page of a scan and a watch bring attributes; older readers get none', () => {
   fc.assert(
-    fc.property(fc.array(some, { minLength: 1, maxLength: 5 }), (records) => {
+    fc.property(fc.array(anyRecord, { minLength: 1, maxLength: 5 }), (records) => {
       const [record] = records as [(typeof records)[number]]
       const read = encodeRead(record, 1_000)
       expect(decodeRead(read)).toEqual({ record })
-      expect(decodeRead(bodyFor(1, 'get', read))).toEqual({ record: bare(record) })
+      expect(decodeRead(downgradeBody(1, 'get', read))).toEqual({
+        record: withoutAttributes(record)
+      })
 
       const entries = records.map((one, i) => ({ key: Uint8Array.of(i + 1), ...one }))
       const page = encodeScanPage({ entries, next: undefined })
       expect(decodeScanPage(page).entries).toEqual(entries)
-      expect(decodeScanPage(bodyFor(1, 'scan', page)).entries).toEqual(entries.map(bare))
+      expect(decodeScanPage(downgradeBody(1, 'scan', page)).entries).toEqual(
+        entries.map(withoutAttributes)
+      )
 
       const changes = entries.map(({ expiresAt: _, expiresInMs: __, ...one }, i) => {
-        return { position: i + 1, place: 0, expired: false, ...one }
+        return { position: i + 1, ordinal: 0, expired: false, ...one }
       })
-      const told = { group: 1, verdict: 'told', upTo: 9, applied: 9 } as const
-      const answer = encodeWatchAnswer([{ ...told, changes }])
-      expect(decodeWatchAnswer(answer)).toEqual([{ ...told, changes }])
-      const older = decodeWatchAnswer(bodyFor(1, 'watch', answer))
-      expect(older).toEqual([{ ...told, changes: changes.map(bare) }])
+      const header = { group: 1, verdict: 'ok', upTo: 9, applied: 9 } as const
+      const answer = encodeWatchResponse([{ ...header, changes }])
+      expect(decodeWatchResponse(answer)).toEqual([{ ...header, changes }])
+      const older = decodeWatchResponse(downgradeBody(1, 'watch', answer))
+      expect(older).toEqual([{ ...header, changes: changes.map(withoutAttributes) }])
 
       for (const [kind, body] of [
         ['get', read],
         ['scan', page],
         ['watch', answer]
       ] as const) {
-        expect(bodyFor(2, kind, body)).toBe(body)
+        expect(downgradeBody(2, kind, body)).toBe(body)
         if (records.every((one) => !('attributes' in one)))
-          expect(bodyFor(1, kind, body)).toBe(body)
+          expect(downgradeBody(1, kind, body)).toBe(body)
       }
     })
   )
@@ -68,17 +74,17 @@ test('a read, a page of a scan and a watch bring attributes; older readers get n
 test('a put with a content encoding needs version 2 wherever it stands', () => {
   const put = { type: 'put', key: utf8('a'), value: utf8('b'), ttlMs: 5 } as const
   const encoded = { ...put, contentEncoding: 'gzip' }
-  const once = { key: utf8('k'), digest: new Uint8Array(32), notAfter: 1 }
-  const part = { checks: [], writes: [encoded], group: 1, basis: 0 }
+  const idempotency = { key: utf8('k'), digest: new Uint8Array(32), notAfter: 1 }
+  const part = { checks: [], writes: [encoded], group: 1, knownApplied: 0 }
   const transact = { type: 'transact', inOrder: false, parts: [part] } as const
   expect(commandSince(put)).toBe(1)
   for (const operation of [
     encoded,
-    { type: 'once', once, operation: encoded } as const,
+    { type: 'once', idempotency, operation: encoded } as const,
     transact
   ]) {
     expect(commandSince(operation)).toBe(2)
-    const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, basis: 0, operation }
+    const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 0, operation }
     expect(decodeCommand(encodeCommand(command))).toEqual(command)
     expect(operationTypeOf(encodeCommand(command))).toBe(operation.type)
   }
@@ -87,7 +93,7 @@ test('a put with a content encoding needs version 2 wherever it stands', () => {
 test('what cannot stand in a header is refused as a content encoding', () => {
   for (const contentEncoding of ['', 'a b', 'gzip\r\nset-cookie: a', 'é', 'x'.repeat(129), ',']) {
     const operation = { type: 'put', key: utf8('a'), value: utf8('b'), contentEncoding } as const
-    const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, basis: 0, operation }
+    const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 0, operation }
     expect(() => decodeCommand(encodeCommand(command)), contentEncoding).toThrow(Malformed)
   }
 })

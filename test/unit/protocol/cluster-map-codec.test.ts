@@ -88,7 +88,7 @@ test('a map comes back', () => {
 })
 
 test('a view comes back; who leads or is gone and is not in the map is nobody', () => {
-  const stranger = 'nobody knows me, not at all'
+  const unknownNode = 'nobody knows me, not at all'
   fc.assert(
     fc.property(anyMap, fc.array(fc.nat(), { maxLength: 8 }), fc.nat(), (map, picks, gone) => {
       const nodes = map.nodes.map(({ id }) => id)
@@ -103,16 +103,19 @@ test('a view comes back; who leads or is gone and is not in the map is nobody', 
       const waiting = picks.length
       const view: ClusterView = { map, leaders, unreachable, low, full, moving, waiting }
       expect(decodeClusterView(encodeClusterView(view))).toEqual(view)
-      const strange = encodeClusterView({
+      const withUnknownNode = encodeClusterView({
         map,
-        leaders: [...leaders, stranger],
-        unreachable: [stranger, ...unreachable],
-        low: [...low, stranger],
+        leaders: [...leaders, unknownNode],
+        unreachable: [unknownNode, ...unreachable],
+        low: [...low, unknownNode],
         full,
-        moving: [...moving, { ...foreign, members: [{ replica: 1, node: stranger, voter: true }] }],
+        moving: [
+          ...moving,
+          { ...foreign, members: [{ replica: 1, node: unknownNode, voter: true }] }
+        ],
         waiting
       })
-      expect(decodeClusterView(strange)).toEqual({ ...view, leaders: [...leaders, ''] })
+      expect(decodeClusterView(withUnknownNode)).toEqual({ ...view, leaders: [...leaders, ''] })
     })
   )
 })

@@ -16,7 +16,7 @@ import {
 } from '../../../src/protocol/result.ts'
 import { lockOperations, lockResults } from './lock-arbitraries.ts'
 import {
-  type Ingredients,
+  type Arbitraries,
   transactionOperations,
   transactionResults
 } from './transaction-arbitraries.ts'
@@ -40,7 +40,7 @@ const data = fc.oneof(
   shape('touch', { key }, { ...condition, ...ttl })
 )
 
-const once = fc.record({
+const idempotency = fc.record({
   key: fc.uint8Array({ minLength: 1, maxLength: 128 }),
   digest: fc.uint8Array({ minLength: 32, maxLength: 32 }),
   notAfter: count
@@ -66,9 +66,9 @@ const keyResult: fc.Arbitrary<KeyResult> = fc.oneof(
 )
 
 const session = fc.stringMatching(/^[0-9a-f]{32}$/)
-const ingredients: Ingredients = {
+const arbitraries: Arbitraries = {
   key,
-  data: data as Ingredients['data'],
+  data: data as Arbitraries['data'],
   count,
   group: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
   session,
@@ -76,38 +76,38 @@ const ingredients: Ingredients = {
 }
 const result: fc.Arbitrary<Result> = fc.oneof(
   keyResult,
-  transactionResults(ingredients),
-  lockResults(ingredients)
+  transactionResults(arbitraries),
+  lockResults(arbitraries)
 )
 
 const operation = fc.oneof(
   data,
-  shape('claim', { once }),
-  shape('once', { once, operation: data }),
+  shape('claim', { idempotency }),
+  shape('once', { idempotency, operation: data }),
   shape('tick', {}),
   shape('register-node', { node: fc.uint8Array({ maxLength: 60 }) }),
-  transactionOperations(ingredients),
-  lockOperations(ingredients)
+  transactionOperations(arbitraries),
+  lockOperations(arbitraries)
 ) as fc.Arbitrary<Operation>
 
 const command: fc.Arbitrary<Command> = fc.record({
   session,
   seq: count,
   ackedUpTo: count,
-  basis: count,
+  knownApplied: count,
   operation
 })
 
-function bytesOf(given: Result): Uint8Array {
+function bytesOf(original: Result): Uint8Array {
   const writer = new ByteWriter()
-  writeResult(writer, given)
+  writeResult(writer, original)
   return writer.finish()
 }
 
 test('a command comes back', () => {
   fc.assert(
-    fc.property(command, (given) => {
-      expect(decodeCommand(encodeCommand(given))).toEqual(given)
+    fc.property(command, (original) => {
+      expect(decodeCommand(encodeCommand(original))).toEqual(original)
     }),
     { numRuns: 1_000 }
   )
@@ -115,9 +115,9 @@ test('a command comes back', () => {
 
 test('a result comes back', () => {
   fc.assert(
-    fc.property(result, (given) => {
-      const reader = new ByteReader(bytesOf(given))
-      expect(readResult(reader)).toEqual(given)
+    fc.property(result, (original) => {
+      const reader = new ByteReader(bytesOf(original))
+      expect(readResult(reader)).toEqual(original)
       expect(reader.remaining).toBe(0)
     }),
     { numRuns: 1_000 }
@@ -128,8 +128,8 @@ test('a command that was cut or changed is another one, or Malformed', () => {
   const edit = fc.tuple(fc.nat(), fc.integer({ min: 0, max: 255 }))
   const edits = fc.array(edit, { minLength: 1, maxLength: 3 })
   fc.assert(
-    fc.property(command, edits, fc.nat(60), (given, changes, cut) => {
-      const whole = encodeCommand(given)
+    fc.property(command, edits, fc.nat(60), (original, changes, cut) => {
+      const whole = encodeCommand(original)
       const bytes = whole.slice(0, whole.length - (cut < 40 ? 0 : cut % whole.length))
       for (const [at, value] of changes) bytes[at % bytes.length] = value
       try {

@@ -12,8 +12,8 @@ const work = { checks: [], writes: [{ type: 'delete', key }] } as const
 test('commands of version 1 need version 1, whatever they contain', () => {
   const operations: readonly Operation[] = [
     { type: 'delete', key },
-    { type: 'transact', inOrder: false, parts: [{ ...work, group: 1, basis: 0 }] },
-    { type: 'prepare', anchor: 1, anchorBasis: 0, work },
+    { type: 'transact', inOrder: false, parts: [{ ...work, group: 1, knownApplied: 0 }] },
+    { type: 'prepare', anchor: 1, anchorKnownApplied: 0, work },
     { type: 'change-cluster', change: { type: 'drain', node: 'a' } }
   ]
   expect(operations.map(commandSince)).toEqual([1, 1, 1, 1])
@@ -21,12 +21,18 @@ test('commands of version 1 need version 1, whatever they contain', () => {
 })
 
 test('a request needs what the command in it needs; one that is garbled needs nothing', () => {
-  const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, basis: 0, operation: UPGRADE }
+  const command = {
+    session: 'ab'.repeat(16),
+    seq: 1,
+    ackedUpTo: 0,
+    knownApplied: 0,
+    operation: UPGRADE
+  }
   expect(requestSince({ kind: 'mutate', body: encodeCommand(command) })).toBe(2)
   expect(requestSince({ kind: 'mutate', body: new Uint8Array(0) })).toBe(1)
   expect(requestSince({ kind: 'get', body: encodeCommand(command) })).toBe(1)
 })
 
 test('a frame of a kind that no version knows needs none', () => {
-  expect([FRAME.raft, FRAME.departed, 200].map(frameSince)).toEqual([1, 1, 0])
+  expect([FRAME.raft, FRAME.removalReply, 200].map(frameSince)).toEqual([1, 1, 0])
 })

@@ -73,9 +73,15 @@ test('goal: fields that are added from version 2 on are ignored; version 1 has n
 test('goal: the hello of version 1 stays as it was released', () => {
   const id = '0123456789abcdef'.repeat(2)
   const own = { client: false, clusterId: id, nodeId: 'n', storeId: id, bootCount: 3 } as const
-  const life = { bootNonce: 300, durableSequence: 5, epoch: 6, bootstrap: true, expect: 7 } as const
+  const incarnation = {
+    bootNonce: 300,
+    durableSequence: 5,
+    epoch: 6,
+    bootstrap: true,
+    expect: 7
+  } as const
   const at = { addresses: ['/a', '/b'], http: 'h', zone: 'z' } as const
-  const bytes = encodeHello({ version: 1, ...own, ...life, ...at })
+  const bytes = encodeHello({ version: 1, ...own, ...incarnation, ...at })
   const ids = Buffer.from(id).toString('hex')
   expect(Buffer.from(bytes).toString('hex')).toBe(
     `010220${ids}016e20${ids}03ac0205060702022f61022f620168017a`

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { jsonFault } from '../../../src/protocol/json-syntax.ts'
+import { findJsonError } from '../../../src/protocol/json-syntax.ts'
 
 const isJson = (text: string): boolean => {
   try {
@@ -15,7 +15,7 @@ test('goal: whatever JSON.parse refuses has a fault, and nothing else', () => {
   const parts = ['{', '}', '[', ']', ',', ':', '"a"', '"b"', '1', '-0.5e1', '01', 'null', ' ', '\n']
   const odd = ['"', '\\', "'a'", '//', '\u00a0', '\ufeff', '\t', '\u0001', '-', '1.', '"\\x"', '+1']
   const pieces = fc.array(fc.constantFrom(...parts, ...odd), { maxLength: 12 })
-  const spoilt = fc
+  const corrupted = fc
     .tuple(fc.json(), fc.nat(), fc.constantFrom(...parts, ...odd))
     .map(([text, at, piece]) => {
       const cut = at % (text.length + 1)
@@ -23,12 +23,12 @@ test('goal: whatever JSON.parse refuses has a fault, and nothing else', () => {
     })
   const texts = fc.oneof(
     pieces.map((all) => all.join('')),
-    spoilt,
+    corrupted,
     fc.json()
   )
   fc.assert(
     fc.property(texts, (text) => {
-      const fault = jsonFault(text)
+      const fault = findJsonError(text)
       if (fault === undefined || fault.includes(' twice: ')) expect(isJson(text)).toBe(true)
       else expect(isJson(text)).toBe(false)
     }),
@@ -37,5 +37,5 @@ test('goal: whatever JSON.parse refuses has a fault, and nothing else', () => {
 })
 
 test('levels that no stack has are refused where they begin', () => {
-  expect(jsonFault('[\n'.repeat(60_000))).toBe('has more than 500 levels at line 501, column 1')
+  expect(findJsonError('[\n'.repeat(60_000))).toBe('has more than 500 levels at line 501, column 1')
 })

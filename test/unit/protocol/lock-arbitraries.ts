@@ -1,31 +1,31 @@
 import fc from 'fast-check'
 import { LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN } from '../../../src/protocol/limits.ts'
 import type {
-  Expiry,
+  LockExpiry,
   LockHolder,
   LockName,
   LockOperation,
   LockResult,
-  LockVerdict,
   LockView,
-  Renewal
+  Renewal,
+  RenewalStatus
 } from '../../../src/protocol/lock.ts'
-import type { Ingredients } from './transaction-arbitraries.ts'
+import type { Arbitraries } from './transaction-arbitraries.ts'
 
 const ttlMs = fc.integer({ min: LOCK_TTL_MS_MIN, max: LOCK_TTL_MS_MAX })
 const owner = fc.string({ unit: 'binary', maxLength: 32 })
 
-export function lockNames({ key }: Pick<Ingredients, 'key'>): fc.Arbitrary<LockName> {
+export function lockNames({ key }: Pick<Arbitraries, 'key'>): fc.Arbitrary<LockName> {
   return fc.record({ key, guard: fc.boolean() })
 }
 
-export function lockOperations(of: Ingredients): fc.Arbitrary<LockOperation> {
-  const { key, count } = of
+export function lockOperations(arbitraries: Arbitraries): fc.Arbitrary<LockOperation> {
+  const { key, count } = arbitraries
   const name = { key, guard: fc.boolean() }
-  const place = { ...name, number: count }
-  const renewal = fc.record({ ...place, ttlMs }, { requiredKeys: ['key', 'guard', 'number'] })
+  const entry = { ...name, number: count }
+  const renewal = fc.record({ ...entry, ttlMs }, { requiredKeys: ['key', 'guard', 'number'] })
   const renewals = fc.array(renewal, { minLength: 1, maxLength: 4 })
-  const expiries = fc.array(fc.record({ ...place, renewals: count }), {
+  const expiries = fc.array(fc.record({ ...entry, renewals: count }), {
     minLength: 1,
     maxLength: 4
   })
@@ -40,25 +40,25 @@ export function lockOperations(of: Ingredients): fc.Arbitrary<LockOperation> {
     }),
     fc.record({
       type: fc.constant('renew' as const),
-      places: renewals as fc.Arbitrary<readonly Renewal[]>
+      entries: renewals as fc.Arbitrary<readonly Renewal[]>
     }),
     fc.record({ type: fc.constant('release' as const), ...name, token: count }),
     fc.record({ type: fc.constant('leave' as const), ...name, ticket: count }),
     fc.record({
       type: fc.constant('expire' as const),
-      places: expiries as fc.Arbitrary<readonly Expiry[]>
+      entries: expiries as fc.Arbitrary<readonly LockExpiry[]>
     })
   )
 }
 
-const holders = ({ count }: Ingredients): fc.Arbitrary<LockHolder> =>
+const holders = ({ count }: Arbitraries): fc.Arbitrary<LockHolder> =>
   fc.record({ owner, heldMs: count })
 
-export function lockResults(of: Ingredients): fc.Arbitrary<LockResult> {
-  const { count } = of
-  const holder = holders(of)
+export function lockResults(arbitraries: Arbitraries): fc.Arbitrary<LockResult> {
+  const { count } = arbitraries
+  const holder = holders(arbitraries)
   const granted = fc.record({ type: fc.constant('granted' as const), token: count, ttlMs: count })
-  const verdict: fc.Arbitrary<LockVerdict> = fc.oneof(
+  const verdict: fc.Arbitrary<RenewalStatus> = fc.oneof(
     granted,
     fc.record({ type: fc.constant('queued' as const), ahead: count }),
     fc.record({ type: fc.constantFrom('held' as const, 'lost' as const) })
@@ -69,14 +69,14 @@ export function lockResults(of: Ingredients): fc.Arbitrary<LockResult> {
     fc.record({ type: fc.constantFrom('locked' as const, 'left' as const), holder }),
     fc.record({
       type: fc.constant('renewed' as const),
-      verdicts: fc.array(verdict, { maxLength: 5 })
+      statuses: fc.array(verdict, { maxLength: 5 })
     }),
-    fc.record({ type: fc.constantFrom('crowded' as const, 'released' as const, 'lost' as const) })
+    fc.record({ type: fc.constantFrom('full' as const, 'released' as const, 'lost' as const) })
   )
 }
 
-export function lockViews(of: Ingredients): fc.Arbitrary<LockView> {
-  const { count } = of
+export function lockViews(arbitraries: Arbitraries): fc.Arbitrary<LockView> {
+  const { count } = arbitraries
   const held = fc.record({
     owner,
     heldMs: count,

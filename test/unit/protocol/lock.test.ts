@@ -3,38 +3,38 @@ import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter, Malformed, utf8 } from '../../../src/protocol/bytes.ts'
 import { decodeCommand, encodeCommand, type Operation } from '../../../src/protocol/command.ts'
 import {
+  LOCK_BATCH_MAX,
   LOCK_OWNER_BYTES_MAX,
-  LOCK_PLACES_AT_ONCE_MAX,
   LOCK_TTL_MS_MAX,
   LOCK_TTL_MS_MIN
 } from '../../../src/protocol/limits.ts'
 import {
   decodeLockView,
   encodeLockView,
+  readLockEntryId,
   readLockName,
-  readLockPlace,
-  writeLockName,
-  writeLockPlace
+  writeLockEntryId,
+  writeLockName
 } from '../../../src/protocol/lock.ts'
 import { lockNames, lockViews } from './lock-arbitraries.ts'
-import type { Ingredients } from './transaction-arbitraries.ts'
+import type { Arbitraries } from './transaction-arbitraries.ts'
 
 // Goal: what is said of locks comes back as it was written, and nothing beyond the bounds is taken.
 // Commands and results are in command.test.ts, with all others.
 
 const count = fc.maxSafeNat()
 const key = fc.uint8Array({ minLength: 1, maxLength: 40 })
-const views = lockViews({ count } as Ingredients)
+const views = lockViews({ count } as Arbitraries)
 
 test('names and places come back', () => {
   fc.assert(
     fc.property(lockNames({ key }), count, (name, number) => {
       const writer = new ByteWriter()
       writeLockName(writer, name)
-      writeLockPlace(writer, { ...name, number })
+      writeLockEntryId(writer, { ...name, number })
       const reader = new ByteReader(writer.finish())
       expect(readLockName(reader)).toEqual(name)
-      expect(readLockPlace(reader)).toEqual({ ...name, number })
+      expect(readLockEntryId(reader)).toEqual({ ...name, number })
       reader.end()
     })
   )
@@ -65,7 +65,7 @@ test('any bytes are a view of a lock or Malformed', () => {
 test('a ttl, an owner or a list of places beyond the bounds is refused', () => {
   const read = (operation: Operation): Operation =>
     decodeCommand(
-      encodeCommand({ session: '0f'.repeat(16), seq: 1, ackedUpTo: 0, basis: 0, operation })
+      encodeCommand({ session: '0f'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 0, operation })
     ).operation
   const acquire = {
     type: 'acquire',
@@ -81,10 +81,10 @@ test('a ttl, an owner or a list of places beyond the bounds is refused', () => {
   expect(() => read({ ...acquire, ttlMs: LOCK_TTL_MS_MAX + 1 })).toThrow(Malformed)
   expect(() => read({ ...acquire, owner: `${acquire.owner}o` })).toThrow(Malformed)
   expect(() => read({ ...acquire, key: new Uint8Array(0) })).toThrow(Malformed)
-  const place = { key: utf8('k'), guard: true, number: 1, renewals: 0 }
-  const many = Array.from({ length: LOCK_PLACES_AT_ONCE_MAX }, () => place)
-  expect(read({ type: 'expire', places: many })).toEqual({ type: 'expire', places: many })
-  expect(() => read({ type: 'expire', places: [...many, place] })).toThrow(Malformed)
-  expect(() => read({ type: 'renew', places: [] })).toThrow(Malformed)
-  expect(() => read({ type: 'renew', places: [{ ...place, ttlMs: 1 }] })).toThrow(Malformed)
+  const entry = { key: utf8('k'), guard: true, number: 1, renewals: 0 }
+  const many = Array.from({ length: LOCK_BATCH_MAX }, () => entry)
+  expect(read({ type: 'expire', entries: many })).toEqual({ type: 'expire', entries: many })
+  expect(() => read({ type: 'expire', entries: [...many, entry] })).toThrow(Malformed)
+  expect(() => read({ type: 'renew', entries: [] })).toThrow(Malformed)
+  expect(() => read({ type: 'renew', entries: [{ ...entry, ttlMs: 1 }] })).toThrow(Malformed)
 })

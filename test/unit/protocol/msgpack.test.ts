@@ -51,23 +51,23 @@ test('more bytes than may stand are refused before they are read', () => {
 })
 
 test('everything beyond positional arrays is refused, though msgpackr takes it', () => {
-  const generous = new Packr({ moreTypes: true, structuredClone: true })
+  const permissive = new Packr({ moreTypes: true, structuredClone: true })
   const cyclic: unknown[] = []
   cyclic.push(cyclic)
-  const hostile = [
+  const invalid = [
     new Packr({}).pack({ a: 1, b: 2 }), // a record definition, which msgpackr compiles
-    generous.pack(/(a+)+$/),
-    generous.pack(new Set([1])),
-    generous.pack(new Error('x')),
-    generous.pack(new Date(0)),
-    generous.pack(2n ** 70n),
-    generous.pack(cyclic),
-    generous.pack(undefined),
+    permissive.pack(/(a+)+$/),
+    permissive.pack(new Set([1])),
+    permissive.pack(new Error('x')),
+    permissive.pack(new Date(0)),
+    permissive.pack(2n ** 70n),
+    permissive.pack(cyclic),
+    permissive.pack(undefined),
     new Packr({ useRecords: false }).pack({ __proto__: null, x: 1 }),
     new Packr({ mapsAsObjects: false }).pack(new Map([[1, 2]]))
   ]
-  for (const input of hostile) {
-    expect(() => generous.unpack(input)).not.toThrow()
+  for (const input of invalid) {
+    expect(() => permissive.unpack(input)).not.toThrow()
     refused(input)
     refused(Buffer.concat([bytes(0x91), input]))
   }

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import { hash64, partitionOf, placingPart } from '../../../src/protocol/partitioning.ts'
+import { hash64, hashedPart, partitionOf } from '../../../src/protocol/partitioning.ts'
 
 // Goal: a key goes where docs/keyspace.md says, for ever: clients of any version and language
 // agree.
@@ -20,7 +20,7 @@ test('the page has its vectors', () => {
 
 test.each(vectors)('$key', ({ key, part, hash, of64, of4096 }) => {
   const bytes = utf8(key)
-  expect(utf8Text(placingPart(bytes))).toBe(part)
+  expect(utf8Text(hashedPart(bytes))).toBe(part)
   expect(hash64(utf8(part))).toBe(BigInt(`0x${hash}`))
   expect(partitionOf(bytes, 64)).toBe(Number(of64))
   expect(partitionOf(bytes, 4_096)).toBe(Number(of4096))

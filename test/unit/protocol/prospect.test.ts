@@ -1,10 +1,13 @@
 import { expect, test } from 'vitest'
 import { Malformed } from '../../../src/protocol/bytes.ts'
-import { decodeProspect, encodeProspect } from '../../../src/protocol/cluster-operation.ts'
+import {
+  decodePlacementStatus,
+  encodePlacementStatus
+} from '../../../src/protocol/cluster-operation.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../state/cluster-maps.ts'
 
 const map = clusterMap([nodeRecord('a'), nodeRecord('b')], [['a'], ['b']])
-const prospect = {
+const status = {
   view: { map, leaders: ['a', ''], ...NOTHING_KNOWN, waiting: 2 },
   waiting: [
     { group: 0, nodes: ['b', 'a'] },
@@ -14,12 +17,14 @@ const prospect = {
 }
 
 test('a prospect comes back as it was', () => {
-  expect(decodeProspect(encodeProspect(prospect))).toEqual(prospect)
+  expect(decodePlacementStatus(encodePlacementStatus(status))).toEqual(status)
 })
 
 test('cut, or with a node at no place, it is refused', () => {
-  const bytes = encodeProspect(prospect)
-  expect(() => decodeProspect(bytes.subarray(0, -1))).toThrow(Malformed)
-  const strange = { ...prospect, waiting: [{ group: 0, nodes: ['c'] }] }
-  expect(() => decodeProspect(encodeProspect(strange))).toThrow(/no node at that place/)
+  const bytes = encodePlacementStatus(status)
+  expect(() => decodePlacementStatus(bytes.subarray(0, -1))).toThrow(Malformed)
+  const withUnknownNode = { ...status, waiting: [{ group: 0, nodes: ['c'] }] }
+  expect(() => decodePlacementStatus(encodePlacementStatus(withUnknownNode))).toThrow(
+    /no node at that place/
+  )
 })

@@ -2,17 +2,20 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Malformed } from '../../../src/protocol/bytes.ts'
 import {
-  bothLapses,
   decodeRead,
   encodeRead,
-  isPast,
-  type Lapse,
+  isKnownExpired,
+  mergeExpiries,
+  type ObservedExpiry,
   type ReadRecord
 } from '../../../src/protocol/read.ts'
 
 const number = fc.integer({ min: 1, max: 2 ** 50 })
 const value = fc.uint8Array({ maxLength: 40 })
-const lapse: fc.Arbitrary<Lapse> = fc.record({ revision: number, expiresAt: number })
+const observedExpiry: fc.Arbitrary<ObservedExpiry> = fc.record({
+  revision: number,
+  expiresAt: number
+})
 
 test('a record comes back with what is left of its ttl; past it only its end is told', () => {
   fc.assert(
@@ -27,9 +30,9 @@ test('a record comes back with what is left of its ttl; past it only its end is 
           encodeRead({ value: bytes, revision, expiresAt }, expiresAt - left)
         )
         const record = { value: bytes, revision, expiresInMs: left, expiresAt }
-        expect(answer).toEqual(left > 0 ? { record } : { lapse: { revision, expiresAt } })
-        const lasting = decodeRead(encodeRead({ value: bytes, revision }, expiresAt))
-        expect(lasting).toEqual({ record: { value: bytes, revision } })
+        expect(answer).toEqual(left > 0 ? { record } : { observedExpiry: { revision, expiresAt } })
+        const permanent = decodeRead(encodeRead({ value: bytes, revision }, expiresAt))
+        expect(permanent).toEqual({ record: { value: bytes, revision } })
       }
     )
   )
@@ -39,7 +42,7 @@ test('a record comes back with what is left of its ttl; past it only its end is 
 test('of an absent key it is told since when none like it was created, if that is known', () => {
   fc.assert(
     fc.property(fc.nat(), (index) => {
-      expect(decodeRead(encodeRead(undefined, 7, index))).toEqual({ quietSince: index })
+      expect(decodeRead(encodeRead(undefined, 7, index))).toEqual({ absentSince: index })
     })
   )
 })
@@ -63,15 +66,15 @@ test('two lapses together pass over what either does, and nothing that never exp
   const small = fc.integer({ min: 1, max: 5 })
   const few = fc.record({ revision: small, expiresAt: small })
   fc.assert(
-    fc.property(few, few, few, lapse, (a, b, key, any) => {
+    fc.property(few, few, few, observedExpiry, (a, b, key, any) => {
       const record: ReadRecord = { value: new Uint8Array(0), ...key, expiresInMs: 1 }
-      const both = bothLapses(a, b)
-      const isEither = isPast(record, a) || isPast(record, b)
-      if (isEither) expect(both !== undefined && isPast(record, both)).toBe(true)
-      expect(isPast({ value: record.value, revision: key.revision }, any)).toBe(false)
-      expect(bothLapses(a, undefined)).toEqual(a)
-      expect(bothLapses(undefined, b)).toEqual(b)
+      const both = mergeExpiries(a, b)
+      const isEither = isKnownExpired(record, a) || isKnownExpired(record, b)
+      if (isEither) expect(both !== undefined && isKnownExpired(record, both)).toBe(true)
+      expect(isKnownExpired({ value: record.value, revision: key.revision }, any)).toBe(false)
+      expect(mergeExpiries(a, undefined)).toEqual(a)
+      expect(mergeExpiries(undefined, b)).toEqual(b)
     })
   )
-  expect(bothLapses(undefined, undefined)).toBeUndefined()
+  expect(mergeExpiries(undefined, undefined)).toBeUndefined()
 })

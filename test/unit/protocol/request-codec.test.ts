@@ -81,7 +81,7 @@ test('a cancel names its request', () => {
 })
 
 /** The head with each field in turn replaced by values of every wrong sort. */
-function* spoiled(head: readonly unknown[]): Generator<readonly unknown[]> {
+function* corruptedHeads(head: readonly unknown[]): Generator<readonly unknown[]> {
   const wrong = [null, -1, 1.5, 2 ** 53, true, [], 'x'.repeat(5_000), new Uint8Array(3), 99]
   for (const [i, old] of head.entries()) {
     for (const value of wrong) {
@@ -100,7 +100,7 @@ test('every field is checked', () => {
   ] as const
   for (const [parts, decode] of cases) {
     const { head, body } = decodeFrame(concatBytes(parts))
-    for (const bad of spoiled(head)) {
+    for (const bad of corruptedHeads(head)) {
       expect(() => decode(bad, body), JSON.stringify(bad)).toThrow(Malformed)
     }
   }
@@ -132,7 +132,7 @@ test('goal: a reader of version 1 gets only codes and fields that it knows', () 
 })
 
 test('goal: a code is replaced for those alone whose version is too old for it', () => {
-  const newer = { fenced: { since: 3, instead: 'conflict' } } as const
+  const newer = { fenced: { since: 3, fallback: 'conflict' } } as const
   const read = [1, 2, 3, 4].map((version) => codeFor('fenced', version, newer))
   expect(read).toEqual(['conflict', 'conflict', 'fenced', 'fenced'])
   expect(codeFor('locked', 1, newer)).toBe('locked')

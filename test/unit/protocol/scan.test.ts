@@ -3,11 +3,11 @@ import { expect, test } from 'vitest'
 import { compareBytes, Malformed, utf8 } from '../../../src/protocol/bytes.ts'
 import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../../src/protocol/limits.ts'
 import {
-  behindKey,
   decodeScan,
   decodeScanPage,
   encodeScan,
   encodeScanPage,
+  keyAfter,
   spanOfPrefix
 } from '../../../src/protocol/scan.ts'
 
@@ -34,7 +34,7 @@ const entry = fc.oneof(
 const page = fc.record({
   entries: fc.array(entry, { maxLength: 5 }),
   next: fc.option(key, { nil: undefined }),
-  lapse: fc.option(fc.record({ revision: number, expiresAt: number }), { nil: undefined })
+  observedExpiry: fc.option(fc.record({ revision: number, expiresAt: number }), { nil: undefined })
 })
 
 test('a request and a page come back as they were', () => {
@@ -47,14 +47,14 @@ test('a request and a page come back as they were', () => {
 })
 
 test('any other bytes are refused or read, and do nothing else', () => {
-  const hostile = fc.tuple(fc.oneof(request.map(encodeScan), page.map(encodeScanPage)), bytes)
+  const invalid = fc.tuple(fc.oneof(request.map(encodeScan), page.map(encodeScanPage)), bytes)
   fc.assert(
-    fc.property(hostile, fc.nat(), ([sound, noise], at) => {
-      const spoilt = sound.slice()
-      spoilt.set(noise.subarray(0, sound.length), at % Math.max(1, sound.length - noise.length))
+    fc.property(invalid, fc.nat(), ([valid, noise], at) => {
+      const corrupted = valid.slice()
+      corrupted.set(noise.subarray(0, valid.length), at % Math.max(1, valid.length - noise.length))
       for (const decode of [decodeScan, decodeScanPage]) {
         try {
-          decode(spoilt)
+          decode(corrupted)
         } catch (error) {
           expect(error).toBeInstanceOf(Malformed)
         }
@@ -89,5 +89,5 @@ test('the span of a prefix holds just what begins with it', () => {
 })
 
 test('nothing is between a key and the one behind it', () => {
-  expect(behindKey(utf8('a'))).toEqual(utf8('a\0'))
+  expect(keyAfter(utf8('a'))).toEqual(utf8('a\0'))
 })

@@ -5,7 +5,7 @@ import type { KeyResult, TransactionResult, Vote } from '../../../src/protocol/r
 import type { Check, Part, TransactionOperation, Work } from '../../../src/protocol/transaction.ts'
 
 /** What operations of transactions are made of. */
-export interface Ingredients {
+export interface Arbitraries {
   readonly key: fc.Arbitrary<Uint8Array>
   /** Conditions are left out. */
   readonly data: fc.Arbitrary<DataOperation>
@@ -25,12 +25,12 @@ const why = fc.constantFrom(
   'fenced'
 )
 
-export function votes({ count, group, result }: Ingredients): fc.Arbitrary<readonly Vote[]> {
+export function votes({ count, group, result }: Arbitraries): fc.Arbitrary<readonly Vote[]> {
   const results = fc.array(result, { maxLength: 3 })
   return fc.array(fc.record({ group, applied: count, results }), { maxLength: 3 })
 }
 
-export function works({ key, data, count }: Ingredients): fc.Arbitrary<Work> {
+export function anyWork({ key, data, count }: Arbitraries): fc.Arbitrary<Work> {
   const check: fc.Arbitrary<Check> = fc.oneof(
     fc.record({ type: fc.constant('revision' as const), key, revision: count }),
     fc.record({ type: fc.constant('exists' as const), key, exists: fc.boolean() }),
@@ -46,12 +46,14 @@ export function works({ key, data, count }: Ingredients): fc.Arbitrary<Work> {
     .filter(({ checks, writes }) => checks.length + writes.length > 0)
 }
 
-export function transactionOperations(of: Ingredients): fc.Arbitrary<TransactionOperation> {
-  const { count, group, session } = of
-  const work = works(of)
+export function transactionOperations(
+  arbitraries: Arbitraries
+): fc.Arbitrary<TransactionOperation> {
+  const { count, group, session } = arbitraries
+  const work = anyWork(arbitraries)
   const part: fc.Arbitrary<Part> = fc
-    .record({ group, basis: count, work })
-    .map(({ group: at, basis, work: done }) => ({ group: at, basis, ...done }))
+    .record({ group, knownApplied: count, work })
+    .map(({ group: at, knownApplied, work: done }) => ({ group: at, knownApplied, ...done }))
   const parts = fc
     .uniqueArray(part, { selector: (one) => one.group, minLength: 1, maxLength: 4 })
     .map((all) => all.toSorted((a, b) => a.group - b.group))
@@ -64,16 +66,21 @@ export function transactionOperations(of: Ingredients): fc.Arbitrary<Transaction
       others: fc.array(group, { maxLength: 4 }),
       work
     }),
-    fc.record({ type: fc.constant('prepare' as const), anchor: group, anchorBasis: count, work }),
-    fc.record({ type: fc.constant('commit' as const), term, votes: votes(of) }),
-    fc.record({ type: fc.constant('abort' as const), why, basis: count }),
+    fc.record({
+      type: fc.constant('prepare' as const),
+      anchor: group,
+      anchorKnownApplied: count,
+      work
+    }),
+    fc.record({ type: fc.constant('commit' as const), term, votes: votes(arbitraries) }),
+    fc.record({ type: fc.constant('abort' as const), why, knownApplied: count }),
     fc.record({ type: fc.constant('resolve' as const), committed: fc.boolean() }),
     fc.record({ type: fc.constant('forget' as const), transactions: ids })
   )
 }
 
-export function transactionResults(of: Ingredients): fc.Arbitrary<TransactionResult> {
-  const some = votes(of)
+export function transactionResults(arbitraries: Arbitraries): fc.Arbitrary<TransactionResult> {
+  const some = votes(arbitraries)
   return fc.oneof(
     some
       .filter((all) => all.length > 0)

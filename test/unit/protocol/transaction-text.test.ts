@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LOG_NUMBER_MAX } from '../../../src/protocol/limits.ts'
-import { transactionOf, transactionText } from '../../../src/protocol/transaction.ts'
+import { formatTransactionId, parseTransactionId } from '../../../src/protocol/transaction.ts'
 
 const SESSION = '000102030405060708090a0b0c0d0e0f'
 
@@ -13,10 +13,10 @@ test('goal: every name of a transaction has one text, and is read back from it',
   })
   fc.assert(
     fc.property(ref, (one) => {
-      expect(transactionOf(transactionText(one))).toEqual(one)
+      expect(parseTransactionId(formatTransactionId(one))).toEqual(one)
     })
   )
-  expect(transactionText({ session: SESSION, seq: 7, anchor: 3 })).toBe(`${SESSION}-7-3`)
+  expect(formatTransactionId({ session: SESSION, seq: 7, anchor: 3 })).toBe(`${SESSION}-7-3`)
 })
 
 test.each([
@@ -41,5 +41,5 @@ test.each([
   `${SESSION}-7.0-3`,
   `${SESSION}-1e3-3`
 ])('goal: %j is none', (text) => {
-  expect(transactionOf(text)).toBeUndefined()
+  expect(parseTransactionId(text)).toBeUndefined()
 })

@@ -1,14 +1,14 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareBytes, Malformed, utf8 } from '../../../src/protocol/bytes.ts'
-import { behindKey, spanOfPrefix } from '../../../src/protocol/scan.ts'
+import { keyAfter, spanOfPrefix } from '../../../src/protocol/scan.ts'
 import {
   decodePosition,
-  decodeWatchAnswer,
-  decodeWatchQuestion,
+  decodeWatchQuery,
+  decodeWatchResponse,
   encodePosition,
-  encodeWatchAnswer,
-  encodeWatchQuestion,
+  encodeWatchQuery,
+  encodeWatchResponse,
   isWithin,
   type WatchedChange,
   type WatchPage
@@ -22,25 +22,25 @@ const small = fc.nat(1_000_000)
 
 test('questions come through', () => {
   const span = fc.record({ start: key, end: fc.option(key, { nil: undefined }) })
-  const places = fc.array(fc.record({ group: fc.nat(5_000), after: fc.maxSafeNat() }))
-  const question = fc.record({ span, bytesMax: small, holdMs: small, places })
+  const positions = fc.array(fc.record({ group: fc.nat(5_000), after: fc.maxSafeNat() }))
+  const query = fc.record({ span, bytesMax: small, holdMs: small, positions })
   fc.assert(
-    fc.property(question, (one) => {
-      expect(decodeWatchQuestion(encodeWatchQuestion(one))).toEqual(one)
+    fc.property(query, (one) => {
+      expect(decodeWatchQuery(encodeWatchQuery(one))).toEqual(one)
     })
   )
 })
 
-const change = (position: number, place: number, more: Partial<WatchedChange> = {}) => {
+const change = (position: number, ordinal: number, more: Partial<WatchedChange> = {}) => {
   const value = utf8('v')
-  return { position, place, key: utf8('k'), revision: 7, value, expired: false, ...more }
+  return { position, ordinal, key: utf8('k'), revision: 7, value, expired: false, ...more }
 }
 
 test('answers come through', () => {
   const pages: WatchPage[] = [
     {
       group: 3,
-      verdict: 'told',
+      verdict: 'ok',
       upTo: 12,
       applied: 900,
       changes: [
@@ -52,7 +52,7 @@ test('answers come through', () => {
     },
     { group: 4, verdict: 'compacted', upTo: 0, applied: 0, changes: [] }
   ]
-  expect(decodeWatchAnswer(encodeWatchAnswer(pages))).toEqual(pages)
+  expect(decodeWatchResponse(encodeWatchResponse(pages))).toEqual(pages)
   expect(decodePosition(encodePosition(2 ** 45))).toBe(2 ** 45)
 })
 
@@ -61,8 +61,8 @@ test.each([
   ['a position that goes back', [change(5, 0), change(4, 0)]],
   ['a position beyond the page', [change(13, 0)]]
 ])('%s is refused', (_, changes) => {
-  const answer = encodeWatchAnswer([{ group: 1, verdict: 'told', upTo: 12, applied: 0, changes }])
-  expect(() => decodeWatchAnswer(answer)).toThrow(Malformed)
+  const answer = encodeWatchResponse([{ group: 1, verdict: 'ok', upTo: 12, applied: 0, changes }])
+  expect(() => decodeWatchResponse(answer)).toThrow(Malformed)
 })
 
 test('a prefix holds the keys that begin with it', () => {
@@ -80,10 +80,10 @@ test('a prefix holds the keys that begin with it', () => {
 test('the span of a key holds that key alone', () => {
   fc.assert(
     fc.property(key, key, (one, other) => {
-      expect(isWithin(other, { start: one, end: behindKey(one) })).toBe(
+      expect(isWithin(other, { start: one, end: keyAfter(one) })).toBe(
         compareBytes(one, other) === 0
       )
-      expect(isWithin(one, { start: one, end: behindKey(one) })).toBe(true)
+      expect(isWithin(one, { start: one, end: keyAfter(one) })).toBe(true)
     })
   )
 })

@@ -5,10 +5,10 @@ import { LOG_NUMBER_MAX } from '../../../src/protocol/limits.ts'
 import {
   decodeConfiguration,
   decodeGroupMessages,
-  decodeMark,
+  decodeSnapshotMetadata,
   encodeConfiguration,
   encodeGroupMessages,
-  encodeMark,
+  encodeSnapshotMetadata,
   type GroupMessage,
   headBytesMax
 } from '../../../src/raft/codec.ts'
@@ -100,7 +100,7 @@ const plain = (list: readonly GroupMessage[]): unknown =>
   JSON.parse(JSON.stringify(list, (_, value) => (value instanceof Uint8Array ? [...value] : value)))
 
 /** Runs `decode`; only Malformed may come out of it. */
-function survives(decode: () => unknown): void {
+function expectOnlyMalformed(decode: () => unknown): void {
   try {
     decode()
   } catch (error) {
@@ -148,10 +148,10 @@ test('a flipped byte, a missing byte and a byte too many throw Malformed at most
     fc.property(batch, fc.nat(), fc.integer({ min: 1, max: 255 }), (sent, at, flip) => {
       const { head, bodies } = encodeGroupMessages(sent)
       const body = bodies.length === 0 ? new Uint8Array() : concatBytes(bodies)
-      const bent = head.slice()
-      bent[at % head.length] = (bent[at % head.length] as number) ^ flip
-      survives(() => decodeGroupMessages(bent, body))
-      survives(() => decodeGroupMessages(head.subarray(0, at % head.length), body))
+      const corrupted = head.slice()
+      corrupted[at % head.length] = (corrupted[at % head.length] as number) ^ flip
+      expectOnlyMalformed(() => decodeGroupMessages(corrupted, body))
+      expectOnlyMalformed(() => decodeGroupMessages(head.subarray(0, at % head.length), body))
       const longer = new Uint8Array([...head, 0])
       expect(() => decodeGroupMessages(longer, body)).toThrow(Malformed)
       expect(() => decodeGroupMessages(head, new Uint8Array([...body, 0]))).toThrow(Malformed)
@@ -162,9 +162,9 @@ test('a flipped byte, a missing byte and a byte too many throw Malformed at most
 test('random bytes throw Malformed at most', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), fc.uint8Array({ maxLength: 9 }), (head, body) => {
-      survives(() => decodeGroupMessages(head, body))
-      survives(() => decodeConfiguration(head))
-      survives(() => decodeMark(head))
+      expectOnlyMalformed(() => decodeGroupMessages(head, body))
+      expectOnlyMalformed(() => decodeConfiguration(head))
+      expectOnlyMalformed(() => decodeSnapshotMetadata(head))
     })
   )
 })
@@ -193,8 +193,8 @@ test('configurations and marks come back as they were', () => {
   fc.assert(
     fc.property(configuration, number, number, (members, index, term) => {
       expect(decodeConfiguration(encodeConfiguration(members))).toEqual(members)
-      const mark = { index, term, configuration: members }
-      expect(decodeMark(encodeMark(mark))).toEqual(mark)
+      const snapshot = { index, term, configuration: members }
+      expect(decodeSnapshotMetadata(encodeSnapshotMetadata(snapshot))).toEqual(snapshot)
     })
   )
 })
@@ -220,7 +220,7 @@ test('terms and indexes that nobody counts to are refused', () => {
     const message = { type: 'heartbeat', from: 1, to: 2, term, commit: index } as const
     const { head } = encodeGroupMessages([{ group: 1, message }])
     decodeGroupMessages(head, new Uint8Array())
-    return decodeMark(encodeMark({ index, term, configuration }))
+    return decodeSnapshotMetadata(encodeSnapshotMetadata({ index, term, configuration }))
   }
   expect(decoded(LOG_NUMBER_MAX, LOG_NUMBER_MAX)).toBeDefined()
   expect(() => decoded(LOG_NUMBER_MAX + 1, 1)).toThrow(Malformed)

@@ -7,7 +7,7 @@ import type {
   Index,
   RaftStart,
   Ready,
-  SnapshotMark,
+  SnapshotMetadata,
   StableLog,
   Term
 } from '../../../src/raft/types.ts'
@@ -17,33 +17,33 @@ export type Records = Pick<Ready, 'reset' | 'entries' | 'hardState'>
 /** One group's log as records leave it: once as written, once as a power cut would leave it. */
 export class LogImage implements StableLog {
   hardState: HardState
-  mark: SnapshotMark
+  snapshot: SnapshotMetadata
   list: Entry[] = []
 
-  constructor(hardState: HardState, mark: SnapshotMark) {
+  constructor(hardState: HardState, snapshot: SnapshotMetadata) {
     this.hardState = hardState
-    this.mark = mark
+    this.snapshot = snapshot
   }
 
   get last(): Index {
-    return this.mark.index + this.list.length
+    return this.snapshot.index + this.list.length
   }
 
   copy(): LogImage {
-    const image = new LogImage(this.hardState, this.mark)
+    const image = new LogImage(this.hardState, this.snapshot)
     image.list = [...this.list]
     return image
   }
 
-  take({ reset, entries, hardState }: Records): void {
+  write({ reset, entries, hardState }: Records): void {
     if (reset !== undefined) {
-      this.mark = reset
+      this.snapshot = reset
       this.list = []
     }
     const first = entries[0]
     if (first !== undefined) {
-      assert(first.index > this.mark.index && first.index <= this.last + 1, 'a hole in the log')
-      this.list.length = first.index - this.mark.index - 1
+      assert(first.index > this.snapshot.index && first.index <= this.last + 1, 'a hole in the log')
+      this.list.length = first.index - this.snapshot.index - 1
       for (const entry of entries) {
         assert(entry.index === this.last + 1, 'entries are consecutive')
         this.list.push(entry)
@@ -52,16 +52,16 @@ export class LogImage implements StableLog {
     if (hardState !== undefined) this.hardState = hardState
   }
 
-  compact(mark: SnapshotMark): void {
-    if (mark.index <= this.mark.index) return
-    this.list = this.list.filter((entry) => entry.index > mark.index)
-    this.mark = mark
+  compact(snapshot: SnapshotMetadata): void {
+    if (snapshot.index <= this.snapshot.index) return
+    this.list = this.list.filter((entry) => entry.index > snapshot.index)
+    this.snapshot = snapshot
   }
 
   /** 0: not there. Below the mark everything is as committed, so it has any term asked for. */
   term(index: Index): Term {
-    if (index === this.mark.index) return this.mark.term
-    return this.list[index - this.mark.index - 1]?.term ?? 0
+    if (index === this.snapshot.index) return this.snapshot.term
+    return this.list[index - this.snapshot.index - 1]?.term ?? 0
   }
 
   entries(from: Index, to: Index, bytesMax: number): readonly Entry[] {
@@ -83,7 +83,7 @@ export class LogImage implements StableLog {
       if (termRuns.at(-1)?.[1] !== term) termRuns.push([index, term])
       if (kind === 'configuration') configurations.push([index, decodeConfiguration(data)])
     }
-    const { hardState, mark, last: lastIndex } = this
-    return { hardState, mark, termRuns, lastIndex, configurations, applied, stable }
+    const { hardState, snapshot, last: lastIndex } = this
+    return { hardState, snapshot, termRuns, lastIndex, configurations, applied, stable }
   }
 }

@@ -14,7 +14,7 @@ import type {
   RaftOptions,
   Ready,
   Role,
-  SnapshotMark,
+  SnapshotMetadata,
   Term
 } from '../../../src/raft/types.ts'
 import { LogImage } from './disk.ts'
@@ -22,7 +22,7 @@ import { LIMITS } from './limits.ts'
 
 /** What a replica's driver made of the log: the data of every command, and up to where. */
 export interface State {
-  readonly mark: SnapshotMark
+  readonly snapshot: SnapshotMetadata
   readonly items: readonly string[]
 }
 
@@ -39,15 +39,15 @@ export type Packet =
 /** Records on their way to the disk, in order, and what waits for them. */
 type Batch =
   | { readonly type: 'ready'; readonly ready: Ready; readonly persists: boolean }
-  | { readonly type: 'compact'; readonly mark: SnapshotMark }
+  | { readonly type: 'compact'; readonly snapshot: SnapshotMetadata }
 
 /** What an observer may check; called when it happens. */
 export interface Observer {
-  handed(node: Node, entries: readonly Entry[]): void
-  durable(node: Node, hardState: HardState): void
-  applied(node: Node, entry: Entry): void
-  released(message: Message): void
-  stepped(node: Node): void
+  onSubmit(node: Node, entries: readonly Entry[]): void
+  onPersist(node: Node, hardState: HardState): void
+  onApply(node: Node, entry: Entry): void
+  onSend(message: Message): void
+  onStep(node: Node): void
 }
 
 /** A replica and its driver: obeys Ready as its type demands, with a disk that takes its time. */
@@ -62,11 +62,11 @@ export class Node {
   alive = true
   role: Role = 'follower'
 
-  constructor(id: ReplicaId, hardState: HardState, mark: SnapshotMark, open: OpenRaft) {
+  constructor(id: ReplicaId, hardState: HardState, snapshot: SnapshotMetadata, open: OpenRaft) {
     this.id = id
-    this.durableLog = new LogImage(hardState, mark)
+    this.durableLog = new LogImage(hardState, snapshot)
     this.writtenLog = this.durableLog.copy()
-    this.durableState = { mark, items: [] }
+    this.durableState = { snapshot, items: [] }
     this.state = this.durableState
     this.raft = open(this)
   }
@@ -94,7 +94,7 @@ export class Group {
   /** Sent and not delivered, oldest first. */
   network: Packet[] = []
   readonly #options: GroupOptions
-  #lives = 0
+  #incarnations = 0
   #latest: ReplicaId = 0
 
   constructor(options: GroupOptions) {
@@ -106,8 +106,8 @@ export class Group {
       node: `node${i + 1}`,
       voter: i < options.replicas
     }))
-    const mark: SnapshotMark = { index: 1, term: 1, configuration: { members } }
-    for (const { replica } of members) this.#add(replica, { term: 1, vote: 0 }, mark)
+    const snapshot: SnapshotMetadata = { index: 1, term: 1, configuration: { members } }
+    for (const { replica } of members) this.#add(replica, { term: 1, vote: 0 }, snapshot)
   }
 
   /** An empty replica, as a node makes it that is to join the group. */
@@ -124,9 +124,9 @@ export class Group {
     this.nodes.delete(id)
   }
 
-  #add(id: ReplicaId, hardState: HardState, mark: SnapshotMark): void {
+  #add(id: ReplicaId, hardState: HardState, snapshot: SnapshotMetadata): void {
     this.#latest = id
-    this.nodes.set(id, new Node(id, hardState, mark, (node) => this.#open(node)))
+    this.nodes.set(id, new Node(id, hardState, snapshot, (node) => this.#open(node)))
   }
 
   node(id: ReplicaId): Node {
@@ -176,8 +176,8 @@ export class Group {
     if (packet === undefined) return
     if (packet.type === 'message') {
       const { message } = packet
-      const isThere = this.nodes.get(message.to)?.alive === true
-      this.#trace(`  ${showMessage(message)}${isThere ? '' : ' (down)'}`)
+      const isAlive = this.nodes.get(message.to)?.alive === true
+      this.#trace(`  ${showMessage(message)}${isAlive ? '' : ' (down)'}`)
       this.step(message.to, { type: 'receive', message })
     } else this.#install(packet)
   }
@@ -206,9 +206,9 @@ export class Group {
   }
 
   /** Power off: all but the first `kept` batches on their way to the disk are lost. */
-  crash(id: ReplicaId, kept: number): void {
+  crash(id: ReplicaId, retained: number): void {
     const node = this.node(id)
-    for (const batch of node.batches.slice(0, kept)) this.#makeDurable(node, batch)
+    for (const batch of node.batches.slice(0, retained)) this.#makeDurable(node, batch)
     node.batches = []
     node.alive = false
   }
@@ -217,10 +217,10 @@ export class Group {
     const node = this.node(id)
     assert(!node.alive, `replica ${id} is running`)
     node.state = node.durableState
-    const { mark } = node.state
+    const { snapshot } = node.state
     // The state came as a snapshot and the log's reset was lost: design, storage.
-    if (node.durableLog.last < mark.index || conflicts(node.durableLog, mark)) {
-      node.durableLog.take({ reset: mark, entries: [], hardState: undefined })
+    if (node.durableLog.last < snapshot.index || conflicts(node.durableLog, snapshot)) {
+      node.durableLog.write({ reset: snapshot, entries: [], hardState: undefined })
     }
     node.writtenLog = node.durableLog.copy()
     node.raft = this.#open(node)
@@ -230,32 +230,32 @@ export class Group {
   }
 
   /** The state becomes durable, and the log is dropped up to `kept` entries before it. */
-  flush(id: ReplicaId, kept = 0): void {
+  flush(id: ReplicaId, retained = 0): void {
     const node = this.node(id)
     node.durableState = node.state
-    const mark = node.raft.markAt(node.state.mark.index - kept)
-    if (mark === undefined || mark.index < node.raft.status.firstIndex) return
-    node.raft.step({ type: 'compact', mark })
-    node.writtenLog.compact(mark)
-    node.batches.push({ type: 'compact', mark })
-    this.#trace(`  ${id} log begins after ${mark.index}/${mark.term}`)
+    const snapshot = node.raft.snapshotMetadataAt(node.state.snapshot.index - retained)
+    if (snapshot === undefined || snapshot.index < node.raft.status.firstIndex) return
+    node.raft.step({ type: 'compact', snapshot })
+    node.writtenLog.compact(snapshot)
+    node.batches.push({ type: 'compact', snapshot })
+    this.#trace(`  ${id} log begins after ${snapshot.index}/${snapshot.term}`)
     this.drain(node)
   }
 
   /** Obeys Raft until it has nothing more to say. */
   drain(node: Node): void {
-    this.#options.observer?.stepped(node)
+    this.#options.observer?.onStep(node)
     for (let ready = node.raft.ready(); ready !== undefined; ready = node.raft.ready()) {
-      this.#obey(node, ready)
+      this.#handleReady(node, ready)
     }
     this.#showRole(node)
-    this.#options.observer?.stepped(node)
+    this.#options.observer?.onStep(node)
     if (this.#options.syncAtOnce) while (this.sync(node));
   }
 
-  #obey(node: Node, ready: Ready): void {
-    node.writtenLog.take(ready)
-    this.#options.observer?.handed(node, ready.entries)
+  #handleReady(node: Node, ready: Ready): void {
+    node.writtenLog.write(ready)
+    this.#options.observer?.onSubmit(node, ready.entries)
     for (const message of ready.messages) this.#send(message)
     const { reset, entries, hardState } = ready
     const persists = reset !== undefined || entries.length > 0 || hardState !== undefined
@@ -263,7 +263,7 @@ export class Group {
       node.batches.push({ type: 'ready', ready, persists })
     }
     for (const entry of ready.committed) this.#apply(node, entry)
-    for (const to of ready.snapshotsWanted) {
+    for (const to of ready.snapshotsNeeded) {
       this.#trace(`  ${node.id} wants a snapshot for ${to}`)
       const { term } = node.raft.status
       this.network.push({ type: 'snapshot', from: node.id, to, term, state: node.state })
@@ -272,57 +272,57 @@ export class Group {
 
   #apply(node: Node, entry: Entry): void {
     const { index, term, kind, data } = entry
-    assert(index === node.state.mark.index + 1, `${node.id} applies ${index} out of order`)
+    assert(index === node.state.snapshot.index + 1, `${node.id} applies ${index} out of order`)
     const text = kind === 'command' ? (utf8Text(data) ?? '?') : kind
     const isChange = kind === 'configuration'
-    const configuration = isChange ? decodeConfiguration(data) : node.state.mark.configuration
-    const mark = { index, term, configuration }
+    const configuration = isChange ? decodeConfiguration(data) : node.state.snapshot.configuration
+    const snapshot = { index, term, configuration }
     const items = kind === 'command' ? [...node.state.items, text] : node.state.items
-    node.state = { mark, items }
+    node.state = { snapshot, items }
     this.#trace(`  ${node.id} applies ${index}/${term} ${text}`)
-    this.#options.observer?.applied(node, entry)
+    this.#options.observer?.onApply(node, entry)
   }
 
   #install(packet: Extract<Packet, { type: 'snapshot' }>): void {
     const { from, to, term, state } = packet
     const node = this.nodes.get(to)
-    this.#trace(`  ${from}->${to} snapshot ${state.mark.index}/${state.mark.term}`)
-    if (node?.alive === true && state.mark.index > node.state.mark.index) {
+    this.#trace(`  ${from}->${to} snapshot ${state.snapshot.index}/${state.snapshot.term}`)
+    if (node?.alive === true && state.snapshot.index > node.state.snapshot.index) {
       node.durableState = state
       node.state = state
-      this.step(to, { type: 'snapshot-received', from, term, mark: state.mark })
+      this.step(to, { type: 'snapshot-received', from, term, snapshot: state.snapshot })
     }
     this.#reportSnapshot(packet, node?.alive === true)
   }
 
   #reportSnapshot({ from, to, state }: Extract<Packet, { type: 'snapshot' }>, ok: boolean): void {
-    this.step(from, { type: 'snapshot-sent', to, ok, index: state.mark.index })
+    this.step(from, { type: 'snapshot-sent', to, ok, index: state.snapshot.index })
   }
 
   #makeDurable(node: Node, batch: Batch): void {
     if (batch.type === 'compact') {
-      node.durableLog.compact(batch.mark)
+      node.durableLog.compact(batch.snapshot)
       return
     }
     const { ready } = batch
-    node.durableLog.take(ready)
-    if (ready.hardState !== undefined) this.#options.observer?.durable(node, ready.hardState)
+    node.durableLog.write(ready)
+    if (ready.hardState !== undefined) this.#options.observer?.onPersist(node, ready.hardState)
   }
 
   #send(message: Message): void {
-    this.#options.observer?.released(message)
+    this.#options.observer?.onSend(message)
     this.network.push({ type: 'message', message })
   }
 
   #open(node: Node): Raft {
-    this.#lives++
-    const random = this.random.fork(`raft-${node.id}-${this.#lives}`)
+    this.#incarnations++
+    const random = this.random.fork(`raft-${node.id}-${this.#incarnations}`)
     const options = { ...LIMITS, ...this.#options.raft, group: 1, self: node.id, random }
     const stable = {
       entries: (from: Index, to: Index, bytesMax: number) =>
         node.writtenLog.entries(from, to, bytesMax)
     }
-    return new Raft(options, node.durableLog.start(node.durableState.mark.index, stable))
+    return new Raft(options, node.durableLog.start(node.durableState.snapshot.index, stable))
   }
 
   #showRole(node: Node): void {
@@ -337,8 +337,8 @@ export class Group {
   }
 }
 
-function conflicts(log: LogImage, mark: SnapshotMark): boolean {
-  return log.mark.index <= mark.index && log.term(mark.index) !== mark.term
+function conflicts(log: LogImage, snapshot: SnapshotMetadata): boolean {
+  return log.snapshot.index <= snapshot.index && log.term(snapshot.index) !== snapshot.term
 }
 
 function showRecords({ reset, entries, hardState }: Ready): string {

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { assert } from '../../../src/platform/assert.ts'
 import { LOG_NUMBER_MAX } from '../../../src/protocol/limits.ts'
 import type { Entry } from '../../../src/raft/types.ts'
-import { entry, type MessageBody, Solo, voters } from './solo.ts'
+import { entry, type MessageBody, SingleReplica, voters } from './solo.ts'
 
 // Goal: no sequence of messages that pass the codec makes Raft throw, loses a committed entry or
 // takes a term or commit index back, whatever nonsense they tell.
@@ -55,7 +55,7 @@ const event = fc.oneof(
 )
 
 function act(
-  solo: Solo,
+  solo: SingleReplica,
   step: 'tick' | 'propose' | 'sync' | { from: number; body: MessageBody }
 ): void {
   if (step === 'tick') solo.tick(5)
@@ -68,7 +68,7 @@ function act(
 test('codec-valid nonsense does no harm', () => {
   fc.assert(
     fc.property(fc.array(event, { maxLength: 60 }), (steps) => {
-      const solo = new Solo({ members: voters(3) })
+      const solo = new SingleReplica({ members: voters(3) })
       let { term, commit } = solo.raft.status
       for (const step of steps) {
         act(solo, step)
@@ -84,7 +84,7 @@ test('codec-valid nonsense does no harm', () => {
 })
 
 test('in the last term there is nobody campaigns', () => {
-  const solo = new Solo({ members: voters(3) })
+  const solo = new SingleReplica({ members: voters(3) })
   solo.receive(2, { type: 'heartbeat', term: LOG_NUMBER_MAX, commit: 0 })
   solo.tick(100)
   solo.receive(2, { type: 'timeout-now', term: LOG_NUMBER_MAX })

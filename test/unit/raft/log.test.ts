@@ -2,16 +2,22 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { AssertionError } from '../../../src/platform/assert.ts'
 import { RaftLog } from '../../../src/raft/log.ts'
-import type { Configuration, Entry, Index, SnapshotMark, Term } from '../../../src/raft/types.ts'
+import type {
+  Configuration,
+  Entry,
+  Index,
+  SnapshotMetadata,
+  Term
+} from '../../../src/raft/types.ts'
 import { LogImage } from './disk.ts'
 
 // Goal: the log with its tail, term runs and promises says what a plain array of all entries says.
 
 const configuration: Configuration = { members: [{ replica: 1, node: 'a', voter: true }] }
-const MARK: SnapshotMark = { index: 1, term: 1, configuration }
+const SNAPSHOT: SnapshotMetadata = { index: 1, term: 1, configuration }
 
-class Rig {
-  readonly disk = new LogImage({ term: 1, vote: 0 }, MARK)
+class LogFixture {
+  readonly disk = new LogImage({ term: 1, vote: 0 }, SNAPSHOT)
   readonly log: RaftLog
   /** Every entry ever kept, from index 2 on. */
   readonly all: Term[] = []
@@ -27,9 +33,9 @@ class Rig {
   }
 
   persist(): void {
-    if (!this.log.hasUnhanded) return
-    const entries = this.log.takeUnhanded()
-    this.disk.take({ reset: undefined, entries, hardState: undefined })
+    if (!this.log.hasUnsubmitted) return
+    const entries = this.log.takeUnsubmitted()
+    this.disk.write({ reset: undefined, entries, hardState: undefined })
     const last = entries.at(-1) as Entry
     this.log.persist(last.index, last.term)
   }
@@ -52,54 +58,54 @@ const actions = fc.array(
   { maxLength: 60 }
 )
 
-function act(rig: Rig, { type, n }: Action): void {
-  const { log } = rig
+function act(fixture: LogFixture, { type, n }: Action): void {
+  const { log } = fixture
   switch (type) {
     case 'append':
-      rig.append(log.lastTerm + (n > 5 ? n - 5 : 0))
+      fixture.append(log.lastTerm + (n > 5 ? n - 5 : 0))
       return
     case 'truncate': {
       const index = log.last - n
       if (index <= log.commit) return
       log.truncate(index)
-      rig.all.length = index - 2
+      fixture.all.length = index - 2
       return
     }
     case 'persist':
-      rig.persist()
+      fixture.persist()
       return
     case 'commit':
       log.commitTo(log.commit + n)
       while (log.hasDeliverable) {
         const before = log.delivered
         const entries = log.takeDeliverable(40)
-        expect(entries.map((it) => it.term)).toEqual(entries.map((it) => rig.term(it.index)))
+        expect(entries.map((it) => it.term)).toEqual(entries.map((it) => fixture.term(it.index)))
         expect(entries[0]?.index).toBe(before + 1)
       }
       return
     case 'compact': {
       const index = log.delivered - n
       const term = log.term(index)
-      if (term === undefined || index <= log.mark.index) return
-      const mark = { index, term, configuration }
-      log.compact(mark)
-      rig.disk.compact(mark)
+      if (term === undefined || index <= log.snapshot.index) return
+      const snapshot = { index, term, configuration }
+      log.compact(snapshot)
+      fixture.disk.compact(snapshot)
     }
   }
 }
 
-function check({ log, ...rig }: Rig, term: (index: Index) => Term): void {
-  expect(log.last).toBe(rig.all.length + 1)
+function check({ log, ...fixture }: LogFixture, term: (index: Index) => Term): void {
+  expect(log.last).toBe(fixture.all.length + 1)
   expect(log.lastTerm).toBe(term(log.last))
   expect(log.term(log.last + 1)).toBe(undefined)
-  expect(log.term(log.mark.index - 1)).toBe(undefined)
-  for (let index = log.mark.index; index <= log.last; index++) {
+  expect(log.term(log.snapshot.index - 1)).toBe(undefined)
+  for (let index = log.snapshot.index; index <= log.last; index++) {
     expect(log.term(index)).toBe(term(index))
   }
-  for (let at = log.mark.index; at <= log.last + 1; at++) {
+  for (let at = log.snapshot.index; at <= log.last + 1; at++) {
     for (let most = 0; most <= log.lastTerm + 1; most++) {
       let expected = Math.min(at, log.last)
-      while (expected >= log.mark.index && term(expected) > most) expected--
+      while (expected >= log.snapshot.index && term(expected) > most) expected--
       expect(log.lastWithTermAtMost(at, most)).toBe(expected)
     }
   }
@@ -108,25 +114,25 @@ function check({ log, ...rig }: Rig, term: (index: Index) => Term): void {
 test('terms, ends and hints agree with an array of all entries', () => {
   fc.assert(
     fc.property(actions, fc.constantFrom(0, 60, 1_000), (list, tailBytesMax) => {
-      const rig = new Rig(tailBytesMax)
-      for (const action of list) act(rig, action)
-      check(rig, (index) => rig.term(index))
+      const fixture = new LogFixture(tailBytesMax)
+      for (const action of list) act(fixture, action)
+      check(fixture, (index) => fixture.term(index))
     }),
     { numRuns: 300 }
   )
 })
 
 test('entries are served from the tail or the stable log, a bounded piece at a time', () => {
-  const rig = new Rig(60)
-  for (let i = 0; i < 10; i++) rig.append(2)
-  rig.persist()
-  rig.log.commitTo(11)
-  while (rig.log.hasDeliverable) rig.log.takeDeliverable(1_000)
-  rig.append(3)
+  const fixture = new LogFixture(60)
+  for (let i = 0; i < 10; i++) fixture.append(2)
+  fixture.persist()
+  fixture.log.commitTo(11)
+  while (fixture.log.hasDeliverable) fixture.log.takeDeliverable(1_000)
+  fixture.append(3)
   const seen: Index[] = []
   while (seen.length < 11) {
     const from = (seen.at(-1) ?? 1) + 1
-    const piece = rig.log.entries(from, rig.log.last + 1, 45)
+    const piece = fixture.log.entries(from, fixture.log.last + 1, 45)
     expect(piece.length).toBeLessThan(12)
     seen.push(...piece.map((entry) => entry.index))
   }
@@ -134,7 +140,7 @@ test('entries are served from the tail or the stable log, a bounded piece at a t
 })
 
 test('what came back after a truncation is durable only when its own batch is (ABA)', () => {
-  const { log } = new Rig(1_000)
+  const { log } = new LogFixture(1_000)
   const entry = (index: Index, term: Term): Entry => ({
     index,
     term,
@@ -143,13 +149,13 @@ test('what came back after a truncation is durable only when its own batch is (A
   })
   log.append(entry(2, 2))
   log.append(entry(3, 2))
-  log.takeUnhanded()
+  log.takeUnsubmitted()
   log.truncate(3)
   log.append(entry(3, 3))
-  log.takeUnhanded()
+  log.takeUnsubmitted()
   log.truncate(3)
   log.append(entry(3, 2))
-  log.takeUnhanded()
+  log.takeUnsubmitted()
   log.commitTo(3)
   expect(log.persist(3, 2)).toBe(true)
   expect(log.persisted).toBe(2)
@@ -160,20 +166,25 @@ test('what came back after a truncation is durable only when its own batch is (A
 })
 
 test('a reset forgets all entries, and completions of the old log count for nothing', () => {
-  const rig = new Rig(1_000)
-  for (let i = 0; i < 5; i++) rig.append(2)
-  rig.log.takeUnhanded()
-  rig.log.reset({ index: 4, term: 3, configuration })
-  expect(rig.log.term(5)).toBe(undefined)
-  rig.log.persist(6, 2)
-  expect([rig.log.persisted, rig.log.last, rig.log.commit, rig.log.lastTerm]).toEqual([4, 4, 4, 3])
-  expect(rig.log.hasUnhanded).toBe(false)
+  const fixture = new LogFixture(1_000)
+  for (let i = 0; i < 5; i++) fixture.append(2)
+  fixture.log.takeUnsubmitted()
+  fixture.log.reset({ index: 4, term: 3, configuration })
+  expect(fixture.log.term(5)).toBe(undefined)
+  fixture.log.persist(6, 2)
+  expect([
+    fixture.log.persisted,
+    fixture.log.last,
+    fixture.log.commit,
+    fixture.log.lastTerm
+  ]).toEqual([4, 4, 4, 3])
+  expect(fixture.log.hasUnsubmitted).toBe(false)
 })
 
 test('a committed entry is never truncated, and no undelivered one compacted away', () => {
-  const rig = new Rig(1_000)
-  for (let i = 0; i < 3; i++) rig.append(2)
-  rig.log.commitTo(3)
-  expect(() => rig.log.truncate(3)).toThrow(AssertionError)
-  expect(() => rig.log.compact({ index: 3, term: 2, configuration })).toThrow(AssertionError)
+  const fixture = new LogFixture(1_000)
+  for (let i = 0; i < 3; i++) fixture.append(2)
+  fixture.log.commitTo(3)
+  expect(() => fixture.log.truncate(3)).toThrow(AssertionError)
+  expect(() => fixture.log.compact({ index: 3, term: 2, configuration })).toThrow(AssertionError)
 })

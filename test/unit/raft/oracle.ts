@@ -12,13 +12,13 @@ import type { Group, Node, Observer } from './group.ts'
  * prefix that never changes and stands on a majority of disks, one vote a term, and Ready's own
  * contract.
  */
-export class Oracle implements Observer {
+export class InvariantChecker implements Observer {
   readonly #leaders = new Map<Term, ReplicaId>()
   /** By index/term: the term before and the data. Equal for all logs, hence equal prefixes. */
   readonly #entries = new Map<string, string>()
   readonly #votes = new Map<string, ReplicaId>()
   /** The entries known committed, from index 2 on. */
-  readonly #committed: { readonly term: Term; readonly shown: string }[] = []
+  readonly #committed: { readonly term: Term; readonly text: string }[] = []
   /** Of the latest configuration that is committed. */
   #members: readonly Member[] = []
   #group: Group | undefined
@@ -29,7 +29,7 @@ export class Oracle implements Observer {
   }
 
   /** A replica that leaves must count for nobody any more. */
-  left(id: ReplicaId): void {
+  onLeave(id: ReplicaId): void {
     const members = [...this.#members, ...(this.#group?.leader()?.raft.configuration.members ?? [])]
     const votes = members.some(({ replica, voter }) => voter && replica === id)
     assert(!votes, `${id} leaves and votes`)
@@ -43,40 +43,37 @@ export class Oracle implements Observer {
     return this.#committed.length
   }
 
-  handed(node: Node, entries: readonly Entry[]): void {
+  onSubmit(node: Node, entries: readonly Entry[]): void {
     for (const entry of entries) {
       const before = node.writtenLog.term(entry.index - 1)
-      const shown = `${before} ${show(entry)}`
+      const text = `${before} ${show(entry)}`
       const key = `${entry.index}/${entry.term}`
       const known = this.#entries.get(key)
-      assert(
-        known === undefined || known === shown,
-        `log matching: ${key} is ${known} and ${shown}`
-      )
-      this.#entries.set(key, shown)
+      assert(known === undefined || known === text, `log matching: ${key} is ${known} and ${text}`)
+      this.#entries.set(key, text)
     }
   }
 
-  durable(node: Node, { term, vote }: HardState): void {
+  onPersist(node: Node, { term, vote }: HardState): void {
     if (vote !== 0) this.#vote(node.id, term, vote)
   }
 
-  released(message: Message): void {
+  onSend(message: Message): void {
     if (message.type === 'vote-reply' && !message.rejected) {
       this.#vote(message.from, message.term, message.to)
     }
   }
 
-  applied(node: Node, entry: Entry): void {
+  onApply(node: Node, entry: Entry): void {
     const { index } = entry
     const committed = this.#committed[index - 2]
     assert(committed !== undefined, `${node.id} applied ${index}, which nobody committed`)
-    assert(committed.shown === show(entry), `${node.id} applied ${show(entry)} at ${index}`)
+    assert(committed.text === show(entry), `${node.id} applied ${show(entry)} at ${index}`)
     const isDurable = node.durableLog.term(index) === entry.term
     assert(isDurable, `${node.id} applied ${index}, which is not durable there`)
   }
 
-  stepped(node: Node): void {
+  onStep(node: Node): void {
     const { role, term, commit } = node.raft.status
     if (role === 'leader') {
       const known = this.#leaders.get(term)
@@ -105,12 +102,12 @@ export class Oracle implements Observer {
   /** A leader's commit index defines what is committed: it must be on a majority of disks. */
   #extend(node: Node): void {
     const { commit, term } = node.raft.status
-    const isNews = this.#committed.length + 2 <= commit
-    assert(!isNews || node.raft.term(commit) === term, `${commit} counted in a later term`)
+    const hasAdvanced = this.#committed.length + 2 <= commit
+    assert(!hasAdvanced || node.raft.term(commit) === term, `${commit} counted in a later term`)
     for (let index = this.#committed.length + 2; index <= commit; index++) {
       const entry = node.writtenLog.entries(index, index + 1, 1)[0]
       assert(entry !== undefined, `leader ${node.id} commits ${index} and has it not`)
-      this.#committed.push({ term: entry.term, shown: show(entry) })
+      this.#committed.push({ term: entry.term, text: show(entry) })
       const voters = node.raft.configuration.members.filter(({ voter }) => voter)
       const isDurable = ({ replica }: Member): boolean =>
         this.#group?.node(replica).durableLog.term(index) === entry.term

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Message, Term } from '../../../src/raft/types.ts'
-import { entry, Solo, voters } from './solo.ts'
+import { entry, SingleReplica, voters } from './solo.ts'
 
 // Goal: every statement that section 5 of the Raft paper makes of one server, by its number there.
 // Pre-vote and asynchronous storage are ours: a vote request leaves after its term is durable.
@@ -11,7 +11,7 @@ const ofType = (messages: readonly Message[], type: Message['type']): Message[] 
 
 test('5.1 a server that meets a later term adopts it and becomes a follower', () => {
   for (const role of ['follower', 'pre-candidate', 'candidate', 'leader']) {
-    const solo = new Solo({ members: three })
+    const solo = new SingleReplica({ members: three })
     if (role === 'leader') solo.lead()
     else if (role !== 'follower') solo.raft.step({ type: 'campaign' })
     if (role === 'candidate') solo.receive(2, { type: 'pre-vote-reply', term: 2, rejected: false })
@@ -31,17 +31,17 @@ test('5.1 a server that meets a later term adopts it and becomes a follower', ()
 })
 
 test('5.1 a request of an earlier term changes nothing, and its leader is told ours', () => {
-  const solo = new Solo({ members: three, hardState: { term: 5, vote: 0 } })
+  const solo = new SingleReplica({ members: three, hardState: { term: 5, vote: 0 } })
   const append = { type: 'append', previousIndex: 1, previousTerm: 1, commit: 1 } as const
   solo.receive(2, { ...append, term: 4, entries: [entry(2, 4)] })
   expect(solo.raft.status.lastIndex).toBe(1)
-  expect(solo.taken()).toMatchObject([{ type: 'append-reply', rejected: true, term: 5, to: 2 }])
+  expect(solo.takeSent()).toMatchObject([{ type: 'append-reply', rejected: true, term: 5, to: 2 }])
   solo.receive(3, { type: 'vote', term: 4, lastIndex: 9, lastTerm: 4, transfer: false })
-  expect(ofType(solo.taken(), 'vote-reply')).toEqual([])
+  expect(ofType(solo.takeSent(), 'vote-reply')).toEqual([])
 })
 
 test('5.2 servers start as followers and stay so while they hear a leader', () => {
-  const solo = new Solo({ members: three })
+  const solo = new SingleReplica({ members: three })
   expect(solo.raft.status.role).toBe('follower')
   for (let i = 0; i < 20; i++) {
     solo.receive(2, { type: 'heartbeat', term: 2, commit: 1 })
@@ -51,17 +51,17 @@ test('5.2 servers start as followers and stay so while they hear a leader', () =
 })
 
 test('5.2 a leader sends heartbeats to all followers', () => {
-  const solo = new Solo({ members: three })
+  const solo = new SingleReplica({ members: three })
   solo.lead()
   solo.tick(2)
-  const beats = ofType(solo.taken(), 'heartbeat')
+  const beats = ofType(solo.takeSent(), 'heartbeat')
   expect(beats.map((beat) => beat.to)).toEqual([2, 3])
 })
 
 test('5.2 without a leader a follower raises its term, votes for itself and asks', () => {
-  const solo = new Solo({ members: three })
+  const solo = new SingleReplica({ members: three })
   solo.tick(20)
-  expect(solo.taken()).toMatchObject([
+  expect(solo.takeSent()).toMatchObject([
     { type: 'pre-vote', to: 2, term: 2 },
     { type: 'pre-vote', to: 3, term: 2 }
   ])
@@ -69,7 +69,7 @@ test('5.2 without a leader a follower raises its term, votes for itself and asks
   solo.receive(3, { type: 'pre-vote-reply', term: 2, rejected: false })
   solo.drain()
   expect(ofType(solo.sent, 'vote')).toEqual([])
-  expect(ofType(solo.taken(), 'vote')).toMatchObject([
+  expect(ofType(solo.takeSent(), 'vote')).toMatchObject([
     { to: 2, term: 2, lastIndex: 1, lastTerm: 1 },
     { to: 3, term: 2 }
   ])
@@ -88,7 +88,7 @@ test.each([
   [5, [true], 'candidate'],
   [5, [false, false, false], 'follower']
 ] as const)('5.2 of %i voters, answers %j make it %s', (count, answers, role) => {
-  const solo = new Solo({ members: voters(count) })
+  const solo = new SingleReplica({ members: voters(count) })
   solo.raft.step({ type: 'campaign' })
   for (let i = 2; i <= count; i++) {
     solo.receive(i, { type: 'pre-vote-reply', term: 2, rejected: false })
@@ -102,11 +102,11 @@ test.each([
 })
 
 test('5.2 a server votes for one candidate a term, first come first served, repeatably', () => {
-  const ask = { type: 'vote', term: 2, lastIndex: 1, lastTerm: 1, transfer: false } as const
-  const solo = new Solo({ members: three })
+  const request = { type: 'vote', term: 2, lastIndex: 1, lastTerm: 1, transfer: false } as const
+  const solo = new SingleReplica({ members: three })
   const answer = (from: number): unknown => {
-    solo.receive(from, ask)
-    return ofType(solo.taken(), 'vote-reply').map((it) => 'rejected' in it && it.rejected)
+    solo.receive(from, request)
+    return ofType(solo.takeSent(), 'vote-reply').map((it) => 'rejected' in it && it.rejected)
   }
   expect(answer(2)).toEqual([false])
   expect(answer(3)).toEqual([true])
@@ -115,7 +115,7 @@ test('5.2 a server votes for one candidate a term, first come first served, repe
 })
 
 test('5.2 a candidate that hears the leader of its term follows it', () => {
-  const solo = new Solo({ members: three })
+  const solo = new SingleReplica({ members: three })
   solo.raft.step({ type: 'campaign' })
   solo.receive(3, { type: 'pre-vote-reply', term: 2, rejected: false })
   expect(solo.raft.status.role).toBe('candidate')
@@ -125,7 +125,7 @@ test('5.2 a candidate that hears the leader of its term follows it', () => {
 
 test('5.2 timeouts are drawn from [E + 1, 2E], for preferred leaders from the lower half', () => {
   const seen = (preferred: boolean): number[] => {
-    const solo = new Solo({ members: three, options: { preferred } })
+    const solo = new SingleReplica({ members: three, options: { preferred } })
     const drawn = new Set<number>()
     for (let round = 0; round < 300; round++) {
       solo.receive(2, { type: 'heartbeat', term: round + 2, commit: 1 })
@@ -135,7 +135,7 @@ test('5.2 timeouts are drawn from [E + 1, 2E], for preferred leaders from the lo
         ticks++
       }
       drawn.add(ticks)
-      solo.taken()
+      solo.takeSent()
     }
     return [...drawn].sort((a, b) => a - b)
   }
@@ -144,13 +144,13 @@ test('5.2 timeouts are drawn from [E + 1, 2E], for preferred leaders from the lo
 })
 
 test('5.3 a proposal is appended, sent to all and committed once a majority has it', () => {
-  const solo = new Solo({ members: three })
+  const solo = new SingleReplica({ members: three })
   solo.lead()
   solo.acknowledge(2, 2)
   solo.acknowledge(3, 2)
-  solo.taken()
+  solo.takeSent()
   expect(solo.raft.propose(new Uint8Array([7]))).toEqual({ accepted: true, index: 3, term: 2 })
-  expect(ofType(solo.taken(), 'append')).toMatchObject([
+  expect(ofType(solo.takeSent(), 'append')).toMatchObject([
     { to: 2, previousIndex: 2, previousTerm: 2, entries: [{ index: 3, term: 2 }] },
     { to: 3, previousIndex: 2, previousTerm: 2, entries: [{ index: 3, term: 2 }] }
   ])
@@ -162,7 +162,7 @@ test('5.3 a proposal is appended, sent to all and committed once a majority has 
 })
 
 test('5.3 committing an entry commits all before it, of earlier terms too', () => {
-  const solo = new Solo({ members: three, log: [1, 2, 2] })
+  const solo = new SingleReplica({ members: three, log: [1, 2, 2] })
   solo.lead()
   expect(solo.raft.status.lastIndex).toBe(5)
   solo.acknowledge(2, 5)
@@ -171,11 +171,11 @@ test('5.3 committing an entry commits all before it, of earlier terms too', () =
 })
 
 test('5.3 an append is refused unless the entry before it matches', () => {
-  const solo = new Solo({ members: three, log: [1, 2] })
+  const solo = new SingleReplica({ members: three, log: [1, 2] })
   const append = { type: 'append', term: 3, commit: 1, entries: [] } as const
   const refusal = (previousIndex: number, previousTerm: Term): unknown => {
     solo.receive(2, { ...append, previousIndex, previousTerm })
-    return solo.taken()
+    return solo.takeSent()
   }
   expect(refusal(4, 3)).toMatchObject([{ rejected: true, index: 4, hintIndex: 3, hintTerm: 2 }])
   expect(refusal(3, 1)).toMatchObject([{ rejected: true, index: 3, hintIndex: 2, hintTerm: 1 }])
@@ -188,7 +188,7 @@ test.each([
   ['the same entries', [1, 4], [4], [1, 4]],
   ['the same and more', [1, 4, 4], [4], [1, 4, 4]]
 ] as const)('5.3 figure 7: a follower with %s comes to agree', (_, before, entries, after) => {
-  const solo = new Solo({ members: three, log: before, hardState: { term: 4, vote: 0 } })
+  const solo = new SingleReplica({ members: three, log: before, hardState: { term: 4, vote: 0 } })
   solo.receive(2, {
     type: 'append',
     term: 4,
@@ -202,7 +202,7 @@ test.each([
 })
 
 test('5.3 (figure 2) a follower commits no further than what the append vouches for', () => {
-  const solo = new Solo({ members: three, log: [1, 2, 2, 2] })
+  const solo = new SingleReplica({ members: three, log: [1, 2, 2, 2] })
   const append = { type: 'append', term: 3, previousTerm: 1, commit: 5 } as const
   solo.receive(2, { ...append, previousIndex: 2, entries: [] })
   expect(solo.raft.status.commit).toBe(2)
@@ -211,7 +211,7 @@ test('5.3 (figure 2) a follower commits no further than what the append vouches 
 })
 
 test('5.3 a leader never changes its own entries', () => {
-  const solo = new Solo({ members: three })
+  const solo = new SingleReplica({ members: three })
   solo.lead()
   const append = { type: 'append', term: 2, previousIndex: 1, previousTerm: 1, commit: 1 } as const
   solo.receive(3, { ...append, entries: [entry(2, 1), entry(3, 2)] })
@@ -228,14 +228,14 @@ test.each([
 ])(
   '5.4.1 a candidate ending in %i/%i gets our vote: %s (we end in 3/2)',
   (lastIndex, lastTerm, yes) => {
-    const solo = new Solo({ members: three, log: [1, 2] })
+    const solo = new SingleReplica({ members: three, log: [1, 2] })
     solo.receive(2, { type: 'vote', term: 5, lastIndex, lastTerm, transfer: false })
-    expect(ofType(solo.taken(), 'vote-reply')).toMatchObject([{ rejected: !yes, term: 5 }])
+    expect(ofType(solo.takeSent(), 'vote-reply')).toMatchObject([{ rejected: !yes, term: 5 }])
   }
 )
 
 test('5.4.2 an entry of an earlier term is not committed by counting', () => {
-  const solo = new Solo({ members: three, log: [1, 2] })
+  const solo = new SingleReplica({ members: three, log: [1, 2] })
   solo.lead()
   expect(solo.raft.status).toMatchObject({ term: 3, lastIndex: 4 })
   solo.acknowledge(2, 3)
@@ -246,11 +246,11 @@ test('5.4.2 an entry of an earlier term is not committed by counting', () => {
 })
 
 test('5.5 a follower that does not answer is asked again', () => {
-  const solo = new Solo({ members: three })
+  const solo = new SingleReplica({ members: three })
   solo.lead()
   solo.acknowledge(2, 2)
-  solo.taken()
+  solo.takeSent()
   solo.tick(2)
   solo.receive(3, { type: 'heartbeat-reply', term: 2 })
-  expect(ofType(solo.taken(), 'append')).toMatchObject([{ to: 3, entries: [{ index: 2 }] }])
+  expect(ofType(solo.takeSent(), 'append')).toMatchObject([{ to: 3, entries: [{ index: 2 }] }])
 })

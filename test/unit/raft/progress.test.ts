@@ -3,28 +3,28 @@ import {
   advanceMatch,
   becomeReplicate,
   becomeSnapshot,
+  decreaseNext,
   Inflight,
-  newProgress,
-  retreat
+  newProgress
 } from '../../../src/raft/progress.ts'
 
 // Goal: a leader's picture of a follower only moves on fresh news.
 
 test('a refusal while probing moves to the hint, and a second copy of it does nothing', () => {
   const progress = newProgress(10, false)
-  expect(retreat(progress, 9, 5)).toBe(true)
+  expect(decreaseNext(progress, 9, 5)).toBe(true)
   expect(progress.next).toBe(6)
-  expect(retreat(progress, 9, 3)).toBe(false)
+  expect(decreaseNext(progress, 9, 3)).toBe(false)
   expect(progress.next).toBe(6)
 })
 
 test('a hint never leads below what is known to match, nor stands still', () => {
   const progress = newProgress(10, false)
   advanceMatch(progress, 4)
-  expect(retreat(progress, 9, 1)).toBe(true)
+  expect(decreaseNext(progress, 9, 1)).toBe(true)
   expect(progress.next).toBe(5)
   const other = newProgress(10, false)
-  expect(retreat(other, 9, 50)).toBe(true)
+  expect(decreaseNext(other, 9, 50)).toBe(true)
   expect(other.next).toBe(9)
 })
 
@@ -34,16 +34,16 @@ test('a refusal while replicating means a loss: probe again after the last match
   becomeReplicate(progress)
   progress.next = 9
   progress.inflight.add(8, 100)
-  expect(retreat(progress, 3, 0)).toBe(false)
-  expect(retreat(progress, 8, 3)).toBe(true)
-  expect(progress).toMatchObject({ state: 'probe', next: 4, match: 3, nudged: true })
+  expect(decreaseNext(progress, 3, 0)).toBe(false)
+  expect(decreaseNext(progress, 8, 3)).toBe(true)
+  expect(progress).toMatchObject({ state: 'probe', next: 4, match: 3, forceAppend: true })
   expect(progress.inflight.count).toBe(0)
 })
 
 test('refusals mean nothing while a snapshot is on its way', () => {
   const progress = newProgress(4, true)
   becomeSnapshot(progress)
-  expect(retreat(progress, 3, 1)).toBe(false)
+  expect(decreaseNext(progress, 3, 1)).toBe(false)
   expect(progress.state).toBe('snapshot')
 })
 

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { appends, bytes, settled, three } from './settled.ts'
-import { entry, Solo, voters } from './solo.ts'
+import { appends, bytes, idleLeader, three } from './settled.ts'
+import { entry, SingleReplica, voters } from './solo.ts'
 
 // Goal: what the driver may rely on: Ready's contract, refusals, windows and handover.
 
 test('ready is undefined when nothing was decided', () => {
-  const solo = settled()
+  const solo = idleLeader()
   expect(solo.raft.ready()).toBe(undefined)
   solo.tick(1)
   expect(solo.raft.ready()?.messages.length).toBe(2)
@@ -13,7 +13,7 @@ test('ready is undefined when nothing was decided', () => {
 })
 
 test('replies and votes wait for the disk; appends, heartbeats and pre-votes do not', () => {
-  const solo = new Solo({ members: three })
+  const solo = new SingleReplica({ members: three })
   solo.receive(2, { type: 'pre-vote', term: 2, lastIndex: 1, lastTerm: 1, transfer: false })
   solo.receive(2, { type: 'vote', term: 2, lastIndex: 1, lastTerm: 1, transfer: false })
   solo.receive(2, {
@@ -37,7 +37,7 @@ test('replies and votes wait for the disk; appends, heartbeats and pre-votes do 
 })
 
 test('an entry is handed out as committed only when it is durable here, and once', () => {
-  const solo = settled()
+  const solo = idleLeader()
   solo.raft.propose(bytes(1))
   solo.drain()
   solo.acknowledge(2, 3)
@@ -50,7 +50,7 @@ test('an entry is handed out as committed only when it is durable here, and once
 })
 
 test('committed entries come about 1 MiB at a time, in order', () => {
-  const solo = settled()
+  const solo = idleLeader()
   for (let i = 0; i < 5; i++) solo.raft.propose(bytes(600_000))
   solo.sync()
   solo.acknowledge(2, 7)
@@ -62,11 +62,11 @@ test('committed entries come about 1 MiB at a time, in order', () => {
 })
 
 test('all proposals of a turn leave in one append, and the next turn waits for no reply', () => {
-  const solo = settled()
+  const solo = idleLeader()
   for (let i = 0; i < 3; i++) solo.raft.propose(bytes(10))
-  expect(appends(solo.taken()).map((it) => it.entries.length)).toEqual([3, 3])
+  expect(appends(solo.takeSent()).map((it) => it.entries.length)).toEqual([3, 3])
   solo.raft.propose(bytes(10))
-  expect(appends(solo.taken()).map((it) => [it.previousIndex, it.entries.length])).toEqual([
+  expect(appends(solo.takeSent()).map((it) => [it.previousIndex, it.entries.length])).toEqual([
     [5, 1],
     [5, 1]
   ])
@@ -74,24 +74,24 @@ test('all proposals of a turn leave in one append, and the next turn waits for n
 
 test("a follower's window is bounded in messages and bytes, and opens with its replies", () => {
   for (const options of [{ inflightAppendsMax: 2 }, { inflightBytesMax: 200 }]) {
-    const solo = settled({ options: { appendBytesMax: 1, ...options } })
+    const solo = idleLeader({ options: { appendBytesMax: 1, ...options } })
     for (let i = 0; i < 5; i++) solo.raft.propose(bytes(100))
-    const first = appends(solo.taken()).filter((it) => it.to === 2)
+    const first = appends(solo.takeSent()).filter((it) => it.to === 2)
     expect(first.map((it) => it.entries[0]?.index)).toEqual([3, 4])
-    expect(appends(solo.taken())).toEqual([])
+    expect(appends(solo.takeSent())).toEqual([])
     solo.acknowledge(2, 3)
-    expect(appends(solo.taken()).filter((it) => it.entries.length > 0)).toMatchObject([
+    expect(appends(solo.takeSent()).filter((it) => it.entries.length > 0)).toMatchObject([
       { to: 2, entries: [{ index: 5 }] }
     ])
   }
 })
 
 test('a lost append with a full window is found out by a heartbeat', () => {
-  const solo = settled({ options: { appendBytesMax: 1, inflightAppendsMax: 2 } })
+  const solo = idleLeader({ options: { appendBytesMax: 1, inflightAppendsMax: 2 } })
   for (let i = 0; i < 4; i++) solo.raft.propose(bytes(100))
-  solo.taken()
+  solo.takeSent()
   solo.receive(2, { type: 'heartbeat-reply', term: 2 })
-  const [check] = appends(solo.taken())
+  const [check] = appends(solo.takeSent())
   expect(check).toMatchObject({ to: 2, previousIndex: 4, entries: [] })
   solo.receive(2, {
     type: 'append-reply',
@@ -101,14 +101,14 @@ test('a lost append with a full window is found out by a heartbeat', () => {
     hintIndex: 2,
     hintTerm: 2
   })
-  expect(appends(solo.taken())).toMatchObject([
+  expect(appends(solo.takeSent())).toMatchObject([
     { to: 2, previousIndex: 2, entries: [{ index: 3 }] }
   ])
   expect(solo.raft.progress(2)).toMatchObject({ state: 'probe', match: 2 })
 })
 
 test('over the bound of uncommitted bytes a proposal is refused before it is appended', () => {
-  const solo = settled({ options: { uncommittedBytesMax: 1_000 } })
+  const solo = idleLeader({ options: { uncommittedBytesMax: 1_000 } })
   expect(solo.raft.propose(bytes(5_000)).accepted).toBe(true)
   const { lastIndex } = solo.raft.status
   expect(solo.raft.propose(bytes(1))).toEqual({ accepted: false, reason: 'overloaded' })
@@ -121,46 +121,46 @@ test('over the bound of uncommitted bytes a proposal is refused before it is app
 })
 
 test('who does not lead, or hands over, refuses proposals', () => {
-  const follower = new Solo({ members: three })
+  const follower = new SingleReplica({ members: three })
   expect(follower.raft.propose(bytes(1))).toEqual({ accepted: false, reason: 'not-leader' })
-  const leader = settled()
+  const leader = idleLeader()
   leader.raft.step({ type: 'transfer', to: 2 })
   expect(leader.raft.status.transferring).toBe(true)
   expect(leader.raft.propose(bytes(1))).toEqual({ accepted: false, reason: 'transferring' })
-  expect(leader.taken()).toMatchObject([{ type: 'timeout-now', to: 2 }])
+  expect(leader.takeSent()).toMatchObject([{ type: 'timeout-now', to: 2 }])
 })
 
 test('leadership is handed only to a voter, and only with the whole log', () => {
   const members = [...three, { replica: 4, node: 'n4', voter: false }]
-  const solo = settled({ members })
+  const solo = idleLeader({ members })
   for (const to of [1, 4, 9]) solo.raft.step({ type: 'transfer', to })
   expect(solo.raft.status.transferring).toBe(false)
   solo.raft.propose(bytes(1))
   solo.raft.step({ type: 'transfer', to: 3 })
-  expect(solo.taken().some((it) => it.type === 'timeout-now')).toBe(false)
+  expect(solo.takeSent().some((it) => it.type === 'timeout-now')).toBe(false)
   solo.acknowledge(3, 3)
-  expect(solo.taken()[0]).toMatchObject({ type: 'timeout-now', to: 3 })
+  expect(solo.takeSent()[0]).toMatchObject({ type: 'timeout-now', to: 3 })
 })
 
 test('whoever is handed leadership campaigns past pre-vote and protection', () => {
-  const solo = new Solo({ members: three })
+  const solo = new SingleReplica({ members: three })
   solo.receive(2, { type: 'heartbeat', term: 2, commit: 1 })
   solo.receive(2, { type: 'timeout-now', term: 2 })
-  expect(solo.taken().filter((it) => it.type === 'vote')).toMatchObject([
+  expect(solo.takeSent().filter((it) => it.type === 'vote')).toMatchObject([
     { to: 2, term: 3, transfer: true },
     { to: 3, term: 3, transfer: true }
   ])
-  const voter = new Solo({ members: three })
+  const voter = new SingleReplica({ members: three })
   voter.receive(2, { type: 'heartbeat', term: 2, commit: 1 })
-  const ask = { type: 'vote', term: 3, lastIndex: 1, lastTerm: 1 } as const
-  voter.receive(3, { ...ask, transfer: false })
+  const request = { type: 'vote', term: 3, lastIndex: 1, lastTerm: 1 } as const
+  voter.receive(3, { ...request, transfer: false })
   expect(voter.raft.status.term).toBe(2)
-  voter.receive(3, { ...ask, transfer: true })
+  voter.receive(3, { ...request, transfer: true })
   expect(voter.raft.status.term).toBe(3)
 })
 
 test('a group of one leads and commits only by what is durable', () => {
-  const solo = new Solo({ members: voters(1) })
+  const solo = new SingleReplica({ members: voters(1) })
   solo.raft.step({ type: 'campaign' })
   solo.drain()
   expect(solo.raft.status.role).toBe('candidate')
@@ -169,49 +169,49 @@ test('a group of one leads and commits only by what is durable', () => {
 })
 
 test("a quiet group's followers learn of a commit at once, others with an append", () => {
-  const solo = settled()
+  const solo = idleLeader()
   solo.tick(2)
-  solo.taken()
+  solo.takeSent()
   solo.raft.propose(bytes(1))
-  solo.taken()
+  solo.takeSent()
   solo.acknowledge(2, 3)
-  expect(appends(solo.taken())).toMatchObject([
+  expect(appends(solo.takeSent())).toMatchObject([
     { to: 2, commit: 3, entries: [] },
     { to: 3, commit: 3, entries: [] }
   ])
   solo.raft.propose(bytes(1))
-  solo.taken()
+  solo.takeSent()
   solo.acknowledge(2, 4)
-  expect(solo.taken()).toEqual([])
+  expect(solo.takeSent()).toEqual([])
   solo.acknowledge(3, 4)
   solo.tick(1)
-  expect(solo.taken()).toMatchObject([
+  expect(solo.takeSent()).toMatchObject([
     { type: 'heartbeat', to: 2, commit: 4 },
     { type: 'heartbeat', to: 3, commit: 4 }
   ])
 })
 
 test('followers of a group that was busy in the last tick wait for the next append or tick', () => {
-  const solo = settled()
+  const solo = idleLeader()
   solo.raft.propose(bytes(1))
   solo.acknowledge(2, 3)
   solo.acknowledge(3, 3)
   solo.tick(1)
-  solo.taken()
+  solo.takeSent()
   solo.raft.propose(bytes(1))
-  solo.taken()
+  solo.takeSent()
   solo.acknowledge(2, 4)
-  expect(appends(solo.taken())).toEqual([])
+  expect(appends(solo.takeSent())).toEqual([])
   solo.acknowledge(3, 4)
   solo.tick(1)
-  expect(solo.taken()).toMatchObject([
+  expect(solo.takeSent()).toMatchObject([
     { type: 'heartbeat', to: 2, commit: 4 },
     { type: 'heartbeat', to: 3, commit: 4 }
   ])
 })
 
 test('status is a value of its own, and the same object while nothing changes', () => {
-  const solo = settled()
+  const solo = idleLeader()
   const before = solo.raft.status
   expect(solo.raft.status).toBe(before)
   solo.raft.propose(bytes(1))
@@ -220,7 +220,7 @@ test('status is a value of its own, and the same object while nothing changes', 
 })
 
 test('messages for another replica, from ourselves or from strangers do no harm', () => {
-  const solo = settled()
+  const solo = idleLeader()
   const before = solo.raft.status
   const stray = { from: 2, to: 7, term: 99, type: 'heartbeat', commit: 1 } as const
   solo.raft.step({ type: 'receive', message: stray })

@@ -1,5 +1,5 @@
 import type { Message } from '../../../src/raft/types.ts'
-import { Solo, voters } from './solo.ts'
+import { SingleReplica, voters } from './solo.ts'
 
 export const three = voters(3)
 export const bytes = (length: number): Uint8Array => new Uint8Array(length)
@@ -7,15 +7,17 @@ export const appends = (messages: readonly Message[]): Extract<Message, { type: 
   messages.filter((message) => message.type === 'append')
 
 /** A leader of three whose followers have everything, and nothing left to send. */
-export function settled(setup: Partial<ConstructorParameters<typeof Solo>[0]> = {}): Solo {
-  const solo = new Solo({ members: three, ...setup })
+export function idleLeader(
+  setup: Partial<ConstructorParameters<typeof SingleReplica>[0]> = {}
+): SingleReplica {
+  const solo = new SingleReplica({ members: three, ...setup })
   solo.lead()
   const { lastIndex, configuration } = solo.raft.status
   for (const { replica } of configuration.members) {
     if (replica !== 1) solo.acknowledge(replica, lastIndex)
   }
-  solo.taken()
+  solo.takeSent()
   solo.tick(1)
-  solo.taken()
+  solo.takeSent()
   return solo
 }

@@ -10,7 +10,7 @@ import type {
   Message,
   RaftOptions,
   Ready,
-  SnapshotMark,
+  SnapshotMetadata,
   Term
 } from '../../../src/raft/types.ts'
 import { LogImage } from './disk.ts'
@@ -23,7 +23,7 @@ export type MessageBody = Body<Message>
  * One replica, id 1, whose peers are played by the test. Batches are durable when the test says
  * so.
  */
-export class Solo {
+export class SingleReplica {
   readonly raft: Raft
   readonly disk: LogImage
   readonly unsynced: Ready[] = []
@@ -39,8 +39,8 @@ export class Solo {
     readonly options?: Partial<RaftOptions>
   }) {
     const { members, log = [], hardState, options } = setup
-    const mark: SnapshotMark = { index: 1, term: 1, configuration: { members } }
-    this.disk = new LogImage(hardState ?? { term: log.at(-1) ?? 1, vote: 0 }, mark)
+    const snapshot: SnapshotMetadata = { index: 1, term: 1, configuration: { members } }
+    this.disk = new LogImage(hardState ?? { term: log.at(-1) ?? 1, vote: 0 }, snapshot)
     this.disk.list = log.map((term, i) => entry(i + 2, term))
     this.raft = new Raft(
       {
@@ -66,7 +66,7 @@ export class Solo {
   drain(): Ready | undefined {
     let last: Ready | undefined
     for (let ready = this.raft.ready(); ready !== undefined; ready = this.raft.ready()) {
-      this.disk.take(ready)
+      this.disk.write(ready)
       this.sent.push(...ready.messages)
       this.committed.push(...ready.committed)
       this.unsynced.push(ready)
@@ -88,7 +88,7 @@ export class Solo {
   }
 
   /** Syncs, and returns what left since the last call. */
-  taken(): Message[] {
+  takeSent(): Message[] {
     this.sync()
     const { sent } = this
     this.sent = []
@@ -109,7 +109,7 @@ export class Solo {
     for (const { replica } of others) {
       this.receive(replica, { type: 'vote-reply', term, rejected: false })
     }
-    this.taken()
+    this.takeSent()
   }
 
   /** A follower acknowledges everything up to `index`, in our term. */

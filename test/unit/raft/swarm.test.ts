@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { assert } from '../../../src/platform/assert.ts'
 import { seededRandom } from '../../../src/platform/random.ts'
-import { Changes } from './changes.ts'
+import { RandomMembershipChanges } from './changes.ts'
 import { Group, type Node } from './group.ts'
-import { Oracle } from './oracle.ts'
+import { InvariantChecker } from './oracle.ts'
 
 // Goal: no mix of lost, doubled, overtaking and late messages, slow disks, crashes that lose
 // unsynced records, cuts, snapshots, handovers and changes of members breaks a promise of Raft; and
@@ -34,7 +34,7 @@ const ACTIONS = [
 ] as const
 type Action = (typeof ACTIONS)[number]
 
-const USUAL: Readonly<Record<Action, number>> = {
+const BASE_WEIGHTS: Readonly<Record<Action, number>> = {
   tick: 100,
   deliver: 160,
   overtake: 20,
@@ -65,15 +65,15 @@ const LIMITS = [
 
 class Swarm {
   readonly group: Group
-  readonly oracle = new Oracle()
-  readonly #changes: Changes
+  readonly checker = new InvariantChecker()
+  readonly #changes: RandomMembershipChanges
   readonly #random
   readonly #weights: number[]
   readonly #total: number
   /** This round: who hears whom no more, whose disk hangs, whose clock runs ahead. */
-  readonly #cuts = new Set<string>()
+  readonly #brokenLinks = new Set<string>()
   readonly #hung = new Set<number>()
-  #hasty = 0
+  #fastClock = 0
   #proposed = 0
 
   constructor(seed: string, replicas: number) {
@@ -83,27 +83,31 @@ class Swarm {
       seed,
       replicas,
       syncAtOnce: false,
-      observer: this.oracle,
+      observer: this.checker,
       raft: {
         electionTicks: 4,
         heartbeatTicks: 1,
         ...limits
       }
     })
-    this.oracle.watch(this.group)
-    this.#changes = new Changes(this.group, this.oracle, this.#random.fork('changes'))
+    this.checker.watch(this.group)
+    this.#changes = new RandomMembershipChanges(
+      this.group,
+      this.checker,
+      this.#random.fork('changes')
+    )
     this.#weights = ACTIONS.map((action) => {
-      if (NEEDED.has(action)) return USUAL[action] * 2 ** this.#random.below(3)
+      if (NEEDED.has(action)) return BASE_WEIGHTS[action] * 2 ** this.#random.below(3)
       if (this.#random.below(3) === 0) return 0
       // From a quarter to four times the usual: mild averages would make all seeds alike.
-      return USUAL[action] * 2 ** (this.#random.below(5) - 2)
+      return BASE_WEIGHTS[action] * 2 ** (this.#random.below(5) - 2)
     })
     this.#total = this.#weights.reduce((sum, weight) => sum + weight, 0)
   }
 
   run(): void {
     for (let round = 0; round < ROUNDS; round++) {
-      this.#drawWeather()
+      this.#chooseFaults()
       for (let i = 0; i < STEPS; i++) this.#act(this.#draw())
       // Real queues are bounded too, and drop.
       while (this.group.network.length > 100) this.group.drop(0)
@@ -113,18 +117,18 @@ class Swarm {
   /** Faults end: everyone runs, everything arrives and is synced. */
   recover(): void {
     const { group } = this
-    this.#cuts.clear()
+    this.#brokenLinks.clear()
     this.#hung.clear()
     for (const node of group.nodes.values()) if (!node.alive) group.restart(node.id)
-    let wanted = 0
+    let targetIndex = 0
     for (let tick = 0; tick < 100; tick++) {
       for (const node of group.nodes.values()) group.step(node.id, { type: 'tick' })
       this.#settle()
       const leader = group.leader()
       if (leader === undefined) continue
-      if (wanted === 0 && group.propose(leader.id, 'the last'))
-        wanted = leader.raft.status.lastIndex
-      if (wanted === 0 || !this.#allApplied(leader, wanted)) continue
+      if (targetIndex === 0 && group.propose(leader.id, 'the last'))
+        targetIndex = leader.raft.status.lastIndex
+      if (targetIndex === 0 || !this.#allApplied(leader, targetIndex)) continue
       expect(this.#changes.stuck(leader)).toEqual([])
       return
     }
@@ -135,7 +139,7 @@ class Swarm {
     // A learner may have left: only who votes must be there.
     const { members } = raft.configuration
     const states = members.flatMap(({ replica }) => this.group.nodes.get(replica)?.state ?? [])
-    if (states.some(({ mark }) => mark.index < index)) return false
+    if (states.some(({ snapshot }) => snapshot.index < index)) return false
     for (const { items } of states) expect(items).toEqual(states[0]?.items)
     return true
   }
@@ -155,21 +159,21 @@ class Swarm {
   }
 
   /** Storms last for a while: single mishaps are repaired before the next one can build on them. */
-  #drawWeather(): void {
+  #chooseFaults(): void {
     const ids = [...this.group.nodes.keys()]
-    this.#cuts.clear()
+    this.#brokenLinks.clear()
     this.#hung.clear()
-    this.#hasty = this.#random.below(2) * this.#anyone()
+    this.#fastClock = this.#random.below(2) * this.#randomReplica()
     const side = new Set(ids.filter(() => this.#random.below(2) === 0))
     const oneWay = this.#random.below(3) === 0
     for (const id of ids) {
       if (this.#random.below(6) === 0) this.#hung.add(id)
       for (const other of ids) {
         const isCut = side.has(id) !== side.has(other) && (!oneWay || side.has(id))
-        if (isCut) this.#cuts.add(`${id}>${other}`)
+        if (isCut) this.#brokenLinks.add(`${id}>${other}`)
       }
     }
-    if (this.#random.below(2) === 0) this.#cuts.clear()
+    if (this.#random.below(2) === 0) this.#brokenLinks.clear()
   }
 
   #draw(): Action {
@@ -183,11 +187,11 @@ class Swarm {
 
   #act(action: Action): void {
     const { group } = this
-    const id = this.#anyone()
+    const id = this.#randomReplica()
     const node = group.node(id)
     switch (action) {
       case 'tick':
-        group.step(this.#random.below(2) === 0 && this.#hasty > 0 ? this.#hasty : id, {
+        group.step(this.#random.below(2) === 0 && this.#fastClock > 0 ? this.#fastClock : id, {
           type: action
         })
         return
@@ -200,7 +204,7 @@ class Swarm {
       case 'overtake':
       case 'duplicate':
       case 'drop':
-        this.#carry(action)
+        this.#movePacket(action)
         return
       case 'sync':
         if (!node.alive || this.#hung.has(id)) return
@@ -216,10 +220,10 @@ class Swarm {
         if (!node.alive) group.restart(id)
         return
       case 'ask-members':
-        this.#changes.ask()
+        this.#changes.proposeChange()
         return
       case 'tell-members':
-        this.#changes.tell()
+        this.#changes.announceMembers()
         return
       case 'flush':
         if (node.alive) group.flush(id, this.#random.below(4))
@@ -229,7 +233,7 @@ class Swarm {
     }
   }
 
-  #carry(action: 'deliver' | 'overtake' | 'duplicate' | 'drop'): void {
+  #movePacket(action: 'deliver' | 'overtake' | 'duplicate' | 'drop'): void {
     const { network } = this.group
     if (network.length === 0) return
     const at = this.#random.below(network.length)
@@ -240,7 +244,7 @@ class Swarm {
     else if (packet?.type === 'message') network.push(packet)
   }
 
-  #anyone(): number {
+  #randomReplica(): number {
     const ids = [...this.group.nodes.keys()]
     return ids[this.#random.below(ids.length)] as number
   }
@@ -249,7 +253,7 @@ class Swarm {
     const packet = this.group.network[at]
     if (packet === undefined) return
     const { from, to } = packet.type === 'message' ? packet.message : packet
-    if (this.#cuts.has(`${from}>${to}`)) this.group.drop(at)
+    if (this.#brokenLinks.has(`${from}>${to}`)) this.group.drop(at)
     else this.group.deliver(at)
   }
 }
@@ -264,6 +268,6 @@ test.each([3, 4, 5].flatMap((replicas) => seeds(replicas, COUNT / 3)))('%s', (se
   const swarm = new Swarm(seed, replicas)
   swarm.run()
   swarm.recover()
-  expect(swarm.oracle.leaders).toBeGreaterThan(0)
-  expect(swarm.oracle.committed).toBeGreaterThan(1)
+  expect(swarm.checker.leaders).toBeGreaterThan(0)
+  expect(swarm.checker.committed).toBeGreaterThan(1)
 })

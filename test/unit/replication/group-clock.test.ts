@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { GroupTime } from '../../../src/replication/group-clock.ts'
+import { GroupClock } from '../../../src/replication/group-clock.ts'
 
 // Goal: a group's time never stands still, never goes back, and leaps only to a clock that is fit.
 
@@ -7,25 +7,25 @@ const START = 1_700_000_000_000
 const DAY_MS = 86_400_000
 
 function fixture(time: number): {
-  group: GroupTime
-  at: { monotonic: number; wall: number; likely: number; fit: boolean; agreed?: number }
+  group: GroupClock
+  at: { monotonic: number; wall: number; estimate: number; isReliable: boolean; agreed?: number }
 } {
   const at: ReturnType<typeof fixture>['at'] = {
     monotonic: 0.5,
     wall: START,
-    likely: START,
-    fit: true
+    estimate: START,
+    isReliable: true
   }
   const trusted = {
     now: () => at.wall,
-    likely: () => at.likely,
-    agreed: () => (at.fit ? at.wall : at.agreed),
-    get fit() {
-      return at.fit
+    estimate: () => at.estimate,
+    agreed: () => (at.isReliable ? at.wall : at.agreed),
+    get isReliable() {
+      return at.isReliable
     }
   }
   const clock = { monotonic: () => at.monotonic, wall: () => -1 }
-  return { group: new GroupTime(clock, trusted, time), at }
+  return { group: new GroupClock(clock, trusted, time), at }
 }
 
 test('an old group leaps to a clock that is fit', () => {
@@ -35,30 +35,30 @@ test('an old group leaps to a clock that is fit', () => {
 
 test('a group without a time begins with the likeliest one, once', () => {
   const { group, at } = fixture(0)
-  at.fit = false
+  at.isReliable = false
   at.wall = START + DAY_MS
   at.monotonic += 5_000
-  group.heard(0)
-  expect(group.look()).toBe(START)
-  at.likely = START + 10
+  group.observe(0)
+  expect(group.peek()).toBe(START)
+  at.estimate = START + 10
   expect(group.now()).toBe(START + 10)
-  at.likely = START + DAY_MS
+  at.estimate = START + DAY_MS
   at.monotonic += 250
   expect(group.now()).toBe(START + 260)
-  expect(group.look()).toBe(START + 260)
+  expect(group.peek()).toBe(START + 260)
 })
 
 test('a follower that has heard a time goes on from that', () => {
   const { group, at } = fixture(0)
-  at.fit = false
-  group.heard(START - 100)
+  at.isReliable = false
+  group.observe(START - 100)
   at.monotonic += 250
   expect(group.now()).toBe(START + 150)
 })
 
 test('beside a clock that is not fit only elapsed time counts', () => {
   const { group, at } = fixture(START)
-  at.fit = false
+  at.isReliable = false
   at.wall = START + DAY_MS
   at.monotonic += 250
   expect(group.now()).toBe(START + 250)
@@ -86,30 +86,30 @@ test('ahead of the clock a group runs slower until it is in line, in steps howev
 
 test('an entry from the far future moves the group, and time goes on from there', () => {
   const { group, at } = fixture(START)
-  group.heard(START + 365 * DAY_MS)
+  group.observe(START + 365 * DAY_MS)
   at.monotonic += 1_000
   at.wall += 1_000
   expect(group.now()).toBe(START + 365 * DAY_MS + 900)
-  group.heard(START)
+  group.observe(START)
   expect(group.now()).toBe(START + 365 * DAY_MS + 900)
 })
 
 test('between entries a follower counts on, so that it can lead without a fit clock', () => {
   const { group, at } = fixture(START)
-  at.fit = false
-  group.heard(START + 50)
+  at.isReliable = false
+  group.observe(START + 50)
   at.monotonic += 2_000
-  group.heard(START + 60)
+  group.observe(START + 60)
   expect(group.now()).toBe(START + 2_050)
 })
 
 test('beside a clock that is not fit it goes by what the other nodes agree on', () => {
   const { group, at } = fixture(START - 10_000)
-  at.fit = false
+  at.isReliable = false
   at.wall = START + DAY_MS
   // This replica was down for 10 s, and leads before its node takes the time of the others.
   at.agreed = START
-  expect(group.look()).toBe(START)
+  expect(group.peek()).toBe(START)
   expect(group.now()).toBe(START)
   at.agreed = START - 5_000
   at.monotonic += 250

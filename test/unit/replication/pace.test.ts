@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Pace } from '../../../src/replication/snapshot-sender.ts'
+import { RateLimiter } from '../../../src/replication/snapshot-sender.ts'
 import { World } from '../../../src/simulation/world.ts'
 
 // Goal: what nodes send of states keeps to a rate, which may change at any time.
@@ -10,14 +10,14 @@ const PIECE = 1_000
 class Senders {
   bytesPerSecond = 100_000
   readonly sent: number[]
-  readonly #world = new World('pace')
+  readonly #sim = new World('pace')
 
   constructor(count: number) {
-    const { clock, timers } = this.#world.life('sender')
-    const pace = new Pace({ clock, timers, bytesPerSecond: () => this.bytesPerSecond })
+    const { clock, timers } = this.#sim.life('sender')
+    const limiter = new RateLimiter({ clock, timers, bytesPerSecond: () => this.bytesPerSecond })
     this.sent = Array.from({ length: count }, () => 0)
     const send = (sender: number): void => {
-      pace.turn(() => {
+      limiter.enqueue(() => {
         this.sent[sender] = (this.sent[sender] ?? 0) + PIECE
         send(sender)
         return PIECE
@@ -30,7 +30,7 @@ class Senders {
   during(ms: number): number {
     const total = (): number => this.sent.reduce((sum, one) => sum + one, 0)
     const before = total()
-    this.#world.runUntil(this.#world.now + ms)
+    this.#sim.runUntil(this.#sim.now + ms)
     return total() - before
   }
 }

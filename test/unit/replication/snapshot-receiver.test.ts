@@ -1,54 +1,54 @@
 import { expect, test } from 'vitest'
 import { compareBytes } from '../../../src/protocol/bytes.ts'
 import { encodeStatePage, type StateEntry } from '../../../src/protocol/node-messages.ts'
-import { encodeConfiguration, encodeMark } from '../../../src/raft/codec.ts'
-import type { SnapshotMark } from '../../../src/raft/types.ts'
+import { encodeConfiguration, encodeSnapshotMetadata } from '../../../src/raft/codec.ts'
+import type { SnapshotMetadata } from '../../../src/raft/types.ts'
 import { SnapshotReceiver } from '../../../src/replication/snapshot-receiver.ts'
-import type { Receiver } from '../../../src/storage/write-back-cache.ts'
+import type { SnapshotWriter } from '../../../src/storage/write-back-cache.ts'
 import { Runner } from '../state/fixture.ts'
 
 // Goal: a snapshot takes the state's place only if its records are exactly those of one flush.
 
 const CONFIGURATION = { members: [{ replica: 1, node: 'n', voter: true }] }
 /** Three entries were applied. */
-const STANDS = { index: 3, term: 1, configuration: CONFIGURATION }
+const METADATA = { index: 3, term: 1, configuration: CONFIGURATION }
 
 function records(): StateEntry[] {
-  const on = new Runner()
-  for (const key of ['a', 'b', 'c']) on.put(key, key.repeat(50))
-  on.machine.setConfiguration(encodeConfiguration(CONFIGURATION), 0)
-  on.machine.prepareFlush()
-  return [...on.table.records.values()].sort(([a], [b]) => compareBytes(a, b))
+  const fixture = new Runner()
+  for (const key of ['a', 'b', 'c']) fixture.put(key, key.repeat(50))
+  fixture.machine.setConfiguration(encodeConfiguration(CONFIGURATION), 0)
+  fixture.machine.prepareFlush()
+  return [...fixture.table.records.values()].sort(([a], [b]) => compareBytes(a, b))
 }
 
 /** What became of a snapshot of `pages`, each put kept before the next comes. */
 function receive(
   pages: readonly (readonly StateEntry[])[],
-  stands: SnapshotMark = STANDS
+  metadata: SnapshotMetadata = METADATA
 ): readonly string[] {
-  const told: string[] = []
-  const into: Receiver = {
+  const events: string[] = []
+  const writer: SnapshotWriter = {
     put: (_, done) => done(undefined),
     finish: (_, done) => done(undefined),
-    abort: () => told.push('abort')
+    abort: () => events.push('abort')
   }
-  const mark = encodeMark(stands)
-  const bound = { group: 1, from: 1, to: 2, term: 1, transfer: 1, mark }
-  const first = { ...bound, sequence: 0, last: pages.length === 1 }
-  const receiver = new SnapshotReceiver(first, stands, into, {
-    acknowledge: (next) => told.push(`kept ${next}`),
-    complete: () => told.push('complete'),
-    damaged: () => told.push('damaged'),
-    fault: () => told.push('fault')
+  const encoded = encodeSnapshotMetadata(metadata)
+  const header = { group: 1, from: 1, to: 2, term: 1, transfer: 1, metadata: encoded }
+  const first = { ...header, sequence: 0, last: pages.length === 1 }
+  const receiver = new SnapshotReceiver(first, metadata, writer, {
+    acknowledge: (next) => events.push(`kept ${next}`),
+    onComplete: () => events.push('complete'),
+    onDamaged: () => events.push('damaged'),
+    onFault: () => events.push('fault')
   })
   for (const [sequence, entries] of pages.entries()) {
     const last = sequence === pages.length - 1
-    const chunk = { ...bound, sequence, last, page: encodeStatePage(entries) }
-    receiver.take(chunk)
+    const chunk = { ...header, sequence, last, page: encodeStatePage(entries) }
+    receiver.receive(chunk)
     // A copy must not be counted twice.
-    if (!last) receiver.take(chunk)
+    if (!last) receiver.receive(chunk)
   }
-  return told
+  return events
 }
 
 test('all records of one flush make a snapshot', () => {
@@ -79,30 +79,37 @@ test('records in another order, or of another place in the log, are no snapshot'
   expect(receive([all.toReversed()])).toEqual(['abort', 'damaged'])
   const [first, ...rest] = all
   expect(receive([rest, [first as StateEntry]])).toEqual(['kept 1', 'kept 1', 'abort', 'damaged'])
-  expect(receive([all], { ...STANDS, index: 4 })).toEqual(['abort', 'damaged'])
-  expect(receive([all], { ...STANDS, term: 2 })).toEqual(['abort', 'damaged'])
+  expect(receive([all], { ...METADATA, index: 4 })).toEqual(['abort', 'damaged'])
+  expect(receive([all], { ...METADATA, term: 2 })).toEqual(['abort', 'damaged'])
 })
 
 test('nothing is told of a snapshot that was given up while its last page was written', () => {
-  const told: string[] = []
+  const events: string[] = []
   let written = (): void => {}
-  const into: Receiver = {
+  const writer: SnapshotWriter = {
     put: (_, done) => {
       written = () => done(undefined)
     },
     finish: (_, done) => done(undefined),
-    abort: () => told.push('abort')
+    abort: () => events.push('abort')
   }
-  const bound = { group: 1, from: 1, to: 2, term: 1, transfer: 1, mark: encodeMark(STANDS) }
-  const chunk = { ...bound, sequence: 0, last: true }
-  const receiver = new SnapshotReceiver(chunk, STANDS, into, {
-    acknowledge: () => told.push('kept'),
-    complete: () => told.push('complete'),
-    damaged: () => told.push('damaged'),
-    fault: () => told.push('fault')
+  const header = {
+    group: 1,
+    from: 1,
+    to: 2,
+    term: 1,
+    transfer: 1,
+    metadata: encodeSnapshotMetadata(METADATA)
+  }
+  const chunk = { ...header, sequence: 0, last: true }
+  const receiver = new SnapshotReceiver(chunk, METADATA, writer, {
+    acknowledge: () => events.push('kept'),
+    onComplete: () => events.push('complete'),
+    onDamaged: () => events.push('damaged'),
+    onFault: () => events.push('fault')
   })
-  receiver.take({ ...chunk, page: encodeStatePage(records()) })
+  receiver.receive({ ...chunk, page: encodeStatePage(records()) })
   receiver.abort()
   written()
-  expect(told).toEqual(['abort'])
+  expect(events).toEqual(['abort'])
 })

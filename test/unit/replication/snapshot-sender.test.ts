@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Replica } from '../../../src/replication/replica.ts'
-import { Pace, SnapshotSender } from '../../../src/replication/snapshot-sender.ts'
+import { RateLimiter, SnapshotSender } from '../../../src/replication/snapshot-sender.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { World } from '../../../src/simulation/world.ts'
 import type { StateEntry } from '../../../src/storage/write-back-cache.ts'
@@ -23,18 +23,18 @@ function leader(): Replica {
 }
 
 function records(): StateEntry[] {
-  const on = new Runner()
-  for (const key of ['a', 'b', 'c', 'd']) on.put(key, key.repeat(50))
-  return [...on.table.records.values()].filter(([key]) => key[0] === 'k'.charCodeAt(0))
+  const fixture = new Runner()
+  for (const key of ['a', 'b', 'c', 'd']) fixture.put(key, key.repeat(50))
+  return [...fixture.table.records.values()].filter(([key]) => key[0] === 'k'.charCodeAt(0))
 }
 
-function unhurried(): Pace {
+function unlimitedRate(): RateLimiter {
   const { clock, timers } = new World('pace').life('pace')
-  return new Pace({ clock, timers, bytesPerSecond: () => Number.MAX_SAFE_INTEGER })
+  return new RateLimiter({ clock, timers, bytesPerSecond: () => Number.MAX_SAFE_INTEGER })
 }
 
 /** A state on its way to a node to which there is a link as long as `isLinked`. */
-class Sending {
+class Transfer {
   now = 0
   isLinked = true
   chunks = 0
@@ -57,9 +57,9 @@ class Sending {
     const { id, raft } = replica
     const [other] = raft.configuration.members.filter((member) => member.replica !== id)
     const to = { to: other?.replica ?? 0, node: other?.node ?? '' }
-    const mark = { index: 5, term: 1, configuration: raft.configuration }
+    const metadata = { index: 5, term: 1, configuration: raft.configuration }
     this.sender = new SnapshotSender(
-      { replica, ...to, transfer: TRANSFER, mark, view },
+      { replica, ...to, transfer: TRANSFER, metadata, view },
       {
         send: () => {
           this.chunks++
@@ -67,13 +67,13 @@ class Sending {
         },
         isLinked: () => this.isLinked,
         isStopped: () => false,
-        pace: unhurried(),
+        limiter: unlimitedRate(),
         now: () => this.now,
         limits: LIMITS,
-        fault: (fault) => {
+        onFault: (fault) => {
           throw fault
         },
-        ended: (_, ok) => {
+        onEnd: (_, ok) => {
           this.ended = ok
         }
       }
@@ -81,7 +81,7 @@ class Sending {
   }
 
   /** Ten ticks a second. */
-  pass(ms: number): void {
+  advance(ms: number): void {
     for (const end = this.now + ms; this.now < end; ) {
       this.now += 100
       this.sender.tick()
@@ -90,43 +90,43 @@ class Sending {
 
   acknowledge(next: number): void {
     const reply = { group: 1, from: 2, to: 1, transfer: TRANSFER, next, outcome: 'more' } as const
-    this.sender.reply(reply)
+    this.sender.onReply(reply)
   }
 }
 
 test('a node that is gone for a minute is given up', () => {
-  const sending = new Sending(leader())
-  sending.acknowledge(1)
-  sending.isLinked = false
-  sending.pass(60_000)
-  expect(sending.ended).toBeUndefined()
-  sending.pass(200)
-  expect(sending.ended).toBe(false)
-  expect(sending.isReleased).toBe(true)
+  const transfer = new Transfer(leader())
+  transfer.acknowledge(1)
+  transfer.isLinked = false
+  transfer.advance(60_000)
+  expect(transfer.ended).toBeUndefined()
+  transfer.advance(200)
+  expect(transfer.ended).toBe(false)
+  expect(transfer.isReleased).toBe(true)
 })
 
 test('one that is back within that time goes on where it was', () => {
-  const sending = new Sending(leader())
-  sending.acknowledge(1)
-  sending.isLinked = false
-  sending.pass(59_000)
-  const { chunks } = sending
-  sending.isLinked = true
-  sending.pass(100)
+  const transfer = new Transfer(leader())
+  transfer.acknowledge(1)
+  transfer.isLinked = false
+  transfer.advance(59_000)
+  const { chunks } = transfer
+  transfer.isLinked = true
+  transfer.advance(100)
   // What was on its way when the link broke.
-  expect(sending.chunks).toBe(chunks + 2)
-  sending.acknowledge(2)
-  expect(sending.chunks).toBe(chunks + 3)
-  expect(sending.ended).toBeUndefined()
+  expect(transfer.chunks).toBe(chunks + 2)
+  transfer.acknowledge(2)
+  expect(transfer.chunks).toBe(chunks + 3)
+  expect(transfer.ended).toBeUndefined()
 })
 
 test('one that is linked and says nothing keeps it for ten seconds', () => {
-  const sending = new Sending(leader())
-  const { chunks } = sending
-  sending.pass(10_000)
-  expect(sending.ended).toBeUndefined()
+  const transfer = new Transfer(leader())
+  const { chunks } = transfer
+  transfer.advance(10_000)
+  expect(transfer.ended).toBeUndefined()
   // Each second, what is not acknowledged.
-  expect(sending.chunks).toBeGreaterThan(chunks * 8)
-  sending.pass(100)
-  expect(sending.ended).toBe(false)
+  expect(transfer.chunks).toBeGreaterThan(chunks * 8)
+  transfer.advance(100)
+  expect(transfer.ended).toBe(false)
 })

@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
 import { compareBytes, utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { decodeCommand } from '../../../src/protocol/command.ts'
-import type { Asker } from '../../../src/replication/commands.ts'
+import type { Responder } from '../../../src/replication/commands.ts'
 import type { Replica } from '../../../src/replication/replica.ts'
 import type { ReplicaHost } from '../../../src/replication/replica-host.ts'
-import { Sweeper } from '../../../src/replication/ttl-sweeper.ts'
+import { TtlSweeper } from '../../../src/replication/ttl-sweeper.ts'
 import { expiryKey } from '../../../src/state/row-keys.ts'
-import type { Overlay } from '../../../src/storage/write-back-cache.ts'
+import type { WriteBackCache } from '../../../src/storage/write-back-cache.ts'
 
 const NOW = 1_000
 
@@ -20,7 +20,7 @@ class Group {
   /** What is swept stays in the store until then. */
   isFlushing = true
   readonly #rows: Uint8Array[]
-  readonly #sweeper: Sweeper
+  readonly #sweeper: TtlSweeper
   #now = 0
 
   constructor(names: readonly string[], isHeld: (name: string) => boolean) {
@@ -28,16 +28,20 @@ class Group {
     const replica = {
       group: 1,
       raft: { isLeader: true, committedInTerm: true },
-      time: { look: () => NOW },
+      clock: { peek: () => NOW },
       state: {
-        expiries: { soonest: 0, expect: expectIn },
+        expiries: { soonest: 0, schedule: expectIn },
         transactions: { holderOf: (key: Uint8Array) => isHeld(utf8Text(key) ?? '') || undefined }
       },
-      mutate: (bytes: Uint8Array, asker: Asker) => this.#sweep(bytes, asker)
+      mutate: (bytes: Uint8Array, responder: Responder) => this.#sweep(bytes, responder)
     } as unknown as Replica
     const host = { clock: { monotonic: () => this.#now }, replicas: () => [replica] }
-    const overlay = {
-      cut: (_: number, { range, limit }: Parameters<Overlay['cut']>[1], done: unknown) => {
+    const cache = {
+      readRange: (
+        _: number,
+        { range, limit }: Parameters<WriteBackCache['readRange']>[1],
+        done: unknown
+      ) => {
         const found = this.#rows.filter((row) => compareBytes(row, range.gte) >= 0)
         const entries = found.slice(0, limit).map((row) => [row, new Uint8Array(0)])
         const cutDone = done as (fault: undefined, page: object) => void
@@ -47,7 +51,11 @@ class Group {
     const fail = (fault: Error): never => {
       throw fault
     }
-    this.#sweeper = new Sweeper(host as unknown as ReplicaHost, overlay as unknown as Overlay, fail)
+    this.#sweeper = new TtlSweeper(
+      host as unknown as ReplicaHost,
+      cache as unknown as WriteBackCache,
+      fail
+    )
   }
 
   tick(times: number): void {
@@ -57,12 +65,12 @@ class Group {
     }
   }
 
-  #sweep(bytes: Uint8Array, asker: Asker): void {
+  #sweep(bytes: Uint8Array, responder: Responder): void {
     const { operation } = decodeCommand(bytes)
     if (operation.type !== 'sweep') throw new Error(`a sweeper proposes ${operation.type}`)
     for (const key of operation.keys) this.swept.push(utf8Text(key) ?? '')
     if (this.isFlushing) this.#flush()
-    asker.respond({ outcome: 'ok' } as never)
+    responder.respond({ outcome: 'ok' } as never)
   }
 
   #flush(): void {

@@ -7,7 +7,7 @@ import { OneNode } from '../client/one-node.ts'
 const put = { type: 'put', key: utf8('k'), value: utf8('v') } as const
 const mutate = { kind: 'mutate', operation: put } as const
 
-function opened(): OneNode {
+function startNode(): OneNode {
   const node = new OneNode()
   let ready = 0
   node.driver.start(() => {
@@ -20,7 +20,7 @@ function opened(): OneNode {
 }
 
 test('goal: calls made inside the end of another call are served, alarms included', () => {
-  const node = opened()
+  const node = startNode()
   const outcomes: CallOutcome[] = []
   const next = (left: number): void => {
     node.driver.call(mutate, { timeoutMs: 40 }, (outcome) => {
@@ -36,7 +36,7 @@ test('goal: calls made inside the end of another call are served, alarms include
 })
 
 test('goal: a full queue is waited for; the call is not sent twice at once', () => {
-  const node = opened()
+  const node = startNode()
   const outcomes: CallOutcome[] = []
   node.driver.call(mutate, { timeoutMs: 1_000 }, (outcome) => outcomes.push(outcome))
   node.run(50)
@@ -50,7 +50,7 @@ test('goal: a full queue is waited for; the call is not sent twice at once', () 
 })
 
 test('goal: a full queue to the end is a definite refusal', () => {
-  const node = opened()
+  const node = startNode()
   const outcomes: CallOutcome[] = []
   node.driver.call(mutate, { timeoutMs: 1_000 }, (outcome) => outcomes.push(outcome))
   node.run(50)
@@ -61,7 +61,7 @@ test('goal: a full queue to the end is a definite refusal', () => {
 })
 
 test('goal: garbage ends the link with a reason, and a new one serves the call', () => {
-  const node = opened()
+  const node = startNode()
   node.deliver(Uint8Array.of(1, 2, 3))
   expect(node.closed).toEqual([expect.stringContaining('malformed frame')])
   const outcomes: CallOutcome[] = []
@@ -71,7 +71,7 @@ test('goal: garbage ends the link with a reason, and a new one serves the call',
 })
 
 test('goal: frames of kinds we do not know are passed over', () => {
-  const node = opened()
+  const node = startNode()
   node.deliver(concatBytes(encodeFrame([200, 'new'])))
   expect(node.closed).toEqual([])
 })
@@ -106,7 +106,7 @@ test('goal: what a node is too old for is refused by name, and its link stands',
 })
 
 test('goal: close gives up what does not end within its grace', () => {
-  const node = opened()
+  const node = startNode()
   node.silent = true
   const outcomes: CallOutcome[] = []
   const closed: number[] = []
@@ -124,14 +124,14 @@ test('goal: close gives up what does not end within its grace', () => {
 })
 
 test('goal: a client that does nothing asks for nothing', () => {
-  const node = opened()
-  const { events } = node.world
+  const node = startNode()
+  const { events } = node.sim
   node.run(3_600_000)
-  expect(node.world.events - events).toBe(0)
+  expect(node.sim.events - events).toBe(0)
 })
 
 test('goal: a node that owes answers and says nothing is called anew', () => {
-  const node = opened()
+  const node = startNode()
   node.silent = true
   node.driver.call(mutate, { timeoutMs: 10_000 }, () => {})
   node.run(2_500)
@@ -141,7 +141,7 @@ test('goal: a node that owes answers and says nothing is called anew', () => {
 })
 
 test('goal: closing ends a write that never left as unavailable, a read as timeout', () => {
-  const node = opened()
+  const node = startNode()
   node.silent = true
   const outcomes: CallOutcome[] = []
   const get = { kind: 'get', key: utf8('k'), consistency: 'strong' } as const

@@ -28,11 +28,11 @@ export interface Faults {
   readonly loseRequest: number
   readonly loseReply: number
   readonly repeatReply: number
-  readonly cutLink: number
-  readonly refuse: number
-  readonly leaveOpen: number
+  readonly dropLink: number
+  readonly reject: number
+  readonly replyUnknown: number
   readonly late: number
-  readonly badAnswer: number
+  readonly badReply: number
   readonly wrongHint: number
 }
 
@@ -40,17 +40,17 @@ export const NO_FAULTS: Faults = {
   loseRequest: 0,
   loseReply: 0,
   repeatReply: 0,
-  cutLink: 0,
-  refuse: 0,
-  leaveOpen: 0,
+  dropLink: 0,
+  reject: 0,
+  replyUnknown: 0,
   late: 0,
-  badAnswer: 0,
+  badReply: 0,
   wrongHint: 0
 }
 
 /** A client machine against model nodes in virtual time. */
 export class ModelCluster {
-  readonly world: World
+  readonly sim: World
   readonly machine: ClientMachine
   readonly groups: readonly ModelGroup[]
   readonly sent: { readonly node: NodeId; readonly request: Request }[] = []
@@ -65,19 +65,19 @@ export class ModelCluster {
   /** The epoch at which a node was cut off from the others, though not from the client. */
   readonly behind = new Map<NodeId, number>()
   /** What a node's links add each way, in ms. */
-  readonly far = new Map<NodeId, number>()
+  readonly extraDelayMs = new Map<NodeId, number>()
   /** Entries that a node's replicas have not applied yet. */
   readonly lag = new Map<NodeId, number>()
   /** Members of no cluster yet. */
-  readonly strangers = new Set<NodeId>()
+  readonly unjoined = new Set<NodeId>()
   faults: Faults = NO_FAULTS
   /** Whether calls wait for their turn, as those of `connect` do. */
   queues = true
   onSend: (request: Request) => void = () => {}
   epoch = 1
   wakes = 0
-  readonly #life: Life
-  readonly #chance: Random
+  readonly #process: Life
+  readonly #random: Random
   /** Number of the present link to each node; absent: none. */
   readonly #links = new Map<NodeId, number>()
   #lastLink = 0
@@ -85,19 +85,19 @@ export class ModelCluster {
   #stopAlarm: () => void = () => {}
 
   constructor(seed: string, options: Partial<ClientOptions> = {}) {
-    this.world = new World(seed)
-    this.#life = this.world.life('client')
-    this.#chance = this.world.random.fork('chance')
+    this.sim = new World(seed)
+    this.#process = this.sim.life('client')
+    this.#random = this.sim.random.fork('chance')
     const groups: ModelGroup[] = []
     for (const group of [0, 1, 2]) groups.push(new ModelGroup(NODES[group % 3] as NodeId, groups))
     this.groups = groups
     const seeds = NODES.map((node) => `/seed/${node}`)
-    const random = this.world.random.fork('machine')
+    const random = this.sim.random.fork('machine')
     this.machine = new ClientMachine({ random, seeds, ...options })
   }
 
   get now(): number {
-    return this.world.now
+    return this.sim.now
   }
 
   step(input: ClientInput): void {
@@ -112,8 +112,8 @@ export class ModelCluster {
 
   put(call: number, key: string, timeoutMs = 3_000): void {
     const operation = { type: 'put', key: utf8(key), value: utf8(`value ${call}`) } as const
-    const wanted = { kind: 'mutate', operation } as const
-    this.step({ type: 'call', call, operation: wanted, timeoutMs, queues: this.queues })
+    const mutation = { kind: 'mutate', operation } as const
+    this.step({ type: 'call', call, operation: mutation, timeoutMs, queues: this.queues })
   }
 
   /** Puts a value of its own at each key, in one transaction. */
@@ -130,7 +130,7 @@ export class ModelCluster {
   }
 
   run(ms: number): void {
-    this.world.runUntil(this.now + ms)
+    this.sim.runUntil(this.now + ms)
   }
 
   /** The outcome of a call that must have one by now, and only one. */
@@ -190,22 +190,22 @@ export class ModelCluster {
     this.step({ type: 'link-up', node })
   }
 
-  cut(node: NodeId): void {
+  dropLink(node: NodeId): void {
     if (this.#links.delete(node)) this.step({ type: 'link-down', node })
   }
 
   kill(node: NodeId): void {
     this.alive.delete(node)
-    this.cut(node)
+    this.dropLink(node)
   }
 
   later(ms: number, run: () => void): void {
-    this.world.schedule(this.#life, ms, 'model', run)
+    this.sim.schedule(this.#process, ms, 'model', run)
   }
 
   #act(effects: readonly ClientEffect[]): void {
     for (const effect of effects) {
-      if (effect.type === 'send') this.#carry(effect.node, effect.request)
+      if (effect.type === 'send') this.#transmit(effect.node, effect.request)
       else if (effect.type === 'cancel') this.cancelled.push(effect.id)
       else if (effect.type === 'dial') this.#dial(effect.address)
       else if (effect.type === 'wake-at') this.#alarm(effect.at)
@@ -218,7 +218,7 @@ export class ModelCluster {
 
   #alarm(at: number): void {
     this.#stopAlarm()
-    this.#stopAlarm = this.#life.timers.after(Math.max(0, at - this.now), () => {
+    this.#stopAlarm = this.#process.timers.after(Math.max(0, at - this.now), () => {
       this.wakes++
       this.step({ type: 'wake' })
     })
@@ -236,32 +236,32 @@ export class ModelCluster {
   }
 
   #happens(percent: number): boolean {
-    return percent > 0 && this.#chance.below(100) < percent
+    return percent > 0 && this.#random.below(100) < percent
   }
 
-  #carry(node: NodeId, request: Request): void {
+  #transmit(node: NodeId, request: Request): void {
     this.sent.push({ node, request })
     this.onSend(request)
     const link = this.#links.get(node)
     if (link === undefined || this.#happens(this.faults.loseRequest)) return
-    const delay = 1 + this.#chance.below(4) + (this.far.get(node) ?? 0)
-    if (this.#happens(this.faults.cutLink)) {
-      this.later(delay + this.#chance.below(3) - 1, () => {
-        if (this.faults.cutLink > 0) this.cut(node)
+    const delay = 1 + this.#random.below(4) + (this.extraDelayMs.get(node) ?? 0)
+    if (this.#happens(this.faults.dropLink)) {
+      this.later(delay + this.#random.below(3) - 1, () => {
+        if (this.faults.dropLink > 0) this.dropLink(node)
       })
     }
-    const late = this.#happens(this.faults.late) ? this.#chance.below(4_000) : 0
+    const late = this.#happens(this.faults.late) ? this.#random.below(4_000) : 0
     this.later(delay + late, () => {
       if (!this.alive.has(node) || this.frozen.has(node)) return
-      this.#answer(node, link, this.#serve(node, request))
+      this.#reply(node, link, this.#serve(node, request))
     })
   }
 
-  #answer(node: NodeId, link: number, reply: Reply): void {
+  #reply(node: NodeId, link: number, reply: Reply): void {
     if (this.#happens(this.faults.loseReply)) return
     const times = this.#happens(this.faults.repeatReply) ? 2 : 1
     for (let i = 0; i < times; i++) {
-      this.later(1 + this.#chance.below(4) + (this.far.get(node) ?? 0), () => {
+      this.later(1 + this.#random.below(4) + (this.extraDelayMs.get(node) ?? 0), () => {
         if (this.#links.get(node) === link) this.step({ type: 'reply', node, reply })
       })
     }
@@ -269,7 +269,7 @@ export class ModelCluster {
 
   #serve(node: NodeId, request: Request): Reply {
     const group = this.groups[request.group] as ModelGroup
-    const epoch = this.strangers.has(node) ? 0 : (this.behind.get(node) ?? this.epoch)
+    const epoch = this.unjoined.has(node) ? 0 : (this.behind.get(node) ?? this.epoch)
     const base = { id: request.id, message: '', applied: 0, leader: '', epoch }
     const reply: Reply = { ...base, outcome: 'ok', code: '', waitMs: 0, body: EMPTY }
     const rejected = (code: Reply['code'], more: Partial<Reply> = {}): Reply => {
@@ -283,7 +283,7 @@ export class ModelCluster {
     if (group.leader !== node && !any) {
       return rejected('not_leader', { leader: this.#hint(group) })
     }
-    if (this.#happens(this.faults.refuse)) {
+    if (this.#happens(this.faults.reject)) {
       return this.#happens(50) ? rejected('unavailable') : rejected('overloaded', { waitMs: 30 })
     }
     if (request.kind === 'mutate') return this.#mutate(group, request, reply)
@@ -296,24 +296,24 @@ export class ModelCluster {
   }
 
   #hint(group: ModelGroup): NodeId {
-    if (this.#happens(this.faults.wrongHint)) return ['', ...NODES][this.#chance.below(4)] ?? ''
+    if (this.#happens(this.faults.wrongHint)) return ['', ...NODES][this.#random.below(4)] ?? ''
     return group.leader
   }
 
   #mutate(group: ModelGroup, request: Request, reply: Reply): Reply {
     const command = decodeCommand(request.body)
-    const refusal = group.refusal(command)
-    if (refusal !== undefined) return { ...reply, outcome: 'rejected', code: refusal }
-    if (this.#happens(this.faults.leaveOpen)) {
+    const rejection = group.rejection(command)
+    if (rejection !== undefined) return { ...reply, outcome: 'rejected', code: rejection }
+    if (this.#happens(this.faults.replyUnknown)) {
       // A leader that steps down: the entry may survive it, and be applied much later.
-      if (this.#happens(50)) this.later(this.#chance.below(6_000), () => group.apply(command))
+      if (this.#happens(50)) this.later(this.#random.below(6_000), () => group.apply(command))
       return { ...reply, outcome: 'unknown', code: 'unknown_outcome' }
     }
     const result = group.apply(command)
     if (typeof result === 'string') return { ...reply, outcome: 'rejected', code: result }
     const writer = new ByteWriter()
     writeResult(writer, result)
-    const body = this.#happens(this.faults.badAnswer) ? Uint8Array.of(99) : writer.finish()
+    const body = this.#happens(this.faults.badReply) ? Uint8Array.of(99) : writer.finish()
     return { ...reply, applied: group.applied, body }
   }
 }

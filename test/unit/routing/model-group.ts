@@ -7,8 +7,8 @@ import type { Check, Part } from '../../../src/protocol/transaction.ts'
 
 const WINDOW = 1_000_000
 
-type Numbers = Pick<Command, 'session' | 'seq' | 'ackedUpTo' | 'basis'>
-type Refusal = 'session_expired' | 'stale_request'
+type Numbers = Pick<Command, 'session' | 'seq' | 'ackedUpTo' | 'knownApplied'>
+type Rejection = 'session_expired' | 'stale_request'
 
 interface SessionState {
   ackedUpTo: number
@@ -36,18 +36,18 @@ export class ModelGroup {
   }
 
   /** What the session table says before a command may run. */
-  refusal(command: Numbers): Refusal | undefined {
+  rejection(command: Numbers): Rejection | undefined {
     const session = this.sessions.get(command.session)
     if (session === undefined) {
-      return this.applied - command.basis <= WINDOW ? undefined : 'session_expired'
+      return this.applied - command.knownApplied <= WINDOW ? undefined : 'session_expired'
     }
     return command.seq <= session.ackedUpTo ? 'stale_request' : undefined
   }
 
-  apply(command: Command): Result | Refusal {
+  apply(command: Command): Result | Rejection {
     const { operation } = command
-    if (operation.type !== 'transact') return this.#once(command, () => this.#run(operation))
-    return this.#once(command, () => this.#transact(command, operation.parts))
+    if (operation.type !== 'transact') return this.#deduplicate(command, () => this.#run(operation))
+    return this.#deduplicate(command, () => this.#transact(command, operation.parts))
   }
 
   /** All sessions unused for long are gone, and old bases with them. */
@@ -56,10 +56,10 @@ export class ModelGroup {
     this.sessions.clear()
   }
 
-  #once(numbers: Numbers, run: () => Result): Result | Refusal {
+  #deduplicate(numbers: Numbers, run: () => Result): Result | Rejection {
     this.applied++
-    const refusal = this.refusal(numbers)
-    if (refusal !== undefined) return refusal
+    const rejection = this.rejection(numbers)
+    if (rejection !== undefined) return rejection
     const session = this.sessions.get(numbers.session) ?? { ackedUpTo: 0, results: new Map() }
     this.sessions.set(numbers.session, session)
     session.ackedUpTo = Math.max(session.ackedUpTo, numbers.ackedUpTo)
@@ -76,7 +76,8 @@ export class ModelGroup {
   #transact(numbers: Numbers, parts: readonly Part[]): Result {
     const at = ({ group }: Part): ModelGroup => this.#groups[group] as ModelGroup
     for (const part of parts) {
-      const isRefused = at(part) !== this && at(part).refusal({ ...numbers, ...part }) !== undefined
+      const isRefused =
+        at(part) !== this && at(part).rejection({ ...numbers, ...part }) !== undefined
       if (isRefused) return { type: 'aborted', why: 'ended' }
       if (!part.checks.every((check) => at(part).#holds(check))) {
         return { type: 'aborted', why: 'moved' }
@@ -90,7 +91,7 @@ export class ModelGroup {
     const results = (): readonly KeyResult[] => writes.map((write) => this.#run(write))
     if (this === anchor) return { group, applied: this.applied, results: results() }
     let vote: Vote | undefined
-    this.#once({ ...numbers, basis: part.basis }, () => {
+    this.#deduplicate({ ...numbers, knownApplied: part.knownApplied }, () => {
       vote = { group, applied: this.applied, results: results() }
       return { type: 'prepared', vote }
     })

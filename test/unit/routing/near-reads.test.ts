@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
-import { Nearest } from '../../../src/routing/latency.ts'
+import { LatencyTracker } from '../../../src/routing/latency.ts'
 import { ClientMachine } from '../../../src/routing/request-router.ts'
 import { World } from '../../../src/simulation/world.ts'
 import { type ModelCluster, NODES } from './model-cluster.ts'
-import { groupOf, others, warm } from './warm.ts'
+import { groupOf, others, warmCluster } from './warm.ts'
 
 const key = utf8('key')
 
@@ -22,63 +22,68 @@ function reads(cluster: ModelCluster, kind: 'session' | 'eventual', count: numbe
 }
 
 test('goal: eventual reads have all members called and then stay with the nearest', () => {
-  const cluster = warm()
-  const [near = '', ...far] = others(groupOf(cluster).leader)
-  for (const node of [...far, groupOf(cluster).leader]) cluster.far.set(node, 30)
+  const cluster = warmCluster()
+  const [near = '', ...extraDelayMs] = others(groupOf(cluster).leader)
+  for (const node of [...extraDelayMs, groupOf(cluster).leader]) cluster.extraDelayMs.set(node, 30)
   reads(cluster, 'eventual', 5)
   expect(new Set(reads(cluster, 'eventual', 20))).toEqual(new Set([near]))
 })
 
-const IDLE = { turn: 0, favourite: undefined, owedBy: () => 0 }
+const IDLE = { randomOffset: 0, preferred: undefined, inFlightTo: () => 0 }
 
 test('goal: where all are as near, clients begin anywhere, and reads go on where they went', () => {
   const began = new Set<string | undefined>()
-  for (let turn = 0; turn < 30; turn++) {
-    const nearest = new Nearest()
-    for (const node of NODES) nearest.heard(node, 1, 0)
-    const first = nearest.pick(NODES, 1, { ...IDLE, turn })
+  for (let randomOffset = 0; randomOffset < 30; randomOffset++) {
+    const latencies = new LatencyTracker()
+    for (const node of NODES) latencies.record(node, 1, 0)
+    const first = latencies.pick(NODES, 1, { ...IDLE, randomOffset })
     began.add(first)
-    for (let i = 0; i < 9; i++) expect(nearest.pick(NODES, 1, { ...IDLE, turn: i })).toBe(first)
+    for (let i = 0; i < 9; i++)
+      expect(latencies.pick(NODES, 1, { ...IDLE, randomOffset: i })).toBe(first)
   }
   expect(began).toEqual(new Set(NODES))
 })
 
 test('goal: of nodes that are as near none owes much more than the others', () => {
   const random = new World('spread').random
-  const nearest = new Nearest()
-  for (const node of NODES) nearest.heard(node, 1, 0)
-  const owed = new Map<string | undefined, number>()
-  const owedBy = (node: string | undefined): number => owed.get(node) ?? 0
+  const latencies = new LatencyTracker()
+  for (const node of NODES) latencies.record(node, 1, 0)
+  const inFlight = new Map<string | undefined, number>()
+  const inFlightTo = (node: string | undefined): number => inFlight.get(node) ?? 0
   for (let i = 0; i < 2_000; i++) {
     // Answers come, of any of them, as long as they are in debt.
     const answering = NODES[random.below(3)]
-    if (i > 100 && owedBy(answering) > 0) owed.set(answering, owedBy(answering) - 1)
-    const picked = nearest.pick(NODES, 1, { turn: random.below(99), favourite: undefined, owedBy })
-    const least = Math.min(...NODES.map(owedBy))
-    owed.set(picked, owedBy(picked) + 1)
-    expect(owedBy(picked) - least).toBeLessThanOrEqual(17)
+    if (i > 100 && inFlightTo(answering) > 0) inFlight.set(answering, inFlightTo(answering) - 1)
+    const picked = latencies.pick(NODES, 1, {
+      randomOffset: random.below(99),
+      preferred: undefined,
+      inFlightTo
+    })
+    const least = Math.min(...NODES.map(inFlightTo))
+    inFlight.set(picked, inFlightTo(picked) + 1)
+    expect(inFlightTo(picked) - least).toBeLessThanOrEqual(17)
   }
 })
 
 test('goal: a node that was measured when all were busy gets its share', () => {
-  const nearest = new Nearest()
-  nearest.heard('a', 1, 0)
-  nearest.heard('b', 7, 0)
-  const owedBy = (node: string): number => (node === 'a' ? 60 : 0)
-  expect(nearest.pick(['a', 'b'], 1, { ...IDLE, owedBy })).toBe('a')
-  for (let i = 0; i < 6; i++) nearest.heard('a', 7, 2)
-  expect(nearest.pick(['a', 'b'], 3, { ...IDLE, owedBy })).toBe('b')
+  const latencies = new LatencyTracker()
+  latencies.record('a', 1, 0)
+  latencies.record('b', 7, 0)
+  const inFlightTo = (node: string): number => (node === 'a' ? 60 : 0)
+  expect(latencies.pick(['a', 'b'], 1, { ...IDLE, inFlightTo })).toBe('a')
+  for (let i = 0; i < 6; i++) latencies.record('a', 7, 2)
+  expect(latencies.pick(['a', 'b'], 3, { ...IDLE, inFlightTo })).toBe('b')
   // It is near: once nothing is in the way, its answers say so, and those of the other, too.
-  nearest.heard('b', 1, 4)
-  for (let i = 0; i < 6; i++) nearest.heard('a', 1, 5)
-  expect(nearest.pick(['a', 'b'], 6, { ...IDLE, owedBy })).toBe('b')
+  latencies.record('b', 1, 4)
+  for (let i = 0; i < 6; i++) latencies.record('a', 1, 5)
+  expect(latencies.pick(['a', 'b'], 6, { ...IDLE, inFlightTo })).toBe('b')
   // One that stays slow is far in the end.
-  for (let i = 0; i < 300; i++) nearest.heard('b', 7, 7)
-  expect(nearest.pick(['a', 'b'], 8, { ...IDLE, owedBy })).toBe('a')
+  for (let i = 0; i < 300; i++) latencies.record('b', 7, 7)
+  expect(latencies.pick(['a', 'b'], 8, { ...IDLE, inFlightTo })).toBe('a')
 })
 
 test('goal: 64 reads in flight are shared by all members of the group', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   reads(cluster, 'eventual', 10)
   const before = cluster.sent.length
   for (let call = 5_000; call < 5_064; call++) cluster.get(call, 'key', 'eventual')
@@ -91,12 +96,12 @@ test('goal: 64 reads in flight are shared by all members of the group', () => {
 })
 
 test('goal: one call finds out about a node that nobody knows, the others do not wait', () => {
-  const nearest = new Nearest()
-  const pick = (now: number): string | undefined => nearest.pick(['a', 'b'], now, IDLE)
-  nearest.heard('a', 2, 0)
+  const latencies = new LatencyTracker()
+  const pick = (now: number): string | undefined => latencies.pick(['a', 'b'], now, IDLE)
+  latencies.record('a', 2, 0)
   expect([pick(1), pick(1), pick(1)]).toEqual(['b', 'a', 'a'])
-  nearest.heard('b', 1, 2)
-  nearest.silent('a', 500, 3)
+  latencies.record('b', 1, 2)
+  latencies.recordSilence('a', 500, 3)
   expect(pick(4)).toBe('b')
   // What was measured long ago is measured anew, one node at a time.
   expect([pick(10_500), pick(10_500), pick(10_500)]).toEqual(['a', 'b', 'b'])
@@ -104,7 +109,7 @@ test('goal: one call finds out about a node that nobody knows, the others do not
 
 test('goal: eventual reads go on while any one member answers, whoever it is', () => {
   for (const survivor of NODES) {
-    const cluster = warm()
+    const cluster = warmCluster()
     reads(cluster, 'eventual', 3)
     groupOf(cluster).leader = 'nobody'
     for (const node of others(survivor)) cluster.kill(node)
@@ -113,11 +118,11 @@ test('goal: eventual reads go on while any one member answers, whoever it is', (
 })
 
 test('goal: a read at a silent node goes on elsewhere soon, the next ones do not go there', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   reads(cluster, 'eventual', 6)
   const silent = reads(cluster, 'eventual', 1)[0] ?? ''
   cluster.frozen.add(silent)
-  for (const node of others(silent)) cluster.far.set(node, 5)
+  for (const node of others(silent)) cluster.extraDelayMs.set(node, 5)
   const began = cluster.now
   cluster.get(2, 'key', 'eventual')
   for (let call = 3; call < 20; call++) cluster.get(call, 'key', 'session')
@@ -130,7 +135,7 @@ test('goal: a read at a silent node goes on elsewhere soon, the next ones do not
 })
 
 test('goal: a session read carries the highest index this client was answered with', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   reads(cluster, 'eventual', 3)
   cluster.put(2, 'key')
   cluster.run(50)
@@ -148,11 +153,11 @@ test('goal: a session read carries the highest index this client was answered wi
 })
 
 test('goal: a replica that is behind sends the reader to the leader, in two steps at most', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   reads(cluster, 'eventual', 6)
   const { leader } = groupOf(cluster)
   for (const node of others(leader)) cluster.lag.set(node, 5)
-  cluster.far.set(leader, 20)
+  cluster.extraDelayMs.set(leader, 20)
   reads(cluster, 'eventual', 20)
   const steps = reads(cluster, 'session', 1)
   expect(steps.at(-1)).toBe(leader)
@@ -160,10 +165,10 @@ test('goal: a replica that is behind sends the reader to the leader, in two step
 })
 
 test('goal: a session that no replica has reached is unavailable in time, seldom asked', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   reads(cluster, 'eventual', 6)
-  const floors = new Map([1, 2].map((group) => [group, { applied: 1_000_000 }] as const))
-  const operation = { kind: 'get', key, consistency: 'session', floors } as const
+  const minApplied = new Map([1, 2].map((group) => [group, { applied: 1_000_000 }] as const))
+  const operation = { kind: 'get', key, consistency: 'session', minApplied } as const
   const sent = cluster.sent.length
   cluster.step({ type: 'call', call: 2, operation, timeoutMs: 3_000 })
   cluster.run(3_100)
@@ -172,18 +177,18 @@ test('goal: a session that no replica has reached is unavailable in time, seldom
 })
 
 test("goal: a floor of the caller's own takes the place of what the machine has seen", () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   reads(cluster, 'eventual', 3)
-  const floors = new Map()
-  const operation = { kind: 'get', key, consistency: 'session', floors } as const
+  const minApplied = new Map()
+  const operation = { kind: 'get', key, consistency: 'session', minApplied } as const
   cluster.step({ type: 'call', call: 2, operation, timeoutMs: 1_000 })
   expect(cluster.sent.at(-1)?.request.minApplied).toBe(0)
 })
 
 test('goal: a machine that lives in a node asks that node, and another once it refused', () => {
-  const world = new World('inside')
-  const machine = new ClientMachine({ random: world.random, seeds: [], self: 'nodeB' })
-  const { view } = warm().machine
+  const sim = new World('inside')
+  const machine = new ClientMachine({ random: sim.random, seeds: [], self: 'nodeB' })
+  const { view } = warmCluster().machine
   if (view === undefined) throw new Error('no map')
   machine.step({ type: 'view', view }, 0)
   for (const node of NODES) machine.step({ type: 'link-up', node }, 0)
@@ -192,9 +197,15 @@ test('goal: a machine that lives in a node asks that node, and another once it r
   if (first?.type !== 'send') throw new Error('nothing was sent')
   expect(first.node).toBe('nodeB')
   const { id } = first.request
-  const refusal = { id, outcome: 'rejected', code: 'not_leader', message: '', leader: '' } as const
+  const rejection = {
+    id,
+    outcome: 'rejected',
+    code: 'not_leader',
+    message: '',
+    leader: ''
+  } as const
   const body = new Uint8Array(0)
-  const reply = { ...refusal, applied: 0, epoch: 1, waitMs: 0, body }
+  const reply = { ...rejection, applied: 0, epoch: 1, waitMs: 0, body }
   const effects = machine.step({ type: 'reply', node: 'nodeB', reply }, 2)
   const next = effects.find(({ type }) => type === 'send')
   expect(next).toMatchObject({ request: { kind: 'get', consistency: 'eventual' } })

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import type { Reply } from '../../../src/protocol/request.ts'
 import { ModelCluster, NO_FAULTS, NODES } from './model-cluster.ts'
-import { groupOf, others, warm } from './warm.ts'
+import { groupOf, others, warmCluster } from './warm.ts'
 
 test.each(NODES)('goal: %s, behind the others, cannot keep the client from their map', (behind) => {
-  const cluster = warm()
+  const cluster = warmCluster()
   for (const group of cluster.groups) group.leader = others(behind)[0] as string
   cluster.behind.set(behind, 1)
   cluster.epoch = 2
@@ -18,29 +18,26 @@ test.each(NODES)('goal: %s, behind the others, cannot keep the client from their
   expect(fetches.length).toBeLessThan(4)
 })
 
-test.each(NODES)(
-  'goal: %s, who refuses, is asked for its map first, then the others',
-  (witness) => {
-    const cluster = warm()
-    for (const group of cluster.groups) group.leader = witness
-    cluster.put(2, 'key')
-    cluster.run(100)
-    cluster.epoch = 2
-    cluster.onSend = ({ kind }) => {
-      if (kind === 'map') cluster.frozen.add(witness)
-    }
-    const sent = cluster.sent.length
-    cluster.put(3, 'key', 5_000)
-    cluster.run(3_000)
-    const asked = cluster.sent.slice(sent).filter(({ request }) => request.kind === 'map')
-    expect(asked[0]?.node).toBe(witness)
-    expect(asked[1]?.node).not.toBe(witness)
-    expect(cluster.machine.view?.map.epoch).toBe(2)
+test.each(NODES)('goal: %s, who refuses, is asked for its map first, then the others', (newest) => {
+  const cluster = warmCluster()
+  for (const group of cluster.groups) group.leader = newest
+  cluster.put(2, 'key')
+  cluster.run(100)
+  cluster.epoch = 2
+  cluster.onSend = ({ kind }) => {
+    if (kind === 'map') cluster.frozen.add(newest)
   }
-)
+  const sent = cluster.sent.length
+  cluster.put(3, 'key', 5_000)
+  cluster.run(3_000)
+  const targets = cluster.sent.slice(sent).filter(({ request }) => request.kind === 'map')
+  expect(targets[0]?.node).toBe(newest)
+  expect(targets[1]?.node).not.toBe(newest)
+  expect(cluster.machine.view?.map.epoch).toBe(2)
+})
 
 test('goal: a newer map that nobody can show is not sought for ever', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const { leader } = groupOf(cluster)
   for (const node of others(leader)) cluster.behind.set(node, 1)
   cluster.epoch = 2
@@ -61,7 +58,7 @@ test('goal: a newer map that nobody can show is not sought for ever', () => {
 })
 
 test('goal: the epoch of another cluster sends nobody after a map', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   cluster.faults = { ...NO_FAULTS, loseRequest: 100 }
   cluster.put(2, 'key')
   const { node, request } = cluster.sent.at(-1) as (typeof cluster.sent)[number]
@@ -85,12 +82,12 @@ test('goal: the epoch of another cluster sends nobody after a map', () => {
 
 test.each(NODES)(
   'goal: %s, of no cluster yet, is passed over for one that has a map',
-  (stranger) => {
+  (unjoined) => {
     const cluster = new ModelCluster('stranger')
-    cluster.strangers.add(stranger)
-    cluster.link(stranger)
+    cluster.unjoined.add(unjoined)
+    cluster.link(unjoined)
     cluster.start()
-    for (const group of cluster.groups) group.leader = others(stranger)[0] as string
+    for (const group of cluster.groups) group.leader = others(unjoined)[0] as string
     for (let call = 1; call < 10; call++) {
       cluster.put(call, 'key', 1_000)
       cluster.run(1_000)
@@ -101,10 +98,10 @@ test.each(NODES)(
     cluster.put(10, 'key', 1_000)
     cluster.run(1_000)
     expect(cluster.outcome(10)).toMatchObject({ ok: true })
-    const asked = cluster.sent.filter(({ request }) => request.kind === 'map')
-    const other = asked.findIndex(({ node }) => node !== stranger)
+    const targets = cluster.sent.filter(({ request }) => request.kind === 'map')
+    const other = targets.findIndex(({ node }) => node !== unjoined)
     // It is asked again only while it has the one link, which is until the seeds are called.
     expect(other).toBeLessThan(4)
-    expect(asked.slice(other).some(({ node }) => node === stranger)).toBe(false)
+    expect(targets.slice(other).some(({ node }) => node === unjoined)).toBe(false)
   }
 )

@@ -6,9 +6,9 @@ import { ClientMachine } from '../../../src/routing/request-router.ts'
 import { Throttle } from '../../../src/routing/throttle.ts'
 import { World } from '../../../src/simulation/world.ts'
 import { type ModelCluster, NO_FAULTS } from './model-cluster.ts'
-import { groupOf, others, warm } from './warm.ts'
+import { groupOf, others, warmCluster } from './warm.ts'
 
-const REFUSAL: Omit<Reply, 'id'> = {
+const REJECTION: Omit<Reply, 'id'> = {
   outcome: 'rejected',
   code: 'overloaded',
   message: 'full',
@@ -22,23 +22,23 @@ const OVERLOADED = { ok: false, failure: { code: 'overloaded', outcome: 'not_app
 
 /** A client whose requests are answered only by the test; its calls do not queue. */
 function unanswered(): { cluster: ModelCluster; leader: NodeId } {
-  const cluster = warm()
+  const cluster = warmCluster()
   cluster.queues = false
   cluster.faults = { ...NO_FAULTS, loseRequest: 100 }
   return { cluster, leader: groupOf(cluster).leader }
 }
 
 /** `node` refuses the request sent last. */
-function refuse(cluster: ModelCluster, node: NodeId, more: Partial<Reply> = {}): void {
+function reject(cluster: ModelCluster, node: NodeId, more: Partial<Reply> = {}): void {
   const id = cluster.sent.at(-1)?.request.id ?? 0
-  cluster.step({ type: 'reply', node, reply: { ...REFUSAL, id, ...more } })
+  cluster.step({ type: 'reply', node, reply: { ...REJECTION, id, ...more } })
 }
 
 test('goal: a call that is surely not applied ends with the refusal, and is not sent again', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key', 1_000)
   const sent = cluster.sent.length
-  refuse(cluster, leader)
+  reject(cluster, leader)
   const failure = { code: 'overloaded', outcome: 'not_applied', retryAfterMs: 50, message: 'full' }
   expect(cluster.outcome(2)).toMatchObject({ ok: false, failure })
   cluster.run(2_000)
@@ -48,7 +48,7 @@ test('goal: a call that is surely not applied ends with the refusal, and is not 
 test('goal: while a node has too much, its callers hear it without a frame, and no longer', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
-  refuse(cluster, leader)
+  reject(cluster, leader)
   const sent = cluster.sent.length
   cluster.run(20)
   cluster.put(3, 'key')
@@ -63,7 +63,7 @@ test('goal: while a node has too much, its callers hear it without a frame, and 
 test('goal: refused writes say nothing about reads, nor one node about another', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
-  refuse(cluster, leader)
+  reject(cluster, leader)
   const sent = cluster.sent.length
   cluster.get(3, 'key')
   expect(cluster.sent.at(sent)).toMatchObject({ node: leader, request: { kind: 'get' } })
@@ -76,7 +76,7 @@ test('goal: refused writes say nothing about reads, nor one node about another',
 test('goal: what a group refuses is not held against its node', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
-  refuse(cluster, leader, { applied: 7, waitMs: 100 })
+  reject(cluster, leader, { applied: 7, waitMs: 100 })
   expect(cluster.outcome(2)).toMatchObject(OVERLOADED)
   cluster.put(3, 'key')
   expect(cluster.outcomes.has(3)).toBe(false)
@@ -85,14 +85,14 @@ test('goal: what a group refuses is not held against its node', () => {
 test('goal: who hears that disks are full has the answer; a write in doubt asks on', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
-  refuse(cluster, leader, { code: 'unavailable', message: 'disks are full', waitMs: 0 })
+  reject(cluster, leader, { code: 'unavailable', message: 'disks are full', waitMs: 0 })
   const failure = { code: 'unavailable', outcome: 'not_applied', message: 'disks are full' }
   expect(cluster.outcome(2)).toMatchObject({ ok: false, failure })
   cluster.put(3, 'key', 1_000)
-  refuse(cluster, leader, { outcome: 'unknown', code: 'unknown_outcome' })
+  reject(cluster, leader, { outcome: 'unknown', code: 'unknown_outcome' })
   cluster.run(100)
   const sent = cluster.sent.length
-  refuse(cluster, cluster.sent.at(-1)?.node ?? '', { code: 'unavailable', waitMs: 0 })
+  reject(cluster, cluster.sent.at(-1)?.node ?? '', { code: 'unavailable', waitMs: 0 })
   expect(cluster.outcomes.has(3)).toBe(false)
   cluster.run(1_000)
   expect(cluster.sent.length).toBeGreaterThan(sent)
@@ -103,10 +103,10 @@ test('goal: a write in doubt goes on, until an answer says what became of it', (
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
   const sent = cluster.sent.length
-  refuse(cluster, leader, { outcome: 'unknown', code: 'unknown_outcome' })
+  reject(cluster, leader, { outcome: 'unknown', code: 'unknown_outcome' })
   cluster.run(50)
   expect(cluster.sent.length).toBe(sent + 1)
-  refuse(cluster, cluster.sent.at(-1)?.node ?? '')
+  reject(cluster, cluster.sent.at(-1)?.node ?? '')
   expect(cluster.outcomes.has(2)).toBe(false)
   cluster.faults = NO_FAULTS
   cluster.run(500)
@@ -117,14 +117,14 @@ test('goal: a write in doubt goes on, until an answer says what became of it', (
 test('goal: an eventual read goes on at another replica, and ends when all refuse', () => {
   const { cluster } = unanswered()
   cluster.get(2, 'key', 'eventual')
-  const asked: NodeId[] = []
+  const targets: NodeId[] = []
   while (!cluster.outcomes.has(2)) {
     const { node } = cluster.sent.at(-1) ?? { node: '' }
-    asked.push(node)
-    refuse(cluster, node)
+    targets.push(node)
+    reject(cluster, node)
   }
-  expect(new Set(asked).size).toBe(3)
-  expect(asked).toHaveLength(3)
+  expect(new Set(targets).size).toBe(3)
+  expect(targets).toHaveLength(3)
   expect(cluster.outcome(2)).toMatchObject(OVERLOADED)
 })
 
@@ -132,7 +132,7 @@ test('goal: eventual reads pass by a node that refuses them just now', () => {
   const { cluster } = unanswered()
   cluster.get(2, 'key', 'eventual')
   const { node } = cluster.sent.at(-1) ?? { node: '' }
-  refuse(cluster, node)
+  reject(cluster, node)
   for (let call = 3; call < 20; call++) {
     cluster.get(call, 'key', 'eventual')
     expect(cluster.sent.at(-1)?.node).not.toBe(node)
@@ -144,10 +144,10 @@ test('goal: a call that queues is sent again until its deadline, at the pace of 
   cluster.queues = true
   cluster.put(2, 'key', 2_000)
   cluster.get(3, 'key', 'eventual')
-  const refuseAll = (): void => {
+  const rejectAll = (): void => {
     for (const { node, request } of cluster.sent) {
       if (!answered.has(request.id)) {
-        const reply = { ...REFUSAL, id: request.id }
+        const reply = { ...REJECTION, id: request.id }
         cluster.step({ type: 'reply', node, reply })
       }
       answered.add(request.id)
@@ -156,7 +156,7 @@ test('goal: a call that queues is sent again until its deadline, at the pace of 
   const answered = new Set<number>()
   const sent = cluster.sent.length
   for (let i = 0; i < 199; i++) {
-    refuseAll()
+    rejectAll()
     cluster.run(10)
   }
   expect(cluster.outcomes.has(2)).toBe(false)
@@ -176,18 +176,18 @@ test('goal: who refuses before it is known whether it leads does not hide the le
   const [first = '', second = ''] = others(leader)
   cluster.get(2, 'key')
   // A refusal that names nobody: the next member is asked whether it leads.
-  refuse(cluster, leader, { code: 'not_leader' })
-  const asked = cluster.sent.at(-1)?.node ?? ''
-  expect([first, second]).toContain(asked)
-  refuse(cluster, asked)
+  reject(cluster, leader, { code: 'not_leader' })
+  const targets = cluster.sent.at(-1)?.node ?? ''
+  expect([first, second]).toContain(targets)
+  reject(cluster, targets)
   cluster.get(3, 'key')
-  expect(cluster.sent.at(-1)?.node).not.toBe(asked)
+  expect(cluster.sent.at(-1)?.node).not.toBe(targets)
 })
 
 test('goal: the map and bases are fetched from a node that refuses everything else', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
-  refuse(cluster, leader)
+  reject(cluster, leader)
   cluster.faults = NO_FAULTS
   cluster.epoch++
   cluster.run(50)
@@ -203,7 +203,7 @@ test('goal: whoever asks before calling hears what the call would, and then may 
   expect(machine.isShedding(cluster.now)).toBe(false)
   expect(shedMs('mutate')).toBe(0)
   cluster.put(2, 'key')
-  refuse(cluster, leader)
+  reject(cluster, leader)
   expect(machine.isShedding(cluster.now)).toBe(true)
   expect(shedMs('mutate')).toBeGreaterThan(0)
   expect(shedMs('get')).toBe(0)
@@ -225,7 +225,7 @@ test('goal: before there is a map nobody is refused', () => {
 test('goal: the wait is at least half of what the node asked for, and never more', () => {
   const throttle = new Throttle(new World('throttle').random)
   const waits = Array.from({ length: 200 }, (_, i) => {
-    throttle.refused(`node ${i}`, 'get', 50, 1_000)
+    throttle.onRejected(`node ${i}`, 'get', 50, 1_000)
     return throttle.waitMs(`node ${i}`, 'get', 1_000)
   })
   expect(Math.min(...waits)).toBeGreaterThanOrEqual(25)
@@ -233,22 +233,22 @@ test('goal: the wait is at least half of what the node asked for, and never more
   expect(new Set(waits).size).toBeGreaterThan(10)
   expect(throttle.waitMs('node 1', 'mutate', 1_000)).toBe(0)
   expect(throttle.waitMs('node 1', 'get', 1_050)).toBe(0)
-  throttle.refused('node 1', 'get', 1e9, 2_000)
+  throttle.onRejected('node 1', 'get', 1e9, 2_000)
   expect(throttle.waitMs('node 1', 'get', 2_000)).toBeLessThanOrEqual(1_000)
 })
 
 test('goal: a node that refuses is sent little more than it answers', () => {
   const throttle = new Throttle(new World('surplus').random)
-  throttle.refused('node', 'mutate', 100, 0)
+  throttle.onRejected('node', 'mutate', 100, 0)
   let sent = 0
   let answered = 0
   // It answers 3 of the calls of each millisecond, of which there are 50.
   for (let now = 1; now <= 2_000; now++) {
     const before = sent
     for (let i = 0; i < 50; i++) if (throttle.waitMs('node', 'mutate', now) === 0) sent++
-    for (let i = 0; i < 3; i++) throttle.answered('node', 'mutate')
+    for (let i = 0; i < 3; i++) throttle.onAccepted('node', 'mutate')
     answered += 3
-    for (let i = before + 3; i < sent; i++) throttle.refused('node', 'mutate', 100, now)
+    for (let i = before + 3; i < sent; i++) throttle.onRejected('node', 'mutate', 100, now)
   }
   expect(sent).toBeGreaterThan(answered)
   expect(sent).toBeLessThan(1.5 * answered)
@@ -268,7 +268,7 @@ test('goal: after the wait a few are sent at once, and all in little more than a
     }
     return sent
   }
-  throttle.refused('node', 'mutate', 100, 0)
+  throttle.onRejected('node', 'mutate', 100, 0)
   // Five come every millisecond, and none was answered.
   expect(sentIn(0, 500)).toBeLessThan(50)
   const sent = Array.from({ length: 13 }, (_, i) => sentIn(100 + 100 * i, 500))

@@ -3,7 +3,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { NodeId } from '../../../src/protocol/ids.ts'
 import { OneNode } from '../client/one-node.ts'
 import type { ModelCluster } from './model-cluster.ts'
-import { groupOf, others, warm } from './warm.ts'
+import { groupOf, others, warmCluster } from './warm.ts'
 
 // Goal: a question that waits for others, as that for a grant, may have no answer for long: nobody
 // is suspected for that, and nobody else waits for it.
@@ -11,26 +11,26 @@ import { groupOf, others, warm } from './warm.ts'
 const KEY = utf8('key')
 const GRANT = { kind: 'await-grant', key: KEY, guard: false, number: 7 } as const
 
-function askedOf(cluster: ModelCluster): readonly NodeId[] {
+function pollTargets(cluster: ModelCluster): readonly NodeId[] {
   return cluster.sent
     .filter(({ request }) => request.kind === 'await-grant')
     .map(({ node }) => node)
 }
 
 test('one node is asked, and no other while it says nothing', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const { leader } = groupOf(cluster)
   cluster.frozen.add(leader)
   cluster.step({ type: 'call', call: 2, operation: GRANT, timeoutMs: 60_000 })
   cluster.run(30_000)
-  expect(askedOf(cluster)).toEqual([leader])
+  expect(pollTargets(cluster)).toEqual([leader])
   cluster.step({ type: 'cancel', call: 2 })
   expect(cluster.cancelled).toHaveLength(1)
   expect(cluster.outcome(2)).toMatchObject({ failure: { code: 'timeout' } })
 })
 
 test('when its link ends it goes to the next leader, once somebody else has found it', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const group = groupOf(cluster)
   const old = group.leader
   cluster.frozen.add(old)
@@ -42,12 +42,12 @@ test('when its link ends it goes to the next leader, once somebody else has foun
   cluster.frozen.add(next)
   cluster.run(3_000)
   // It would keep everybody waiting who does not know the leader either.
-  expect(askedOf(cluster)).toEqual([old])
+  expect(pollTargets(cluster)).toEqual([old])
   cluster.frozen.delete(next)
   cluster.put(3, 'key')
   cluster.run(1_000)
   expect(cluster.outcome(3)).toMatchObject({ ok: true })
-  expect(askedOf(cluster).slice(0, 2)).toEqual([old, next])
+  expect(pollTargets(cluster).slice(0, 2)).toEqual([old, next])
 })
 
 test('a node is not taken for dead because it does not answer it', () => {

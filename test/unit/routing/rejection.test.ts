@@ -74,7 +74,7 @@ test('a seed that is down does not hide a wrong key for a second; alone it is wa
 })
 
 /** Its cluster of three nodes is gone: it had a link, and knows the map. */
-function orphan(answers: Readonly<Record<string, Failure>>, seeds = ['seed']): Dialler {
+function disconnectedClient(answers: Readonly<Record<string, Failure>>, seeds = ['seed']): Dialler {
   const client = new Dialler(seeds, answers)
   const view = new ModelCluster('orphan').view()
   const nodes = view.map.nodes.map((node) => ({ ...node, addresses: [`at-${node.id}`] }))
@@ -92,7 +92,7 @@ const wrongPeers = {
 }
 
 test('another cluster at the same addresses ends calls at once, and later ones too', () => {
-  const client = orphan({ seed: 'wrong-cluster', ...wrongPeers } as never)
+  const client = disconnectedClient({ seed: 'wrong-cluster', ...wrongPeers } as never)
   for (const call of [1, 2]) {
     client.get(call)
     client.run(1_000)
@@ -103,23 +103,23 @@ test('another cluster at the same addresses ends calls at once, and later ones t
 
 test('one wrong seed ends nothing while the nodes of the cluster restart', () => {
   const refused = Object.fromEntries(NODES.map((node) => [`at-${node}/p2p/${node}`, 'refused']))
-  const client = orphan({ seed: 'wrong-cluster', ...refused } as never)
+  const client = disconnectedClient({ seed: 'wrong-cluster', ...refused } as never)
   client.get(1)
   client.run(2_500)
   expect(client.outcomes).toEqual([])
   client.step({ type: 'link-up', node: NODES[1] as string })
   client.run(2_000)
   expect(client.machine.rejection(client.now)).toBeUndefined()
-  const dead = orphan({ seed: 'wrong-cluster', ...refused } as never)
+  const dead = disconnectedClient({ seed: 'wrong-cluster', ...refused } as never)
   dead.get(1)
   dead.run(4_000)
   expect(dead.outcomes).toMatchObject([failed('wrong_cluster')])
 })
 
 test('a watch, which names its node, ends with the same reason', () => {
-  const client = orphan({ seed: 'wrong-cluster', ...wrongPeers } as never)
+  const client = disconnectedClient({ seed: 'wrong-cluster', ...wrongPeers } as never)
   const node = NODES[0] as string
-  const operation = { kind: 'watch', node, group: 1, question: utf8('') } as const
+  const operation = { kind: 'watch', node, group: 1, query: utf8('') } as const
   for (const call of [1, 2]) {
     client.step({ type: 'call', call, operation, timeoutMs: 5_000 })
     client.run(1_000)

@@ -12,11 +12,11 @@ const faults: fc.Arbitrary<Faults> = fc.record({
   loseRequest: percent,
   loseReply: percent,
   repeatReply: percent,
-  cutLink: percent,
-  refuse: percent,
-  leaveOpen: percent,
+  dropLink: percent,
+  reject: percent,
+  replyUnknown: percent,
   late: percent,
-  badAnswer: percent,
+  badReply: percent,
   wrongHint: percent
 })
 
@@ -93,7 +93,7 @@ function run(
 function disturb(cluster: ModelCluster, event: Event): void {
   const name = 'node' in event ? (NODES[event.node] as string) : ''
   if (event.type === 'elect') for (const group of cluster.groups) group.leader = name
-  if (event.type === 'cut') cluster.cut(name)
+  if (event.type === 'cut') cluster.dropLink(name)
   if (event.type === 'kill') cluster.kill(name)
   if (event.type === 'revive') cluster.alive.add(name)
   if (event.type === 'freeze') cluster.frozen.add(name)

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import type { Reply } from '../../../src/protocol/request.ts'
 import { ModelCluster, NO_FAULTS, NODES } from './model-cluster.ts'
-import { groupOf, others, warm } from './warm.ts'
+import { groupOf, others, warmCluster } from './warm.ts'
 
 test('goal: a cold client dials a seed, fetches map and basis once, and finds the leader', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   for (let call = 2; call < 10; call++) cluster.put(call, 'key')
   cluster.run(100)
   const kinds = cluster.sent.map(({ request }) => request.kind)
@@ -15,16 +15,16 @@ test('goal: a cold client dials a seed, fetches map and basis once, and finds th
 })
 
 test('goal: a basis grows with the answers; what is answered is acknowledged by the next', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   cluster.put(2, 'key')
   cluster.run(50)
   const [first, second] = cluster.commands()
-  expect(second?.basis).toBeGreaterThan(first?.basis ?? 0)
+  expect(second?.knownApplied).toBeGreaterThan(first?.knownApplied ?? 0)
   expect(second?.ackedUpTo).toBe(1)
 })
 
 test('goal: a refusal that names the leader is followed at once', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   groupOf(cluster).leader = others(groupOf(cluster).leader)[0] as string
   cluster.put(2, 'key')
   cluster.run(30)
@@ -32,14 +32,14 @@ test('goal: a refusal that names the leader is followed at once', () => {
 })
 
 test('goal: nodes that send us to each other make us wait longer and longer', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const group = groupOf(cluster)
   const sent = cluster.sent.length
   Object.defineProperty(group, 'leader', {
     get: () => NODES[cluster.sent.length % 3],
     configurable: true
   })
-  cluster.faults = { ...NO_FAULTS, refuse: 100 }
+  cluster.faults = { ...NO_FAULTS, reject: 100 }
   cluster.put(2, 'key', 3_000)
   cluster.run(3_100)
   expect(cluster.outcome(2)).toMatchObject({ failure: { outcome: 'not_applied' } })
@@ -47,7 +47,7 @@ test('goal: nodes that send us to each other make us wait longer and longer', ()
 })
 
 test('goal: while a group has no leader one copy asks around, not every call', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const sent = cluster.sent.length
   groupOf(cluster).leader = 'nobody'
   for (let call = 2; call < 202; call++) cluster.put(call, 'key', 2_000)
@@ -60,7 +60,7 @@ test('goal: while a group has no leader one copy asks around, not every call', (
 })
 
 test('goal: a leader that is silent on a standing link is given up for the next one', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const group = groupOf(cluster)
   const old = group.leader
   cluster.frozen.add(old)
@@ -75,10 +75,10 @@ test('goal: a leader that is silent on a standing link is given up for the next 
 })
 
 test('goal: a silent probe does not hold up the other calls of its group', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const group = groupOf(cluster)
   const [frozen, next] = [group.leader, others(group.leader)[0] as string]
-  cluster.cut(frozen)
+  cluster.dropLink(frozen)
   cluster.link(frozen)
   group.leader = next
   for (const node of NODES) if (node !== next) cluster.frozen.add(node)
@@ -88,13 +88,13 @@ test('goal: a silent probe does not hold up the other calls of its group', () =>
 })
 
 test('goal: a lost link makes the same bytes go elsewhere, and the answer is the first one', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const group = groupOf(cluster)
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
   cluster.put(2, 'key')
   cluster.run(20)
   cluster.faults = NO_FAULTS
-  cluster.cut(group.leader)
+  cluster.dropLink(group.leader)
   cluster.run(200)
   expect(cluster.outcome(2)).toMatchObject({ ok: true, result: { revision: 2 } })
   expect(cluster.applications(2)).toBe(1)
@@ -115,7 +115,7 @@ test('goal: nobody there: a read and a write are unavailable, surely not applied
 })
 
 test('goal: silence is unknown for a write and a timeout for a read', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   for (const node of NODES) cluster.frozen.add(node)
   cluster.put(2, 'key', 800)
   cluster.get(3, 'key')
@@ -127,7 +127,7 @@ test('goal: silence is unknown for a write and a timeout for a read', () => {
 })
 
 test('goal: calls over the bound are refused at once and cost nothing', () => {
-  const cluster = warm({ inFlightMax: 3 })
+  const cluster = warmCluster({ inFlightMax: 3 })
   for (let call = 2; call < 7; call++) cluster.put(call, 'key')
   for (const call of [5, 6]) {
     const failure = { code: 'overloaded', outcome: 'not_applied' }
@@ -139,7 +139,7 @@ test('goal: calls over the bound are refused at once and cost nothing', () => {
 })
 
 test('goal: calls that queue do not take the places of those that do not', () => {
-  const cluster = warm({ insideMax: 2, unqueuedMax: 1 })
+  const cluster = warmCluster({ concurrencyMax: 2, unqueuedMax: 1 })
   for (const node of NODES) cluster.frozen.add(node)
   for (let call = 2; call < 12; call++) cluster.put(call, 'key')
   cluster.queues = false
@@ -153,7 +153,7 @@ test('goal: calls that queue do not take the places of those that do not', () =>
 })
 
 test('goal: calls that wait for others are sent in their order, and end in time', () => {
-  const cluster = warm({ insideMax: 3 })
+  const cluster = warmCluster({ concurrencyMax: 3 })
   const before = cluster.commands().length
   for (let call = 2; call < 12; call++) cluster.put(call, 'key')
   expect(cluster.commands().length - before).toBe(3)
@@ -168,7 +168,7 @@ test('goal: calls that wait for others are sent in their order, and end in time'
 })
 
 test('goal: whoever is given up with others is not sent in their place', () => {
-  const cluster = warm({ insideMax: 3 })
+  const cluster = warmCluster({ concurrencyMax: 3 })
   for (const node of NODES) cluster.frozen.add(node)
   const before = cluster.commands().length
   for (let call = 2; call < 12; call++) cluster.put(call, 'key')
@@ -182,7 +182,7 @@ test('goal: whoever is given up with others is not sent in their place', () => {
 })
 
 test('goal: who had to wait for nearly all of his time is refused, not sent', () => {
-  const cluster = warm({ insideMax: 1 })
+  const cluster = warmCluster({ concurrencyMax: 1 })
   for (const node of NODES) cluster.frozen.add(node)
   const before = cluster.commands().length
   cluster.put(2, 'key', 1_000)
@@ -193,7 +193,7 @@ test('goal: who had to wait for nearly all of his time is refused, not sent', ()
 })
 
 test('goal: an expired session is followed by a new one, with a new basis, for one call', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const before = cluster.machine.session
   for (const group of cluster.groups) group.age()
   cluster.put(2, 'key')
@@ -203,17 +203,17 @@ test('goal: an expired session is followed by a new one, with a new basis, for o
   const [, refused, again] = cluster.commands()
   expect(refused?.session).toBe(before)
   expect(again).toMatchObject({ session: cluster.machine.session, seq: 1 })
-  expect(again?.basis).toBeGreaterThan(2_000_000)
+  expect(again?.knownApplied).toBeGreaterThan(2_000_000)
 })
 
 test('goal: a session that expires while a copy is unanswered leaves the outcome unknown', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
   cluster.put(2, 'key')
   cluster.run(20)
   cluster.faults = NO_FAULTS
   for (const group of cluster.groups) group.age()
-  cluster.cut(groupOf(cluster).leader)
+  cluster.dropLink(groupOf(cluster).leader)
   cluster.run(500)
   expect(cluster.outcome(2)).toMatchObject({ failure: { code: 'unknown_outcome' } })
   expect(cluster.applications(2)).toBe(1)
@@ -224,7 +224,7 @@ test('goal: giving up tells the node, and the truth: unknown once sent, else not
   cluster.put(1, 'key')
   cluster.step({ type: 'cancel', call: 1 })
   expect(cluster.outcome(1)).toMatchObject({ failure: { outcome: 'not_applied' } })
-  const warmed = warm()
+  const warmed = warmCluster()
   warmed.put(2, 'key')
   warmed.get(3, 'key')
   warmed.step({ type: 'cancel', call: 2 })
@@ -237,7 +237,7 @@ test('goal: giving up tells the node, and the truth: unknown once sent, else not
 })
 
 test('goal: a stale map is refused, fetched anew, and the call goes on', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   cluster.epoch = 7
   cluster.put(2, 'key')
   cluster.run(300)
@@ -246,7 +246,7 @@ test('goal: a stale map is refused, fetched anew, and the call goes on', () => {
 })
 
 test('goal: a map of another cluster or an older one is never taken over', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const { map, ...hints } = cluster.view()
   const foreign = { ...map, clusterId: 'f'.repeat(32), epoch: 99 }
   cluster.step({ type: 'view', view: { map: foreign, ...hints } })
@@ -255,7 +255,7 @@ test('goal: a map of another cluster or an older one is never taken over', () =>
 })
 
 test('goal: an answer of a node not asked, or to nothing we asked, changes nothing', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   cluster.put(2, 'key')
   const { node, request } = cluster.sent.at(-1) as (typeof cluster.sent)[number]
   const reply: Reply = {
@@ -276,7 +276,7 @@ test('goal: an answer of a node not asked, or to nothing we asked, changes nothi
 })
 
 test('goal: a late copy never runs again in a session that its group forgot and reopened', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const group = groupOf(cluster)
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
   cluster.put(2, 'key', 5_000)
@@ -289,7 +289,7 @@ test('goal: a late copy never runs again in a session that its group forgot and 
   cluster.run(50)
   cluster.put(4, 'key')
   cluster.run(100)
-  cluster.cut(group.leader)
+  cluster.dropLink(group.leader)
   cluster.run(4_000)
   expect(cluster.applications(2)).toBe(1)
   expect(cluster.outcome(2)).toMatchObject({ failure: { code: 'unknown_outcome' } })
@@ -297,15 +297,15 @@ test('goal: a late copy never runs again in a session that its group forgot and 
 })
 
 test('goal: a dial swallowed by a standing link does not hinder a later one', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const { leader } = groupOf(cluster)
   cluster.frozen.add(leader)
-  for (const node of others(leader)) cluster.cut(node)
+  for (const node of others(leader)) cluster.dropLink(node)
   for (const node of others(leader)) cluster.alive.delete(node)
   // Silence makes the client call the seeds, the linked node among them: nothing comes of that.
   cluster.put(2, 'key', 4_000)
   cluster.run(5_000)
-  cluster.cut(leader)
+  cluster.dropLink(leader)
   cluster.frozen.delete(leader)
   cluster.put(3, 'key', 1_000)
   cluster.run(1_000)
@@ -313,11 +313,11 @@ test('goal: a dial swallowed by a standing link does not hinder a later one', ()
 })
 
 test('goal: a node that takes every link and drops it at once is dialled ever more slowly', () => {
-  const cluster = warm()
+  const cluster = warmCluster()
   const dialled = cluster.dialled.length
   const sent = cluster.sent.length
-  for (const node of NODES) cluster.cut(node)
-  cluster.faults = { ...NO_FAULTS, cutLink: 100, loseRequest: 0 }
+  for (const node of NODES) cluster.dropLink(node)
+  cluster.faults = { ...NO_FAULTS, dropLink: 100, loseRequest: 0 }
   cluster.put(2, 'key', 10_000)
   cluster.run(10_000)
   expect(cluster.dialled.length - dialled).toBeLessThan(10 * 6 * 3)

@@ -8,34 +8,38 @@ test('goal: whatever is drawn and ended, both invariants of the numbering hold',
   const step = fc.tuple(fc.boolean(), groups, fc.nat(9))
   const property = fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
     const session = new Session(seededRandom('one'))
-    const drawn: { readonly seq: number; readonly group: number; readonly basis: number }[] = []
+    const commands: {
+      readonly seq: number
+      readonly group: number
+      readonly knownApplied: number
+    }[] = []
     const live = new Map<number, Ticket>()
-    let draws = 0
+    let count = 0
     let known = 0
     const firstIn = (group: number): number => {
       const there = [...live.values()].filter((ticket) => ticket.groups.includes(group))
       return Math.min(...there.map(({ seq }) => seq))
     }
-    for (const [isDraw, groups, pick] of steps) {
+    for (const [isBegin, groups, pick] of steps) {
       known += pick
-      if (!isDraw) {
+      if (!isBegin) {
         const ended = [...live.values()][pick % Math.max(1, live.size)]
         if (ended !== undefined) session.end(ended)
         live.delete(ended?.seq ?? 0)
         continue
       }
-      const ticket = session.draw(groups)
-      expect(ticket.seq).toBe(++draws)
+      const ticket = session.begin(groups)
+      expect(ticket.seq).toBe(++count)
       live.set(ticket.seq, ticket)
       expect(ticket.ackedUpTo).toBe(Math.min(...groups.map(firstIn)) - 1)
       for (const group of groups) {
-        const basis = session.basis(ticket, group, known)
-        expect(basis).toBeLessThanOrEqual(known)
-        for (const earlier of drawn) {
+        const knownApplied = session.knownApplied(ticket, group, known)
+        expect(knownApplied).toBeLessThanOrEqual(known)
+        for (const earlier of commands) {
           if (earlier.group !== group || earlier.seq < firstIn(group)) continue
-          expect(basis).toBeLessThanOrEqual(earlier.basis)
+          expect(knownApplied).toBeLessThanOrEqual(earlier.knownApplied)
         }
-        drawn.push({ seq: ticket.seq, group, basis })
+        commands.push({ seq: ticket.seq, group, knownApplied })
       }
     }
   })
@@ -44,25 +48,25 @@ test('goal: whatever is drawn and ended, both invariants of the numbering hold',
 
 test('goal: with everything answered the basis is the newest known', () => {
   const session = new Session(seededRandom('two'))
-  const draw = (group: number, known: number): readonly [Ticket, basis: number] => {
-    const ticket = session.draw([group])
-    return [ticket, session.basis(ticket, group, known)]
+  const begin = (group: number, known: number): readonly [Ticket, basis: number] => {
+    const ticket = session.begin([group])
+    return [ticket, session.knownApplied(ticket, group, known)]
   }
-  const [first, of10] = draw(1, 10)
-  const [second, of20] = draw(1, 20)
-  expect([of10, of20, draw(2, 20)[1]]).toEqual([10, 10, 20])
+  const [first, of10] = begin(1, 10)
+  const [second, of20] = begin(1, 20)
+  expect([of10, of20, begin(2, 20)[1]]).toEqual([10, 10, 20])
   session.end(first)
   session.end(second)
-  const [fourth, of30] = draw(1, 30)
+  const [fourth, of30] = begin(1, 30)
   expect([fourth.ackedUpTo, of30]).toEqual([3, 30])
   expect(session.id).toMatch(/^[0-9a-f]{32}$/)
 })
 
 test('goal: who waits for one group has no other one keep its results', () => {
   const session = new Session(seededRandom('three'))
-  session.draw([1])
-  for (let i = 0; i < 5; i++) session.end(session.draw([2]))
-  expect(session.draw([2]).ackedUpTo).toBe(6)
-  expect(session.draw([1]).ackedUpTo).toBe(0)
-  expect(session.draw([1, 3]).ackedUpTo).toBe(0)
+  session.begin([1])
+  for (let i = 0; i < 5; i++) session.end(session.begin([2]))
+  expect(session.begin([2]).ackedUpTo).toBe(6)
+  expect(session.begin([1]).ackedUpTo).toBe(0)
+  expect(session.begin([1, 3]).ackedUpTo).toBe(0)
 })

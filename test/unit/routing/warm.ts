@@ -3,7 +3,7 @@ import type { ClientOptions } from '../../../src/routing/types.ts'
 import { ModelCluster, NODES } from './model-cluster.ts'
 
 /** A client with a map, a basis for the group of `key`, and its answer to one put. */
-export function warm(options: Partial<ClientOptions> = {}): ModelCluster {
+export function warmCluster(options: Partial<ClientOptions> = {}): ModelCluster {
   const cluster = new ModelCluster('scenario', options)
   cluster.start()
   cluster.put(1, 'key')

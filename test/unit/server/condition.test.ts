@@ -1,15 +1,15 @@
 import { expect, test } from 'vitest'
-import { Condition } from '../../../src/server/health-log.ts'
+import { HealthCheck } from '../../../src/server/health-log.ts'
 import { ThrottledLog } from '../../../src/server/request-log.ts'
-import { HandClock, HeardLog } from './heard-log.ts'
+import { ManualClock, RecordingLogger } from './heard-log.ts'
 
-const nothing = (): Readonly<Record<string, unknown>> => ({})
+const noFields = (): Readonly<Record<string, unknown>> => ({})
 
 test('a condition is told when it begins, each minute, and when it has ended', () => {
-  const log = new HeardLog()
-  const condition = new Condition(log, { begins: 'bad', ends: 'good' })
+  const log = new RecordingLogger()
+  const check = new HealthCheck(log, { warning: 'bad', recovery: 'good' })
   for (let second = 0; second <= 200; second++) {
-    condition.look(second * 1_000, second >= 10 && second < 140, () => ({ second }))
+    check.update(second * 1_000, second >= 10 && second < 140, () => ({ second }))
   }
   expect(log.lines).toEqual([
     { level: 'warn', event: 'bad', fields: { second: 10, forMs: 0 } },
@@ -20,33 +20,33 @@ test('a condition is told when it begins, each minute, and when it has ended', (
 })
 
 test('what is over before it is worth a line gets none', () => {
-  const log = new HeardLog()
-  const condition = new Condition(log, { begins: 'bad', ends: 'good', afterMs: 5_000 })
+  const log = new RecordingLogger()
+  const check = new HealthCheck(log, { warning: 'bad', recovery: 'good', afterMs: 5_000 })
   for (let second = 0; second < 60; second++) {
-    condition.look(second * 1_000, second % 10 < 4, nothing)
+    check.update(second * 1_000, second % 10 < 4, noFields)
   }
   expect(log.lines).toEqual([])
 })
 
 test('what flickers is one condition', () => {
-  const log = new HeardLog()
-  const condition = new Condition(log, { begins: 'bad', ends: 'good' })
+  const log = new RecordingLogger()
+  const check = new HealthCheck(log, { warning: 'bad', recovery: 'good' })
   for (let second = 0; second < 30; second++)
-    condition.look(second * 1_000, second % 3 === 0, nothing)
-  for (let second = 30; second < 40; second++) condition.look(second * 1_000, false, nothing)
+    check.update(second * 1_000, second % 3 === 0, noFields)
+  for (let second = 30; second < 40; second++) check.update(second * 1_000, false, noFields)
   expect(log.events).toEqual(['bad', 'good'])
 })
 
 test('a flood of lines is ten at once, one a second, and a count of the rest', () => {
-  const log = new HeardLog()
-  const clock = new HandClock()
+  const log = new RecordingLogger()
+  const clock = new ManualClock()
   const throttled = new ThrottledLog(log, clock)
   for (; clock.at < 5_000; clock.at += 10) throttled.log('warn', 'slow', () => ({ at: clock.at }))
   expect(log.lines.length).toBeGreaterThanOrEqual(14)
   expect(log.lines.length).toBeLessThanOrEqual(15)
   const suppressed = log.lines.reduce((sum, { fields }) => sum + Number(fields.suppressed ?? 0), 0)
   clock.at += 60_000
-  throttled.log('warn', 'slow', nothing)
+  throttled.log('warn', 'slow', noFields)
   const rest = Number(log.lines.at(-1)?.fields.suppressed)
   expect(suppressed + rest + log.lines.length - 1).toBe(500)
 })

@@ -1,14 +1,14 @@
 import type { Logger, LogLevel } from '../../../src/platform/logger.ts'
 
-export interface Line {
+export interface LogLine {
   readonly level: LogLevel
   readonly event: string
   readonly fields: Readonly<Record<string, unknown>>
 }
 
 /** A logger that keeps what it is told. */
-export class HeardLog implements Logger {
-  readonly lines: Line[] = []
+export class RecordingLogger implements Logger {
+  readonly lines: LogLine[] = []
   readonly #debug: boolean
 
   constructor(debug = false) {
@@ -34,7 +34,7 @@ export class HeardLog implements Logger {
 }
 
 /** A clock that stands where it is set. */
-export class HandClock {
+export class ManualClock {
   at = 0
 
   monotonic(): number {

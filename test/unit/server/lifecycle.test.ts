@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { silent } from '../../../src/platform/logger.ts'
+import { silentLogger } from '../../../src/platform/logger.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
-import { Life } from '../../../src/server/lifecycle.ts'
+import { Lifecycle } from '../../../src/server/lifecycle.ts'
 import { NODE_LIMITS } from '../../../src/server/limits.ts'
-import { NodeMachine } from '../../../src/server/node.ts'
+import { NodeServer } from '../../../src/server/node.ts'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
 import { SimulatedNetwork } from '../../../src/simulation/network.ts'
 import { addressOf } from '../../../src/simulation/node.ts'
@@ -14,21 +14,21 @@ import type { Transport } from '../../../src/transport/transport.ts'
 // Goal: however a node ends, all that it holds is let go, and who waits for its end hears of it.
 
 /** A cluster of one node on a simulated disk, as `startNode` puts it together. */
-class Alone {
-  readonly world = new World('life')
-  readonly disk = new SimulatedDisk(this.world, 'node')
-  readonly store = new SimulatedStore(this.world, 'node')
-  readonly machine: NodeMachine
-  readonly life: Life
+class SingleNode {
+  readonly sim = new World('life')
+  readonly disk = new SimulatedDisk(this.sim, 'node')
+  readonly store = new SimulatedStore(this.sim, 'node')
+  readonly server: NodeServer
+  readonly lifecycle: Lifecycle
   /** What happened, in its order. */
-  readonly told: string[] = []
+  readonly events: string[] = []
 
   constructor() {
-    const process = this.world.life('node')
+    const process = this.sim.life('node')
     const { clock, timers, random } = process
     this.disk.attach(process)
     this.store.attach(process)
-    const network = new SimulatedNetwork(this.world)
+    const network = new SimulatedNetwork(this.sim)
     const outer = network.endpoint(process, 'node', 'node', addressOf('node'))
     const transport: Transport = {
       self: outer.self,
@@ -38,7 +38,7 @@ class Alone {
       send: (...frame) => outer.send(...frame),
       fill: (...queue) => outer.fill(...queue),
       close: (...link) => outer.close(...link),
-      stop: (done) => outer.stop(() => this.#tell('unlinked', done))
+      stop: (done) => outer.stop(() => this.#record('unlinked', done))
     }
     const store = {
       get: this.store.get.bind(this.store),
@@ -46,98 +46,102 @@ class Alone {
       write: this.store.write.bind(this.store),
       compact: this.store.compact.bind(this.store),
       space: this.store.space.bind(this.store),
-      close: (done: () => void) => this.store.close(() => this.#tell('closed', done))
+      close: (done: () => void) => this.store.close(() => this.#record('closed', done))
     }
     const onFatal = (fault: Error, exitCode: number): void =>
-      this.#tell(`fatal, ${exitCode}: ${fault.message}`)
-    const opened = { store, transport, http: undefined }
-    this.life = new Life({ opened, clock, timers, logger: silent, onFatal })
-    this.machine = new NodeMachine({
+      this.#record(`fatal, ${exitCode}: ${fault.message}`)
+    const resources = { store, transport, http: undefined }
+    this.lifecycle = new Lifecycle({ resources, clock, timers, logger: silentLogger, onFatal })
+    this.server = new NodeServer({
       transport,
       store,
       disk: this.disk,
       clock,
       timers,
       random,
-      logger: silent,
+      logger: silentLogger,
       limits: { ...NODE_LIMITS, diskLowBytes: 0, diskFullBytes: 0, diskReserveBytes: 0 },
       seeds: [],
-      forming: { bootstrap: true, expect: 1, partitions: 2, replicas: 1 },
+      formation: { bootstrap: true, expect: 1, partitions: 2, replicas: 1 },
       http: '',
       zone: '',
       slowMs: 0,
-      dismissed: (reason) => this.life.dismiss(reason),
-      fatal: (fault, exitCode) => this.life.fail(fault, exitCode)
+      onRemoved: (reason) => this.lifecycle.stopAfterRemoval(reason),
+      fatal: (fault, exitCode) => this.lifecycle.fail(fault, exitCode)
     })
-    this.machine.start()
-    this.life.run(this.machine)
+    this.server.start()
+    this.lifecycle.attach(this.server)
   }
 
   /** Lets the world and those who wait for promises take turns. */
   async run(ms: number): Promise<void> {
-    for (const end = this.world.now + ms; this.world.now < end; ) {
-      this.world.runUntil(this.world.now + 10)
+    for (const end = this.sim.now + ms; this.sim.now < end; ) {
+      this.sim.runUntil(this.sim.now + 10)
       for (let turns = 0; turns < 10; turns++) await Promise.resolve()
     }
   }
 
   put(key: string): void {
     const operation = { type: 'put', key: utf8(key), value: utf8('value') } as const
-    this.machine.call({ kind: 'mutate', operation }, { timeoutMs: 5_000 }, () => {})
+    this.server.call({ kind: 'mutate', operation }, { timeoutMs: 5_000 }, () => {})
   }
 
   stop(): void {
-    void this.life.stop().then(() => this.#tell('stopped'))
+    void this.lifecycle.stop().then(() => this.#record('stopped'))
   }
 
-  #tell(what: string, done = (): void => {}): void {
-    this.told.push(what)
+  #record(event: string, done = (): void => {}): void {
+    this.events.push(event)
     done()
   }
 }
 
-async function ready(): Promise<Alone> {
-  const alone = new Alone()
+async function startReadyNode(): Promise<SingleNode> {
+  const node = new SingleNode()
   let isReady = false
-  void alone.life.ready.then(() => {
+  void node.lifecycle.ready.then(() => {
     isReady = true
   })
-  await alone.run(5_000)
+  await node.run(5_000)
   expect(isReady).toBe(true)
-  return alone
+  return node
 }
 
 test('a node that is stopped lets go of all it holds', async () => {
-  const alone = await ready()
-  alone.put('key')
-  alone.stop()
-  alone.stop()
-  await alone.run(5_000)
-  expect(alone.told).toEqual(['unlinked', 'closed', 'stopped', 'stopped'])
+  const node = await startReadyNode()
+  node.put('key')
+  node.stop()
+  node.stop()
+  await node.run(5_000)
+  expect(node.events).toEqual(['unlinked', 'closed', 'stopped', 'stopped'])
 })
 
 test('a node that was removed is stopped like that, and then says why', async () => {
-  const alone = await ready()
-  alone.put('key')
-  alone.machine.maps.dismiss()
-  alone.machine.maps.dismiss()
-  await alone.run(5_000)
-  expect(alone.told).toEqual(['unlinked', 'closed', expect.stringMatching(/^fatal, 2: .* removed/)])
+  const node = await startReadyNode()
+  node.put('key')
+  node.server.maps.onRemoved()
+  node.server.maps.onRemoved()
+  await node.run(5_000)
+  expect(node.events).toEqual([
+    'unlinked',
+    'closed',
+    expect.stringMatching(/^fatal, 2: .* removed/)
+  ])
 })
 
 test('a disk that fails while the node stops ends it, as at any other time', async () => {
-  const failing: readonly ((alone: Alone) => void)[] = [
+  const failing: readonly ((node: SingleNode) => void)[] = [
     ({ disk }) => disk.failNextSync(),
     ({ disk }) => disk.failNextAppend(),
     ({ store }) => store.failNextWrite()
   ]
   for (const fail of failing) {
-    const alone = await ready()
-    alone.put('key')
-    alone.stop()
-    fail(alone)
-    await alone.run(10_000)
-    const [first, second, fault, ...rest] = alone.told
+    const node = await startReadyNode()
+    node.put('key')
+    node.stop()
+    fail(node)
+    await node.run(10_000)
+    const [first, second, fault, ...rest] = node.events
     expect([first, second]).toEqual(['unlinked', 'closed'])
     expect(fault).toMatch(/^fatal, 1: /)
     expect(rest).toEqual(['stopped'])
@@ -145,11 +149,11 @@ test('a disk that fails while the node stops ends it, as at any other time', asy
 })
 
 test('who stops a node that has failed hears when all is let go', async () => {
-  const alone = await ready()
-  alone.disk.failNextSync()
-  alone.put('key')
-  await alone.run(100)
-  alone.stop()
-  await alone.run(1_000)
-  expect(alone.told).toEqual(['unlinked', 'closed', expect.stringMatching(/^fatal/), 'stopped'])
+  const node = await startReadyNode()
+  node.disk.failNextSync()
+  node.put('key')
+  await node.run(100)
+  node.stop()
+  await node.run(1_000)
+  expect(node.events).toEqual(['unlinked', 'closed', expect.stringMatching(/^fatal/), 'stopped'])
 })

@@ -1,16 +1,16 @@
 import { expect, test } from 'vitest'
-import { limitsFor, NODE_LIMITS } from '../../../src/server/limits.ts'
+import { limitsForDisk, NODE_LIMITS } from '../../../src/server/limits.ts'
 
 const MIB = 1024 * 1024
 
 test('from 8 GiB on, and on a disk without a known end, limits are what they are', () => {
-  expect(limitsFor(Number.POSITIVE_INFINITY)).toEqual(NODE_LIMITS)
-  expect(limitsFor(8 * 1024 * MIB)).toEqual(NODE_LIMITS)
+  expect(limitsForDisk(Number.POSITIVE_INFINITY)).toEqual(NODE_LIMITS)
+  expect(limitsForDisk(8 * 1024 * MIB)).toEqual(NODE_LIMITS)
 })
 
 test('on a small disk less is kept, so that it can be filled, and what is left suffices', () => {
   for (let totalBytes = 16 * MIB; totalBytes < 8 * 1024 * MIB; totalBytes *= 1.3) {
-    const limits = limitsFor(totalBytes)
+    const limits = limitsForDisk(totalBytes)
     const {
       diskLowBytes,
       diskFullBytes,
@@ -19,7 +19,7 @@ test('on a small disk less is kept, so that it can be filled, and what is left s
       segmentBytes,
       uncommittedBytesMax,
       writeBufferBytes,
-      flushRoomBytes,
+      flushOverheadBytes,
       flushBytes,
       unflushedBytesMax
     } = limits
@@ -28,11 +28,11 @@ test('on a small disk less is kept, so that it can be filled, and what is left s
     expect(diskFullBytes).toBeLessThanOrEqual(diskLowBytes / 4)
     expect(diskFullBytes).toBeGreaterThan(diskReserveBytes / 2)
     // Two flushes, and a file of LevelDB.
-    expect(diskReserveBytes).toBeGreaterThanOrEqual(2 * flushRoomBytes - 2)
-    expect(flushRoomBytes).toBe(writeBufferBytes)
+    expect(diskReserveBytes).toBeGreaterThanOrEqual(2 * flushOverheadBytes - 2)
+    expect(flushOverheadBytes).toBe(writeBufferBytes)
     expect(writeBufferBytes).toBeGreaterThan(flushBytes)
     // Whatever waits for the store of a follower fits, as long as the disk is not low.
-    expect(2 * (2 * unflushedBytesMax) + flushRoomBytes).toBeLessThan(diskLowBytes)
+    expect(2 * (2 * unflushedBytesMax) + flushOverheadBytes).toBeLessThan(diskLowBytes)
     // Log, two files of LevelDB, and what must stay free leave room for data.
     expect(logBytesMax + 2 * segmentBytes + 2 * writeBufferBytes).toBeLessThan(totalBytes / 4)
     expect(uncommittedBytesMax).toBeLessThanOrEqual(logBytesMax / 8)

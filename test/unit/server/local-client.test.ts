@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { realTimers } from '../../../src/platform/system.ts'
-import { InsideTransport } from '../../../src/server/local-client.ts'
+import { LocalTransport } from '../../../src/server/local-client.ts'
 import type { Transport } from '../../../src/transport/transport.ts'
 
 // Goal: what a gateway forwards leaves the link to consensus.
 
-function inside(link: { fill: number; sent: number }): InsideTransport {
+function createTransport(link: { fill: number; sent: number }): LocalTransport {
   const outer: Transport = {
     self: 'own',
     addresses: () => [],
@@ -16,12 +16,12 @@ function inside(link: { fill: number; sent: number }): InsideTransport {
     close: () => {},
     stop: (done) => done()
   }
-  return new InsideTransport(outer, realTimers, () => {})
+  return new LocalTransport(outer, realTimers, () => {})
 }
 
 test('large frames wait for a link that is behind, small ones and those to the node do not', () => {
   const link = { fill: 0, sent: 0 }
-  const transport = inside(link)
+  const transport = createTransport(link)
   const small = [new Uint8Array(1_000)]
   const large = [new Uint8Array(10), new Uint8Array(100_000)]
   expect(transport.send('other', large)).toBe(true)

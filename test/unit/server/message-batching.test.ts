@@ -4,7 +4,7 @@ import { decodeFrame } from '../../../src/protocol/frame.ts'
 import { COMMAND_BYTES_MAX } from '../../../src/protocol/limits.ts'
 import { decodeGroupMessages, type GroupMessage } from '../../../src/raft/codec.ts'
 import type { Entry } from '../../../src/raft/types.ts'
-import { NodeOutbox } from '../../../src/server/message-batching.ts'
+import { MessageBatcher } from '../../../src/server/message-batching.ts'
 import type { Transport } from '../../../src/transport/transport.ts'
 
 // Goal: whatever Raft wants to send in one turn leaves in frames that their readers accept.
@@ -13,7 +13,7 @@ import type { Transport } from '../../../src/transport/transport.ts'
 class Link {
   readonly frames: Uint8Array[] = []
   fill = 0
-  readonly outbox: NodeOutbox
+  readonly batcher: MessageBatcher
 
   constructor() {
     const transport: Transport = {
@@ -26,11 +26,11 @@ class Link {
       close: () => {},
       stop: (done) => done()
     }
-    this.outbox = new NodeOutbox(transport, 1)
+    this.batcher = new MessageBatcher(transport, 1)
   }
 
   /** What came since the last call. */
-  taken(): GroupMessage[] {
+  takeMessages(): GroupMessage[] {
     return this.frames.splice(0).flatMap((frame) => messagesIn(frame))
   }
 }
@@ -40,10 +40,10 @@ function messagesIn(frame: Uint8Array): GroupMessage[] {
   return decodeGroupMessages(head[1] as Uint8Array, body)
 }
 
-function sentBy(fill: (outbox: NodeOutbox) => void): Uint8Array[] {
+function sentBy(fill: (batcher: MessageBatcher) => void): Uint8Array[] {
   const link = new Link()
-  fill(link.outbox)
-  link.outbox.flush()
+  fill(link.batcher)
+  link.batcher.flush()
   return link.frames
 }
 
@@ -72,9 +72,9 @@ test.each([
   ['large entries', 1, 1_000_000, 40],
   ['nothing but heartbeats', 0, 0, 20_000]
 ])('%s', (_, count, bytes, messages) => {
-  const frames = sentBy((outbox) => {
+  const frames = sentBy((batcher) => {
     for (let group = 0; group < messages; group++) {
-      outbox.raft('b', group, append(entriesOf(count, bytes)))
+      batcher.raft('b', group, append(entriesOf(count, bytes)))
     }
   })
   const groups = frames.map((frame) => messagesIn(frame).length)
@@ -82,17 +82,17 @@ test.each([
 })
 
 test('the largest transaction leaves with what other groups have to say', () => {
-  const frames = sentBy((outbox) => {
+  const frames = sentBy((batcher) => {
     // Just short of what makes a frame leave.
-    outbox.raft('b', 1, append(entriesOf(1, 2 * 1024 * 1024 - 1)))
-    outbox.raft('b', 2, append(entriesOf(1, COMMAND_BYTES_MAX + 512 * 1024)))
+    batcher.raft('b', 1, append(entriesOf(1, 2 * 1024 * 1024 - 1)))
+    batcher.raft('b', 2, append(entriesOf(1, COMMAND_BYTES_MAX + 512 * 1024)))
   })
   expect(frames.flatMap(messagesIn).map(({ group }) => group)).toEqual([1, 2])
 })
 
 test('a turn of few messages is one frame', () => {
-  const frames = sentBy((outbox) => {
-    for (let group = 0; group < 64; group++) outbox.raft('b', group, append(entriesOf(1, 100)))
+  const frames = sentBy((batcher) => {
+    for (let group = 0; group < 64; group++) batcher.raft('b', group, append(entriesOf(1, 100)))
   })
   expect(frames).toHaveLength(1)
 })
@@ -103,47 +103,47 @@ test('on a link that is behind, heartbeats leave and appends wait, in their orde
   const link = new Link()
   link.fill = 0.5
   for (let group = 1; group <= 3; group++) {
-    link.outbox.raft('b', group, append(entriesOf(1, 100)))
-    link.outbox.raft('b', group, heartbeat)
+    link.batcher.raft('b', group, append(entriesOf(1, 100)))
+    link.batcher.raft('b', group, heartbeat)
   }
-  link.outbox.flush()
-  expect(link.taken().map(({ message }) => message.type)).toEqual(Array(3).fill('heartbeat'))
-  link.outbox.raft('b', 4, append(entriesOf(2, 100)))
-  link.outbox.flush()
-  expect(link.taken()).toEqual([])
+  link.batcher.flush()
+  expect(link.takeMessages().map(({ message }) => message.type)).toEqual(Array(3).fill('heartbeat'))
+  link.batcher.raft('b', 4, append(entriesOf(2, 100)))
+  link.batcher.flush()
+  expect(link.takeMessages()).toEqual([])
   link.fill = 0.1
-  link.outbox.raft('b', 5, append(entriesOf(1, 100)))
-  link.outbox.flush()
-  const came = link.taken()
-  expect(came.map(({ group }) => group)).toEqual([1, 2, 3, 4, 5])
-  expect(came.every(({ message }) => message.type === 'append')).toBe(true)
+  link.batcher.raft('b', 5, append(entriesOf(1, 100)))
+  link.batcher.flush()
+  const received = link.takeMessages()
+  expect(received.map(({ group }) => group)).toEqual([1, 2, 3, 4, 5])
+  expect(received.every(({ message }) => message.type === 'append')).toBe(true)
 })
 
 test('what waits leaves with the first turn that finds room, also one with nothing to say', () => {
   const link = new Link()
   link.fill = 0.5
-  link.outbox.raft('b', 1, append(entriesOf(1, 100)))
-  link.outbox.flush()
+  link.batcher.raft('b', 1, append(entriesOf(1, 100)))
+  link.batcher.flush()
   link.fill = 0
-  link.outbox.flush()
-  expect(link.taken().map(({ group }) => group)).toEqual([1])
-  link.outbox.flush()
-  expect(link.taken()).toEqual([])
+  link.batcher.flush()
+  expect(link.takeMessages().map(({ group }) => group)).toEqual([1])
+  link.batcher.flush()
+  expect(link.takeMessages()).toEqual([])
 })
 
 test('more than 32 MiB does not wait: the rest is dropped, and asked for again', () => {
   const link = new Link()
   link.fill = 1
   for (let i = 0; i < 60; i++) {
-    link.outbox.raft('b', 1, append(entriesOf(1, 1024 * 1024)))
-    link.outbox.flush()
+    link.batcher.raft('b', 1, append(entriesOf(1, 1024 * 1024)))
+    link.batcher.flush()
   }
   link.fill = 0
-  link.outbox.flush()
-  const count = link.taken().length
+  link.batcher.flush()
+  const count = link.takeMessages().length
   expect(count).toBeGreaterThanOrEqual(30)
   expect(count).toBeLessThanOrEqual(32)
-  link.outbox.raft('b', 1, append(entriesOf(1, 100)))
-  link.outbox.flush()
-  expect(link.taken()).toHaveLength(1)
+  link.batcher.raft('b', 1, append(entriesOf(1, 100)))
+  link.batcher.flush()
+  expect(link.takeMessages()).toHaveLength(1)
 })

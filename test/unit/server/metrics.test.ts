@@ -4,7 +4,7 @@ import { HTTP_METRICS, metricsText } from '../../../src/http/metrics.ts'
 import type { Metric } from '../../../src/platform/metrics.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { NODE_METRICS } from '../../../src/server/metrics.ts'
-import { survey } from '../../../src/server/replica-metrics.ts'
+import { collectReplicaStats } from '../../../src/server/replica-metrics.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { World } from '../../../src/simulation/world.ts'
 import { DiskCounts } from '../../../src/storage/disk-metrics.ts'
@@ -36,9 +36,9 @@ test('names are those Prometheus expects', () => {
 
 /** Three nodes of which the first was asked for `puts` and `gets` by a client. */
 function scrapes(puts: number, gets: number): Scrape[] {
-  const world = new World('metrics')
+  const sim = new World('metrics')
   const shape = { nodes: 3, replicas: 3, partitions: 4, clients: 1, limits: {} }
-  const cluster = new SimulatedCluster(world, shape)
+  const cluster = new SimulatedCluster(sim, shape)
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   const [client] = cluster.clients
@@ -54,14 +54,14 @@ function scrapes(puts: number, gets: number): Scrape[] {
   }
   const notAfter = (client?.life.clock.wall() ?? 0) + 60_000
   const once = { key, digest: new Uint8Array(32), notAfter }
-  client?.call({ kind: 'mutate', operation: { type: 'claim', once } }, 5_000, done)
+  client?.call({ kind: 'mutate', operation: { type: 'claim', idempotency: once } }, 5_000, done)
   expect(cluster.runTo(20_000, () => left === 0)).toBe(true)
   cluster.run(3_000)
   return cluster.nodes.map(({ machine }) => {
     if (machine === undefined) throw new Error('a node is down')
     const source = {
-      machine,
-      groups: survey(machine.host),
+      server: machine,
+      groups: collectReplicaStats(machine.host),
       traffic: [],
       logLinesDropped: 0,
       disk: new DiskCounts()

@@ -11,7 +11,7 @@ test('the defaults are a node on loopback that forms nothing', () => {
     listen: ['/ip4/127.0.0.1/tcp/7101'],
     announce: [],
     seeds: [],
-    forming: { bootstrap: false, expect: 1, partitions: 64, replicas: 3 },
+    formation: { bootstrap: false, expect: 1, partitions: 64, replicas: 3 },
     http: { host: '127.0.0.1', port: 8101 },
     httpToken: undefined,
     zone: '',
@@ -22,7 +22,7 @@ test('the defaults are a node on loopback that forms nothing', () => {
 
 test('with auto the nodes at the seeds form the cluster, and there must be some', () => {
   const seeds = ['/ip4/10.0.0.1/tcp/7101']
-  expect(check({ bootstrap: 'auto', seeds }).forming.bootstrap).toBe('auto')
+  expect(check({ bootstrap: 'auto', seeds }).formation.bootstrap).toBe('auto')
   expect(() => check({ bootstrap: 'auto' })).toThrow(/auto needs as seeds the addresses/)
   expect(() => check({ bootstrap: 'auto', seeds, expect: 3 })).toThrow(/not with auto/)
 })
@@ -34,7 +34,7 @@ test.each([
   [{ listen: ['/ip4/127.0.0.1/tcp/0'], seeds: ['/ip4/127.0.0.1/tcp/7101'] }, undefined],
   [{ listen: ['/ip4/127.0.0.1/tcp/0'], announce: ['/ip4/127.0.0.1/tcp/7101'] }, undefined]
 ])('a founder with %j waits for calls for %s ms; undefined: as usual', (options, ms) => {
-  expect(check({ bootstrap: true, ...options }).forming.listenMs).toBe(ms)
+  expect(check({ bootstrap: true, ...options }).formation.listenMs).toBe(ms)
 })
 
 test('a cluster key is 32 bytes or their hex digits', () => {

@@ -3,8 +3,8 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { ClusterMap } from '../../../src/protocol/cluster-map.ts'
 import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
 import type { Request } from '../../../src/protocol/request.ts'
-import type { Answered } from '../../../src/replication/commands.ts'
-import type { NodeMachine } from '../../../src/server/node.ts'
+import type { ReplyContent } from '../../../src/replication/commands.ts'
+import type { NodeServer } from '../../../src/server/node.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { World } from '../../../src/simulation/world.ts'
@@ -21,21 +21,21 @@ const work = { checks: [], writes: [PUT] }
 
 const STEPS: readonly Operation[] = [
   { type: 'create', others: [2], work },
-  { type: 'prepare', anchor: 2, anchorBasis: 0, work },
+  { type: 'prepare', anchor: 2, anchorKnownApplied: 0, work },
   { type: 'commit', term: 1, votes: [] },
-  { type: 'abort', why: 'ended', basis: 0 },
+  { type: 'abort', why: 'ended', knownApplied: 0 },
   { type: 'resolve', committed: true },
   { type: 'forget', transactions: [{ session: SESSION, seq: 1 }] },
-  { type: 'expire', places: [{ key: utf8('key'), guard: false, number: 1, renewals: 0 }] }
+  { type: 'expire', entries: [{ key: utf8('key'), guard: false, number: 1, renewals: 0 }] }
 ]
 
-interface Formed {
+interface Fixture {
   readonly cluster: SimulatedCluster
   readonly leader: SimulatedNode
   readonly other: SimulatedNode
 }
 
-function formed(stateLimits: Partial<StateLimits> = {}): Formed {
+function formCluster(stateLimits: Partial<StateLimits> = {}): Fixture {
   const shape = { nodes: 3, replicas: 3, partitions: 2, clients: 1, limits: {}, stateLimits }
   const cluster = new SimulatedCluster(new World('door'), shape)
   cluster.boot()
@@ -49,10 +49,10 @@ function formed(stateLimits: Partial<StateLimits> = {}): Formed {
 }
 
 /** The first command of `session`. */
-function firstOf(session: string, operation: Operation, { machine }: SimulatedNode): Request {
+function firstRequest(session: string, operation: Operation, { machine }: SimulatedNode): Request {
   const map = machine?.view()?.map
-  const basis = machine?.host.get(GROUP)?.state.applied.index ?? 0
-  const command = { session, seq: 1, ackedUpTo: 0, basis, operation }
+  const knownApplied = machine?.host.get(GROUP)?.state.applied.index ?? 0
+  const command = { session, seq: 1, ackedUpTo: 0, knownApplied, operation }
   return {
     id: 1,
     kind: 'mutate',
@@ -69,15 +69,19 @@ function firstOf(session: string, operation: Operation, { machine }: SimulatedNo
 }
 
 /** The answer to `operation`, sent by `from` to the leader; undefined: it was let in. */
-function answerTo(operation: Operation, from: 'a client' | 'a node'): Answered | undefined {
-  const { cluster, leader, other } = formed()
-  const request = firstOf(SESSION, operation, leader)
-  let told: Answered | undefined
-  leader.machine?.door.enter(from === 'a node' ? other.name : 'stranger', request, (answer) => {
-    told = answer
-  })
+function answerTo(operation: Operation, from: 'a client' | 'a node'): ReplyContent | undefined {
+  const { cluster, leader, other } = formCluster()
+  const request = firstRequest(SESSION, operation, leader)
+  let reply: ReplyContent | undefined
+  leader.machine?.requestHandler.handle(
+    from === 'a node' ? other.name : 'stranger',
+    request,
+    (answer) => {
+      reply = answer
+    }
+  )
   if (from === 'a client') cluster.run(2_500)
-  return told
+  return reply
 }
 
 test.each(STEPS)('a client is refused to $type', (operation) => {
@@ -93,30 +97,30 @@ test.each(STEPS)('a node is let in to $type', (operation) => {
 })
 
 test('a request that the cluster is too old for is refused, and says what to run', () => {
-  const { leader } = formed()
-  const { membership, door } = leader.machine as NodeMachine
-  const request = { ...firstOf(SESSION, PUT, leader), kind: 'get' } as const
-  membership.changeMap({ ...(membership.map as ClusterMap), clusterVersion: 0 })
-  const answers: Answered[] = []
-  door.enter('stranger', request, (answer) => answers.push(answer))
+  const { leader } = formCluster()
+  const { membership, requestHandler } = leader.machine as NodeServer
+  const request = { ...firstRequest(SESSION, PUT, leader), kind: 'get' } as const
+  membership.setMap({ ...(membership.map as ClusterMap), clusterVersion: 0 })
+  const answers: ReplyContent[] = []
+  requestHandler.handle('stranger', request, (answer) => answers.push(answer))
   expect(answers).toMatchObject([{ outcome: 'rejected', code: 'too_few_nodes' }])
   expect(answers[0]?.message).toMatch(/version 1.* version 0.*keymesh cluster upgrade/)
 })
 
 test('who has the map of an upgrade that this node lacks is asked to come back', () => {
-  const { leader } = formed()
-  const { membership, door } = leader.machine as NodeMachine
-  membership.changeMap({ ...(membership.map as ClusterMap), clusterVersion: 1 })
-  const request = firstOf(SESSION, { ...PUT, contentEncoding: 'gzip' }, leader)
+  const { leader } = formCluster()
+  const { membership, requestHandler } = leader.machine as NodeServer
+  membership.setMap({ ...(membership.map as ClusterMap), clusterVersion: 1 })
+  const request = firstRequest(SESSION, { ...PUT, contentEncoding: 'gzip' }, leader)
   const answers: string[] = []
   for (const epoch of [request.epoch + 1, request.epoch]) {
-    door.enter('stranger', { ...request, epoch }, ({ code }) => answers.push(code))
+    requestHandler.handle('stranger', { ...request, epoch }, ({ code }) => answers.push(code))
   }
   expect(answers).toEqual(['wrong_epoch', 'too_few_nodes'])
 })
 
 test('what clients ask for is let in', () => {
-  const part = { ...work, group: GROUP, basis: 0 }
+  const part = { ...work, group: GROUP, knownApplied: 0 }
   const transact = { type: 'transact', inOrder: false, parts: [part] } as const
   for (const operation of [PUT, transact] as const) {
     expect(answerTo(operation, 'a client')).toMatchObject({ outcome: 'ok' })
@@ -124,11 +128,11 @@ test('what clients ask for is let in', () => {
 })
 
 test('clients, however many, leave places for the callers of nodes', () => {
-  const { cluster, leader, other } = formed({ sessionsMax: 20 })
+  const { cluster, leader, other } = formCluster({ sessionsMax: 20 })
   const write = (from: string, number: number): string => {
     let code = 'no answer'
     const session = number.toString(16).padStart(32, '0')
-    leader.machine?.door.enter(from, firstOf(session, PUT, leader), (answer) => {
+    leader.machine?.requestHandler.handle(from, firstRequest(session, PUT, leader), (answer) => {
       code = answer.code
     })
     cluster.run(100)

@@ -4,9 +4,9 @@ import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import type { ClusterMap } from '../../../src/protocol/cluster-map.ts'
 import {
   openIdentity,
-  readFoundingMap,
+  readBootstrapMap,
   readMap,
-  saveFoundingMap,
+  saveBootstrapMap,
   saveIdentity,
   saveMap,
   UnusableData
@@ -19,9 +19,9 @@ import { SETTINGS } from '../state/cluster-maps.ts'
 // every bit of it, and cut it everywhere.
 
 function emptyDisk(): SimulatedDisk {
-  const world = new World('small files')
-  const disk = new SimulatedDisk(world, 'a')
-  disk.attach(world.life('life'))
+  const sim = new World('small files')
+  const disk = new SimulatedDisk(sim, 'a')
+  disk.attach(sim.life('life'))
   return disk
 }
 
@@ -59,12 +59,12 @@ const MAP: ClusterMap = {
 }
 
 /** Calls `look` on every damaged variant of the file `name`; true: it was believed. */
-function believed(disk: SimulatedDisk, name: string, look: () => void): number[] {
+function acceptedCorruptions(disk: SimulatedDisk, name: string, read: () => void): number[] {
   const bytes = disk.read(name, 0, disk.size(name))
   const found: number[] = []
   const attempt = (at: number): void => {
     try {
-      look()
+      read()
       found.push(at)
     } catch (error) {
       if (!(error instanceof UnusableData)) throw error
@@ -88,7 +88,7 @@ test('an identity that rots is refused, wherever it does', () => {
   const size = disk.size('identity.json')
   // Without the line's end it is still all there.
   const open = (): void => void openIdentity(disk, 'node1', random)
-  expect(believed(disk, 'identity.json', open)).toEqual([1 - size])
+  expect(acceptedCorruptions(disk, 'identity.json', open)).toEqual([1 - size])
   expect(openIdentity(disk, 'node1', random)).toEqual({ ...IDENTITY, bootCount: 8 })
 })
 
@@ -103,9 +103,9 @@ test('an identity of the first format is taken as it is', () => {
 test('a map that rots is refused, wherever it does', () => {
   const disk = emptyDisk()
   saveMap(disk, MAP)
-  saveFoundingMap(disk, MAP)
-  expect(believed(disk, 'cluster-map', () => readMap(disk))).toEqual([])
-  expect(believed(disk, 'founding-map', () => readFoundingMap(disk))).toEqual([])
+  saveBootstrapMap(disk, MAP)
+  expect(acceptedCorruptions(disk, 'cluster-map', () => readMap(disk))).toEqual([])
+  expect(acceptedCorruptions(disk, 'founding-map', () => readBootstrapMap(disk))).toEqual([])
   expect(readMap(disk)).toEqual(MAP)
-  expect(readFoundingMap(disk)).toEqual(MAP)
+  expect(readBootstrapMap(disk)).toEqual(MAP)
 })

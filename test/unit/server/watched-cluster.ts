@@ -2,20 +2,20 @@ import { expect } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { World } from '../../../src/simulation/world.ts'
-import { HeardLog } from './heard-log.ts'
+import { RecordingLogger } from './heard-log.ts'
 
-export interface WatchedOptions {
+export interface LoggedClusterOptions {
   readonly slowMs: number
   readonly debug?: boolean
 }
 
 /** A simulated cluster of three that serves, and what its nodes wrote into their logs. */
-export class WatchedCluster {
-  readonly log: HeardLog
+export class LoggedCluster {
+  readonly log: RecordingLogger
   readonly cluster: SimulatedCluster
 
-  constructor(seed: string, { slowMs, debug = false }: WatchedOptions) {
-    this.log = new HeardLog(debug)
+  constructor(seed: string, { slowMs, debug = false }: LoggedClusterOptions) {
+    this.log = new RecordingLogger(debug)
     this.cluster = new SimulatedCluster(new World(seed), {
       nodes: 3,
       replicas: 3,

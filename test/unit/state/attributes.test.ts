@@ -72,18 +72,18 @@ test('a transaction writes attributes, also one that is prepared when the node r
   const on = upgraded()
   const writes = [{ type: 'increment', key: utf8('n'), by: 2 } as const, gzipped('page')]
   const work = { checks: [], writes }
-  on.run({ type: 'transact', inOrder: false, parts: [{ ...work, group: 1, basis: 0 }] })
+  on.run({ type: 'transact', inOrder: false, parts: [{ ...work, group: 1, knownApplied: 0 }] })
   expect([attributesOf(on, 'n'), attributesOf(on, 'page')]).toEqual([
     COUNTER,
     { contentEncoding: 'gzip' }
   ])
   on.run({ type: 'touch', key: utf8('n'), ttlMs: 1_000 })
-  on.run({ type: 'prepare', anchor: 2, anchorBasis: 0, work })
+  on.run({ type: 'prepare', anchor: 2, anchorKnownApplied: 0, work })
   on.machine.prepareFlush()
   const table = on.table.copy()
   const again = new StateMachine({ group: 1, table }, table.saved())
   expect(again.digest()).toBe(on.machine.digest())
-  const id = { session: '0123456789abcdef0123456789abcdef', seq: 3, ackedUpTo: 0, basis: 0 }
+  const id = { session: '0123456789abcdef0123456789abcdef', seq: 3, ackedUpTo: 0, knownApplied: 0 }
   const decision = encodeCommand({ ...id, operation: { type: 'resolve', committed: true } })
   const { index } = again.applied
   again.apply(index + 1, 1, encodeBody(on.time, [decision], 1))
@@ -95,7 +95,7 @@ test('a transaction writes attributes, also one that is prepared when the node r
 })
 
 test('a node of version 1 refuses such entries, and gets none before the upgrade', () => {
-  const numbers = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, basis: 1 }
+  const numbers = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1 }
   const plain = encodeCommand({ ...numbers, operation: { type: 'delete', key: utf8('a') } })
   const encoded = encodeCommand({ ...numbers, operation: gzipped('a') })
   expect(() => checkEntry(encodeBody(5, [plain], 1), 1)).not.toThrow()

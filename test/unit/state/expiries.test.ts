@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { World } from '../../../src/simulation/world.ts'
-import { TableCheck } from '../../../src/state/integrity-check.ts'
+import { IntegrityCheck } from '../../../src/state/integrity-check.ts'
 import { decodeRecord } from '../../../src/state/keys.ts'
 import { DATA_PREFIX, EXPIRY_PREFIX, readExpiryKey } from '../../../src/state/row-keys.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
@@ -11,7 +11,7 @@ import { type MapTable, Runner } from './fixture.ts'
 // only what is over by the time of an entry is ever swept.
 
 /** `key@time` of each record that has a ttl. */
-function mortals(table: MapTable): string[] {
+function expiringKeys(table: MapTable): string[] {
   const found: string[] = []
   for (const [at, value] of table.records.values()) {
     if (at[0] !== DATA_PREFIX[0]) continue
@@ -46,11 +46,11 @@ test('rows and records agree, through every kind of change', () => {
     else if (drawn === 3) runner.delete(name)
     else if (drawn === 4) runner.increment(`n${random.below(4)}`, 1)
     else runner.run(sweep(...Array.from({ length: 12 }, (_, i) => `k${i}`)))
-    expect(rows(runner.table)).toEqual(mortals(runner.table))
+    expect(rows(runner.table)).toEqual(expiringKeys(runner.table))
   }
-  expect(runner.machine.expiries.ended).toBeGreaterThan(100)
+  expect(runner.machine.expiries.expiredCount).toBeGreaterThan(100)
   runner.machine.prepareFlush()
-  const check = new TableCheck()
+  const check = new IntegrityCheck()
   for (const [at, value] of runner.table.records.values()) check.add(at, value)
   expect(() => check.finish()).not.toThrow()
   const again = new StateMachine({ group: 1, table: runner.table }, runner.table.saved())
@@ -67,7 +67,7 @@ test('a sweep ends what is over, and nothing that is alive, absent or without a 
   expect(runner.machine.keyCount).toBe(2)
   expect(runner.read('over')).toBeUndefined()
   expect([runner.read('alive')?.[0], runner.read('still')?.[0]]).toEqual(['v', 'v'])
-  expect(runner.machine.expiries.ended).toBe(1)
+  expect(runner.machine.expiries.expiredCount).toBe(1)
   runner.time += 1
   runner.run(sweep('alive', 'alive'))
   expect([runner.machine.keyCount, rows(runner.table)]).toEqual([1, []])
@@ -80,7 +80,7 @@ test('a key that a transaction holds is not swept, and looked at again', () => {
   const write = { type: 'put', key: utf8('held'), value: utf8('new') } as const
   const check = { type: 'exists', key: utf8('read'), exists: true } as const
   const work = { checks: [check], writes: [write] }
-  runner.run({ type: 'prepare', anchor: 2, anchorBasis: 0, work })
+  runner.run({ type: 'prepare', anchor: 2, anchorKnownApplied: 0, work })
   runner.time += 20
   const { expiries } = runner.machine
   expiries.soonest = Number.POSITIVE_INFINITY

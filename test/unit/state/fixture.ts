@@ -2,7 +2,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
 import { hex } from '../../../src/protocol/ids.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
-import { loadSaved, NO_ROWS, type Saved } from '../../../src/state/meta.ts'
+import { loadSavedState, NO_ROWS, type SavedState } from '../../../src/state/meta.ts'
 import {
   LOCK_PREFIX,
   META_KEY,
@@ -10,7 +10,7 @@ import {
   TRANSACTION_PREFIX
 } from '../../../src/state/row-keys.ts'
 import type { Table } from '../../../src/state/rows.ts'
-import { type Answer, StateMachine } from '../../../src/state/state-machine.ts'
+import { type ApplyResult, StateMachine } from '../../../src/state/state-machine.ts'
 
 /** A table that remembers, and can be restored from: what overlay and LevelDB are together. */
 export class MapTable implements Table {
@@ -26,12 +26,12 @@ export class MapTable implements Table {
   }
 
   /** What a start reads from it. `backwards`: records in the opposite order. */
-  saved(backwards = false): Saved {
+  saved(backwards = false): SavedState {
     const under = (prefix: Uint8Array) => {
       const rows = [...this.records.values()].filter(([key]) => key[0] === prefix[0])
       return backwards ? rows.reverse() : rows
     }
-    return loadSaved(this.get(META_KEY), {
+    return loadSavedState(this.get(META_KEY), {
       sessions: under(SESSION_PREFIX),
       transactions: under(TRANSACTION_PREFIX),
       locks: under(LOCK_PREFIX)
@@ -62,35 +62,43 @@ export class Runner {
   #seq = 0
 
   constructor(group = 1) {
-    this.machine = new StateMachine({ group, table: this.table }, loadSaved(undefined, NO_ROWS))
+    this.machine = new StateMachine(
+      { group, table: this.table },
+      loadSavedState(undefined, NO_ROWS)
+    )
   }
 
-  run(operation: Operation): Answer {
+  run(operation: Operation): ApplyResult {
     const { index } = this.machine.applied
     this.#seq++
-    const numbers = { session: SESSION, seq: this.#seq, ackedUpTo: this.#seq - 1, basis: index }
+    const numbers = {
+      session: SESSION,
+      seq: this.#seq,
+      ackedUpTo: this.#seq - 1,
+      knownApplied: index
+    }
     const body = encodeBody(
       this.time,
       [encodeCommand({ ...numbers, operation })],
       this.clusterVersion
     )
-    return this.machine.apply(index + 1, 1, body)[0] as Answer
+    return this.machine.apply(index + 1, 1, body)[0] as ApplyResult
   }
 
-  put(key: string, value: string, more: { ttlMs?: number; ifRevision?: number } = {}): Answer {
+  put(key: string, value: string, more: { ttlMs?: number; ifRevision?: number } = {}): ApplyResult {
     return this.run({ type: 'put', key: utf8(key), value: utf8(value), ...more })
   }
 
-  increment(key: string, by: number, more: { ifRevision?: number } = {}): Answer {
+  increment(key: string, by: number, more: { ifRevision?: number } = {}): ApplyResult {
     return this.run({ type: 'increment', key: utf8(key), by, ...more })
   }
 
-  touch(key: string, ttlMs?: number, more: { ifRevision?: number } = {}): Answer {
+  touch(key: string, ttlMs?: number, more: { ifRevision?: number } = {}): ApplyResult {
     const ttl = ttlMs === undefined ? {} : { ttlMs }
     return this.run({ type: 'touch', key: utf8(key), ...ttl, ...more })
   }
 
-  delete(key: string, more: { ifRevision?: number } = {}): Answer {
+  delete(key: string, more: { ifRevision?: number } = {}): ApplyResult {
     return this.run({ type: 'delete', key: utf8(key), ...more })
   }
 

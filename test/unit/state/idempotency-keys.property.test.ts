@@ -15,7 +15,7 @@ import { MapTable } from './fixture.ts'
 
 const MINUTE = 60_000
 const WINDOW = 10 * MINUTE
-const LIFE = MINUTE
+const REQUEST_TTL = MINUTE
 /** Within it of the true time are the clocks of doors and partitions. */
 const SKEW = 10_000
 const HOME = 0
@@ -29,7 +29,7 @@ const REQUESTS = [
 ] as const
 
 type Step =
-  | { readonly do: 'ask'; readonly key: number; readonly what: number; readonly skew: number }
+  | { readonly do: 'ask'; readonly key: number; readonly variant: number; readonly skew: number }
   | { readonly do: 'deliver'; readonly which: number }
   | { readonly do: 'pass'; readonly ms: number }
   | { readonly do: 'restart'; readonly partition: number }
@@ -40,7 +40,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     arbitrary: fc.record({
       do: fc.constant('ask' as const),
       key: fc.nat(1),
-      what: fc.nat(REQUESTS.length - 1),
+      variant: fc.nat(REQUESTS.length - 1),
       skew: fc.integer({ min: -SKEW, max: SKEW })
     })
   },
@@ -61,9 +61,9 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   }
 )
 
-interface Asked {
+interface SentRequest {
   readonly key: number
-  readonly what: number
+  readonly variant: number
   /** True time. */
   readonly at: number
   readonly notAfter: number
@@ -73,9 +73,9 @@ interface Asked {
 interface Copy {
   readonly session: string
   readonly partition: number
-  readonly basis: number
+  readonly knownApplied: number
   readonly operation: Operation
-  readonly asked: Asked
+  readonly request: SentRequest
 }
 
 class Partition {
@@ -94,9 +94,9 @@ class Partition {
   }
 
   /** Undefined: its session answered, or refused it. */
-  take({ session, basis, operation }: Copy, time: number): Result | undefined {
+  apply({ session, knownApplied, operation }: Copy, time: number): Result | undefined {
     this.#time = Math.max(this.#time, time)
-    const command = encodeCommand({ session, seq: 1, ackedUpTo: 0, basis, operation })
+    const command = encodeCommand({ session, seq: 1, ackedUpTo: 0, knownApplied, operation })
     const { index } = this.machine.applied
     const [answer] = this.machine.apply(index + 1, 1, encodeBody(this.#time, [command]))
     return answer?.type === 'result' ? answer.result : undefined
@@ -107,7 +107,7 @@ class Run {
   readonly partitions = [new Partition(), new Partition(), new Partition()]
   readonly skews = [0, SKEW, -SKEW]
   readonly network: Copy[] = []
-  readonly ran: { readonly asked: Asked; readonly result: Result }[] = []
+  readonly ran: { readonly request: SentRequest; readonly result: Result }[] = []
   readonly counts = new Map<string, number>()
   now = 1_000 * MINUTE
   #sessions = 0
@@ -115,10 +115,10 @@ class Run {
   step(next: Step): void {
     switch (next.do) {
       case 'ask': {
-        const { key, what, skew } = next
-        const notAfter = this.now + skew + LIFE
-        const asked = { key, what, at: this.now, notAfter, claimed: false }
-        this.#send(asked, HOME, { type: 'claim', once: onceOf(asked) })
+        const { key, variant, skew } = next
+        const notAfter = this.now + skew + REQUEST_TTL
+        const request = { key, variant, at: this.now, notAfter, claimed: false }
+        this.#send(request, HOME, { type: 'claim', idempotency: idempotencyOf(request) })
         return
       }
       case 'deliver':
@@ -132,10 +132,10 @@ class Run {
     }
   }
 
-  #send(asked: Asked, partition: number, operation: Operation): void {
+  #send(request: SentRequest, partition: number, operation: Operation): void {
     const session = String(++this.#sessions).padStart(32, '0')
-    const basis = this.partitions[partition]?.machine.applied.index ?? 0
-    this.network.push({ session, partition, basis, operation, asked })
+    const knownApplied = this.partitions[partition]?.machine.applied.index ?? 0
+    this.network.push({ session, partition, knownApplied, operation, request })
   }
 
   /** Mostly one of the newest; at times any that ever was. */
@@ -143,40 +143,49 @@ class Run {
     const { length } = this.network
     const back = n % 4 === 0 ? n % length : n % Math.min(length, 4)
     const copy = this.network[length - 1 - back] as Copy
-    const { asked, operation } = copy
+    const { request, operation } = copy
     const partition = this.partitions[copy.partition] as Partition
     const number = partition.machine.counter + 1
-    const result = partition.take(copy, this.now + (this.skews[copy.partition] as number))
+    const result = partition.apply(copy, this.now + (this.skews[copy.partition] as number))
     this.#tally(operation.type, result)
     if (operation.type === 'claim') {
-      if (result?.type !== 'done' || asked.claimed || this.#isGone(asked)) return
-      asked.claimed = true
-      const { partition: to, counter } = REQUESTS[asked.what] as (typeof REQUESTS)[number]
+      if (result?.type !== 'done' || request.claimed || this.#hasTimedOut(request)) return
+      request.claimed = true
+      const { partition: to, counter } = REQUESTS[request.variant] as (typeof REQUESTS)[number]
       const change = { type: 'increment', key: utf8(counter), by: 1 } as const
-      this.#send(asked, to, { type: 'once', once: onceOf(asked), operation: change })
-    } else if (result?.type === 'counted') this.#judge(asked, result, result.revision === number)
+      this.#send(request, to, {
+        type: 'once',
+        idempotency: idempotencyOf(request),
+        operation: change
+      })
+    } else if (result?.type === 'counted')
+      this.#checkResult(request, result, result.revision === number)
   }
 
   /** `isRun`: it ran just now. Else it was answered with what an earlier one did. */
-  #judge(asked: Asked, result: Result, isRun: boolean): void {
-    const ofKey = this.ran.filter((other) => other.asked.key === asked.key)
+  #checkResult(request: SentRequest, result: Result, isRun: boolean): void {
+    const ofKey = this.ran.filter((other) => other.request.key === request.key)
     if (isRun) {
-      const near = ofKey.filter((other) => Math.abs(asked.at - other.asked.at) <= WINDOW)
-      expect(near, 'ran again').toEqual([])
-      this.ran.push({ asked, result })
-    } else if (!this.#isGone(asked)) {
+      const withinWindow = ofKey.filter(
+        (other) => Math.abs(request.at - other.request.at) <= WINDOW
+      )
+      expect(withinWindow, 'ran again').toEqual([])
+      this.ran.push({ request, result })
+    } else if (!this.#hasTimedOut(request)) {
       // Of a run longer ago, if repeats prolonged what it left.
-      const same = ofKey.filter((other) => other.asked.what === asked.what)
+      const same = ofKey.filter((other) => other.request.variant === request.variant)
       expect(same.map((one) => one.result)).toContainEqual(result)
-      const before = ofKey.filter(({ asked: { at } }) => at <= asked.at && asked.at - at <= WINDOW)
+      const before = ofKey.filter(
+        ({ request: { at } }) => at <= request.at && request.at - at <= WINDOW
+      )
       if (before.length > 0) expect(before.map((one) => one.result)).toEqual([result])
     }
     this.#tally(isRun ? 'ran' : 'answered', undefined)
   }
 
   /** No call lasts longer (see runOnce): nobody waits for its answer any more. */
-  #isGone({ at }: Asked): boolean {
-    return this.now - at > LIFE
+  #hasTimedOut({ at }: SentRequest): boolean {
+    return this.now - at > REQUEST_TTL
   }
 
   #tally(type: string, result: Result | undefined): void {
@@ -185,8 +194,8 @@ class Run {
   }
 }
 
-function onceOf({ key, what, notAfter }: Asked) {
-  return { key: utf8(`key ${key}`), digest: new Uint8Array(32).fill(what), notAfter }
+function idempotencyOf({ key, variant, notAfter }: SentRequest) {
+  return { key: utf8(`key ${key}`), digest: new Uint8Array(32).fill(variant), notAfter }
 }
 
 test('within ten minutes one key has one effect and one answer', () => {

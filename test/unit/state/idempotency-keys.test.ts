@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../../src/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
-import type { Once } from '../../../src/protocol/idempotency.ts'
+import type { IdempotentRequest } from '../../../src/protocol/idempotency.ts'
 import type { DataOperation } from '../../../src/protocol/key-operation.ts'
 import type { Result } from '../../../src/protocol/result.ts'
-import { REPEAT_LIMITS, type RepeatLimits } from '../../../src/state/idempotency-keys.ts'
-import { TableCheck } from '../../../src/state/integrity-check.ts'
+import { IDEMPOTENCY_LIMITS, type IdempotencyLimits } from '../../../src/state/idempotency-keys.ts'
+import { IntegrityCheck } from '../../../src/state/integrity-check.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
-import { loadSaved, NO_ROWS } from '../../../src/state/meta.ts'
+import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
 import { MapTable, SESSION } from './fixture.ts'
 
@@ -18,20 +18,20 @@ import { MapTable, SESSION } from './fixture.ts'
 const START = 1_000_000
 const MINUTE = 60_000
 
-class Stage {
+class Fixture {
   table = new MapTable()
   machine: StateMachine
   time = START
-  readonly #limits: Partial<RepeatLimits>
+  readonly #limits: Partial<IdempotencyLimits>
   #seq = 0
 
-  constructor(limits: Partial<RepeatLimits> = {}) {
+  constructor(limits: Partial<IdempotencyLimits> = {}) {
     this.#limits = limits
     this.machine = this.#open()
   }
 
   #open(): StateMachine {
-    const saved = loadSaved(this.table.get(Uint8Array.of(0x6d)), {
+    const saved = loadSavedState(this.table.get(Uint8Array.of(0x6d)), {
       ...NO_ROWS,
       sessions: [...this.#sessions()]
     })
@@ -54,7 +54,7 @@ class Stage {
     const { index } = this.machine.applied
     const commands = operations.map((operation) => {
       const seq = ++this.#seq
-      return encodeCommand({ session: SESSION, seq, ackedUpTo: 0, basis: index, operation })
+      return encodeCommand({ session: SESSION, seq, ackedUpTo: 0, knownApplied: index, operation })
     })
     const answers = this.machine.apply(index + 1, 1, encodeBody(this.time, commands))
     return answers.map((answer) => {
@@ -64,21 +64,21 @@ class Stage {
   }
 
   /** A request under `key` that adds one to `n`; `digest` stands for what is asked. */
-  count(key: string, digest = 1, lifeMs = MINUTE): Result | undefined {
-    return this.run(this.counting(key, digest, lifeMs))[0]
+  count(key: string, digest = 1, ttlMs = MINUTE): Result | undefined {
+    return this.run(this.counting(key, digest, ttlMs))[0]
   }
 
-  counting(key: string, digest = 1, lifeMs = MINUTE): Operation {
+  counting(key: string, digest = 1, ttlMs = MINUTE): Operation {
     const operation: DataOperation = { type: 'increment', key: utf8('n'), by: 1 }
-    return { type: 'once', once: this.once(key, digest, lifeMs), operation }
+    return { type: 'once', idempotency: this.idempotency(key, digest, ttlMs), operation }
   }
 
-  claim(key: string, digest = 1, lifeMs = MINUTE): Result | undefined {
-    return this.run({ type: 'claim', once: this.once(key, digest, lifeMs) })[0]
+  claim(key: string, digest = 1, ttlMs = MINUTE): Result | undefined {
+    return this.run({ type: 'claim', idempotency: this.idempotency(key, digest, ttlMs) })[0]
   }
 
-  once(key: string, digest: number, lifeMs: number): Once {
-    const notAfter = this.time + lifeMs
+  idempotency(key: string, digest: number, ttlMs: number): IdempotentRequest {
+    const notAfter = this.time + ttlMs
     return { key: utf8(key), digest: new Uint8Array(32).fill(digest), notAfter }
   }
 
@@ -93,7 +93,7 @@ const LATE = { type: 'not-run', why: 'late' }
 const FULL = { type: 'not-run', why: 'full' }
 
 test('a repeat is answered with the first result and does not run, restarts or not', () => {
-  const on = new Stage()
+  const on = new Fixture()
   const first = on.count('a')
   expect(first).toEqual({ type: 'counted', value: 1, revision: 1 })
   on.time += 5 * MINUTE
@@ -105,10 +105,10 @@ test('a repeat is answered with the first result and does not run, restarts or n
 })
 
 test('a failed condition is a result, too', () => {
-  const on = new Stage()
+  const on = new Fixture()
   const create = (key: string): Operation => ({
     type: 'once',
-    once: on.once(key, 1, MINUTE),
+    idempotency: on.idempotency(key, 1, MINUTE),
     operation: { type: 'put', key: utf8('n'), value: utf8('x'), ifRevision: 0 }
   })
   expect(on.run(create('a'), create('b'), create('a'), create('b'))).toEqual([
@@ -122,7 +122,7 @@ test('a failed condition is a result, too', () => {
 })
 
 test('another request under the key is refused, and prolongs nothing', () => {
-  const on = new Stage()
+  const on = new Fixture()
   on.count('a')
   expect(on.count('a', 2)).toEqual(REUSED)
   expect(on.claim('a', 2)).toEqual(REUSED)
@@ -133,7 +133,7 @@ test('another request under the key is refused, and prolongs nothing', () => {
 })
 
 test('a claim takes the key for one request, and leaves it to that one to run', () => {
-  const on = new Stage()
+  const on = new Fixture()
   expect(on.claim('a')).toEqual({ type: 'done' })
   expect(on.claim('a')).toEqual({ type: 'done' })
   expect(on.claim('a', 2)).toEqual(REUSED)
@@ -143,11 +143,11 @@ test('a claim takes the key for one request, and leaves it to that one to run', 
   expect(first).toMatchObject({ type: 'counted', value: 1 })
   expect(on.claim('a')).toEqual({ type: 'done' })
   expect(on.count('a')).toEqual(first)
-  expect(on.machine.repeatCount).toBe(1)
+  expect(on.machine.idempotencyKeyCount).toBe(1)
 })
 
 test('it is known for ten minutes and more after each repeat, and then no longer', () => {
-  const on = new Stage()
+  const on = new Fixture()
   const first = on.count('a')
   for (let i = 0; i < 5; i++) {
     on.time += 12 * MINUTE
@@ -158,17 +158,16 @@ test('it is known for ten minutes and more after each repeat, and then no longer
 })
 
 test('what comes late does not run, known or not, and no sooner than it may be known', () => {
-  const on = new Stage()
+  const on = new Fixture()
   const late = on.counting('a')
   const other = on.counting('b')
   const first = on.run(late)
   on.time += MINUTE
   expect(on.run(other)).toMatchObject([{ type: 'counted', value: 2 }])
   on.time += 1
-  expect(on.run(on.counting('c', 1, -1), { type: 'claim', once: on.once('c', 1, -1) })).toEqual([
-    LATE,
-    LATE
-  ])
+  expect(
+    on.run(on.counting('c', 1, -1), { type: 'claim', idempotency: on.idempotency('c', 1, -1) })
+  ).toEqual([LATE, LATE])
   expect(on.run(late)).toEqual(first)
   on.time += 30 * MINUTE
   expect(on.run(late, other)).toEqual([LATE, LATE])
@@ -176,15 +175,15 @@ test('what comes late does not run, known or not, and no sooner than it may be k
 })
 
 test('a claim that was made does not let the request run after its time', () => {
-  const on = new Stage()
+  const on = new Fixture()
   on.claim('a')
   expect(on.count('a', 1, -1)).toEqual(LATE)
   expect(on.n).toBeUndefined()
 })
 
 test('a request whose time is too far ahead is refused, and prolongs nothing', () => {
-  const on = new Stage()
-  const { aheadMsMax } = REPEAT_LIMITS
+  const on = new Fixture()
+  const { aheadMsMax } = IDEMPOTENCY_LIMITS
   expect(on.count('a', 1, aheadMsMax + 1)).toEqual({ type: 'not-run', why: 'early' })
   expect(on.claim('a', 1, aheadMsMax + 1)).toEqual({ type: 'not-run', why: 'early' })
   const first = on.count('a', 1, aheadMsMax)
@@ -195,7 +194,7 @@ test('a request whose time is too far ahead is refused, and prolongs nothing', (
 })
 
 test('when the memory is full new keys are refused and known ones answered', () => {
-  const on = new Stage({ repeatsMax: 3 })
+  const on = new Fixture({ idempotencyKeysMax: 3 })
   const first = on.count('a')
   on.claim('b')
   on.count('c')
@@ -204,59 +203,59 @@ test('when the memory is full new keys are refused and known ones answered', () 
   expect(on.count('b')).toMatchObject({ type: 'counted' })
   on.time += 12 * MINUTE + 1
   on.run({ type: 'tick' })
-  expect(on.machine.repeatCount).toBe(0)
+  expect(on.machine.idempotencyKeyCount).toBe(0)
   expect(on.count('d')).toMatchObject({ type: 'counted' })
 })
 
 test('all is forgotten in the end, some at a time, and nothing of it stays in the table', () => {
-  const on = new Stage()
-  const empty = (): number =>
+  const on = new Fixture()
+  const rowCount = (): number =>
     [...on.table.records.keys()].filter((at) => /^(69|71.)/.test(at)).length
   on.run(...Array.from({ length: 100 }, (_, i) => on.counting(`k${i}`)))
   on.time += 6 * MINUTE
   on.run(on.counting('k0'), on.counting('k50'))
-  expect(empty()).toBe(200)
+  expect(rowCount()).toBe(200)
   on.time += 6 * MINUTE + 1
-  const counts = [on.machine.repeatCount]
+  const counts = [on.machine.idempotencyKeyCount]
   for (let i = 0; i < 20; i++) {
     on.run({ type: 'tick' })
     if (i % 5 === 0) on.restart()
-    counts.push(on.machine.repeatCount)
+    counts.push(on.machine.idempotencyKeyCount)
   }
   expect(counts[1]).toBeGreaterThan(80)
   expect(counts.at(-1)).toBe(2)
   on.time += 6 * MINUTE + 1
   on.run({ type: 'tick' })
-  expect(on.machine.repeatCount).toBe(0)
-  expect(empty()).toBe(0)
+  expect(on.machine.idempotencyKeyCount).toBe(0)
+  expect(rowCount()).toBe(0)
 })
 
 test('a flood of new keys frees the room it needs', () => {
-  const on = new Stage({ repeatsMax: 500 })
+  const on = new Fixture({ idempotencyKeysMax: 500 })
   on.run(...Array.from({ length: 500 }, (_, i) => on.counting(`old${i}`)))
   on.time += 12 * MINUTE + 1
   const results = on.run(...Array.from({ length: 500 }, (_, i) => on.counting(`new${i}`)))
   expect(results.filter(({ type }) => type !== 'counted')).toEqual([])
-  expect(on.machine.repeatCount).toBeLessThanOrEqual(500)
+  expect(on.machine.idempotencyKeyCount).toBeLessThanOrEqual(500)
 })
 
 test('a key whose time is over and that was not forgotten yet is free', () => {
-  const on = new Stage()
+  const on = new Fixture()
   on.run(...Array.from({ length: 40 }, (_, i) => on.counting(`k${i}`)))
   on.time += 12 * MINUTE + 1
   expect(on.count('k39', 2)).toMatchObject({ type: 'counted', value: 41 })
   for (let i = 0; i < 10; i++) on.run({ type: 'tick' })
-  expect(on.machine.repeatCount).toBe(1)
+  expect(on.machine.idempotencyKeyCount).toBe(1)
   expect(on.count('k39', 2)).toMatchObject({ type: 'counted', value: 41 })
 })
 
 test('a lost or changed record is found before it is used', () => {
-  const on = new Stage()
+  const on = new Fixture()
   on.run(on.counting('a'), on.counting('b'))
   on.machine.prepareFlush()
   const whole = [...on.table.records.values()]
-  const add = (records: typeof whole): TableCheck => {
-    const check = new TableCheck()
+  const add = (records: typeof whole): IntegrityCheck => {
+    const check = new IntegrityCheck()
     for (const [at, record] of records) check.add(at, record)
     return check
   }
@@ -272,11 +271,11 @@ test('a lost or changed record is found before it is used', () => {
 
 test('the system group knows no idempotency keys', () => {
   const table = new MapTable()
-  const machine = new StateMachine({ group: 0, table }, loadSaved(undefined, NO_ROWS))
-  const stage = new Stage()
-  const operation = stage.counting('a')
-  const command = { session: SESSION, seq: 1, ackedUpTo: 0, basis: 0, operation }
+  const machine = new StateMachine({ group: 0, table }, loadSavedState(undefined, NO_ROWS))
+  const fixture = new Fixture()
+  const operation = fixture.counting('a')
+  const command = { session: SESSION, seq: 1, ackedUpTo: 0, knownApplied: 0, operation }
   const body = encodeBody(START, [encodeCommand(command)])
   expect(machine.apply(1, 1, body)).toMatchObject([{ result: { type: 'refused' } }])
-  expect(machine.repeatCount).toBe(0)
+  expect(machine.idempotencyKeyCount).toBe(0)
 })

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { Malformed } from '../../../src/protocol/bytes.ts'
-import { QueueCheck, TableCheck } from '../../../src/state/integrity-check.ts'
-import { loadSaved, NO_ROWS } from '../../../src/state/meta.ts'
+import { IntegrityCheck, QueueCheck } from '../../../src/state/integrity-check.ts'
+import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
 import { META_KEY } from '../../../src/state/row-keys.ts'
 import { type MapTable, Runner } from './fixture.ts'
 
@@ -18,7 +18,7 @@ function flushed(): MapTable {
 }
 
 function check(table: MapTable): void {
-  const whole = new TableCheck()
+  const whole = new IntegrityCheck()
   for (const [key, value] of table.records.values()) whole.add(key, value)
   whole.finish()
 }
@@ -51,8 +51,8 @@ test('a record missing, from a later time or garbled shows', () => {
 test('a queue of idempotency keys with a hole shows, whatever the hashes say', () => {
   const on = new Runner()
   for (const key of [1, 2, 3]) {
-    const once = { key: Uint8Array.of(key), digest: new Uint8Array(32), notAfter: on.time }
-    on.run({ type: 'claim', once })
+    const idempotency = { key: Uint8Array.of(key), digest: new Uint8Array(32), notAfter: on.time }
+    on.run({ type: 'claim', idempotency })
   }
   on.machine.prepareFlush()
   const records = [...on.table.records.values()]
@@ -69,7 +69,7 @@ test('a queue of idempotency keys with a hole shows, whatever the hashes say', (
 })
 
 test('a record of no kind is refused', () => {
-  expect(() => new TableCheck().add(Uint8Array.of(0x7a), Uint8Array.of(1))).toThrow(Malformed)
+  expect(() => new IntegrityCheck().add(Uint8Array.of(0x7a), Uint8Array.of(1))).toThrow(Malformed)
 })
 
 test('a start refuses sessions that are not those of the flush', () => {
@@ -77,13 +77,13 @@ test('a start refuses sessions that are not those of the flush', () => {
   const meta = table.get(META_KEY)
   const sessions = [...table.records.values()].filter(([key]) => key.length === 17)
   expect(sessions.length).toBe(1)
-  expect(loadSaved(meta, { ...NO_ROWS, sessions }).sessions.length).toBe(1)
-  expect(() => loadSaved(meta, NO_ROWS)).toThrow(Malformed)
-  expect(() => loadSaved(undefined, { ...NO_ROWS, sessions })).toThrow(Malformed)
+  expect(loadSavedState(meta, { ...NO_ROWS, sessions }).sessions.length).toBe(1)
+  expect(() => loadSavedState(meta, NO_ROWS)).toThrow(Malformed)
+  expect(() => loadSavedState(undefined, { ...NO_ROWS, sessions })).toThrow(Malformed)
   const [[key, value] = [META_KEY, META_KEY]] = sessions
   for (let i = 0; i < value.length; i++) {
     const garbled = value.with(i, (value[i] as number) ^ 1)
-    const spoiled = { ...NO_ROWS, sessions: [[key, garbled]] as const }
-    expect(() => loadSaved(meta, spoiled), `byte ${i}`).toThrow(Malformed)
+    const corrupted = { ...NO_ROWS, sessions: [[key, garbled]] as const }
+    expect(() => loadSavedState(meta, corrupted), `byte ${i}`).toThrow(Malformed)
   }
 })

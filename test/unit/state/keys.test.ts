@@ -1,7 +1,12 @@
 import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../../src/protocol/bytes.ts'
 import type { Result } from '../../../src/protocol/result.ts'
-import { canonicalInteger, decodeRecord, encodeRecord, isSound } from '../../../src/state/keys.ts'
+import {
+  canonicalInteger,
+  decodeRecord,
+  encodeRecord,
+  hasValidHash
+} from '../../../src/state/keys.ts'
 import { dataKey } from '../../../src/state/row-keys.ts'
 import { Runner } from './fixture.ts'
 
@@ -140,14 +145,14 @@ test('a record knows its key and every one of its bits', () => {
     const record = { value, revision: 2 ** 40, created: 3, expiresAt: 2 ** 41 + 1 }
     const bytes = encodeRecord(at, record)
     expect(decodeRecord(bytes)).toEqual(record)
-    expect(isSound(at, bytes)).toBe(true)
-    expect(isSound(dataKey(utf8('kez')), bytes)).toBe(false)
+    expect(hasValidHash(at, bytes)).toBe(true)
+    expect(hasValidHash(dataKey(utf8('kez')), bytes)).toBe(false)
     for (let i = 0; i < bytes.length; i++) {
       const flipped = bytes.slice()
       flipped[i] = (flipped[i] as number) ^ (1 << (i & 7))
-      expect(isSound(at, flipped), `byte ${i}`).toBe(false)
+      expect(hasValidHash(at, flipped), `byte ${i}`).toBe(false)
     }
   }
   expect(() => decodeRecord(Uint8Array.of(0, 0, 0, 0, 0, 0, 0, 0, 9, 1, 1))).toThrow(Malformed)
-  expect(isSound(dataKey(utf8('a')), new Uint8Array(4))).toBe(false)
+  expect(hasValidHash(dataKey(utf8('a')), new Uint8Array(4))).toBe(false)
 })

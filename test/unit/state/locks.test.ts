@@ -9,12 +9,12 @@ import {
   B,
   ended,
   exists,
+  PartitionFixture,
   prepare,
   put,
   resolve,
-  Site,
   transact,
-  works
+  workOf
 } from './transaction-site.ts'
 
 // Goal: one lock, command by command: who holds it, who is next, and whom the store believes.
@@ -23,57 +23,59 @@ import {
 const TTL = 1_000
 
 /** A site that restarts after each command, and numbers them. */
-class Desk {
-  readonly site = new Site()
+class LockFixture {
+  readonly partition = new PartitionFixture()
   #seq = 0
 
   do(operation: Operation): unknown {
     this.#seq++
-    const result = this.site.result(this.#seq, operation)
-    this.site.restart()
+    const result = this.partition.result(this.#seq, operation)
+    this.partition.restart()
     return result
   }
 
   /** The same command once more. */
   again(operation: Operation): unknown {
-    return this.site.result(this.#seq, operation)
+    return this.partition.result(this.#seq, operation)
   }
 
-  acquire(how: { shared?: boolean; wait?: boolean; owner?: string; key?: string } = {}): Operation {
-    const { shared = false, wait = true, owner = '', key = 'k' } = how
+  acquire(
+    options: { shared?: boolean; wait?: boolean; owner?: string; key?: string } = {}
+  ): Operation {
+    const { shared = false, wait = true, owner = '', key = 'k' } = options
     return { type: 'acquire', guard: false, key: utf8(key), shared, wait, ttlMs: TTL, owner }
   }
 
   /** The token or ticket of who comes next. */
-  come(how: Parameters<Desk['acquire']>[0] = {}): number {
-    const result = this.do(this.acquire(how))
+  request(options: Parameters<LockFixture['acquire']>[0] = {}): number {
+    const result = this.do(this.acquire(options))
     return (result as { token?: number }).token ?? (result as { ticket: number }).ticket
   }
 
   view(key = 'k') {
-    const { locks, time } = this.site.machine
+    const { locks, time } = this.partition.machine
     return locks.view({ guard: false, key: utf8(key) }, time, () => 7)
   }
 
   /** What became of these tickets. */
-  verdicts(...numbers: number[]): unknown[] {
-    const { verdicts } = this.do(renew(...numbers)) as { verdicts: { type: string }[] }
-    return verdicts.map((one) => ('token' in one ? one.token : one.type))
+  statuses(...numbers: number[]): unknown[] {
+    const { statuses } = this.do(renew(...numbers)) as { statuses: { type: string }[] }
+    return statuses.map((one) => ('token' in one ? one.token : one.type))
   }
 }
 
 const lock = { guard: false, key: utf8('k') }
 const renew = (...numbers: number[]): Operation => {
-  return { type: 'renew', places: numbers.map((number) => ({ ...lock, number })) }
+  return { type: 'renew', entries: numbers.map((number) => ({ ...lock, number })) }
 }
 const release = (token: number): Operation => ({ type: 'release', ...lock, token })
 const leave = (ticket: number): Operation => ({ type: 'leave', ...lock, ticket })
 const expire = (number: number, renewals: number): Operation => {
-  return { type: 'expire', places: [{ ...lock, number, renewals }] }
+  return { type: 'expire', entries: [{ ...lock, number, renewals }] }
 }
 /** Of the store's own lock on that key, see docs/locks.md. */
 const guard = { guard: true, key: utf8('k') }
-const GUARD = {
+const LOCK_KEY = {
   type: 'acquire',
   ...guard,
   shared: false,
@@ -81,24 +83,24 @@ const GUARD = {
   ttlMs: TTL,
   owner: ''
 } as const
-const unguard = (token: number): Operation => ({ type: 'release', ...guard, token })
-const shows = (token: number): Check => ({ type: 'lock', ...guard, token })
+const unlockKey = (token: number): Operation => ({ type: 'release', ...guard, token })
+const holdsKeyLock = (token: number): Check => ({ type: 'lock', ...guard, token })
 const requires = (token: number): Check => ({ type: 'lock', ...lock, token })
 const granted = (token: number) => ({ type: 'granted', token, ttlMs: TTL })
 const LOST = { type: 'lost' }
 
 test('a free lock is granted at once, a held one in the order of those who wait', () => {
-  const on = new Desk()
+  const on = new LockFixture()
   expect(on.do(on.acquire({ owner: 'first' }))).toEqual(granted(2))
-  on.site.time += 500
+  on.partition.time += 500
   const holder = { owner: 'first', heldMs: 500 }
   expect(on.do(on.acquire({ wait: false }))).toEqual({ type: 'locked', holder })
   expect(on.do(on.acquire())).toEqual({ type: 'waiting', ticket: 4, ahead: 0, holder })
   expect(on.do(on.acquire())).toEqual({ type: 'waiting', ticket: 5, ahead: 1, holder })
-  expect(on.verdicts(2, 1, 4, 5, 99)).toEqual(['held', 2, 'queued', 'queued', 'lost'])
+  expect(on.statuses(2, 1, 4, 5, 99)).toEqual(['held', 2, 'queued', 'queued', 'lost'])
   expect(on.do(release(2))).toEqual({ type: 'released' })
   // The number of a grant is drawn for it: after that of the release.
-  expect(on.verdicts(4, 5)).toEqual([8, 'queued'])
+  expect(on.statuses(4, 5)).toEqual([8, 'queued'])
   expect(on.view()).toMatchObject({ token: 8, waiters: 1, holders: 1, held: { token: 8 } })
   expect(on.do(release(2))).toEqual(LOST)
   expect(on.do(release(4))).toEqual(LOST)
@@ -107,12 +109,12 @@ test('a free lock is granted at once, a held one in the order of those who wait'
   expect(token).toBeGreaterThan(8)
   expect(on.do(release(token))).toEqual({ type: 'released' })
   expect(on.view()).toEqual({ token, waiters: 0, holders: 0 })
-  expect(on.come()).toBeGreaterThan(token)
+  expect(on.request()).toBeGreaterThan(token)
 })
 
 test('a copy of an acquire takes no second place', () => {
-  const on = new Desk()
-  const first = on.come()
+  const on = new LockFixture()
+  const first = on.request()
   const waiting = on.do(on.acquire())
   expect(on.again(on.acquire())).toEqual(waiting)
   expect(on.view().waiters).toBe(1)
@@ -121,50 +123,50 @@ test('a copy of an acquire takes no second place', () => {
 })
 
 test('those who share come in together, and overtake nobody', () => {
-  const on = new Desk()
-  const readers = [on.come({ shared: true }), on.come({ shared: true })] as const
-  const writer = on.come()
-  const later = [on.come({ shared: true }), on.come({ shared: true, wait: false })]
+  const on = new LockFixture()
+  const readers = [on.request({ shared: true }), on.request({ shared: true })] as const
+  const writer = on.request()
+  const later = [on.request({ shared: true }), on.request({ shared: true, wait: false })]
   expect(on.view()).toMatchObject({ holders: 2, waiters: 2, held: { shared: true } })
   expect(later[1]).toBeUndefined()
   on.do(release(readers[0]))
-  expect(on.verdicts(readers[0], readers[1], writer)).toEqual(['lost', 'held', 'queued'])
+  expect(on.statuses(readers[0], readers[1], writer)).toEqual(['lost', 'held', 'queued'])
   on.do(release(readers[1]))
-  const last = on.come({ shared: true })
-  const [token] = on.verdicts(writer) as [number]
-  expect(on.verdicts(later[0] as number, last)).toEqual(['queued', 'queued'])
+  const last = on.request({ shared: true })
+  const [token] = on.statuses(writer) as [number]
+  expect(on.statuses(later[0] as number, last)).toEqual(['queued', 'queued'])
   on.do(release(token))
-  const [a, b] = on.verdicts(later[0] as number, last) as [number, number]
+  const [a, b] = on.statuses(later[0] as number, last) as [number, number]
   expect(a).toBeGreaterThan(token)
   expect(b).toBeGreaterThan(a)
   expect(on.view()).toMatchObject({ holders: 2, waiters: 0, token: b, held: { token: a } })
 })
 
 test('a waiter that leaves lets those behind it in, and cannot leave what it was granted', () => {
-  const on = new Desk()
-  const reader = on.come({ shared: true, owner: 'reader' })
-  const writer = on.come()
-  const behind = on.come({ shared: true })
+  const on = new LockFixture()
+  const reader = on.request({ shared: true, owner: 'reader' })
+  const writer = on.request()
+  const behind = on.request({ shared: true })
   expect(on.do(leave(writer))).toEqual({ type: 'left', holder: { owner: 'reader', heldMs: 0 } })
   expect(on.do(leave(writer))).toEqual(LOST)
-  const [token] = on.verdicts(behind) as [number]
+  const [token] = on.statuses(behind) as [number]
   expect(on.do(leave(behind))).toEqual(granted(token))
   on.do(release(token))
-  expect(on.verdicts(reader, behind)).toEqual(['held', 'lost'])
+  expect(on.statuses(reader, behind)).toEqual(['held', 'lost'])
 })
 
 test('what was renewed since does not expire, what was not does', () => {
-  const on = new Desk()
-  const first = on.come()
-  const [second, third] = [on.come(), on.come()]
+  const on = new LockFixture()
+  const first = on.request()
+  const [second, third] = [on.request(), on.request()]
   on.do(renew(first))
   on.do(expire(first, 0))
   expect(on.view().held?.token).toBe(first)
   // Whoever waits is skipped when it is not there any more.
   on.do(expire(second, 0))
   on.do(expire(first, 1))
-  expect(on.verdicts(first, second)).toEqual(['lost', 'lost'])
-  const [token] = on.verdicts(third) as [number]
+  expect(on.statuses(first, second)).toEqual(['lost', 'lost'])
+  const [token] = on.statuses(third) as [number]
   // By a ticket, or with a count of before the grant, nothing ends that is held.
   on.do(expire(third, 1))
   on.do(expire(token, 0))
@@ -174,93 +176,95 @@ test('what was renewed since does not expire, what was not does', () => {
 })
 
 test('a renewal sets a new ttl', () => {
-  const on = new Desk()
-  const token = on.come()
-  on.do({ type: 'renew', places: [{ ...lock, number: token, ttlMs: 5_000 }] })
-  expect(on.site.machine.locks.place(lock, token)).toMatchObject({ ttlMs: 5_000, renewals: 1 })
+  const on = new LockFixture()
+  const token = on.request()
+  on.do({ type: 'renew', entries: [{ ...lock, number: token, ttlMs: 5_000 }] })
+  expect(on.partition.machine.locks.entry(lock, token)).toMatchObject({ ttlMs: 5_000, renewals: 1 })
 })
 
 test('what requires a lock happens while it is held with that token, and never after', () => {
-  const on = new Desk()
-  const first = on.come()
-  const next = on.come()
+  const on = new LockFixture()
+  const first = on.request()
+  const next = on.request()
   const write = (text: string, token: number) => {
-    return on.do(transact(works([put('v', text)], [requires(token)])))
+    return on.do(transact(workOf([put('v', text)], [requires(token)])))
   }
   expect(write('one', first)).toMatchObject({ type: 'transacted' })
   expect(write('two', next)).toEqual(aborted('fenced'))
   on.do(release(first))
   expect(write('three', first)).toEqual(aborted('fenced'))
-  const [token] = on.verdicts(next) as [number]
+  const [token] = on.statuses(next) as [number]
   expect(write('four', token)).toMatchObject({ type: 'transacted' })
-  expect(on.site.text('v')).toBe('four')
+  expect(on.partition.text('v')).toBe('four')
 })
 
 test('a lock stays where it is while a prepared transaction relies on it', () => {
   for (const committed of [true, false]) {
-    const on = new Desk()
-    const first = on.come()
-    const next = on.come()
-    const { site } = on
-    site.result(1, prepare(works([put('v', 'new')], [requires(first)])), { session: B })
-    site.restart()
+    const on = new LockFixture()
+    const first = on.request()
+    const next = on.request()
+    const { partition } = on
+    partition.result(1, prepare(workOf([put('v', 'new')], [requires(first)])), { session: B })
+    partition.restart()
     expect(on.do(release(first))).toMatchObject({ type: 'blocked', by: { session: B, seq: 1 } })
     on.do(expire(first, 0))
-    expect(on.verdicts(first, next)).toEqual(['held', 'queued'])
-    site.result(1, resolve(committed), { session: B })
-    expect(site.text('v')).toBe(committed ? 'new' : undefined)
+    expect(on.statuses(first, next)).toEqual(['held', 'queued'])
+    partition.result(1, resolve(committed), { session: B })
+    expect(partition.text('v')).toBe(committed ? 'new' : undefined)
     expect(on.do(release(first))).toEqual({ type: 'released' })
-    expect(on.verdicts(first)).toEqual(['lost'])
-    expect(site.result(2, prepare(works([], [requires(first)])), { session: B })).toEqual(
+    expect(on.statuses(first)).toEqual(['lost'])
+    expect(partition.result(2, prepare(workOf([], [requires(first)])), { session: B })).toEqual(
       aborted('fenced')
     )
-    expect(site.result(1, resolve(committed), { session: B })).toEqual(ended(committed))
+    expect(partition.result(1, resolve(committed), { session: B })).toEqual(ended(committed))
   }
 })
 
 test('several transactions may rely on one lock', () => {
-  const on = new Desk()
-  const token = on.come()
+  const on = new LockFixture()
+  const token = on.request()
   for (const seq of [1, 2]) {
-    const work = works([put(`v${seq}`, 'x')], [requires(token)])
-    expect(on.site.result(seq, prepare(work), { session: B })).toMatchObject({ type: 'prepared' })
+    const work = workOf([put(`v${seq}`, 'x')], [requires(token)])
+    expect(on.partition.result(seq, prepare(work), { session: B })).toMatchObject({
+      type: 'prepared'
+    })
   }
-  on.site.restart()
-  on.site.result(1, resolve(true), { session: B })
+  on.partition.restart()
+  on.partition.result(1, resolve(true), { session: B })
   expect(on.do(release(token))).toMatchObject({ type: 'blocked', by: { seq: 2 } })
-  on.site.result(2, resolve(true), { session: B })
+  on.partition.result(2, resolve(true), { session: B })
   expect(on.do(release(token))).toEqual({ type: 'released' })
 })
 
 test('a lock and a group have so much room, and no more', () => {
-  const on = new Desk()
-  const first = on.come()
-  for (let i = 0; i < 3; i++) on.come()
-  expect(on.do(on.acquire())).toEqual({ type: 'crowded' })
-  on.come({ key: 'other' })
-  on.come({ key: 'third' })
-  expect(on.do(on.acquire({ key: 'fourth' }))).toEqual({ type: 'crowded' })
-  expect(on.site.machine.locks.counts).toEqual({ holders: 3, waiters: 3 })
+  const on = new LockFixture()
+  const first = on.request()
+  for (let i = 0; i < 3; i++) on.request()
+  expect(on.do(on.acquire())).toEqual({ type: 'full' })
+  on.request({ key: 'other' })
+  on.request({ key: 'third' })
+  expect(on.do(on.acquire({ key: 'fourth' }))).toEqual({ type: 'full' })
+  expect(on.partition.machine.locks.counts).toEqual({ holders: 3, waiters: 3 })
   on.do(release(first))
   expect(on.do(on.acquire({ key: 'fourth' }))).toMatchObject({ type: 'granted' })
 })
 
 test('of free locks the last token is remembered, of the latest few', () => {
-  const on = new Desk()
+  const on = new LockFixture()
   const tokens = ['a', 'b', 'c'].map((key) => {
-    const token = on.come({ key })
+    const token = on.request({ key })
     on.do({ type: 'release', guard: false, key: utf8(key), token })
     return token
   })
   expect(['a', 'b', 'c'].map((key) => on.view(key).token)).toEqual([0, tokens[1], tokens[2]])
   // Whatever is forgotten, no token comes twice.
-  expect(on.come({ key: 'a' })).toBeGreaterThan(tokens[2] as number)
+  expect(on.request({ key: 'a' })).toBeGreaterThan(tokens[2] as number)
 })
 
 test('a lock, a guard and a value of one name are three things', () => {
-  const on = new Desk()
+  const on = new LockFixture()
   on.do(put('k', 'value'))
-  const token = on.come()
+  const token = on.request()
   const guard = on.do({
     type: 'acquire',
     guard: true,
@@ -271,90 +275,92 @@ test('a lock, a guard and a value of one name are three things', () => {
     owner: ''
   }) as { token: number }
   expect(guard).toMatchObject({ type: 'granted' })
-  expect(on.site.text('k')).toBe('value')
+  expect(on.partition.text('k')).toBe('value')
   on.do(release(token))
-  expect(on.site.machine.locks.isHeld({ ...lock, guard: true }, guard.token)).toBe(true)
+  expect(on.partition.machine.locks.isHeld({ ...lock, guard: true }, guard.token)).toBe(true)
 })
 
 test('the state tells the places of its locks to who listens, and what becomes of them', () => {
-  const on = new Site()
-  const desk = new Desk()
-  on.result(1, desk.acquire())
-  const heard: string[] = []
+  const on = new PartitionFixture()
+  const fixture = new LockFixture()
+  on.result(1, fixture.acquire())
+  const events: string[] = []
   const note = (what: string, { ticket, token }: { ticket: number; token: number }): void => {
-    heard.push(`${what} ${ticket} ${token}`)
+    events.push(`${what} ${ticket} ${token}`)
   }
   on.machine.locks.listen({
-    began: (_, place) => note('began', place),
-    granted: (_, place) => note('granted', place),
-    ended: (place, why) => note(why, place)
+    onTtlStart: (_, entry) => note('began', entry),
+    onGrant: (_, entry) => note('granted', entry),
+    onEnd: (entry, why) => note(why, entry)
   })
-  on.result(2, desk.acquire())
+  on.result(2, fixture.acquire())
   on.result(3, renew(1, 3))
   on.result(4, release(2), { session: A })
-  expect(heard).toEqual([
+  expect(events).toEqual([
     'began 1 2',
     'began 3 0',
     'began 1 2',
     'began 3 0',
-    'given up 1 2',
+    'released 1 2',
     'granted 3 6'
   ])
 })
 
 test('a guarded key refuses transactions, has writes wait, and lets through who shows it', () => {
-  const on = new Desk()
-  const { token } = on.do(GUARD) as { token: number }
-  const blocked = { type: 'blocked', by: { guarded: lock.key } }
+  const on = new LockFixture()
+  const { token } = on.do(LOCK_KEY) as { token: number }
+  const blocked = { type: 'blocked', by: { lockedKey: lock.key } }
   const refused = aborted('guarded')
   expect(on.do(put('k', 'plain'))).toEqual(blocked)
-  expect(on.do(transact(works([put('k', 'x')])))).toEqual(refused)
-  expect(on.do(transact(works([put('free', 'x')], [exists('k', false)])))).toEqual(refused)
-  const prepared = prepare(works([put('k', 'x')]))
-  expect(on.site.result(1, prepared, { session: B })).toEqual(refused)
+  expect(on.do(transact(workOf([put('k', 'x')])))).toEqual(refused)
+  expect(on.do(transact(workOf([put('free', 'x')], [exists('k', false)])))).toEqual(refused)
+  const prepared = prepare(workOf([put('k', 'x')]))
+  expect(on.partition.result(1, prepared, { session: B })).toEqual(refused)
   expect(on.do(put('free', 'x'))).toMatchObject({ type: 'written' })
   // A lock of that name is no guard, and shows nothing.
-  const own = on.come()
-  expect(on.do(transact(works([put('k', 'x')], [requires(own)])))).toEqual(refused)
-  expect(on.do(transact(works([put('k', 'mine')], [shows(token)])))).toMatchObject({
+  const own = on.request()
+  expect(on.do(transact(workOf([put('k', 'x')], [requires(own)])))).toEqual(refused)
+  expect(on.do(transact(workOf([put('k', 'mine')], [holdsKeyLock(token)])))).toMatchObject({
     type: 'transacted'
   })
-  expect(on.site.text('k')).toBe('mine')
+  expect(on.partition.text('k')).toBe('mine')
 })
 
 test('a guard ends with the commit it was for; one that is shared does not', () => {
-  const on = new Desk()
-  const { site } = on
-  const first = on.do(GUARD) as { token: number }
-  on.do(transact(works([put('k', 'one')], [shows(first.token)])))
-  expect(on.do(unguard(first.token))).toEqual({ type: 'lost' })
+  const on = new LockFixture()
+  const { partition } = on
+  const first = on.do(LOCK_KEY) as { token: number }
+  on.do(transact(workOf([put('k', 'one')], [holdsKeyLock(first.token)])))
+  expect(on.do(unlockKey(first.token))).toEqual({ type: 'lost' })
   // It is no condition: where nobody has the key to himself it passes without.
-  on.do(transact(works([put('k', 'two')], [shows(first.token)])))
-  expect(site.text('k')).toBe('two')
+  on.do(transact(workOf([put('k', 'two')], [holdsKeyLock(first.token)])))
+  expect(partition.text('k')).toBe('two')
 
-  const second = on.do(GUARD) as { token: number }
-  expect(on.do(transact(works([put('k', 'late')], [shows(first.token)])))).toEqual(
+  const second = on.do(LOCK_KEY) as { token: number }
+  expect(on.do(transact(workOf([put('k', 'late')], [holdsKeyLock(first.token)])))).toEqual(
     aborted('guarded')
   )
   for (const [seq, committed] of [false, true].entries()) {
-    site.result(seq, prepare(works([put('k', 'three')], [shows(second.token)])), { session: B })
-    site.result(seq, resolve(committed), { session: B })
-    const { held } = site.machine.locks.view(guard, 0, () => 0)
+    partition.result(seq, prepare(workOf([put('k', 'three')], [holdsKeyLock(second.token)])), {
+      session: B
+    })
+    partition.result(seq, resolve(committed), { session: B })
+    const { held } = partition.machine.locks.view(guard, 0, () => 0)
     expect([committed, held?.token]).toEqual([committed, committed ? undefined : second.token])
   }
 
-  const shared = on.do({ ...GUARD, shared: true }) as { token: number }
-  on.do(transact(works([put('free', 'x')], [exists('k', true), shows(shared.token)])))
-  expect(on.do(unguard(shared.token))).toEqual({ type: 'released' })
+  const shared = on.do({ ...LOCK_KEY, shared: true }) as { token: number }
+  on.do(transact(workOf([put('free', 'x')], [exists('k', true), holdsKeyLock(shared.token)])))
+  expect(on.do(unlockKey(shared.token))).toEqual({ type: 'released' })
 })
 
 test('what stands right behind the end of a guard comes before the next who has it', () => {
-  const on = new Site()
-  const { token } = on.result(1, GUARD) as { token: number }
-  on.result(2, GUARD)
-  const operations: Operation[] = [put('k', 'early'), unguard(token), put('k', 'between')]
+  const on = new PartitionFixture()
+  const { token } = on.result(1, LOCK_KEY) as { token: number }
+  on.result(2, LOCK_KEY)
+  const operations: Operation[] = [put('k', 'early'), unlockKey(token), put('k', 'between')]
   const commands = operations.map((operation, i) => {
-    return encodeCommand({ session: A, seq: i + 3, ackedUpTo: 0, basis: 1, operation })
+    return encodeCommand({ session: A, seq: i + 3, ackedUpTo: 0, knownApplied: 1, operation })
   })
   const answers = on.machine.apply(on.machine.applied.index + 1, 1, encodeBody(on.time, commands))
   expect(answers).toMatchObject([
@@ -367,16 +373,16 @@ test('what stands right behind the end of a guard comes before the next who has 
 })
 
 test('a guard that expires lets others write', () => {
-  const on = new Desk()
-  const { token } = on.do(GUARD) as { token: number }
-  on.do(GUARD)
-  const next = on.site.machine.counter
-  on.do({ type: 'expire', places: [{ ...guard, number: token, renewals: 0 }] })
+  const on = new LockFixture()
+  const { token } = on.do(LOCK_KEY) as { token: number }
+  on.do(LOCK_KEY)
+  const next = on.partition.machine.counter
+  on.do({ type: 'expire', entries: [{ ...guard, number: token, renewals: 0 }] })
   expect(on.do(put('k', 'x'))).toMatchObject({ type: 'blocked' })
-  expect(on.site.machine.locks.isHeld(guard, token)).toBe(false)
-  const [holder] = [...on.site.machine.locks.places()].map(([, place]) => place.token)
+  expect(on.partition.machine.locks.isHeld(guard, token)).toBe(false)
+  const [holder] = [...on.partition.machine.locks.entries()].map(([, entry]) => entry.token)
   expect(holder).toBeGreaterThan(next)
-  on.do({ type: 'expire', places: [{ ...guard, number: holder as number, renewals: 0 }] })
-  expect(on.site.machine.locks.hasGuards).toBe(false)
+  on.do({ type: 'expire', entries: [{ ...guard, number: holder as number, renewals: 0 }] })
+  expect(on.partition.machine.locks.hasPessimisticLocks).toBe(false)
   expect(on.do(put('k', 'x'))).toMatchObject({ type: 'written' })
 })

@@ -8,12 +8,12 @@ import { decodeBody, encodeBody } from '../../../src/state/log-entry.ts'
 test('a body comes back as it was', () => {
   const commands = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 20 })
   fc.assert(
-    fc.property(fc.maxSafeNat(), commands, fc.constantFrom(1, 2, 3), (time, given, version) => {
+    fc.property(fc.maxSafeNat(), commands, fc.constantFrom(1, 2, 3), (time, original, version) => {
       const flagsCounters = version > 1
-      expect(decodeBody(encodeBody(time, given, version))).toEqual({
+      expect(decodeBody(encodeBody(time, original, version))).toEqual({
         flagsCounters,
         time,
-        commands: given
+        commands: original
       })
     })
   )

@@ -4,29 +4,29 @@ import type { DataOperation } from '../../../src/protocol/key-operation.ts'
 import type { AbortReason, KeyResult, Result, Vote } from '../../../src/protocol/result.ts'
 import type { Check, TransactionId, Work } from '../../../src/protocol/transaction.ts'
 import type { KeyRecord } from '../../../src/state/keys.ts'
-import type { Answer } from '../../../src/state/state-machine.ts'
+import type { ApplyResult } from '../../../src/state/state-machine.ts'
 
 /** By whom a command is blocked is for those who wait, and no part of the state. */
 export type ModelAnswer =
-  | Exclude<Answer, { readonly type: 'blocked' }>
+  | Exclude<ApplyResult, { readonly type: 'blocked' }>
   | { readonly type: 'blocked' }
 
 /** What the model of a partition lends to that of its transactions. */
-interface Beside {
+interface ModelDeps {
   read(key: Uint8Array): KeyRecord | undefined
-  onPaper<T>(run: (change: (operation: DataOperation) => KeyResult) => T): T
+  dryRun<T>(run: (change: (operation: DataOperation) => KeyResult) => T): T
   /** What stands there, expired or not. */
   stored(key: Uint8Array): KeyRecord | undefined
   /** These are about to be written, by one part. */
-  makeWay(keys: readonly Uint8Array[]): void
+  countExpiry(keys: readonly Uint8Array[]): void
   set(key: Uint8Array, record: KeyRecord | undefined): void
   remember(id: TransactionId, result: Result): boolean
-  kept(id: TransactionId): Result | undefined
+  storedResult(id: TransactionId): Result | undefined
   acked(id: TransactionId): number
   /** Commands of this one's session with a lower basis may have run, and be forgotten. */
-  floor(id: TransactionId): number
+  minKnownApplied(id: TransactionId): number
   /** As if nobody held it. */
-  readFreely(key: Uint8Array): KeyRecord | undefined
+  readIgnoringHolds(key: Uint8Array): KeyRecord | undefined
 }
 
 interface Write {
@@ -43,7 +43,7 @@ interface ModelPart {
 }
 
 /** In which entry, and at which time. */
-interface At {
+interface LogPosition {
   readonly index: number
   readonly time: number
 }
@@ -55,12 +55,12 @@ const nameOf = ({ session, seq }: TransactionId): string => `${session} ${seq}`
 
 /** What transactions mean in one partition: lists, and a search through all of them each time. */
 export class ModelTransactions {
-  readonly #beside: Beside
+  readonly #deps: ModelDeps
   readonly parts = new Map<string, ModelPart>()
   readonly records = new Map<string, { id: TransactionId; state: Result }>()
 
-  constructor(beside: Beside) {
-    this.#beside = beside
+  constructor(deps: ModelDeps) {
+    this.#deps = deps
   }
 
   holds(session: string): boolean {
@@ -90,7 +90,7 @@ export class ModelTransactions {
         record.state = { type: 'ended', committed: true }
         this.#end(id, true)
         const result: Result = { type: 'transacted', votes: [part.vote, ...operation.votes] }
-        this.#beside.remember(id, result)
+        this.#deps.remember(id, result)
         return result
       }
       case 'abort': {
@@ -98,19 +98,19 @@ export class ModelTransactions {
         if (record?.state.type === 'pending') {
           record.state = aborted
           this.#end(id, false)
-          this.#beside.remember(id, { type: 'aborted', why: operation.why })
+          this.#deps.remember(id, { type: 'aborted', why: operation.why })
           return aborted
         }
         const known = this.#known(id)
-        if (known.type !== 'gone' || this.#beside.acked(id) >= seq) return known
-        if (operation.basis < this.#beside.floor(id)) return known
-        if (this.#beside.remember(id, { type: 'aborted', why: operation.why })) return aborted
+        if (known.type !== 'gone' || this.#deps.acked(id) >= seq) return known
+        if (operation.knownApplied < this.#deps.minKnownApplied(id)) return known
+        if (this.#deps.remember(id, { type: 'aborted', why: operation.why })) return aborted
         return { type: 'refused', reason: 'overloaded: the table of sessions is full' }
       }
       case 'resolve': {
         this.#end(id, operation.committed)
         const decision: Result = { type: 'ended', committed: operation.committed }
-        this.#beside.remember(id, decision)
+        this.#deps.remember(id, decision)
         return decision
       }
       case 'forget':
@@ -126,7 +126,7 @@ export class ModelTransactions {
   }
 
   /** Undefined: it has nothing to do with transactions. */
-  run(id: TransactionId, operation: Operation, at: At): Result | 'blocked' | undefined {
+  run(id: TransactionId, operation: Operation, at: LogPosition): Result | 'blocked' | undefined {
     switch (operation.type) {
       case 'put':
       case 'delete':
@@ -144,7 +144,7 @@ export class ModelTransactions {
         const planned = this.#plan(part)
         if (planned === 'blocked') return planned
         if (typeof planned === 'string') return { type: 'aborted', why: planned }
-        for (const { key, next } of planned.writes) this.#beside.set(key, next)
+        for (const { key, next } of planned.writes) this.#deps.set(key, next)
         return { type: 'transacted', votes: [voteOf(planned, at.index)] }
       }
       case 'create':
@@ -152,28 +152,28 @@ export class ModelTransactions {
       case 'prepare': {
         const part = this.parts.get(nameOf(id))
         if (part !== undefined) return { type: 'prepared', vote: part.vote }
-        return this.#place(id, operation.work, at)
+        return this.#prepare(id, operation.work, at)
       }
       default:
         return undefined
     }
   }
 
-  #create(id: TransactionId, work: Work, at: At): Result {
+  #create(id: TransactionId, work: Work, at: LogPosition): Result {
     const record = this.records.get(nameOf(id))
     const part = this.parts.get(nameOf(id))
     if (record === undefined) {
-      const placed = this.#place(id, work, at)
-      if (placed.type === 'prepared') {
+      const prepared = this.#prepare(id, work, at)
+      if (prepared.type === 'prepared') {
         this.records.set(nameOf(id), { id, state: { type: 'pending' } })
       }
-      return placed
+      return prepared
     }
     const isMine = record.state.type === 'pending' && part !== undefined
     return isMine ? { type: 'prepared', vote: part.vote } : this.#known(id)
   }
 
-  #place(id: TransactionId, work: Work, at: At): Result {
+  #prepare(id: TransactionId, work: Work, at: LogPosition): Result {
     const planned = this.#plan(work)
     if (typeof planned === 'string') return { type: 'aborted', why: planned }
     const vote = voteOf(planned, at.index)
@@ -183,25 +183,25 @@ export class ModelTransactions {
   }
 
   #known(id: TransactionId): Result {
-    return this.#beside.kept(id) ?? this.records.get(nameOf(id))?.state ?? { type: 'gone' }
+    return this.#deps.storedResult(id) ?? this.records.get(nameOf(id))?.state ?? { type: 'gone' }
   }
 
   #end(id: TransactionId, committed: boolean): void {
     const part = this.parts.get(nameOf(id))
     this.parts.delete(nameOf(id))
-    if (committed) for (const { key, next } of part?.writes ?? []) this.#beside.set(key, next)
+    if (committed) for (const { key, next } of part?.writes ?? []) this.#deps.set(key, next)
   }
 
   #plan({ checks, writes }: Work): Planned | AbortReason {
     const isForeign = checks.some(({ key }) => {
       // What only its holders keep from expiring is nothing to rely on.
-      const isLate = this.#beside.read(key) !== undefined && !this.#beside.readFreely(key)
+      const isLate = this.#deps.read(key) !== undefined && !this.#deps.readIgnoringHolds(key)
       return this.#isWritten(key) || isLate
     })
     if (isForeign || writes.some(({ key }) => this.#isLocked(key))) return 'blocked'
     if (!checks.every((check) => this.#isTrue(check))) return 'moved'
-    this.#beside.makeWay(writes.map(({ key }) => key))
-    return this.#beside.onPaper((change) => {
+    this.#deps.countExpiry(writes.map(({ key }) => key))
+    return this.#deps.dryRun((change) => {
       const results: KeyResult[] = []
       for (const write of writes) {
         const result = change(write)
@@ -213,14 +213,14 @@ export class ModelTransactions {
       return {
         results,
         reads: checks.map(({ key }) => key).filter((key) => !written.has(hex(key))),
-        writes: [...written.values()].map((key) => ({ key, next: this.#beside.stored(key) }))
+        writes: [...written.values()].map((key) => ({ key, next: this.#deps.stored(key) }))
       }
     })
   }
 
   #isTrue(check: Check): boolean {
     if (check.type === 'lock') throw new Error('the model knows no locks')
-    const record = this.#beside.read(check.key)
+    const record = this.#deps.read(check.key)
     if (check.type === 'exists') return (record !== undefined) === check.exists
     if (check.type === 'revision') return (record?.revision ?? 0) === check.revision
     return record !== undefined && hex(record.value) === hex(check.value)

@@ -1,16 +1,16 @@
 import type { Command } from '../../../src/protocol/command.ts'
-import type { Once } from '../../../src/protocol/idempotency.ts'
+import type { IdempotentRequest } from '../../../src/protocol/idempotency.ts'
 import { hex } from '../../../src/protocol/ids.ts'
 import { type DataOperation, isDataOperation } from '../../../src/protocol/key-operation.ts'
 import type { KeyResult, Result } from '../../../src/protocol/result.ts'
 import type { TransactionId } from '../../../src/protocol/transaction.ts'
-import type { RepeatLimits } from '../../../src/state/idempotency-keys.ts'
+import type { IdempotencyLimits } from '../../../src/state/idempotency-keys.ts'
 import type { KeyRecord } from '../../../src/state/keys.ts'
 import type { SessionLimits } from '../../../src/state/sessions.ts'
 import { type ModelAnswer, ModelTransactions } from './model-transactions.ts'
 
 interface ModelSession {
-  floor: number
+  minKnownApplied: number
   acked: number
   usedIndex: number
   usedTime: number
@@ -18,7 +18,7 @@ interface ModelSession {
   results: [seq: number, result: Result][]
 }
 
-interface ModelRepeat {
+interface ModelIdempotencyRecord {
   readonly digest: string
   readonly until: number
   readonly result: Result | undefined
@@ -28,34 +28,35 @@ interface ModelRepeat {
  * What a partition means, said as plainly as possible: no bytes, no order of use, no dirty sets.
  */
 export class Model {
-  readonly #limits: SessionLimits & RepeatLimits
-  readonly #repeats = new Map<string, ModelRepeat>()
+  readonly #limits: SessionLimits & IdempotencyLimits
+  readonly #idempotencyKeys = new Map<string, ModelIdempotencyRecord>()
   readonly #sessions = new Map<string, ModelSession>()
   readonly transactions = new ModelTransactions({
     read: (key) => this.read(key),
-    onPaper: (run) => this.#onPaper(run),
+    dryRun: (run) => this.#dryRun(run),
     stored: (key) => this.#keys.get(hex(key)),
-    makeWay: (keys) => this.#makeWay(keys),
+    countExpiry: (keys) => this.#countExpiry(keys),
     set: (key, record) => {
       if (record === undefined) this.#keys.delete(hex(key))
       else this.#keys.set(hex(key), record)
     },
     remember: (id, result) => this.#remember(id, result),
-    kept: ({ session, seq }) =>
+    storedResult: ({ session, seq }) =>
       this.#sessions.get(session)?.results.find(([other]) => other === seq)?.[1],
-    readFreely: (key) => this.#readAt(key, this.#time),
-    floor: ({ session }) => this.#sessions.get(session)?.floor ?? this.#floorNow,
+    readIgnoringHolds: (key) => this.#readAt(key, this.#time),
+    minKnownApplied: ({ session }) =>
+      this.#sessions.get(session)?.minKnownApplied ?? this.#currentMinKnownApplied,
     acked: ({ session }) => this.#sessions.get(session)?.acked ?? 0
   })
   #keys = new Map<string, KeyRecord>()
-  #isOnPaper = false
+  #isDryRun = false
   #index = 0
   #counter = 0
   #time = 0
-  #floor = 0
+  #minKnownApplied = 0
 
   /** Takes it that the memory for idempotency keys is never full. */
-  constructor(limits: SessionLimits & RepeatLimits) {
+  constructor(limits: SessionLimits & IdempotencyLimits) {
     this.#limits = limits
   }
 
@@ -66,7 +67,7 @@ export class Model {
       if (this.transactions.holds(id)) continue
       const entries = index - usedIndex
       const unused = this.#time - usedTime
-      if (entries > this.#limits.basisWindow && unused > this.#limits.unusedMsMin) {
+      if (entries > this.#limits.indexWindow && unused > this.#limits.unusedMsMin) {
         this.#sessions.delete(id)
       }
     }
@@ -74,8 +75,8 @@ export class Model {
   }
 
   /** Whether a session had to make room for another. */
-  get hasMadeRoom(): boolean {
-    return this.#floor > 0
+  get hasEvictedForSpace(): boolean {
+    return this.#minKnownApplied > 0
   }
 
   read(key: Uint8Array): KeyRecord | undefined {
@@ -91,28 +92,30 @@ export class Model {
     this.#counter++
     const decided = this.transactions.decide(command)
     if (decided !== undefined) return { type: 'result', result: decided }
-    const { seq, ackedUpTo, basis, session: id } = command
+    const { seq, ackedUpTo, knownApplied, session: id } = command
     const known = this.#sessions.get(id)
     const before = known?.results.find(([other]) => other === seq)
-    const no = (code: 'session_expired' | 'stale_request' | 'overloaded'): ModelAnswer => ({
+    const reject = (code: 'session_expired' | 'stale_request' | 'overloaded'): ModelAnswer => ({
       type: 'rejected',
       code,
       applied: index
     })
-    if (seq <= ackedUpTo || (known !== undefined && seq <= known.acked)) return no('stale_request')
+    if (seq <= ackedUpTo || (known !== undefined && seq <= known.acked))
+      return reject('stale_request')
     if (known !== undefined && before !== undefined) {
       known.usedIndex = index
       known.usedTime = this.#time
       known.usedNumber = this.#counter
       return { type: 'result', result: before[1] }
     }
-    const floor = known?.floor ?? Math.max(0, index - this.#limits.basisWindow, this.#floor)
-    if (basis < floor) return no('session_expired')
+    const minKnownApplied =
+      known?.minKnownApplied ?? Math.max(0, index - this.#limits.indexWindow, this.#minKnownApplied)
+    if (knownApplied < minKnownApplied) return reject('session_expired')
     const left = known?.results.filter(([other]) => other > ackedUpTo).length ?? 0
     const frees = known !== undefined && left < known.results.length
-    if (left >= this.#limits.sessionResultsMax) return no('overloaded')
-    if (!frees && !this.#makeRoom(known)) return no('overloaded')
-    const session = this.#use(id, floor)
+    if (left >= this.#limits.sessionResultsMax) return reject('overloaded')
+    if (!frees && !this.#evictForSpace(known)) return reject('overloaded')
+    const session = this.#use(id, minKnownApplied)
     session.acked = Math.max(session.acked, ackedUpTo)
     session.results = session.results.filter(([other]) => other > session.acked)
     const result = this.#run(command)
@@ -122,9 +125,9 @@ export class Model {
   }
 
   /** It is used now, and opened if it is not known. */
-  #use(id: string, floor: number): ModelSession {
+  #use(id: string, minKnownApplied: number): ModelSession {
     const session = this.#sessions.get(id) ?? {
-      floor,
+      minKnownApplied,
       acked: 0,
       usedIndex: 0,
       usedTime: 0,
@@ -146,55 +149,55 @@ export class Model {
       .sort((a, b) => a.usedNumber - b.usedNumber)[0]
   }
 
-  #mayGo({ usedTime }: ModelSession): boolean {
+  #isEvictable({ usedTime }: ModelSession): boolean {
     return this.#time - usedTime > this.#limits.unusedMsMin
   }
 
-  get #floorNow(): number {
-    return Math.max(0, this.#index - this.#limits.basisWindow, this.#floor)
+  get #currentMinKnownApplied(): number {
+    return Math.max(0, this.#index - this.#limits.indexWindow, this.#minKnownApplied)
   }
 
   /** For one more result; of a session that is `known`, or of a new one. */
-  #makeRoom(known?: ModelSession): boolean {
+  #evictForSpace(known?: ModelSession): boolean {
     const { resultsMax, sessionsMax } = this.#limits
     for (;;) {
       const all = [...this.#sessions.values()]
       const held = all.reduce((sum, { results }) => sum + results.length, 0)
       if (held < resultsMax && (known !== undefined || all.length < sessionsMax)) return true
       const oldest = this.#oldestBut(known)
-      if (oldest === undefined || !this.#mayGo(oldest)) return false
-      this.#floor = Math.max(this.#floor, oldest.usedIndex)
+      if (oldest === undefined || !this.#isEvictable(oldest)) return false
+      this.#minKnownApplied = Math.max(this.#minKnownApplied, oldest.usedIndex)
       for (const [name, one] of this.#sessions) if (one === oldest) this.#sessions.delete(name)
     }
   }
 
   #remember({ session: id, seq }: TransactionId, result: Result): boolean {
-    const floor = this.#floorNow
+    const minKnownApplied = this.#currentMinKnownApplied
     if (!this.#sessions.has(id)) {
-      if (!this.#makeRoom()) return false
+      if (!this.#evictForSpace()) return false
     }
-    const session = this.#use(id, floor)
+    const session = this.#use(id, minKnownApplied)
     const isKept = session.results.some(([other]) => other === seq)
     if (seq > session.acked && !isKept) session.results.push([seq, result])
     return true
   }
 
   /** What `run` makes of the keys, which stay as they are. */
-  #onPaper<T>(run: (change: (operation: DataOperation) => KeyResult) => T): T {
+  #dryRun<T>(run: (change: (operation: DataOperation) => KeyResult) => T): T {
     const before = this.#keys
     this.#keys = new Map(before)
-    this.#isOnPaper = true
-    const made = run((operation) => this.#change(operation))
-    this.#isOnPaper = false
+    this.#isDryRun = true
+    const fresh = run((operation) => this.#change(operation))
+    this.#isDryRun = false
     this.#keys = before
-    return made
+    return fresh
   }
 
   /** What is written over an expired key takes a second number. */
-  #makeWay(keys: readonly Uint8Array[]): void {
-    const isOver = (key: Uint8Array): boolean =>
+  #countExpiry(keys: readonly Uint8Array[]): void {
+    const isExpired = (key: Uint8Array): boolean =>
       this.#keys.has(hex(key)) && this.#readAt(key, this.#time) === undefined
-    if (keys.some(isOver)) this.#counter++
+    if (keys.some(isExpired)) this.#counter++
   }
 
   #run({ session, seq, operation }: Command): Result | 'blocked' {
@@ -208,16 +211,20 @@ export class Model {
         reason: 'wrong_group: only the system group knows the nodes'
       }
     }
-    if (operation.type === 'claim') return this.#repeat(operation.once, undefined)
-    if (operation.type === 'once') return this.#repeat(operation.once, operation.operation)
+    if (operation.type === 'claim') return this.#runIdempotent(operation.idempotency, undefined)
+    if (operation.type === 'once')
+      return this.#runIdempotent(operation.idempotency, operation.operation)
     if (!isDataOperation(operation)) throw new Error(`the model knows no ${operation.type}`)
     return this.#change(operation)
   }
 
   /** `operation` undefined: the key is only claimed. */
-  #repeat({ key, digest, notAfter }: Once, operation: DataOperation | undefined): Result {
+  #runIdempotent(
+    { key, digest, notAfter }: IdempotentRequest,
+    operation: DataOperation | undefined
+  ): Result {
     const name = hex(key)
-    const held = this.#repeats.get(name)
+    const held = this.#idempotencyKeys.get(name)
     const known = held === undefined || this.#time > held.until ? undefined : held
     if (known !== undefined && known.digest !== hex(digest)) {
       return { type: 'not-run', why: 'reused' }
@@ -228,8 +235,8 @@ export class Model {
     if ((isNew || operation === undefined) && isAhead) return { type: 'not-run', why: 'early' }
     const ran = operation === undefined || !isNew ? known?.result : this.#change(operation)
     const least = known?.until ?? 0
-    const until = isAhead ? least : Math.max(least, notAfter + this.#limits.keptMs)
-    this.#repeats.set(name, { digest: hex(digest), until, result: ran })
+    const until = isAhead ? least : Math.max(least, notAfter + this.#limits.retentionMs)
+    this.#idempotencyKeys.set(name, { digest: hex(digest), until, result: ran })
     return operation === undefined ? { type: 'done' } : (ran as Result)
   }
 
@@ -241,10 +248,10 @@ export class Model {
     }
     const name = hex(operation.key)
     // The expiry takes the number before; a transaction has seen to that.
-    if (['put', 'increment'].includes(operation.type) && !this.#isOnPaper) {
-      this.#makeWay([operation.key])
+    if (['put', 'increment'].includes(operation.type) && !this.#isDryRun) {
+      this.#countExpiry([operation.key])
     }
-    const made = { revision: this.#counter, created: current?.created ?? this.#counter }
+    const fresh = { revision: this.#counter, created: current?.created ?? this.#counter }
     if (operation.type === 'delete') {
       this.#keys.delete(name)
       return current === undefined
@@ -254,14 +261,14 @@ export class Model {
     if (operation.type === 'put') {
       const { value, ttlMs } = operation
       const expiry = ttlMs === undefined ? {} : { expiresAt: this.#time + ttlMs }
-      this.#keys.set(name, { value, ...made, ...expiry })
+      this.#keys.set(name, { value, ...fresh, ...expiry })
       return { type: 'written', revision: this.#counter }
     }
     if (operation.type === 'touch') {
       if (current === undefined) return { type: 'absent' }
       const expiry =
         operation.ttlMs === undefined ? {} : { expiresAt: this.#time + operation.ttlMs }
-      this.#keys.set(name, { value: current.value, ...made, ...expiry })
+      this.#keys.set(name, { value: current.value, ...fresh, ...expiry })
       return { type: 'written', revision: this.#counter }
     }
     const text = new TextDecoder().decode(current?.value ?? Uint8Array.of(0x30))
@@ -272,7 +279,7 @@ export class Model {
     const value = new TextEncoder().encode(String(sum))
     const expiry: { expiresAt?: number } =
       current?.expiresAt === undefined ? {} : { expiresAt: current.expiresAt }
-    this.#keys.set(name, { value, ...made, ...expiry })
+    this.#keys.set(name, { value, ...fresh, ...expiry })
     const left =
       expiry.expiresAt === undefined ? {} : { expiresInMs: expiry.expiresAt - this.#time }
     return { type: 'counted', value: sum, revision: this.#counter, ...left }

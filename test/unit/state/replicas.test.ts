@@ -4,10 +4,10 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { type Command, encodeCommand, type Operation } from '../../../src/protocol/command.ts'
 import type { DataOperation } from '../../../src/protocol/key-operation.ts'
 import type { Check, TransactionOperation, Work } from '../../../src/protocol/transaction.ts'
-import { TableCheck } from '../../../src/state/integrity-check.ts'
+import { IntegrityCheck } from '../../../src/state/integrity-check.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
-import { loadSaved, NO_ROWS } from '../../../src/state/meta.ts'
-import { type Answer, StateMachine } from '../../../src/state/state-machine.ts'
+import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
+import { type ApplyResult, StateMachine } from '../../../src/state/state-machine.ts'
 import { MapTable } from './fixture.ts'
 import { Model } from './model.ts'
 import type { ModelAnswer } from './model-transactions.ts'
@@ -22,11 +22,11 @@ const LIMITS = {
   sessionResultsMax: 4,
   sessionKeysMax: 1_000,
   resultsMax: 8,
-  basisWindow: 12,
+  indexWindow: 12,
   unusedMsMin: 50,
-  repeatsMax: 100,
-  repeatBytesMax: 100_000,
-  keptMs: 60,
+  idempotencyKeysMax: 100,
+  idempotencyBytesMax: 100_000,
+  retentionMs: 60,
   aheadMsMax: 200
 }
 const SESSIONS = ['1', '2', '3', '4'].map((digit) => digit.repeat(32))
@@ -55,27 +55,27 @@ const ttl = fc.option(fc.nat(80), { nil: undefined, freq: 2 })
 const value = fc.constantFrom('', '7', '-3', '01', 'text').map(utf8)
 
 /** Without undefined fields, which the types do not allow. */
-function given<T extends object>(record: T): T {
+function withoutUndefined<T extends object>(record: T): T {
   return Object.fromEntries(Object.entries(record).filter(([, v]) => v !== undefined)) as T
 }
 
 const data: fc.Arbitrary<DataOperation> = fc.oneof(
   fc
     .record({ key, value, ifRevision: condition, ttlMs: ttl })
-    .map((fields) => given({ type: 'put', ...fields }) as DataOperation),
+    .map((fields) => withoutUndefined({ type: 'put', ...fields }) as DataOperation),
   fc
     .record({ key, ifRevision: condition })
-    .map((fields) => given({ type: 'delete', ...fields }) as DataOperation),
+    .map((fields) => withoutUndefined({ type: 'delete', ...fields }) as DataOperation),
   fc
     .record({ key, by: fc.integer({ min: -3, max: 3 }), ifRevision: condition })
-    .map((fields) => given({ type: 'increment', ...fields }) as DataOperation),
+    .map((fields) => withoutUndefined({ type: 'increment', ...fields }) as DataOperation),
   fc
     .record({ key, ifRevision: condition, ttlMs: ttl })
-    .map((fields) => given({ type: 'touch', ...fields }) as DataOperation)
+    .map((fields) => withoutUndefined({ type: 'touch', ...fields }) as DataOperation)
 )
 
 /** Its time counts from when it is sent. */
-const once = fc.record({
+const idempotency = fc.record({
   key: fc.constantFrom('x', 'y').map(utf8),
   digest: fc.constantFrom(0, 1).map((byte) => new Uint8Array(32).fill(byte)),
   notAfter: fc.oneof({ weight: 4, arbitrary: fc.nat(100) }, { weight: 1, arbitrary: fc.nat(400) })
@@ -96,13 +96,13 @@ const work: fc.Arbitrary<Work> = fc
 
 const transactional: fc.Arbitrary<Operation> = fc.oneof(
   fc.record({ work, group: fc.constantFrom(1, 1, 1, 2) }).map(({ work, group }): Operation => {
-    return { type: 'transact', inOrder: false, parts: [{ group, basis: 0, ...work }] }
+    return { type: 'transact', inOrder: false, parts: [{ group, knownApplied: 0, ...work }] }
   }),
   fc.record({ type: fc.constant('create' as const), others: fc.constant([2]), work }),
   fc.record({
     type: fc.constant('prepare' as const),
     anchor: fc.constant(2),
-    anchorBasis: fc.nat(20),
+    anchorKnownApplied: fc.nat(20),
     work
   })
 )
@@ -116,7 +116,7 @@ const decision: fc.Arbitrary<Decision> = fc.oneof(
   fc.record({
     type: fc.constant('abort' as const),
     why: fc.constantFrom('moved', 'ended'),
-    basis: fc.nat(40)
+    knownApplied: fc.nat(40)
   }),
   fc.record({ type: fc.constant('resolve' as const), committed: fc.boolean() }),
   fc.constant<Decision>({ type: 'forget' })
@@ -125,10 +125,10 @@ const decision: fc.Arbitrary<Decision> = fc.oneof(
 const operation: fc.Arbitrary<Operation> = fc.oneof(
   { weight: 4, arbitrary: data },
   { weight: 3, arbitrary: transactional },
-  { weight: 1, arbitrary: fc.record({ type: fc.constant('claim' as const), once }) },
+  { weight: 1, arbitrary: fc.record({ type: fc.constant('claim' as const), idempotency }) },
   {
     weight: 2,
-    arbitrary: fc.record({ type: fc.constant('once' as const), once, operation: data })
+    arbitrary: fc.record({ type: fc.constant('once' as const), idempotency, operation: data })
   },
   { weight: 1, arbitrary: fc.constant<Operation>({ type: 'tick' }) },
   {
@@ -164,7 +164,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 1, arbitrary: fc.constant<Step>({ do: 'restart' }) }
 )
 
-function told(answer: Answer): ModelAnswer {
+function toModelAnswer(answer: ApplyResult): ModelAnswer {
   return answer.type === 'blocked' ? { type: 'blocked' } : answer
 }
 
@@ -173,7 +173,7 @@ class Replica {
   machine = this.#start(true)
 
   #start(fresh: boolean): StateMachine {
-    const saved = fresh ? loadSaved(undefined, NO_ROWS) : this.table.saved(true)
+    const saved = fresh ? loadSavedState(undefined, NO_ROWS) : this.table.saved(true)
     return new StateMachine({ group: 1, table: this.table, limits: LIMITS }, saved)
   }
 
@@ -192,7 +192,7 @@ class Run {
   readonly ran = new Map<string, number>()
   readonly sent = SESSIONS.map(() => 0)
   readonly acked = SESSIONS.map(() => 0)
-  repeats = 0
+  duplicates = 0
   expired = 0
   stored = 0
   blocked = 0
@@ -208,9 +208,9 @@ class Run {
         const seq = (this.sent[next.client] as number) + 1
         this.sent[next.client] = seq
         const ackedUpTo = this.acked[next.client] as number
-        const basis = machine.applied.index
+        const knownApplied = machine.applied.index
         const operation = this.#dated(next.operation)
-        this.network.push({ session, seq, ackedUpTo, basis, operation })
+        this.network.push({ session, seq, ackedUpTo, knownApplied, operation })
         return
       }
       case 'decide':
@@ -247,13 +247,16 @@ class Run {
     const { session, seq } = one
     const operation: Operation =
       decision.type === 'forget' ? { ...decision, transactions: [{ session, seq }] } : decision
-    this.network.push({ session, seq, ackedUpTo: 0, basis: 0, operation })
+    this.network.push({ session, seq, ackedUpTo: 0, knownApplied: 0, operation })
   }
 
   #dated(operation: Operation): Operation {
     if (operation.type !== 'claim' && operation.type !== 'once') return operation
-    const { once } = operation
-    return { ...operation, once: { ...once, notAfter: this.time + once.notAfter } }
+    const { idempotency } = operation
+    return {
+      ...operation,
+      idempotency: { ...idempotency, notAfter: this.time + idempotency.notAfter }
+    }
   }
 
   #deliver(which: readonly number[], ms: number): void {
@@ -262,8 +265,8 @@ class Run {
     const index = this.steady.machine.applied.index + 1
     const body = encodeBody(this.time, copies.map(encodeCommand))
     const before = this.steady.machine.counter
-    const answers = this.steady.machine.apply(index, 1, body).map(told)
-    expect(this.restarted.machine.apply(index, 1, body).map(told)).toEqual(answers)
+    const answers = this.steady.machine.apply(index, 1, body).map(toModelAnswer)
+    expect(this.restarted.machine.apply(index, 1, body).map(toModelAnswer)).toEqual(answers)
     expect(answers).toEqual(this.model.apply(index, this.time, copies))
     const taken = { above: before, upTo: this.steady.machine.counter }
     for (const [i, answer] of answers.entries()) this.#count(copies[i] as Command, answer, taken)
@@ -307,7 +310,7 @@ class Run {
     this.ran.set(name, revision)
     if (first === undefined) expect(isNew, `${name} has an old number`).toBe(true)
     else {
-      this.repeats++
+      this.duplicates++
       expect(revision, `${name} ran again`).toBe(first)
     }
   }
@@ -316,7 +319,7 @@ class Run {
     expect(this.restarted.machine.digest()).toBe(this.steady.machine.digest())
     for (const { machine, table } of [this.steady, this.restarted]) {
       machine.prepareFlush()
-      const check = new TableCheck()
+      const check = new IntegrityCheck()
       for (const [at, record] of table.records.values()) check.add(at, record)
       if (table.records.size > 0) expect(check.finish().counter).toBe(machine.counter)
     }
@@ -329,10 +332,10 @@ class Run {
 
 test('copies, reorder and restarts never change what happens', () => {
   let ran = 0
-  let repeats = 0
+  let duplicates = 0
   let expired = 0
   let stored = 0
-  let roomy = 0
+  let runsWithEviction = 0
   let blocked = 0
   let transacted = 0
   let ended = 0
@@ -342,20 +345,20 @@ test('copies, reorder and restarts never change what happens', () => {
       for (const next of steps) run.step(next)
       run.finish()
       ran += run.ran.size
-      repeats += run.repeats
+      duplicates += run.duplicates
       expired += run.expired
       stored += run.stored
       blocked += run.blocked
       transacted += run.transacted
       ended += run.ended
-      if (run.model.hasMadeRoom) roomy++
+      if (run.model.hasEvictedForSpace) runsWithEviction++
     }),
     { numRuns: 350 }
   )
   // Vacuity: commands ran, copies of them came, and copies came after their session had gone. The
   // bounds are half of what is usual, as chance decides how many.
   expect(ran).toBeGreaterThan(250)
-  expect(repeats).toBeGreaterThan(700)
+  expect(duplicates).toBeGreaterThan(700)
   expect(expired).toBeGreaterThan(800)
   expect(stored).toBeGreaterThan(350)
   expect(
@@ -363,5 +366,5 @@ test('copies, reorder and restarts never change what happens', () => {
     `${blocked} ${transacted} ${ended}`
   ).toBe(true)
   // ... and sessions had to go before their time to make room.
-  expect(roomy).toBeGreaterThan(100)
+  expect(runsWithEviction).toBeGreaterThan(100)
 })

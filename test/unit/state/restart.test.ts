@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
-import { TableCheck } from '../../../src/state/integrity-check.ts'
+import { IntegrityCheck } from '../../../src/state/integrity-check.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
 import { Runner, SESSION } from './fixture.ts'
@@ -15,15 +15,15 @@ const JOB = { guard: false, key: utf8('job') } as const
 function restarted(runner: Runner): StateMachine {
   runner.machine.restart(START)
   runner.machine.prepareFlush()
-  const check = new TableCheck()
+  const check = new IntegrityCheck()
   for (const [key, value] of runner.table.records.values()) check.add(key, value)
   expect(check.finish()).toMatchObject({ index: 5_000, counter: 5_000, sessions: 0 })
   return new StateMachine({ group: 1, table: runner.table }, runner.table.saved())
 }
 
 /** As a client sends it that knew the group up to `basis`. */
-function run(state: StateMachine, operation: Operation, basis: number, seq = 1): unknown {
-  const command = { session: SESSION, seq, ackedUpTo: 0, basis, operation }
+function run(state: StateMachine, operation: Operation, knownApplied: number, seq = 1): unknown {
+  const command = { session: SESSION, seq, ackedUpTo: 0, knownApplied, operation }
   const { index } = state.applied
   const [answer] = state.apply(index + 1, 4, encodeBody(1_000_000, [encodeCommand(command)]))
   return answer?.type === 'result' ? answer.result : answer
@@ -44,12 +44,12 @@ test('a command of an old session does not run, whether it had run or not', () =
   runner.increment('count', 1)
   const state = restarted(runner)
   const increment = { type: 'increment', key: utf8('count'), by: 1 } as const
-  for (const [seq, basis] of [
+  for (const [seq, knownApplied] of [
     [1, 0],
     [2, 1],
     [3, 4_999]
   ] as const) {
-    expect(run(state, increment, basis, seq)).toMatchObject({ code: 'session_expired' })
+    expect(run(state, increment, knownApplied, seq)).toMatchObject({ code: 'session_expired' })
   }
   expect(utf8Text(state.read(utf8('count'))?.value ?? utf8(''))).toBe('1')
 })
@@ -67,9 +67,13 @@ test('locks are free, and what waited for them waits no more', () => {
 
 test('a request that ran under an idempotency key is answered, and not run again', () => {
   const runner = new Runner()
-  const once = { key: utf8('pay'), digest: new Uint8Array(32), notAfter: runner.time + 60_000 }
+  const idempotency = {
+    key: utf8('pay'),
+    digest: new Uint8Array(32),
+    notAfter: runner.time + 60_000
+  }
   const add = { type: 'increment', key: utf8('paid'), by: 5 } as const
-  const operation = { type: 'once', once, operation: add } as const
+  const operation = { type: 'once', idempotency, operation: add } as const
   const before = runner.run(operation)
   const state = restarted(runner)
   expect(run(state, operation, 5_000)).toEqual('result' in before ? before.result : 'nothing')

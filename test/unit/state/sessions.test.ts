@@ -2,9 +2,9 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { encodeCommand } from '../../../src/protocol/command.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
-import { loadSaved, NO_ROWS } from '../../../src/state/meta.ts'
+import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
 import type { SessionLimits } from '../../../src/state/sessions.ts'
-import { type Answer, StateMachine } from '../../../src/state/state-machine.ts'
+import { type ApplyResult, StateMachine } from '../../../src/state/state-machine.ts'
 import { MapTable } from './fixture.ts'
 
 // Goal: a command runs once whatever copies of it come, sessions stay bounded, and none goes while
@@ -15,7 +15,7 @@ const LIMITS: SessionLimits = {
   sessionResultsMax: 3,
   sessionKeysMax: 1_000,
   resultsMax: 5,
-  basisWindow: 10,
+  indexWindow: 10,
   unusedMsMin: 100
 }
 
@@ -29,16 +29,20 @@ class Group {
 
   constructor(limits = LIMITS) {
     const options = { group: 1, table: this.table, limits }
-    this.machine = new StateMachine(options, loadSaved(undefined, NO_ROWS))
+    this.machine = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
   }
 
   /** One more entry, holding one copy of increment (session, seq). */
-  send(session: string, seq: number, more: { acked?: number; basis?: number } = {}): Answer {
-    const { acked = 0, basis = this.machine.applied.index } = more
+  send(
+    session: string,
+    seq: number,
+    more: { acked?: number; knownApplied?: number } = {}
+  ): ApplyResult {
+    const { acked = 0, knownApplied = this.machine.applied.index } = more
     const operation = { type: 'increment', key: utf8('n'), by: 1 } as const
-    const command = encodeCommand({ session, seq, ackedUpTo: acked, basis, operation })
+    const command = encodeCommand({ session, seq, ackedUpTo: acked, knownApplied, operation })
     const index = this.machine.applied.index + 1
-    return this.machine.apply(index, 1, encodeBody(this.time, [command]))[0] as Answer
+    return this.machine.apply(index, 1, encodeBody(this.time, [command]))[0] as ApplyResult
   }
 
   skip(entries: number): void {
@@ -65,11 +69,11 @@ const rejected = (code: string, applied: number) => ({ type: 'rejected', code, a
 test('a copy gets the first answer and changes nothing, over restarts too', () => {
   const on = new Group()
   expect(on.machine.lookup(A, 1)).toBeUndefined()
-  expect(on.send(A, 1, { basis: 0 })).toEqual(counted(1, 1))
-  expect(on.send(A, 2, { basis: 0 })).toEqual(counted(2, 2))
-  expect(on.send(A, 1, { basis: 0 })).toEqual(counted(1, 1))
+  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
+  expect(on.send(A, 2, { knownApplied: 0 })).toEqual(counted(2, 2))
+  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
   on.restart()
-  expect(on.send(A, 1, { basis: 0 })).toEqual(counted(1, 1))
+  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
   expect(on.machine.lookup(A, 2)).toEqual(counted(2, 2))
   expect(on.value).toBe('2')
   expect(on.machine.counter).toBe(4)
@@ -107,17 +111,17 @@ test('an acknowledgement far ahead frees all before it', () => {
 test('an unknown session is opened only near its basis', () => {
   const on = new Group()
   on.skip(10)
-  expect(on.send(A, 1, { basis: 0 })).toEqual(rejected('session_expired', 11))
-  expect(on.send(A, 1, { basis: 2 })).toEqual(counted(1, 2))
-  expect(on.send(B, 1, { basis: 14 })).toEqual(rejected('session_expired', 13))
+  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 11))
+  expect(on.send(A, 1, { knownApplied: 2 })).toEqual(counted(1, 2))
+  expect(on.send(B, 1, { knownApplied: 14 })).toEqual(rejected('session_expired', 13))
   expect(on.machine.sessions.count).toBe(1)
 })
 
 test('a session that is known may use an old basis as long as it likes', () => {
   const on = new Group()
-  on.send(A, 1, { basis: 0 })
+  on.send(A, 1, { knownApplied: 0 })
   on.skip(100)
-  expect(on.send(A, 2, { basis: 1 })).toEqual(counted(2, 2))
+  expect(on.send(A, 2, { knownApplied: 1 })).toEqual(counted(2, 2))
 })
 
 test('a session goes by itself only after both entries and time unused', () => {
@@ -172,10 +176,10 @@ test('where all places are taken one unused for long makes room, however few ent
   on.send(B, 1)
   on.time += 100
   expect(on.send(C, 1)).toEqual(rejected('overloaded', 3))
-  expect(on.machine.sessions.kept(on.machine.time)).toBe(2)
+  expect(on.machine.sessions.activeCount(on.machine.time)).toBe(2)
   on.time += 1
   expect(on.send(C, 1)).toEqual(counted(3, 4))
-  expect(on.machine.sessions.kept(on.machine.time)).toBe(0)
+  expect(on.machine.sessions.activeCount(on.machine.time)).toBe(0)
   expect(on.machine.lookup(A, 1)).toBeUndefined()
   expect(on.machine.lookup(B, 1)).toEqual(counted(2, 2))
   expect(on.machine.sessions.count).toBe(2)
@@ -183,33 +187,33 @@ test('where all places are taken one unused for long makes room, however few ent
 
 test('no copy from before a session made room runs again, whoever comes and goes after', () => {
   const on = new Group()
-  on.send(A, 1, { basis: 0 })
+  on.send(A, 1, { knownApplied: 0 })
   on.send(B, 1)
   on.time += 101
   expect(on.send(C, 1)).toEqual(counted(3, 3))
-  expect(on.send(A, 1, { basis: 0 })).toEqual(rejected('session_expired', 4))
+  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 4))
   on.time += 101
   expect(on.send(A, 2)).toEqual(counted(4, 5))
-  expect(on.send(A, 1, { basis: 0 })).toEqual(rejected('session_expired', 6))
+  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 6))
   on.restart()
-  expect(on.send(A, 1, { basis: 0 })).toEqual(rejected('session_expired', 7))
+  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 7))
   // Places are free again: what made room is remembered all the same.
   on.skip(3)
   on.time += 101
   expect(on.send(B, 9, { acked: 8 })).toEqual(counted(5, 8))
-  expect(on.send(A, 1, { basis: 0 })).toEqual(rejected('session_expired', 12))
+  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 12))
   expect(on.value).toBe('5')
 })
 
 test('a session opened anew refuses copies from before it went', () => {
   const on = new Group()
-  on.send(A, 1, { basis: 0 })
+  on.send(A, 1, { knownApplied: 0 })
   on.skip(20)
   on.time += 200
   expect(on.send(A, 2)).toEqual(counted(2, 2))
-  expect(on.send(A, 1, { basis: 0 })).toEqual(rejected('session_expired', 23))
+  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 23))
   on.restart()
-  expect(on.send(A, 1, { basis: 0 })).toEqual(rejected('session_expired', 24))
+  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 24))
   expect(on.value).toBe('2')
 })
 
@@ -253,7 +257,7 @@ test('results of who is gone for long make room for those of others, known or ne
     on.time += 101
     expect(on.send(name, 2)).toEqual(counted(6, 7))
     // A late copy from before finds no session that it could open.
-    expect(on.send(gone, 1, { basis: 0 })).toEqual(rejected('session_expired', 8))
+    expect(on.send(gone, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 8))
   }
 })
 
@@ -262,10 +266,10 @@ test('results that tell of many keys are bounded by those: the record fits a fra
   const writes = Array.from({ length: 400 }, (_, i) => {
     return { type: 'put', key: utf8(`k${i}`), value: utf8('v') } as const
   })
-  const transact = (seq: number, acked = 0): Answer['type'] => {
-    const part = { group: 1, basis: 0, checks: [], writes }
+  const transact = (seq: number, acked = 0): ApplyResult['type'] => {
+    const part = { group: 1, knownApplied: 0, checks: [], writes }
     const operation = { type: 'transact', inOrder: false, parts: [part] } as const
-    const command = encodeCommand({ session: A, seq, ackedUpTo: acked, basis: 0, operation })
+    const command = encodeCommand({ session: A, seq, ackedUpTo: acked, knownApplied: 0, operation })
     const index = group.machine.applied.index + 1
     return group.machine.apply(index, 1, encodeBody(1_000, [command]))[0]?.type ?? 'rejected'
   }
@@ -295,9 +299,10 @@ test('a session that goes takes its record along', () => {
 })
 
 test('the last places are for nodes, also where a table was full once', () => {
-  const on = new Group({ ...LIMITS, sessionsMax: 20, resultsMax: 100, basisWindow: 1_000 })
+  const on = new Group({ ...LIMITS, sessionsMax: 20, resultsMax: 100, indexWindow: 1_000 })
   const name = (i: number): string => i.toString(16).padStart(32, '0')
-  const isOpenTo = (i: number): boolean => on.machine.sessions.isOpenTo(name(i), on.machine.time)
+  const isOpenTo = (i: number): boolean =>
+    on.machine.sessions.admitsClient(name(i), on.machine.time)
   for (let i = 1; i <= 20; i++) {
     expect(isOpenTo(i)).toBe(i <= 18)
     on.send(name(i), 1)

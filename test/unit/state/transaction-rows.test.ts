@@ -4,31 +4,31 @@ import type { Work } from '../../../src/protocol/transaction.ts'
 import { loadParts } from '../../../src/state/intents.ts'
 import { TRANSACTION_PREFIX } from '../../../src/state/row-keys.ts'
 import type { Row } from '../../../src/state/rows.ts'
-import { Records } from '../../../src/state/transaction-records.ts'
+import { TransactionRecords } from '../../../src/state/transaction-records.ts'
 import {
   add,
   create,
   drop,
   exists,
+  PartitionFixture,
   prepare,
   put,
   resolve,
-  Site,
-  works
+  workOf
 } from './transaction-site.ts'
 
 // Goal: what a table keeps of transactions is no more than what is asked for, goes with them, and
 // is not taken for whole with a row too few or two that cannot be.
 
 test('what a part holds is bounded by what was asked for', () => {
-  const on = new Site()
+  const on = new PartitionFixture()
   const value = 'v'.repeat(10_000)
   const keys = Array.from({ length: 50 }, (_, i) => `key${i}`)
   const writes = keys.map((key) => put(key, value))
   on.run(
     1,
     prepare(
-      works(
+      workOf(
         [...writes, ...writes],
         keys.map((key) => exists(key, false))
       )
@@ -45,12 +45,12 @@ test('what a part holds is bounded by what was asked for', () => {
 })
 
 test('parts with holes, and holds of no part, are told', () => {
-  const on = new Site()
-  on.run(1, prepare(works([add('a'), drop('b')], [exists('c', false)])))
-  on.run(2, create(works([add('d')])))
+  const on = new PartitionFixture()
+  on.run(1, prepare(workOf([add('a'), drop('b')], [exists('c', false)])))
+  on.run(2, create(workOf([add('d')])))
   on.machine.prepareFlush()
   const rows = [...on.table.records.values()].filter(([key]) => key[0] === TRANSACTION_PREFIX[0])
-  const { records, others } = Records.split(rows)
+  const { records, others } = TransactionRecords.split(rows)
   expect([records.length, others.length]).toEqual([1, 6])
   expect(
     loadParts(others)
@@ -64,13 +64,13 @@ test('parts with holes, and holds of no part, are told', () => {
 
 test('a key that is held twice is told', () => {
   const rowsOf = (seq: number, work: Work): readonly Row[] => {
-    const on = new Site()
+    const on = new PartitionFixture()
     on.run(seq, prepare(work))
     on.machine.prepareFlush()
     return [...on.table.records.values()].filter(([key]) => key[0] === TRANSACTION_PREFIX[0])
   }
-  const reads = works([], [exists('k', false)])
-  const writes = works([add('k')])
+  const reads = workOf([], [exists('k', false)])
+  const writes = workOf([add('k')])
   const both = (first: Work, second: Work) => () =>
     loadParts([...rowsOf(1, first), ...rowsOf(2, second)])
   expect(both(reads, reads)().length).toBe(2)

@@ -4,8 +4,8 @@ import { type Command, encodeCommand, type Operation } from '../../../src/protoc
 import type { DataOperation } from '../../../src/protocol/key-operation.ts'
 import type { Check, TransactionOperation, Work } from '../../../src/protocol/transaction.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
-import { loadSaved, NO_ROWS } from '../../../src/state/meta.ts'
-import { type Answer, StateMachine } from '../../../src/state/state-machine.ts'
+import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
+import { type ApplyResult, StateMachine } from '../../../src/state/state-machine.ts'
 import { MapTable } from './fixture.ts'
 
 export const [A, B, C] = ['a', 'b', 'c'].map((name) => name.repeat(32)) as [string, string, string]
@@ -14,10 +14,10 @@ export const LIMITS = {
   sessionResultsMax: 40,
   sessionKeysMax: 1_000,
   resultsMax: 60,
-  basisWindow: 10,
+  indexWindow: 10,
   unusedMsMin: 100,
-  lockPlacesMax: 4,
-  placesMax: 6,
+  entriesPerLockMax: 4,
+  lockEntriesMax: 6,
   freeLocksMax: 2
 }
 
@@ -38,21 +38,21 @@ export const revision = (key: string, is: number): Check => {
 export const exists = (key: string, is: boolean): Check => {
   return { type: 'exists', key: utf8(key), exists: is }
 }
-export const works = (writes: readonly DataOperation[], checks: readonly Check[] = []): Work => {
+export const workOf = (writes: readonly DataOperation[], checks: readonly Check[] = []): Work => {
   return { checks, writes }
 }
 export const create = (work: Work): Operation => ({ type: 'create', others: [2], work })
 export const prepare = (work: Work): Operation => ({
   type: 'prepare',
   anchor: 2,
-  anchorBasis: 0,
+  anchorKnownApplied: 0,
   work
 })
 export const transact = (work: Work): Operation => {
-  return { type: 'transact', inOrder: false, parts: [{ group: 1, basis: 0, ...work }] }
+  return { type: 'transact', inOrder: false, parts: [{ group: 1, knownApplied: 0, ...work }] }
 }
 export const COMMIT = { type: 'commit', term: 1, votes: [] } as const
-export const ABORT: TransactionOperation = { type: 'abort', why: 'ended', basis: 0 }
+export const ABORT: TransactionOperation = { type: 'abort', why: 'ended', knownApplied: 0 }
 export const resolve = (committed: boolean): TransactionOperation => ({
   type: 'resolve',
   committed
@@ -64,7 +64,7 @@ export const ended = (committed: boolean) => ({ type: 'ended', committed })
 export const aborted = (why: string) => ({ type: 'aborted', why })
 
 /** One group, and single commands for it. */
-export class Site {
+export class PartitionFixture {
   readonly table = new MapTable()
   machine: StateMachine
   time = 1_000
@@ -74,11 +74,11 @@ export class Site {
   }
 
   /** In an entry of its own; what it answers. */
-  run(seq: number, operation: Operation, more: Partial<Command> = {}): Answer {
+  run(seq: number, operation: Operation, more: Partial<Command> = {}): ApplyResult {
     const index = this.machine.applied.index + 1
-    const numbers = { session: A, seq, ackedUpTo: 0, basis: index - 1 }
+    const numbers = { session: A, seq, ackedUpTo: 0, knownApplied: index - 1 }
     const bytes = encodeCommand({ ...numbers, operation, ...more })
-    return this.machine.apply(index, 1, encodeBody(this.time, [bytes]))[0] as Answer
+    return this.machine.apply(index, 1, encodeBody(this.time, [bytes]))[0] as ApplyResult
   }
 
   /** The same, of what ran. */
@@ -114,7 +114,7 @@ export class Site {
 
   #open(): StateMachine {
     const isNew = this.table.records.size === 0
-    const saved = isNew ? loadSaved(undefined, NO_ROWS) : this.table.saved(true)
+    const saved = isNew ? loadSavedState(undefined, NO_ROWS) : this.table.saved(true)
     return new StateMachine({ group: 1, table: this.table, limits: LIMITS }, saved)
   }
 }

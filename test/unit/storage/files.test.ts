@@ -6,7 +6,7 @@ import { type DiskFault, DiskFault as Fault } from '../../../src/platform/disk.t
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { openFiles } from '../../../src/storage/files.ts'
 import { openLevel } from '../../../src/storage/leveldb.ts'
-import { Overlay } from '../../../src/storage/write-back-cache.ts'
+import { WriteBackCache } from '../../../src/storage/write-back-cache.ts'
 
 const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-files-'))
 afterAll(() => fs.rmSync(root, { recursive: true }))
@@ -46,18 +46,18 @@ test('an overlay on LevelDB keeps its groups over a restart', async () => {
   const directory = path.join(root, 'state')
   const faults: DiskFault[] = []
   const open = async () =>
-    new Overlay(await openLevel(directory), { onFault: (fault) => faults.push(fault) })
-  const overlay = await open()
-  for (const group of [1, 2]) overlay.table(group).set(utf8('a'), utf8(`old ${group}`))
-  expect(await new Promise<Result>((done) => overlay.flush(() => {}, done))).toBeUndefined()
-  const receiver = overlay.receive(1)
+    new WriteBackCache(await openLevel(directory), { onFault: (fault) => faults.push(fault) })
+  const cache = await open()
+  for (const group of [1, 2]) cache.table(group).set(utf8('a'), utf8(`old ${group}`))
+  expect(await new Promise<Result>((done) => cache.flush(() => {}, done))).toBeUndefined()
+  const receiver = cache.receive(1)
   await new Promise<Result>((done) => receiver.put([[utf8('b'), utf8('new')]], done))
-  const view = overlay.snapshot(1)
+  const view = cache.snapshot(1)
   await new Promise<Result>((done) => receiver.finish([[utf8('c'), utf8('new')]], done))
   const page = await new Promise((done) => view.page(undefined, 10, (_, entries) => done(entries)))
   expect(page).toEqual([[utf8('a'), utf8('old 1')]])
   view.release()
-  await new Promise<void>((done) => overlay.close(done))
+  await new Promise<void>((done) => cache.close(done))
   const again = await open()
   const scan = (group: number) =>
     new Promise((done) => again.scan(group, new Uint8Array(0), (_, entries) => done(entries)))

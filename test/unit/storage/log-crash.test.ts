@@ -3,8 +3,14 @@ import { expect, test } from 'vitest'
 import { LogCorrupt } from '../../../src/storage/errors.ts'
 import { checksum, RECORD_VERSION, RecordReader } from '../../../src/storage/log-records.ts'
 import { segmentName } from '../../../src/storage/log-recovery.ts'
-import { entries, LogHarness, markAt } from './log-harness.ts'
-import { type ModelState, type Operation, perform, shown, shownOf } from './log-model.ts'
+import { entries, LogHarness, snapshotAt } from './log-harness.ts'
+import {
+  describeLog,
+  describeModel,
+  type ModelState,
+  type Operation,
+  perform
+} from './log-model.ts'
 
 type Step =
   | Operation
@@ -62,7 +68,7 @@ class Run {
   readonly harness: LogHarness
   state: ModelState = []
   /** The model after each operation; the first is what the last crash left. */
-  history: string[] = [shown([])]
+  history: string[] = [describeModel([])]
   states: ModelState[] = [[]]
   /** Up to where the log said that everything is durable. */
   durable = 0
@@ -79,7 +85,7 @@ class Run {
     else {
       perform(this.state, this.harness.log, step)
       this.states.push(structuredClone(this.state))
-      this.history.push(shown(this.state))
+      this.history.push(describeModel(this.state))
     }
   }
 
@@ -106,7 +112,7 @@ class Run {
   }
 
   #check(): void {
-    const found = shownOf(this.harness.log)
+    const found = describeLog(this.harness.log)
     const kept = this.history.lastIndexOf(found)
     expect(kept, `lost or invented: ${found}`).toBeGreaterThanOrEqual(this.durable)
     this.state = structuredClone(this.states[kept] ?? [])
@@ -122,8 +128,8 @@ test('a power cut takes nothing that was committed, and leaves a prefix of the r
     fc.property(fc.nat(), fc.array(step, { minLength: 10, maxLength: 120 }), (seed, steps) => {
       const run = new Run(seed)
       for (const each of steps) run.step(each)
-      const expected = JSON.parse(shown(run.state)) as { hardState: unknown }[]
-      const live = JSON.parse(shownOf(run.harness.log)) as { hardState: unknown }[]
+      const expected = JSON.parse(describeModel(run.state)) as { hardState: unknown }[]
+      const live = JSON.parse(describeLog(run.harness.log)) as { hardState: unknown }[]
       // A hard state that is behind the entries is raised only by the next start.
       const strip = (groups: { hardState: unknown }[]) =>
         groups.map((one) => ({ ...one, hardState: 0 }))
@@ -138,10 +144,10 @@ test('a power cut takes nothing that was committed, and leaves a prefix of the r
 })
 
 /** Some batches, each of its own sync, over several segments; the last one has three records. */
-function somewhatLongLog(segmentBytes = 250): { harness: LogHarness; history: string[] } {
+function sampleLog(segmentBytes = 250): { harness: LogHarness; history: string[] } {
   const harness = new LogHarness('bits', segmentBytes)
   const { log } = harness
-  log.create(1, 1, markAt(1, 1), { term: 1, vote: 0 })
+  log.create(1, 1, snapshotAt(1, 1), { term: 1, vote: 0 })
   harness.commit()
   for (let index = 2; index < 8; index++) {
     log.append(1, entries(index, 1, 1))
@@ -149,11 +155,11 @@ function somewhatLongLog(segmentBytes = 250): { harness: LogHarness; history: st
   }
   const history: string[] = []
   for (let index = 8; index < 11; index++) {
-    history.push(shownOf(log))
+    history.push(describeLog(log))
     log.append(1, entries(index, 1, 1))
   }
   harness.commit()
-  history.push(shownOf(log))
+  history.push(describeLog(log))
   return { harness, history }
 }
 
@@ -189,15 +195,15 @@ test.each([
   { segmentBytes: 300, inNewest: 3, where: 'within a segment' }
 ])('a flipped bit is cut in the newest batch ($where) and refused in any other', (shape) => {
   const { segmentBytes, inNewest } = shape
-  const records = layout(somewhatLongLog(segmentBytes).harness)
+  const records = layout(sampleLog(segmentBytes).harness)
   const newest = records.at(-1)?.batch ?? 0
   expect(records.filter(({ batch }) => batch === newest)).toHaveLength(inNewest)
   expect(new Set(records.map(({ file }) => file)).size).toBeGreaterThan(1)
   let refused = 0
-  let cut = 0
+  let truncated = 0
   for (const [number, record] of records.entries()) {
     for (let byte = record.offset; byte < record.offset + record.length; byte++) {
-      const { harness, history } = somewhatLongLog(segmentBytes)
+      const { harness, history } = sampleLog(segmentBytes)
       harness.disk.flipBit(record.file, byte * 8 + (byte % 8))
       if (record.batch < newest) {
         expect(() => harness.reopen(), `byte ${byte} of ${record.file}`).toThrow(LogCorrupt)
@@ -206,12 +212,12 @@ test.each([
       }
       harness.reopen()
       const kept = Math.max(0, number - (records.length - 3))
-      expect(shownOf(harness.log), `byte ${byte} of ${record.file}`).toBe(history[kept])
-      cut++
+      expect(describeLog(harness.log), `byte ${byte} of ${record.file}`).toBe(history[kept])
+      truncated++
     }
   }
   expect(refused).toBeGreaterThan(500)
-  expect(cut).toBeGreaterThan(150)
+  expect(truncated).toBeGreaterThan(150)
 })
 
 /** The bytes at `to` read as those at `from`, as far as both go. */
@@ -230,13 +236,13 @@ function overwrite({ disk }: LogHarness, to: RecordAt, from: RecordAt): void {
  * example: in the newest batch that is torn, in any other it is damage.
  */
 test.each([250, 300])('an older record in the place of another, segments of %i', (segmentBytes) => {
-  const records = layout(somewhatLongLog(segmentBytes).harness)
+  const records = layout(sampleLog(segmentBytes).harness)
   const newest = records.at(-1)?.batch ?? 0
   let refused = 0
-  let cut = 0
+  let truncated = 0
   for (const [number, record] of records.entries()) {
     for (const older of records.slice(0, number)) {
-      const { harness, history } = somewhatLongLog(segmentBytes)
+      const { harness, history } = sampleLog(segmentBytes)
       overwrite(harness, record, older)
       if (record.batch < newest) {
         expect(() => harness.reopen(), `${number}`).toThrow(LogCorrupt)
@@ -244,43 +250,43 @@ test.each([250, 300])('an older record in the place of another, segments of %i',
         continue
       }
       harness.reopen()
-      expect(shownOf(harness.log)).toBe(history[Math.max(0, number - (records.length - 3))])
-      cut++
+      expect(describeLog(harness.log)).toBe(history[Math.max(0, number - (records.length - 3))])
+      truncated++
     }
   }
   expect(refused).toBeGreaterThan(20)
-  expect(cut).toBeGreaterThan(20)
+  expect(truncated).toBeGreaterThan(20)
 })
 
 /** Goal: a last batch that is there in part is cut wherever it ends; then the log goes on. */
 test('a newest batch cut off at any byte leaves its whole records', () => {
-  const records = layout(somewhatLongLog(300).harness)
+  const records = layout(sampleLog(300).harness)
   const last = records.slice(-3)
   const file = last[0]?.file ?? ''
   const start = last[0]?.offset ?? 0
   const end = (last[2]?.offset ?? 0) + (last[2]?.length ?? 0)
   for (let size = start; size < end; size++) {
-    const { harness, history } = somewhatLongLog(300)
+    const { harness, history } = sampleLog(300)
     harness.disk.truncate(file, size)
     harness.reopen()
     const whole = last.filter(({ offset, length }) => offset + length <= size).length
-    expect(shownOf(harness.log)).toBe(history[whole])
+    expect(describeLog(harness.log)).toBe(history[whole])
     harness.log.append(1, entries(8 + whole, 1, 2))
-    const after = shownOf(harness.log)
+    const after = describeLog(harness.log)
     expect(harness.commit()).toBeUndefined()
     harness.crash()
-    expect(JSON.parse(shownOf(harness.log))[0].entries).toEqual(JSON.parse(after)[0].entries)
+    expect(JSON.parse(describeLog(harness.log))[0].entries).toEqual(JSON.parse(after)[0].entries)
   }
 })
 
 /** Goal: the torn end of a log is cut also when its only segment is not the first it ever had. */
 test('the end of the only segment left is cut wherever a crash tore it', () => {
   const harness = new LogHarness('only segment', 1000)
-  harness.log.create(1, 1, markAt(1, 1), { term: 1, vote: 0 })
+  harness.log.create(1, 1, snapshotAt(1, 1), { term: 1, vote: 0 })
   let last = 1
   while (last < 3 || harness.disk.list()[0] === segmentName(1)) {
     harness.log.append(1, entries(++last, 1, 1))
-    harness.log.compact(1, markAt(last, 1))
+    harness.log.compact(1, snapshotAt(last, 1))
     harness.commit()
   }
   const [file = '', ...others] = harness.disk.list()
@@ -306,15 +312,15 @@ test('a power cut while segments are removed leaves a log that opens', () => {
   let early = 0
   for (let seed = 0; seed < 100; seed++) {
     const harness = new LogHarness(`removal ${seed}`, 250)
-    harness.log.create(1, 1, markAt(1, 1), { term: 1, vote: 0 })
+    harness.log.create(1, 1, snapshotAt(1, 1), { term: 1, vote: 0 })
     for (let index = 2; index < 30; index++) {
       harness.log.append(1, entries(index, 1, 1))
       harness.commit()
     }
     const before = harness.disk.list().length
-    harness.log.compact(1, markAt(29, 1))
+    harness.log.compact(1, snapshotAt(29, 1))
     harness.log.commit(() => {})
-    harness.world.runWhile(harness.world.now + 1000, () => harness.disk.list().length < before - 2)
+    harness.sim.runWhile(harness.sim.now + 1000, () => harness.disk.list().length < before - 2)
     if (harness.disk.list().length > 1) early++
     harness.crash()
     expect(harness.log.groups()[0]?.start.lastIndex).toBe(29)
@@ -323,7 +329,7 @@ test('a power cut while segments are removed leaves a log that opens', () => {
 })
 
 test('a missing segment is refused', () => {
-  const { harness } = somewhatLongLog()
+  const { harness } = sampleLog()
   const names = harness.disk.list()
   expect(names.length).toBeGreaterThan(2)
   harness.disk.remove(names[1] ?? '')
@@ -331,13 +337,13 @@ test('a missing segment is refused', () => {
 })
 
 test('a log without its oldest segments, though entries in them are needed, is refused', () => {
-  const { harness } = somewhatLongLog()
+  const { harness } = sampleLog()
   harness.disk.remove(segmentName(1))
   expect(() => harness.reopen()).toThrow(LogCorrupt)
 })
 
 test('an emptied segment is refused, unless a crash can have left it', () => {
-  const { harness } = somewhatLongLog()
+  const { harness } = sampleLog()
   const names = harness.disk.list()
   harness.disk.truncate(names.at(-1) ?? '', 0)
   harness.reopen()
@@ -347,19 +353,19 @@ test('an emptied segment is refused, unless a crash can have left it', () => {
 
 test('what a crash left of the very first batch is an empty log', () => {
   const harness = new LogHarness('first')
-  harness.log.create(1, 1, markAt(1, 1), { term: 1, vote: 0 })
+  harness.log.create(1, 1, snapshotAt(1, 1), { term: 1, vote: 0 })
   harness.commit()
   harness.disk.flipBit(segmentName(1), 20)
   harness.reopen()
   expect(harness.log.groups()).toEqual([])
-  harness.log.create(1, 1, markAt(1, 1), { term: 1, vote: 0 })
+  harness.log.create(1, 1, snapshotAt(1, 1), { term: 1, vote: 0 })
   harness.commit()
   harness.crash()
   expect(harness.log.groups()).toHaveLength(1)
 })
 
 test('a log of a newer version is refused by name, not as damage', () => {
-  const { harness } = somewhatLongLog()
+  const { harness } = sampleLog()
   const [first] = layout(harness)
   const bytes = harness.disk.read(first?.file ?? '', 0, harness.disk.size(first?.file ?? ''))
   bytes[12] = RECORD_VERSION + 1

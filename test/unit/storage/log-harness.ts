@@ -1,32 +1,32 @@
 import type { DiskFault } from '../../../src/platform/disk.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { Entry, SnapshotMark } from '../../../src/raft/types.ts'
+import type { Entry, SnapshotMetadata } from '../../../src/raft/types.ts'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
 import { type Life, World } from '../../../src/simulation/world.ts'
 import { type NodeLog, openLog } from '../../../src/storage/log.ts'
 
 /** A log on a simulated disk that can lose its power. */
 export class LogHarness {
-  readonly world: World
+  readonly sim: World
   readonly disk: SimulatedDisk
   readonly #segmentBytes: number
-  #life: Life
-  #lives = 0
+  #process: Life
+  #restarts = 0
   log: NodeLog
 
   constructor(seed: string, segmentBytes = 4096) {
-    this.world = new World(seed)
-    this.disk = new SimulatedDisk(this.world, 'disk')
+    this.sim = new World(seed)
+    this.disk = new SimulatedDisk(this.sim, 'disk')
     this.#segmentBytes = segmentBytes
-    this.#life = this.world.life('life 0')
-    this.disk.attach(this.#life)
+    this.#process = this.sim.life('life 0')
+    this.disk.attach(this.#process)
     this.log = openLog(this.disk, { segmentBytes })
   }
 
   /** Ends the process, loses what the disk may lose, and opens the log again. */
   crash(): void {
-    this.#life.end()
-    this.disk.crash(this.world.random.fork(`crash ${this.#lives}`))
+    this.#process.end()
+    this.disk.crash(this.sim.random.fork(`crash ${this.#restarts}`))
     this.reopen()
   }
 
@@ -38,14 +38,14 @@ export class LogHarness {
 
   /** A new process on what the disk shows now. */
   reopen(): void {
-    this.#life.end()
-    this.#life = this.world.life(`life ${++this.#lives}`)
-    this.disk.attach(this.#life)
+    this.#process.end()
+    this.#process = this.sim.life(`life ${++this.#restarts}`)
+    this.disk.attach(this.#process)
     this.log = openLog(this.disk, { segmentBytes: this.#segmentBytes })
   }
 
   run(ms: number): void {
-    this.world.runUntil(this.world.now + ms)
+    this.sim.runUntil(this.sim.now + ms)
   }
 
   /** Commits and waits; returns the fault, if any. */
@@ -60,7 +60,7 @@ export class LogHarness {
   }
 }
 
-export function markAt(index: number, term: number): SnapshotMark {
+export function snapshotAt(index: number, term: number): SnapshotMetadata {
   const members = [{ replica: 1, node: 'n1', voter: true }]
   return { index, term, configuration: { members } }
 }

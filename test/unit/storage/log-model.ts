@@ -2,7 +2,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { encodeConfiguration } from '../../../src/raft/codec.ts'
 import type { EntryKind } from '../../../src/raft/types.ts'
 import type { NodeLog } from '../../../src/storage/log.ts'
-import { markAt } from './log-harness.ts'
+import { snapshotAt } from './log-harness.ts'
 
 interface ModelEntry {
   term: number
@@ -16,7 +16,7 @@ export interface ModelGroup {
   replica: number
   minReplica: number
   hardState: [term: number, vote: number]
-  mark: [index: number, term: number]
+  snapshot: [index: number, term: number]
   entries: ModelEntry[]
 }
 
@@ -33,8 +33,8 @@ export type Operation =
 
 const CONFIGURATION = { members: [{ replica: 4, node: 'n4', voter: true }] }
 
-const lastIndex = ({ mark, entries }: ModelGroup): number => mark[0] + entries.length
-const lastTerm = ({ mark, entries }: ModelGroup): number => entries.at(-1)?.term ?? mark[1]
+const lastIndex = ({ snapshot, entries }: ModelGroup): number => snapshot[0] + entries.length
+const lastTerm = ({ snapshot, entries }: ModelGroup): number => entries.at(-1)?.term ?? snapshot[1]
 
 /**
  * Does `operation` to the model and to the log alike; it is one record, or many of `move`. A group
@@ -60,15 +60,15 @@ export function perform(state: ModelState, log: NodeLog, operation: Operation): 
     case 'compact': {
       const dropped = Math.max(0, found.entries.length - operation.keep)
       if (dropped === 0) return
-      found.mark = [found.mark[0] + dropped, found.entries[dropped - 1]?.term ?? 0]
+      found.snapshot = [found.snapshot[0] + dropped, found.entries[dropped - 1]?.term ?? 0]
       found.entries.splice(0, dropped)
-      log.compact(found.group, markAt(...found.mark))
+      log.compact(found.group, snapshotAt(...found.snapshot))
       return
     }
     case 'reset':
-      found.mark = [lastIndex(found) + operation.ahead, lastTerm(found) + 1]
+      found.snapshot = [lastIndex(found) + operation.ahead, lastTerm(found) + 1]
       found.entries = []
-      log.reset(found.group, markAt(...found.mark))
+      log.reset(found.group, snapshotAt(...found.snapshot))
       return
     case 'move':
       log.moveOldest(operation.bytes, operation.bytesMax)
@@ -77,25 +77,25 @@ export function perform(state: ModelState, log: NodeLog, operation: Operation): 
       found.minReplica = found.replica + 1
       found.replica = 0
       found.hardState = [0, 0]
-      found.mark = [0, 0]
+      found.snapshot = [0, 0]
       found.entries = []
-      log.bury(found.group, found.minReplica)
+      log.tombstone(found.group, found.minReplica)
   }
 }
 
 function create(state: ModelState, log: NodeLog, group: number, replica: number): void {
-  const made: ModelGroup = {
+  const created: ModelGroup = {
     group,
     replica,
     minReplica: replica,
     hardState: [1, 0],
-    mark: [1, 1],
+    snapshot: [1, 1],
     entries: []
   }
   const at = state.findIndex((other) => other.group === group)
-  if (at < 0) state.push(made)
-  else state[at] = made
-  log.create(group, replica, markAt(1, 1), { term: 1, vote: 0 })
+  if (at < 0) state.push(created)
+  else state[at] = created
+  log.create(group, replica, snapshotAt(1, 1), { term: 1, vote: 0 })
 }
 
 function append(
@@ -125,16 +125,16 @@ function append(
 }
 
 /** What the model says as text that compares. See `shownOf`. */
-export function shown(state: ModelState): string {
+export function describeModel(state: ModelState): string {
   const groups = state.map((group) => {
-    const term = Math.max(lastTerm(group), group.mark[1])
+    const term = Math.max(lastTerm(group), group.snapshot[1])
     const raised = group.replica !== 0 && term > group.hardState[0]
     return {
       ...group,
       hardState: raised ? [term, 0] : group.hardState,
       entries: group.entries.map(({ term, kind, data }) => `${term} ${kind} ${data}`),
       configurations: group.entries.flatMap(({ kind }, i) =>
-        kind === 'configuration' ? [group.mark[0] + 1 + i] : []
+        kind === 'configuration' ? [group.snapshot[0] + 1 + i] : []
       )
     }
   })
@@ -142,13 +142,13 @@ export function shown(state: ModelState): string {
 }
 
 /** What the log says, in the form of `shown`. */
-export function shownOf(log: NodeLog): string {
+export function describeLog(log: NodeLog): string {
   const groups = log.groups().map(({ group, replica, minReplica, start }) => {
-    const { hardState, mark, lastIndex, termRuns, configurations, stable } = start
+    const { hardState, snapshot, lastIndex, termRuns, configurations, stable } = start
     const entries =
-      lastIndex === mark.index
+      lastIndex === snapshot.index
         ? []
-        : stable.entries(mark.index + 1, lastIndex + 1, Number.POSITIVE_INFINITY)
+        : stable.entries(snapshot.index + 1, lastIndex + 1, Number.POSITIVE_INFINITY)
     const terms = entries.filter(({ term }, i) => term !== entries[i - 1]?.term)
     const runs = JSON.stringify(terms.map(({ index, term }) => [index, term]))
     if (runs !== JSON.stringify(termRuns)) throw new Error(`term runs ${runs} of ${group}`)
@@ -157,7 +157,7 @@ export function shownOf(log: NodeLog): string {
       replica,
       minReplica,
       hardState: [hardState.term, hardState.vote],
-      mark: [mark.index, mark.term],
+      snapshot: [snapshot.index, snapshot.term],
       entries: entries.map(({ term, kind, data }) =>
         kind === 'command'
           ? `${term} ${kind} ${new TextDecoder().decode(data)}`

@@ -4,8 +4,8 @@ import { encodeConfiguration } from '../../../src/raft/codec.ts'
 import { LogCorrupt } from '../../../src/storage/errors.ts'
 import { checksum, RecordKind, RecordReader } from '../../../src/storage/log-records.ts'
 import { segmentName } from '../../../src/storage/log-recovery.ts'
-import { entries, entry, LogHarness, markAt, texts } from './log-harness.ts'
-import { shownOf } from './log-model.ts'
+import { entries, entry, LogHarness, snapshotAt, texts } from './log-harness.ts'
+import { describeLog } from './log-model.ts'
 
 // Goal: entries that are still needed hold no segment for ever: the log writes them once more at
 // its end, and whatever happens then, they are what they were.
@@ -14,23 +14,23 @@ const HARD_STATE = { term: 1, vote: 0 }
 const CHANGE = encodeConfiguration({ members: [{ replica: 20, node: 'b', voter: true }] })
 
 /** Group 2 holds segment 1 with entries of two terms, while group 1 goes on for `more` entries. */
-function heldLog(more: number, segmentBytes = 2048): LogHarness {
+function pinnedLog(more: number, segmentBytes = 2048): LogHarness {
   const harness = new LogHarness('held', segmentBytes)
-  harness.log.create(1, 10, markAt(1, 1), HARD_STATE)
-  harness.log.create(2, 20, markAt(1, 1), HARD_STATE)
+  harness.log.create(1, 10, snapshotAt(1, 1), HARD_STATE)
+  harness.log.create(2, 20, snapshotAt(1, 1), HARD_STATE)
   harness.log.append(2, entries(2, 3, 1))
   harness.log.append(2, [{ index: 5, term: 2, kind: 'configuration', data: CHANGE }])
   harness.log.append(2, entries(6, 2, 3))
   harness.log.setHardState(2, { term: 9, vote: 0 })
-  goOn(harness, 2, more)
+  churn(harness, 2, more)
   return harness
 }
 
 /** Group 1 gets entries and drops them, each in a batch of its own. */
-function goOn(harness: LogHarness, from: number, more: number): void {
+function churn(harness: LogHarness, from: number, more: number): void {
   for (let index = from; index < from + more; index++) {
     harness.log.append(1, entries(index, 1, 1))
-    harness.log.compact(1, markAt(index, 1))
+    harness.log.compact(1, snapshotAt(index, 1))
     harness.commit()
   }
 }
@@ -50,39 +50,39 @@ function kindsIn(harness: LogHarness): number[] {
 }
 
 test('moved entries let go of the segments they stood in, and are found by the next life', () => {
-  const harness = heldLog(100)
+  const harness = pinnedLog(100)
   expect(harness.disk.list()[0]).toBe(segmentName(1))
-  const before = shownOf(harness.log)
+  const before = describeLog(harness.log)
   expect(harness.log.moveOldest(0, 10_000)).toBeGreaterThan(200)
-  expect(shownOf(harness.log)).toBe(before)
+  expect(describeLog(harness.log)).toBe(before)
   harness.commit()
   expect(harness.disk.list()).toHaveLength(1)
   expect(kindsIn(harness)).toContain(RecordKind.moved)
   harness.crash()
-  expect(shownOf(harness.log)).toBe(before)
+  expect(describeLog(harness.log)).toBe(before)
 })
 
 test('entries that follow the moved ones may stand before them', () => {
-  const harness = heldLog(50)
+  const harness = pinnedLog(50)
   harness.log.append(2, entries(8, 3, 4))
-  goOn(harness, 52, 50)
-  const before = shownOf(harness.log)
+  churn(harness, 52, 50)
+  const before = describeLog(harness.log)
   // Of the oldest segment alone: 8 to 10 stay where they are.
   harness.log.moveOldest(0, 10_000)
   harness.commit()
   expect(harness.disk.list()[0]).not.toBe(segmentName(1))
   expect(harness.disk.list().length).toBeGreaterThan(1)
   harness.crash()
-  expect(shownOf(harness.log)).toBe(before)
+  expect(describeLog(harness.log)).toBe(before)
   expect(texts(harness.log, 2, 6, 9)).toEqual(['entry 6 of 3', 'entry 7 of 3', 'entry 8 of 4'])
-  goOn(harness, 102, 20)
+  churn(harness, 102, 20)
   while (harness.log.moveOldest(0, 10_000) > 0) harness.commit()
   harness.crash()
-  expect(JSON.parse(shownOf(harness.log))[1]).toEqual(JSON.parse(before)[1])
+  expect(JSON.parse(describeLog(harness.log))[1]).toEqual(JSON.parse(before)[1])
 })
 
 test('a truncation after the move holds', () => {
-  const harness = heldLog(100)
+  const harness = pinnedLog(100)
   harness.log.moveOldest(0, 10_000)
   harness.log.append(2, [entry(4, 5)])
   const check = (): void => {
@@ -105,10 +105,10 @@ test('a truncation after the move holds', () => {
 })
 
 test('a compaction between move and move drops what it covers', () => {
-  const harness = heldLog(100)
+  const harness = pinnedLog(100)
   harness.log.moveOldest(0, 10_000)
-  goOn(harness, 102, 100)
-  harness.log.compact(2, markAt(5, 2))
+  churn(harness, 102, 100)
+  harness.log.compact(2, snapshotAt(5, 2))
   harness.log.moveOldest(0, 10_000)
   harness.commit()
   expect(harness.disk.list()).toHaveLength(1)
@@ -118,8 +118,8 @@ test('a compaction between move and move drops what it covers', () => {
 })
 
 test('entries replaced from the mark on hold nothing any more', () => {
-  const harness = heldLog(100)
-  harness.log.compact(2, markAt(3, 1))
+  const harness = pinnedLog(100)
+  harness.log.compact(2, snapshotAt(3, 1))
   harness.log.append(2, [entry(4, 10)])
   harness.commit()
   expect(harness.disk.list()).toHaveLength(1)
@@ -130,18 +130,18 @@ test('entries replaced from the mark on hold nothing any more', () => {
 
 test('one call moves about as much as it may, and at least one record', () => {
   const harness = new LogHarness('bounded', 100_000)
-  harness.log.create(1, 10, markAt(1, 1), HARD_STATE)
-  harness.log.create(2, 20, markAt(1, 1), HARD_STATE)
+  harness.log.create(1, 10, snapshotAt(1, 1), HARD_STATE)
+  harness.log.create(2, 20, snapshotAt(1, 1), HARD_STATE)
   for (let index = 2; index < 402; index++) {
     harness.log.append(2, [entry(index, 1, `${index}`.padEnd(1000, '.'))])
   }
   harness.commit()
   for (let index = 2; index < 900; index++) {
     harness.log.append(1, [entry(index, 1, 'x'.repeat(1000))])
-    harness.log.compact(1, markAt(index, 1))
+    harness.log.compact(1, snapshotAt(index, 1))
     harness.commit()
   }
-  const before = shownOf(harness.log)
+  const before = describeLog(harness.log)
   const calls: number[] = []
   for (let moved = harness.log.moveOldest(0, 100_000); moved > 0; ) {
     calls.push(moved)
@@ -152,19 +152,19 @@ test('one call moves about as much as it may, and at least one record', () => {
   expect(Math.max(...calls)).toBeLessThan(100_000 + 2 * 64 * 1024)
   expect(harness.disk.list()[0]).not.toBe(segmentName(1))
   harness.crash()
-  expect(shownOf(harness.log)).toBe(before)
+  expect(describeLog(harness.log)).toBe(before)
 })
 
 test('nothing is moved where that would cost more than it gives', () => {
   const harness = new LogHarness('needed', 2048)
-  harness.log.create(1, 10, markAt(1, 1), HARD_STATE)
+  harness.log.create(1, 10, snapshotAt(1, 1), HARD_STATE)
   for (let index = 2; index < 200; index++) {
     harness.log.append(1, entries(index, 1, 1))
     harness.commit()
   }
   const bytes = harness.log.bytes
   expect(harness.log.moveOldest(0, 10_000)).toBe(0)
-  harness.log.compact(1, markAt(20, 1))
+  harness.log.compact(1, snapshotAt(20, 1))
   harness.commit()
   expect(harness.log.moveOldest(0, 10_000)).toBe(0)
   expect(harness.log.bytes).toBeLessThan(bytes + 200)
@@ -172,9 +172,9 @@ test('nothing is moved where that would cost more than it gives', () => {
 
 /** Goal: a move is torn like any other batch: then the entries are where they were. */
 test('a batch of moves cut off at any byte loses nothing', () => {
-  const before = shownOf(heldLog(100).log)
+  const before = describeLog(pinnedLog(100).log)
   const moved = (): { harness: LogHarness; file: string; start: number; end: number } => {
-    const harness = heldLog(100)
+    const harness = pinnedLog(100)
     const file = harness.disk.list().at(-1) ?? ''
     const start = harness.disk.size(file)
     harness.log.moveOldest(0, 10_000)
@@ -187,12 +187,12 @@ test('a batch of moves cut off at any byte loses nothing', () => {
     const { harness, file } = moved()
     harness.disk.truncate(file, size)
     harness.reopen()
-    expect(shownOf(harness.log)).toBe(before)
+    expect(describeLog(harness.log)).toBe(before)
     harness.log.moveOldest(0, 10_000)
     harness.commit()
     expect(harness.disk.list()).toHaveLength(1)
     harness.crash()
-    expect(shownOf(harness.log)).toBe(before)
+    expect(describeLog(harness.log)).toBe(before)
   }
 })
 
@@ -203,7 +203,7 @@ test('a moved entry that differs from what it repeats is refused', () => {
     [HEADER_AND_COUNT + 8, 'kind'],
     [HEADER_AND_COUNT + 13, 'data']
   ] as const) {
-    const harness = heldLog(100)
+    const harness = pinnedLog(100)
     const file = harness.disk.list().at(-1) ?? ''
     const start = harness.disk.size(file)
     harness.log.moveOldest(0, 10_000)
@@ -221,9 +221,9 @@ test('a moved entry that differs from what it repeats is refused', () => {
 const HEADER_AND_COUNT = 36 + 12
 
 test('a log whose oldest segments are gone, though not all of them was moved, is refused', () => {
-  const harness = heldLog(50)
+  const harness = pinnedLog(50)
   harness.log.append(2, entries(8, 3, 4))
-  goOn(harness, 52, 50)
+  churn(harness, 52, 50)
   harness.log.moveOldest(0, 10_000)
   harness.commit()
   harness.disk.remove(harness.disk.list()[0] ?? '')
@@ -247,18 +247,18 @@ const work: fc.Arbitrary<Work> = fc.record({
 })
 
 /** Groups 2 to 4 hold entries, as plain data; group 1 turns the pages. */
-class Held {
+class Model {
   readonly harness: LogHarness
-  readonly kept = new Map<number, { mark: number; texts: string[]; terms: number[] }>()
-  #turned = 2
+  readonly groups = new Map<number, { snapshot: number; texts: string[]; terms: number[] }>()
+  #nextIndex = 2
   #term = 1
   moved = 0
 
   constructor(seed: number) {
     this.harness = new LogHarness(`moved ${seed}`, 1024)
     for (let group = 1; group < 5; group++) {
-      this.harness.log.create(group, group, markAt(1, 1), HARD_STATE)
-      this.kept.set(group, { mark: 1, texts: [], terms: [] })
+      this.harness.log.create(group, group, snapshotAt(1, 1), HARD_STATE)
+      this.groups.set(group, { snapshot: 1, texts: [], terms: [] })
     }
     this.harness.commit()
   }
@@ -266,8 +266,8 @@ class Held {
   do({ type, group, count }: Work): void {
     const { harness } = this
     if (type === 'go-on') {
-      goOn(harness, this.#turned, count)
-      this.#turned += count
+      churn(harness, this.#nextIndex, count)
+      this.#nextIndex += count
     } else if (type === 'move') {
       this.moved += harness.log.moveOldest(0, count * 100)
       // Some are in flight when the power goes.
@@ -282,26 +282,26 @@ class Held {
 
   #change(type: 'hold' | 'overwrite' | 'compact', group: number, count: number): void {
     const { log } = this.harness
-    const held = this.kept.get(group)
-    if (held === undefined) return
+    const model = this.groups.get(group)
+    if (model === undefined) return
     if (type === 'compact') {
-      const dropped = Math.min(count, held.texts.length)
+      const dropped = Math.min(count, model.texts.length)
       if (dropped === 0) return
-      held.mark += dropped
-      const term = held.terms[dropped - 1] ?? 0
-      held.texts.splice(0, dropped)
-      held.terms.splice(0, dropped)
-      log.compact(group, markAt(held.mark, term))
+      model.snapshot += dropped
+      const term = model.terms[dropped - 1] ?? 0
+      model.texts.splice(0, dropped)
+      model.terms.splice(0, dropped)
+      log.compact(group, snapshotAt(model.snapshot, term))
     } else {
-      const kept = type === 'hold' ? held.texts.length : Math.max(0, held.texts.length - count)
-      held.texts.length = kept
-      held.terms.length = kept
+      const kept = type === 'hold' ? model.texts.length : Math.max(0, model.texts.length - count)
+      model.texts.length = kept
+      model.terms.length = kept
       const term = ++this.#term
-      const fresh = entries(held.mark + kept + 1, 1 + (count % 3), term)
+      const fresh = entries(model.snapshot + kept + 1, 1 + (count % 3), term)
       log.append(group, fresh)
       for (const { index } of fresh) {
-        held.texts.push(`entry ${index} of ${term}`)
-        held.terms.push(term)
+        model.texts.push(`entry ${index} of ${term}`)
+        model.terms.push(term)
       }
     }
     this.harness.commit()
@@ -309,12 +309,14 @@ class Held {
 
   check(): void {
     for (const { group, start } of this.harness.log.groups()) {
-      const held = this.kept.get(group)
-      if (group === 1 || held === undefined) continue
-      const { texts: known, mark } = held
-      expect([start.mark.index, start.lastIndex]).toEqual([mark, mark + known.length])
+      const model = this.groups.get(group)
+      if (group === 1 || model === undefined) continue
+      const { texts: known, snapshot } = model
+      expect([start.snapshot.index, start.lastIndex]).toEqual([snapshot, snapshot + known.length])
       if (known.length === 0) continue
-      expect(texts(this.harness.log, group, mark + 1, mark + known.length + 1)).toEqual(known)
+      expect(texts(this.harness.log, group, snapshot + 1, snapshot + known.length + 1)).toEqual(
+        known
+      )
     }
   }
 }
@@ -324,11 +326,11 @@ test('power cuts between moves lose and change nothing', () => {
   let moved = 0
   fc.assert(
     fc.property(fc.nat(), fc.array(work, { minLength: 20, maxLength: 120 }), (seed, works) => {
-      const held = new Held(seed)
-      for (const one of works) held.do(one)
-      held.do({ type: 'crash', group: 2, count: 1 })
-      held.do({ type: 'kill', group: 2, count: 1 })
-      moved += held.moved
+      const model = new Model(seed)
+      for (const one of works) model.do(one)
+      model.do({ type: 'crash', group: 2, count: 1 })
+      model.do({ type: 'kill', group: 2, count: 1 })
+      moved += model.moved
     }),
     { numRuns: 150 }
   )

@@ -3,14 +3,14 @@ import { DiskFault } from '../../../src/platform/disk.ts'
 import { utf8Text } from '../../../src/protocol/bytes.ts'
 import { encodeConfiguration } from '../../../src/raft/codec.ts'
 import { segmentName } from '../../../src/storage/log-recovery.ts'
-import { entries, entry, LogHarness, markAt, texts } from './log-harness.ts'
+import { entries, entry, LogHarness, snapshotAt, texts } from './log-harness.ts'
 
 const HARD_STATE = { term: 1, vote: 0 }
 const ALL = Number.POSITIVE_INFINITY
 
 function logWithGroup(segmentBytes = 4096): LogHarness {
   const harness = new LogHarness('log', segmentBytes)
-  harness.log.create(1, 10, markAt(1, 1), HARD_STATE)
+  harness.log.create(1, 10, snapshotAt(1, 1), HARD_STATE)
   return harness
 }
 
@@ -35,7 +35,7 @@ test('a committed log comes back whole', () => {
     minReplica: 10,
     start: {
       hardState: { term: 3, vote: 12 },
-      mark: markAt(1, 1),
+      snapshot: snapshotAt(1, 1),
       termRuns: [
         [2, 1],
         [5, 2]
@@ -108,10 +108,10 @@ test('while a sync is in flight the next batch gathers', () => {
   harness.log.commit(() => events.push('third'))
   expect(harness.disk.size(segmentName(1))).toBe(written)
   expect(events).toEqual([])
-  harness.world.runWhile(1000, () => events.length > 0)
+  harness.sim.runWhile(1000, () => events.length > 0)
   expect(events).toEqual(['first'])
   expect(harness.disk.size(segmentName(1))).toBeGreaterThan(written)
-  harness.world.runWhile(1000, () => events.length > 1)
+  harness.sim.runWhile(1000, () => events.length > 1)
   expect(events).toEqual(['first', 'second', 'third'])
 })
 
@@ -172,7 +172,7 @@ test('what just became durable sets nothing going if the next batch fails at onc
 
 test('segments go once every group has compacted what they hold', () => {
   const harness = logWithGroup()
-  harness.log.create(2, 20, markAt(1, 1), HARD_STATE)
+  harness.log.create(2, 20, snapshotAt(1, 1), HARD_STATE)
   harness.log.append(2, entries(2, 1, 1))
   for (let index = 2; index < 302; index++) {
     harness.log.append(1, entries(index, 1, 1))
@@ -180,10 +180,10 @@ test('segments go once every group has compacted what they hold', () => {
   }
   expect(harness.disk.list().length).toBeGreaterThan(4)
   const before = harness.log.bytes
-  harness.log.compact(1, markAt(300, 1))
+  harness.log.compact(1, snapshotAt(300, 1))
   harness.commit()
   expect(harness.disk.list()[0]).toBe(segmentName(1))
-  harness.log.compact(2, markAt(2, 1))
+  harness.log.compact(2, snapshotAt(2, 1))
   harness.commit()
   expect(harness.disk.list()).toHaveLength(1)
   expect(harness.log.bytes).toBeLessThan(before / 4)
@@ -201,7 +201,7 @@ test('a compaction that is not durable removes nothing', () => {
   }
   const before = harness.disk.list()
   harness.disk.hangSyncs()
-  harness.log.compact(1, markAt(101, 1))
+  harness.log.compact(1, snapshotAt(101, 1))
   harness.log.commit(() => {})
   harness.run(1000)
   expect(harness.disk.list()).toEqual(before)
@@ -213,7 +213,7 @@ test('a compaction that is not durable removes nothing', () => {
 /** Goal: whoever drops the log learns which groups hold its oldest segments, and with what. */
 test('old entries are those that enough newer bytes follow', () => {
   const harness = logWithGroup()
-  harness.log.create(2, 20, markAt(1, 1), HARD_STATE)
+  harness.log.create(2, 20, snapshotAt(1, 1), HARD_STATE)
   harness.log.append(2, entries(2, 3, 1))
   for (let index = 2; index < 302; index++) {
     harness.log.append(1, entries(index, 1, 1))
@@ -223,7 +223,7 @@ test('old entries are those that enough newer bytes follow', () => {
   const old = harness.log.oldEntries(8192)
   expect([...old.keys()]).toEqual([1, 2])
   expect(old.get(2)).toBe(4)
-  for (const [group, index] of old) harness.log.compact(group, markAt(index, 1))
+  for (const [group, index] of old) harness.log.compact(group, snapshotAt(index, 1))
   harness.commit()
   expect([...harness.log.oldEntries(8192)]).toEqual([])
   expect(harness.log.bytes).toBeGreaterThanOrEqual(8192)
@@ -234,40 +234,40 @@ test('old entries are those that enough newer bytes follow', () => {
 test('a buried group leaves a tombstone, also when its segments are gone', () => {
   const harness = logWithGroup()
   harness.log.append(1, entries(2, 3, 1))
-  harness.log.bury(1, 11)
-  harness.log.create(2, 20, markAt(1, 1), HARD_STATE)
+  harness.log.tombstone(1, 11)
+  harness.log.create(2, 20, snapshotAt(1, 1), HARD_STATE)
   for (let index = 2; index < 302; index++) {
     harness.log.append(2, entries(index, 1, 1))
-    harness.log.compact(2, markAt(index, 1))
+    harness.log.compact(2, snapshotAt(index, 1))
     harness.commit()
   }
   expect(harness.disk.list()).toHaveLength(1)
   harness.crash()
   const [tombstone] = harness.log.groups()
   expect([tombstone?.group, tombstone?.replica, tombstone?.minReplica]).toEqual([1, 0, 11])
-  expect(() => harness.log.create(1, 10, markAt(1, 1), HARD_STATE)).toThrow('buried')
+  expect(() => harness.log.create(1, 10, snapshotAt(1, 1), HARD_STATE)).toThrow('buried')
 })
 
 test('a tombstone stands where there never was a group', () => {
   const harness = new LogHarness('tombstone')
-  harness.log.bury(7, 3)
+  harness.log.tombstone(7, 3)
   harness.commit()
   harness.crash()
   expect(harness.log.groups()[0]).toMatchObject({ group: 7, replica: 0, minReplica: 3 })
-  harness.log.create(7, 3, markAt(1, 1), HARD_STATE)
+  harness.log.create(7, 3, snapshotAt(1, 1), HARD_STATE)
   expect(harness.commit()).toBeUndefined()
 })
 
 test('a reset forgets all entries and goes on behind its mark', () => {
   const harness = logWithGroup()
   harness.log.append(1, entries(2, 5, 1))
-  harness.log.reset(1, markAt(100, 4))
+  harness.log.reset(1, snapshotAt(100, 4))
   harness.log.append(1, [entry(101, 4)])
   harness.commit()
   harness.crash()
   expect(harness.log.groups()[0]?.start).toMatchObject({
     hardState: { term: 4, vote: 0 },
-    mark: markAt(100, 4),
+    snapshot: snapshotAt(100, 4),
     termRuns: [[101, 4]],
     lastIndex: 101
   })

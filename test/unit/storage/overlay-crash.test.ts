@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { Receiver } from '../../../src/storage/write-back-cache.ts'
-import { asEntries, OverlayHarness } from './overlay-harness.ts'
+import type { SnapshotWriter } from '../../../src/storage/write-back-cache.ts'
+import { asEntries, CacheHarness } from './overlay-harness.ts'
 
 type Content = Record<string, string>
 
@@ -44,7 +44,7 @@ const at = (states: Content[], group: number): Content => states[group - 1] as C
 
 /** Runs steps against the overlay and against plain objects. */
 class Run {
-  readonly harness: OverlayHarness
+  readonly harness: CacheHarness
   /** What the tables must show. */
   current = empty()
   readonly dirty = new Set<number>()
@@ -54,12 +54,12 @@ class Run {
   planned: Content[][] = [empty()]
   /** How many of them are known durable. */
   durable = 0
-  readonly receivers = new Map<number, { receiver: Receiver; content: Content }>()
+  readonly receivers = new Map<number, { receiver: SnapshotWriter; content: Content }>()
   flushing = false
   flushes = 0
 
   constructor(seed: number) {
-    this.harness = new OverlayHarness(`overlay-crash ${seed}`)
+    this.harness = new CacheHarness(`overlay-crash ${seed}`)
   }
 
   step(step: Step): void {
@@ -121,15 +121,15 @@ class Run {
   #flush(): void {
     if (this.flushing || this.dirty.size === 0) return
     this.flushing = true
-    const asked = new Set<number>()
+    const prepared = new Set<number>()
     const planned = structuredClone(this.planned.at(-1) ?? [])
     const dirty = new Set(this.dirty)
     this.dirty.clear()
     const finished = this.#plan(planned)
     const meta = String(++this.flushes)
-    this.harness.overlay.flush(
+    this.harness.cache.flush(
       (group) => {
-        asked.add(group)
+        prepared.add(group)
         this.#set(group, 'meta', meta)
       },
       () => {
@@ -138,15 +138,15 @@ class Run {
       }
     )
     this.dirty.clear()
-    expect(asked).toEqual(dirty)
-    for (const group of asked) planned[group - 1] = structuredClone(at(this.current, group))
+    expect(prepared).toEqual(dirty)
+    for (const group of prepared) planned[group - 1] = structuredClone(at(this.current, group))
   }
 
   #receive(type: 'put' | 'finish' | 'abort', group: number, key: string): void {
     if (this.switching.has(group)) return
     let open = this.receivers.get(group)
     if (open === undefined) {
-      open = { receiver: this.harness.overlay.receive(group), content: {} }
+      open = { receiver: this.harness.cache.receive(group), content: {} }
       this.receivers.set(group, open)
     }
     const { receiver, content } = open
@@ -166,7 +166,7 @@ class Run {
 
   #drop(group: number): void {
     if (this.switching.has(group) || this.receivers.has(group)) return
-    this.#replace(group, {}, (done) => this.harness.overlay.drop(group, done))
+    this.#replace(group, {}, (done) => this.harness.cache.drop(group, done))
   }
 
   #replace(group: number, content: Content, start: (done: () => void) => void): void {

@@ -2,35 +2,35 @@ import type { DiskFault } from '../../../src/platform/disk.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { type Life, World } from '../../../src/simulation/world.ts'
-import { Overlay, type StateEntry } from '../../../src/storage/write-back-cache.ts'
+import { type StateEntry, WriteBackCache } from '../../../src/storage/write-back-cache.ts'
 
 /** An overlay on a simulated store that can lose its power. */
-export class OverlayHarness {
-  readonly world: World
+export class CacheHarness {
+  readonly sim: World
   readonly store: SimulatedStore
   readonly faults: DiskFault[] = []
-  overlay: Overlay
-  #life: Life
-  #lives = 0
+  cache: WriteBackCache
+  #process: Life
+  #restarts = 0
 
   constructor(seed: string) {
-    this.world = new World(seed)
-    this.store = new SimulatedStore(this.world, 'store')
-    this.#life = this.world.life('life 0')
-    this.store.attach(this.#life)
-    this.overlay = this.#open()
+    this.sim = new World(seed)
+    this.store = new SimulatedStore(this.sim, 'store')
+    this.#process = this.sim.life('life 0')
+    this.store.attach(this.#process)
+    this.cache = this.#open()
   }
 
   crash(): void {
-    this.#life.end()
-    this.store.crash(this.world.random.fork(`crash ${this.#lives}`))
-    this.#life = this.world.life(`life ${++this.#lives}`)
-    this.store.attach(this.#life)
-    this.overlay = this.#open()
+    this.#process.end()
+    this.store.crash(this.sim.random.fork(`crash ${this.#restarts}`))
+    this.#process = this.sim.life(`life ${++this.#restarts}`)
+    this.store.attach(this.#process)
+    this.cache = this.#open()
   }
 
   run(ms: number): void {
-    this.world.runUntil(this.world.now + ms)
+    this.sim.runUntil(this.sim.now + ms)
   }
 
   /** Calls `start`, runs until it calls back, and returns what it was given. */
@@ -39,28 +39,28 @@ export class OverlayHarness {
     start((value) => {
       result = [value]
     })
-    this.world.runWhile(this.world.now + 10_000, () => result !== undefined)
+    this.sim.runWhile(this.sim.now + 10_000, () => result !== undefined)
     if (result === undefined) throw new Error('no answer')
     return result[0]
   }
 
   flush(prepare: (group: number) => void = () => {}): DiskFault | undefined {
-    return this.wait((done) => this.overlay.flush(prepare, done))
+    return this.wait((done) => this.cache.flush(prepare, done))
   }
 
   set(group: number, key: string, value: string | undefined): void {
-    this.overlay.table(group).set(utf8(key), value === undefined ? undefined : utf8(value))
+    this.cache.table(group).set(utf8(key), value === undefined ? undefined : utf8(value))
   }
 
   get(group: number, key: string): string | undefined {
-    const value = this.overlay.table(group).get(utf8(key))
+    const value = this.cache.table(group).get(utf8(key))
     return value === undefined ? undefined : utf8Text(value)
   }
 
   /** The durable content of `group`, as text. */
   scan(group: number, prefix = ''): Record<string, string> {
     return this.wait((done) =>
-      this.overlay.scan(group, utf8(prefix), (fault, entries) => {
+      this.cache.scan(group, utf8(prefix), (fault, entries) => {
         if (fault !== undefined) throw fault
         done(asText(entries))
       })
@@ -76,8 +76,8 @@ export class OverlayHarness {
     )
   }
 
-  #open(): Overlay {
-    return new Overlay(this.store, { onFault: (fault) => this.faults.push(fault) })
+  #open(): WriteBackCache {
+    return new WriteBackCache(this.store, { onFault: (fault) => this.faults.push(fault) })
   }
 }
 

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { PAGE_BYTES } from '../../../src/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { World } from '../../../src/simulation/world.ts'
-import type { CutPage } from '../../../src/storage/range-read.ts'
-import { OverlayHarness } from './overlay-harness.ts'
+import type { RangePage } from '../../../src/storage/range-read.ts'
+import { CacheHarness } from './overlay-harness.ts'
 
 // Goal: a page is what a group held at the moment of the call, in order, wherever it stood then.
 // Method: random changes and flushes; cuts begin at any moment, and things go on while they read.
@@ -13,7 +13,7 @@ const keyOf = (n: number): string => `k${String(n).padStart(2, '0')}`
 
 test('a cut shows one moment, whatever is set and flushed around it', () => {
   for (let seed = 0; seed < 60; seed++) {
-    const harness = new OverlayHarness(`cut ${seed}`)
+    const harness = new CacheHarness(`cut ${seed}`)
     const random = new World(`cut ${seed}`).random.fork('changes')
     const model = new Map<string, string>()
     let flushing = false
@@ -29,7 +29,7 @@ test('a cut shows one moment, whatever is set and flushed around it', () => {
         else model.set(key, value)
       } else if (drawn < 14 && !flushing) {
         flushing = true
-        harness.overlay.flush(
+        harness.cache.flush(
           () => {},
           () => {
             flushing = false
@@ -43,7 +43,7 @@ test('a cut shows one moment, whatever is set and flushed around it', () => {
         const range = { gte: utf8(keyOf(low)), lt: utf8(keyOf(high)), reverse }
         const then = [...model].sort(([a], [b]) => (a < b ? -1 : 1))
         begun++
-        harness.overlay.cut(1, { range, limit }, (fault, page) => {
+        harness.cache.readRange(1, { range, limit }, (fault, page) => {
           expect(fault).toBeUndefined()
           const span = spanOf(page, { low: keyOf(low), high: keyOf(high), reverse })
           const within = then.filter(([key]) => key >= span.low && key < span.high)
@@ -60,20 +60,20 @@ test('a cut shows one moment, whatever is set and flushed around it', () => {
 })
 
 test('of values that are not shown it reads past a page, in both directions, to the end', () => {
-  const harness = new OverlayHarness('brief')
+  const harness = new CacheHarness('brief')
   // Four of them fill a page.
   const value = 'v'.repeat(PAGE_BYTES / 4)
   for (let i = 0; i < KEYS; i++) harness.set(1, keyOf(i), value)
-  harness.overlay.flush(
+  harness.cache.flush(
     () => {},
     () => {}
   )
   harness.run(10_000)
-  const cut = (reverse: boolean, limit: number, isBrief: boolean): CutPage | undefined => {
-    const brief = isBrief ? { brief: (stored: Uint8Array) => stored.slice(0, 1) } : {}
+  const read = (reverse: boolean, limit: number, isProjected: boolean): RangePage | undefined => {
+    const projection = isProjected ? { project: (stored: Uint8Array) => stored.slice(0, 1) } : {}
     const range = { gte: utf8(keyOf(0)), lt: utf8(keyOf(KEYS)), reverse }
-    let found: CutPage | undefined
-    harness.overlay.cut(1, { range, limit, ...brief }, (_, page) => {
+    let found: RangePage | undefined
+    harness.cache.readRange(1, { range, limit, ...projection }, (_, page) => {
       found = page
     })
     harness.run(1_000)
@@ -81,18 +81,18 @@ test('of values that are not shown it reads past a page, in both directions, to 
   }
   const all = Array.from({ length: KEYS }, (_, i): [string, string] => [keyOf(i), 'v'])
   for (const reverse of [false, true]) {
-    const wanted = reverse ? all.toReversed() : all
-    expect(cut(reverse, 100, false)?.entries.length).toBeLessThan(6)
-    const whole = cut(reverse, 100, true)
-    expect([whole && textOf(whole), whole?.next]).toEqual([wanted, undefined])
-    const some = cut(reverse, 9, true)
-    expect(some && textOf(some)).toEqual(wanted.slice(0, 9))
+    const expected = reverse ? all.toReversed() : all
+    expect(read(reverse, 100, false)?.entries.length).toBeLessThan(6)
+    const whole = read(reverse, 100, true)
+    expect([whole && textOf(whole), whole?.next]).toEqual([expected, undefined])
+    const some = read(reverse, 9, true)
+    expect(some && textOf(some)).toEqual(expected.slice(0, 9))
     expect(some?.next).toBeDefined()
   }
 })
 
 function spanOf(
-  { next }: CutPage,
+  { next }: RangePage,
   { low, high, reverse }: { low: string; high: string; reverse: boolean }
 ): { low: string; high: string } {
   if (next === undefined) return { low, high }
@@ -100,6 +100,6 @@ function spanOf(
   return reverse ? { low: bound, high } : { low, high: bound }
 }
 
-function textOf({ entries }: CutPage): [string, string][] {
+function textOf({ entries }: RangePage): [string, string][] {
   return entries.map(([key, value]) => [utf8Text(key) ?? '?', utf8Text(value) ?? '?'])
 }

@@ -3,7 +3,7 @@ import type { StateWrite } from '../../../src/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { World } from '../../../src/simulation/world.ts'
-import { Reclaimer } from '../../../src/storage/store-cleanup.ts'
+import { CompactionScheduler } from '../../../src/storage/store-cleanup.ts'
 import { stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
 
 // Goal: on a low disk the store is asked for the room of what was deleted, and else never.
@@ -12,10 +12,10 @@ const at = (group: number, key: string): Uint8Array => stateKey(statePrefix(grou
 const deleted = (group: number, ...keys: string[]): StateWrite[] =>
   keys.map((key) => ({ key: at(group, key), value: undefined }))
 
-function opened() {
-  const world = new World('reclaimer')
-  const store = new SimulatedStore(world, 'store')
-  store.attach(world.life('first'))
+function setUp() {
+  const sim = new World('reclaimer')
+  const store = new SimulatedStore(sim, 'store')
+  store.attach(sim.life('first'))
   const ranges: string[] = []
   const watched = {
     get: store.get.bind(store),
@@ -29,64 +29,64 @@ function opened() {
       store.compact(first, last, done)
     }
   }
-  const reclaimer = new Reclaimer(watched, (fault) => {
+  const scheduler = new CompactionScheduler(watched, (fault) => {
     throw fault
   })
-  return { world, reclaimer, ranges }
+  return { sim, reclaimer: scheduler, ranges }
 }
 
 test('groups are compacted one after the other, from the first key to the last', () => {
-  const { world, reclaimer, ranges } = opened()
-  reclaimer.tick(0, 'low')
-  reclaimer.note(deleted(1, 'f', 'b', 'z'))
-  reclaimer.note([...deleted(2, 'x'), { key: at(2, 'a'), value: utf8('not deleted') }])
-  reclaimer.note(deleted(1, 'c'))
-  reclaimer.tick(10, 'low')
-  reclaimer.tick(1_000, 'low')
+  const { sim, reclaimer: scheduler, ranges } = setUp()
+  scheduler.tick(0, 'low')
+  scheduler.recordDeletes(deleted(1, 'f', 'b', 'z'))
+  scheduler.recordDeletes([...deleted(2, 'x'), { key: at(2, 'a'), value: utf8('not deleted') }])
+  scheduler.recordDeletes(deleted(1, 'c'))
+  scheduler.tick(10, 'low')
+  scheduler.tick(1_000, 'low')
   expect(ranges).toEqual([])
-  reclaimer.tick(1_010, 'low')
-  reclaimer.tick(1_020, 'low')
+  scheduler.tick(1_010, 'low')
+  scheduler.tick(1_020, 'low')
   expect(ranges).toEqual(['1 b..z'])
-  world.runUntil(100)
-  reclaimer.tick(1_030, 'low')
+  sim.runUntil(100)
+  scheduler.tick(1_030, 'low')
   expect(ranges).toEqual(['1 b..z', '2 x..x'])
 })
 
 test('on a disk with room nothing is, and on a full one it waits', () => {
-  const { reclaimer, ranges } = opened()
-  reclaimer.note(deleted(1, 'b'))
-  reclaimer.tick(3_000, 'ok')
-  reclaimer.tick(5_000, 'ok')
-  reclaimer.tick(6_000, 'full')
-  reclaimer.tick(7_000, 'full')
+  const { reclaimer: scheduler, ranges } = setUp()
+  scheduler.recordDeletes(deleted(1, 'b'))
+  scheduler.tick(3_000, 'ok')
+  scheduler.tick(5_000, 'ok')
+  scheduler.tick(6_000, 'full')
+  scheduler.tick(7_000, 'full')
   expect(ranges).toEqual([])
-  reclaimer.tick(7_100, 'low')
+  scheduler.tick(7_100, 'low')
   expect(ranges).toEqual(['1 b..b'])
 })
 
 test('what was deleted while there was room is given back when there is little', () => {
-  const { world, reclaimer, ranges } = opened()
-  reclaimer.note(deleted(1, 'a'))
-  reclaimer.tick(0, 'ok')
-  reclaimer.tick(1_000, 'low')
+  const { sim, reclaimer: scheduler, ranges } = setUp()
+  scheduler.recordDeletes(deleted(1, 'a'))
+  scheduler.tick(0, 'ok')
+  scheduler.tick(1_000, 'low')
   expect(ranges).toEqual(['1 a..a'])
-  world.runUntil(100)
+  sim.runUntil(100)
   // Room for a moment, before all that was deleted has given back its own.
-  reclaimer.note(deleted(2, 'b'))
-  reclaimer.tick(2_000, 'low')
-  reclaimer.tick(2_100, 'ok')
-  reclaimer.note(deleted(2, 'c'))
-  reclaimer.tick(2_200, 'ok')
-  reclaimer.tick(9_000, 'low')
+  scheduler.recordDeletes(deleted(2, 'b'))
+  scheduler.tick(2_000, 'low')
+  scheduler.tick(2_100, 'ok')
+  scheduler.recordDeletes(deleted(2, 'c'))
+  scheduler.tick(2_200, 'ok')
+  scheduler.tick(9_000, 'low')
   expect(ranges).toEqual(['1 a..a', '2 b..c'])
 })
 
 test('what earlier lives deleted is looked for once', () => {
-  const { world, reclaimer, ranges } = opened()
-  reclaimer.note(deleted(1, 'a'))
+  const { sim, reclaimer: scheduler, ranges } = setUp()
+  scheduler.recordDeletes(deleted(1, 'a'))
   for (const now of [0, 1_000, 2_000, 3_000]) {
-    reclaimer.tick(now, 'low')
-    world.runUntil(now + 100)
+    scheduler.tick(now, 'low')
+    sim.runUntil(now + 100)
   }
   expect(ranges).toEqual(['1 a..a', 'all'])
 })

@@ -24,7 +24,8 @@ class Group {
     const key = utf8(name)
     const slot = this.records.find(key)
     const stored = this.store.get(name)
-    if (slot === undefined && stored !== undefined) this.records.keep(key, new Uint8Array(stored))
+    if (slot === undefined && stored !== undefined)
+      this.records.addClean(key, new Uint8Array(stored))
     expect(slot === undefined ? stored : slot.value?.length).toBe(this.truth.get(name))
     return slot !== undefined
   }
@@ -52,7 +53,7 @@ class Group {
     const { slots, content } = this.#flushing
     this.store.clear()
     for (const [name, length] of content) this.store.set(name, length)
-    this.records.written(slots, this.#flush - 1)
+    this.records.onFlushed(slots, this.#flush - 1)
     this.#flushing = undefined
   }
 

@@ -4,11 +4,15 @@ import { PROTOCOL_VERSION } from '../../../src/protocol/handshake.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { World } from '../../../src/simulation/world.ts'
 import { StoreNewer } from '../../../src/storage/errors.ts'
-import { garbageKey, stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
-import { type GroupView, Overlay, type StateEntry } from '../../../src/storage/write-back-cache.ts'
-import { asEntries, asText, OverlayHarness } from './overlay-harness.ts'
+import { staleMarkerKey, stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
+import {
+  type GroupView,
+  type StateEntry,
+  WriteBackCache
+} from '../../../src/storage/write-back-cache.ts'
+import { asEntries, asText, CacheHarness } from './overlay-harness.ts'
 
-function pages(harness: OverlayHarness, view: GroupView, limit: number): StateEntry[][] {
+function pages(harness: CacheHarness, view: GroupView, limit: number): StateEntry[][] {
   const all: StateEntry[][] = []
   for (;;) {
     const after = all.at(-1)?.at(-1)?.[0]
@@ -21,7 +25,7 @@ function pages(harness: OverlayHarness, view: GroupView, limit: number): StateEn
 }
 
 test('reads see every set at once, flushed or not', () => {
-  const harness = new OverlayHarness('reads')
+  const harness = new CacheHarness('reads')
   harness.set(1, 'a', '1')
   harness.set(2, 'a', '2')
   expect([harness.get(1, 'a'), harness.get(2, 'a'), harness.get(3, 'a')]).toEqual([
@@ -30,7 +34,7 @@ test('reads see every set at once, flushed or not', () => {
     undefined
   ])
   let flushed = false
-  harness.overlay.flush(
+  harness.cache.flush(
     () => {},
     () => {
       flushed = true
@@ -48,39 +52,39 @@ test('reads see every set at once, flushed or not', () => {
 })
 
 test('a flush asks each dirty group for its meta, and writes it in the same batch', () => {
-  const harness = new OverlayHarness('prepare')
+  const harness = new CacheHarness('prepare')
   harness.set(1, 'a', '1')
   harness.set(3, 'a', '3')
-  harness.overlay.table(5).touch?.()
-  expect(harness.overlay.dirtyGroups).toEqual([1, 3, 5])
-  const asked: number[] = []
+  harness.cache.table(5).touch?.()
+  expect(harness.cache.dirtyGroups).toEqual([1, 3, 5])
+  const prepared: number[] = []
   harness.flush((group) => {
-    asked.push(group)
+    prepared.push(group)
     harness.set(group, 'meta', `of ${group}`)
   })
-  expect(asked).toEqual([1, 3, 5])
+  expect(prepared).toEqual([1, 3, 5])
   harness.crash()
   expect(harness.scan(1)).toEqual({ a: '1', meta: 'of 1' })
   expect(harness.scan(5)).toEqual({ meta: 'of 5' })
-  expect(harness.overlay.dirtyGroups).toEqual([])
+  expect(harness.cache.dirtyGroups).toEqual([])
 })
 
 test('dirty bytes follow what is set, and start anew with a flush', () => {
-  const harness = new OverlayHarness('bytes')
-  expect(harness.overlay.dirtyBytes).toBe(0)
+  const harness = new CacheHarness('bytes')
+  expect(harness.cache.dirtyBytes).toBe(0)
   harness.set(1, 'a', 'x'.repeat(1000))
-  const large = harness.overlay.dirtyBytes
+  const large = harness.cache.dirtyBytes
   expect(large).toBeGreaterThan(1000)
   harness.set(1, 'a', 'x'.repeat(10))
-  expect(harness.overlay.dirtyBytes).toBe(large - 990)
+  expect(harness.cache.dirtyBytes).toBe(large - 990)
   harness.flush()
-  expect(harness.overlay.dirtyBytes).toBe(0)
+  expect(harness.cache.dirtyBytes).toBe(0)
 })
 
 test('a flush without changes is done at once', () => {
-  const harness = new OverlayHarness('nothing')
+  const harness = new CacheHarness('nothing')
   let done = false
-  harness.overlay.flush(
+  harness.cache.flush(
     () => {},
     () => {
       done = true
@@ -90,7 +94,7 @@ test('a flush without changes is done at once', () => {
 })
 
 test('scan gives the keys with a prefix, in order, page after page', () => {
-  const harness = new OverlayHarness('scan')
+  const harness = new CacheHarness('scan')
   for (let i = 0; i < 3000; i++) harness.set(1, `s${String(i).padStart(5, '0')}`, String(i))
   harness.set(1, 'r', 'before')
   harness.set(1, 't', 'behind')
@@ -101,11 +105,11 @@ test('scan gives the keys with a prefix, in order, page after page', () => {
 })
 
 test('a snapshot shows what was durable when it was taken, and no later flush', () => {
-  const harness = new OverlayHarness('snapshot')
+  const harness = new CacheHarness('snapshot')
   for (let i = 0; i < 10; i++) harness.set(1, `k${i}`, 'old')
   harness.flush()
   harness.set(1, 'k0', 'unflushed')
-  const view = harness.overlay.snapshot(1)
+  const view = harness.cache.snapshot(1)
   harness.set(1, 'k5', undefined)
   harness.set(1, 'k9', 'new')
   harness.flush()
@@ -118,12 +122,12 @@ test('a snapshot shows what was durable when it was taken, and no later flush', 
 })
 
 test('a received snapshot replaces the state whole', () => {
-  const harness = new OverlayHarness('receive')
+  const harness = new CacheHarness('receive')
   const old = { a: 'old', b: 'old' }
   for (const [key, value] of Object.entries(old)) harness.set(1, key, value)
   harness.flush()
-  const table = harness.overlay.table(1)
-  const receiver = harness.overlay.receive(1)
+  const table = harness.cache.table(1)
+  const receiver = harness.cache.receive(1)
   expect(
     harness.wait((done) => receiver.put(asEntries({ b: 'new', c: 'new' }), done))
   ).toBeUndefined()
@@ -131,7 +135,7 @@ test('a received snapshot replaces the state whole', () => {
   expect(harness.scan(1)).toEqual(old)
   expect(harness.get(1, 'c')).toBeUndefined()
   expect(harness.wait((done) => receiver.finish(asEntries({ meta: '7' }), done))).toBeUndefined()
-  expect(harness.overlay.dirtyGroups).toEqual([])
+  expect(harness.cache.dirtyGroups).toEqual([])
   const now = { b: 'new', c: 'new', meta: '7' }
   expect(harness.scan(1)).toEqual(now)
   expect(harness.get(1, 'd')).toBeUndefined()
@@ -145,21 +149,21 @@ test('a received snapshot replaces the state whole', () => {
 })
 
 test('an aborted snapshot and one that a crash cut short leave nothing', () => {
-  const harness = new OverlayHarness('abort')
+  const harness = new CacheHarness('abort')
   harness.set(1, 'a', '1')
   harness.flush()
   const clean = harness.keys()
   const many = Object.fromEntries(Array.from({ length: 2000 }, (_, i) => [`k${i}`, 'x']))
-  const aborted = harness.overlay.receive(1)
+  const aborted = harness.cache.receive(1)
   aborted.put(asEntries(many), () => {})
   aborted.abort()
   aborted.abort()
-  const cut = harness.overlay.receive(1)
-  harness.wait((done) => cut.put(asEntries(many), done))
+  const truncated = harness.cache.receive(1)
+  harness.wait((done) => truncated.put(asEntries(many), done))
   expect(harness.keys().length).toBeGreaterThan(2000)
   harness.crash()
   // Before the garbage is gone a further one takes yet another generation.
-  const next = harness.overlay.receive(1)
+  const next = harness.cache.receive(1)
   harness.wait((done) => next.put(asEntries({ b: '2' }), done))
   next.abort()
   harness.run(10_000)
@@ -168,14 +172,14 @@ test('an aborted snapshot and one that a crash cut short leave nothing', () => {
 })
 
 test('a snapshot never mixes with what an earlier one left', () => {
-  const harness = new OverlayHarness('leftover')
+  const harness = new CacheHarness('leftover')
   harness.set(1, 'a', '1')
   harness.flush()
   const many = Object.fromEntries(Array.from({ length: 2000 }, (_, i) => [`k${i}`, 'x']))
-  const cut = harness.overlay.receive(1)
-  harness.wait((done) => cut.put(asEntries(many), done))
+  const truncated = harness.cache.receive(1)
+  harness.wait((done) => truncated.put(asEntries(many), done))
   harness.crash()
-  const next = harness.overlay.receive(1)
+  const next = harness.cache.receive(1)
   harness.wait((done) => next.put(asEntries({ b: '2' }), done))
   harness.wait((done) => next.finish(asEntries({ meta: '7' }), done))
   expect(harness.scan(1)).toEqual({ b: '2', meta: '7' })
@@ -184,15 +188,15 @@ test('a snapshot never mixes with what an earlier one left', () => {
 })
 
 test('a dropped group is empty and may come back', () => {
-  const harness = new OverlayHarness('drop')
+  const harness = new CacheHarness('drop')
   harness.set(1, 'a', '1')
   harness.set(2, 'a', '2')
   harness.flush()
   const stored = (): readonly number[] =>
-    harness.wait((done) => harness.overlay.stored((_, groups) => done(groups)))
+    harness.wait((done) => harness.cache.storedGroups((_, groups) => done(groups)))
   expect(stored()).toEqual([1, 2])
   harness.set(1, 'b', 'unflushed')
-  expect(harness.wait((done) => harness.overlay.drop(1, done))).toBeUndefined()
+  expect(harness.wait((done) => harness.cache.drop(1, done))).toBeUndefined()
   expect([harness.get(1, 'a'), harness.get(1, 'b')]).toEqual([undefined, undefined])
   expect(stored()).toEqual([2])
   harness.run(1000)
@@ -206,27 +210,27 @@ test('a dropped group is empty and may come back', () => {
 })
 
 test('a failed write is final, and what was to be written can still be read', () => {
-  const harness = new OverlayHarness('fault')
+  const harness = new CacheHarness('fault')
   harness.set(1, 'a', '1')
   harness.store.failNextWrite()
   expect(harness.flush()).toBeDefined()
   expect(harness.get(1, 'a')).toBe('1')
-  expect(harness.wait((done) => harness.overlay.drop(1, done))).toBeDefined()
+  expect(harness.wait((done) => harness.cache.drop(1, done))).toBeDefined()
 })
 
 test('a failed background write is reported', () => {
-  const harness = new OverlayHarness('background')
+  const harness = new CacheHarness('background')
   harness.set(1, 'a', '1')
   harness.flush()
-  harness.wait((done) => harness.overlay.drop(1, done))
+  harness.wait((done) => harness.cache.drop(1, done))
   harness.store.failNextWrite()
   harness.run(1000)
   expect(harness.faults).toHaveLength(1)
 })
 
 test('so is one of a snapshot that was given up', () => {
-  const harness = new OverlayHarness('given up')
-  const receiver = harness.overlay.receive(1)
+  const harness = new CacheHarness('given up')
+  const receiver = harness.cache.receive(1)
   harness.store.failNextWrite()
   receiver.abort()
   harness.run(1000)
@@ -234,7 +238,7 @@ test('so is one of a snapshot that was given up', () => {
 })
 
 test('state of a newer version is refused by name', () => {
-  const harness = new OverlayHarness('newer')
+  const harness = new CacheHarness('newer')
   const key = Uint8Array.of(0, 0x76)
   const value = Uint8Array.of(PROTOCOL_VERSION + 1)
   harness.wait((done) => harness.store.write([{ key, value }], done))
@@ -242,40 +246,41 @@ test('state of a newer version is refused by name', () => {
 })
 
 test('once the cluster is upgraded a program of the version before refuses the state', () => {
-  const harness = new OverlayHarness('upgraded')
-  const open = (): Overlay => new Overlay(harness.store, { onFault: () => {}, version: 1 })
+  const harness = new CacheHarness('upgraded')
+  const open = (): WriteBackCache =>
+    new WriteBackCache(harness.store, { onFault: () => {}, version: 1 })
   harness.set(1, 'a', '1')
   harness.flush()
-  harness.overlay.setVersion(1)
+  harness.cache.setVersion(1)
   harness.run(1000)
   open()
-  harness.overlay.setVersion(2)
+  harness.cache.setVersion(2)
   harness.run(1000)
   expect(open).toThrow(/version 2.*this one knows 1/)
-  harness.overlay.setVersion(1)
+  harness.cache.setVersion(1)
   harness.run(1000)
   expect(open).toThrow(StoreNewer)
 })
 
 test('closing waits for a flush under way', () => {
-  const harness = new OverlayHarness('close')
+  const harness = new CacheHarness('close')
   const events: string[] = []
   harness.set(1, 'a', '1')
-  harness.overlay.flush(
+  harness.cache.flush(
     () => {},
     () => events.push('flushed')
   )
-  harness.overlay.close(() => events.push('closed'))
+  harness.cache.close(() => events.push('closed'))
   harness.run(1000)
   expect(events).toEqual(['flushed', 'closed'])
 })
 
 test('a garbage mark on the generation in use is damage, and deletes nothing', () => {
-  const harness = new OverlayHarness('rotten mark')
+  const harness = new CacheHarness('rotten mark')
   harness.set(1, 'a', '1')
   harness.flush()
   harness.wait((done) =>
-    harness.store.write([{ key: garbageKey(1, 0), value: Uint8Array.of() }], done)
+    harness.store.write([{ key: staleMarkerKey(1, 0), value: Uint8Array.of() }], done)
   )
   harness.crash()
   harness.run(1_000)
@@ -284,17 +289,17 @@ test('a garbage mark on the generation in use is damage, and deletes nothing', (
 })
 
 test('a record that cannot have been written is never handed out', () => {
-  const world = new World('rotten record')
-  const store = new SimulatedStore(world, 'store')
-  store.attach(world.life('life'))
-  const isSound = (key: Uint8Array, record: Uint8Array): boolean => key.length === record.length
-  const overlay = new Overlay(store, { onFault: () => {}, isSound })
+  const sim = new World('rotten record')
+  const store = new SimulatedStore(sim, 'store')
+  store.attach(sim.life('life'))
+  const isIntact = (key: Uint8Array, record: Uint8Array): boolean => key.length === record.length
+  const cache = new WriteBackCache(store, { onFault: () => {}, isIntact })
   const write = (record: string): void => {
     store.write([{ key: stateKey(statePrefix(1, 0), utf8('key')), value: utf8(record) }], () => {})
-    world.runUntil(world.now + 100)
+    sim.runUntil(sim.now + 100)
   }
   write('rotten')
-  expect(() => overlay.table(1).get(utf8('key'))).toThrow('damaged on disk')
+  expect(() => cache.table(1).get(utf8('key'))).toThrow('damaged on disk')
   write('fit')
-  expect(overlay.table(1).get(utf8('key'))).toEqual(utf8('fit'))
+  expect(cache.table(1).get(utf8('key'))).toEqual(utf8('fit'))
 })

@@ -5,7 +5,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { ListenError } from '../../../src/transport/errors.ts'
 import { openLibp2p } from '../../../src/transport/libp2p.ts'
 import { generateIdentity, peerIdOf, prologueOf } from '../../../src/transport/libp2p-host.ts'
-import { tuned } from '../../../src/transport/libp2p-patches.ts'
+import { patchCounts } from '../../../src/transport/libp2p-patches.ts'
 import { freePort, type Libp2pStage, libp2pStage, until } from '../../contract/libp2p-stage.ts'
 import { Recorder } from '../../contract/transport-harness.ts'
 
@@ -193,37 +193,37 @@ test('a peer that dials before we start is answered when we do', async () => {
 })
 
 test('all tunings of libp2p still find what they replace', async () => {
-  const [before, a, b] = [{ ...tuned }, await stage.open('node'), await stage.open('node')]
+  const [before, a, b] = [{ ...patchCounts }, await stage.open('node'), await stage.open('node')]
   const [dialler, listener] = [new Recorder(a, 'a'), new Recorder(b, 'b')]
   dialler.transport.dial(listener.address())
   await until(() => dialler.links.size === 1 && listener.links.size === 1, 'the link')
-  expect(tuned.sockets - before.sockets).toBe(2)
-  expect(tuned.decoders - before.decoders).toBe(2)
+  expect(patchCounts.sockets - before.sockets).toBe(2)
+  expect(patchCounts.decoders - before.decoders).toBe(2)
   // Main and bulk, at both ends.
-  expect(tuned.windows - before.windows).toBe(4)
+  expect(patchCounts.windows - before.windows).toBe(4)
   // Those, and the connection and its noise at both ends.
-  expect(tuned.events - before.events).toBe(8)
+  expect(patchCounts.events - before.events).toBe(8)
 })
 
 test('a storm of crossing dials, closes and frames ends in one link a pair', async () => {
   const all: Recorder[] = []
   for (let i = 0; i < 4; i++) all.push(new Recorder(await stage.open('node'), `node ${i}`))
-  const mesh = (): void => {
+  const dialAll = (): void => {
     for (const from of all) {
       for (const to of all) if (from !== to) from.transport.dial(to.address())
     }
   }
   for (let round = 0; round < 6; round++) {
-    mesh()
-    const whole = (): boolean => all.every(({ links }) => links.size === all.length - 1)
-    const patient = setInterval(mesh, 50)
+    dialAll()
+    const isFullyLinked = (): boolean => all.every(({ links }) => links.size === all.length - 1)
+    const redialTimer = setInterval(dialAll, 50)
     try {
-      await until(whole, 'a link for every pair')
+      await until(isFullyLinked, 'a link for every pair')
     } finally {
-      clearInterval(patient)
+      clearInterval(redialTimer)
     }
     await stage.settle()
-    expect(whole()).toBe(true)
+    expect(isFullyLinked()).toBe(true)
     for (const { frames } of all) frames.length = 0
     for (const from of all) {
       for (const to of all) if (from !== to) from.transport.send(to.transport.self, [utf8('x')])

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { prologueOf } from '../../../src/transport/libp2p-host.ts'
-import { tuned } from '../../../src/transport/libp2p-patches.ts'
+import { patchCounts } from '../../../src/transport/libp2p-patches.ts'
 import { encodeHello } from '../../../src/transport/link-handshake.ts'
 import { PROTOCOL } from '../../../src/transport/links.ts'
 import type { Channel } from '../../../src/transport/transport.ts'
@@ -49,7 +49,7 @@ test.each(['node', 'client'] as const)(
   async (role) => {
     const [a, b] = await pair(role)
     const channels: Channel[] = role === 'node' ? ['main', 'bulk'] : ['main']
-    const sockets = tuned.sockets
+    const sockets = patchCounts.sockets
     const all: number[] = []
     for (let round = 0; round < 300; round++) {
       const numbers = Array.from({ length: 5 }, (_, i) => round * 5 + i)
@@ -68,7 +68,7 @@ test.each(['node', 'client'] as const)(
     }
     expect([a.ups.length, a.downs.length, b.ups.length, b.downs.length]).toEqual([1, 0, 1, 0])
     // Both ends of each connection are in this process.
-    expect(tuned.sockets - sockets).toBeGreaterThanOrEqual(4)
+    expect(patchCounts.sockets - sockets).toBeGreaterThanOrEqual(4)
     expect([...a.breaches, ...b.breaches]).toEqual([])
   }
 )
@@ -76,7 +76,7 @@ test.each(['node', 'client'] as const)(
 test('large frames on their way arrive whole, before those sent later', async () => {
   const [a, b] = await pair('node')
   const big = new Uint8Array(3 * 1024 * 1024)
-  const sockets = tuned.sockets
+  const sockets = patchCounts.sockets
   let sent = 0
   for (let round = 0; round < 12; round++) {
     for (const channel of ['main', 'bulk'] as const) {
@@ -96,7 +96,7 @@ test('large frames on their way arrive whole, before those sent later', async ()
     )
   }
   expect([a.downs, b.downs]).toEqual([[], []])
-  expect(tuned.sockets - sockets).toBeGreaterThanOrEqual(2)
+  expect(patchCounts.sockets - sockets).toBeGreaterThanOrEqual(2)
 })
 
 test('a peer that never renews is left in order at a quiet moment, and links again', async () => {

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { GroupId } from '../../../src/protocol/ids.ts'
-import type { Told, Transact } from '../../../src/two-phase-commit/coordinator.ts'
-import { SESSION, type Sent, Stage, transfer } from './stage.ts'
+import type { CommandOutcome, Transact } from '../../../src/two-phase-commit/coordinator.ts'
+import { Harness, SESSION, type SentCommand, transfer } from './stage.ts'
 
 // Goal: whatever is lost, comes twice or late, whoever leads and whoever asks again, a transaction
 // is in all of its groups or in none, once, and its client is told nothing else. Method: each adds
@@ -11,20 +11,20 @@ import { SESSION, type Sent, Stage, transfer } from './stage.ts'
 const GROUPS: readonly GroupId[] = [1, 2, 3]
 const SEQ_MAX = 6
 
-type Fate = 'deliver' | 'lose' | 'loseReply' | 'refuse'
-type Act =
+type Delivery = 'deliver' | 'lose' | 'loseReply' | 'refuse'
+type Action =
   | { readonly do: 'begin' | 'again'; readonly which: number; readonly inOrder: boolean }
-  | { readonly do: 'next'; readonly which: number; readonly fate: Fate }
+  | { readonly do: 'next'; readonly which: number; readonly delivery: Delivery }
   | { readonly do: 'late'; readonly which: number }
   | { readonly do: 'fall' | 'acknowledge' | 'settle' }
   | { readonly do: 'tick'; readonly ms: number }
 
 const which = fc.nat(1_000)
-const fate: fc.Arbitrary<Fate> = fc.oneof(
+const delivery: fc.Arbitrary<Delivery> = fc.oneof(
   { weight: 8, arbitrary: fc.constant('deliver') },
   { weight: 3, arbitrary: fc.constantFrom('lose', 'loseReply', 'refuse') }
 )
-const act: fc.Arbitrary<Act> = fc.oneof(
+const act: fc.Arbitrary<Action> = fc.oneof(
   {
     weight: 3,
     arbitrary: fc.record({ do: fc.constantFrom('begin', 'again'), which, inOrder: fc.boolean() })
@@ -34,7 +34,7 @@ const act: fc.Arbitrary<Act> = fc.oneof(
     arbitrary: fc.record({
       do: fc.constant('next' as const),
       which: fc.oneof({ weight: 3, arbitrary: fc.constant(0) }, which),
-      fate
+      delivery
     })
   },
   { weight: 3, arbitrary: fc.record({ do: fc.constant('late' as const), which }) },
@@ -42,148 +42,150 @@ const act: fc.Arbitrary<Act> = fc.oneof(
   { weight: 2, arbitrary: fc.record({ do: fc.constant('tick' as const), ms: fc.nat(1_500) }) }
 )
 
-interface Begun {
+interface Started {
   readonly command: Transact
-  readonly told: Told[]
+  readonly outcomes: CommandOutcome[]
 }
 
 class Run {
-  readonly stage = new Stage()
-  readonly begun: Begun[] = []
+  readonly harness = new Harness()
+  readonly started: Started[] = []
   /** Of those sent by couriers: the network may bring them again at any time. */
-  readonly copies: Sent[] = []
-  readonly #kept = new Set<Sent>()
+  readonly copies: SentCommand[] = []
+  readonly #recorded = new Set<SentCommand>()
   #acked = 0
 
-  act(next: Act): void {
-    const { stage } = this
+  act(next: Action): void {
+    const { harness } = this
     switch (next.do) {
       case 'begin':
         this.#begin(next.inOrder)
         break
       case 'again': {
-        const one = this.begun[next.which % Math.max(1, this.begun.length)]
-        if (one !== undefined) this.#ask(one)
+        const one = this.started[next.which % Math.max(1, this.started.length)]
+        if (one !== undefined) this.#submit(one)
         break
       }
       case 'next':
-        this.#take(next.which)?.[next.fate]()
+        this.#take(next.which)?.[next.delivery]()
         break
       case 'late': {
         const copy = this.copies[next.which % Math.max(1, this.copies.length)]
-        if (copy !== undefined) stage.apply(copy.group, copy.bytes)
+        if (copy !== undefined) harness.apply(copy.group, copy.bytes)
         break
       }
       case 'fall':
-        stage.fall()
+        harness.changeLeader()
         break
       case 'acknowledge':
-        while (this.begun[this.#acked]?.told.some(isDefinite)) this.#acked++
+        while (this.started[this.#acked]?.outcomes.some(isDefinite)) this.#acked++
         break
       case 'settle':
-        this.#settle()
+        this.#push()
         break
       default:
-        stage.tick(next.ms)
+        harness.tick(next.ms)
     }
-    this.#keep()
-    for (const one of this.begun) this.#check(one)
+    this.#recordCopies()
+    for (const one of this.started) this.#check(one)
   }
 
   finish(): void {
-    const { stage } = this
+    const { harness } = this
     for (let i = 0; i < 4; i++) {
-      stage.deliverAll()
-      stage.tick(1_000)
-      this.#settle()
+      harness.deliverAll()
+      harness.tick(1_000)
+      this.#push()
     }
-    stage.deliverAll()
-    const [sum, ...others] = GROUPS.map((group) => stage.value(group) ?? '0')
+    harness.deliverAll()
+    const [sum, ...others] = GROUPS.map((group) => harness.value(group) ?? '0')
     expect(others, 'in all groups or in none').toEqual([sum, sum])
     expect(Number(sum).toString(), 'once').toMatch(/^[01]+$/)
-    for (const [group, state] of stage.groups) {
+    for (const [group, state] of harness.groups) {
       expect(state.transactions.counts, `group ${group}`).toEqual({ parts: 0, records: 0 })
     }
-    for (const { command, told } of this.begun) {
+    for (const { command, outcomes } of this.started) {
       const isIn = [...Number(sum).toString()].at(-command.seq) === '1'
-      for (const one of told.filter(isDefinite)) expect(isIn).toBe(isCommitted(one))
+      for (const one of outcomes.filter(isDefinite)) expect(isIn).toBe(isCommitted(one))
     }
   }
 
   #begin(inOrder: boolean): void {
-    const seq = this.begun.length + 1
+    const seq = this.started.length + 1
     if (seq > SEQ_MAX) return
     const by = 10 ** (seq - 1)
     const command = transfer(seq, GROUPS, { by, inOrder, ackedUpTo: this.#acked })
-    const one: Begun = { command, told: [] }
-    this.begun.push(one)
-    this.#ask(one)
+    const one: Started = { command, outcomes: [] }
+    this.started.push(one)
+    this.#submit(one)
   }
 
   /** A client asks on until it is told what became of it. */
-  #ask({ command, told }: Begun): void {
-    if (told.some(isDefinite)) return
-    const { stage } = this
-    const heard = stage.begin(command)
-    const copy = heard.push.bind(heard)
-    told.push(...heard)
-    heard.push = (...more) => {
-      told.push(...more)
+  #submit({ command, outcomes }: Started): void {
+    if (outcomes.some(isDefinite)) return
+    const { harness } = this
+    const received = harness.begin(command)
+    const copy = received.push.bind(received)
+    outcomes.push(...received)
+    received.push = (...more) => {
+      outcomes.push(...more)
       return copy(...more)
     }
   }
 
-  #take(at: number): Sent | undefined {
-    const { sent } = this.stage
+  #take(at: number): SentCommand | undefined {
+    const { sent } = this.harness
     const first = sent[at % Math.max(1, sent.length)]
     // What a leader proposes stands in its log in that order.
     const same = first?.isOwn ? sent.find(({ isOwn }) => isOwn) : first
     return same === undefined ? undefined : sent.splice(sent.indexOf(same), 1)[0]
   }
 
-  #settle(): void {
-    for (const [group, state] of this.stage.groups) {
+  #push(): void {
+    for (const [group, state] of this.harness.groups) {
       for (const { ref } of state.transactions.parts()) {
-        if (ref.anchor !== group) this.stage.resolver.settle(ref, group)
+        if (ref.anchor !== group) this.harness.resolver.push(ref, group)
       }
     }
   }
 
-  #keep(): void {
-    for (const one of this.stage.sent) {
-      if (this.#kept.has(one)) continue
-      this.#kept.add(one)
+  #recordCopies(): void {
+    for (const one of this.harness.sent) {
+      if (this.#recorded.has(one)) continue
+      this.#recorded.add(one)
       if (!one.isOwn) this.copies.push(one)
     }
   }
 
   /** Once told of a commit, whoever asks hears of it, or that it was long ago. */
-  #check({ command, told }: Begun): void {
-    const definite = told.filter(isDefinite)
+  #check({ command, outcomes }: Started): void {
+    const definite = outcomes.filter(isDefinite)
     expect(new Set(definite.map(isCommitted)).size).toBeLessThan(2)
     if (!definite.some(isCommitted)) return
-    const result = this.stage.group(1).transactions.outcome({ session: SESSION, seq: command.seq })
+    const result = this.harness
+      .group(1)
+      .transactions.outcome({ session: SESSION, seq: command.seq })
     expect([{ type: 'ended', committed: true }, { type: 'gone' }]).toContainEqual(result)
   }
 }
 
-const isCommitted = (told: Told): boolean =>
-  told.type === 'result' && told.result.type === 'transacted'
+const isCommitted = (outcomes: CommandOutcome): boolean =>
+  outcomes.type === 'result' && outcomes.result.type === 'transacted'
 
-const isDefinite = (told: Told): boolean => told.type === 'result'
+const isDefinite = (outcomes: CommandOutcome): boolean => outcomes.type === 'result'
 
 test('in all of its groups or in none, once', () => {
   let committed = 0
   let aborted = 0
   let unknown = 0
   fc.assert(
-    fc.property(fc.array(act, { minLength: 20, maxLength: 120, size: 'max' }), (acts) => {
+    fc.property(fc.array(act, { minLength: 20, maxLength: 120, size: 'max' }), (actions) => {
       const run = new Run()
-      for (const next of acts) run.act(next)
+      for (const next of actions) run.act(next)
       run.finish()
-      for (const { told } of run.begun) {
-        if (told.some(isCommitted)) committed++
-        else if (told.some(isDefinite)) aborted++
+      for (const { outcomes } of run.started) {
+        if (outcomes.some(isCommitted)) committed++
+        else if (outcomes.some(isDefinite)) aborted++
         else unknown++
       }
     }),

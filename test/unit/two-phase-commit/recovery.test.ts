@@ -4,7 +4,7 @@ import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
 import type { GroupId } from '../../../src/protocol/ids.ts'
 import type { Work } from '../../../src/protocol/transaction.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
-import { loadSaved, NO_ROWS } from '../../../src/state/meta.ts'
+import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
 import { Decisions, resolveAll } from '../../../src/two-phase-commit/recovery.ts'
 import { MapTable } from '../state/fixture.ts'
@@ -21,15 +21,15 @@ const put = (key: string): Work => {
 }
 const CREATE: Operation = { type: 'create', others: [2, 3], work: put('k1') }
 const prepare = (group: GroupId): Operation => {
-  return { type: 'prepare', anchor: ANCHOR, anchorBasis: 0, work: put(`k${group}`) }
+  return { type: 'prepare', anchor: ANCHOR, anchorKnownApplied: 0, work: put(`k${group}`) }
 }
 const COMMIT: Operation = { type: 'commit', term: TERM, votes: [] }
-const ABORT: Operation = { type: 'abort', why: 'ended', basis: 0 }
+const ABORT: Operation = { type: 'abort', why: 'ended', knownApplied: 0 }
 const resolve = (committed: boolean): Operation => ({ type: 'resolve', committed })
 
 /** An entry with one command of the one transaction of these tests. */
 function entry(operation: Operation): Uint8Array {
-  const numbers = { session: SESSION, seq: 1, ackedUpTo: 0, basis: 0 }
+  const numbers = { session: SESSION, seq: 1, ackedUpTo: 0, knownApplied: 0 }
   return encodeBody(1_000, [encodeCommand({ ...numbers, operation })])
 }
 
@@ -40,7 +40,7 @@ function disk(
   const groups = new Map<GroupId, StateMachine>()
   for (const [number, operations] of Object.entries(applied)) {
     const group = Number(number)
-    const saved = loadSaved(undefined, NO_ROWS)
+    const saved = loadSavedState(undefined, NO_ROWS)
     const state = new StateMachine({ group, table: new MapTable() }, saved)
     for (const operation of operations) {
       state.apply(state.applied.index + 1, TERM, entry(operation))
@@ -101,7 +101,7 @@ test('a log tells of a decision that no state remembers', () => {
     session: SESSION,
     seq: 2,
     ackedUpTo: 1,
-    basis: 0,
+    knownApplied: 0,
     operation: { type: 'tick' }
   } as const
   groups.get(1)?.apply(4, TERM, encodeBody(1_000, [encodeCommand(next)]))
@@ -115,13 +115,13 @@ test('a log ends before a decision that another group disproves', () => {
   const groups = disk({ 1: [CREATE], 2: [prepare(2), resolve(false)], 3: [prepare(3)] })
   const [anchor] = groups.values()
   if (anchor === undefined) throw new Error('no anchor')
-  expect(NOTHING.disprove(entry(COMMIT), anchor, groups)).toBe(true)
-  expect(NOTHING.disprove(entry(ABORT), anchor, groups)).toBe(false)
+  expect(NOTHING.contradicts(entry(COMMIT), anchor, groups)).toBe(true)
+  expect(NOTHING.contradicts(entry(ABORT), anchor, groups)).toBe(false)
   // The same known from a log alone, whose entry was not applied yet.
   const alone = disk({ 1: [CREATE] })
   const decisions = new Decisions()
   decisions.add(entry(resolve(false)), false)
-  expect(decisions.disprove(entry(COMMIT), alone.get(1) ?? anchor, alone)).toBe(true)
+  expect(decisions.contradicts(entry(COMMIT), alone.get(1) ?? anchor, alone)).toBe(true)
   expect(resolveAll(groups, NOTHING)).toEqual({ committed: 0, aborted: 1, incomplete: 0 })
   expect(written(groups)).toEqual([])
 })

@@ -2,41 +2,46 @@ import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { type Command, decodeCommand, type Operation } from '../../../src/protocol/command.ts'
 import type { GroupId } from '../../../src/protocol/ids.ts'
 import type { Check, Part, TransactionRef } from '../../../src/protocol/transaction.ts'
-import { lookup } from '../../../src/replication/commands.ts'
+import { lookupResult } from '../../../src/replication/commands.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
-import { loadSaved, NO_ROWS } from '../../../src/state/meta.ts'
+import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
 import {
   type Anchor,
+  type CommandOutcome,
+  type CommandSender,
   Coordinator,
-  type Courier,
-  type Hear,
-  type Told,
+  type OutcomeCallback,
   type Transact
 } from '../../../src/two-phase-commit/coordinator.ts'
 import { Resolver } from '../../../src/two-phase-commit/resolver.ts'
 import { MapTable } from '../state/fixture.ts'
 
 export const SESSION = 'a'.repeat(32)
-const LOST: Told = { type: 'unknown' }
+const LOST: CommandOutcome = { type: 'unknown' }
 
 /** A command on its way to a group, or a question; whoever has it decides what becomes of it. */
-export class Sent {
+export class SentCommand {
   readonly group: GroupId
   readonly bytes: Uint8Array
   readonly command: Command
   /** Of an anchor's leader to its own group: it stands in the log of that leader, or in none. */
   readonly isOwn: boolean
-  readonly #hear: Hear
-  readonly #stage: Stage
+  readonly #onOutcome: OutcomeCallback
+  readonly #harness: Harness
 
-  constructor(stage: Stage, to: { group: GroupId; isOwn: boolean }, bytes: Uint8Array, hear: Hear) {
-    this.#stage = stage
+  constructor(
+    harness: Harness,
+    to: { group: GroupId; isOwn: boolean },
+    bytes: Uint8Array,
+    onOutcome: OutcomeCallback
+  ) {
+    this.#harness = harness
     this.group = to.group
     this.isOwn = to.isOwn
     this.bytes = bytes
     this.command = decodeCommand(bytes)
-    this.#hear = hear
+    this.#onOutcome = onOutcome
   }
 
   get type(): Operation['type'] {
@@ -45,52 +50,57 @@ export class Sent {
 
   /** It is applied and answered. */
   deliver(): void {
-    this.#hear(this.#stage.apply(this.group, this.bytes))
+    this.#onOutcome(this.#harness.apply(this.group, this.bytes))
   }
 
   /** It is applied, and its answer lost. */
   loseReply(): void {
-    this.#stage.apply(this.group, this.bytes)
-    this.#hear(LOST)
+    this.#harness.apply(this.group, this.bytes)
+    this.#onOutcome(LOST)
   }
 
   lose(): void {
-    this.#hear(LOST)
+    this.#onOutcome(LOST)
   }
 
   refuse(code = 'overloaded'): void {
-    this.#hear(refused(code))
+    this.#onOutcome(refused(code))
   }
 }
 
-export const refused = (code: string): Told => ({ type: 'refused', code, message: '', waitMs: 100 })
+export const refused = (code: string): CommandOutcome => ({
+  type: 'refused',
+  code,
+  message: '',
+  waitMs: 100
+})
 
 /** A coordinator and a resolver in front of true groups without replicas. */
-export class Stage {
+export class Harness {
   now = 0
   /** Of all anchors: a group has one leader at a time here. */
   term = 1
   readonly groups: ReadonlyMap<GroupId, StateMachine>
   readonly tables = new Map<GroupId, MapTable>()
-  sent: Sent[] = []
+  sent: SentCommand[] = []
   /** Questions without an answer, in their order. */
-  readonly asked: { readonly of: TransactionRef; readonly hear: Hear }[] = []
+  readonly queries: { readonly ref: TransactionRef; readonly onOutcome: OutcomeCallback }[] = []
   /** What a group answers at once, if it does. */
-  atOnce: ((command: Command) => Told | undefined) | undefined
+  immediateOutcome: ((command: Command) => CommandOutcome | undefined) | undefined
   coordinator: Coordinator
   readonly resolver: Resolver
-  readonly #courier: Courier
-  #isFalling = false
+  readonly #sender: CommandSender
+  #isChangingLeader = false
 
   constructor(groups = 3) {
     const ids = Array.from({ length: groups }, (_, i) => i + 1)
     this.groups = new Map(ids.map((group) => [group, this.#open(group)]))
-    this.#courier = {
-      send: (group, bytes, _, hear) => this.#send({ group, isOwn: false }, bytes, hear)
+    this.#sender = {
+      send: (group, bytes, _, onOutcome) => this.#send({ group, isOwn: false }, bytes, onOutcome)
     }
     this.coordinator = this.#newCoordinator()
-    this.resolver = new Resolver(this.#courier, {
-      outcome: (of, hear) => void this.asked.push({ of, hear })
+    this.resolver = new Resolver(this.#sender, {
+      outcome: (ref, onOutcome) => void this.queries.push({ ref, onOutcome })
     })
   }
 
@@ -113,36 +123,36 @@ export class Stage {
       },
       record: (id) => state.transactions.record(id),
       records: () => state.transactions.records(),
-      propose: (bytes, hear) => {
-        const known = lookup(state, decodeCommand(bytes))
-        if (this.#isFalling) hear(refused('not_leader'))
-        else if (known === undefined) this.#send({ group, isOwn: true }, bytes, hear)
-        else hear(toldBy(state, known))
+      propose: (bytes, onOutcome) => {
+        const known = lookupResult(state, decodeCommand(bytes))
+        if (this.#isChangingLeader) onOutcome(refused('not_leader'))
+        else if (known === undefined) this.#send({ group, isOwn: true }, bytes, onOutcome)
+        else onOutcome(outcomeOf(state, known))
       }
     }
   }
 
   /** Asks for a transaction at its anchor. Gives all that is told of it, in order. */
-  begin(command: Transact): Told[] {
-    const told: Told[] = []
+  begin(command: Transact): CommandOutcome[] {
+    const outcome: CommandOutcome[] = []
     const [{ group } = { group: 0 }] = command.operation.parts
-    const known = lookup(this.group(group), command)
-    if (known !== undefined) return [toldBy(this.group(group), known)]
-    this.coordinator.begin(this.anchor(group), command, (one) => told.push(one))
-    return told
+    const known = lookupResult(this.group(group), command)
+    if (known !== undefined) return [outcomeOf(this.group(group), known)]
+    this.coordinator.begin(this.anchor(group), command, (one) => outcome.push(one))
+    return outcome
   }
 
   /** Takes the first of its kind that is on its way. */
-  take(type: Operation['type'], group?: GroupId): Sent {
+  take(type: Operation['type'], group?: GroupId): SentCommand {
     const at = this.sent.findIndex((one) => {
       return one.type === type && (group === undefined || one.group === group)
     })
     if (at < 0) throw new Error(`no ${type} is on its way to ${group ?? 'anybody'}`)
-    return this.sent.splice(at, 1)[0] as Sent
+    return this.sent.splice(at, 1)[0] as SentCommand
   }
 
   /** What is on its way, as `type@group`. */
-  get onTheWay(): readonly string[] {
+  get inFlight(): readonly string[] {
     return this.sent.map(({ type, group }) => `${type}@${group}`)
   }
 
@@ -157,48 +167,51 @@ export class Stage {
   }
 
   /** All anchors have another leader, on another node; what they had proposed nobody knows. */
-  fall(): void {
+  changeLeader(): void {
     const before = this.coordinator
     this.term++
     this.coordinator = this.#newCoordinator()
     const lost = this.sent.filter((one) => one.isOwn)
     this.sent = this.sent.filter((one) => !one.isOwn)
-    this.#isFalling = true
+    this.#isChangingLeader = true
     for (const one of lost) one.lose()
-    this.#isFalling = false
-    for (const group of this.groups.keys()) before.leadershipChanged(group)
+    this.#isChangingLeader = false
+    for (const group of this.groups.keys()) before.onLeadershipChanged(group)
   }
 
-  apply(group: GroupId, bytes: Uint8Array): Told {
+  apply(group: GroupId, bytes: Uint8Array): CommandOutcome {
     const state = this.group(group)
     const index = state.applied.index + 1
     const [answer] = state.apply(index, this.term, encodeBody(1_000 + this.now, [bytes]))
     if (answer === undefined || answer.type === 'blocked') return LOST
-    return toldBy(state, answer)
+    return outcomeOf(state, answer)
   }
 
-  #send(to: { group: GroupId; isOwn: boolean }, bytes: Uint8Array, hear: Hear): void {
-    const told = this.atOnce?.(decodeCommand(bytes))
-    if (told === undefined) this.sent.push(new Sent(this, to, bytes, hear))
-    else hear(told)
+  #send(
+    to: { group: GroupId; isOwn: boolean },
+    bytes: Uint8Array,
+    onOutcome: OutcomeCallback
+  ): void {
+    const outcome = this.immediateOutcome?.(decodeCommand(bytes))
+    if (outcome === undefined) this.sent.push(new SentCommand(this, to, bytes, onOutcome))
+    else onOutcome(outcome)
   }
 
   #newCoordinator(): Coordinator {
-    return new Coordinator(
-      this.#courier,
-      { monotonic: () => this.now, wall: () => this.now },
-      1_000
-    )
+    return new Coordinator(this.#sender, { monotonic: () => this.now, wall: () => this.now }, 1_000)
   }
 
   #open(group: GroupId): StateMachine {
     const table = new MapTable()
     this.tables.set(group, table)
-    return new StateMachine({ group, table }, loadSaved(undefined, NO_ROWS))
+    return new StateMachine({ group, table }, loadSavedState(undefined, NO_ROWS))
   }
 }
 
-function toldBy(state: StateMachine, answer: ReturnType<StateMachine['lookup']> & object): Told {
+function outcomeOf(
+  state: StateMachine,
+  answer: ReturnType<StateMachine['lookup']> & object
+): CommandOutcome {
   if (answer.type === 'rejected') return refused(answer.code)
   return { type: 'result', result: answer.result, applied: state.applied.index }
 }
@@ -207,11 +220,11 @@ function toldBy(state: StateMachine, answer: ReturnType<StateMachine['lookup']> 
 export function transfer(
   seq: number,
   groups: readonly GroupId[],
-  more: { by?: number; inOrder?: boolean; checks?: readonly Check[]; ackedUpTo?: number } = {}
+  options: { by?: number; inOrder?: boolean; checks?: readonly Check[]; ackedUpTo?: number } = {}
 ): Transact {
-  const { by = 1, inOrder = false, checks = [], ackedUpTo = seq - 1 } = more
+  const { by = 1, inOrder = false, checks = [], ackedUpTo = seq - 1 } = options
   const writes = [{ type: 'increment', key: utf8('n'), by } as const]
-  const parts = groups.map((group): Part => ({ group, basis: 0, checks, writes }))
-  const numbers = { session: SESSION, seq, ackedUpTo, basis: 0 }
+  const parts = groups.map((group): Part => ({ group, knownApplied: 0, checks, writes }))
+  const numbers = { session: SESSION, seq, ackedUpTo, knownApplied: 0 }
   return { ...numbers, operation: { type: 'transact', inOrder, parts } }
 }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { listPlan, planOf } from '../../../../src/cli/cluster/plan.ts'
+import { computePlan, planResult } from '../../../../src/cli/cluster/plan.ts'
 import type { ClusterView } from '../../../../src/protocol/cluster-map.ts'
-import type { OperatorChange, Prospect } from '../../../../src/protocol/cluster-operation.ts'
+import type { OperatorChange, PlacementStatus } from '../../../../src/protocol/cluster-operation.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../state/cluster-maps.ts'
 
 // Goal: a plan says what moves, and what would; nothing is changed for it.
@@ -9,7 +9,10 @@ import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../state/cluster-maps.
 const NODES = ['a', 'b', 'c', 'd']
 
 /** Two partitions on the first three of four nodes. */
-function prospect(more: Partial<ClusterView> = {}, waiting: Prospect['waiting'] = []): Prospect {
+function placement(
+  more: Partial<ClusterView> = {},
+  waiting: PlacementStatus['waiting'] = []
+): PlacementStatus {
   const placed = [
     ['a', 'b', 'c'],
     ['a', 'b', 'c'],
@@ -22,19 +25,19 @@ function prospect(more: Partial<ClusterView> = {}, waiting: Prospect['waiting'] 
   return { view: { map, leaders: [], ...NOTHING_KNOWN, ...more }, waiting, isSettled: true }
 }
 
-const held = (at: Prospect, changes: readonly OperatorChange[] = []): unknown => {
-  const plan = planOf(at, changes)
+const replicaCounts = (at: PlacementStatus, changes: readonly OperatorChange[] = []): unknown => {
+  const plan = computePlan(at, changes)
   if ('code' in plan) return plan.code
   return plan.nodes.map(({ id, now, later }) => `${id} ${now} ${later}`)
 }
 
 test('without a change it is what waits, and what moves already', () => {
-  expect(held(prospect())).toEqual(['a 2 2', 'b 2 2', 'c 2 2', 'd 0 0'])
+  expect(replicaCounts(placement())).toEqual(['a 2 2', 'b 2 2', 'c 2 2', 'd 0 0'])
   const waiting = [{ group: 2, nodes: ['b', 'c', 'd'] }]
-  expect(held(prospect({}, waiting))).toEqual(['a 2 1', 'b 2 2', 'c 2 2', 'd 0 1'])
+  expect(replicaCounts(placement({}, waiting))).toEqual(['a 2 1', 'b 2 2', 'c 2 2', 'd 0 1'])
   const members = ['d', 'b', 'c'].map((node, i) => ({ replica: 20 + i, node, voter: true }))
   const moving = [{ group: 1, members, sentBytes: 0 }]
-  const plan = planOf(prospect({ moving }, waiting), [])
+  const plan = computePlan(placement({ moving }, waiting), [])
   expect(plan).toMatchObject({
     moves: [
       { partition: 0, from: ['d', 'b', 'c'], to: ['a', 'b', 'c'] },
@@ -44,7 +47,7 @@ test('without a change it is what waits, and what moves already', () => {
 })
 
 test('with changes it is what would come of them, or why they would be refused', () => {
-  expect(held(prospect(), [{ type: 'remove', node: 'a' }])).toEqual([
+  expect(replicaCounts(placement(), [{ type: 'remove', node: 'a' }])).toEqual([
     'a 2 0',
     'b 2 2',
     'c 2 2',
@@ -54,16 +57,16 @@ test('with changes it is what would come of them, or why they would be refused',
     { type: 'drain', node: 'a' },
     { type: 'drain', node: 'b' }
   ]
-  expect(held(prospect(), two)).toBe('too_few_nodes')
+  expect(replicaCounts(placement(), two)).toBe('too_few_nodes')
   const fewer = { type: 'set', settings: { replicas: 2 } } as const
-  expect(held(prospect(), [fewer, ...two])).toEqual(['a 2 0', 'b 2 0', 'c 2 2', 'd 0 2'])
+  expect(replicaCounts(placement(), [fewer, ...two])).toEqual(['a 2 0', 'b 2 0', 'c 2 2', 'd 0 2'])
 })
 
 test('the table counts the copies that have to be made', () => {
-  const at = prospect()
-  const plan = planOf(at, [{ type: 'remove', node: 'a' }])
+  const at = placement()
+  const plan = computePlan(at, [{ type: 'remove', node: 'a' }])
   if ('code' in plan) throw new Error(plan.message)
-  expect(`\n${listPlan(plan, at.view.map).plain()}\n`).toBe(`
+  expect(`\n${planResult(plan, at.view.map).plain()}\n`).toBe(`
 2 of 2 partitions get other replicas, 8 at a time; 2 copies to make
 NODE  REPLICAS  LATER
 a            2      0

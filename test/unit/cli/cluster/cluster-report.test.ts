@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import {
-  listNodes,
-  listPartitions,
+  nodesResult,
+  partitionsResult,
   shortNames,
   statusOf,
-  summarized,
-  summaryOf
+  statusResult,
+  summarize
 } from '../../../../src/cli/cluster/status.ts'
 import type { ClusterView, NodeRecord } from '../../../../src/protocol/cluster-map.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../../state/cluster-maps.ts'
@@ -46,13 +46,13 @@ function view(
   }
 }
 
-const told = (of: ClusterView) => {
-  const answer = summarized(summaryOf(statusOf(of)))
-  return `${answer.plain()}\nexit ${answer.exitCode}`
+const statusText = (clusterView: ClusterView) => {
+  const result = statusResult(summarize(statusOf(clusterView)))
+  return `${result.plain()}\nexit ${result.exitCode}`
 }
 
 test('status of a whole cluster', () => {
-  expect(told(view([A, B, C]))).toBe(`healthy: all nodes are up, all partitions have a leader
+  expect(statusText(view([A, B, C]))).toBe(`healthy: all nodes are up, all partitions have a leader
 cluster     ${CLUSTER}, epoch 7
 nodes       3 of 3 up
 partitions  2 of 2 have a leader
@@ -62,13 +62,13 @@ exit 0`)
 
 test('status of a cluster that can be upgraded', () => {
   const versions = new Map([A, B, C].map((id) => [id, 2]))
-  expect(told({ ...view([A, B, C]), versions }).split('\n')[5]).toBe(
+  expect(statusText({ ...view([A, B, C]), versions }).split('\n')[5]).toBe(
     'version     1; all nodes know 2: keymesh cluster upgrade'
   )
 })
 
 test('status with a node down serves all the same', () => {
-  expect(told(view([A, B, B], [C]))).toBe(`degraded: 1 node is down
+  expect(statusText(view([A, B, B], [C]))).toBe(`degraded: 1 node is down
 cluster     ${CLUSTER}, epoch 7
 nodes       2 of 3 up; down: CCCC3333
 partitions  2 of 2 have a leader
@@ -77,8 +77,8 @@ exit 0`)
 })
 
 test('status with disks that have no room serves all the same', () => {
-  const of = { ...view([A, B, B]), low: [A], full: [C] }
-  expect(told(of)).toBe(`degraded: 2 disks are almost full
+  const clusterView = { ...view([A, B, B]), low: [A], full: [C] }
+  expect(statusText(clusterView)).toBe(`degraded: 2 disks are almost full
 cluster     ${CLUSTER}, epoch 7
 nodes       3 of 3 up; without room: AAAA1111, CCCC3333
 partitions  2 of 2 have a leader
@@ -87,7 +87,7 @@ exit 0`)
 })
 
 test('status without a leader is a no; one believed to lead that is gone does not', () => {
-  expect(told(view(['', C, ''], [B, C])).split('\n')).toMatchObject([
+  expect(statusText(view(['', C, ''], [B, C])).split('\n')).toMatchObject([
     'unavailable: 2 partitions have no leader; 2 nodes are down; the system group is unavailable',
     expect.anything(),
     'nodes       1 of 3 up; down: BBBB2222, CCCC3333',
@@ -102,16 +102,16 @@ test('status says when replicas are missing, and when there are too few nodes fo
   const placements = grown.map.placements.map(({ group, members }) => {
     return { group, members: group === 2 ? members.slice(0, 1) : members }
   })
-  expect(told({ ...grown, map: { ...grown.map, placements } })).toMatch(
+  expect(statusText({ ...grown, map: { ...grown.map, placements } })).toMatch(
     /^degraded: 1 partition has fewer replicas than wanted\n/
   )
-  expect(told(view([A, A, A], [], [node(A, 7101)]))).toMatch(
+  expect(statusText(view([A, A, A], [], [node(A, 7101)]))).toMatch(
     /^healthy: .*replicas {4}3 wanted of each partition; 1 node holds 1$/ms
   )
 })
 
 test('the summary for machines names ids and partitions', () => {
-  expect(summaryOf(statusOf(view([A, B, ''], [C])))).toEqual({
+  expect(summarize(statusOf(view([A, B, ''], [C])))).toEqual({
     state: 'unavailable',
     clusterId: CLUSTER,
     clusterVersion: 1,
@@ -130,7 +130,7 @@ test('the table of nodes', () => {
     [B, 1]
   ])
   const status = statusOf({ ...view([A, B, B], [C]), low: [B], versions })
-  expect(`\n${listNodes(status).plain()}\n`).toBe(`
+  expect(`\n${nodesResult(status).plain()}\n`).toBe(`
 NODE      STATE  DISK  ZONE   LEADS  REPLICAS  HTTP                  ADDRESS                 VERSION
 AAAA1111  up     ok    north      0         2  http://10.0.0.1:8101  /ip4/10.0.0.1/tcp/7101        2
 BBBB2222  up     low   -          2         2  http://10.0.0.1:8102  /ip4/10.0.0.1/tcp/7102        1
@@ -161,12 +161,12 @@ test('the table of partitions', () => {
     placement.group === 2 ? { ...placement, members } : placement
   )
   const status = statusOf({ map: { ...map, placements }, ...hints })
-  expect(`\n${listPartitions(status).plain()}\n`).toBe(`
+  expect(`\n${partitionsResult(status).plain()}\n`).toBe(`
 PARTITION  STATE        LEADER    REPLICAS
         0  serving      BBBB2222  AAAA1111 BBBB2222 CCCC3333 (down)
         1  unavailable  -         AAAA1111 CCCC3333 (down) BBBB2222 (learner) dddd4444 (gone)
 `)
-  expect(listPartitions(status).json()).toEqual({ partitions: status.partitions })
+  expect(partitionsResult(status).json()).toEqual({ partitions: status.partitions })
 })
 
 test('short names are as long as they must be', () => {

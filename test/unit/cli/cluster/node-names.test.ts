@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { nodeNamed } from '../../../../src/cli/cluster/change.ts'
+import { resolveNodeName } from '../../../../src/cli/cluster/change.ts'
 import { nodeRecord } from '../../state/cluster-maps.ts'
 
 // Goal: a node is called as the tables show it, and never another one is meant.
@@ -7,15 +7,15 @@ import { nodeRecord } from '../../state/cluster-maps.ts'
 const nodes = ['12D3aaXY', '12D3bbXY', 'XY'].map((id) => nodeRecord(id))
 
 test('an id, or an end that no other has, names a node', () => {
-  expect(nodeNamed(nodes, '12D3aaXY')).toBe('12D3aaXY')
-  expect(nodeNamed(nodes, 'bXY')).toBe('12D3bbXY')
-  expect(nodeNamed(nodes, 'XY')).toBe('XY')
+  expect(resolveNodeName(nodes, '12D3aaXY')).toBe('12D3aaXY')
+  expect(resolveNodeName(nodes, 'bXY')).toBe('12D3bbXY')
+  expect(resolveNodeName(nodes, 'XY')).toBe('XY')
 })
 
 test('what names several or none is refused', () => {
-  expect(() => nodeNamed(nodes.slice(0, 2), 'XY')).toThrow(/12D3aaXY or 12D3bbXY/)
-  expect(() => nodeNamed(nodes, 'aa')).toThrow(/"aa"/)
-  expect(() => nodeNamed(nodes, '')).toThrow(/no node/)
+  expect(() => resolveNodeName(nodes.slice(0, 2), 'XY')).toThrow(/12D3aaXY or 12D3bbXY/)
+  expect(() => resolveNodeName(nodes, 'aa')).toThrow(/"aa"/)
+  expect(() => resolveNodeName(nodes, '')).toThrow(/no node/)
 })
 
 test('a host name names a node, whole or by its first words', () => {
@@ -26,9 +26,11 @@ test('a host name names a node, whole or by its first words', () => {
     { ...on('CCCC', 'keymesh-2.keymesh-nodes.default.svc'), state: 'removed' as const },
     on('DDDD', 'keymesh-2.keymesh-nodes.default.svc')
   ]
-  expect(nodeNamed(pods, 'keymesh-1')).toBe('AAAA')
-  expect(nodeNamed(pods, 'keymesh-10.keymesh-nodes.default.svc')).toBe('BBBB')
-  expect(nodeNamed(pods, 'keymesh-2')).toBe('DDDD')
-  expect(() => nodeNamed(pods, 'keymesh')).toThrow(/no node/)
-  expect(() => nodeNamed([...pods, on('EEEE', 'keymesh-1')], 'keymesh-1')).toThrow(/AAAA or EEEE/)
+  expect(resolveNodeName(pods, 'keymesh-1')).toBe('AAAA')
+  expect(resolveNodeName(pods, 'keymesh-10.keymesh-nodes.default.svc')).toBe('BBBB')
+  expect(resolveNodeName(pods, 'keymesh-2')).toBe('DDDD')
+  expect(() => resolveNodeName(pods, 'keymesh')).toThrow(/no node/)
+  expect(() => resolveNodeName([...pods, on('EEEE', 'keymesh-1')], 'keymesh-1')).toThrow(
+    /AAAA or EEEE/
+  )
 })

@@ -1,11 +1,15 @@
 import { expect, test } from 'vitest'
-import { isAtRest, lackingReplicas, Progress } from '../../../../src/cli/cluster/change.ts'
-import type { Prospect } from '../../../../src/protocol/cluster-operation.ts'
+import {
+  countUnderReplicated,
+  isPlacementSettled,
+  MoveProgress
+} from '../../../../src/cli/cluster/change.ts'
+import type { PlacementStatus } from '../../../../src/protocol/cluster-operation.ts'
 import { clusterMap, nodeRecord } from '../../state/cluster-maps.ts'
 
 // Goal: people see how far moves are, and no time is told that nobody can know.
 
-function at(moving: number, waiting: number, sentBytes = 0): Prospect {
+function at(moving: number, waiting: number, sentBytes = 0): PlacementStatus {
   const members = [{ replica: 1, node: 'a', voter: true }]
   const group = (_: unknown, i: number) => ({ group: i, members, sentBytes })
   return {
@@ -24,29 +28,26 @@ function at(moving: number, waiting: number, sentBytes = 0): Prospect {
 }
 
 test('the rest is told once some have moved, by how long they took', () => {
-  const progress = new Progress(1_000)
-  expect(progress.lineOf(at(0, 20), 1_000)).toBe('0 moving, 20 waiting')
-  expect(progress.lineOf(at(8, 12, 1_048_576), 9_000)).toBe(
+  const progress = new MoveProgress(1_000)
+  expect(progress.describe(at(0, 20), 1_000)).toBe('0 moving, 20 waiting')
+  expect(progress.describe(at(8, 12, 1_048_576), 9_000)).toBe(
     '8 moving (8.0 MiB copied so far), 12 waiting'
   )
-  expect(progress.lineOf(at(8, 2), 31_000)).toBe('8 moving, 2 waiting, about 30s left')
-  expect(progress.lineOf(at(0, 0), 40_000)).toBe('')
+  expect(progress.describe(at(8, 2), 31_000)).toBe('8 moving, 2 waiting, about 30s left')
+  expect(progress.describe(at(0, 0), 40_000)).toBe('')
 })
 
 test('nothing moves only when every leader has said so', () => {
-  expect([at(0, 0), at(0, 1), at(1, 0), { ...at(0, 0), isSettled: false }].map(isAtRest)).toEqual([
-    true,
-    false,
-    false,
-    false
-  ])
+  expect(
+    [at(0, 0), at(0, 1), at(1, 0), { ...at(0, 0), isSettled: false }].map(isPlacementSettled)
+  ).toEqual([true, false, false, false])
 })
 
 test('partitions lack replicas until so many nodes have them', () => {
-  const prospect = at(0, 0)
+  const placement = at(0, 0)
   const nodes = ['a', 'b', 'c'].map((id) => nodeRecord(id))
   const mapOf = (members: string[]) => clusterMap(nodes, [['a', 'b', 'c'], members])
   const lacking = (members: string[]): number =>
-    lackingReplicas({ ...prospect, view: { ...prospect.view, map: mapOf(members) } })
+    countUnderReplicated({ ...placement, view: { ...placement.view, map: mapOf(members) } })
   expect([['a'], ['a', 'b'], ['a', 'b', 'c']].map(lacking)).toEqual([1, 1, 0])
 })

@@ -1,11 +1,12 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { requestOf } from '../../../../src/cli/keys/txn.ts'
-import { readLines } from '../../../../src/cli/keys/txn-input.ts'
+import { parseTransaction } from '../../../../src/cli/keys/txn.ts'
+import { parseLines } from '../../../../src/cli/keys/txn-input.ts'
 import type { TransactionRequest } from '../../../../src/operations/transaction-steps.ts'
 import { utf8 } from '../../../../src/protocol/bytes.ts'
 
-const read = (text: string, isBase64url = false): TransactionRequest => readLines(text, isBase64url)
+const read = (text: string, isBase64url = false): TransactionRequest =>
+  parseLines(text, isBase64url)
 
 describe('goal: each line says one thing, and that alone', () => {
   test('conditions, operations, and the other branch', () => {
@@ -125,12 +126,12 @@ test.each([
 
 describe('goal: a file is lines or the JSON of HTTP, told by its first character', () => {
   const ofLines = (text: string | Uint8Array) =>
-    requestOf(typeof text === 'string' ? utf8(text) : text, false)
+    parseTransaction(typeof text === 'string' ? utf8(text) : text, false)
 
   test('both say the same', () => {
     const json = ' {"if":[{"key":"a","exists":true}],"ops":[{"get":"a"}],"else":[]}\n'
     expect(ofLines(json)).toEqual(ofLines('\ufeffif a exists\nget a\nelse\n'))
-    expect(requestOf(utf8('{"ops":[{"get":"_w"}]}'), true).steps).toEqual([
+    expect(parseTransaction(utf8('{"ops":[{"get":"_w"}]}'), true).steps).toEqual([
       { type: 'get', key: Uint8Array.of(0xff) }
     ])
   })

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { UnknownTransaction } from '../../../../src/cli/keys/txn.ts'
-import { became, done } from '../../../../src/cli/keys/txn-output.ts'
-import { EXIT, failedBy } from '../../../../src/cli/result.ts'
+import { UnknownTransactionError } from '../../../../src/cli/keys/txn.ts'
+import { transactionResult, transactionStateResult } from '../../../../src/cli/keys/txn-output.ts'
+import { EXIT, toCommandFailure } from '../../../../src/cli/result.ts'
 import type {
   TransactionOutcome,
   TransactionRequest
@@ -30,8 +30,8 @@ const REQUEST: TransactionRequest = {
   otherwise: [{ type: 'get', key: utf8('c') }]
 }
 
-const ended = (
-  of: Partial<TransactionOutcome & { ok: true }>
+const outcomeWith = (
+  overrides: Partial<TransactionOutcome & { ok: true }>
 ): TransactionOutcome & { ok: true } => ({
   ok: true,
   id: REF,
@@ -39,13 +39,13 @@ const ended = (
   failed: [],
   results: [],
   groups: [],
-  ...of
+  ...overrides
 })
 
 test('committed is 0, with a line for each operation', () => {
-  const { exitCode, plain, json } = done(
+  const { exitCode, plain, json } = transactionResult(
     REQUEST,
-    ended({
+    outcomeWith({
       results: [
         { type: 'written', revision: 12 },
         { type: 'got', record: { value: utf8('grün\u001b[2J'), revision: 3 } },
@@ -78,9 +78,9 @@ increment  n      7         42`)
 
 test('conditions that do not hold are 1, and told', () => {
   const results = [{ type: 'got', record: undefined }] as const
-  const { exitCode, plain, json } = done(
+  const { exitCode, plain, json } = transactionResult(
     REQUEST,
-    ended({ id: undefined, committed: false, failed: [0, 1, 2], results })
+    outcomeWith({ id: undefined, committed: false, failed: [0, 1, 2], results })
   )
   expect(exitCode).toBe(EXIT.no)
   expect(plain()).toBe(`not done: 3 conditions do not hold
@@ -90,43 +90,51 @@ test('conditions that do not hold are 1, and told', () => {
 OPERATION  KEY  REVISION  RESULT
 get        c    -         is not there`)
   expect(json()).toEqual({ id: null, committed: false, failed: [0, 1, 2], results: [null] })
-  const alone = done(REQUEST, ended({ committed: false, failed: [1] }))
+  const alone = transactionResult(REQUEST, outcomeWith({ committed: false, failed: [1] }))
   expect(alone.plain()).toBe('not done: a condition does not hold\n  if c absent')
 })
 
 test('what only read says so; a long value is cut for people', () => {
   const request = { if: [], steps: [{ type: 'get', key: utf8('k') }], otherwise: [] } as const
   const record = { value: utf8('x'.repeat(100)), revision: 1 }
-  const answer = done(request, ended({ id: undefined, results: [{ type: 'got', record }] }))
-  expect(answer.plain()).toMatch(/^done\n.*\nget +k +1 +x{60}…$/)
-  expect(JSON.stringify(answer.json())).toContain('x'.repeat(100))
+  const result = transactionResult(
+    request,
+    outcomeWith({ id: undefined, results: [{ type: 'got', record }] })
+  )
+  expect(result.plain()).toMatch(/^done\n.*\nget +k +1 +x{60}…$/)
+  expect(JSON.stringify(result.json())).toContain('x'.repeat(100))
 })
 
 test('keys are named as they were given', () => {
   const key = Uint8Array.of(0xff)
   const request = { if: [], steps: [{ type: 'get', key }], otherwise: [] } as const
-  const outcome = ended({ id: undefined, results: [{ type: 'got', record: undefined }] })
-  expect(done(request, outcome, true).plain()).toContain('get        _w ')
-  expect(done(request, outcome).plain()).toContain('get        (1 bytes) ')
+  const outcome = outcomeWith({ id: undefined, results: [{ type: 'got', record: undefined }] })
+  expect(transactionResult(request, outcome, true).plain()).toContain('get        _w ')
+  expect(transactionResult(request, outcome).plain()).toContain('get        (1 bytes) ')
 })
 
 test('a result that no operation gives is a failure', () => {
-  expect(() => done(REQUEST, ended({ results: [{ type: 'done' }] }))).toThrow(KeyMeshError)
+  expect(() => transactionResult(REQUEST, outcomeWith({ results: [{ type: 'done' }] }))).toThrow(
+    KeyMeshError
+  )
 })
 
 test('what became of one: 0, 1, and 4 while or because nobody can tell', () => {
   const codes = (['committed', 'aborted', 'pending', 'unknown'] as const).map((state) => {
-    const answer = became(ID, state)
-    expect(answer.json()).toEqual({ id: ID, state })
-    expect(answer.plain()).toMatch(new RegExp(`^${state}: `))
-    return answer.exitCode
+    const result = transactionStateResult(ID, state)
+    expect(result.json()).toEqual({ id: ID, state })
+    expect(result.plain()).toMatch(new RegExp(`^${state}: `))
+    return result.exitCode
   })
   expect(codes).toEqual([EXIT.done, EXIT.no, EXIT.unknown, EXIT.unknown])
 })
 
 test('an unknown outcome is 4, and says how to ask', () => {
-  const error = new UnknownTransaction(failure('unknown_outcome', 'no answer.', 'unknown'), REF)
-  expect(failedBy(error)).toEqual({
+  const error = new UnknownTransactionError(
+    failure('unknown_outcome', 'no answer.', 'unknown'),
+    REF
+  )
+  expect(toCommandFailure(error)).toEqual({
     exitCode: EXIT.unknown,
     message: `no answer; ask for it by: keymesh txn --id ${ID} (unknown_outcome)`,
     json: {

@@ -1,5 +1,10 @@
 import { expect, test } from 'vitest'
-import { answerOf, needsConsent, type Report, reportOf } from '../../../../src/cli/node/recover.ts'
+import {
+  buildReport,
+  needsConsent,
+  type Report,
+  recoveryResult
+} from '../../../../src/cli/node/recover.ts'
 import type { RecoveredPartition } from '../../../../src/server/data/recovery.ts'
 import { clusterMap, nodeRecord } from '../../state/cluster-maps.ts'
 
@@ -21,13 +26,13 @@ const EMPTY: RecoveredPartition = { ...WHOLE, ...NONE, partition: 1, lost: 'this
 function report(...partitions: readonly RecoveredPartition[]): Report {
   const map = clusterMap([nodeRecord('n1')], [['n1'], ['n1']])
   const transactions = { committed: 2, aborted: 1, incomplete: 0 }
-  return reportOf('/data', { before: 'old', map, partitions, transactions })
+  return buildReport('/data', { before: 'old', map, partitions, transactions })
 }
 
 test('a whole disk needs no consent, and what it had is told with its age', () => {
   const whole = report(WHOLE)
   expect(needsConsent(whole)).toBe(false)
-  const answer = answerOf({ ...whole, kept: '/data/before-recovery-1' }, false, NOW)
+  const answer = recoveryResult({ ...whole, kept: '/data/before-recovery-1' }, false, NOW)
   expect(answer.exitCode).toBe(0)
   const text = String(answer.plain())
   expect(text).toMatch(/^ +0 +recovered +12 +90 +93 +60s$/m)
@@ -44,9 +49,9 @@ test.each([
   const partial = report(WHOLE, partition)
   expect(needsConsent(partial)).toBe(true)
   expect(partial.partitions[1]).toMatchObject({ partition: 1, state })
-  const refused = answerOf({ ...partial, recovered: false }, false, NOW)
+  const refused = recoveryResult({ ...partial, recovered: false }, false, NOW)
   expect(refused.exitCode).toBe(1)
   expect(refused.plain()).toContain(line)
   expect(refused.plain()).toContain('--accept-data-loss')
-  expect(answerOf(partial, true, NOW).exitCode).toBe(0)
+  expect(recoveryResult(partial, true, NOW).exitCode).toBe(0)
 })

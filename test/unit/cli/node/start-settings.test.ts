@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
 import { START_SETTINGS, startSettings } from '../../../../src/cli/node/start-settings.ts'
-import { gather } from '../../../../src/cli/settings.ts'
+import { resolveSettings } from '../../../../src/cli/settings.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-settings-'))
 afterAll(() => rmSync(directory, { recursive: true }))
@@ -22,8 +22,8 @@ const from = (
   environment: Readonly<Record<string, string>> = {}
 ) => {
   const sources = { flags, environment }
-  const vocabulary = { settings: START_SETTINGS, flags: [], known: START_SETTINGS }
-  return startSettings(gather(sources, vocabulary), sources)
+  const spec = { settings: START_SETTINGS, flags: [], fileSettings: START_SETTINGS }
+  return startSettings(resolveSettings(sources, spec), sources)
 }
 
 test('nothing given is a node in ./keymesh-data that logs at info', () => {

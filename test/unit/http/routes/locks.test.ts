@@ -155,7 +155,7 @@ test('goal: a fenced change with an Idempotency-Key is a transaction under that 
   const put = await send('PUT /v1/kv/a?ttl=9000', 1, held)
   const { etag = '' } = put.headers
   expect([put.status, put.headers['keymesh-expires-in']]).toEqual([200, '9000'])
-  expect(Buffer.from(calls.transactions.at(-1)?.once?.key ?? []).toString()).toBe('x')
+  expect(Buffer.from(calls.transactions.at(-1)?.idempotency?.key ?? []).toString()).toBe('x')
   const counted = await send('POST /v1/kv/n/increment', { by: 2 }, held)
   expect(jsonOf(counted)).toMatchObject({ value: 2 })
   for (const [more, code] of [

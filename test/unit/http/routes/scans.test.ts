@@ -158,7 +158,7 @@ describe('goal: a session sees what it was shown, and no older', () => {
     const headers = { 'keymesh-session': token }
     await say('GET /v1/kv?prefix=u:&consistency=session', { headers })
     const [operation] = calls.operations
-    expect(operation?.kind === 'scan' && operation.floors?.get(2)?.applied).toBe(5)
+    expect(operation?.kind === 'scan' && operation.minApplied?.get(2)?.applied).toBe(5)
     calls.stalenessMs = 70
     const old = await say('GET /v1/kv?consistency=eventual')
     expect(old.headers['keymesh-staleness-ms']).toBe('70')

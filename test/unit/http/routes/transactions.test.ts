@@ -5,7 +5,7 @@ import { NOBODY } from '../../../../src/http/backend.ts'
 import type { HttpDoor } from '../../../../src/http/server.ts'
 import { type Code, failure } from '../../../../src/protocol/errors.ts'
 import type { Result } from '../../../../src/protocol/result.ts'
-import { transactionText } from '../../../../src/protocol/transaction.ts'
+import { formatTransactionId } from '../../../../src/protocol/transaction.ts'
 import { type Answer, ask, codeOf, type Question } from '../ask.ts'
 import { type TableCalls, TRANSACTION } from '../table-calls.ts'
 import { openTableDoor } from '../table-door.ts'
@@ -13,7 +13,7 @@ import { openTableDoor } from '../table-door.ts'
 // Transactions as a caller sees them: the door on a real socket, a table behind it. Every answer is
 // held against /openapi.json by `ask`.
 
-const ID = transactionText(TRANSACTION)
+const ID = formatTransactionId(TRANSACTION)
 const CLUSTER = '0123456789abcdef'
 
 let door: HttpDoor

@@ -2,8 +2,8 @@ import { connect } from 'node:net'
 import { afterEach, expect, test } from 'vitest'
 import { NOBODY } from '../../../../src/http/backend.ts'
 import { type HttpDoor, openHttp } from '../../../../src/http/server.ts'
-import type { OpenWatch, WatchItem, WatchRequest } from '../../../../src/operations/watcher.ts'
-import { silent } from '../../../../src/platform/logger.ts'
+import type { OpenWatch, WatchItem, WatchSpec } from '../../../../src/operations/watcher.ts'
+import { silentLogger } from '../../../../src/platform/logger.ts'
 import { utf8, utf8Text } from '../../../../src/protocol/bytes.ts'
 import { type Failure, failure } from '../../../../src/protocol/errors.ts'
 
@@ -20,10 +20,10 @@ class Source implements OpenWatch {
   readonly items: WatchItem[] = []
   failed: Failure | undefined
   isClosed = false
-  readonly request: Omit<WatchRequest, 'near'>
+  readonly request: Omit<WatchSpec, 'near'>
   readonly #onNews: () => void
 
-  constructor(request: Omit<WatchRequest, 'near'>, onNews: () => void) {
+  constructor(request: Omit<WatchSpec, 'near'>, onNews: () => void) {
     this.request = request
     this.#onNews = onNews
   }
@@ -58,7 +58,7 @@ const sources: Source[] = []
 async function open(setUp: (source: Source) => void = () => {}): Promise<string> {
   sources.length = 0
   const place = { host: '127.0.0.1', port: 0 }
-  door = await openHttp({ place, token: undefined, logger: silent })
+  door = await openHttp({ place: place, token: undefined, logger: silentLogger })
   door.serve({
     ...NOBODY,
     watch: (request, onNews) => {
@@ -75,7 +75,7 @@ const progress = (cursor: string): WatchItem => ({ type: 'progress', cursor })
 
 const change = (key: string, value: string | undefined, cursor: string): WatchItem => {
   const bytes = value === undefined ? undefined : utf8(value)
-  const more = { position: 4, place: 0, revision: 3, expired: value === undefined }
+  const more = { position: 4, ordinal: 0, revision: 3, expired: value === undefined }
   return { type: 'change', change: { key: utf8(key), value: bytes, ...more }, cursor }
 }
 

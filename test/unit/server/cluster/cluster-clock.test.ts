@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { GroupTime } from '../../../../src/replication/group-clock.ts'
+import { GroupClock } from '../../../../src/replication/group-clock.ts'
 import { ClusterClock } from '../../../../src/server/cluster/cluster-clock.ts'
 
 // Goal: cluster time goes on by elapsed time, the same on all nodes, and a group's time stays
@@ -28,13 +28,13 @@ class Fixture {
     this.#status()
   }
 
-  get true(): number {
+  get trueTime(): number {
     return START + this.elapsed
   }
 
   /** How far cluster time is ahead of the true one. */
   get error(): number {
-    return this.clock.now() - Math.floor(this.true)
+    return this.clock.now() - Math.floor(this.trueTime)
   }
 
   /** Statuses come each second. */
@@ -47,49 +47,51 @@ class Fixture {
   }
 
   #status(): void {
-    this.peers.forEach((shift, i) => void this.clock.hear(`n${i}`, Math.floor(this.true + shift)))
+    this.peers.forEach(
+      (shift, i) => void this.clock.onReport(`n${i}`, Math.floor(this.trueTime + shift))
+    )
   }
 }
 
 test.each([[[]], [[0]], [[0, 0]]])('beside %j a clock that is set moves nothing', (peers) => {
-  const on = new Fixture(peers)
-  let setMs = 0
+  const fixture = new Fixture(peers)
+  let stepMs = 0
   for (const shift of [YEAR_MS, -YEAR_MS, 700, HOUR_MS, 0]) {
-    setMs += shift - on.shift
-    on.shift = shift
-    expect(on.error).toBe(0)
-    on.run(20)
-    expect([on.error, on.clock.fit]).toEqual([0, true])
+    stepMs += shift - fixture.shift
+    fixture.shift = shift
+    expect(fixture.error).toBe(0)
+    fixture.run(20)
+    expect([fixture.error, fixture.clock.isReliable]).toEqual([0, true])
   }
-  expect(on.clock.takeNews()).toEqual({ setMs, takenMs: 0 })
+  expect(fixture.clock.takeAdjustments()).toEqual({ stepMs, correctionMs: 0 })
 })
 
 test('that it was set is news once', () => {
-  const on = new Fixture([])
-  on.shift = HOUR_MS
-  on.run(1)
-  expect(on.clock.takeNews()).toEqual({ setMs: HOUR_MS, takenMs: 0 })
-  on.run(5)
-  expect(on.clock.takeNews()).toEqual({ setMs: 0, takenMs: 0 })
+  const fixture = new Fixture([])
+  fixture.shift = HOUR_MS
+  fixture.run(1)
+  expect(fixture.clock.takeAdjustments()).toEqual({ stepMs: HOUR_MS, correctionMs: 0 })
+  fixture.run(5)
+  expect(fixture.clock.takeAdjustments()).toEqual({ stepMs: 0, correctionMs: 0 })
 })
 
 test('a clock that is disciplined in small steps is followed', () => {
-  const on = new Fixture([])
+  const fixture = new Fixture([])
   for (let i = 1; i <= 10; i++) {
-    on.shift = i * 100
-    on.run(1)
+    fixture.shift = i * 100
+    fixture.run(1)
   }
-  expect(on.error).toBe(1_000)
+  expect(fixture.error).toBe(1_000)
 })
 
 test('who starts with a wrong clock takes the time of the others after 3 s', () => {
-  const on = new Fixture([0, 0], HOUR_MS)
-  expect([on.clock.fit, on.error]).toEqual([false, HOUR_MS])
-  on.run(2)
-  expect([on.clock.fit, on.error]).toEqual([false, HOUR_MS])
-  on.run(1)
-  expect([on.clock.fit, Math.abs(on.error) <= 1]).toEqual([true, true])
-  expect(Math.abs(on.clock.takeNews().takenMs + HOUR_MS)).toBeLessThanOrEqual(1)
+  const fixture = new Fixture([0, 0], HOUR_MS)
+  expect([fixture.clock.isReliable, fixture.error]).toEqual([false, HOUR_MS])
+  fixture.run(2)
+  expect([fixture.clock.isReliable, fixture.error]).toEqual([false, HOUR_MS])
+  fixture.run(1)
+  expect([fixture.clock.isReliable, Math.abs(fixture.error) <= 1]).toEqual([true, true])
+  expect(Math.abs(fixture.clock.takeAdjustments().correctionMs + HOUR_MS)).toBeLessThanOrEqual(1)
 })
 
 test.each([
@@ -97,34 +99,38 @@ test.each([
   [5_010, false],
   [-4_990, true],
   [-5_010, false]
-])('%i ms off the median: fit is %s', (shift, fit) => {
-  expect(new Fixture([0, 0], shift).clock.fit).toBe(fit)
+])('%i ms off the median: fit is %s', (shift, isInSync) => {
+  expect(new Fixture([0, 0], shift).clock.isReliable).toBe(isInSync)
 })
 
 test('of two times the one behind is right; among times that all differ none is', () => {
   const ahead = new Fixture([0], HOUR_MS)
-  expect([ahead.clock.fit, ahead.clock.isFit('n0')]).toEqual([false, true])
+  expect([ahead.clock.isReliable, ahead.clock.isPeerInSync('n0')]).toEqual([false, true])
   const behind = new Fixture([0], -HOUR_MS)
-  expect([behind.clock.fit, behind.clock.isFit('n0')]).toEqual([true, false])
+  expect([behind.clock.isReliable, behind.clock.isPeerInSync('n0')]).toEqual([true, false])
   const three = new Fixture([HOUR_MS, 2 * HOUR_MS])
-  expect([three.clock.fit, three.clock.isFit('n0'), three.error]).toEqual([false, true, 0])
+  expect([three.clock.isReliable, three.clock.isPeerInSync('n0'), three.error]).toEqual([
+    false,
+    true,
+    0
+  ])
   three.run(30)
   expect(three.error).toBe(0)
 })
 
 test('the likely time is what the others agree on, for who is off, and else the own', () => {
-  const on = new Fixture([0, 0], 4_000)
-  const likely = (): number => Math.abs(on.clock.likely() - on.true)
+  const fixture = new Fixture([0, 0], 4_000)
+  const likely = (): number => Math.abs(fixture.clock.estimate() - fixture.trueTime)
   expect(likely()).toBe(4_000)
   const off = new Fixture([0, 0], HOUR_MS)
-  expect(Math.abs(off.clock.likely() - off.true)).toBeLessThanOrEqual(1)
+  expect(Math.abs(off.clock.estimate() - off.trueTime)).toBeLessThanOrEqual(1)
   const apart = new Fixture([HOUR_MS, 2 * HOUR_MS])
-  expect(apart.clock.likely()).toBe(apart.clock.now())
+  expect(apart.clock.estimate()).toBe(apart.clock.now())
 })
 
 test('leadership may go to whoever is near the median or was not heard', () => {
-  const on = new Fixture([0, 0, YEAR_MS], -YEAR_MS)
-  expect(['n0', 'n1', 'n2', 'n9'].map((node) => on.clock.isFit(node))).toEqual([
+  const fixture = new Fixture([0, 0, YEAR_MS], -YEAR_MS)
+  expect(['n0', 'n1', 'n2', 'n9'].map((node) => fixture.clock.isPeerInSync(node))).toEqual([
     true,
     true,
     false,
@@ -133,26 +139,29 @@ test('leadership may go to whoever is near the median or was not heard', () => {
 })
 
 test('how far the wall clock is off is told by those of the others', () => {
-  const on = new Fixture([0, 0])
-  on.shift = HOUR_MS
-  expect(Math.round((on.clock.offsetMs ?? 0) / 10) * 10).toBe(HOUR_MS)
+  const fixture = new Fixture([0, 0])
+  fixture.shift = HOUR_MS
+  expect(Math.round((fixture.clock.offsetMs ?? 0) / 10) * 10).toBe(HOUR_MS)
   expect(new Fixture([]).clock.offsetMs).toBeUndefined()
 })
 
 test('nodes that report no time of the cluster go by their wall clocks', () => {
-  const on = new Fixture([])
-  on.clock.hear('old', START + HOUR_MS)
-  on.clock.hear('new', START + HOUR_MS, { time: START, isKnown: true })
-  expect([on.clock.isFit('old'), on.clock.isFit('new')]).toEqual([false, true])
+  const fixture = new Fixture([])
+  fixture.clock.onReport('old', START + HOUR_MS)
+  fixture.clock.onReport('new', START + HOUR_MS, { time: START, isKnown: true })
+  expect([fixture.clock.isPeerInSync('old'), fixture.clock.isPeerInSync('new')]).toEqual([
+    false,
+    true
+  ])
 })
 
 test('who is silent for more than 5 s of our own ticks no longer counts', () => {
-  const on = new Fixture([0, 0], HOUR_MS)
-  on.peers = []
-  on.elapsed += 60_000
-  expect(on.clock.fit).toBe(false)
-  for (let i = 0; i < 2; i++) on.run(1)
-  expect(on.clock.fit).toBe(false)
+  const fixture = new Fixture([0, 0], HOUR_MS)
+  fixture.peers = []
+  fixture.elapsed += 60_000
+  expect(fixture.clock.isReliable).toBe(false)
+  for (let i = 0; i < 2; i++) fixture.run(1)
+  expect(fixture.clock.isReliable).toBe(false)
 })
 
 const steps = fc.array(
@@ -173,19 +182,19 @@ test('beside two right clocks, no wall clock moves a group further than 5 s from
       fc.tuple(fc.integer({ min: -400, max: 400 }), fc.integer({ min: -400, max: 400 })),
       steps,
       (peers, walk) => {
-        const on = new Fixture(peers)
-        const group = new GroupTime(on.port, on.clock, START)
+        const fixture = new Fixture(peers)
+        const group = new GroupClock(fixture.port, fixture.clock, START)
         let last = 0
         for (const { seconds, ms, shift } of walk) {
-          on.shift = shift
-          on.elapsed += ms
+          fixture.shift = shift
+          fixture.elapsed += ms
           for (let i = 0; i < seconds; i++) {
-            on.run(1)
-            group.heard(last)
+            fixture.run(1)
+            group.observe(last)
           }
           const now = group.now()
           expect(now).toBeGreaterThanOrEqual(last)
-          expect(Math.abs(now - on.true)).toBeLessThanOrEqual(5_402)
+          expect(Math.abs(now - fixture.trueTime)).toBeLessThanOrEqual(5_402)
           last = now
         }
       }
@@ -194,38 +203,42 @@ test('beside two right clocks, no wall clock moves a group further than 5 s from
 })
 
 /** A node with a new disk in a cluster of five. */
-function newNode(shift: number): { clock: ClusterClock; hear: (...peers: Peer[]) => void } {
+function newNode(shift: number): { clock: ClusterClock; report: (...peers: Peer[]) => void } {
   const port = { monotonic: () => 0, wall: () => START + shift }
-  const clock = new ClusterClock(port, { time: START + shift, setMs: 0, isNew: true }, () => 5)
-  const hear = (...peers: Peer[]): void =>
+  const clock = new ClusterClock(port, { time: START + shift, stepMs: 0, isNew: true }, () => 5)
+  const report = (...peers: Peer[]): void =>
     peers.forEach(([ahead, isKnown], i) => {
-      clock.hear(`n${i}`, START + HOUR_MS, { time: START + ahead, isKnown })
+      clock.onReport(`n${i}`, START + HOUR_MS, { time: START + ahead, isKnown })
     })
-  return { clock, hear }
+  return { clock, report }
 }
 type Peer = readonly [ahead: number, isKnown: boolean]
 
 test('nodes that never had the time of the cluster outvote nobody who has', () => {
-  const { clock, hear } = newNode(HOUR_MS)
-  hear([HOUR_MS, false])
-  expect([clock.agreed(), clock.fit, clock.isKnown]).toEqual([undefined, false, false])
-  hear([HOUR_MS, false], [0, true])
-  expect([clock.agreed(), clock.fit, clock.isFit('n0')]).toEqual([START, false, false])
+  const { clock, report } = newNode(HOUR_MS)
+  report([HOUR_MS, false])
+  expect([clock.agreed(), clock.isReliable, clock.isKnown]).toEqual([undefined, false, false])
+  report([HOUR_MS, false], [0, true])
+  expect([clock.agreed(), clock.isReliable, clock.isPeerInSync('n0')]).toEqual([
+    START,
+    false,
+    false
+  ])
   for (let i = 0; i < 3; i++) clock.tick()
   expect([clock.now(), clock.isKnown]).toEqual([START, true])
   const old = new Fixture([])
-  old.clock.hear('n0', START, { time: START + HOUR_MS, isKnown: false })
-  old.clock.hear('n1', START, { time: START + HOUR_MS, isKnown: false })
-  expect([old.clock.fit, old.error]).toEqual([true, 0])
+  old.clock.onReport('n0', START, { time: START + HOUR_MS, isKnown: false })
+  old.clock.onReport('n1', START, { time: START + HOUR_MS, isKnown: false })
+  expect([old.clock.isReliable, old.error]).toEqual([true, 0])
 })
 
 test('where all nodes are new, a majority of the cluster has the time', () => {
-  const { clock, hear } = newNode(0)
-  hear([0, false])
+  const { clock, report } = newNode(0)
+  report([0, false])
   clock.tick()
-  expect([clock.fit, clock.isKnown]).toEqual([false, false])
-  hear([0, false], [HOUR_MS, false], [0, false])
-  expect([clock.fit, clock.agreed()]).toEqual([true, START])
+  expect([clock.isReliable, clock.isKnown]).toEqual([false, false])
+  report([0, false], [HOUR_MS, false], [0, false])
+  expect([clock.isReliable, clock.agreed()]).toEqual([true, START])
   clock.tick()
   expect(clock.isKnown).toBe(true)
 })

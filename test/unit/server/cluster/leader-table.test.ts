@@ -2,11 +2,11 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/protocol/bytes.ts'
 import { groupOfPartition } from '../../../../src/protocol/ids.ts'
 import { partitionOf } from '../../../../src/protocol/partitioning.ts'
-import { Leaders } from '../../../../src/server/cluster/leader-table.ts'
+import { LeaderTable } from '../../../../src/server/cluster/leader-table.ts'
 import { SimulatedCluster } from '../../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../../src/simulation/node.ts'
 import { World } from '../../../../src/simulation/world.ts'
-import { HeardLog } from '../heard-log.ts'
+import { RecordingLogger } from '../heard-log.ts'
 
 // Goal: what a node knows of leaders its own client knows too: no call of its callers looks for a
 // leader among nodes that may hang.
@@ -15,12 +15,12 @@ const PARTITIONS = 16
 const KEYS = Array.from({ length: 64 }, (_, i) => `key${i}`)
 
 /** A cluster whose nodes have served nobody yet, and what they wrote into their logs. */
-function formed(seed: string): {
+function formCluster(seed: string): {
   cluster: SimulatedCluster
   nodes: SimulatedNode[]
-  log: HeardLog
+  log: RecordingLogger
 } {
-  const log = new HeardLog(true)
+  const log = new RecordingLogger(true)
   const cluster = new SimulatedCluster(new World(seed), {
     nodes: 3,
     partitions: PARTITIONS,
@@ -39,11 +39,11 @@ const groupOf = (key: string): number => groupOfPartition(partitionOf(utf8(key),
 
 function put({ machine }: SimulatedNode, key: string, done = (): void => {}): void {
   const operation = { type: 'put', key: utf8(key), value: utf8('value') } as const
-  machine?.gateway.call({ kind: 'mutate', operation }, { timeoutMs: 20_000 }, done)
+  machine?.localClient.call({ kind: 'mutate', operation }, { timeoutMs: 20_000 }, done)
 }
 
 test('a call for what the node itself leads goes nowhere else', () => {
-  const { cluster, nodes } = formed('own')
+  const { cluster, nodes } = formCluster('own')
   const [node, ...others] = nodes as [SimulatedNode, ...SimulatedNode[]]
   const isOwn = (key: string): boolean => node.machine?.host.get(groupOf(key))?.isLeader === true
   const own = KEYS.filter(isOwn)
@@ -52,11 +52,11 @@ test('a call for what the node itself leads goes nowhere else', () => {
   for (const { life } of others) life?.pause(5_000)
   for (const key of own) put(node, key)
   cluster.run(50)
-  expect(node.machine?.door.inside).toBe(own.length)
+  expect(node.machine?.requestHandler.inFlight).toBe(own.length)
 })
 
 test('a call for what another node leads goes to that one at once', () => {
-  const { cluster, nodes, log } = formed('others')
+  const { cluster, nodes, log } = formCluster('others')
   // The leaders tell all others once a second.
   cluster.run(1_100)
   let answered = 0
@@ -68,23 +68,23 @@ test('a call for what another node leads goes to that one at once', () => {
 })
 
 test('it is news once that a node leads, and again when it was forgotten', () => {
-  const leaders = new Leaders()
+  const leaders = new LeaderTable()
   expect(
-    leaders.tell('a', [
+    leaders.update('a', [
       [1, 5],
       [2, 5]
     ])
   ).toEqual([1, 2])
   expect(
-    leaders.tell('a', [
+    leaders.update('a', [
       [1, 5],
       [2, 6]
     ])
   ).toEqual([2])
-  expect(leaders.tell('b', [[1, 4]])).toEqual([])
-  expect(leaders.tell('b', [[1, 7]])).toEqual([1])
-  expect([leaders.of(1, undefined), leaders.of(2, undefined)]).toEqual(['b', 'a'])
+  expect(leaders.update('b', [[1, 4]])).toEqual([])
+  expect(leaders.update('b', [[1, 7]])).toEqual([1])
+  expect([leaders.leaderOf(1, undefined), leaders.leaderOf(2, undefined)]).toEqual(['b', 'a'])
   leaders.forget('b')
-  expect(leaders.of(1, undefined)).toBeUndefined()
-  expect(leaders.tell('b', [[1, 7]])).toEqual([1])
+  expect(leaders.leaderOf(1, undefined)).toBeUndefined()
+  expect(leaders.update('b', [[1, 7]])).toEqual([1])
 })

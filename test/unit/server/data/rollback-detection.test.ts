@@ -1,17 +1,17 @@
 import { expect, test } from 'vitest'
 import type { StateWrite } from '../../../../src/platform/state-store.ts'
 import { ClusterClock } from '../../../../src/server/cluster/cluster-clock.ts'
-import { ClockNote } from '../../../../src/server/data/clock-record.ts'
+import { ClockRecord } from '../../../../src/server/data/clock-record.ts'
 import {
+  incarnationKey,
   LOG_END_KEY,
-  lifeKey,
-  noteWrite,
-  readNote
+  readRecord,
+  recordWrite
 } from '../../../../src/server/data/node-records.ts'
-import { Lives, NodeNotes } from '../../../../src/server/data/rollback-detection.ts'
+import { NodeRecords, RollbackDetector } from '../../../../src/server/data/rollback-detection.ts'
 
 const STORE = '0123456789abcdef0123456789abcdef'
-const life = (bootCount: number, bootNonce: number, durableSequence: number) => ({
+const incarnation = (bootCount: number, bootNonce: number, durableSequence: number) => ({
   storeId: STORE,
   bootCount,
   bootNonce,
@@ -19,7 +19,7 @@ const life = (bootCount: number, bootNonce: number, durableSequence: number) => 
 })
 
 /** What was written, as a store reads it. */
-class Notes {
+class MemoryStore {
   readonly #values = new Map<string, Uint8Array>()
 
   write(writes: readonly StateWrite[]): void {
@@ -32,63 +32,63 @@ class Notes {
   }
 }
 
-const everybody = (): boolean => true
+const isMember = (): boolean => true
 
 test('a disk is stale that started less often, or twice, or knows less than before', () => {
-  const lives = new Lives(new Notes())
-  expect(lives.isStale(life(3, 30, 100))).toBe(false)
-  lives.saw(life(3, 30, 100))
-  expect(lives.isStale(life(3, 30, 90))).toBe(false)
-  expect(lives.isStale(life(3, 31, 100))).toBe(true)
-  expect(lives.isStale(life(2, 20, 100))).toBe(true)
-  expect(lives.isStale(life(4, 40, 99))).toBe(true)
-  expect(lives.isStale(life(4, 40, 100))).toBe(false)
-  lives.advanced(STORE, 150)
-  expect(lives.isStale(life(4, 40, 149))).toBe(true)
-  lives.advanced(STORE, 120)
-  expect(lives.isStale(life(4, 40, 149))).toBe(true)
-  lives.saw(life(4, 40, 150))
-  expect(lives.isStale(life(3, 30, 150))).toBe(true)
+  const detector = new RollbackDetector(new MemoryStore())
+  expect(detector.isStale(incarnation(3, 30, 100))).toBe(false)
+  detector.observe(incarnation(3, 30, 100))
+  expect(detector.isStale(incarnation(3, 30, 90))).toBe(false)
+  expect(detector.isStale(incarnation(3, 31, 100))).toBe(true)
+  expect(detector.isStale(incarnation(2, 20, 100))).toBe(true)
+  expect(detector.isStale(incarnation(4, 40, 99))).toBe(true)
+  expect(detector.isStale(incarnation(4, 40, 100))).toBe(false)
+  detector.advance(STORE, 150)
+  expect(detector.isStale(incarnation(4, 40, 149))).toBe(true)
+  detector.advance(STORE, 120)
+  expect(detector.isStale(incarnation(4, 40, 149))).toBe(true)
+  detector.observe(incarnation(4, 40, 150))
+  expect(detector.isStale(incarnation(3, 30, 150))).toBe(true)
 })
 
 test('what is noted is known after a restart, and written once', () => {
-  const store = new Notes()
-  const lives = new Lives(store)
-  lives.saw(life(3, 30, 100))
-  store.write(lives.notes(everybody))
-  expect(lives.notes(everybody)).toEqual([])
-  lives.saw(life(3, 30, 100))
-  expect(lives.notes(everybody)).toEqual([])
-  lives.advanced(STORE, 101)
-  store.write(lives.notes(everybody))
-  const next = new Lives(store)
-  expect(next.isStale(life(4, 40, 100))).toBe(true)
-  expect(next.isStale(life(3, 31, 101))).toBe(true)
-  expect(next.isStale(life(4, 40, 101))).toBe(false)
+  const store = new MemoryStore()
+  const detector = new RollbackDetector(store)
+  detector.observe(incarnation(3, 30, 100))
+  store.write(detector.takeWrites(isMember))
+  expect(detector.takeWrites(isMember)).toEqual([])
+  detector.observe(incarnation(3, 30, 100))
+  expect(detector.takeWrites(isMember)).toEqual([])
+  detector.advance(STORE, 101)
+  store.write(detector.takeWrites(isMember))
+  const next = new RollbackDetector(store)
+  expect(next.isStale(incarnation(4, 40, 100))).toBe(true)
+  expect(next.isStale(incarnation(3, 31, 101))).toBe(true)
+  expect(next.isStale(incarnation(4, 40, 101))).toBe(false)
 })
 
 test('disks of strangers are not noted, and forgotten with their link', () => {
-  const lives = new Lives(new Notes())
-  lives.saw(life(3, 30, 100))
-  expect(lives.notes(() => false)).toEqual([])
-  lives.forget(STORE)
-  expect(lives.isStale(life(1, 1, 1))).toBe(false)
+  const detector = new RollbackDetector(new MemoryStore())
+  detector.observe(incarnation(3, 30, 100))
+  expect(detector.takeWrites(() => false)).toEqual([])
+  detector.forget(STORE)
+  expect(detector.isStale(incarnation(1, 1, 1))).toBe(false)
 })
 
 test('a note that rots is damage', () => {
-  const key = lifeKey(STORE)
-  const { value } = noteWrite(key, [3, 30, 100]) as { value: Uint8Array }
+  const key = incarnationKey(STORE)
+  const { value } = recordWrite(key, [3, 30, 100]) as { value: Uint8Array }
   for (let bit = 0; bit < value.length * 8; bit++) {
-    const rotten = value.slice()
-    rotten[bit >> 3] = (rotten[bit >> 3] as number) ^ (1 << (bit & 7))
-    expect(() => readNote({ get: () => rotten }, key, 3)).toThrow('damaged')
+    const corrupted = value.slice()
+    corrupted[bit >> 3] = (corrupted[bit >> 3] as number) ^ (1 << (bit & 7))
+    expect(() => readRecord({ get: () => corrupted }, key, 3)).toThrow('damaged')
   }
   for (let length = 0; length < value.length; length++) {
-    expect(() => readNote({ get: () => value.subarray(0, length) }, key, 3)).toThrow('damaged')
+    expect(() => readRecord({ get: () => value.subarray(0, length) }, key, 3)).toThrow('damaged')
   }
   // Under another key it is not that note.
-  expect(() => readNote({ get: () => value }, LOG_END_KEY, 3)).toThrow('damaged')
-  expect(readNote({ get: () => value }, key, 3)).toEqual([3, 30, 100])
+  expect(() => readRecord({ get: () => value }, LOG_END_KEY, 3)).toThrow('damaged')
+  expect(readRecord({ get: () => value }, key, 3)).toEqual([3, 30, 100])
 })
 
 test('notes go along with flushes, or by themselves after ten seconds', () => {
@@ -96,19 +96,25 @@ test('notes go along with flushes, or by themselves after ten seconds', () => {
   const log = { durableSequence: 5 }
   const clock = { monotonic: () => now, wall: () => now }
   const time = new ClusterClock(clock)
-  const clockNote = new ClockNote({ get: () => undefined }, clock, undefined)
-  const clockWrite = (): StateWrite => clockNote.write(time)
-  const lives: StateWrite[] = []
-  const notes = new NodeNotes({ clock, log, lives: () => lives.splice(0), time, clockNote })
-  expect(notes.due).toBe(true)
-  expect(notes.take()).toEqual([noteWrite(LOG_END_KEY, [5]), clockWrite()])
-  expect(notes.take()).toEqual([])
+  const clockRecord = new ClockRecord({ get: () => undefined }, clock, undefined)
+  const clockWrite = (): StateWrite => clockRecord.write(time)
+  const writes: StateWrite[] = []
+  const records = new NodeRecords({
+    clock,
+    log,
+    incarnationWrites: () => writes.splice(0),
+    time,
+    clockRecord
+  })
+  expect(records.due).toBe(true)
+  expect(records.take()).toEqual([recordWrite(LOG_END_KEY, [5]), clockWrite()])
+  expect(records.take()).toEqual([])
   now = 9_999
-  expect(notes.due).toBe(false)
+  expect(records.due).toBe(false)
   now = 10_000
-  expect(notes.due).toBe(true)
+  expect(records.due).toBe(true)
   log.durableSequence = 6
-  lives.push(noteWrite(lifeKey(STORE), [1, 2, 3]))
-  expect(notes.take()).toHaveLength(3)
-  expect(notes.due).toBe(false)
+  writes.push(recordWrite(incarnationKey(STORE), [1, 2, 3]))
+  expect(records.take()).toHaveLength(3)
+  expect(records.due).toBe(false)
 })

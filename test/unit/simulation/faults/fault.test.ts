@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { watchMarks } from '../../../../src/platform/code-probe.ts'
+import { recordProbes } from '../../../../src/platform/code-probe.ts'
 import { seededRandom } from '../../../../src/platform/random.ts'
 import { utf8 } from '../../../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../../../src/simulation/cluster.ts'
@@ -151,7 +151,7 @@ test('pauses last up to a minute, and end with the faults', () => {
 function gather(nodes: readonly SimulatedNode[], name: string): void {
   for (const { machine } of nodes) {
     for (const replica of machine?.host.replicas() ?? []) {
-      const { members } = replica.whereabouts.placement
+      const { members } = replica.locations.placement
       const to = members.find(({ node }) => node === name)?.replica ?? 0
       if (replica.isLeader) replica.transfer(to)
     }
@@ -178,7 +178,7 @@ test('a stranded leader waits for syncs of entries that its successor overwrites
   gather(nodes, 'node2')
   keepWriting(cluster)
   cluster.run(500)
-  const marks = watchMarks()
+  const marks = recordProbes()
   strikeLeader(made, 'strand-leader')
   expect(neighbours(made).map((list) => list.length)).toEqual([1, 0, 1])
   expect(network.isApart('node2', cluster.clients[0]?.name ?? '')).toBe(false)
@@ -202,7 +202,7 @@ function inTime({ cluster: { world }, random }: Stage): FaultShell['later'] {
 }
 
 test('a slow node is sent states while its log brings it the same', () => {
-  const marks = watchMarks()
+  const marks = recordProbes()
   const rare = [
     'partition: gives up a snapshot that comes in',
     'raft: a snapshot lands inside of the log'

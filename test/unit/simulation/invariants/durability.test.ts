@@ -59,7 +59,7 @@ function acknowledged({ oracle }: Machine, index: number, term = 1): () => void 
   const reply = { type: 'append-reply', from: 1, to: 2, term, rejected: false, index } as const
   const message: Message = { ...reply, ...hints }
   const none = { reset: undefined, hardState: undefined, entries: [], committed: [] }
-  const ready = { ...none, snapshotsWanted: [], messages: [], messagesAfterPersist: [message] }
+  const ready = { ...none, snapshotsNeeded: [], messages: [], messagesAfterPersist: [message] }
   oracle.obeys(ready, () => term)
   return () => oracle.sends('a', 1, message)
 }

@@ -3,9 +3,9 @@ import { utf8 } from '../../../../src/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../src/protocol/command.ts'
 import type { Work } from '../../../../src/protocol/transaction.ts'
 import { LocksOracle } from '../../../../src/simulation/invariants/locks.ts'
-import type { Place } from '../../../../src/state/locks.ts'
+import type { LockEntry } from '../../../../src/state/locks.ts'
 import { encodeBody } from '../../../../src/state/log-entry.ts'
-import { A, Site } from '../../state/transaction-site.ts'
+import { A, PartitionFixture } from '../../state/transaction-site.ts'
 
 // Goal: the oracle of locks sees every breach at the entry that makes it. Method: a true state, run
 // by commands, and breaches made behind its back.
@@ -13,7 +13,7 @@ import { A, Site } from '../../state/transaction-site.ts'
 const LOCK = { guard: false, key: utf8('k') }
 
 class Scene {
-  readonly site = new Site()
+  readonly site = new PartitionFixture()
   readonly #oracle = new LocksOracle()
   #seq = 0
 
@@ -23,7 +23,7 @@ class Scene {
     const seq = ++this.#seq
     const answer = this.site.run(seq, operation)
     meddle()
-    const numbers = { session: A, seq, ackedUpTo: 0, basis: 0 }
+    const numbers = { session: A, seq, ackedUpTo: 0, knownApplied: 0 }
     const data = encodeBody(1, [encodeCommand({ ...numbers, operation })])
     const { index } = machine.applied
     const entry = { index, term: 1, kind: 'command', data } as const
@@ -37,13 +37,13 @@ class Scene {
   }
 
   /** By the order of their acquires. */
-  get places(): Place[] {
-    const places = [...this.site.machine.locks.places()].map(([, place]) => place)
+  get places(): LockEntry[] {
+    const places = [...this.site.machine.locks.entries()].map(([, place]) => place)
     return places.sort((a, b) => a.ticket - b.ticket)
   }
 
   get lock() {
-    const [first] = this.site.machine.locks.places()
+    const [first] = this.site.machine.locks.entries()
     if (first === undefined) throw new Error('nobody holds it')
     return first[0]
   }
@@ -66,11 +66,15 @@ test('allows what is right', () => {
   }
   const checks = [{ type: 'lock', ...LOCK, token: on.token }] as const
   const writes = [{ type: 'increment', key: utf8('n'), by: 1 }] as const
-  on.run({ type: 'transact', inOrder: false, parts: [{ group: 1, basis: 0, checks, writes }] })
+  on.run({
+    type: 'transact',
+    inOrder: false,
+    parts: [{ group: 1, knownApplied: 0, checks, writes }]
+  })
   const [holder, waiter] = on.places
   on.run({ type: 'leave', ...LOCK, ticket: waiter?.ticket ?? 0 })
-  on.run({ type: 'renew', places: [{ ...LOCK, number: holder?.token ?? 0 }] })
-  on.run({ type: 'expire', places: [{ ...LOCK, number: holder?.token ?? 0, renewals: 1 }] })
+  on.run({ type: 'renew', entries: [{ ...LOCK, number: holder?.token ?? 0 }] })
+  on.run({ type: 'expire', entries: [{ ...LOCK, number: holder?.token ?? 0, renewals: 1 }] })
   expect(on.places).toEqual([])
 })
 
@@ -79,7 +83,7 @@ test('sees two who hold what they do not share', () => {
   on.acquire()
   on.acquire()
   const both = (): void => {
-    on.lock.holders.push({ ...(on.lock.queue.shift() as Place), token: 9 })
+    on.lock.holders.push({ ...(on.lock.queue.shift() as LockEntry), token: 9 })
     on.lock.token = 9
   }
   expect(() => on.run(TICK, both)).toThrow(/2 hold a lock that not all of them share/)
@@ -88,7 +92,7 @@ test('sees two who hold what they do not share', () => {
 test('sees a token that falls, and a queue out of order', () => {
   const on = new Scene()
   on.acquire()
-  const fall = (): void => void Object.assign(on.places[0] as Place, { ticket: 99, token: 1 })
+  const fall = (): void => void Object.assign(on.places[0] as LockEntry, { ticket: 99, token: 1 })
   expect(() => on.run(TICK, fall)).toThrow(/token 1 after 2/)
   const queue = new Scene()
   for (let i = 0; i < 3; i++) queue.acquire()
@@ -101,7 +105,7 @@ test('sees one that overtakes, and an acquire with two places', () => {
   on.acquire()
   const pass = (): void => {
     on.lock.token = 50
-    on.lock.holders.push({ ...(on.places[0] as Place), ticket: 49, token: 50 })
+    on.lock.holders.push({ ...(on.places[0] as LockEntry), ticket: 49, token: 50 })
   }
   expect(() => on.run(TICK, pass)).toThrow(/shared ticket 49 overtook/)
   const twice = new Scene()
@@ -118,8 +122,8 @@ test('sees a place that is gone for nothing, or in spite of a renewal', () => {
   renewed.acquire()
   renewed.acquire()
   const ticket = renewed.places[1]?.ticket ?? 0
-  renewed.run({ type: 'renew', places: [{ ...LOCK, number: ticket }] })
-  const stale: Operation = { type: 'expire', places: [{ ...LOCK, number: ticket, renewals: 0 }] }
+  renewed.run({ type: 'renew', entries: [{ ...LOCK, number: ticket }] })
+  const stale: Operation = { type: 'expire', entries: [{ ...LOCK, number: ticket, renewals: 0 }] }
   expect(() => renewed.run(stale, () => renewed.lock.queue.pop())).toThrow(/as if it were fewer/)
 })
 
@@ -127,7 +131,7 @@ test('sees a stale fence, and a lock that leaves who relies on it', () => {
   const on = new Scene()
   on.acquire()
   const checks = [{ type: 'lock', ...LOCK, token: on.token }] as const
-  const prepare = { type: 'prepare', anchor: 2, anchorBasis: 0 } as const
+  const prepare = { type: 'prepare', anchor: 2, anchorKnownApplied: 0 } as const
   on.run({ ...prepare, work: { checks, writes: [] } })
   const gone = (): void => void on.site.machine.locks.release(LOCK, on.token, USE)
   expect(() => on.run(TICK, gone)).toThrow(/relies on it/)
@@ -135,7 +139,7 @@ test('sees a stale fence, and a lock that leaves who relies on it', () => {
   stale.acquire()
   const { token } = stale
   const become = (number: number) => (): void => {
-    Object.assign(stale.places[0] as Place, { token: number })
+    Object.assign(stale.places[0] as LockEntry, { token: number })
     stale.lock.token = number
   }
   stale.run(TICK, become(40))
@@ -153,7 +157,11 @@ test('sees who touches a key under the guard of another, and nobody else', () =>
     writes: [{ type: 'put', key: utf8('k'), value: utf8('x') }]
   })
   const transact = (shown: number): Operation => {
-    return { type: 'transact', inOrder: false, parts: [{ group: 1, basis: 0, ...work(shown) }] }
+    return {
+      type: 'transact',
+      inOrder: false,
+      parts: [{ group: 1, knownApplied: 0, ...work(shown) }]
+    }
   }
   on.run({ ...acquire, owner: '' })
   on.run(transact(on.token))
@@ -162,11 +170,11 @@ test('sees who touches a key under the guard of another, and nobody else', () =>
   on.run({ type: 'put', key: utf8('free'), value: utf8('x') })
   // The state takes it for free, the oracle has seen that it is not.
   const { token } = on
-  const holder = on.places[0] as Place
+  const holder = on.places[0] as LockEntry
   for (const wrong of [
     { type: 'put', key: utf8('k'), value: utf8('x') } as const,
     transact(token + 1),
-    { type: 'prepare', anchor: 2, anchorBasis: 0, work: work(0) } as const
+    { type: 'prepare', anchor: 2, anchorKnownApplied: 0, work: work(0) } as const
   ]) {
     Object.assign(holder, { token: Number.POSITIVE_INFINITY })
     const show = (): void => void Object.assign(holder, { token })

@@ -6,7 +6,7 @@ import type { KeyResult, Result } from '../../../../src/protocol/result.ts'
 import type { Check } from '../../../../src/protocol/transaction.ts'
 import { TransactionsOracle } from '../../../../src/simulation/invariants/transactions.ts'
 import { encodeBody } from '../../../../src/state/log-entry.ts'
-import type { Answer } from '../../../../src/state/state-machine.ts'
+import type { ApplyResult } from '../../../../src/state/state-machine.ts'
 
 // Goal: each rule of the commit protocol that is broken is seen at the step that breaks it. Method:
 // the steps of two groups are told to the oracle one by one, as replicas would run them: a good
@@ -15,7 +15,7 @@ import type { Answer } from '../../../../src/state/state-machine.ts'
 const SESSION = '00'.repeat(16)
 const [ANCHOR, OTHER] = [3, 7] as const
 const ID = { session: SESSION, seq: 9 }
-const ABORT = { type: 'abort', why: 'ended', basis: 0 } as const
+const ABORT = { type: 'abort', why: 'ended', knownApplied: 0 } as const
 const COMMIT = { type: 'commit', term: 1, votes: [] } as const
 const ABORTED: Result = { type: 'ended', committed: false }
 const FORGET = { type: 'forget', transactions: [ID] } as const
@@ -44,11 +44,11 @@ function run(
 ): void {
   const number = (counters.get(group) ?? 0) + 1
   counters.set(group, number + draws)
-  const command = encodeCommand({ session: SESSION, seq, ackedUpTo: 0, basis: 0, operation })
+  const command = encodeCommand({ session: SESSION, seq, ackedUpTo: 0, knownApplied: 0, operation })
   const entry = { index: number, term: 1, kind: 'command', data: encodeBody(0, [command]) } as const
   const told = typeof result === 'function' ? result(number) : result
-  const kept: Answer = { type: 'result', result: told }
-  const lookup = (): Answer | undefined => (isKept ? kept : undefined)
+  const kept: ApplyResult = { type: 'result', result: told }
+  const lookup = (): ApplyResult | undefined => (isKept ? kept : undefined)
   const state = { counter: number + draws, lookup: lookup as never }
   oracle.ran({ group, state }, entry, { answers: [kept], isSound: true })
 }
@@ -76,7 +76,7 @@ const create = (checks: readonly Check[] = []): void => {
 }
 const prepare = (checks: readonly Check[] = [], key = 'b', seq = ID.seq): void => {
   const work = { checks, writes: [put(key)] }
-  const operation = { type: 'prepare', anchor: ANCHOR, anchorBasis: 0, work } as const
+  const operation = { type: 'prepare', anchor: ANCHOR, anchorKnownApplied: 0, work } as const
   run(OTHER, operation, prepared(OTHER, 1), seq)
 }
 const commit = (): void => run(ANCHOR, COMMIT, { type: 'transacted', votes: [] })
@@ -161,7 +161,7 @@ test('PREPARE behind RESOLVE, and behind a refusal', () => {
   oracle = new TransactionsOracle()
   counters.clear()
   const work = { checks: [], writes: [put('b')] }
-  const operation = { type: 'prepare', anchor: ANCHOR, anchorBasis: 0, work } as const
+  const operation = { type: 'prepare', anchor: ANCHOR, anchorKnownApplied: 0, work } as const
   run(OTHER, operation, { type: 'aborted', why: 'moved' })
   expect(() => prepare()).toThrow(/is prepared in group 7, and was over there/)
 })
