@@ -13,12 +13,11 @@ import {
   undocumentedCodes,
   unlistedPages
 } from './tidy/pages.ts'
-import { mirrorViolations, nameViolations, roomsOf, sizeViolations } from './tidy/sizes.ts'
-import { filesUnder, readSources, roomOf, type Source } from './tidy/source.ts'
+import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './tidy/sizes.ts'
+import { filesUnder, layerOf, readSources, type Source } from './tidy/source.ts'
 
-// Goal: docs/style.md and the floors of docs/architecture.md hold for every file, today and after
-// every change. Method: the rules of test/tidy run over the whole checkout; planted.test.ts shows
-// that each of them can fail. A violation is mended in the code, never excused here.
+// Checks the rules of CONTRIBUTING.md and the layers of docs/architecture.md on the whole checkout.
+// tidy/planted.test.ts shows that each rule can fail.
 
 const FOLDERS = ['src', 'test', 'bench', 'cluster'].filter((folder) => existsSync(folder))
 const all = readSources(FOLDERS)
@@ -33,26 +32,26 @@ const pages = [...FOLDERS, 'docs', 'bin', '.ci']
   .map((path): Page => ({ path, text: readFileSync(path, 'utf8') }))
 const markdown = pages.filter(({ path }) => path.endsWith('.md'))
 
-test('imports point down the floors', () => {
+test('folders import only lower layers', () => {
   // The driver creates the key queues of its callers.
-  expect(imports.floorViolations(src)).toEqual([expect.stringMatching(/^src.routing.driver/)])
+  expect(imports.layerViolations(src)).toEqual([expect.stringMatching(/^src.routing.driver/)])
 })
 
-test('pure rooms import pure rooms only', () => {
+test('pure layers import only pure layers', () => {
   expect(imports.pureViolations(src)).toEqual([])
 })
 
-test('each package has its home', () => {
+test('each package is imported only where it is allowed', () => {
   expect(imports.packageViolations(src)).toEqual([])
 })
 
-test('only adapters name the outside, and only composers name adapters', () => {
-  const outside = src.filter((source) => bans.outsideFindings(source).length > 0)
+test('only adapters do I/O, and only composers import adapters', () => {
+  const outside = src.filter((source) => bans.globalFindings(source).length > 0)
   const violations = imports.adapterViolations(src, new Set(outside.map(({ path }) => path)))
-  // The places inside the misplaced files, so that the message leads to the line.
+  // Add the line numbers in the misplaced files to the failure message.
   const misplaced = outside.filter(({ path }) => violations.some((v) => v.startsWith(`${path} `)))
-  const places = misplaced.flatMap((source) => bans.outsideFindings(source).map(bans.show))
-  expect([...violations, ...places]).toEqual([])
+  const locations = misplaced.flatMap((source) => bans.globalFindings(source).map(bans.show))
+  expect([...violations, ...locations]).toEqual([])
 })
 
 test('the client never reaches storage', () => {
@@ -67,34 +66,34 @@ test('no barrels', () => {
   expect(imports.barrelViolations(src)).toEqual([])
 })
 
-test('the language stays small', () => {
+test('no file uses forbidden syntax', () => {
   expect(findings(programs, bans.languageFindings)).toEqual([])
 })
 
-test('pure rooms are synchronous and exact', () => {
+test('pure layers are synchronous and deterministic', () => {
   expect(findings(src, bans.pureFindings)).toEqual([])
 })
 
-test('tests wait for causes and hide nothing', () => {
+test('no test sleeps, mocks or is disabled', () => {
   expect(findings(tests, bans.testFindings)).toEqual([])
 })
 
-test('files, functions and lines fit in a head', () => {
+test('files, functions and lines are within their size limits', () => {
   expect(all.flatMap(sizeViolations)).toEqual([])
 })
 
-test('names say what is inside', () => {
+test('file names are specific and in kebab-case', () => {
   expect(nameViolations(all.map(({ path }) => path))).toEqual([])
 })
 
-test('unit tests mirror the rooms', () => {
+test('unit tests mirror the folders of src', () => {
   expect(
     mirrorViolations(
       tests.map(({ path }) => path),
-      roomsOf(src)
+      layersOf(src)
     )
   ).toEqual([])
-  expect([...roomsOf(src)].filter((room) => roomOf(`src/${room}/x.ts`) !== room)).toEqual([])
+  expect([...layersOf(src)].filter((layer) => layerOf(`src/${layer}/x.ts`) !== layer)).toEqual([])
 })
 
 test('every error code has its row in docs/errors.md', () => {
@@ -105,11 +104,11 @@ test('no page names a path of one machine', () => {
   expect(machinePathViolations(pages)).toEqual([])
 })
 
-test('links between pages lead somewhere', () => {
+test('no link between pages is broken', () => {
   expect(brokenLinks(markdown)).toEqual([])
 })
 
-test('the map of docs leads to every page', () => {
+test('the index links to every page', () => {
   expect(unlistedPages(readdirSync('docs'), readFileSync('docs/README.md', 'utf8'))).toEqual([])
 })
 
@@ -117,11 +116,11 @@ test('decisions are numbered once', () => {
   expect(decisionViolations(readdirSync('docs/decisions'))).toEqual([])
 })
 
-test('every script runs a file that is there', () => {
+test('every script runs a file that exists', () => {
   expect(missingScriptFiles(JSON.parse(readFileSync('package.json', 'utf8')).scripts)).toEqual([])
 })
 
-test('the lock names the packages of every platform', () => {
+test('the lock file has the packages of every platform', () => {
   expect(lockGaps(JSON.parse(readFileSync('package-lock.json', 'utf8')))).toEqual([])
 })
 

@@ -1,9 +1,9 @@
 import { isPure } from './imports.ts'
 import { ASYNC_LOADERS } from './layers.ts'
-import { lineOf, roomOf, type Source, type Syntax, walk } from './source.ts'
+import { layerOf, lineOf, type Source, type Syntax, walk } from './source.ts'
 
-/** Globals that reach the real world, each with what to use instead. */
-const OUTSIDE = new Map([
+/** Globals that are not deterministic, each with its replacement. */
+const NONDETERMINISTIC = new Map([
   ['Date', 'time is an argument, or comes from platform/clock.ts'],
   ['performance', 'time is an argument, or comes from platform/clock.ts'],
   ['setTimeout', 'use the Timers of platform/clock.ts'],
@@ -18,17 +18,17 @@ const OUTSIDE = new Map([
   ['Atomics', 'one thread, no waiting'],
   ['WeakRef', 'garbage collection must decide nothing'],
   ['FinalizationRegistry', 'garbage collection must decide nothing'],
-  ['Intl', 'compare bytes: order must not hang on the machine'],
-  ['globalThis', 'name what you need as an argument']
+  ['Intl', 'compare bytes: the order must not depend on the locale'],
+  ['globalThis', 'pass the dependency as an argument']
 ])
 
-/** `object.member` pairs that reach the real world. */
-const OUTSIDE_MEMBERS = new Map([
+/** Members of globals that are not deterministic. */
+const NONDETERMINISTIC_MEMBERS = new Map([
   ['Math.random', 'random bits come from platform/random.ts'],
   ['AbortSignal.timeout', 'use the Timers of platform/clock.ts']
 ])
 
-/** Methods whose answer hangs on the language of the machine, wherever they are called. */
+/** Methods whose result depends on the locale. */
 const LOCALE_METHODS = /^(localeCompare|toLocale\w*)$/
 /** Floating-point functions that may differ in the last bit between builds of V8. */
 const INEXACT = /^(pow|exp|expm1|sin|cos|tan|sinh|cosh|tanh|log|log2|log10|log1p|cbrt|hypot)$/
@@ -39,26 +39,28 @@ export interface Finding {
   readonly message: string
 }
 
-/** Where `source` names the real world by a global; the adapter rule judges which files may. */
-export function outsideFindings(source: Source): Finding[] {
+/**
+ * Finds uses of nondeterministic globals. `adapterViolations` decides which files may have them.
+ */
+export function globalFindings(source: Source): Finding[] {
   const bound = boundNames(source.tree)
   const found: Finding[] = []
   walk(source.tree, (node, parent) => {
     const name = identifier(node)
     if (name !== undefined && !bound.has(name) && isReference(node, parent)) {
-      const instead = OUTSIDE.get(name)
+      const instead = NONDETERMINISTIC.get(name)
       if (instead !== undefined && !isDateValue(name, node, parent)) {
         found.push(finding(source, node, `${name}: ${instead}`))
       }
     }
     const member = memberName(node)
-    const instead = member === undefined ? undefined : OUTSIDE_MEMBERS.get(member)
+    const instead = member === undefined ? undefined : NONDETERMINISTIC_MEMBERS.get(member)
     if (instead !== undefined) found.push(finding(source, node, `${member}: ${instead}`))
   })
   return found
 }
 
-/** Bans that hold everywhere, src, tests and tools alike. */
+/** Applies to all code, tests and tools included. */
 export function languageFindings(source: Source): Finding[] {
   const found: Finding[] = []
   const add = (node: Syntax, message: string): void => {
@@ -79,7 +81,6 @@ export function languageFindings(source: Source): Finding[] {
   return found
 }
 
-/** Bans inside pure files only. */
 export function pureFindings(source: Source): Finding[] {
   if (!isPure(source.path)) return []
   const found: Finding[] = []
@@ -90,7 +91,7 @@ export function pureFindings(source: Source): Finding[] {
   return found
 }
 
-/** Bans in tests: what makes a test wait, hang on chance, or be left out unseen. */
+/** Finds sleeps, unseeded randomness, mocks and disabled tests. */
 export function testFindings(source: Source): Finding[] {
   const found: Finding[] = []
   walk(source.tree, (node, parent) => {
@@ -101,7 +102,7 @@ export function testFindings(source: Source): Finding[] {
       found.push(finding(source, node, `${member}: every test runs, always`))
     }
     if (member !== undefined && /^vi\./.test(member)) {
-      found.push(finding(source, node, 'no mocks: hand in a simulated port'))
+      found.push(finding(source, node, 'no mocks: pass a simulated implementation'))
     }
     if (name === 'sleep' && isReference(node, parent)) {
       found.push(finding(source, node, 'sleep: wait for the cause, or advance the clock'))
@@ -134,7 +135,7 @@ function forbiddenSyntax(node: Syntax, path: string): string | undefined {
   }
 }
 
-/** Only errors are built by inheritance. */
+/** Only error classes may use inheritance. */
 function forbiddenBase(node: Syntax): string | undefined {
   const base = node.superClass as Syntax | null | undefined
   if (base === null || base === undefined) return undefined
@@ -145,19 +146,19 @@ function forbiddenBase(node: Syntax): string | undefined {
 function forbiddenComment(text: string, path: string): string | undefined {
   const word = /\b(TODO|FIXME|XXX|HACK)\b|@ts-(ignore|nocheck|expect-error)|biome-ignore/.exec(text)
   if (word === null) return undefined
-  // In a test it is a claim, and the compiler checks it: what follows must not compile.
+  // A test may assert that some code does not compile.
   if (word[0] === '@ts-expect-error' && path.startsWith('test/')) return undefined
-  return `${word[0]}: mend it now, or write it down in docs`
+  return `${word[0]}: fix the code, or document the limit`
 }
 
 function impureSyntax(node: Syntax, parent: Syntax, path: string): string | undefined {
   if (!ASYNC_LOADERS.has(path)) {
     const waits = node.async === true || node.type === 'AwaitExpression'
     const promises = identifier(node) === 'Promise' && isReference(node, parent)
-    if (waits || promises) return 'async: a pure room answers at once'
+    if (waits || promises) return 'async: pure code must be synchronous'
   }
   const member = memberName(node)
-  if (roomOf(path) === 'state' && member !== undefined && INEXACT.test(member.slice(5))) {
+  if (layerOf(path) === 'state' && member !== undefined && INEXACT.test(member.slice(5))) {
     if (member.startsWith('Math.')) return `${member}: not exact everywhere; use integers`
   }
   const method = methodName(node)
@@ -168,7 +169,7 @@ function impureSyntax(node: Syntax, parent: Syntax, path: string): string | unde
   return undefined
 }
 
-/** `Float64Array.from(…).sort()`: typed arrays compare as numbers by themselves. */
+/** Typed arrays sort numerically without a comparator: `Float64Array.from(…).sort()`. */
 function sortsNumbers(call: Syntax): boolean {
   const made = (call.callee as Syntax).object as Syntax
   const maker = made.callee as Syntax | undefined
@@ -184,7 +185,7 @@ function identifier(node: Syntax): string | undefined {
   return node.type === 'Identifier' ? (node.name as string) : undefined
 }
 
-/** `a.b` of plain names; undefined for all else. */
+/** Returns `a.b` for a member expression of two identifiers. */
 function memberName(node: Syntax): string | undefined {
   if (node.type !== 'MemberExpression') return undefined
   const object = identifier(node.object as Syntax)
@@ -192,7 +193,7 @@ function memberName(node: Syntax): string | undefined {
   return object === undefined || property === undefined ? undefined : `${object}.${property}`
 }
 
-/** The method a call names: `x.sort()` gives `sort`. */
+/** Returns `sort` for `x.sort()`. */
 function methodName(node: Syntax): string | undefined {
   if (node.type !== 'CallExpression' && node.type !== 'OptionalCallExpression') return undefined
   const callee = node.callee as Syntax
@@ -207,7 +208,7 @@ function isReference(node: Syntax, parent: Syntax): boolean {
   return parent.label !== node && parent.imported !== node && parent.exported !== node
 }
 
-/** A date made of a number, or asked for: only the one made of nothing reads a clock. */
+/** `new Date(ms)` and `instanceof Date` do not read the clock. */
 function isDateValue(name: string, node: Syntax, parent: Syntax): boolean {
   if (name !== 'Date') return false
   if (parent.type === 'BinaryExpression') return parent.operator === 'instanceof'

@@ -1,37 +1,37 @@
 import {
-  ADAPTER_HOMES,
+  ADAPTER_PATHS,
   COMPOSERS,
   ENTRIES,
-  FLOORS,
-  PACKAGE_HOMES,
+  LAYERS,
+  PACKAGE_IMPORTERS,
   PURE_FILES,
-  PURE_MODULES,
-  PURE_ROOMS
+  PURE_LAYERS,
+  PURE_MODULES
 } from './layers.ts'
-import { roomOf, type Source } from './source.ts'
+import { layerOf, type Source } from './source.ts'
 
-// Rules about who imports whom. Each returns one line per violation; none is silenced by a comment.
+// Rules about imports. Each returns one line per violation.
 
-export function floorViolations(sources: readonly Source[]): string[] {
+export function layerViolations(sources: readonly Source[]): string[] {
   return eachImport(sources, (source, target) => {
-    const from = roomOf(source.path)
-    const to = roomOf(target)
+    const from = layerOf(source.path)
+    const to = layerOf(target)
     if (from === undefined) return undefined
-    if (to === undefined) return `a file outside the rooms: ${target}`
+    if (to === undefined) return `${target} is not in a folder of src`
     if (from === to) return undefined
-    if (rowOf(to) === -1) return `${to} is no room: add it to the floors`
+    if (rowOf(to) === -1) return `${to} is not a known layer: add it to LAYERS`
     if (rowOf(to) < rowOf(from)) return undefined
-    return `${from} may not import ${to}: imports point down the floors of docs/architecture.md`
+    return `${from} may not import ${to}: see the layers in docs/architecture.md`
   })
 }
 
 export function pureViolations(sources: readonly Source[]): string[] {
   return eachImport(sources, (source, target) => {
     if (!isPure(source.path) || isPure(target)) return undefined
-    const to = roomOf(target)
-    // Ports, assert and the seeded random source; its adapters are guarded by their own rule.
-    if (to === 'platform' || to === roomOf(source.path)) return undefined
-    return `a pure room imports pure rooms only, and ${to} is not: take it as an argument`
+    const to = layerOf(target)
+    // The adapters of `platform` are excluded by `adapterViolations`.
+    if (to === 'platform' || to === layerOf(source.path)) return undefined
+    return `pure code may not import ${to}: pass the dependency as an argument`
   })
 }
 
@@ -40,26 +40,24 @@ export function packageViolations(sources: readonly Source[]): string[] {
   for (const source of sources) {
     for (const { specifier, target, line } of source.imports) {
       if (target !== undefined || specifier.startsWith('node:')) continue
-      const home = PACKAGE_HOMES.find(([name]) => name.test(specifier))
-      if (home?.[1].test(source.path)) continue
-      const where = home === undefined ? 'by nothing in src' : `only by ${home[1].source}`
+      const allowed = PACKAGE_IMPORTERS.find(([name]) => name.test(specifier))
+      if (allowed?.[1].test(source.path)) continue
+      const where = allowed === undefined ? 'by nothing in src' : `only by ${allowed[1].source}`
       found.push(`${source.path}:${line} ${specifier} may be imported ${where}`)
     }
   }
   return found
 }
 
-/** `namesOutside`: the paths of files that name the real world by a global (see bans.ts). */
+/** `usesGlobals` holds the paths of the files that use nondeterministic globals. */
 export function adapterViolations(
   sources: readonly Source[],
-  namesOutside: ReadonlySet<string>
+  usesGlobals: ReadonlySet<string>
 ): string[] {
-  const adapters = adaptersOf(sources, namesOutside)
+  const adapters = adaptersOf(sources, usesGlobals)
   const misplaced = [...adapters]
-    .filter((path) => !matches(ADAPTER_HOMES, path) && !matches(COMPOSERS, path))
-    .map(
-      (path) => `${path} names the outside and is no adapter: take a port of src/platform instead`
-    )
+    .filter((path) => !matches(ADAPTER_PATHS, path) && !matches(COMPOSERS, path))
+    .map((path) => `${path} does I/O but is not an adapter: use an interface of src/platform`)
   const reached = eachImport(sources, (source, target) => {
     if (!adapters.has(target) || matches(COMPOSERS, target)) return undefined
     if (matches(COMPOSERS, source.path) || adapters.has(source.path)) return undefined
@@ -68,23 +66,23 @@ export function adapterViolations(
   return [...misplaced, ...reached]
 }
 
-/** What a user of `keymesh` loads must not reach the storage or its native addon, by any path. */
+/** The client must not load the storage layer or its native addon, directly or indirectly. */
 export function clientReachViolations(sources: readonly Source[]): string[] {
   const byPath = new Map(sources.map((source) => [source.path, source]))
   return [...reachable(byPath, ['src/client/index.ts'])]
     .filter((path) => {
       const heavy = byPath.get(path)?.imports.some((i) => i.specifier === 'classic-level')
-      return heavy || roomOf(path) === 'storage'
+      return heavy || layerOf(path) === 'storage'
     })
     .map((path) => `${path} is loaded by the client, which must not reach storage`)
 }
 
-/** Files nothing leads to. Simulation is led to by tests. */
+/** Finds files that no entry point imports. Tests are the entry points of `simulation`. */
 export function deadFiles(sources: readonly Source[], tests: readonly Source[]): string[] {
   const byPath = new Map(sources.map((source) => [source.path, source]))
   const simulation = tests
     .flatMap((test) => test.imports.map((i) => i.target ?? ''))
-    .filter((path) => roomOf(path) === 'simulation')
+    .filter((path) => layerOf(path) === 'simulation')
   const alive = reachable(byPath, [...ENTRIES, ...simulation])
   return sources
     .filter(({ path }) => !alive.has(path))
@@ -97,52 +95,50 @@ export function barrelViolations(sources: readonly Source[]): string[] {
     .filter(({ path, tree }) => {
       if (allowed.has(path)) return false
       const body = tree.body as readonly { type: string; source?: unknown }[]
-      const passesOn = body.some((s) => s.type.startsWith('Export') && s.source)
-      return passesOn || /\/index\.ts$/.test(path)
+      const reExports = body.some((s) => s.type.startsWith('Export') && s.source)
+      return reExports || /\/index\.ts$/.test(path)
     })
-    .map(
-      ({ path }) => `${path} hands on what others define: import the file that defines the thing`
-    )
+    .map(({ path }) => `${path} re-exports names: import them from the file that defines them`)
 }
 
 function eachImport(
   sources: readonly Source[],
-  judge: (source: Source, target: string) => string | undefined
+  check: (source: Source, target: string) => string | undefined
 ): string[] {
   const found: string[] = []
   for (const source of sources) {
     for (const { target, line } of source.imports) {
       if (target === undefined) continue
-      const complaint = judge(source, target)
-      if (complaint !== undefined) found.push(`${source.path}:${line} ${complaint}`)
+      const violation = check(source, target)
+      if (violation !== undefined) found.push(`${source.path}:${line} ${violation}`)
     }
   }
   return found
 }
 
-/** Files that name the outside, and those that stand on one of them within their room. */
-function adaptersOf(sources: readonly Source[], namesOutside: ReadonlySet<string>): Set<string> {
+/** Returns the files that do I/O, and the files of the same layer that import one of them. */
+function adaptersOf(sources: readonly Source[], usesGlobals: ReadonlySet<string>): Set<string> {
   const adapters = new Set(
-    sources.filter((s) => namesOutside.has(s.path) || importsOutside(s)).map((s) => s.path)
+    sources.filter((s) => usesGlobals.has(s.path) || importsIo(s)).map((s) => s.path)
   )
-  const standsOn = (source: Source): boolean =>
+  const importsAdapter = (source: Source): boolean =>
     source.imports.some(
       ({ target }) =>
         target !== undefined &&
         adapters.has(target) &&
         !matches(COMPOSERS, target) &&
-        roomOf(target) === roomOf(source.path)
+        layerOf(target) === layerOf(source.path)
     )
   for (let before = -1; before < adapters.size; ) {
     before = adapters.size
     for (const source of sources) {
-      if (!matches(COMPOSERS, source.path) && standsOn(source)) adapters.add(source.path)
+      if (!matches(COMPOSERS, source.path) && importsAdapter(source)) adapters.add(source.path)
     }
   }
   return adapters
 }
 
-function importsOutside(source: Source): boolean {
+function importsIo(source: Source): boolean {
   return source.imports.some(
     ({ specifier, target }) => target === undefined && !PURE_MODULES.has(specifier)
   )
@@ -160,12 +156,12 @@ function reachable(byPath: ReadonlyMap<string, Source>, from: readonly string[])
   return seen
 }
 
-function rowOf(room: string): number {
-  return FLOORS.findIndex((row) => row.includes(room))
+function rowOf(layer: string): number {
+  return LAYERS.findIndex((row) => row.includes(layer))
 }
 
 export function isPure(path: string): boolean {
-  return PURE_ROOMS.has(roomOf(path) ?? '') || PURE_FILES.has(path)
+  return PURE_LAYERS.has(layerOf(path) ?? '') || PURE_FILES.has(path)
 }
 
 function matches(patterns: readonly RegExp[], path: string): boolean {

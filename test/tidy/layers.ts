@@ -1,7 +1,7 @@
 /**
  * A folder of src may import the folders of earlier rows. docs/architecture.md has the same list.
  */
-export const FLOORS: readonly (readonly string[])[] = [
+export const LAYERS: readonly (readonly string[])[] = [
   ['platform'],
   ['protocol'],
   ['raft', 'transport'],
@@ -15,7 +15,7 @@ export const FLOORS: readonly (readonly string[])[] = [
 ]
 
 /** These folders are synchronous and import only each other and the interfaces of `platform`. */
-export const PURE_ROOMS: ReadonlySet<string> = new Set(['protocol', 'raft', 'state'])
+export const PURE_LAYERS: ReadonlySet<string> = new Set(['protocol', 'raft', 'state'])
 
 /** Pure files in other folders. */
 export const PURE_FILES: ReadonlySet<string> = new Set([
@@ -38,7 +38,7 @@ export const ENTRIES: readonly string[] = [
  * Where adapters may be. An adapter uses Node.js modules, packages that do I/O, or the real clock.
  * Only COMPOSERS and other adapters import one, so that all other code runs in the simulator.
  */
-export const ADAPTER_HOMES: readonly RegExp[] = [
+export const ADAPTER_PATHS: readonly RegExp[] = [
   /^src\/(platform|storage|http|cli)\//,
   /^src\/transport\/(?!(transport|traffic|errors)\.ts$)/
 ]
@@ -51,7 +51,7 @@ export const COMPOSERS: readonly RegExp[] = [
 ]
 
 /** The files that may import each package. No file of src may import an unlisted package. */
-export const PACKAGE_HOMES: readonly (readonly [name: RegExp, homes: RegExp])[] = [
+export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: RegExp])[] = [
   [/^classic-level$/, /^src\/storage\//],
   [
     /^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/,

@@ -3,11 +3,11 @@ import { expect, test } from 'vitest'
 import { MUTANTS } from '../mutants/all.ts'
 import { mutated } from '../mutants/apply.ts'
 
-// Goal: `npm run mutants` can be trusted tomorrow. A mutant whose text is gone from the code would
-// test nothing, so each is applied here, in memory, with every `npm test`.
+// A mutant whose text is missing from the source would test nothing, so `npm test` applies each one
+// in memory.
 
-/** What the issue of proof asks for: design §12, by number. */
-const WANTED = [
+/** The numbers of the mutants that cover the safety rules of Raft, storage and transactions. */
+const REQUIRED = [
   1, 2, 3, 4, 10, 11, 12, 13, 15, 16, 17, 18, 19, 20, 21, 26, 27, 28, 29, 31, 32, 33, 35, 36
 ]
 
@@ -19,17 +19,17 @@ test.each(MUTANTS)('$id still applies: it $does', (mutant) => {
   }
 })
 
-test('every fault that was asked for has a mutant, and no id stands twice', () => {
+test('every required mutant exists, and ids are unique', () => {
   const numbers = new Set(MUTANTS.map(({ id }) => Number.parseInt(id.slice(1), 10)))
-  expect(WANTED.filter((number) => !numbers.has(number))).toEqual([])
+  expect(REQUIRED.filter((number) => !numbers.has(number))).toEqual([])
   expect(new Set(MUTANTS.map(({ id }) => id)).size).toBe(MUTANTS.length)
 })
 
-test('a mutant that is out of date is told', () => {
+test('an outdated mutant is reported', () => {
   const edit = { file: 'package.json', from: '"name": "keymesh"', to: '"name": "other"' }
   const mutant = { id: 'M0', does: 'nothing', edits: [edit] }
   expect(mutated(root, mutant).get('package.json')).toContain('"other"')
-  const gone = { ...mutant, edits: [{ ...edit, from: 'what nobody ever wrote there' }] }
+  const gone = { ...mutant, edits: [{ ...edit, from: 'text that is not in the file' }] }
   expect(() => mutated(root, gone)).toThrow('0 times')
   const often = { ...mutant, edits: [{ ...edit, from: 'node' }] }
   expect(() => mutated(root, often)).toThrow('times, not once')

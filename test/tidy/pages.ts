@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 
-/** A text file that is not a program: a page of docs, a configuration, a golden trace. */
+/** A text file, such as a page of the manual or a configuration. */
 export interface Page {
   readonly path: string
   readonly text: string
@@ -12,11 +12,13 @@ const MACHINE_PATHS = /(^|[\s"'`(=:])(\/(?:home|root|Users|work|mnt)\/[\w./-]+)/
 
 export function machinePathViolations(pages: readonly Page[]): string[] {
   return pages.flatMap(({ path, text }) =>
-    [...text.matchAll(MACHINE_PATHS)].map((match) => `${path} names ${match[2]}: say it relatively`)
+    [...text.matchAll(MACHINE_PATHS)].map(
+      (match) => `${path} contains ${match[2]}: use a relative path`
+    )
   )
 }
 
-/** Every code has its own row on the page of errors, with the status it is answered with. */
+/** Every error code needs a row with its HTTP status in docs/errors.md. */
 export function undocumentedCodes(
   codes: Readonly<Record<string, { readonly status: number }>>,
   page: string
@@ -29,7 +31,6 @@ export function undocumentedCodes(
     .map(([code, { status }]) => `docs/errors.md has no row for ${code} with status ${status}`)
 }
 
-/** Links from page to page lead somewhere. */
 export function brokenLinks(pages: readonly Page[], exists = existsSync): string[] {
   return pages.flatMap(({ path, text }) =>
     [...text.matchAll(/\]\(([^)#\s]+)(?:#[^)]*)?\)/g)]
@@ -39,7 +40,6 @@ export function brokenLinks(pages: readonly Page[], exists = existsSync): string
   )
 }
 
-/** Every script of package.json that runs a file of ours runs one that is there. */
 export function missingScriptFiles(
   scripts: Readonly<Record<string, string>>,
   exists = existsSync
@@ -52,10 +52,10 @@ export function missingScriptFiles(
   )
 }
 
-/** Every page of docs/ stands on its map, docs/README.md. `names`: the files of docs/. */
-export function unlistedPages(names: readonly string[], map: string): string[] {
+/** Finds the files of docs/ (`names`) that `index` does not link to. */
+export function unlistedPages(names: readonly string[], index: string): string[] {
   return names
-    .filter((name) => name.endsWith('.md') && name !== 'README.md' && !map.includes(`](${name})`))
+    .filter((name) => name.endsWith('.md') && name !== 'README.md' && !index.includes(`](${name})`))
     .map((name) => `docs/README.md does not lead to ${name}`)
 }
 
@@ -69,8 +69,9 @@ export function lockGaps(lock: {
   const gaps: string[] = []
   for (const [path, entry] of Object.entries(lock.packages)) {
     for (const name of Object.keys(entry.optionalDependencies ?? {})) {
-      const places = [`node_modules/${name}`, `${path}/node_modules/${name}`]
-      if (!places.some((place) => place in lock.packages)) gaps.push(`the lock lacks ${name}`)
+      const locations = [`node_modules/${name}`, `${path}/node_modules/${name}`]
+      if (!locations.some((location) => location in lock.packages))
+        gaps.push(`the lock lacks ${name}`)
     }
   }
   return gaps

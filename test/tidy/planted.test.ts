@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import {
   type Finding,
+  globalFindings,
   languageFindings,
-  outsideFindings,
   pureFindings,
   testFindings
 } from './bans.ts'
@@ -20,12 +20,11 @@ import { rewrap } from './rewrap.ts'
 import { mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
 import { type Source, sourceOf } from './source.ts'
 
-// Goal: no rule of the tidy test is blind. Method: each is shown a planted violation, which it must
-// name, and the nearest thing that is allowed, which it must leave alone.
+// Each rule must report a planted violation, and accept the most similar allowed code.
 
 type Rule = (source: Source) => readonly (string | Finding)[]
 
-/** Rule, path, what it must name, what it must leave alone. */
+/** Title, rule, path, code to report, code to accept. */
 const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['any', languageFindings, 'src/raft/x.ts', 'let a: any', 'let any = 1'],
   ['enum', languageFindings, 'src/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
@@ -53,21 +52,21 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['lint excuse', languageFindings, 'src/raft/x.ts', '// biome-ignore lint: x', '// biome'],
   ['locale', languageFindings, 'src/raft/x.ts', 'a.localeCompare(b)', 'a.compare(b)'],
   ['locale text', languageFindings, 'src/raft/x.ts', 'a?.toLocaleString()', 'a.toString()'],
-  ['Date', outsideFindings, 'src/raft/x.ts', 'const a = Date.now()', 'const a = { Date: 1 }'],
-  ['Date type', outsideFindings, 'src/raft/x.ts', 'let a: Date', 'let a: { Date: number }'],
-  ['new Date', outsideFindings, 'src/raft/x.ts', 'new Date()', 'clock.Date'],
-  ['date of', outsideFindings, 'src/raft/x.ts', 'Date(ms)', 'new Date(ms) instanceof Date'],
-  ['clock', outsideFindings, 'src/raft/x.ts', 'performance.now()', 'clock.monotonic()'],
-  ['chance', outsideFindings, 'src/raft/x.ts', 'Math.random()', 'Math.floor(1)'],
-  ['crypto', outsideFindings, 'src/raft/x.ts', 'crypto.randomUUID()', 'random.bytes(8)'],
-  ['timeout', outsideFindings, 'src/raft/x.ts', 'setTimeout(f, 1)', 'timers.after(1, f)'],
-  ['interval', outsideFindings, 'src/raft/x.ts', 'setInterval(f, 1)', 'a.setInterval(f, 1)'],
-  ['immediate', outsideFindings, 'src/raft/x.ts', 'setImmediate(f)', 'timers.soon(f)'],
-  ['microtask', outsideFindings, 'src/raft/x.ts', 'queueMicrotask(f)', 'timers.soon(f)'],
-  ['process', outsideFindings, 'src/raft/x.ts', 'process.exit(1)', 'function f(process: P) {}'],
-  ['console', outsideFindings, 'src/raft/x.ts', 'console.log(1)', 'logger.log(1)'],
-  ['signal', outsideFindings, 'src/raft/x.ts', 'AbortSignal.timeout(1)', 'AbortSignal.any([])'],
-  ['global', outsideFindings, 'src/raft/x.ts', 'globalThis.x', 'const a = 1'],
+  ['Date', globalFindings, 'src/raft/x.ts', 'const a = Date.now()', 'const a = { Date: 1 }'],
+  ['Date type', globalFindings, 'src/raft/x.ts', 'let a: Date', 'let a: { Date: number }'],
+  ['new Date', globalFindings, 'src/raft/x.ts', 'new Date()', 'clock.Date'],
+  ['date of', globalFindings, 'src/raft/x.ts', 'Date(ms)', 'new Date(ms) instanceof Date'],
+  ['clock', globalFindings, 'src/raft/x.ts', 'performance.now()', 'clock.monotonic()'],
+  ['chance', globalFindings, 'src/raft/x.ts', 'Math.random()', 'Math.floor(1)'],
+  ['crypto', globalFindings, 'src/raft/x.ts', 'crypto.randomUUID()', 'random.bytes(8)'],
+  ['timeout', globalFindings, 'src/raft/x.ts', 'setTimeout(f, 1)', 'timers.after(1, f)'],
+  ['interval', globalFindings, 'src/raft/x.ts', 'setInterval(f, 1)', 'a.setInterval(f, 1)'],
+  ['immediate', globalFindings, 'src/raft/x.ts', 'setImmediate(f)', 'timers.soon(f)'],
+  ['microtask', globalFindings, 'src/raft/x.ts', 'queueMicrotask(f)', 'timers.soon(f)'],
+  ['process', globalFindings, 'src/raft/x.ts', 'process.exit(1)', 'function f(process: P) {}'],
+  ['console', globalFindings, 'src/raft/x.ts', 'console.log(1)', 'logger.log(1)'],
+  ['signal', globalFindings, 'src/raft/x.ts', 'AbortSignal.timeout(1)', 'AbortSignal.any([])'],
+  ['global', globalFindings, 'src/raft/x.ts', 'globalThis.x', 'const a = 1'],
   ['async', pureFindings, 'src/raft/x.ts', 'async function f() {}', 'function async() {}'],
   ['await', pureFindings, 'src/state/x.ts', 'await f()', 'f()'],
   ['promise', pureFindings, 'src/protocol/x.ts', 'let a: Promise<void>', 'let a: { Promise: 1 }'],
@@ -131,63 +130,63 @@ describe('rules about one file', () => {
   })
 })
 
-/** A small house: each file is its path and the modules it imports. */
-function house(files: Readonly<Record<string, readonly string[]>>): Source[] {
+/** Builds source files from their paths and the modules that they import. */
+function project(files: Readonly<Record<string, readonly string[]>>): Source[] {
   return Object.entries(files).map(([path, specifiers]) =>
     sourceOf(path, specifiers.map((specifier) => `import '${specifier}'`).join('\n'))
   )
 }
 
 describe('rules about imports', () => {
-  test('floors: up and sideways are named, down is not', () => {
-    const up = house({ 'src/raft/a.ts': ['../state/b.ts'] })
-    const sideways = house({ 'src/raft/a.ts': ['../transport/b.ts'] })
-    const stranger = house({ 'src/raft/a.ts': ['../attic/b.ts', '../../test/c.ts'] })
-    const down = house({ 'src/state/a.ts': ['../raft/b.ts', './c.ts', '../platform/d.ts'] })
-    expect(imports.floorViolations(up)).toHaveLength(1)
-    expect(imports.floorViolations(sideways)).toHaveLength(1)
-    expect(imports.floorViolations(stranger)).toHaveLength(2)
-    expect(imports.floorViolations(down)).toEqual([])
+  test('layers: only imports of lower layers are accepted', () => {
+    const up = project({ 'src/raft/a.ts': ['../state/b.ts'] })
+    const sideways = project({ 'src/raft/a.ts': ['../transport/b.ts'] })
+    const unknown = project({ 'src/raft/a.ts': ['../attic/b.ts', '../../test/c.ts'] })
+    const down = project({ 'src/state/a.ts': ['../raft/b.ts', './c.ts', '../platform/d.ts'] })
+    expect(imports.layerViolations(up)).toHaveLength(1)
+    expect(imports.layerViolations(sideways)).toHaveLength(1)
+    expect(imports.layerViolations(unknown)).toHaveLength(2)
+    expect(imports.layerViolations(down)).toEqual([])
   })
 
-  test('pure: a shell room is named, a port is not', () => {
-    const impure = house({ 'src/state/a.ts': ['../transport/b.ts'] })
+  test('pure code may import platform, but not transport', () => {
+    const impure = project({ 'src/state/a.ts': ['../transport/b.ts'] })
     expect(imports.pureViolations(impure)).toHaveLength(1)
-    const pure = house({ 'src/state/a.ts': ['../raft/b.ts', '../platform/clock.ts'] })
+    const pure = project({ 'src/state/a.ts': ['../raft/b.ts', '../platform/clock.ts'] })
     expect(imports.pureViolations(pure)).toEqual([])
   })
 
-  test('packages: one away from home and one nobody knows are named', () => {
-    const bad = house({
+  test('misplaced and unknown packages are reported', () => {
+    const bad = project({
       'src/raft/a.ts': ['libp2p', '@libp2p/tcp', 'left-pad'],
       'src/client/b.ts': ['classic-level', 'fastify']
     })
     expect(imports.packageViolations(bad)).toHaveLength(5)
-    const good = house({
+    const good = project({
       'src/transport/libp2p-links.ts': ['libp2p', '@libp2p/tcp'],
       'src/storage/level.ts': ['classic-level', 'node:path']
     })
     expect(imports.packageViolations(good)).toEqual([])
   })
 
-  test('adapters: misplaced ones and those who reach them are named', () => {
+  test('misplaced adapters and their importers are reported', () => {
     const none = new Set<string>()
-    const misplaced = house({ 'src/replication/a.ts': ['node:fs'] })
+    const misplaced = project({ 'src/replication/a.ts': ['node:fs'] })
     expect(imports.adapterViolations(misplaced, none)).toHaveLength(1)
-    const clocked = house({ 'src/replication/a.ts': [] })
+    const clocked = project({ 'src/replication/a.ts': [] })
     expect(imports.adapterViolations(clocked, new Set(['src/replication/a.ts']))).toHaveLength(1)
-    const reached = house({
+    const reached = project({
       'src/storage/file-disk.ts': ['node:fs'],
       'src/replication/a.ts': ['../storage/file-disk.ts']
     })
     expect(imports.adapterViolations(reached, none)).toHaveLength(1)
-    const through = house({
+    const through = project({
       'src/storage/level.ts': ['classic-level'],
       'src/storage/store.ts': ['./level.ts'],
       'src/replication/a.ts': ['../storage/store.ts']
     })
     expect(imports.adapterViolations(through, none)).toHaveLength(1)
-    const composed = house({
+    const composed = project({
       'src/storage/file-disk.ts': ['node:fs'],
       'src/server/start-node.ts': ['../storage/file-disk.ts', 'node:path'],
       'src/server/index.ts': ['./start-node.ts']
@@ -195,23 +194,23 @@ describe('rules about imports', () => {
     expect(imports.adapterViolations(composed, none)).toEqual([])
   })
 
-  test('the client: a way to storage is named however long it is', () => {
-    const long = house({
+  test('an indirect import of storage by the client is reported', () => {
+    const long = project({
       'src/client/index.ts': ['./connect.ts'],
       'src/client/connect.ts': ['../protocol/a.ts'],
       'src/protocol/a.ts': ['../storage/log.ts'],
       'src/storage/log.ts': []
     })
     expect(imports.clientReachViolations(long)).toHaveLength(1)
-    const short = house({ 'src/client/index.ts': ['../protocol/a.ts'], 'src/protocol/a.ts': [] })
+    const short = project({ 'src/client/index.ts': ['../protocol/a.ts'], 'src/protocol/a.ts': [] })
     expect(imports.clientReachViolations(short)).toEqual([])
   })
 
   test('dead files and barrels', () => {
     const files = { 'src/server/index.ts': ['./a.ts'], 'src/server/a.ts': [], 'src/raft/b.ts': [] }
-    expect(imports.deadFiles(house(files), [])).toHaveLength(1)
-    const simulation = house({ 'src/simulation/world.ts': [] })
-    const user = house({ 'test/simulation/a.test.ts': ['../../src/simulation/world.ts'] })
+    expect(imports.deadFiles(project(files), [])).toHaveLength(1)
+    const simulation = project({ 'src/simulation/world.ts': [] })
+    const user = project({ 'test/simulation/a.test.ts': ['../../src/simulation/world.ts'] })
     expect(imports.deadFiles(simulation, user)).toEqual([])
     expect(imports.deadFiles(simulation, [])).toHaveLength(1)
     const barrel = [sourceOf('src/raft/all.ts', `export { a } from './a.ts'`)]
@@ -220,7 +219,7 @@ describe('rules about imports', () => {
   })
 })
 
-test('rewrap moves the words that stand out, and only those', () => {
+test('rewrap moves only the words beyond the limit', () => {
   const long = '// one two three\n// four\n\ncode(one, two, three, four)'
   expect(rewrap(long, 12)).toBe('// one two\n// three\n// four\n\ncode(one, two, three, four)')
   expect(rewrap('  /** one two */', 12)).toBe('  /**\n   * one two\n   */')
@@ -236,10 +235,10 @@ describe('rules about names and pages', () => {
     const bad = ['src/raft/readIndex.ts', 'src/raft/utils.ts', 'src/helpers/a.ts', 'src/a_b.ts']
     expect(nameViolations(bad)).toHaveLength(4)
     expect(nameViolations(['src/raft/read-index.property.test.ts', 'vitest.config.ts'])).toEqual([])
-    const rooms = new Set(['raft'])
-    expect(mirrorViolations(['test/unit/attic/a.test.ts'], rooms)).toHaveLength(1)
-    expect(mirrorViolations(['test/unit/a.test.ts'], rooms)).toHaveLength(1)
-    expect(mirrorViolations(['test/unit/raft/a.test.ts', 'test/fuzz/a.ts'], rooms)).toEqual([])
+    const layers = new Set(['raft'])
+    expect(mirrorViolations(['test/unit/attic/a.test.ts'], layers)).toHaveLength(1)
+    expect(mirrorViolations(['test/unit/a.test.ts'], layers)).toHaveLength(1)
+    expect(mirrorViolations(['test/unit/raft/a.test.ts', 'test/fuzz/a.ts'], layers)).toEqual([])
   })
 
   test('machine paths', () => {

@@ -2,12 +2,12 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { LINE_COLUMNS_MAX } from './sizes.ts'
 import { filesUnder } from './source.ts'
 
-// The formatter wraps code and leaves comments alone. `npm run format` runs this after it: a
-// comment line that is too long gives its last words to the next line of its paragraph.
+// The formatter does not wrap comments, so `npm run format` runs this script after it. The last
+// words of a long comment line move to the next line of the paragraph.
 
 const COMMENT = /^(\s*)(\/\*\*|\*|\/\/) (.*)$/
 const ONE_LINE = /^(\s*)\/\*\* (.*) \*\/$/
-/** What opens a paragraph of its own: lists, tags, tables, drawn layouts. */
+/** List items, tags, table rows and indented lines start a new paragraph. */
 const OPENING = /^([-*|@]|\d+[.)] |\(\w\) | )/
 
 export function rewrap(text: string, columns = LINE_COLUMNS_MAX): string {
@@ -36,7 +36,7 @@ function breakLine(lines: string[], i: number, columns: number): void {
   if (cut <= line.length - words.length) return
   lines[i] = line.slice(0, cut)
   const rest = line.slice(cut + 1)
-  // The rest of a list item stands under its text.
+  // A list item continues with a hanging indent.
   const hanging = /^- /.test(words) ? '  ' : (/^ +/.exec(words)?.[0] ?? '')
   const start = prefix + hanging
   const next = lines[i + 1] ?? ''

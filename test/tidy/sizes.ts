@@ -1,4 +1,4 @@
-import { lineOf, roomOf, type Source, type Syntax, walk } from './source.ts'
+import { layerOf, lineOf, type Source, type Syntax, walk } from './source.ts'
 
 export const FILE_LINES_MAX = 600
 export const FUNCTION_LINES_MAX = 50
@@ -10,11 +10,11 @@ export function sizeViolations(source: Source): string[] {
   const found: string[] = []
   const count = source.text.endsWith('\n') ? lines.length - 1 : lines.length
   if (count > FILE_LINES_MAX) {
-    found.push(`${source.path} has ${count} lines of ${FILE_LINES_MAX}: find the second subject`)
+    found.push(`${source.path} has ${count} lines; the maximum is ${FILE_LINES_MAX}`)
   }
   for (const [index, line] of lines.entries()) {
     if (line.length <= LINE_COLUMNS_MAX) continue
-    found.push(`${source.path}:${index + 1} has ${line.length} columns of ${LINE_COLUMNS_MAX}`)
+    found.push(`${source.path}:${index + 1} is longer than ${LINE_COLUMNS_MAX} columns`)
   }
   walk(source.tree, (node, parent) => {
     found.push(...functionViolations(source, node, parent))
@@ -27,20 +27,20 @@ function functionViolations(source: Source, node: Syntax, parent: Syntax): strin
     return []
   }
   const found: string[] = []
-  const place = `${source.path}:${lineOf(node)}`
+  const location = `${source.path}:${lineOf(node)}`
   const lines = (node.loc?.end.line ?? 0) - lineOf(node) + 1
-  if (lines > FUNCTION_LINES_MAX && !isChapter(node, parent)) {
-    found.push(`${place} a function of ${lines} lines of ${FUNCTION_LINES_MAX}: name its parts`)
+  if (lines > FUNCTION_LINES_MAX && !isTestSuite(node, parent)) {
+    found.push(`${location} has ${lines} lines; the maximum is ${FUNCTION_LINES_MAX}`)
   }
   const parameters = (node.params as readonly unknown[]).length
   if (parameters > PARAMETERS_MAX) {
-    found.push(`${place} ${parameters} parameters of ${PARAMETERS_MAX}: pass one object`)
+    found.push(`${location} has ${parameters} parameters; the maximum is ${PARAMETERS_MAX}`)
   }
   return found
 }
 
-/** What only lists tests is a chapter, not a function: given to `describe`, or a contract suite. */
-function isChapter(node: Syntax, parent: Syntax): boolean {
+/** Functions that only list tests have no length limit. */
+function isTestSuite(node: Syntax, parent: Syntax): boolean {
   if (calledName(parent) === 'describe') return true
   const statements = ((node.body as Syntax | undefined)?.body ?? []) as readonly Syntax[]
   return statements.some((statement) => {
@@ -49,7 +49,7 @@ function isChapter(node: Syntax, parent: Syntax): boolean {
   })
 }
 
-/** The first name of what is called: `test` of `test(…)` and of `test.each(…)(…)`. */
+/** Returns `test` for both `test(…)` and `test.each(…)(…)`. */
 function calledName(node: Syntax | undefined): string | undefined {
   let at = node
   while (at !== undefined && at.type !== 'Identifier') {
@@ -58,11 +58,10 @@ function calledName(node: Syntax | undefined): string | undefined {
   return at?.name as string | undefined
 }
 
-/** What kind of file it is, after its name: `log.property.test.ts`, `disk.contract.ts`. */
+/** Matches the suffixes of `log.property.test.ts` and `disk.contract.ts`. */
 const KIND = /(\.(contract|property))?(\.(test|bench|config))?\.\w+$/
-const DRAWERS = /^(utils?|common|helpers?|misc|shared|stuff|lib|general)$/
+const VAGUE_NAMES = /^(utils?|common|helpers?|misc|shared|stuff|lib|general)$/
 
-/** Files and folders are named in kebab-case for what is in them. */
 export function nameViolations(paths: readonly string[]): string[] {
   const found: string[] = []
   for (const path of paths) {
@@ -71,21 +70,21 @@ export function nameViolations(paths: readonly string[]): string[] {
     if (stems.some((stem) => !/^[a-z0-9]+(-[a-z0-9]+)*$/.test(stem))) {
       found.push(`${path} is not kebab-case`)
     }
-    const drawer = stems.find((stem) => DRAWERS.test(stem))
-    if (drawer !== undefined) found.push(`${path}: "${drawer}" says nothing; name what is in it`)
+    const vague = stems.find((stem) => VAGUE_NAMES.test(stem))
+    if (vague !== undefined) found.push(`${path}: "${vague}" does not describe the content`)
   }
   return found
 }
 
-/** A test mirrors the room it tests. */
-export function mirrorViolations(tests: readonly string[], rooms: ReadonlySet<string>): string[] {
+/** Each folder of test/unit must have the name of a folder of src. */
+export function mirrorViolations(tests: readonly string[], layers: ReadonlySet<string>): string[] {
   return tests.flatMap((path) => {
-    const room = /^test\/unit\/([^/]+)\//.exec(path)?.[1]
-    if (!path.startsWith('test/unit/') || (room !== undefined && rooms.has(room))) return []
-    return [`${path} mirrors no room of src`]
+    const layer = /^test\/unit\/([^/]+)\//.exec(path)?.[1]
+    if (!path.startsWith('test/unit/') || (layer !== undefined && layers.has(layer))) return []
+    return [`${path} mirrors no folder of src`]
   })
 }
 
-export function roomsOf(sources: readonly Source[]): Set<string> {
-  return new Set(sources.map((source) => roomOf(source.path) ?? ''))
+export function layersOf(sources: readonly Source[]): Set<string> {
+  return new Set(sources.map((source) => layerOf(source.path) ?? ''))
 }

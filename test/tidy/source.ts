@@ -2,7 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parse } from '@babel/parser'
 
-/** A node of the syntax tree, as far as the rules look at it. */
+/** The fields of a syntax tree node that the rules use. */
 export interface Syntax {
   readonly type: string
   readonly loc?: {
@@ -15,14 +15,14 @@ export interface Syntax {
 export interface Import {
   /** As written: `./x.ts`, `node:fs`, `fastify`. */
   readonly specifier: string
-  /** The file meant, from the root of the checkout; undefined for packages and node: modules. */
+  /** The imported file, relative to the checkout; undefined for packages and node: modules. */
   readonly target: string | undefined
   readonly line: number
 }
 
-/** One TypeScript file with what the rules ask of it. */
+/** A parsed TypeScript file. */
 export interface Source {
-  /** From the root of the checkout, with `/`. */
+  /** Relative to the checkout, with `/` as separator. */
   readonly path: string
   readonly text: string
   readonly tree: Syntax
@@ -30,7 +30,6 @@ export interface Source {
   readonly imports: readonly Import[]
 }
 
-/** Reads `text` as the file at `path`: planted examples come in here as well. */
 export function sourceOf(path: string, text: string): Source {
   const file = parse(text, { sourceType: 'module', plugins: ['typescript'] })
   const tree = file.program as unknown as Syntax
@@ -49,7 +48,7 @@ export function readSources(folders: readonly string[]): Source[] {
   )
 }
 
-/** All files below `folder`, sorted; a folder that is not there has none. */
+/** Lists the files below `folder` recursively, sorted. */
 export function filesUnder(folder: string): string[] {
   return readdirSync(folder, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
@@ -57,11 +56,11 @@ export function filesUnder(folder: string): string[] {
     .sort()
 }
 
-/** Calls `visit` for every node, parents before children. */
-export function walk(node: Syntax, visit: (node: Syntax, parent: Syntax) => void): void {
+/** Calls `onNode` for every node, parents before children. */
+export function walk(node: Syntax, onNode: (node: Syntax, parent: Syntax) => void): void {
   for (const child of childrenOf(node)) {
-    visit(child, node)
-    walk(child, visit)
+    onNode(child, node)
+    walk(child, onNode)
   }
 }
 
@@ -69,8 +68,8 @@ export function lineOf(node: Syntax): number {
   return node.loc?.start.line ?? 0
 }
 
-/** `src/raft/log.ts` lies in the room `raft`. */
-export function roomOf(path: string): string | undefined {
+/** Returns `raft` for `src/raft/log.ts`. */
+export function layerOf(path: string): string | undefined {
   return /^src\/([^/]+)\//.exec(path)?.[1]
 }
 
@@ -88,8 +87,7 @@ function isSyntax(value: unknown): value is Syntax {
   return typeof value === 'object' && value !== null && typeof (value as Syntax).type === 'string'
 }
 
-/** Every way one module names another: static, re-export, dynamic, and in a type. */
-const NAMING_MODULES = new Set([
+const IMPORT_NODES = new Set([
   'ImportDeclaration',
   'ExportNamedDeclaration',
   'ExportAllDeclaration',
@@ -100,7 +98,7 @@ const NAMING_MODULES = new Set([
 function importsOf(path: string, tree: Syntax): Import[] {
   const imports: Import[] = []
   walk(tree, (node) => {
-    if (!NAMING_MODULES.has(node.type)) return
+    if (!IMPORT_NODES.has(node.type)) return
     const source = node.source
     if (!isSyntax(source) || typeof source.value !== 'string') return
     const specifier = source.value
