@@ -1,14 +1,14 @@
-/** Thrown when the program itself is wrong. It is never caught to go on: the process ends. */
+/** Reports a bug in KeyMesh itself. Callers must not recover from it: the process exits. */
 export class AssertionError extends Error {
   override readonly name = 'AssertionError'
 }
 
-/** Stops the process when `condition`, which only our own mistake can make false, is false. */
+/** Checks an internal invariant. Never use it to validate input. */
 export function assert(condition: unknown, message: string): asserts condition {
   if (!condition) throw new AssertionError(message)
 }
 
-/** The end of a `switch` over a closed union. */
+/** Makes the compiler check that a `switch` is exhaustive. */
 export function unreachable(value: never): never {
   throw new AssertionError(`unreachable: ${JSON.stringify(value)}`)
 }

@@ -1,32 +1,33 @@
-/** Where a component reads time. The simulator and the real process each supply one. */
+/** The source of time, implemented by the real process and by the simulator. */
 export interface Clock {
   /**
-   * Milliseconds, fractional, since an arbitrary start; never goes back. It goes on while the
-   * process is stopped and while the machine is suspended; timers do not in the latter.
+   * Fractional milliseconds since an arbitrary start; never decreases. Unlike timers, this clock
+   * keeps counting while the machine is suspended.
    */
   monotonic(): number
-  /** Unix time in whole milliseconds. It may jump either way; nothing safe may rest on it. */
+  /**
+   * Unix time in whole milliseconds. It can jump in either direction, so safety must not rely on
+   * it.
+   */
   wall(): number
 }
 
-/** The start of the machine that a process runs on. */
 export interface MachineBoot {
-  /** Another one after each start of the machine. */
+  /** Changes with every reboot. */
   readonly id: number
-  /** For how many ms the machine had run when the monotonic clock of the process showed 0. */
+  /** The machine's uptime when the monotonic clock of this process was 0. */
   readonly uptimeAtStartMs: number
 }
 
-/** A number of milliseconds from now, on a monotonic clock. */
 export type Cancel = () => void
 
-/** Where a component asks to be called later. Callbacks never run inside the call that set them. */
+/** Schedules callbacks. A callback never runs synchronously inside the call that schedules it. */
 export interface Timers {
-  /** Calls `run` once, `delayMs` or a little more from now. The result cancels it (idempotent). */
+  /** Calls `run` once, after at least `delayMs`. Cancelling twice is harmless. */
   after(delayMs: number, run: () => void): Cancel
   /**
-   * Calls `run` when the inputs that have already arrived were handled: the end of this turn.
-   * Work gathered in one turn (frames, log records, proposals) goes out together there.
+   * Calls `run` at the end of this event-loop turn, after pending input has been handled. This is
+   * how the frames, log records and proposals of one turn are batched.
    */
   soon(run: () => void): void
 }

@@ -1,20 +1,16 @@
-/** What was reached since somebody began to watch; undefined while nobody does: always, outside. */
+/** Undefined unless a test is recording. */
 let hits: Set<string> | undefined
 
 /**
- * Marks a path that is taken seldom and has to be right all the same. The simulation tells which
- * marks none of its runs came by: what no fault ever led to was not tested by faults. `name` is a
- * literal that no other mark has: the room, a colon, and what happens there.
- *
- * Nobody can tell a marked function from one that is not, so marks may stand in pure rooms. They
- * never stand on the way of a plain put or get; where they do, and nobody watches, they cost one
- * comparison.
+ * Marks a rare code path, like FoundationDB's CODE_PROBE: the simulator reports the probes that no
+ * run reached. `name` must be a unique string literal of the form "folder: what happens". A probe
+ * has no observable effect, so pure code may contain one.
  */
 export function probe(name: string): void {
   hits?.add(name)
 }
 
-/** From now on marks are noted, in what is returned; those who watched before see no more. */
+/** Records probe hits in the returned set from now on, and ends any earlier recording. */
 export function recordProbes(): ReadonlySet<string> {
   const names = new Set<string>()
   hits = names

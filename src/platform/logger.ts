@@ -1,14 +1,11 @@
 export type LogLevel = 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal'
 
-/** Structured events for people who run a node. Never data a user stored. */
+/** Structured logging for operators. User data must never be logged. */
 export interface Logger {
   log(level: LogLevel, event: string, fields?: Readonly<Record<string, unknown>>): void
-  /**
-   * Whether lines of this level go anywhere: what would be written for every request is not even
-   * made otherwise. Absent: those under `info` do not.
-   */
+  /** Lets callers skip building per-request lines. If absent, levels below `info` are disabled. */
   isEnabled?(level: LogLevel): boolean
-  /** Lines that were dropped since the start because nobody took them. */
+  /** The number of lines dropped because the log's reader did not keep up. */
   readonly linesDropped?: number
 }
 

@@ -1,11 +1,7 @@
-/**
- * A stream of random numbers. Each component forks its own, so one more draw in one shifts no
- * other.
- */
+/** Each component forks its own stream, so that its draws do not affect other components. */
 export interface Random {
   /** A whole number, uniform in [0, bound). Requires: 1 <= bound <= 2^32. */
   below(bound: number): number
-  /** `length` fresh random bytes. */
   bytes(length: number): Uint8Array
   /** An independent stream, determined by this stream's seed and `name` alone. */
   fork(name: string): Random

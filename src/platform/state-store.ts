@@ -1,6 +1,6 @@
 import type { DiskFault, DiskSpace } from './disk.ts'
 
-/** `value` undefined deletes `key`. */
+/** An undefined `value` deletes the key. */
 export interface StateWrite {
   readonly key: Uint8Array
   readonly value: Uint8Array | undefined
@@ -10,45 +10,38 @@ export interface StateWrite {
 export interface KeyRange {
   readonly gte: Uint8Array
   readonly lt: Uint8Array
-  /** From the last key to the first. */
   readonly reverse?: boolean
 }
 
-/** What one page of a view may hold, about: a bound on memory, whatever the values are. */
+/** The approximate size limit of one page of a view. */
 export const PAGE_BYTES: number = 1024 * 1024
 
-/** The ordered durable map under the state: classic-level, or the simulated one. Single owner. */
+/** The durable ordered key-value store: LevelDB, or its simulation. It has a single owner. */
 export interface StateStore {
-  /**
-   * The value as of the last `write` whose `done` was called. The bytes belong to the caller.
-   * Throws DiskFault.
-   */
+  /** The value as of the last completed `write`. The caller owns the bytes. Throws DiskFault. */
   get(key: Uint8Array): Uint8Array | undefined
-  /** Pins what the store holds now, so that it can be read in pages while writes go on. */
+  /** Takes a snapshot that can be read in pages while writes continue. */
   view(): StateView
   /**
-   * Applies all of `batch` or none of it, in order; `done` once it would survive a power cut. One
-   * at a time: Requires the `done` of the one before.
+   * Applies `batch` atomically and in order, and calls `done` once it is durable. Only one write
+   * may be in progress at a time.
    */
   write(batch: readonly StateWrite[], done: (fault: DiskFault | undefined) => void): void
-  /**
-   * Gives back the room of what was deleted from `first` to `last`, in the background; it may take
-   * seconds. Nothing that can be read changes.
-   */
+  /** Reclaims the disk space of deleted keys in the range. This can take seconds. */
   compact(first: Uint8Array, last: Uint8Array, done: (fault: DiskFault | undefined) => void): void
-  /** Of the file system it is on. Throws DiskFault. */
+  /** Throws DiskFault. */
   space(): DiskSpace
   /**
-   * From the call on nobody is told anything any more but this `done`: who still reads would ask
-   * for the next page. Requires: nothing is asked for after it.
+   * Suppresses all pending callbacks, because a reader's callback would request its next page. No
+   * method may be called afterwards.
    */
   close(done: () => void): void
 }
 
 export interface StateView {
   /**
-   * The first entries of `range`, in its order: at most `limit`, and no more than it takes to hold
-   * PAGE_BYTES. Fewer than `limit`, and less than that: the range holds no more.
+   * Reads the first entries of `range`, until there are `limit` entries or PAGE_BYTES bytes. A page
+   * that reaches neither limit is the last one.
    */
   page(
     range: KeyRange,
@@ -58,6 +51,6 @@ export interface StateView {
       entries: readonly (readonly [Uint8Array, Uint8Array])[]
     ) => void
   ): void
-  /** Frees what the view pins. Idempotent; required. */
+  /** Every view must be released. Releasing twice is harmless. */
   release(): void
 }

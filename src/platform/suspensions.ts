@@ -1,36 +1,31 @@
-/** Three ways to measure time, in ms. */
+/** All sources return milliseconds. */
 export interface TimeSources {
-  /** Goes on while the machine runs, and on Linux and macOS not while it is suspended. */
+  /** On Linux and macOS, this clock stops while the machine is suspended. */
   readonly running: () => number
   readonly wall: () => number
-  /**
-   * Since the start of the machine, suspensions included, in steps of 10 ms to 1 s. Undefined: this
-   * platform does not tell.
-   */
+  /** Time since boot including suspensions, with a resolution of 10 ms to 1 s, if available. */
   readonly uptime: (() => number) | undefined
 }
 
-/** A wall clock that moved by less was not set, nor was the machine suspended for long. */
+/** Smaller jumps of the wall clock are ignored. */
 const STEP_MS = 500
-/** While it runs, the wall clock is read so often: each read takes as long as one of `running`. */
+/** How often the wall clock is read. Reading it on every call would double the cost. */
 const CHECK_MS = 5
-/** `uptime` takes 20 us. It is read so often without a reason, to notice when its base changes. */
+/** How often the uptime is read (20 us) without a jump, to notice a change of its origin. */
 const RESYNC_MS = 10_000
 
 /**
- * Elapsed time that goes on while the machine is suspended. A suspension moves the wall clock
- * against the running time; only then the uptime is read, which says whether it was one, or the
- * clock was set.
+ * Elapsed time that includes suspensions of the machine. When the wall clock jumps relative to the
+ * running time, the uptime shows whether the machine was suspended or the clock was set.
  *
- * In some containers the uptime is that of the container, read from a file system that may be
- * replaced while they run: what it jumps by counts only as far as the wall clock moved, too. Where
- * there is none a wall clock that goes forward is taken for a suspension: to take a lock for lost
- * without need is better than to keep it without right.
+ * In some containers the uptime can jump on its own, so a jump counts only as far as the wall clock
+ * moved too. Without an uptime, every forward jump counts as a suspension: giving up a valid lock
+ * is safer than using an expired one.
  */
 export class SuspendAwareClock {
   readonly #sources: TimeSources
   #suspendedMs = 0
-  /** The wall clock and the uptime less the running time, at the last look. */
+  /** Both offsets are relative to the running time, as of the last resync. */
   #wallOffset: number
   #uptimeOffset: number
   #resyncAt: number
@@ -67,7 +62,7 @@ export class SuspendAwareClock {
     this.#resyncAt = running + RESYNC_MS
   }
 
-  /** A platform that fails to tell it says nothing of a suspension. */
+  /** Returns the uptime offset. A failed read keeps the previous offset. */
   #readUptime(running: number): number {
     try {
       return (this.#sources.uptime?.() ?? 0) - running

@@ -5,14 +5,13 @@ import { SuspendAwareClock } from './suspensions.ts'
 
 type Task = () => void
 
-/** What asks for more each time it runs shall not keep the network waiting for ever. */
+/** Prevents a task that keeps scheduling more tasks from starving network I/O. */
 const TASKS_PER_TURN_MAX = 10_000
 
 /**
- * The end of a turn of the event loop. Once the inputs that have already arrived were handled, it
- * runs what is to be done `soon`, what that asks for in its turn, and `last` what carries the
- * outcome away. If each step took a turn of its own, the loop would look for inputs in between, and
- * what it finds would make turns, writes and wake-ups of its own: less would share them.
+ * Runs tasks at the end of an event-loop turn: first the `soon` tasks, including those that they
+ * schedule, then the `last` tasks, which send the output. If each step took its own turn, new input
+ * would be handled in between, and batches would be smaller.
  */
 export class TurnEnd {
   readonly #defer: (run: Task) => void
@@ -20,7 +19,7 @@ export class TurnEnd {
   readonly #last: Task[] = []
   #isScheduled = false
 
-  /** `later` calls back once what has arrived was handled, never at once. */
+  /** `defer` must run its argument asynchronously, after pending input. */
   constructor(defer: (run: Task) => void) {
     this.#defer = defer
   }
@@ -31,7 +30,7 @@ export class TurnEnd {
     this.#schedule()
   }
 
-  /** Calls `run` when nothing is left to be done soon. */
+  /** Calls `run` once no `soon` task is left. */
   last(run: Task): void {
     this.#last.push(run)
     this.#schedule()
@@ -57,7 +56,6 @@ export class TurnEnd {
   }
 }
 
-/** Of the process. */
 const elapsedTime = new SuspendAwareClock({
   running: () => performance.now(),
   wall: () => Date.now(),
@@ -69,26 +67,22 @@ export const realClock: Clock = {
   wall: () => Date.now()
 }
 
-/** In ms, suspensions included; undefined where nobody tells, as in browsers. */
+/** Returns undefined where `node:os` is not available, as in browsers. */
 function systemUptime(): (() => number) | undefined {
-  // Bundlers put an object of their own in its place, or undefined.
+  // Bundlers replace `process` with a stub or with undefined.
   const { process }: { readonly process?: Partial<NodeJS.Process> } = globalThis
   const os = process?.getBuiltinModule?.('node:os')
   return os === undefined ? undefined : () => os.uptime() * 1_000
 }
 
-/** Above it setTimeout fires at once. */
+/** With a longer delay, setTimeout fires immediately. */
 const DELAY_MS_MAX = 0x7fff_ffff
 
-/**
- * Of the process. Node.js runs what setImmediate is given after the I/O events that wait already;
- * browsers have a message channel for the same.
- */
+/** setImmediate runs after pending I/O events. In browsers, a message channel does the same. */
 export const turnEnd = new TurnEnd(
   'setImmediate' in globalThis ? (run) => void setImmediate(run) : deferByMessageChannel()
 )
 
-/** Timers of the process. */
 export const realTimers: Timers = {
   after: (delayMs, run) => {
     const timer = setTimeout(run, Math.min(DELAY_MS_MAX, Math.max(0, delayMs)))
@@ -108,13 +102,13 @@ function deferByMessageChannel(): (run: () => void) => void {
   }
 }
 
-/** WebCrypto hands out no more at once. */
+/** The limit of `crypto.getRandomValues`. */
 const RANDOM_BYTES_PER_CALL_MAX = 65_536
 const RANDOM_POOL_WORDS = 256
 
-/** Unpredictable numbers, fit for identities. `fork` gives the same source: there is no seed. */
+/** Cryptographically secure random numbers. There is no seed, so `fork` returns the same stream. */
 export function systemRandom(): Random {
-  // Asking the system takes 100 times as long as a number does.
+  // Taking a number from a pool is 100 times faster than a call of getRandomValues.
   const words = new Uint32Array(RANDOM_POOL_WORDS)
   let next = RANDOM_POOL_WORDS
   const draw = (): number => {
@@ -126,7 +120,7 @@ export function systemRandom(): Random {
   }
   const random: Random = {
     below: (bound) => {
-      // What is left over at the top of the range would favour small numbers: draw again.
+      // Rejection sampling avoids modulo bias.
       const limit = 0x1_0000_0000 - (0x1_0000_0000 % bound)
       let value = draw()
       while (value >= limit) value = draw()
@@ -144,15 +138,15 @@ export function systemRandom(): Random {
   return random
 }
 
-/** In /proc/PID/stat times are in hundredths of a second on every machine that runs Node.js. */
+/** The unit of times in /proc/PID/stat on every architecture that runs Node.js. */
 const TICK_MS = 10
-/** Counted from behind the name in brackets, which may hold anything. */
+/** Counted from the end of the process name, which may contain spaces. */
 const START_TIME_FIELD = 19
 const ID_DIGITS = 12
 
 /**
- * Of Linux; undefined elsewhere, and where /proc does not tell. /proc/uptime would, but in some
- * containers it counts from their start.
+ * Returns undefined unless Linux's /proc is readable. /proc/uptime is not used because some
+ * containers count it from their own start.
  */
 export function machineBoot(): MachineBoot | undefined {
   try {

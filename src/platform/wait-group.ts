@@ -1,4 +1,4 @@
-/** Counts what has begun and not ended yet, for whoever has to wait for the last of it. */
+/** Counts operations in progress, like Go's sync.WaitGroup. */
 export class WaitGroup {
   #count = 0
   #waiters: (() => void)[] = []
@@ -7,7 +7,7 @@ export class WaitGroup {
     this.#count++
   }
 
-  /** Requires: called once for each `begin`. */
+  /** Must be called exactly once for each `begin`. */
   end(): void {
     if (--this.#count > 0) return
     for (const done of this.#waiters.splice(0)) done()
@@ -22,7 +22,7 @@ export class WaitGroup {
     }
   }
 
-  /** Calls `done` once nothing goes on: at once, if that is now. */
+  /** Calls `done` when the count reaches 0; synchronously if it is 0 already. */
   wait(done: () => void): void {
     if (this.#count === 0) done()
     else this.#waiters.push(done)

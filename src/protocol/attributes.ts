@@ -1,10 +1,7 @@
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { CONTENT_ENCODING_LENGTH_MAX } from './limits.ts'
 
-/**
- * What a record says of its value beside the bytes. A value that replaces it has attributes of its
- * own; most have none.
- */
+/** Optional metadata of a value. A put replaces the attributes along with the value. */
 export interface Attributes {
   /** `increment` wrote the value: a safe integer as decimal text. */
   readonly isCounter?: true
@@ -20,7 +17,7 @@ const COUNTER_BYTES = Uint8Array.of(IS_COUNTER)
 
 const CODING = "[\\w!#$%&'*+.^`|~-]+"
 
-/** Names of content codings, with commas between them. */
+/** A comma-separated list of content codings. */
 export const CONTENT_ENCODING_PATTERN =
   `^(?=.{1,${CONTENT_ENCODING_LENGTH_MAX}}$)` + `${CODING}(?:[ \\t]*,[ \\t]*${CODING})*$`
 
@@ -38,13 +35,14 @@ export function encodeAttributes({ isCounter, contentEncoding }: Attributes): Ui
 export function readAttributes(reader: ByteReader): Attributes {
   const flags = reader.u8()
   if (flags === IS_COUNTER) return COUNTER
-  if (flags !== HAS_CONTENT_ENCODING) throw new Malformed('unknown attributes')
+  if (flags !== HAS_CONTENT_ENCODING) throw new Malformed(`unknown attribute flags ${flags}`)
   return { contentEncoding: readContentEncoding(reader) }
 }
 
 /** Throws Malformed. */
 export function readContentEncoding(reader: ByteReader): string {
   const text = reader.text(CONTENT_ENCODING_LENGTH_MAX)
-  if (!CONTENT_ENCODING.test(text)) throw new Malformed('not a content encoding')
+  if (!CONTENT_ENCODING.test(text))
+    throw new Malformed('the content encoding is not a list of valid coding names')
   return text
 }

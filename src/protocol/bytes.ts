@@ -16,8 +16,8 @@ export function utf8Text(bytes: Uint8Array): string | undefined {
 }
 
 /**
- * `value` as a Uint8Array of this realm, without a copy; undefined if it is no Uint8Array. Test
- * runners and `node:vm` have realms of their own, and `instanceof` knows only the classes of one.
+ * Returns `value` as a Uint8Array of this realm without copying, or undefined for other types.
+ * `instanceof` alone misses arrays from other realms, such as `node:vm` and test runners.
  */
 export function toUint8Array(value: unknown): Uint8Array | undefined {
   if (value instanceof Uint8Array) return value
@@ -25,14 +25,12 @@ export function toUint8Array(value: unknown): Uint8Array | undefined {
   return new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
 }
 
-/** The name of a builtin type, of whichever realm: `Uint8Array`, `Date`, `Map`; else `Object`. */
+/** The name of a built-in type from any realm, such as `Date` or `Map`; otherwise `Object`. */
 export function builtinTypeOf(value: object): string {
   return Object.prototype.toString.call(value).slice('[object '.length, -1)
 }
 
-/**
- * What a reader throws at input that does not follow its format. Never past the door that reads.
- */
+/** Thrown by every decoder on invalid input. The code that received the input must catch it. */
 export class Malformed extends Error {
   override readonly name = 'Malformed'
 }
@@ -60,7 +58,7 @@ export class ByteWriter {
 
   u32(value: number): this {
     this.#reserve(4)
-    // By hand: making a DataView for each writer costs more than all else a short record needs.
+    // Creating a DataView would cost more than encoding a whole short record.
     this.#buffer[this.#length++] = value >>> 24
     this.#buffer[this.#length++] = value >>> 16
     this.#buffer[this.#length++] = value >>> 8
@@ -78,7 +76,10 @@ export class ByteWriter {
 
   /** Requires: a safe integer >= 0. */
   varint(value: number): this {
-    assert(Number.isSafeInteger(value) && value >= 0, `not a varint: ${value}`)
+    assert(
+      Number.isSafeInteger(value) && value >= 0,
+      `a varint must be a non-negative safe integer, got ${value}`
+    )
     this.#reserve(8)
     let rest = value
     while (rest >= 0x8000_0000) {
@@ -93,9 +94,7 @@ export class ByteWriter {
     return this
   }
 
-  /**
-   * Requires: a safe integer. Zigzag would lose the top bit of 2^53: the sign is a byte of its own.
-   */
+  /** Writes a safe integer with a separate sign byte, because zigzag encoding would exceed 2^53. */
   signed(value: number): this {
     return this.u8(value < 0 ? 1 : 0).varint(Math.abs(value))
   }
@@ -116,15 +115,15 @@ export class ByteWriter {
     return this
   }
 
-  /** What was written so far, as a view that holds until more is written. */
+  /** A view of the bytes written so far, valid until the next write. */
   get written(): Uint8Array {
     return this.#buffer.subarray(0, this.#length)
   }
 
-  /** What was written, as a view: the writer must not be used afterwards. */
+  /** Returns a view of the written bytes. The writer must not be used afterwards. */
   finish(): Uint8Array {
     const bytes = transientSlab.shrink(this.#buffer, this.#length)
-    // What was given back is somebody else's next: nothing must be written there from here.
+    // The unused part of the buffer went back to the slab, so this writer must not touch it.
     this.#buffer = NO_BYTES
     this.#length = 0
     return bytes
@@ -138,7 +137,7 @@ export class ByteWriter {
   }
 }
 
-/** Reads what ByteWriter wrote. Throws Malformed at anything else; never reads past the end. */
+/** Reads what ByteWriter wrote. Throws Malformed on invalid or truncated input. */
 export class ByteReader {
   readonly #buffer: Uint8Array
   #offset = 0
@@ -187,25 +186,26 @@ export class ByteReader {
       const byte = this.u8()
       value += (byte & 0x7f) * scale
       if (byte < 0x80) {
-        if (value > Number.MAX_SAFE_INTEGER) throw new Malformed('integer too large')
+        if (value > Number.MAX_SAFE_INTEGER) throw new Malformed('a varint exceeds 2^53 - 1')
         return value
       }
       scale *= 128
     }
-    throw new Malformed('integer too long')
+    throw new Malformed('a varint is longer than 8 bytes')
   }
 
   signed(): number {
     const negative = this.u8()
-    if (negative > 1) throw new Malformed('bad sign')
+    if (negative > 1) throw new Malformed(`the sign byte is ${negative}; expected 0 or 1`)
     const magnitude = this.varint()
     return negative === 1 ? -magnitude : magnitude
   }
 
-  /** A view into the input: copy what outlives it. */
+  /** Returns a view into the input. Copy it if it must outlive the input. */
   bytes(maxLength = this.remaining): Uint8Array {
     const length = this.varint()
-    if (length > maxLength) throw new Malformed(`${length} bytes where ${maxLength} may stand`)
+    if (length > maxLength)
+      throw new Malformed(`a field has ${length} bytes; the maximum is ${maxLength}`)
     return this.raw(length)
   }
 
@@ -224,7 +224,7 @@ export class ByteReader {
 
   /** Requires the input to end here. */
   end(): void {
-    if (this.remaining > 0) throw new Malformed(`${this.remaining} bytes too many`)
+    if (this.remaining > 0) throw new Malformed(`the input has ${this.remaining} bytes too many`)
   }
 
   #need(length: number): void {
@@ -238,7 +238,7 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   return true
 }
 
-/** Byte order: negative, zero or positive, as for `sort`. */
+/** A comparator for lexicographic byte order. */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   const length = Math.min(a.length, b.length)
   for (let i = 0; i < length; i++) {

@@ -4,21 +4,21 @@ import type { ClusterId, GroupId, NodeId, ReplicaId, StoreId } from './ids.ts'
 import { asHexId } from './msgpack.ts'
 
 /**
- * - `draining`: its replicas go elsewhere, and none comes; `removing`: the same, and then it goes.
- * - `down`: it was silent for so long that its replicas are made anew elsewhere.
- * - `removed`: no node of the cluster any more. Its disk may not come back.
+ * - `draining`: the node's replicas move to other nodes, and it gets no new ones.
+ * - `removing`: like `draining`, but the node is removed once it is empty.
+ * - `down`: the node was unreachable for `replaceAfterMs`, so its replicas are being replaced.
+ * - `removed`: the node has left the cluster and cannot rejoin with its data directory.
  */
 export type NodeState = 'joining' | 'up' | 'draining' | 'down' | 'removed' | 'removing'
 
-/** A node as the system group knows it. */
 export interface NodeRecord {
   readonly id: NodeId
   readonly storeId: StoreId
   /** libp2p multiaddrs without the /p2p suffix. */
   readonly addresses: readonly string[]
-  /** Where others call its HTTP API; empty: nowhere. */
+  /** The advertised address of the HTTP API; empty if there is none. */
   readonly http: string
-  /** Failure domain; empty: none. */
+  /** The failure domain; may be empty. */
   readonly zone: string
   readonly state: NodeState
 }
@@ -26,7 +26,7 @@ export interface NodeRecord {
 export interface Member {
   readonly replica: ReplicaId
   readonly node: NodeId
-  /** False: a learner, which receives the log but does not count. */
+  /** False for a learner, which receives the log but does not count towards a quorum. */
   readonly voter: boolean
 }
 
@@ -34,79 +34,78 @@ export interface Member {
 export interface ClusterSettings {
   /** A power of two. */
   readonly partitions: number
-  /** Replicas wanted of each partition; fewer while there are fewer nodes. */
+  /** The replication factor. Partitions have fewer replicas while there are too few nodes. */
   readonly replicas: number
-  /** A node that is silent for so long has its replicas made anew elsewhere. */
+  /** The replicas of a node are replaced after it has been unreachable for this long. */
   readonly replaceAfterMs: number
-  /** Groups that get other members at a time. */
+  /** How many groups may change their members at the same time. */
   readonly movesMax: number
-  /** What each node sends at most, so that moves leave room for requests. */
+  /** Limits each node's snapshot traffic, so that moves leave bandwidth for requests. */
   readonly moveBytesPerSecond: number
   /** Names the key hash and its seed; see protocol/partitioning.ts. */
   readonly hash: 'xxh64-0'
 }
 
-/** What an operator may change while the cluster runs. */
+/** The settings that an operator can change in a running cluster. */
 export type SettingName = 'replicas' | 'replaceAfterMs' | 'movesMax' | 'moveBytesPerSecond'
 
 export interface Placement {
   readonly group: GroupId
   /**
-   * Who should hold the group, the preferred leader first. In the map that the cluster was formed
-   * with these are its initial members; who holds it later, the group's own configuration says.
+   * The target members, the preferred leader first. In the bootstrap map they are also the initial
+   * members. Later, the actual members are in the group's Raft configuration.
    */
   readonly members: readonly Member[]
 }
 
-/** The system group's state, as every node and client keeps a copy of it. */
+/** The state of the system group. Every node and client caches a copy. */
 export interface ClusterMap {
   readonly clusterId: ClusterId
   /** Grows with every change of the map. */
   readonly epoch: number
-  /** New command kinds wait for this to reach the version that brought them. */
+  /** A format may be used only once this reaches the version that introduced the format. */
   readonly clusterVersion: number
   readonly settings: ClusterSettings
   /** Sorted by id. */
   readonly nodes: readonly NodeRecord[]
   /** One per group, the system group's first. */
   readonly placements: readonly Placement[]
-  /** Replicas up to this id are first members: they began with the cluster, all others joined. */
+  /** Replicas up to this id were created at bootstrap; all others joined later. */
   readonly firstReplicas: ReplicaId
-  /** The next replica id to allot. */
   readonly nextReplica: ReplicaId
 }
 
-/** A group on its way to the members that the map wants. */
+/** A group whose members are being changed to match the map. */
 export interface GroupMove {
   readonly group: GroupId
-  /** Those it has now. */
+  /** The current members. */
   readonly members: readonly Member[]
-  /** Of its state, sent to newcomers that have not the whole of it yet. */
+  /** Snapshot bytes sent so far in transfers that are still in progress. */
   readonly sentBytes: number
 }
 
-/** A map with what one node knows of the present: hints, never relied on. */
+/** The map plus one node's view of the current status. Everything but the map is only a hint. */
 export interface ClusterView {
   readonly map: ClusterMap
-  /** Per group, by index: the leader's node id, or empty. */
+  /** Indexed by group. An empty id means that no leader is known. */
   readonly leaders: readonly NodeId[]
-  /** Nodes of the map that the one who tells could not talk to of late. */
+  /** Nodes that the reporting node could not reach recently. */
   readonly unreachable: readonly NodeId[]
-  /** Nodes of the map whose disks are `low`, and those whose are `full`, by what they last said. */
+  /** Nodes that last reported the disk level `low` or `full`. */
   readonly low: readonly NodeId[]
   readonly full: readonly NodeId[]
-  /** As their leaders last said. */
+  /** As last reported by the leaders of the groups. */
   readonly moving: readonly GroupMove[]
-  /** Groups whose turn to move has not come, as the leader of the system group last said. */
+  /** The number of moves that have not started, as reported by the system group's leader. */
   readonly waiting: number
   /**
-   * The newest formats that nodes of the map know; of none that the one who tells has no link to.
-   * Absent: it runs version 1 and does not tell.
+   * The protocol version of each node that the reporting node is linked to. Absent if the reporting
+   * node runs version 1.
    */
   readonly versions?: ReadonlyMap<NodeId, number> | undefined
 }
 
-/** Bounds of what a reader believes; a writer never makes more. */
+/** Limits that the decoder enforces. */
 export const NODES_MAX = 10_000
 export const GROUPS_MAX = 100_001
 export const MEMBERS_MAX = 32
@@ -125,9 +124,7 @@ const STATES = new Map<number, NodeState>(
   (Object.keys(STATE) as NodeState[]).map((state) => [STATE[state], state])
 )
 
-/**
- * Whether `node` can be written: nothing in it is empty that names it, or longer than its bound.
- */
+/** Whether `node` has valid ids and fits the limits of the encoding. */
 export function isNodeRecord({ id, storeId, addresses, http, zone }: NodeRecord): boolean {
   const within = (text: string, max: number, min = 0): boolean => {
     const { length } = utf8(text)
@@ -163,9 +160,9 @@ export function decodeNodeRecord(bytes: Uint8Array): NodeRecord {
 /**
  * Layout: version u8 · clusterId · epoch, clusterVersion · settings (partitions, replicas,
  * replaceAfterMs, movesMax, moveBytesPerSecond, hash u8) · firstReplicas, nextReplica · count,
- * nodes · count, further names · count, placements. A placement is group, count and its members:
- * replica · place of the node in (nodes, further names) times two, plus one if it votes. Naming
- * nodes by place keeps 4,096 partitions of three at 40 KiB.
+ * nodes · count, unlisted node ids · count, placements.
+ * A placement is group · count, members. A member is replica · 2 * node index + (1 if voter). Node
+ * indexes count the nodes, then the unlisted ids; they keep 4,096 placements at 40 KiB.
  */
 export function encodeClusterMap(map: ClusterMap): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -182,12 +179,10 @@ export function decodeClusterMap(bytes: Uint8Array): ClusterMap {
 }
 
 /**
- * Layout: version u8 · the map · count, leaders: 0 for none, or the place of the node plus one ·
- * then three times count, places of nodes: not reachable, disk low, disk full · count, groups that
- * move, as placements with the bytes that were sent · how many wait. For readers from version 2
- * on, who ignore what may follow: the version of each node in the map, 0 for one that is not known.
- *
- * `reader` is the version of who reads it; without one it is for all.
+ * Layout: version u8 · map · count, leaders (node index + 1, or 0) · three counted lists of node
+ * indexes (unreachable, low, full) · count, moves (placement, sentBytes) · waiting.
+ * `reader` is the receiver's protocol version. From version 2 on, the version of each node follows
+ * (0 if unknown), and the receiver ignores any further bytes.
  */
 export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -196,17 +191,20 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   assert(view.leaders.length <= GROUPS_MAX, 'too many leaders')
   writer.varint(view.leaders.length)
   for (const leader of view.leaders) {
-    // A leader the map does not name cannot be reached through it: as good as none.
+    // A leader that is not in the map has no known address, so it is sent as unknown.
     const index = leader === '' ? undefined : nodeIndexes.get(leader)
     writer.varint(index === undefined ? 0 : index + 1)
   }
   for (const nodes of [view.unreachable, view.low, view.full]) {
     const known = nodes.flatMap((node) => nodeIndexes.get(node) ?? [])
-    assert(known.length <= NODES_MAX, 'too many nodes of one kind')
+    assert(
+      known.length <= NODES_MAX,
+      `the view lists ${known.length} nodes; the maximum is ${NODES_MAX}`
+    )
     writer.varint(known.length)
     for (const index of known) writer.varint(index)
   }
-  // Its leader may go by a newer map, with nodes that this one does not name.
+  // A group's leader may have a newer map, with nodes that are missing from this one.
   const moving = view.moving.filter(({ members }) =>
     members.every(({ node }) => nodeIndexes.has(node))
   )
@@ -279,7 +277,7 @@ function readNode(reader: ByteReader): NodeRecord {
   return { id, storeId, addresses, http, zone, state }
 }
 
-/** Returns the place of each node that the map names. */
+/** Returns the index of each node id in the encoded map. */
 function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, number> {
   const { nodes, placements, settings } = map
   assert(nodes.length <= NODES_MAX && placements.length <= GROUPS_MAX, 'cluster map too large')
@@ -293,7 +291,7 @@ function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, numb
     nodeIndexes.set(node.id, nodeIndexes.size)
     writeNode(writer, node)
   }
-  assert(nodeIndexes.size === nodes.length, 'a node twice in the cluster map')
+  assert(nodeIndexes.size === nodes.length, 'the cluster map lists a node twice')
   const unlisted = indexUnlistedNodes(nodeIndexes, placements)
   writer.varint(unlisted.length)
   for (const name of unlisted) writer.text(name)
@@ -314,7 +312,7 @@ function writePlacement(
   }
 }
 
-/** Members that are no (longer) nodes; adds them to `places`. */
+/** Adds the nodes that appear only in placements to `nodeIndexes`, and returns their ids. */
 function indexUnlistedNodes(
   nodeIndexes: Map<NodeId, number>,
   placements: readonly Placement[]
@@ -347,7 +345,8 @@ function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[
   let previous = -1
   for (let i = 0; i < groups; i++) {
     const placement = readPlacement(reader, names)
-    if (placement.group <= previous) throw new Malformed('groups out of order')
+    if (placement.group <= previous)
+      throw new Malformed('the cluster map has its groups out of order')
     previous = placement.group
     placements.push(placement)
   }
@@ -370,9 +369,10 @@ function readSettings(reader: ByteReader): ClusterSettings {
   const partitions = reader.varint()
   const replicas = reader.varint()
   if (partitions < 1 || partitions > PARTITIONS_MAX || (partitions & (partitions - 1)) !== 0) {
-    throw new Malformed('partitions must be a power of two')
+    throw new Malformed(`the number of partitions must be a power of two, got ${partitions}`)
   }
-  if (replicas < 1 || replicas > MEMBERS_MAX) throw new Malformed('impossible number of replicas')
+  if (replicas < 1 || replicas > MEMBERS_MAX)
+    throw new Malformed(`invalid number of replicas: ${replicas}`)
   const replaceAfterMs = reader.varint()
   const movesMax = reader.varint()
   const moveBytesPerSecond = reader.varint()
@@ -387,7 +387,7 @@ function readNodes(reader: ByteReader): readonly NodeRecord[] {
   let previous = ''
   for (let i = 0; i < count; i++) {
     const node = readNode(reader)
-    if (node.id <= previous) throw new Malformed('nodes out of order')
+    if (node.id <= previous) throw new Malformed('the cluster map has its nodes out of order')
     previous = node.id
     nodes.push(node)
   }
@@ -396,50 +396,49 @@ function readNodes(reader: ByteReader): readonly NodeRecord[] {
 
 function readPlacement(reader: ByteReader, names: readonly NodeId[]): Placement {
   const group = reader.varint()
-  if (group >= GROUPS_MAX) throw new Malformed('group number too large')
+  if (group >= GROUPS_MAX) throw new Malformed(`group id ${group} is too large`)
   const count = readCount(reader, MEMBERS_MAX)
   const members: Member[] = []
   for (let i = 0; i < count; i++) {
     const replica = reader.varint()
     const index = reader.varint()
-    if (replica === 0) throw new Malformed('replica 0 in a placement')
+    if (replica === 0) throw new Malformed('a placement contains the invalid replica 0')
     members.push({ replica, node: nameAt(names, Math.floor(index / 2)), voter: index % 2 === 1 })
   }
   checkMembers(members)
   return { group, members }
 }
 
-/** Throws Malformed if no group can have them. */
+/** Throws Malformed unless `members` form a valid Raft configuration. */
 export function checkMembers(members: readonly Member[]): void {
   if (new Set(members.map((member) => member.replica)).size !== members.length) {
-    throw new Malformed('a replica twice in a placement')
+    throw new Malformed('a placement lists a replica twice')
   }
-  // They begin as the configuration of the group.
-  if (!members.some((member) => member.voter)) throw new Malformed('a placement with no voter')
+  if (!members.some((member) => member.voter)) throw new Malformed('a placement has no voter')
 }
 
-/** What no reader would take must not be written: it could never be read again. */
+/** Asserts the decoder's limit, because a map that exceeds it could never be read back. */
 function writeText(writer: ByteWriter, text: string, bytesMax: number): void {
   const bytes = utf8(text)
-  assert(bytes.length <= bytesMax, `${bytes.length} bytes where ${bytesMax} may stand`)
+  assert(bytes.length <= bytesMax, `a field has ${bytes.length} bytes; the maximum is ${bytesMax}`)
   writer.bytes(bytes)
 }
 
-/** A number of things that follow. Throws Malformed. */
+/** Reads the length of a list. Throws Malformed. */
 export function readCount(reader: ByteReader, max: number): number {
   const count = reader.varint()
-  if (count > max) throw new Malformed(`${count} where at most ${max} may stand`)
+  if (count > max) throw new Malformed(`a list has ${count} items; at most ${max} are allowed`)
   return count
 }
 
 function readName(reader: ByteReader): string {
   const name = reader.text(ID_BYTES_MAX)
-  if (name === '') throw new Malformed('empty name')
+  if (name === '') throw new Malformed('an id in the cluster map is empty')
   return name
 }
 
 function nameAt(names: readonly NodeId[], index: number): NodeId {
   const name = names[index]
-  if (name === undefined) throw new Malformed('no node at that place')
+  if (name === undefined) throw new Malformed(`the cluster map has no node at index ${index}`)
   return name
 }

@@ -12,7 +12,7 @@ import {
 } from './cluster-map.ts'
 import type { GroupId, NodeId } from './ids.ts'
 
-/** Who should keep a group, the preferred leader first. */
+/** The nodes that should hold a group, the preferred leader first. */
 export interface PlacementTarget {
   readonly group: GroupId
   readonly nodes: readonly NodeId[]
@@ -20,30 +20,27 @@ export interface PlacementTarget {
 
 export type NewSettings = { readonly [Name in SettingName]?: number }
 
-/** What an operator asks of the cluster. Refused where too few replicas would be left. */
+/** A change requested by an operator. It is refused if too few nodes would remain. */
 export type OperatorChange =
-  /** `drain`: its replicas go elsewhere, it stays; `undrain` ends that, and a removal. */
+  /** `drain` moves all replicas off the node. `undrain` cancels a drain or a removal. */
   | { readonly type: 'drain' | 'undrain' | 'remove'; readonly node: NodeId }
-  /** All of them at one moment. */
+  /** Changes all given settings atomically. */
   | { readonly type: 'set'; readonly settings: NewSettings }
-  /** From now on formats of `version` may be used: every node must know them. */
+  /** Enables the formats of `version`, which every node must support. */
   | { readonly type: 'upgrade'; readonly version: number }
 
-/**
- * What the leader of the system group decides by itself. Refused unless the map still has the epoch
- * that it was decided by.
- */
+/** A decision of the placement driver. It is refused unless the map is still at `epoch`. */
 export type PlacementChange = { readonly epoch: number } & (
   | { readonly type: 'place'; readonly targets: readonly PlacementTarget[] }
-  /** `give-up`: a node was silent for too long; `strike-off`: nothing is left on a removed one. */
+  /** `mark-down`: the node was unreachable for too long. `mark-removed`: it has been emptied. */
   | { readonly type: 'mark-down' | 'mark-removed'; readonly node: NodeId }
-  /** The replica of `group` there is damaged: another one takes its place on the same node. */
+  /** Replaces the damaged replica of `group` with a new one on the same node. */
   | { readonly type: 'renew'; readonly node: NodeId; readonly group: GroupId }
 )
 
 export type ClusterChange = OperatorChange | PlacementChange
 
-/** Of the system group alone. */
+/** Valid only in the system group. */
 export interface ClusterOperation {
   readonly type: 'change-cluster'
   readonly change: ClusterChange
@@ -63,7 +60,7 @@ const CHANGE = {
   renew: 8,
   upgrade: 9
 } as const
-/** By number: appended to, never reordered. */
+/** The order is part of the encoding and must not change. */
 const SETTINGS: readonly SettingName[] = [
   'replicas',
   'replaceAfterMs',
@@ -79,16 +76,15 @@ export function isOperatorChange(change: ClusterChange): change is OperatorChang
   return change.type === 'upgrade' || CHANGE[change.type] <= CHANGE.set
 }
 
-/** About so many bytes, encoded. */
+/** An estimate of the encoded size. */
 export function clusterOperationSize({ change }: ClusterOperation): number {
   if (change.type !== 'place') return 160
   return change.targets.reduce((sum, { nodes }) => sum + 8 + 64 * nodes.length, 16)
 }
 
 /**
- * Layout: its number · kind of change u8 · of a steward: epoch · a node's id (and group), or the
- * settings in their order, 0 for one that stays, else the value plus one, or the version, or count,
- * …
+ * Layout: operation tag u8 · change tag u8 · epoch (only in a PlacementChange) · fields. A setting
+ * is encoded as its value + 1, or as 0 if it is unchanged.
  */
 export function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation): void {
   writer.u8(CLUSTER_OPERATION['change-cluster']).u8(CHANGE[change.type])
@@ -109,10 +105,10 @@ export function writeClusterOperation(writer: ByteWriter, { change }: ClusterOpe
   }
 }
 
-/** What follows the number. Throws Malformed. */
+/** Reads the fields after the tag. Throws Malformed. */
 export function readClusterOperation(reader: ByteReader): ClusterOperation {
   const type = TYPES.get(reader.u8())
-  if (type === undefined) throw new Malformed('unknown change of the cluster')
+  if (type === undefined) throw new Malformed('unknown type of cluster change')
   return { type: 'change-cluster', change: readChange(reader, type) }
 }
 
@@ -154,22 +150,22 @@ function readTargets(reader: ByteReader): readonly PlacementTarget[] {
 
 function readNode(reader: ByteReader): NodeId {
   const node = reader.text(ID_BYTES_MAX)
-  if (node === '') throw new Malformed('a change of no node')
+  if (node === '') throw new Malformed('a cluster change has an empty node id')
   return node
 }
 
-/** The cluster as the leader of its system group knows it, and what is to come. */
+/** The cluster and its planned moves, as seen by the leader of the system group. */
 export interface PlacementStatus {
   readonly view: ClusterView
-  /** Groups whose turn to move has not come, and who should keep them then. */
+  /** The moves that have not started yet. */
   readonly waiting: readonly PlacementTarget[]
-  /** Every group is kept by whom the map names, and by nobody else. */
+  /** Every group has exactly the members that the map assigns to it. */
   readonly isSettled: boolean
 }
 
 /**
- * `reader`: see encodeClusterView. Layout: settled u8 · view · count, groups that wait: group,
- * count, places of nodes in the map.
+ * Layout: isSettled u8 · view · count, waiting moves (group · count, node indexes). `reader` is the
+ * receiver's protocol version.
  */
 export function encodePlacementStatus(
   { view, waiting, isSettled }: PlacementStatus,
@@ -198,7 +194,7 @@ export function decodePlacementStatus(bytes: Uint8Array): PlacementStatus {
     const group = reader.varint()
     const nodes = Array.from({ length: readCount(reader, MEMBERS_MAX) }, () => {
       const node = view.map.nodes[reader.varint()]
-      if (node === undefined) throw new Malformed('no node at that place')
+      if (node === undefined) throw new Malformed('a waiting move has an invalid node index')
       return node.id
     })
     waiting.push({ group, nodes })

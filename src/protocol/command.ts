@@ -46,10 +46,11 @@ import {
 } from './transaction.ts'
 
 /**
- * A change somebody asked for, with the numbers that make it happen once: `seq` counts the commands
- * of `session`; every seq <= `ackedUpTo` has its answer (or was given up) and will never be sent
- * again; `basis` is an applied index of this group that the sender knew before its first copy,
- * equal in all copies.
+ * An operation with the numbers that make it apply exactly once:
+ * - `seq` numbers the commands of `session`.
+ * - Commands up to `ackedUpTo` were answered or abandoned, and will not be sent again.
+ * - `knownApplied` is an applied index of the group that the sender saw before its first attempt.
+ *   Every retry carries the same value.
  */
 export interface Command {
   readonly session: SessionId
@@ -61,15 +62,15 @@ export interface Command {
 
 export type Operation =
   | DataOperation
-  /** Takes an idempotency key for a request, in the key's own partition. */
+  /** Reserves an idempotency key for a request, in the partition that the key hashes to. */
   | { readonly type: 'claim'; readonly idempotency: IdempotentRequest }
-  /** Runs and its result is kept, or it is answered with the result that was kept. */
+  /** Runs `operation` and stores its result, or returns the result that is already stored. */
   | {
       readonly type: 'once'
       readonly idempotency: IdempotentRequest
       readonly operation: DataOperation
     }
-  /** Carries only the time of its entry. */
+  /** Only advances the group's time to that of the log entry. */
   | { readonly type: 'tick' }
   /** System group only: admits a node, or changes its addresses. Body: an encoded NodeRecord. */
   | { readonly type: 'register-node'; readonly node: Uint8Array }
@@ -91,7 +92,7 @@ const OPERATION = {
   claim: 7,
   once: 8
 } as const
-/** By number. */
+/** Indexed by tag. */
 const OPERATION_TYPES: readonly (Operation['type'] | undefined)[] = [
   ...Object.entries(OPERATION),
   ...Object.entries(IDEMPOTENT_OPERATION),
@@ -103,9 +104,7 @@ const OPERATION_TYPES: readonly (Operation['type'] | undefined)[] = [
 const SESSION_BYTES = 16
 const COMMAND_VERSION = 1
 
-/**
- * Layout: version u8 · session 16 bytes · seq, ackedUpTo, basis varints · kind u8 · flags u8 · …
- */
+/** Layout: version u8 · session 16 bytes · seq, ackedUpTo, knownApplied varints · operation. */
 export function encodeCommand(command: Command): Uint8Array {
   const { operation } = command
   const writer = new ByteWriter(operationSize(operation) + 64)
@@ -118,7 +117,10 @@ export function encodeCommand(command: Command): Uint8Array {
 
 /** Throws Malformed. Keys and values are views into `bytes`. */
 export function decodeCommand(bytes: Uint8Array): Command {
-  if (bytes.length > COMMAND_BYTES_MAX) throw new Malformed('command too large')
+  if (bytes.length > COMMAND_BYTES_MAX)
+    throw new Malformed(
+      `the command has ${bytes.length} bytes; the maximum is ${COMMAND_BYTES_MAX}`
+    )
   const reader = new ByteReader(bytes)
   if (reader.u8() !== COMMAND_VERSION) throw new Malformed('unknown command version')
   const session = readSession(reader)
@@ -130,23 +132,23 @@ export function decodeCommand(bytes: Uint8Array): Command {
   return { session, seq, ackedUpTo, knownApplied, operation }
 }
 
-/** Whose command `bytes` is; undefined: it is too short for one. */
+/** The session of an encoded command, or undefined if `bytes` is too short. */
 export function sessionOf(bytes: Uint8Array): SessionId | undefined {
   if (bytes.length <= SESSION_BYTES) return undefined
   return readSession(new ByteReader(bytes.subarray(1, 1 + SESSION_BYTES)))
 }
 
-/** What `bytes` asks for, without decoding the rest; undefined: it is garbled or not known here. */
+/** Peeks at the operation type of an encoded command. Returns undefined for an unknown tag. */
 export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefined {
   let at = 1 + SESSION_BYTES
-  // Every varint ends with the first byte under 128.
+  // Skip three varints. Each ends with its first byte below 128.
   for (let numbers = 0; numbers < 3; numbers++) while ((bytes[at++] ?? 0) >= 0x80);
   return OPERATION_TYPES[bytes[at] ?? 0]
 }
 
 /**
- * Whether only nodes ask for it: out of its turn a step of a transaction that one of them
- * coordinates could break those of others, and an expiry could take their locks.
+ * Whether clients are forbidden to send this operation. A stray two-phase commit step could break
+ * another client's transaction, and `expire` could take away its locks.
  */
 export function isNodeOnlyType(type: Operation['type'] | undefined): boolean {
   return type === 'create' || type === 'prepare' || type === 'expire' || isDecisionType(type)
@@ -248,8 +250,8 @@ function readOperation(reader: ByteReader): Operation {
 }
 
 /**
- * Whether it ends transactions: whoever sends it names one, it takes no number of a session, and
- * sending it again changes nothing.
+ * Whether the operation ends a transaction. Such operations are idempotent: their session and seq
+ * identify the transaction, not the sender.
  */
 export function isDecisionType(type: Operation['type'] | undefined): type is DecisionType {
   return type === 'commit' || type === 'abort' || type === 'resolve' || type === 'forget'

@@ -1,88 +1,101 @@
 /**
- * What became of a request. `not_applied`: it surely changed nothing and never will. `unknown`: it
- * may have been applied, or may still be.
+ * `not_applied`: the request changed nothing and never will. `unknown`: it may have been applied,
+ * or may still be.
  */
 export type Outcome = 'not_applied' | 'unknown'
 
 interface CodeInfo {
   readonly status: number
-  /** Sending it anew may succeed and cannot apply twice. */
+  /** A retry may succeed and cannot apply the request twice. */
   readonly retryable: boolean
-  /** What the reader of the error can do about it. */
+  /** Follows the description of what happened in a message, and appears in the API reference. */
   readonly advice: string
 }
 
-const TOO_LARGE = 'Keys hold 4 KiB, values 1 MiB, transactions 8 MiB and 1,024 operations.'
+const TOO_LARGE =
+  'The limits are 4 KiB per key, 1 MiB per value, and 8 MiB and 1,024 operations per transaction.'
 
-/** Every code a user can meet, once. HTTP status, retry and docs all come from here. */
+/** All public error codes. HTTP statuses, retry rules and documentation derive from this table. */
 export const CODES = {
   invalid_argument: { status: 400, retryable: false, advice: 'Correct the request.' },
   unauthenticated: { status: 401, retryable: false, advice: 'Send the token or cluster key.' },
-  forbidden: { status: 403, retryable: false, advice: 'This caller may not do that.' },
+  forbidden: { status: 403, retryable: false, advice: 'The caller lacks permission for this.' },
   not_found: { status: 404, retryable: false, advice: 'There is no such key.' },
   unknown_node: {
     status: 404,
     retryable: false,
-    advice: 'The cluster has no such node: GET /v1/cluster and keymesh cluster nodes list them.'
+    advice: 'List the nodes with "keymesh cluster nodes" or GET /v1/cluster.'
   },
   unknown_route: { status: 404, retryable: false, advice: 'See /openapi.json for the routes.' },
   not_a_number: {
     status: 409,
     retryable: false,
-    advice: 'The key must hold a safe integer as decimal text, and so must the result.'
+    advice:
+      'The stored value must be a safe integer in decimal text, and the result must be a safe ' +
+      'integer too.'
   },
   contention: {
     status: 409,
     retryable: true,
-    advice: 'Try again, with more time or fewer keys; the transaction changed nothing.'
+    advice: 'Nothing was written. Retry with a longer timeout or fewer keys.'
   },
   locked: {
     status: 409,
     retryable: true,
-    advice: 'Wait for longer, or try again later.'
+    advice: 'Wait longer for the lock, or retry later.'
   },
   lock_lost: {
     status: 409,
     retryable: false,
-    advice: 'Another may hold it by now: stop, and begin anew with a lock of your own.'
+    advice:
+      'Another client may hold the lock now. Stop the protected work and acquire the lock again.'
   },
   too_few_nodes: {
     status: 409,
     retryable: false,
     advice:
-      'Start another node first, or ask for fewer replicas; for what a new version brought, ' +
-      'update all nodes and run keymesh cluster upgrade.'
+      'Add a node or lower the number of replicas. If the request needs a newer cluster ' +
+      'version, update all nodes and run "keymesh cluster upgrade".'
   },
   compacted: {
     status: 410,
     retryable: false,
-    advice: 'What came since this cursor is no longer known; scan the keys, and watch anew.'
+    advice:
+      'The changes since this cursor are no longer stored. Scan the keys and start a new watch.'
   },
-  conflict: { status: 412, retryable: false, advice: 'Read the key again and decide anew.' },
+  conflict: {
+    status: 412,
+    retryable: false,
+    advice: 'Read the key again and retry with its current revision.'
+  },
   fenced: {
     status: 412,
     retryable: false,
-    advice: 'The lock is not held with this token any more: begin anew with a lock of your own.'
+    advice: 'The lock is no longer held with this token. Acquire the lock again.'
   },
   too_large: { status: 413, retryable: false, advice: TOO_LARGE },
   idempotency_reused: {
     status: 422,
     retryable: false,
-    advice: 'This Idempotency-Key stands for another request; draw a new one.'
+    advice: 'This Idempotency-Key was used for a different request. Use a new key.'
   },
-  overloaded: { status: 429, retryable: true, advice: 'Send less, or again a little later.' },
-  internal: { status: 500, retryable: false, advice: 'Please report it with the node log.' },
-  unavailable: { status: 503, retryable: true, advice: 'Too few nodes answer; try again later.' },
-  timeout: { status: 504, retryable: true, advice: 'Nothing came in time; read again.' },
+  overloaded: {
+    status: 429,
+    retryable: true,
+    advice: 'Retry later, or send fewer requests at once.'
+  },
+  internal: { status: 500, retryable: false, advice: 'Please report this with the node log.' },
+  unavailable: { status: 503, retryable: true, advice: 'Check "keymesh status", then retry.' },
+  timeout: { status: 504, retryable: true, advice: 'Retry, or use a longer timeout.' },
   unknown_outcome: {
     status: 504,
     retryable: false,
-    advice: 'The write may or may not have happened; read to find out.'
+    advice: 'The write may or may not have been applied; read the key to find out.'
   },
   wrong_cluster: {
     status: 421,
     retryable: false,
-    advice: 'Connect again: this connection belongs to a cluster that is no longer there.'
+    advice: 'The cluster that this client connected to has been replaced. Connect again.'
   },
   closed: { status: 503, retryable: false, advice: 'This client was closed.' },
   undecodable: { status: 500, retryable: false, advice: 'The codec cannot read the stored bytes.' }
@@ -90,31 +103,28 @@ export const CODES = {
 
 export type Code = keyof typeof CODES
 
-/** Refusals between our own parts. A router acts on them; no user ever sees one. All definite. */
+/** Internal rejections that the router handles; users never see them. Nothing was applied. */
 export type RoutingCode =
-  /** Not the leader of that group; the reply may name it. */
+  /** The node does not lead the group. The reply may name the leader. */
   | 'not_leader'
-  /** The router's map is older than the node's: fetch it and route anew. */
+  /** The router's map is out of date and must be fetched again. */
   | 'wrong_epoch'
-  /** The session is not known and too old to open; a new session must be drawn. */
+  /** The command is too old to open its session. The sender must start a new session. */
   | 'session_expired'
-  /** seq <= ackedUpTo: the sender already said that it has the answer. */
+  /** The sender has already acknowledged the result of this command. */
   | 'stale_request'
 
-/** A request that did not do what it was asked. */
 export interface Failure {
   readonly code: Code
   readonly message: string
   readonly outcome: Outcome
-  /** With `conflict`: the revision the key has; 0 when it is absent. */
+  /** With `conflict`: the current revision of the key, or 0 if it does not exist. */
   readonly revision?: number
-  /** With `locked`: who holds the lock, and since when, in ms since 1970. */
+  /** With `locked`: the holder of the lock, and when it acquired the lock (Unix ms). */
   readonly holder?: { readonly owner: string; readonly since: number }
-  /** With `overloaded`: when to come back. */
+  /** With `overloaded`: how long to wait before a retry. */
   readonly retryAfterMs?: number
-  /**
-   * Sent again as it was it does no harm, whatever happened: by its idempotency key, for example.
-   */
+  /** The request is safe to resend whatever its outcome, for example with an idempotency key. */
   readonly repeatable?: true
 }
 
@@ -122,20 +132,20 @@ export function failure(code: Code, message: string, outcome: Outcome = 'not_app
   return { code, message, outcome }
 }
 
-/** See the contract: an unknown outcome is not retryable, unless an idempotency key makes it so. */
+/** A failure with an unknown outcome is retryable only if the request is `repeatable`. */
 export function isRetryable(failed: Failure): boolean {
   if (failed.repeatable) return true
   return failed.outcome === 'not_applied' && CODES[failed.code].retryable
 }
 
-/** A call that did not do what it was asked. */
+/** The base class of the errors that KeyMesh calls throw. */
 export class KeyMeshError extends Error {
   override readonly name: string = 'KeyMeshError'
-  /** Stable; the same as in the HTTP API. */
+  /** A stable error code, the same as in the HTTP API. */
   readonly code: string
-  /** `not_applied`: it changed nothing and never will. `unknown`: it may have, or still may. */
+  /** `not_applied`: the call changed nothing and never will. `unknown`: it may take effect. */
   readonly outcome: Outcome
-  /** Calling again may succeed and cannot apply twice. */
+  /** A retry may succeed and cannot apply the call twice. */
   readonly retryable: boolean
 
   constructor(failed: Failure, options?: ErrorOptions) {
@@ -146,29 +156,30 @@ export class KeyMeshError extends Error {
   }
 }
 
-/** `ifRevision` did not hold. Nothing was written. */
+/** The key's revision did not match `ifRevision`. Nothing was written. */
 export class ConflictError extends KeyMeshError {
   override readonly name = 'ConflictError'
   declare readonly code: 'conflict'
-  /** The one the key has; 0: there is no such key. */
+  /** The current revision of the key, or 0 if it does not exist. */
   readonly revision: number
 
   constructor(revision: number, expected: number | undefined) {
-    const has = revision === 0 ? 'the key does not exist' : `the key has revision ${revision}`
-    const wanted = expected === 0 ? 'it was to be absent' : `revision ${expected} was expected`
+    const has = revision === 0 ? 'the key does not exist' : `the key is at revision ${revision}`
+    const wanted =
+      expected === 0 ? 'but it was expected not to exist' : `but revision ${expected} was expected`
     const message = `${has}, ${wanted}. ${CODES.conflict.advice}`
     super({ code: 'conflict', message, outcome: 'not_applied', revision })
     this.revision = revision
   }
 }
 
-/** Others held the lock until the wait was over. */
+/** The lock was still held by another owner when the wait ended. */
 export class LockedError extends KeyMeshError {
   override readonly name = 'LockedError'
   declare readonly code: 'locked'
-  /** What the holder says of itself; may be empty. */
+  /** The owner name that the holder chose; may be empty. */
   readonly owner: string
-  /** Since when it holds the lock, in ms since 1970 by the clock of this machine. */
+  /** When the holder acquired the lock, in Unix ms on this machine's clock. */
   readonly since: number
 
   constructor(failed: Failure, { owner, since }: NonNullable<Failure['holder']>) {
@@ -178,19 +189,19 @@ export class LockedError extends KeyMeshError {
   }
 }
 
-/** The write may have happened, or may still happen. `cause`: the abort reason, if that was why. */
+/** The write may have been applied, or may still be. After an abort, `cause` is the reason. */
 export class UnknownOutcomeError extends KeyMeshError {
   override readonly name = 'UnknownOutcomeError'
 }
 
-/** The codec cannot read what is stored. */
+/** The codec cannot decode the stored value. */
 export class UndecodableError extends KeyMeshError {
   override readonly name = 'UndecodableError'
   declare readonly code: 'undecodable'
   /** The value as it is stored. */
   readonly bytes: Uint8Array
   readonly revision: number
-  /** Of a watch: `from` it one goes on behind this change. */
+  /** Set by a watch. Pass it as `from` to resume after this change. */
   readonly cursor: string | undefined
 
   readonly #key: string
@@ -207,12 +218,12 @@ export class UndecodableError extends KeyMeshError {
   ) {
     const { length } = record.bytes
     const size = `${length} ${length === 1 ? 'byte' : 'bytes'}`
-    // The codec itself knows what it could not hold.
+    // A RangeError from the codec explains which value it cannot represent.
     const reason = cause instanceof RangeError ? ` (${cause.message})` : ''
     const message =
-      `the value of ${JSON.stringify(key)} (${size}) is not what the codec writes${reason}: ` +
-      'read it with the codec it was written with, such as text, or look at .bytes'
-    const fullMessage = context.written ? `what it came with was written; ${message}` : message
+      `the codec cannot decode the value of ${JSON.stringify(key)} (${size})${reason}; read ` +
+      `it with the codec that wrote it, such as text, or use the error's .bytes`
+    const fullMessage = context.written ? `the writes were applied, but ${message}` : message
     const outcome = context.written ? 'unknown' : 'not_applied'
     super({ code: 'undecodable', message: fullMessage, outcome }, { cause })
     this.bytes = record.bytes
@@ -221,12 +232,12 @@ export class UndecodableError extends KeyMeshError {
     this.#key = key
   }
 
-  /** The same of a change that was watched. */
+  /** Returns a copy of this error with the cursor of a watch. */
   at(cursor: string): UndecodableError {
     return new UndecodableError(this.#key, { ...this, cursor }, this.cause)
   }
 
-  /** The same of a call that has written something by then, which no outcome may deny. */
+  /** Returns a copy for a call that has already written, and so must not report `not_applied`. */
   afterWrites(): UndecodableError {
     return new UndecodableError(this.#key, this, this.cause, { written: true })
   }
@@ -240,10 +251,10 @@ export function errorOf(failed: Failure, options?: ErrorOptions): KeyMeshError {
     : new KeyMeshError(failed, options)
 }
 
-/** Refused calls come in thousands, and to write down a stack takes longer than to refuse one. */
+/** Under overload, capturing a stack trace would cost more than rejecting the call. */
 function withoutStack<T>(make: () => T): T {
   const { stackTraceLimit } = Error
-  // Where nobody may change it, stacks are written down.
+  // Reflect.set does not throw if Error is frozen.
   Reflect.set(Error, 'stackTraceLimit', 0)
   try {
     return make()

@@ -12,10 +12,9 @@ import { decodeWatchResponse, encodeWatchResponse } from './watch.ts'
 type Since<Kind extends string> = Readonly<Record<Kind, number>>
 
 /*
- * From which version of the cluster on each format may be used. An older node closes the link at
- * one that it does not know, and then gets no log entries any more; so nothing of a newer version
- * leaves a node before all nodes know it and the operator ran `keymesh cluster upgrade`. How to add
- * a format: docs/wire-format.md.
+ * The cluster version that each format requires. An older node closes the link when it receives an
+ * unknown format, and then gets no more log entries. A format is therefore used only after `keymesh
+ * cluster upgrade`. docs/wire-format.md describes how to add one.
  */
 
 const COMMANDS: Since<Operation['type']> = {
@@ -45,10 +44,7 @@ const COMMANDS: Since<Operation['type']> = {
 
 const CHECKS: Since<Work['checks'][number]['type']> = { revision: 1, exists: 1, value: 1, lock: 1 }
 
-/**
- * `upgrade` is what raises the version of the cluster: the leader lets it in as soon as every node
- * knows the new one.
- */
+/** `upgrade` raises the version itself, so the leader accepts it once all nodes support it. */
 const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   drain: 1,
   undrain: 1,
@@ -97,23 +93,23 @@ const FRAMES: Since<keyof typeof FRAME> = {
   relay: 2
 }
 
-/** The first version whose nodes send requests of clients on to others. */
+/** The first version in which nodes forward client requests to other nodes. */
 export const RELAYS_SINCE = FRAMES.relay
 
-/** The first version whose records can have attributes, and whose entries flag counters. */
+/** The first version in which records have attributes and increments mark counters. */
 export const ATTRIBUTES_SINCE = 2
 
-/** Tokens of sessions over HTTP that have not all partitions, see http/session-token.ts. */
+/** The first version in which an HTTP session token may omit partitions. */
 export const PARTIAL_SESSION_SINCE = 2
 
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
 )
 
-/** Since which version a frame of this kind may be sent to a node; 0: no version knows it. */
+/** The version that a frame kind requires, or 0 for an unknown kind. */
 export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?? 0
 
-/** Since which version `operation` may be proposed, with everything that it contains. */
+/** The version that `operation` requires, including the operations nested in it. */
 export function commandSince(operation: Operation): number {
   const since = COMMANDS[operation.type]
   switch (operation.type) {
@@ -145,28 +141,23 @@ function dataSince(operation: DataOperation): number {
   return isEncoded ? ATTRIBUTES_SINCE : COMMANDS[operation.type]
 }
 
-/** Since which version a node can read `request`. Throws Malformed at a garbled command. */
+/** The version that a request requires. Throws Malformed if its command cannot be decoded. */
 export function requestSince({ kind, body }: Pick<Request, 'kind' | 'body'>): number {
   const since = REQUESTS[kind]
   if (kind !== 'mutate' || operationTypeOf(body) === undefined) return since
   return Math.max(since, commandSince(decodeCommand(body).operation))
 }
 
-/** What the caller of something reads that the cluster is too old for. */
 export function upgradeRequiredMessage(since: number, clusterVersion: number): string {
   return (
-    `this needs cluster version ${since}, and the cluster runs version ${clusterVersion}: ` +
-    'once all its nodes are updated, run "keymesh cluster upgrade"'
+    `the request needs cluster version ${since}, but the cluster runs version ` +
+    `${clusterVersion}; update all nodes, then run "keymesh cluster upgrade"`
   )
 }
 
-/** Whether some format of this program may still be unknown to the other nodes of a cluster. */
 export const isOlderVersion = (clusterVersion: number): boolean => clusterVersion < PROTOCOL_VERSION
 
-/**
- * The body of an `ok` reply to a request of this kind, for a reader of `version`: without the
- * attributes of records if that version does not know them.
- */
+/** Removes record attributes from the body of an `ok` reply if `version` cannot read them. */
 export function downgradeBody(version: number, kind: RequestKind, body: Uint8Array): Uint8Array {
   if (version >= ATTRIBUTES_SINCE) return body
   switch (kind) {

@@ -31,19 +31,16 @@ const HEAD_ELEMENTS_MAX = 65_536
 
 export interface Frame {
   readonly kind: number
-  /** `kind` first. Nothing but the kind is checked yet: see fields.ts. */
+  /** Starts with `kind`. The other elements are not validated yet. */
   readonly head: readonly unknown[]
   /** A view into the frame. */
   readonly body: Uint8Array
 }
 
 /**
- * A frame in parts, for `Transport.send`. Layout:
+ * Returns the parts of a frame for `Transport.send`; `bodies` are not copied. Layout:
  *
  *   u32 head length, big endian | head: msgpack array, the kind first | body: opaque, to the end
- *
- * Values and entries go into the body as they are: they were encoded once and are never decoded
- * here. Requires: the sizes of limits.ts; `head` as `pack` wants it.
  */
 export function encodeFrame(
   head: readonly unknown[],
@@ -51,7 +48,7 @@ export function encodeFrame(
 ): readonly Uint8Array[] {
   const packed = packAfter(4, head)
   const length = packed.length - 4
-  assert(length <= FRAME_HEAD_BYTES_MAX, `frame head of ${length} bytes`)
+  assert(length <= FRAME_HEAD_BYTES_MAX, `the frame head is too large: ${length} bytes`)
   packed[0] = length >>> 24
   packed[1] = length >>> 16
   packed[2] = length >>> 8
@@ -59,18 +56,22 @@ export function encodeFrame(
   if (bodies.length === 0) return [packed]
   let bodyLength = 0
   for (const body of bodies) bodyLength += body.length
-  assert(bodyLength <= FRAME_BODY_BYTES_MAX, `frame body of ${bodyLength} bytes`)
+  assert(bodyLength <= FRAME_BODY_BYTES_MAX, `the frame body is too large: ${bodyLength} bytes`)
   return [packed, ...bodies]
 }
 
 /** Throws Malformed. Everything in the result is a view into `frame`. */
 export function decodeFrame(frame: Uint8Array): Frame {
-  if (frame.length > FRAME_BYTES_MAX) throw new Malformed(`frame of ${frame.length} bytes`)
+  if (frame.length > FRAME_BYTES_MAX)
+    throw new Malformed(`the frame has ${frame.length} bytes; the maximum is ${FRAME_BYTES_MAX}`)
   if (frame.length < 4) throw new Malformed('frame ends early')
   const headLength = headLengthOf(frame)
   if (headLength > frame.length - 4) throw new Malformed('frame ends early')
   const body = frame.subarray(4 + headLength)
-  if (body.length > FRAME_BODY_BYTES_MAX) throw new Malformed(`frame body of ${body.length} bytes`)
+  if (body.length > FRAME_BODY_BYTES_MAX)
+    throw new Malformed(
+      `the frame body has ${body.length} bytes; the maximum is ${FRAME_BODY_BYTES_MAX}`
+    )
   const packed = unpack(frame.subarray(4, 4 + headLength), FRAME_HEAD_BYTES_MAX)
   const head = asArray(packed, HEAD_ELEMENTS_MAX, 1)
   return { kind: asInteger(head[0], 1, KIND_MAX), head, body }

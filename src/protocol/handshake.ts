@@ -2,46 +2,39 @@ import { assert } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import type { ClusterId, NodeId, StoreId } from './ids.ts'
 
-/**
- * The newest formats that this program reads and writes: hellos, frames, commands and records. Part
- * of each hello.
- */
+/** The newest version of hellos, frames, commands and records that this build supports. */
 export const PROTOCOL_VERSION = 2
 
-/** Whether two nodes understand each other: N talks with N - 1 and N + 1. */
+/** A node of version N can talk to nodes of versions N - 1 to N + 1. */
 export const isPeerCompatible = (version: number, own: number = PROTOCOL_VERSION): boolean =>
   Math.abs(version - own) <= 1
 
-/** Clients of all earlier versions are served: they get the formats of their own version. */
+/** Clients of all earlier versions are served, in the formats of their own version. */
 export const isClientCompatible = (version: number, own: number = PROTOCOL_VERSION): boolean =>
   version <= own + 1
 
-/** How either end of a new link introduces itself. A client leaves most fields empty. */
+/** The first message from each end of a new link. A client leaves most fields empty. */
 export interface Hello {
-  /**
-   * The newest formats that this end can read. A node answers a client with the client's own
-   * version, if that is older: each client is served in the formats that it knows.
-   */
+  /** The sender's protocol version. A node answers an older client with the client's version. */
   readonly version: number
-  /** A program that only asks; it holds nothing and belongs to no cluster. */
   readonly client: boolean
-  /** Empty: belongs to no cluster yet. */
+  /** Empty until the node has joined a cluster. */
   readonly clusterId: ClusterId
   readonly nodeId: NodeId
   readonly storeId: StoreId
-  /** How often this data directory was started; with `bootNonce` it names one life of the node. */
+  /** How often the data directory was opened. With `bootNonce`, it identifies an incarnation. */
   readonly bootCount: number
-  /** Drawn at each start: two lives from copies of one disk differ in it. */
+  /** Random for each start, to distinguish processes that run on copies of one disk. */
   readonly bootNonce: number
-  /** Sequence of the last durable log record. Seen to go back, the disk is an old image. */
+  /** The sequence number of the last durable log record. A decrease reveals a restored disk. */
   readonly durableSequence: number
-  /** Of the cluster map it holds; 0: none. */
+  /** The epoch of the sender's cluster map, or 0 if it has none. */
   readonly epoch: number
-  /** It was told to form a cluster, and has not. */
+  /** The node was started with --bootstrap and has not formed a cluster yet. */
   readonly bootstrap: boolean
-  /** With `bootstrap`: how many nodes it waits for. */
+  /** With `bootstrap`: how many nodes the sender waits for. */
   readonly expect: number
-  /** What NodeRecord says of it: libp2p multiaddrs without the /p2p suffix. */
+  /** libp2p multiaddrs without the /p2p suffix. */
   readonly addresses: readonly string[]
   readonly http: string
   readonly zone: string
@@ -74,12 +67,11 @@ export const CLIENT_HELLO: Hello = {
  * Layout: version varint · flags u8 · clusterId, nodeId, storeId texts · bootCount, bootNonce,
  * durableSequence, epoch, expect varints · count u8 · addresses · http, zone texts
  *
- * From version 2 on more fields may follow, which a reader that does not know them ignores. A new
- * field is appended here under `if (hello.version >= 2)`, and read in `decodeHello` with a default
- * for when nothing `remaining` says that the sender does not know it.
+ * From version 2 on, readers ignore trailing bytes. To add a field, append it under `if
+ * (hello.version >= 2)`, and give it a default in `decodeHello` for when no bytes remain.
  */
 export function encodeHello(hello: Hello): Uint8Array {
-  assert(hello.addresses.length <= ADDRESSES_MAX, `${hello.addresses.length} addresses in a hello`)
+  assert(hello.addresses.length <= ADDRESSES_MAX, 'the hello has too many addresses')
   const writer = new ByteWriter()
   writer.varint(hello.version)
   writer.u8((hello.client ? CLIENT : 0) | (hello.bootstrap ? BOOTSTRAP : 0))
@@ -92,15 +84,13 @@ export function encodeHello(hello: Hello): Uint8Array {
   return writer.finish()
 }
 
-/**
- * Throws Malformed. Whether the formats of its version are understood is for the caller to judge
- * (`speaks`, `serves`).
- */
+/** Throws Malformed. The caller must check that the version is compatible. */
 export function decodeHello(bytes: Uint8Array): Hello {
-  if (bytes.length > HELLO_BYTES_MAX) throw new Malformed('hello too large')
+  if (bytes.length > HELLO_BYTES_MAX)
+    throw new Malformed(`the hello is too large: ${bytes.length} bytes`)
   const reader = new ByteReader(bytes)
   const version = reader.varint()
-  if (version === 0) throw new Malformed('hello of version 0')
+  if (version === 0) throw new Malformed('the hello has the invalid version 0')
   const flags = reader.u8()
   const clusterId = readHexId(reader, 'cluster id')
   const nodeId = reader.text(TEXT_BYTES_MAX)
@@ -115,7 +105,8 @@ export function decodeHello(bytes: Uint8Array): Hello {
   const zone = reader.text(TEXT_BYTES_MAX)
   if (version === 1) reader.end()
   const client = (flags & CLIENT) !== 0
-  if (client !== (nodeId === '')) throw new Malformed('a node has an id, a client has none')
+  if (client !== (nodeId === ''))
+    throw new Malformed('a hello must have a node id if and only if it comes from a node')
   const bootstrap = (flags & BOOTSTRAP) !== 0
   const incarnation = { bootCount, bootNonce, durableSequence, epoch }
   const location = { addresses, http, zone }
@@ -134,12 +125,14 @@ export function decodeHello(bytes: Uint8Array): Hello {
 
 function readAddresses(reader: ByteReader): string[] {
   const count = reader.u8()
-  if (count > ADDRESSES_MAX) throw new Malformed(`${count} addresses in a hello`)
+  if (count > ADDRESSES_MAX)
+    throw new Malformed(`the hello has ${count} addresses; the maximum is ${ADDRESSES_MAX}`)
   return Array.from({ length: count }, () => reader.text(TEXT_BYTES_MAX))
 }
 
 function readHexId(reader: ByteReader, field: string): string {
   const text = reader.text(TEXT_BYTES_MAX)
-  if (text !== '' && !/^[0-9a-f]{32}$/.test(text)) throw new Malformed(`not a ${field}`)
+  if (text !== '' && !/^[0-9a-f]{32}$/.test(text))
+    throw new Malformed(`invalid ${field} in the hello`)
   return text
 }

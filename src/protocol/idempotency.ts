@@ -3,23 +3,22 @@ import { type ByteReader, type ByteWriter, Malformed } from './bytes.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX } from './limits.ts'
 
 /**
- * What makes all requests that bear one idempotency key one request, whoever sends them (decision
- * 0062). Sessions do that for the copies of one sender; this, for senders who know nothing of each
- * other.
+ * Identifies a request by its idempotency key. Sessions deduplicate the retries of one sender;
+ * idempotency keys deduplicate across senders, such as two nodes that serve one HTTP caller.
  */
 export interface IdempotentRequest {
-  /** The idempotency key: 1 to 128 bytes, any bytes. */
+  /** 1 to 128 arbitrary bytes. */
   readonly key: Uint8Array
-  /** SHA-256 of what is asked for: another request under the same key is refused. */
+  /** The SHA-256 of the request. A different request with the same key is refused. */
   readonly digest: Uint8Array
-  /** Where it is not known already it does not run after this group time, ms since 1970. */
+  /** The latest group time (Unix ms) at which the request may run. */
   readonly notAfter: number
 }
 
-/** What a transaction under an idempotency key bears to the partition of that key. */
+/** Sent with a transaction to the partition of its idempotency key. */
 export interface IdempotentTransaction {
   readonly idempotency: IdempotentRequest
-  /** What its answer shows beside its votes, for repeats; no group looks into it. */
+  /** Opaque bytes that are stored with the votes, so that a retry can rebuild the response. */
   readonly responseData: Uint8Array
 }
 
@@ -31,7 +30,7 @@ export function writeIdempotentRequest(
   writer: ByteWriter,
   { key, digest, notAfter }: IdempotentRequest
 ): void {
-  assert(digest.length === DIGEST_BYTES, `a digest of ${digest.length} bytes`)
+  assert(digest.length === DIGEST_BYTES, `the digest has ${digest.length} bytes; expected 32`)
   writer.bytes(key).raw(digest).varint(notAfter)
 }
 
@@ -42,7 +41,7 @@ export function readIdempotentRequest(reader: ByteReader): IdempotentRequest {
   return { key, digest: reader.raw(DIGEST_BYTES), notAfter: reader.varint() }
 }
 
-/** Layout: once · shown with its length. */
+/** Layout: IdempotentRequest · responseData with its length. */
 export function writeIdempotentTransaction(
   writer: ByteWriter,
   { idempotency, responseData }: IdempotentTransaction
@@ -51,7 +50,7 @@ export function writeIdempotentTransaction(
   writer.bytes(responseData)
 }
 
-/** Throws Malformed. Views. */
+/** Throws Malformed. All byte fields are views into the input. */
 export function readIdempotentTransaction(reader: ByteReader): IdempotentTransaction {
   return {
     idempotency: readIdempotentRequest(reader),

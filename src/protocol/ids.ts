@@ -1,19 +1,17 @@
 import { assert } from '../platform/assert.ts'
 import type { ByteReader, ByteWriter } from './bytes.ts'
 
-/** A node's libp2p PeerId as text; made with its data directory, never changed. */
+/** A node's libp2p PeerId as text. It is created with the data directory and never changes. */
 export type NodeId = string
-/** One incarnation of a node's disk: 32 hex digits, registered in the cluster map. */
+/** Identifies a data directory: 32 hex digits, registered in the cluster map. */
 export type StoreId = string
-/** 32 hex digits, drawn when the cluster is formed. */
+/** 32 hex digits, generated when the cluster is formed. */
 export type ClusterId = string
 /** A Raft group: 0 is the system group, p + 1 is partition p. */
 export type GroupId = number
-/** A replica of one group; allotted by the system group's counter, never used twice. */
+/** Allocated by the system group and never reused. */
 export type ReplicaId = number
-/**
- * The origin of exactly-once numbering: 32 hex digits, drawn by a client or gateway at its start.
- */
+/** The scope of command sequence numbers: 32 random hex digits, chosen by the client. */
 export type SessionId = string
 
 export const SYSTEM_GROUP: GroupId = 0
@@ -28,10 +26,10 @@ export function hex(bytes: Uint8Array): string {
   return text
 }
 
-/** One sender writes the same session again and again. */
+/** A one-entry cache, because a sender encodes the same session id in every command. */
 let lastEncoded = { session: '', bytes: new Uint8Array(0) }
 
-/** Sessions travel as 16 bytes and are named by their 32 hex digits. */
+/** Writes the 32 hex digits of `session` as 16 bytes. */
 export function writeSession(writer: ByteWriter, session: SessionId): void {
   if (session !== lastEncoded.session) {
     assert(/^[0-9a-f]{32}$/.test(session), `not a session id: ${session}`)
@@ -47,10 +45,7 @@ interface CachedSession {
   readonly session: SessionId
 }
 
-/**
- * Names of the sessions met last. A few sessions make most commands, and naming one costs as much
- * as reading all the rest of a command.
- */
+/** Recent session ids are cached: converting one to hex costs as much as decoding a command. */
 const SESSION_CACHE_SIZE = 256
 const sessionCache = new Array<CachedSession | undefined>(SESSION_CACHE_SIZE).fill(undefined)
 
@@ -73,12 +68,12 @@ const CLUSTER_ID_BYTES = 16
 /** The first 48 bits are the time, as in a UUID of version 7 (RFC 9562); the others are random. */
 const TIME_DIGITS = 12
 const VERSION_7 = /^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
-/** The year 2100: an id with a later time is random throughout. */
+/** The year 2100. An id with a later time is an old, fully random one. */
 const FORMED_AT_MS_MAX = 4_102_444_800_000
 
-/** The id of a cluster that is formed at `wallMs` (Unix, ms); `random`: 16 bytes. */
+/** `wallMs` is the current Unix time, and `random` must have 16 bytes. */
 export function newClusterId(wallMs: number, random: Uint8Array): ClusterId {
-  assert(random.length === CLUSTER_ID_BYTES, `${random.length} random bytes for a cluster id`)
+  assert(random.length === CLUSTER_ID_BYTES, `expected 16 random bytes, got ${random.length}`)
   const bytes = random.slice()
   let time = Math.max(0, Math.floor(wallMs))
   for (let i = 5; i >= 0; i--) {
@@ -90,7 +85,7 @@ export function newClusterId(wallMs: number, random: Uint8Array): ClusterId {
   return hex(bytes)
 }
 
-/** When `cluster` was formed, by the clock of its first node; undefined: its id does not say. */
+/** When `cluster` was formed (Unix ms), or undefined if its id contains no time. */
 export function formedAt(cluster: ClusterId): number | undefined {
   if (!VERSION_7.test(cluster)) return undefined
   const ms = Number.parseInt(cluster.slice(0, TIME_DIGITS), 16)
@@ -98,8 +93,8 @@ export function formedAt(cluster: ClusterId): number | undefined {
 }
 
 /**
- * Whether `cluster` was surely formed after `other`. A cluster whose id has no time is older than
- * all that have one; of two without a time neither is younger.
+ * Whether `cluster` was formed after `other`. An id without a time is older than any id with one,
+ * and two ids without a time are unordered.
  */
 export function isYounger(cluster: ClusterId, other: ClusterId): boolean {
   const at = formedAt(cluster)

@@ -1,26 +1,23 @@
 import { utf8, utf8Text } from './bytes.ts'
 
-// What is wrong with JSON that people and programs send, in words that follow its name: "FILE is
-// UTF-16". Only for what was refused: JSON.parse is faster.
+// Explains why a text is not valid JSON. Each message continues a sentence that starts with the
+// name of the input ("FILE is UTF-16"). This is slower than JSON.parse.
 
 const BYTE_ORDER_MARK = '\ufeff'
-/** No call and no file takes so many levels. */
+/** Far deeper than any valid request or file. */
 const LEVELS_MAX = 500
 
-/** `text` without the mark that some editors and programs put before it (RFC 8259, 8.1). */
+/** RFC 8259, section 8.1, allows a parser to ignore a byte order mark. */
 export function stripByteOrderMark(text: string): string {
   return text.startsWith(BYTE_ORDER_MARK) ? text.slice(1) : text
 }
 
 const lenient = new TextDecoder('utf-8', { ignoreBOM: true })
 
-/**
- * Why `bytes` are not UTF-8 text, with the place of the first byte that does not belong there.
- * Undefined: they are.
- */
+/** Describes why and where `bytes` is not UTF-8. Returns undefined for valid UTF-8. */
 export function findEncodingError(bytes: Uint8Array): string | undefined {
   const [first = 1, second = 1] = bytes
-  // Its byte order mark, or the zero byte of a letter that ASCII has.
+  // UTF-16 JSON starts with a byte order mark, or with an ASCII character and its zero byte.
   if (first === 0 || second === 0 || ((first ^ second) === 1 && first >= 0xfe)) return 'is UTF-16'
   if (first === 0x1f && second === 0x8b) return 'is compressed with gzip'
   if (utf8Text(bytes) !== undefined) return undefined
@@ -32,19 +29,19 @@ export function findEncodingError(bytes: Uint8Array): string | undefined {
 
 const PLAIN = /[ \t\r\n]+|[{}[\],:]|-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y
 const ESCAPE = /\\(?:["\\/bfnrt]|u[\dA-Fa-f]{4})/y
-/** What may stand next, in the words of messages. */
+/** These values appear in messages. */
 type ExpectedToken = 'value' | 'property name' | 'colon' | 'comma' | 'end of file'
 
 /**
- * The first place where `text` is not JSON, and why; else the first name that stands twice in an
- * object, of whose values JSON.parse keeps the last. Undefined: neither.
+ * Describes the first syntax error in `text` or, if there is none, the first duplicate property
+ * name, which JSON.parse would accept. Returns undefined if there is neither.
  */
 export function findJsonError(text: string): string | undefined {
-  /** The names of each open object; undefined: an array. */
+  /** The property names of each open object, or undefined for an array. */
   const open: (Set<string> | undefined)[] = []
   let expected: ExpectedToken = 'value'
   let duplicate: string | undefined
-  /** Right behind an opening bracket, which may be closed at once. */
+  /** The previous token opened an object or array, so a closing bracket may follow. */
   let isEmpty = false
   const at = (offset: number): string => `at ${lineAndColumn(text, offset)}`
   for (let offset = 0; offset <= text.length; ) {
@@ -88,7 +85,7 @@ export function findJsonError(text: string): string | undefined {
   return duplicate
 }
 
-/** Where the token at `offset` ends, or why there is none; at the end of the text: there. */
+/** Returns the end offset of the token at `offset`, or an error message. */
 function matchEnd(pattern: RegExp, text: string, offset: number): number | string {
   if (offset === text.length) return offset
   pattern.lastIndex = offset
@@ -96,17 +93,17 @@ function matchEnd(pattern: RegExp, text: string, offset: number): number | strin
   return /^\/[/*]/.test(text.slice(offset, offset + 2)) ? 'invalid comment token' : 'invalid symbol'
 }
 
-/** Behind the closing quote. By hand: a pattern would need a stack as long as the string. */
+/** Like `matchEnd`, for a string. A regular expression could overflow the stack on a long one. */
 function stringEnd(text: string, from: number): number | string {
   for (let offset = from + 1; offset < text.length; offset++) {
     if (text[offset] === '"') return offset + 1
-    if (text.charCodeAt(offset) < 0x20) return 'a string with a control character or without an end'
+    if (text.charCodeAt(offset) < 0x20) return 'unterminated string or unescaped control character'
     if (text[offset] !== '\\') continue
     ESCAPE.lastIndex = offset
-    if (!ESCAPE.test(text)) return 'a string with an invalid escape'
+    if (!ESCAPE.test(text)) return 'invalid escape in the string'
     offset = ESCAPE.lastIndex - 1
   }
-  return 'a string without an end'
+  return 'unterminated string'
 }
 
 function lineAndColumn(text: string, offset: number): string {

@@ -3,7 +3,7 @@ import { readContentEncoding } from './attributes.ts'
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { KEY_BYTES_MAX, SWEEP_BATCH_MAX, VALUE_BYTES_MAX } from './limits.ts'
 
-/** What changes one key. `ifRevision` 0 means: only if there is no such key. */
+/** A write to one key. An `ifRevision` of 0 requires that the key does not exist. */
 export type DataOperation =
   | {
       readonly type: 'put'
@@ -21,7 +21,7 @@ export type DataOperation =
       readonly by: number
       readonly ifRevision?: number
     }
-  /** Sets a new ttl and nothing else. Without `ttlMs`: no expiry. */
+  /** Changes only the TTL. Without `ttlMs`, the key no longer expires. */
   | {
       readonly type: 'touch'
       readonly key: Uint8Array
@@ -29,9 +29,9 @@ export type DataOperation =
       readonly ifRevision?: number
     }
 
-/** First byte of an encoded data operation: appended to, never reordered. */
+/** Wire tags; they must never change. */
 export const DATA_OPERATION = { put: 1, delete: 2, increment: 3, touch: 6 } as const
-/** A put with a content encoding, which stands after its number; then the same as in a put. */
+/** The tag of a put with a content encoding. The encoding precedes the fields of a plain put. */
 export const ENCODED_PUT = 34
 
 const HAS_CONDITION = 1
@@ -41,21 +41,20 @@ export function isDataOperation(operation: { readonly type: string }): operation
   return Object.hasOwn(DATA_OPERATION, operation.type)
 }
 
-/** The operation alone, as it stands in a command: the same bytes for the same request. */
+/** The encoding is canonical: equal operations have equal bytes. */
 export function encodeOperation(operation: DataOperation): Uint8Array {
   const writer = new ByteWriter(dataOperationSize(operation) + 32)
   writeDataOperation(writer, operation)
   return writer.finish()
 }
 
-/** About so many bytes, encoded. */
+/** An estimate of the encoded size. */
 export function dataOperationSize(operation: DataOperation): number {
   const value = operation.type === 'put' ? operation.value.length : 0
   const encoding = operation.type === 'put' ? (operation.contentEncoding?.length ?? 0) : 0
   return operation.key.length + value + encoding + 16
 }
 
-/** Its number first. */
 export function writeDataOperation(writer: ByteWriter, operation: DataOperation): void {
   if (operation.type === 'put' && operation.contentEncoding !== undefined) {
     writer.u8(ENCODED_PUT).text(operation.contentEncoding)
@@ -84,7 +83,7 @@ export function writeDataOperation(writer: ByteWriter, operation: DataOperation)
   }
 }
 
-/** What follows the number `kind`. Throws Malformed. Keys and values are views. */
+/** Reads the fields after the tag `kind`. Throws Malformed. Keys and values are views. */
 export function readDataOperation(reader: ByteReader, kind: number): DataOperation {
   switch (kind) {
     case ENCODED_PUT: {
@@ -118,21 +117,18 @@ export function readDataOperation(reader: ByteReader, kind: number): DataOperati
 
 function readFlags(reader: ByteReader, allowed: number): number {
   const flags = reader.u8()
-  if (flags & ~allowed) throw new Malformed('unknown flags')
+  if (flags & ~allowed) throw new Malformed(`unknown flags ${flags}`)
   return flags
 }
 
-/** Throws Malformed. A view. */
+/** Returns a view into the input. Throws Malformed. */
 export function readKey(reader: ByteReader): Uint8Array {
   const key = reader.bytes(KEY_BYTES_MAX)
   if (key.length === 0) throw new Malformed('empty key')
   return key
 }
 
-/**
- * Of a group's leader alone: ends those of these keys whose ttl is over. It has no session, for
- * doing it again changes nothing.
- */
+/** Proposed by the leader to delete expired keys. It is idempotent and needs no session. */
 export interface SweepOperation {
   readonly type: 'sweep'
   readonly keys: readonly Uint8Array[]
@@ -141,23 +137,24 @@ export interface SweepOperation {
 /** First byte of the encoded operation. */
 export const SWEEP_OPERATION = { sweep: 32 } as const
 
-/** About so many bytes, encoded. */
+/** An estimate of the encoded size. */
 export function sweepOperationSize({ keys }: SweepOperation): number {
   let size = 8
   for (const key of keys) size += key.length + 2
   return size
 }
 
-/** Its number, count varint, each key with its length. */
+/** Layout: tag u8 · count varint · each key with its length. */
 export function writeSweepOperation(writer: ByteWriter, { keys }: SweepOperation): void {
   writer.u8(SWEEP_OPERATION.sweep).varint(keys.length)
   for (const key of keys) writer.bytes(key)
 }
 
-/** What follows the number. Throws Malformed. Keys are views. */
+/** Reads the fields after the tag. Throws Malformed. Keys are views. */
 export function readSweepOperation(reader: ByteReader): SweepOperation {
   const count = reader.varint()
-  if (count > SWEEP_BATCH_MAX) throw new Malformed(`${count} keys to sweep`)
+  if (count > SWEEP_BATCH_MAX)
+    throw new Malformed(`the sweep has ${count} keys; the maximum is ${SWEEP_BATCH_MAX}`)
   const keys: Uint8Array[] = []
   for (let i = 0; i < count; i++) keys.push(readKey(reader))
   return { type: 'sweep', keys }

@@ -3,52 +3,50 @@ import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { readKey } from './key-operation.ts'
 import { LOCK_BATCH_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN } from './limits.ts'
 
-/** Names a lock. A lock, a guard and a value may share a key, and have nothing to do with it. */
+/** User locks, pessimistic locks and values have separate namespaces. */
 export interface LockName {
   readonly key: Uint8Array
-  /** Not a user's lock but the store's own, which keeps others from writing the key. */
+  /** True for a transaction's pessimistic lock, which blocks other writers of the key. */
   readonly guard: boolean
 }
 
 /**
- * Somebody's place at a lock. `number`: the token of who holds it, or the ticket of who waits. Both
- * are numbers of the group's counter: none is given twice, and a later grant has a higher token.
+ * Identifies a holder by its token, or a waiter by its ticket. Both come from the group's counter,
+ * so they are unique, and a later grant has a higher token.
  */
 export interface LockEntryId extends LockName {
   readonly number: number
 }
 
 export interface Renewal extends LockEntryId {
-  /** The new ttl. Absent: as before. */
+  /** If absent, the entry keeps its TTL. */
   readonly ttlMs?: number
 }
 
 export interface LockExpiry extends LockEntryId {
-  /** How often the place was renewed, as the leader saw it: renewed since, it stays. */
+  /** The renewal count that the leader saw. If it has changed since, the entry does not expire. */
   readonly renewals: number
 }
 
-/** The commands of locks (docs/locks.md). */
 export type LockOperation =
   | (LockName & {
       readonly type: 'acquire'
-      /** Beside others who share it. */
       readonly shared: boolean
-      /** If it is not free: take a place in the queue. */
+      /** Whether to join the queue if the lock is not available. */
       readonly wait: boolean
       readonly ttlMs: number
-      /** Tells others who holds it. */
+      /** A name that is shown to other clients. */
       readonly owner: string
     })
-  /** The ttl of each place begins anew; each is told what became of it. All in one group. */
+  /** Restarts the TTL of each entry and returns its status. All must be in one group. */
   | { readonly type: 'renew'; readonly entries: readonly Renewal[] }
   | (LockName & { readonly type: 'release'; readonly token: number })
-  /** Waits no longer. Who was granted the lock meanwhile is told so, and holds it. */
+  /** Leaves the queue. If the lock was granted meanwhile, the result is that grant. */
   | (LockName & { readonly type: 'leave'; readonly ticket: number })
-  /** Of the group's leader alone: these were not renewed for their ttl. */
+  /** Proposed by the leader for entries that were not renewed within their TTL. */
   | { readonly type: 'expire'; readonly entries: readonly LockExpiry[] }
 
-/** First byte of an encoded operation of locks: appended to, never reordered. */
+/** Wire tags; they must never change. */
 export const LOCK_OPERATION = {
   acquire: 16,
   renew: 17,
@@ -70,12 +68,12 @@ export function isLockType(type: string): type is LockOperation['type'] {
   return Object.hasOwn(LOCK_OPERATION, type)
 }
 
-/** Whether it keeps or gives up places: refused for load, those would be lost or kept in vain. */
+/** Operations that must not be shed under load, or locks would be lost or held for too long. */
 export function isLockMaintenanceType(type: string | undefined): boolean {
   return type === 'renew' || type === 'release' || type === 'leave' || type === 'expire'
 }
 
-/** About so many bytes, encoded. */
+/** An estimate of the encoded size. */
 export function lockOperationSize(operation: LockOperation): number {
   switch (operation.type) {
     case 'acquire':
@@ -91,7 +89,6 @@ export function lockOperationSize(operation: LockOperation): number {
   }
 }
 
-/** Its number first. */
 export function writeLockOperation(writer: ByteWriter, operation: LockOperation): void {
   writer.u8(LOCK_OPERATION[operation.type])
   switch (operation.type) {
@@ -127,7 +124,7 @@ export function writeLockOperation(writer: ByteWriter, operation: LockOperation)
   }
 }
 
-/** What follows the number `kind`. Throws Malformed. Keys are views. */
+/** Reads the fields after the tag `kind`. Throws Malformed. Keys are views. */
 export function readLockOperation(reader: ByteReader, kind: number): LockOperation {
   switch (kind) {
     case LOCK_OPERATION.acquire: {
@@ -158,7 +155,7 @@ export function readLockOperation(reader: ByteReader, kind: number): LockOperati
   }
 }
 
-/** Layout: guard u8 · key with its length. Body of a request `lock`. */
+/** Layout: guard u8 · key with its length. This is the body of a `lock` request. */
 export function writeLockName(writer: ByteWriter, { guard, key }: LockName): void {
   writer.u8(guard ? GUARD : 0).bytes(key)
 }
@@ -168,7 +165,7 @@ export function readLockName(reader: ByteReader): LockName {
   return { guard: readFlags(reader, GUARD) === GUARD, key: readKey(reader) }
 }
 
-/** Layout: a name · number varint. Body of a request `await-grant`. */
+/** Layout: LockName · number varint. This is the body of an `await-grant` request. */
 export function writeLockEntryId(writer: ByteWriter, entry: LockEntryId): void {
   writeLockName(writer, entry)
   writer.varint(entry.number)
@@ -189,7 +186,9 @@ function readRenewal(reader: ByteReader): Renewal {
 function readTtl(reader: ByteReader): number {
   const ttlMs = reader.varint()
   if (ttlMs < LOCK_TTL_MS_MIN || ttlMs > LOCK_TTL_MS_MAX) {
-    throw new Malformed(`the ttl of a lock is ${LOCK_TTL_MS_MIN} to ${LOCK_TTL_MS_MAX} ms`)
+    throw new Malformed(
+      `the lock ttl is ${ttlMs} ms; it must be ${LOCK_TTL_MS_MIN} to ${LOCK_TTL_MS_MAX} ms`
+    )
   }
   return ttlMs
 }
@@ -203,53 +202,49 @@ function readFlags(reader: ByteReader, allowed: number): number {
 function readBatch<T>(reader: ByteReader, read: (reader: ByteReader) => T): readonly T[] {
   const count = reader.varint()
   if (count === 0 || count > LOCK_BATCH_MAX) {
-    throw new Malformed(`${count} places at locks, where 1 to ${LOCK_BATCH_MAX} may be`)
+    throw new Malformed(`the command has ${count} lock entries; expected 1 to ${LOCK_BATCH_MAX}`)
   }
   const all: T[] = []
   for (let i = 0; i < count; i++) all.push(read(reader))
   return all
 }
 
-/** Who holds a lock; of several who share it, who has held it longest. */
+/** For a shared lock, this describes the earliest of the current holders. */
 export interface LockHolder {
   readonly owner: string
-  /** For how long, in ms, by the time of the group. */
+  /** Measured in group time. */
   readonly heldMs: number
 }
 
-/** What commands of locks answer. */
 export type LockResult =
   | Granted
-  /** A place in the queue; `ahead`: so many wait before it. */
+  /** The caller is queued behind `ahead` other waiters. */
   | {
       readonly type: 'waiting'
       readonly ticket: number
       readonly ahead: number
       readonly holder: LockHolder
     }
-  /** Others hold it or wait for it, and no place in the queue was asked for. */
+  /** The lock is not available, and the caller did not want to wait. */
   | { readonly type: 'locked'; readonly holder: LockHolder }
-  /** The lock or the group has no room for another place. */
+  /** The lock or the group has reached its limit of holders and waiters. */
   | { readonly type: 'full' }
-  /** Of each place, in their order. */
+  /** One status for each entry of the request, in the same order. */
   | { readonly type: 'renewed'; readonly statuses: readonly RenewalStatus[] }
   | { readonly type: 'released' }
-  /** No place in the queue any more; nor the lock. */
+  /** The caller left the queue without getting the lock. */
   | { readonly type: 'left'; readonly holder: LockHolder }
-  /** There is no such place: it was released, left, or has expired. */
+  /** The entry no longer exists: it was released, left the queue or expired. */
   | Lost
 
-/** What became of one place that was to be renewed. */
 export type RenewalStatus =
-  /** The token holds. */
   | { readonly type: 'held' }
-  /** The ticket waits; so many wait before it. */
   | { readonly type: 'queued'; readonly ahead: number }
-  /** The ticket's lock was granted: from now on its place goes by the token. */
+  /** The waiter now holds the lock, and uses the token instead of its ticket. */
   | Granted
   | Lost
 
-/** The lock is held with this token; `ttlMs` after the request that it answers at the earliest. */
+/** The token is valid for at least `ttlMs` from the time the request was sent. */
 export interface Granted {
   readonly type: 'granted'
   readonly token: number
@@ -260,24 +255,23 @@ export interface Lost {
   readonly type: 'lost'
 }
 
-/** What a lock is: the answer to a request `lock`. */
+/** The response to a `lock` request. */
 export interface LockView {
-  /** Of the latest grant; 0: there was none, or nobody remembers it. */
+  /** The token of the latest grant, or 0 if none is stored. */
   readonly token: number
   readonly waiters: number
-  /** How many hold it. */
   readonly holders: number
-  /** Absent: nobody holds it. */
+  /** Absent if the lock is free. */
   readonly held?: LockHolder & {
-    /** Of this holder: not the latest, if several share it. */
+    /** The token of this holder. For a shared lock it may not be the latest one. */
     readonly token: number
     readonly shared: boolean
-    /** If it is not renewed, by the leader's clock. */
+    /** The remaining TTL on the leader's clock. */
     readonly expiresInMs: number
   }
 }
 
-/** Numbers in results: appended to, never reordered. */
+/** Wire tags; they must never change. */
 export const LOCK_RESULT = {
   granted: 17,
   waiting: 18,
@@ -290,7 +284,7 @@ export const LOCK_RESULT = {
 } as const
 const RENEWAL_STATUS = { held: 1, queued: 2, granted: 3, lost: 4 } as const
 
-/** What follows its number. */
+/** Writes the fields after the tag. */
 export function writeLockResult(writer: ByteWriter, result: LockResult): void {
   switch (result.type) {
     case 'granted':
@@ -317,7 +311,7 @@ export function writeLockResult(writer: ByteWriter, result: LockResult): void {
   }
 }
 
-/** What follows the number `kind`; undefined: it is none of locks. Throws Malformed. */
+/** Reads the fields after the tag. Returns undefined for other tags. Throws Malformed. */
 export function readLockResult(reader: ByteReader, kind: number): LockResult | undefined {
   switch (kind) {
     case LOCK_RESULT.granted:
@@ -334,7 +328,7 @@ export function readLockResult(reader: ByteReader, kind: number): LockResult | u
       return { type: 'full' }
     case LOCK_RESULT.renewed: {
       const count = reader.varint()
-      if (count > LOCK_BATCH_MAX) throw new Malformed(`${count} places at locks`)
+      if (count > LOCK_BATCH_MAX) throw new Malformed(`too many renewal statuses: ${count}`)
       const statuses: RenewalStatus[] = []
       for (let i = 0; i < count; i++) statuses.push(readRenewalStatus(reader))
       return { type: 'renewed', statuses }
@@ -399,7 +393,7 @@ function readRenewalStatus(reader: ByteReader): RenewalStatus {
     case RENEWAL_STATUS.lost:
       return { type: 'lost' }
     default:
-      throw new Malformed(`unknown verdict ${kind}`)
+      throw new Malformed(`unknown renewal status ${kind}`)
   }
 }
 

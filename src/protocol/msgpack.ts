@@ -1,57 +1,51 @@
 import { Packr, RESERVE_START_SPACE } from 'msgpackr/pack'
 import { Malformed } from './bytes.ts'
 
-/** Arrays within arrays. The deepest of our own formats has five. */
+/** The deepest KeyMesh format has five levels of arrays. */
 const DEPTH_MAX = 16
 /**
- * Array elements in one value, nested ones included. One byte of input becomes up to 64 bytes of
- * heap (empty arrays), so this and not the size of the input bounds what a hostile peer can make
- * us hold.
+ * Counts the elements of all arrays in a value. One input byte (an empty array) can take 64 bytes
+ * of heap, so the input size alone does not bound memory well enough.
  */
 const ELEMENTS_MAX = 131_072
 
-/**
- * `msgpackr/pack` is the entry without the native string extractor: no addon reaches the client.
- */
+/** `msgpackr/pack` is the entry point without the native addon, which clients must not load. */
 const packr = new Packr({ useRecords: false, structuredClone: false, int64AsType: 'number' })
 
 /**
- * Encodes numbers, text, bytes (Uint8Array), booleans, null and arrays of these. Everything else,
- * `undefined` and plain objects included, is refused by `unpack`: positional arrays only.
- * The result is never overwritten by a later call.
+ * Encodes numbers, strings, Uint8Arrays, booleans, null and arrays of these; `unpack` rejects
+ * everything else. Later calls never overwrite the result.
  */
 export function pack(value: unknown): Uint8Array {
   return toPlainBytes(packr.pack(value))
 }
 
-/** As `pack`, after `reserved` bytes (<= 255) whose content is undefined: the caller fills them. */
+/** Like `pack`, but leaves `reserved` bytes (at most 255) in front for the caller to fill. */
 export function packAfter(reserved: number, value: unknown): Uint8Array {
   return toPlainBytes(packr.pack(value, RESERVE_START_SPACE | reserved))
 }
 
-/** Not a Buffer, whose `slice` is a view where a copy is expected. */
+/** Avoids returning a Buffer, whose `slice` does not copy. */
 function toPlainBytes(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
 /**
- * Decodes what `pack` made. Throws Malformed at anything else. Bytes in the result are views into
- * `bytes`, as plain Uint8Arrays.
+ * Decodes the output of `pack`, and throws Malformed on anything else. Byte strings in the result
+ * are views into `bytes`.
  *
- * Not by msgpackr: whatever its options say, it accepts record definitions (which it compiles),
- * RegExp, Error, Set, Date and bigint, so its input would have to be walked first; building the
- * values on that walk is twice as fast (see docs/decisions/0010).
+ * msgpackr is unsafe for untrusted input: it always accepts record definitions (which it compiles),
+ * RegExp, Error, Set, Date and bigint. Decoding here is also faster than validating first.
  */
 export function unpack(bytes: Uint8Array, bytesMax: number): unknown {
   if (bytes.length > bytesMax) {
-    throw new Malformed(`${bytes.length} bytes where ${bytesMax} may stand`)
+    throw new Malformed(`the msgpack value has ${bytes.length} bytes; the maximum is ${bytesMax}`)
   }
   return new Unpacker(bytes).readAll()
 }
 
 const float = new DataView(new ArrayBuffer(8))
 
-/** Reads one value: numbers, text, bytes, booleans, null and arrays of these. */
 class Unpacker {
   readonly #bytes: Uint8Array
   #offset = 0
@@ -63,7 +57,7 @@ class Unpacker {
 
   readAll(): unknown {
     const value = this.#value(0)
-    if (this.#offset !== this.#bytes.length) throw new Malformed('bytes after the value')
+    if (this.#offset !== this.#bytes.length) throw new Malformed('unexpected bytes after the value')
     return value
   }
 
@@ -74,7 +68,7 @@ class Unpacker {
     if (token >= 0xc0) return this.#wide(token, depth)
     if (token >= 0xa0) return this.#text(token & 0x1f)
     if (token >= 0x90) return this.#array(token & 0x0f, depth)
-    throw new Malformed('a map')
+    throw new Malformed('msgpack maps are not allowed')
   }
 
   #wide(token: number, depth: number): unknown {
@@ -106,7 +100,7 @@ class Unpacker {
     }
   }
 
-  /** Extensions, maps, and 0xc1, which msgpack never uses, end up at the end. */
+  /** Also rejects the remaining tokens: extensions, maps and the unused 0xc1. */
   #number(token: number): number {
     switch (token) {
       case 0xcc:
@@ -116,7 +110,7 @@ class Unpacker {
       case 0xce:
         return this.#uint(4)
       case 0xcf:
-        // Rounded above 2^53, and still above it: `asInteger` refuses it.
+        // A value above 2^53 is rounded, but stays unsafe, so `asInteger` rejects it.
         return this.#uint(4) * 0x1_0000_0000 + this.#uint(4)
       case 0xd0:
         return (this.#uint(1) << 24) >> 24
@@ -134,14 +128,16 @@ class Unpacker {
         float.setUint32(4, this.#uint(4))
         return float.getFloat64(0)
       default:
-        throw new Malformed(`msgpack type 0x${token.toString(16)}`)
+        throw new Malformed(`unsupported msgpack type 0x${token.toString(16)}`)
     }
   }
 
   #array(length: number, depth: number): unknown[] {
-    if (depth >= DEPTH_MAX) throw new Malformed('nested too deep')
+    if (depth >= DEPTH_MAX)
+      throw new Malformed(`arrays are nested more than ${DEPTH_MAX} levels deep`)
     this.#elements += length
-    if (this.#elements > ELEMENTS_MAX) throw new Malformed('too many elements')
+    if (this.#elements > ELEMENTS_MAX)
+      throw new Malformed(`more than ${ELEMENTS_MAX} array elements`)
     if (length > this.#bytes.length - this.#offset) throw new Malformed('input ends early')
     const out: unknown[] = []
     for (let i = 0; i < length; i++) out.push(this.#value(depth + 1))
@@ -180,7 +176,7 @@ const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 /** Up to this length ASCII is read byte by byte, which is faster than a call of the decoder. */
 const SHORT_TEXT = 48
 
-/** The UTF-8 text of `length` bytes from `start`. Throws Malformed. Requires: they are there. */
+/** Decodes `length` bytes at `start` as UTF-8. The range must be in bounds. Throws Malformed. */
 export function textAt(bytes: Uint8Array, start: number, length: number): string {
   if (length === 0) return ''
   const end = start + length
@@ -192,7 +188,7 @@ export function textAt(bytes: Uint8Array, start: number, length: number): string
       if (byte >= 0x80) break
       units[i - start] = byte
     }
-    // At once: a text that grows by one is a tree of texts, flattened by its first reader.
+    // Appending one character at a time would build a rope that V8 must flatten later.
     if (i === end) return String.fromCharCode(...units)
   }
   try {
@@ -202,37 +198,38 @@ export function textAt(bytes: Uint8Array, start: number, length: number): string
   }
 }
 
-/**
- * Checks for the elements of an unpacked head, which may be anything. Each returns its argument
- * with its type, or throws Malformed.
- */
+/** Each `as…` function validates one element of an unpacked head, or throws Malformed. */
 
 export function asArray(value: unknown, lengthMax: number, lengthMin = 0): readonly unknown[] {
-  if (!Array.isArray(value)) throw new Malformed('not an array')
+  if (!Array.isArray(value)) throw new Malformed('expected an array')
   if (value.length < lengthMin || value.length > lengthMax) {
-    throw new Malformed(`${value.length} elements`)
+    throw new Malformed(
+      `the array has ${value.length} elements; expected ${lengthMin} to ${lengthMax}`
+    )
   }
   return value
 }
 
-/** An array of exactly `length` elements. */
 export function asTuple(value: unknown, length: number): readonly unknown[] {
   return asArray(value, length, length)
 }
 
 /** A safe integer in [min, max]; minus zero is refused, so that equal integers have equal bytes. */
 export function asInteger(value: unknown, min = 0, max = Number.MAX_SAFE_INTEGER): number {
-  if (!Number.isSafeInteger(value) || Object.is(value, -0)) throw new Malformed('not an integer')
+  if (!Number.isSafeInteger(value) || Object.is(value, -0))
+    throw new Malformed('expected an integer')
   const integer = value as number
-  if (integer < min || integer > max) throw new Malformed('integer out of range')
+  if (integer < min || integer > max) throw new Malformed(`${integer} is not in [${min}, ${max}]`)
   return integer
 }
 
 /** Text of at most `lengthMax` UTF-16 units. */
 export function asText(value: unknown, lengthMax: number, lengthMin = 0): string {
-  if (typeof value !== 'string') throw new Malformed('not text')
+  if (typeof value !== 'string') throw new Malformed('expected a string')
   if (value.length < lengthMin || value.length > lengthMax) {
-    throw new Malformed(`text of ${value.length}`)
+    throw new Malformed(
+      `the string has length ${value.length}; expected ${lengthMin} to ${lengthMax}`
+    )
   }
   return value
 }
@@ -242,36 +239,38 @@ const HEX_ID = /^[0-9a-f]{32}$/
 /** The text form of 16 bytes: cluster, store and session ids. */
 export function asHexId(value: unknown): string {
   if (value === lastId) return lastId
-  if (typeof value !== 'string' || !HEX_ID.test(value)) throw new Malformed('not a hex id')
+  if (typeof value !== 'string' || !HEX_ID.test(value)) throw new Malformed('expected a hex id')
   lastId = value
   return value
 }
 
-/** Nearly every request bears the id of the one cluster there is. */
+/** Caches the last valid id, because nearly every request carries the same cluster id. */
 let lastId = '0'.repeat(32)
 
 /** A libp2p PeerId in text form; base58 or base32, so letters and digits only. */
 export function asPeerId(value: unknown): string {
   const text = asText(value, 128, 1)
-  if (!/^[0-9A-Za-z]+$/.test(text)) throw new Malformed('not a peer id')
+  if (!/^[0-9A-Za-z]+$/.test(text)) throw new Malformed('expected a peer id')
   return text
 }
 
-/** A view into the decoded input: copy what outlives it. */
+/** Returns a view into the input. Copy it if it must outlive the input. */
 export function asBytes(value: unknown, lengthMax: number, lengthMin = 0): Uint8Array {
-  if (!(value instanceof Uint8Array)) throw new Malformed('not bytes')
+  if (!(value instanceof Uint8Array)) throw new Malformed('expected a byte string')
   if (value.length < lengthMin || value.length > lengthMax) {
-    throw new Malformed(`${value.length} bytes`)
+    throw new Malformed(
+      `the field has ${value.length} bytes; expected ${lengthMin} to ${lengthMax}`
+    )
   }
   return value
 }
 
 export function asBoolean(value: unknown): boolean {
-  if (typeof value !== 'boolean') throw new Malformed('not a boolean')
+  if (typeof value !== 'boolean') throw new Malformed('expected a boolean')
   return value
 }
 
-/** The member of `choices` at index `value`: how closed unions of text travel as small numbers. */
+/** Decodes a member of a string union that was sent as its index in `choices`. */
 export function asChoice<T>(value: unknown, choices: readonly T[]): T {
   return choices[asInteger(value, 0, choices.length - 1)] as T
 }

@@ -16,10 +16,10 @@ type Head = readonly unknown[]
 
 const GROUPS_MAX = 8_192
 const PEERS_MAX = 1_024
-/** What a status may say in full: with the longest names that is a fifth of a frame's head. */
+/** With the longest node ids, this many moves fill a fifth of a frame head. */
 export const STATUS_MOVES_MAX = 32
 
-/** One group of a read confirmation: does `to` still follow `from`, the leader of `term`? */
+/** Asks replica `to` to confirm that `from` is still its leader in `term` (ReadIndex). */
 export interface ConfirmGroup {
   readonly group: GroupId
   readonly from: ReplicaId
@@ -27,7 +27,7 @@ export interface ConfirmGroup {
   readonly term: number
 }
 
-/** [kind, boot nonce of the asker, round, flat groups: group, from, to, term, …] */
+/** Head: [kind, sender's boot nonce, round, [group, from, to, term, …]] */
 export interface Confirm {
   readonly nonce: number
   readonly round: number
@@ -43,7 +43,8 @@ export function encodeConfirm({ nonce, round, groups }: Confirm): Parts {
 export function decodeConfirm(head: Head): Confirm {
   const [, nonce, round, flat] = asTuple(head, 4)
   const numbers = asArray(flat, GROUPS_MAX * 4)
-  if (numbers.length % 4 !== 0) throw new Malformed('confirm groups')
+  if (numbers.length % 4 !== 0)
+    throw new Malformed('the group list of a confirm frame is truncated')
   const groups: ConfirmGroup[] = []
   for (let i = 0; i < numbers.length; i += 4) {
     groups.push({
@@ -56,7 +57,7 @@ export function decodeConfirm(head: Head): Confirm {
   return { nonce: asInteger(nonce), round: asInteger(round), groups }
 }
 
-/** [kind, nonce and round of the question, groups not confirmed] */
+/** Head: [kind, nonce and round of the request, groups that were not confirmed] */
 export interface ConfirmReply {
   readonly nonce: number
   readonly round: number
@@ -73,9 +74,9 @@ export function decodeConfirmReply(head: Head): ConfirmReply {
   return { nonce: asInteger(nonce), round: asInteger(round), failed: groups }
 }
 
-/** Asks a leader how far its groups are: see FreshnessRounds. [kind, nonce, round, groups] */
+/** Asks a leader for the applied indexes of its groups. Head: [kind, nonce, round, groups] */
 export interface StalenessQuery {
-  /** Of the life that asks; it comes back with the answer. */
+  /** The sender's boot nonce, which the reply echoes. */
   readonly nonce: number
   readonly round: number
   readonly groups: readonly GroupId[]
@@ -94,11 +95,11 @@ export function decodeStalenessQuery(head: Head): StalenessQuery {
   }
 }
 
-/** For those of the groups of which the leader is sure. [kind, nonce, round, [group, index, …]] */
+/** Lists only groups with confirmed leadership. Head: [kind, nonce, round, [group, index, …]] */
 export interface StalenessReply {
   readonly nonce: number
   readonly round: number
-  /** Applied there, at or after everything committed before the question was asked. */
+  /** Each applied index covers everything that was committed before the query was sent. */
   readonly indexes: readonly (readonly [GroupId, number])[]
 }
 
@@ -114,7 +115,7 @@ export function decodeStalenessReply(head: Head): StalenessReply {
 /** [group, number, group, number, …] */
 function asPairs(value: unknown): [GroupId, number][] {
   const numbers = asArray(value, GROUPS_MAX * 2)
-  if (numbers.length % 2 !== 0) throw new Malformed('half a pair')
+  if (numbers.length % 2 !== 0) throw new Malformed('a list of pairs has an odd length')
   const pairs: [GroupId, number][] = []
   for (let i = 0; i < numbers.length; i += 2) {
     pairs.push([asInteger(numbers[i]), asInteger(numbers[i + 1])])
@@ -122,35 +123,31 @@ function asPairs(value: unknown): [GroupId, number][] {
   return pairs
 }
 
-/** A node somebody can dial, as told by another. */
 export interface KnownPeer {
   readonly node: NodeId
   readonly addresses: readonly string[]
 }
 
-/** What a node says of itself once a second and at each new link. */
+/** Each node sends its status once a second and on every new link. */
 export interface Status {
   readonly epoch: number
-  /** Its wall clock, Unix ms. */
+  /** The sender's wall clock, in Unix ms. */
   readonly wall: number
-  /**
-   * The time of the cluster there, and whether it is that for sure; undefined: not sent by or to a
-   * node of version 1.
-   */
+  /** The sender's cluster time, and whether it is reliable. Undefined in protocol version 1. */
   readonly time: { readonly time: number; readonly isKnown: boolean } | undefined
   readonly durableSequence: number
-  /** Groups it leads: [group, term]. */
+  /** The groups that the sender leads, as [group, term]. */
   readonly led: readonly (readonly [GroupId, number])[]
-  /** Groups whose replica there must not lead: its state is damaged. */
+  /** The groups that the sender cannot lead because its replica is damaged. */
   readonly ineligible: readonly GroupId[]
-  /** Groups it leads whose members are not those that the map of `epoch` wants. */
+  /** The groups in `led` whose members differ from the map of `epoch`. */
   readonly moving: readonly GroupId[]
-  /** More of some of these, for people. */
+  /** Details on up to STATUS_MOVES_MAX of the `moving` groups, for operators. */
   readonly moves: readonly GroupMove[]
-  /** Groups whose turn to move has not come; of who leads the system group, else 0. */
+  /** The number of moves that have not started; 0 unless the sender leads the system group. */
   readonly waiting: number
   readonly disk: DiskLevel
-  /** Nodes it is linked to; how nodes that share only a seed find each other. */
+  /** The sender's peers. This lets nodes that share only a seed find each other. */
   readonly peers: readonly KnownPeer[]
 }
 
@@ -197,7 +194,7 @@ export function decodeStatus(head: Head): Status {
 function asMove(value: unknown): GroupMove {
   const [group, sentBytes, memberFields] = asTuple(value, 3)
   const flat = asArray(memberFields, MEMBERS_MAX * 3)
-  if (flat.length % 3 !== 0) throw new Malformed('half a member')
+  if (flat.length % 3 !== 0) throw new Malformed('the member list of a move is truncated')
   const members: Member[] = []
   for (let i = 0; i < flat.length; i += 3) {
     const [replica, node, voter] = flat.slice(i, i + 3)
@@ -216,13 +213,13 @@ export interface SnapshotChunk {
   readonly group: GroupId
   readonly from: ReplicaId
   readonly to: ReplicaId
-  /** The leader's. */
+  /** The leader's term. */
   readonly term: number
-  /** Tells transfers of one leader apart. */
+  /** Distinguishes the transfers of one leader. */
   readonly transfer: number
   readonly sequence: number
   readonly last: boolean
-  /** The mark the state stands at: index, term, configuration. */
+  /** An encoded SnapshotMetadata. */
   readonly metadata: Uint8Array
 }
 
@@ -251,7 +248,7 @@ export function decodeSnapshotChunk(
   }
 }
 
-/** The receiver has every chunk below `next`; `done`: the whole state is durable there. */
+/** Acknowledges all chunks below `next`. `done` means that the whole snapshot is durable. */
 export interface SnapshotReply {
   readonly group: GroupId
   readonly from: ReplicaId
@@ -281,10 +278,10 @@ export function decodeSnapshotReply(head: Head): SnapshotReply {
   }
 }
 
-/** Body: an encoded ClusterView; pushed when the map changed, and to whoever holds an older one. */
+/** Carries an encoded ClusterView. Sent when the map changes, and to peers with an older map. */
 export const encodeMapPush = (view: Uint8Array): Parts => encodeFrame([FRAME.map], [view])
 
-/** What a replica of `group` on the sending node holds at applied index `index`. */
+/** The state digest of the sender's replica of `group` at applied index `index`. */
 export interface DigestClaim {
   readonly group: GroupId
   readonly index: number
@@ -293,7 +290,7 @@ export interface DigestClaim {
 
 const DIGEST_LENGTH_MAX = 128
 
-/** [kind, flat claims: group, index, digest, …] */
+/** Head: [kind, [group, index, digest, …]] */
 export function encodeDigests(claims: readonly DigestClaim[]): Parts {
   const flat: unknown[] = []
   for (const { group, index, digest } of claims) flat.push(group, index, digest)
@@ -302,7 +299,7 @@ export function encodeDigests(claims: readonly DigestClaim[]): Parts {
 
 export function decodeDigests(head: Head): DigestClaim[] {
   const flat = asArray(asTuple(head, 2)[1], GROUPS_MAX * 6)
-  if (flat.length % 3 !== 0) throw new Malformed('digest claims')
+  if (flat.length % 3 !== 0) throw new Malformed('the list of digests is truncated')
   const claims: DigestClaim[] = []
   for (let i = 0; i < flat.length; i += 3) {
     const digest = asText(flat[i + 2], DIGEST_LENGTH_MAX, 1)
@@ -311,10 +308,7 @@ export function decodeDigests(head: Head): DigestClaim[] {
   return claims
 }
 
-/**
- * [kind, reason, boot nonce]: the last frame on a link that its sender will not have, for the life
- * of the peer that the nonce names.
- */
+/** The last frame on a rejected link. `bootNonce` identifies the rejected peer's incarnation. */
 export const encodeRefused = (reason: string, bootNonce: number): Parts =>
   encodeFrame([FRAME.refused, reason, bootNonce])
 
@@ -323,22 +317,21 @@ export function decodeRefused(head: Head): { readonly reason: string; readonly n
   return { reason: asText(reason, 256), nonce: asInteger(nonce) }
 }
 
-/** In one frame. */
 export const REMOVALS_PER_FRAME_MAX = 1_024
 
-/** A replica that the cluster map wants no more asks whether it is still a member of its group. */
+/** A replica that is no longer in the cluster map asks whether it is still in its group. */
 export interface RemovalQuery {
   readonly group: GroupId
   readonly replica: ReplicaId
 }
 
-/** It is not: the configuration in force at this committed entry names others. */
+/** Confirms that the configuration at this committed entry does not contain the replica. */
 export interface RemovalReply extends RemovalQuery {
   readonly term: number
   readonly index: number
 }
 
-/** [kind, flat: group, replica, …] */
+/** Head: [kind, [group, replica, …]] */
 export function encodeRemovalQueries(queries: readonly RemovalQuery[]): Parts {
   return encodeFrame([
     FRAME.removalQuery,
@@ -351,7 +344,7 @@ export function decodeRemovalQueries(head: Head): readonly RemovalQuery[] {
   return readTuples(head, 2).map(([group = 0, replica = 0]) => ({ group, replica }))
 }
 
-/** [kind, flat: group, replica, term, index, …] */
+/** Head: [kind, [group, replica, term, index, …]] */
 export function encodeRemovalReplies(replies: readonly RemovalReply[]): Parts {
   const flat = replies.flatMap((one) => [one.group, one.replica, one.term, one.index])
   return encodeFrame([FRAME.removalReply, flat])
@@ -366,7 +359,7 @@ export function decodeRemovalReplies(head: Head): readonly RemovalReply[] {
 
 function readTuples(head: Head, size: number): readonly (readonly number[])[] {
   const numbers = asArray(asTuple(head, 2)[1], REMOVALS_PER_FRAME_MAX * size)
-  if (numbers.length % size !== 0) throw new Malformed('half a departure')
+  if (numbers.length % size !== 0) throw new Malformed('the list of replica removals is truncated')
   const tuples: number[][] = []
   for (let i = 0; i < numbers.length; i += size) {
     tuples.push(numbers.slice(i, i + size).map((number) => asInteger(number)))
@@ -374,10 +367,10 @@ function readTuples(head: Head, size: number): readonly (readonly number[])[] {
   return tuples
 }
 
-/** A key of a state machine's table and what stands there. */
+/** One row of a state machine's table. */
 export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 
-/** Entries in one page at most: what a page of tiny ones may cost in memory. */
+/** Bounds the memory that decoding a page of tiny entries can take. */
 export const PAGE_ENTRIES_MAX = 65_536
 
 /** Layout: count varint, then per entry key and value, each with its length. */
@@ -389,7 +382,7 @@ export function encodeStatePage(entries: readonly StateEntry[]): Uint8Array {
   return writer.finish()
 }
 
-/** Throws Malformed. Copies: a page outlives its frame. */
+/** Throws Malformed. The entries are copied because they outlive the frame. */
 export function decodeStatePage(bytes: Uint8Array): StateEntry[] {
   const reader = new ByteReader(bytes)
   const count = reader.varint()

@@ -5,9 +5,8 @@ let h64Raw: XXHashAPI['h64Raw'] | undefined
 let loading: Promise<void> | undefined
 
 /**
- * Compiles the WebAssembly module of the hash, once per process; every call after that is
- * synchronous. `connect` and `createNode` wait for it. Not a top-level `await`: `require` refuses
- * modules that have one.
+ * Compiles the WebAssembly hash once per process; `connect` and `createNode` wait for this. A
+ * top-level `await` is not an option because `require` cannot load such modules.
  */
 export function loadHash(): Promise<void> {
   loading ??= xxhash().then((api) => {
@@ -22,13 +21,13 @@ const CLOSE = 0x7d
 
 /** xxh64 with seed 0 (`xxh64-0` in the settings of a cluster): an unsigned 64-bit number. */
 export function hash64(bytes: Uint8Array): bigint {
-  assert(h64Raw !== undefined, 'the hash is used before loadHash has ended')
+  assert(h64Raw !== undefined, 'hash64 was called before loadHash finished')
   return h64Raw(bytes, SEED)
 }
 
 /**
- * The part of `key` that places it: what stands between its first `{` and the first `}` after it,
- * if that is at least one byte; else all of it. A view into `key`.
+ * Returns the key's hash tag, as in Redis Cluster: the bytes between the first `{` and the next
+ * `}`. Returns the whole key if the tag is missing or empty.
  */
 export function hashedPart(key: Uint8Array): Uint8Array {
   const open = key.indexOf(OPEN)
@@ -37,7 +36,7 @@ export function hashedPart(key: Uint8Array): Uint8Array {
   return close > open + 1 ? key.subarray(open + 1, close) : key
 }
 
-/** Where all keys that begin with `prefix` are; undefined: anywhere. */
+/** The partition of all keys with `prefix`, or undefined if it has no complete hash tag. */
 export function partitionOfPrefix(prefix: Uint8Array, partitions: number): number | undefined {
   const isTagged = hashedPart(prefix).length < prefix.length
   return isTagged ? partitionOf(prefix, partitions) : undefined
@@ -47,7 +46,7 @@ export function partitionOfPrefix(prefix: Uint8Array, partitions: number): numbe
 export function partitionOf(key: Uint8Array, partitions: number): number {
   assert(
     partitions >= 1 && (partitions & (partitions - 1)) === 0,
-    `${partitions} partitions: not a power of two`
+    `the number of partitions must be a power of two, got ${partitions}`
   )
   // Shifting by 32 would not shift at all.
   if (partitions === 1) return 0

@@ -2,35 +2,30 @@ import { type Attributes, encodeAttributes, readAttributes } from './attributes.
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from './limits.ts'
 
-/** What a read answers about a key that exists. */
 export interface ReadRecord {
   readonly value: Uint8Array
   readonly revision: number
-  /** Milliseconds left, at the moment of the answer. */
+  /** The remaining TTL at the time of the response. */
   readonly expiresInMs?: number
-  /** When that is over, by the time of the group. */
+  /** In group time. */
   readonly expiresAt?: number
   readonly attributes?: Attributes
 }
 
 /**
- * A key past its ttl by the clock of the answering replica alone: no entry says so yet, and another
- * replica, whose clock is behind, would show it still.
+ * A record that has expired by the clock of the answering replica, but not yet in the log. A
+ * replica with a slower clock would still return it.
  */
 export interface ObservedExpiry {
-  /** Of the record that was passed over. */
   readonly revision: number
   readonly expiresAt: number
 }
 
-/** Neither: there is no such key, and the log says so. */
+/** Without `record` and `observedExpiry`, the key is absent according to the log. */
 export interface ReadResponse {
   readonly record?: ReadRecord
   readonly observedExpiry?: ObservedExpiry
-  /**
-   * Of an absent key, if the replica tells: an index of its log after which no key was created that
-   * this one could be. Absent at one moment after it, it was absent ever since.
-   */
+  /** Only for an absent key: the key was not created at any log index after this one. */
   readonly absentSince?: number
 }
 
@@ -48,13 +43,13 @@ const EXPIRED = 4
 const HAS_ATTRIBUTES = 8
 
 /**
- * Body of an `ok` reply to `get`, by its first byte:
+ * Encodes the body of an `ok` reply to `get`. The first byte selects the layout:
  *
- *   0       absent; then nothing, or the index of ReadAnswer.quietSince
+ *   0       absent: optionally `absentSince`
  *   1       revision · value to the end
- *   1 | 2   revision · ms left · expires at · value to the end
- *   4       absent by the clock alone: revision · expires at
- *   … | 8   with 1: attributes stand before the value; only for readers from version 2 on
+ *   1 | 2   revision · expiresInMs · expiresAt · value to the end
+ *   4       observed expiry: revision · expiresAt
+ *   … | 8   with 1: attributes precede the value (version 2 and later)
  */
 export function encodeRead(
   record: StoredRecord | undefined,
@@ -85,7 +80,7 @@ export function decodeRead(bytes: Uint8Array): ReadResponse {
     case 0: {
       if (reader.remaining === 0) return {}
       const absentSince = reader.varint()
-      if (absentSince > LOG_NUMBER_MAX) throw new Malformed('an index that nobody counts to')
+      if (absentSince > LOG_NUMBER_MAX) throw new Malformed(`log index ${absentSince} is too large`)
       reader.end()
       return { absentSince }
     }
@@ -117,7 +112,7 @@ export function decodeRead(bytes: Uint8Array): ReadResponse {
   }
 }
 
-/** The one lapse that stands for both: it passes over whatever either of them does. */
+/** Returns an observed expiry that covers every record that `a` or `b` covers. */
 export function mergeExpiries(
   a: ObservedExpiry | undefined,
   b: ObservedExpiry | undefined
@@ -129,7 +124,7 @@ export function mergeExpiries(
   }
 }
 
-/** Whether whoever saw `lapse` has seen the end of `record`, too. */
+/** Whether a session that has seen `observedExpiry` must treat `record` as expired. */
 export function isKnownExpired(record: ReadRecord, observedExpiry: ObservedExpiry): boolean {
   const { revision, expiresAt = Number.POSITIVE_INFINITY } = record
   return revision <= observedExpiry.revision && expiresAt <= observedExpiry.expiresAt

@@ -8,22 +8,18 @@ import { asArray, asChoice, asHexId, asInteger, asText, asTuple } from './msgpac
 export type Consistency = 'strong' | 'session' | 'eventual'
 
 /**
- * - `get`: body is the key.
- * - `mutate`: body is an encoded Command, which the leader appends as it came.
- * - `basis`: asks any replica for its applied index (see Command.basis); no quorum behind it.
- * - `outcome`: body is a transaction's session and seq, see writeTransactionId; the leader of its
- *   anchor answers with a Result: `pending`, `ended`, or `gone` when it knows nothing of it.
- * - `lock`: body is the name of a lock, see writeLockName; its leader answers with a LockView.
- * - `await-grant`: body is a place in the queue of a lock, see writeLockPlace; answered with a
- *   Result when it is over: `granted` or `lost`.
- * - `scan`: body is an encoded ScanRequest; answered like `get`, with a ScanPage.
- * - `watch`: body is an encoded WatchQuestion, which may be about other groups than that of the
- *   request; any node answers with what its replicas can tell.
- * - `position`: asks the leader for the number that the last command took of the group's counter,
- *   as a strong read.
- * - `prospect`: asks the leader of the system group, as a strong read, for the cluster as it is and
- *   where its groups are going: see Prospect.
- * - `map`: asks for the cluster map and the leaders the node knows of; any node answers.
+ * Each kind with its request body → response body. The names are also metric label values.
+ * - `get`: key → see encodeRead.
+ * - `mutate`: Command, which the leader appends unchanged → Result.
+ * - `basis`: fetches the applied index of any replica, for `Command.knownApplied`.
+ * - `map`: nothing → ClusterView, from any node.
+ * - `outcome`: TransactionId → Result (`pending`, `ended` or `gone`), from the anchor's leader.
+ * - `lock`: LockName → LockView.
+ * - `await-grant`: LockEntryId of a waiter → Result (`granted` or `lost`) when the wait ends.
+ * - `scan`: ScanRequest → ScanPage.
+ * - `watch`: WatchQuery, which may cover several groups → WatchPages, from any node.
+ * - `position`: nothing → the group's counter, as a strong read.
+ * - `prospect`: nothing → PlacementStatus, as a strong read of the system group.
  */
 export type RequestKind =
   | 'get'
@@ -38,34 +34,32 @@ export type RequestKind =
   | 'position'
   | 'prospect'
 
-/** What a router asks a node, over a client link or a node link alike. */
+/** A request from a router to a node, on a client link or a link between nodes. */
 export interface Request {
   /** Unique among the requests of this sender on this link. */
   readonly id: number
   readonly kind: RequestKind
   readonly clusterId: ClusterId
   readonly group: GroupId
-  /** Of the map the sender routed by. */
+  /** The epoch of the sender's cluster map. */
   readonly epoch: number
-  /** Milliseconds the sender still waits, counted from its sending. */
+  /** The sender's remaining timeout when it sent the request. */
   readonly timeoutMs: number
-  /** With `get` and `scan`. */
+  /** Used only by `get` and `scan`. */
   readonly consistency: Consistency
   /** With `session` reads: the index the replica must have applied. */
   readonly minApplied: number
-  /** Who asks; empty: anybody the link admits. */
+  /** Reserved for the caller's identity; currently empty. */
   readonly principal: string
-  /** Follows one request through the logs of all nodes; may be empty. */
+  /** A trace id that appears in the logs of all nodes; may be empty. */
   readonly trace: string
   readonly body: Uint8Array
 }
 
 /**
- * - `ok`: done. Body: for `get`, see encodeRead; for `scan`, encodeScanPage; for `mutate`, a
- *   Result; for `map`, see ClusterView; for `watch` and `position`, watch.ts; for the others, see
- *   RequestKind.
- * - `rejected`: this copy surely did nothing and never will.
- * - `unknown`: this copy was handed to the log and its fate is not known here.
+ * - `ok`: the request was served. RequestKind lists the response bodies.
+ * - `rejected`: this attempt had no effect and never will.
+ * - `unknown`: this attempt was proposed, but the node does not know whether it was committed.
  */
 export type ReplyOutcome = 'ok' | 'rejected' | 'unknown'
 
@@ -76,20 +70,20 @@ export interface Reply {
   readonly code: Code | RoutingCode | ''
   readonly message: string
   /**
-   * An applied index of the group at the answering replica, at or after the effect; 0: none. With
-   * `overloaded`, 0 means that the node refused before it asked a replica.
+   * The answering replica's applied index, which includes the request's effect, or 0. With
+   * `overloaded`, 0 means that the request was rejected before it reached a replica.
    */
   readonly applied: number
-  /** With `not_leader`: who leads, as far as known; else empty. */
+  /** With `not_leader`: the leader, if known. Otherwise empty. */
   readonly leader: NodeId
-  /** Of the answering node's map. */
+  /** The epoch of the answering node's cluster map. */
   readonly epoch: number
   /** With `overloaded`: milliseconds to wait before the next try; with a read: its staleness. */
   readonly waitMs: number
   readonly body: Uint8Array
 }
 
-/** Closed unions travel as their index here: append, never reorder. */
+/** These values are encoded as their index, so never reorder them. */
 const KINDS: readonly RequestKind[] = [
   'get',
   'mutate',
@@ -115,16 +109,13 @@ const ROUTING_CODES: Readonly<Record<RoutingCode, true>> = {
 
 type AnyCode = Code | RoutingCode | ''
 
-/** `instead`: what a reader gets whose version is below `since`. */
+/** Receivers older than version `since` get `fallback` instead. */
 interface NewerCode {
   readonly since: number
   readonly fallback: Code
 }
 
-/**
- * Codes that version 1 does not know: its clients close the link at one. Each new code of
- * failure.ts that travels in replies is listed here.
- */
+/** Lists every reply code added after version 1, whose clients close the link on unknown codes. */
 const NEWER_CODES: { readonly [code in AnyCode]?: NewerCode } = {}
 
 const GROUP_MAX = 0xffff_ffff
@@ -135,7 +126,7 @@ const TRACE_LENGTH_MAX = 128
 const NODE_ID_LENGTH_MAX = 128
 
 const REQUEST_FIELDS = 11
-/** Readers of version 1 take these and no more. */
+/** Version 1 accepts exactly this many fields. */
 const REPLY_FIELDS = 9
 const REPLY_FIELDS_MAX = 64
 
@@ -148,9 +139,8 @@ export function encodeRequest(request: Request): readonly Uint8Array[] {
 }
 
 /**
- * Head: [19, node, id, kind, …], as in a request. The receiver sends the request on to `node`, and
- * the reply back. From a node it is what a client asked for, and `node` is the receiver: it goes no
- * further.
+ * Head: [19, node, id, kind, …], continuing like a request. The receiver forwards the request to
+ * `node` and relays the reply. Between nodes, `node` is the receiver, so there is only one hop.
  */
 export function encodeRelay(node: NodeId, request: Request): readonly Uint8Array[] {
   const [, ...fields] = headOf(request)
@@ -186,10 +176,10 @@ function headOf(request: Request): readonly unknown[] {
   ]
 }
 
-/** Throws Malformed. What the body must be for each kind is checked by whoever reads it. */
+/** Throws Malformed. The body is not validated here. */
 export function decodeRequest(head: readonly unknown[], body: Uint8Array): Request {
   const [kind, ...fields] = asTuple(head, REQUEST_FIELDS)
-  if (kind !== FRAME.request) throw new Malformed('not a request')
+  if (kind !== FRAME.request) throw new Malformed('expected a request frame')
   const clusterId = fields[2]
   return {
     id: asInteger(fields[0]),
@@ -213,8 +203,8 @@ export function codeFor(code: AnyCode, version: number, newer = NEWER_CODES): An
 }
 
 /**
- * Head: [2, id, outcome, code, message, applied, leader, epoch, waitMs, …]. `version` is that of
- * the reader's hello. A field that is added goes to the end, and only to versions that read it.
+ * Head: [2, id, outcome, code, message, applied, leader, epoch, waitMs]. `version` is the
+ * receiver's. Add new fields at the end, and only for versions that can read them.
  */
 export function encodeReply(reply: Reply, version: number): readonly Uint8Array[] {
   const head = [
@@ -234,10 +224,11 @@ export function encodeReply(reply: Reply, version: number): readonly Uint8Array[
 /** Throws Malformed. Fields that a newer sender adds are ignored. */
 export function decodeReply(head: readonly unknown[], body: Uint8Array): Reply {
   const [kind, ...fields] = asArray(head, REPLY_FIELDS_MAX, REPLY_FIELDS)
-  if (kind !== FRAME.reply) throw new Malformed('not a reply')
+  if (kind !== FRAME.reply) throw new Malformed('expected a reply frame')
   const outcome = asChoice(fields[1], OUTCOMES)
   const code = asCode(fields[2])
-  if ((outcome === 'ok') !== (code === '')) throw new Malformed('outcome and code disagree')
+  if ((outcome === 'ok') !== (code === ''))
+    throw new Malformed(`a reply with outcome ${outcome} cannot have the code "${code}"`)
   return {
     id: asInteger(fields[0]),
     outcome,
@@ -252,17 +243,17 @@ export function decodeReply(head: readonly unknown[], body: Uint8Array): Reply {
 }
 
 /**
- * Head: [3, id]. The sender no longer waits for that request: it gets no answer, and is dropped if
- * it has done nothing yet. An effect is not undone.
+ * Head: [3, id]. A cancelled request gets no reply and is dropped unless it has already taken
+ * effect. Cancelling never undoes a write.
  */
 export function encodeCancel(id: number): readonly Uint8Array[] {
   return encodeFrame([FRAME.cancel, id])
 }
 
-/** The id of the request that is given up. Throws Malformed. */
+/** Returns the id of the cancelled request. Throws Malformed. */
 export function decodeCancel(head: readonly unknown[], body: Uint8Array): number {
   const [kind, id] = asTuple(head, 2)
-  if (kind !== FRAME.cancel || body.length > 0) throw new Malformed('not a cancel')
+  if (kind !== FRAME.cancel || body.length > 0) throw new Malformed('invalid cancel frame')
   return asInteger(id)
 }
 
@@ -271,5 +262,5 @@ function asCode(value: unknown): AnyCode {
   if (text === '' || Object.hasOwn(CODES, text) || Object.hasOwn(ROUTING_CODES, text)) {
     return text as AnyCode
   }
-  throw new Malformed('unknown code')
+  throw new Malformed(`unknown error code ${JSON.stringify(text)}`)
 }

@@ -7,10 +7,10 @@ import {
 } from './limits.ts'
 import { LOCK_RESULT, type LockResult, readLockResult, writeLockResult } from './lock.ts'
 
-/** What applying a command answered; kept per session until acknowledged. */
+/** The result of applying a command. Its session stores it until the client acknowledges it. */
 export type Result = KeyResult | TransactionResult | LockResult
 
-/** What commands answer that are about one key or none. */
+/** The result of a command that affects at most one key. */
 export type KeyResult =
   | { readonly type: 'written'; readonly revision: number }
   | { readonly type: 'deleted'; readonly revision: number }
@@ -20,76 +20,78 @@ export type KeyResult =
       readonly type: 'counted'
       readonly value: number
       readonly revision: number
-      /** What was left of the ttl the key has, at the time of the entry. Absent: it has none. */
+      /** The key's remaining TTL at the time of the log entry, if it has a TTL. */
       readonly expiresInMs?: number
     }
   /** Revision 0: there is no such key. */
   | { readonly type: 'conflict'; readonly revision: number }
   | { readonly type: 'not-a-number' }
   | { readonly type: 'done' }
-  /** The command may not run here at all (a data command in group 0, an unusable node record). */
+  /**
+   * The command is invalid for this group. `reason` is stored in the session and is part of the
+   * state digest, so all versions must produce exactly the same text.
+   */
   | { readonly type: 'refused'; readonly reason: string }
   | NotRunResult
 
-/** What bears an idempotency key did not run, and under this number never will. */
+/** A request with an idempotency key was not run, and never will be under this sequence number. */
 export interface NotRunResult {
   readonly type: 'not-run'
   readonly why: NotRunReason
 }
 
-/** What commands of transactions answer. */
 export type TransactionResult =
-  /** This group's part holds, and stays so until the decision. */
+  /** This group's checks passed, and its keys stay locked until the decision. */
   | { readonly type: 'prepared'; readonly vote: Vote }
   /** The whole transaction is committed. One vote for each part, in the order of the parts. */
   | { readonly type: 'transacted'; readonly votes: readonly Vote[] }
-  /** It changed nothing anywhere, and under this number never will. */
+  /** The transaction changed nothing, and never will under this sequence number. */
   | { readonly type: 'aborted'; readonly why: AbortReason }
-  /** A decision, of those who have no more to tell of it. */
+  /** The decision alone, without votes or an abort reason. */
   | { readonly type: 'ended'; readonly committed: boolean }
   | { readonly type: 'pending' }
-  /** Its client was told, or gave up, long ago: what became of it is not known any more. */
+  /** No outcome is stored, for example because the client has acknowledged it. */
   | { readonly type: 'gone' }
   | StoredTransactionResult
 
-/** The transaction that an idempotency key stands for: it ran, and a repeat is answered by this. */
+/** Returned to a retry whose idempotency key belongs to a committed transaction. */
 export interface StoredTransactionResult {
   readonly type: 'known'
   readonly session: SessionId
   readonly seq: number
   /** In any order. */
   readonly votes: readonly Vote[]
-  /** See Keyed. */
+  /** See IdempotentTransaction. */
   readonly responseData: Uint8Array
 }
 
-/** What one group says of its part. */
+/** A participant's yes vote in two-phase commit. */
 export interface Vote {
   readonly group: GroupId
-  /** The index at which it was prepared; its effects are seen from there on. */
+  /** The log index at which the part was prepared. */
   readonly applied: number
-  /** Of each write, in their order. */
+  /** One result for each write, in order. */
   readonly results: readonly KeyResult[]
 }
 
 /**
- * Why a transaction was aborted:
- * - `moved`: a check did not hold.
- * - `blocked`: another transaction holds one of its keys.
- * - `not_a_number`: an increment of what is none, or of one that would get too large.
- * - `absent`: a touch of what is not there.
- * - `ended`: somebody waited for it too long, or its coordinator was lost.
- * - `overloaded`: a group had no room for its session.
- * - `fenced`: a lock that it requires is not held with that token.
- * - `guarded`: somebody else holds the guard of a key of it.
+ * Why a transaction was aborted. These strings are part of the wire format.
+ * - `moved`: a check failed.
+ * - `blocked`: another transaction holds one of the keys.
+ * - `not_a_number`: an increment found a non-integer value, or would overflow.
+ * - `absent`: a touch found no key.
+ * - `ended`: the transaction blocked others for too long, or lost its coordinator.
+ * - `overloaded`: a group reached its limit of sessions or transactions.
+ * - `fenced`: a required lock is not held with the given token.
+ * - `guarded`: another transaction has a pessimistic lock on one of the keys.
  */
 export type AbortReason = (typeof ABORT_REASONS)[number]
 
 /**
- * - `reused`: its idempotency key stands for another request.
- * - `full`: the memory for idempotency keys is.
- * - `late`: it is not known, and its time is over.
- * - `early`: its time is too far ahead of the group's: somebody's clock is wrong.
+ * - `reused`: the idempotency key belongs to a different request.
+ * - `full`: the partition cannot store more idempotency keys.
+ * - `late`: the request has not run before, and its `notAfter` has passed.
+ * - `early`: `notAfter` is too far ahead of group time, so a clock is wrong.
  */
 export type NotRunReason = (typeof NOT_RUN_REASONS)[number]
 
@@ -123,7 +125,7 @@ const RESULT = {
   gone: 16,
   known: 25
 } as const
-/** `counted`, and what is left of the ttl. */
+/** The tag of a `counted` result that has `expiresInMs`. */
 const COUNTED_EXPIRING = 10
 
 export function writeResult(writer: ByteWriter, result: Result): void {
@@ -190,13 +192,14 @@ export function readVote(reader: ByteReader): Vote {
   const group = reader.varint()
   const applied = reader.varint()
   const count = reader.varint()
-  if (count > TRANSACTION_OPERATIONS_MAX) throw new Malformed(`${count} results of one part`)
+  if (count > TRANSACTION_OPERATIONS_MAX)
+    throw new Malformed(`too many results in a vote: ${count}`)
   const results: KeyResult[] = []
   for (let i = 0; i < count; i++) results.push(readKeyResult(reader))
   return { group, applied, results }
 }
 
-/** What an idempotency key can be answered with. Throws Malformed. */
+/** Reads the result stored under an idempotency key. Throws Malformed. */
 export function readStoredResult(reader: ByteReader): KeyResult | StoredTransactionResult {
   const kind = reader.u8()
   return kind === RESULT.known ? readStoredTransaction(reader) : readKeyResultFields(reader, kind)
@@ -214,7 +217,7 @@ function readStoredTransaction(reader: ByteReader): StoredTransactionResult {
 
 function readVotes(reader: ByteReader): readonly Vote[] {
   const count = reader.varint()
-  if (count > TRANSACTION_GROUPS_MAX) throw new Malformed(`${count} votes`)
+  if (count > TRANSACTION_GROUPS_MAX) throw new Malformed(`too many votes: ${count}`)
   const votes: Vote[] = []
   for (let i = 0; i < count; i++) votes.push(readVote(reader))
   return votes
@@ -223,7 +226,7 @@ function readVotes(reader: ByteReader): readonly Vote[] {
 export function readAbortReason(reader: ByteReader): AbortReason {
   const text = reader.text(32)
   const why = ABORT_REASONS.find((reason) => reason === text)
-  if (why === undefined) throw new Malformed('unknown reason of an abort')
+  if (why === undefined) throw new Malformed(`unknown abort reason ${JSON.stringify(text)}`)
   return why
 }
 
@@ -253,7 +256,7 @@ export function readResult(reader: ByteReader): Result {
   }
 }
 
-/** Throws Malformed: results of parts do not nest. */
+/** Throws Malformed on any other type of result, so that votes cannot nest. */
 export function readKeyResult(reader: ByteReader): KeyResult {
   return readKeyResultFields(reader, reader.u8())
 }
@@ -280,7 +283,7 @@ function readKeyResultFields(reader: ByteReader, kind: number): KeyResult {
       return { type: 'refused', reason: reader.text() }
     case RESULT['not-run']: {
       const why = NOT_RUN_REASONS[reader.u8()]
-      if (why === undefined) throw new Malformed('unknown reason not to run')
+      if (why === undefined) throw new Malformed('unknown reason in a not-run result')
       return { type: 'not-run', why }
     }
     default:

@@ -5,40 +5,36 @@ import type { ObservedExpiry, ReadRecord } from './read.ts'
 
 /** Keys k of a group with start <= k < end, in byte order. */
 export interface KeySpan {
-  /** Empty: from the first key on. */
+  /** Empty for no lower bound. */
   readonly start: Uint8Array
-  /** Undefined: up to the last key. */
+  /** Undefined for no upper bound. */
   readonly end: Uint8Array | undefined
 }
 
-/** One page of a scan of one group. */
+/** Requests one page from one group. */
 export interface ScanRequest extends KeySpan {
-  /** From the last key to the first. */
   readonly reverse: boolean
   readonly keysOnly: boolean
-  /** A page ends after so many entries, or when they are this much; one always fits. */
+  /** A page ends at whichever limit it reaches first. A single entry may exceed `bytesMax`. */
   readonly entriesMax: number
   readonly bytesMax: number
 }
 
-/** A key that was found. With `keysOnly` the value is empty. */
+/** With `keysOnly`, the value is empty. */
 export interface ScanEntry extends ReadRecord {
   readonly key: Uint8Array
 }
 
-/** What stood in a part of the span at one moment of the group: all of it, in order. */
+/** A consistent read of the first part of the span, in key order. */
 export interface ScanPage {
   readonly entries: readonly ScanEntry[]
-  /**
-   * Where to go on: the first key that was not looked at; in reverse, the one behind the last that
-   * was not. Undefined: the whole span was looked at.
-   */
+  /** The `start` of the next page, or its `end` in reverse. Undefined after the last page. */
   readonly next: Uint8Array | undefined
-  /** Keys that were passed over by the clock alone, if any; see Lapse. */
+  /** Covers the keys that were skipped because they have expired by the replica's clock. */
   readonly observedExpiry?: ObservedExpiry | undefined
 }
 
-/** The key behind a key of the greatest length is one byte longer. */
+/** `keyAfter` makes a key one byte longer. */
 const BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
 const HAS_END = 1
 const REVERSE = 2
@@ -65,11 +61,13 @@ export function encodeScan(scan: ScanRequest): Uint8Array {
 export function decodeScan(bytes: Uint8Array): ScanRequest {
   const reader = new ByteReader(bytes)
   const flags = reader.u8()
-  if (flags > (HAS_END | REVERSE | KEYS_ONLY)) throw new Malformed('unknown flags of a scan')
+  if (flags > (HAS_END | REVERSE | KEYS_ONLY)) throw new Malformed(`unknown scan flags ${flags}`)
   const entriesMax = reader.varint()
   const bytesMax = reader.varint()
-  if (entriesMax < 1 || entriesMax > SCAN_ENTRIES_MAX) throw new Malformed('a page of no size')
-  if (bytesMax > SCAN_BYTES_MAX) throw new Malformed('a page too large')
+  if (entriesMax < 1 || entriesMax > SCAN_ENTRIES_MAX)
+    throw new Malformed(`the page size is ${entriesMax} entries; expected 1 to ${SCAN_ENTRIES_MAX}`)
+  if (bytesMax > SCAN_BYTES_MAX)
+    throw new Malformed(`the page size is ${bytesMax} bytes; the maximum is ${SCAN_BYTES_MAX}`)
   const start = reader.bytes(BOUND_BYTES_MAX)
   const end = flags & HAS_END ? reader.bytes(BOUND_BYTES_MAX) : undefined
   reader.end()
@@ -78,10 +76,9 @@ export function decodeScan(bytes: Uint8Array): ScanRequest {
 }
 
 /**
- * Layout: flags u8 · next with its length, if there is one · revision, expiresAt of the lapse, if
- * there is one · count varint · entries: key with its length · flags u8 · revision varint · ms
- * left, expires at, if it expires · attributes, if it has some · value with its length, none if
- * `keysOnly`.
+ * Layout: flags u8 · [next] · [observed expiry: revision, expiresAt] · count varint · entries.
+ * Entry: key · flags u8 · revision · [expiresInMs, expiresAt] · [attributes] · value.
+ * Fields in brackets are optional. Keys and values are length-prefixed.
  */
 export function encodeScanPage({ entries, next, observedExpiry }: ScanPage): Uint8Array {
   let size = 64 + (next?.length ?? 0)
@@ -109,14 +106,14 @@ export function encodeScanPage({ entries, next, observedExpiry }: ScanPage): Uin
 export function decodeScanPage(bytes: Uint8Array): ScanPage {
   const reader = new ByteReader(bytes)
   const flags = reader.u8()
-  if (flags > (HAS_NEXT | HAS_OBSERVED_EXPIRY)) throw new Malformed('unknown flags of a page')
+  if (flags > (HAS_NEXT | HAS_OBSERVED_EXPIRY)) throw new Malformed(`unknown page flags ${flags}`)
   const next = flags & HAS_NEXT ? reader.bytes(BOUND_BYTES_MAX) : undefined
   const observedExpiry =
     flags & HAS_OBSERVED_EXPIRY
       ? { revision: reader.varint(), expiresAt: reader.varint() }
       : undefined
   const count = reader.varint()
-  if (count > SCAN_ENTRIES_MAX) throw new Malformed(`${count} entries in a page`)
+  if (count > SCAN_ENTRIES_MAX) throw new Malformed(`too many entries in a page: ${count}`)
   const entries: ScanEntry[] = []
   for (let i = 0; i < count; i++) entries.push(readEntry(reader))
   reader.end()
@@ -127,7 +124,7 @@ function readEntry(reader: ByteReader): ScanEntry {
   const key = reader.bytes(KEY_BYTES_MAX)
   if (key.length === 0) throw new Malformed('empty key')
   const flags = reader.u8()
-  if (flags > (EXPIRES | HAS_ATTRIBUTES)) throw new Malformed('unknown flags of an entry')
+  if (flags > (EXPIRES | HAS_ATTRIBUTES)) throw new Malformed(`unknown entry flags ${flags}`)
   const revision = reader.varint()
   if (flags === 0) return { key, revision, value: reader.bytes(VALUE_BYTES_MAX) }
   const expiry = flags & EXPIRES ? { expiresInMs: reader.varint(), expiresAt: reader.varint() } : {}
@@ -135,7 +132,7 @@ function readEntry(reader: ByteReader): ScanEntry {
   return { key, revision, ...expiry, ...more, value: reader.bytes(VALUE_BYTES_MAX) }
 }
 
-/** The first key after `key`. */
+/** The smallest key that is greater than `key`. */
 export function keyAfter(key: Uint8Array): Uint8Array {
   const next = new Uint8Array(key.length + 1)
   next.set(key)

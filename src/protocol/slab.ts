@@ -2,15 +2,15 @@ const BLOCK_BYTES = 64 * 1024
 const POOLED_BYTES_MAX = 4 * 1024
 
 /**
- * Room for short byte strings, cut from shared blocks: a typed array of its own costs 0.7 us to
- * make and more to collect, a view 0.1. A block lives as long as any piece of it, so pieces that
- * live about as long belong in one slab.
+ * Allocates short byte strings from shared blocks: a view costs 0.1 us, a new typed array 0.7 us
+ * plus garbage collection. Any view keeps its whole block alive, so use one slab for data of
+ * similar lifetime, and copy bytes that are kept for long.
  */
 export class Slab {
   #block = new Uint8Array(BLOCK_BYTES)
   #used = 0
 
-  /** `length` bytes that nobody else has; what stands in them is undefined. */
+  /** The returned bytes are not zeroed. */
   allocate(length: number): Uint8Array {
     if (length > POOLED_BYTES_MAX) return new Uint8Array(length)
     if (this.#used + length > BLOCK_BYTES) {
@@ -22,7 +22,7 @@ export class Slab {
     return bytes
   }
 
-  /** The first `kept` of what `cut` gave; the rest may be given to somebody else. */
+  /** Shortens an allocation to `length`. The slab may reuse the rest. */
   shrink(bytes: Uint8Array, length: number): Uint8Array {
     const isLast = bytes.buffer === this.#block.buffer
     if (isLast && bytes.byteOffset + bytes.length === this.#used)
@@ -37,7 +37,7 @@ export class Slab {
   }
 }
 
-/** For what is written, sent and forgotten. */
+/** For short-lived data, such as outgoing messages. */
 export const transientSlab = new Slab()
-/** For keys and records of the state: they live until a flush, and some longer in a cache. */
+/** For state keys and records, which live until a flush or until the cache evicts them. */
 export const stateSlab = new Slab()

@@ -25,27 +25,24 @@ import {
 import { type LockName, readLockEntryId, writeLockEntryId } from './lock.ts'
 import { type AbortReason, readAbortReason, readVote, type Vote, writeVote } from './result.ts'
 
-/**
- * Names a transaction: its client's session and number. A client that tries again does so under
- * another number, so a name stands for one attempt.
- */
+/** Identifies one attempt of a transaction. A retry after an abort has a new `seq`. */
 export interface TransactionId {
   readonly session: SessionId
   readonly seq: number
 }
 
-/** A transaction, and the group in which its record stands. */
+/** `anchor` is the group that stores the transaction record. */
 export interface TransactionRef extends TransactionId {
   readonly anchor: GroupId
 }
 
-/** The same, as its participants know it. */
+/** A transaction as its participants know it. */
 export interface AnchoredTransaction extends TransactionRef {
-  /** Of CREATE: it tells an anchor that may have forgotten it from one that never knew it. */
+  /** Taken from `create`. It lets the anchor determine whether it may have evicted the outcome. */
   readonly knownApplied: number
 }
 
-/** What must hold where and when a transaction commits. Revision 0: there is no such key. */
+/** A condition that must hold at commit. Revision 0 means that the key does not exist. */
 export type Check = KeyCheck | LockCheck
 
 export type KeyCheck =
@@ -53,47 +50,47 @@ export type KeyCheck =
   | { readonly type: 'exists'; readonly key: Uint8Array; readonly exists: boolean }
   | { readonly type: 'value'; readonly key: Uint8Array; readonly value: Uint8Array }
 
-/** The lock is held with this token. */
+/** Requires that the lock is held with this token. */
 export type LockCheck = LockName & { readonly type: 'lock'; readonly token: number }
 
-/** What a transaction does in one group: all checks first, then the writes in their order. */
+/** A transaction's work in one group. All checks run first, then the writes in order. */
 export interface Work {
   readonly checks: readonly Check[]
-  /** Without conditions of their own. */
+  /** These must not have `ifRevision`. */
   readonly writes: readonly DataOperation[]
 }
 
-/** One group's work. `basis` is that of Command, for this group: equal in all copies. */
+/** `knownApplied` has the same meaning as in Command, for this part's group. */
 export interface Part extends Work {
   readonly group: GroupId
   readonly knownApplied: number
 }
 
 /*
- * The commands of the commit protocol (docs/transactions.md). Their session and seq name the
- * transaction; `abort`, `resolve` and `forget` may be sent by anybody, any number of times.
+ * The commands of two-phase commit (docs/transactions.md). Their session and seq identify the
+ * transaction. Any node may send `abort`, `resolve` and `forget`, any number of times.
  */
 export type TransactionOperation =
   /**
-   * What a client asks for. The first part is the anchor's, the others follow in ascending order of
-   * their groups. With one part it is a command like any other; with more its leader coordinates.
-   * With `keyed` the anchor is the group of the idempotency key, which may have no work.
+   * The client's request. The anchor's part comes first, then the others by ascending group. A
+   * single part commits in one phase; otherwise the anchor's leader coordinates. With `idempotent`,
+   * the anchor is the idempotency key's group, and its part may be empty.
    */
   | {
       readonly type: 'transact'
-      /** Prepare one group after the other: of two that meet again and again one gets through. */
+      /** Prepares the groups one at a time, so that one of two conflicting transactions wins. */
       readonly inOrder: boolean
       readonly parts: readonly Part[]
       readonly idempotent?: IdempotentTransaction
     }
-  /** At the anchor: the record, PENDING, and the anchor's own part is prepared. */
+  /** At the anchor: creates the pending record and prepares the anchor's part. */
   | {
       readonly type: 'create'
       readonly others: readonly GroupId[]
       readonly work: Work
       readonly idempotent?: IdempotentTransaction
     }
-  /** At another participant. `anchorBasis`: the basis of CREATE. */
+  /** At every other participant. `anchorKnownApplied` is the `knownApplied` of `create`. */
   | {
       readonly type: 'prepare'
       readonly anchor: GroupId
@@ -101,21 +98,21 @@ export type TransactionOperation =
       readonly work: Work
     }
   /**
-   * At the anchor, of its coordinator alone: PENDING becomes COMMITTED if the record was created in
-   * `term`. Votes of the others, in the order of the record's.
+   * At the anchor, sent only by the coordinator: commits the pending record if it was created in
+   * `term`. `votes` are in the order of the record's `others`.
    */
   | { readonly type: 'commit'; readonly term: number; readonly votes: readonly Vote[] }
   /**
-   * At the anchor: what is PENDING is aborted; what was never known never will be. `basis`: that of
-   * CREATE, or 0 from who has seen the record.
+   * At the anchor: aborts a pending transaction, or prevents an unknown one from being created.
+   * `knownApplied` is that of `create`, or 0 if the sender has seen the record.
    */
   | { readonly type: 'abort'; readonly why: AbortReason; readonly knownApplied: number }
-  /** At a participant: the decision. */
+  /** At a participant: applies the decision. */
   | { readonly type: 'resolve'; readonly committed: boolean }
-  /** At the anchor: these are decided, and resolved at every participant. */
+  /** At the anchor: deletes aborted records, and committed ones that are resolved everywhere. */
   | { readonly type: 'forget'; readonly transactions: readonly TransactionId[] }
 
-/** First byte of the encoded operation: appended to, never reordered. */
+/** Wire tags; they must never change. */
 export const TRANSACTION_OPERATION = {
   transact: 9,
   create: 10,
@@ -126,7 +123,7 @@ export const TRANSACTION_OPERATION = {
   forget: 15
 } as const
 
-/** The same under an idempotency key. */
+/** The tags used when the transaction has an idempotency key. */
 export const IDEMPOTENT_OPERATION = { transact: 21, create: 22 } as const
 
 const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5 } as const
@@ -136,7 +133,7 @@ export function isTransactionKind(kind: number): boolean {
   return kind === IDEMPOTENT_OPERATION.transact || kind === IDEMPOTENT_OPERATION.create
 }
 
-/** About so many bytes, encoded. */
+/** An estimate of the encoded size. */
 export function transactionOperationSize(operation: TransactionOperation): number {
   switch (operation.type) {
     case 'transact':
@@ -160,7 +157,6 @@ export function transactionOperationSize(operation: TransactionOperation): numbe
   }
 }
 
-/** Its number first. */
 export function writeTransactionOperation(
   writer: ByteWriter,
   operation: TransactionOperation
@@ -207,7 +203,7 @@ export function writeTransactionOperation(
   }
 }
 
-/** What follows the number `kind`. Throws Malformed. Keys and values are views. */
+/** Reads the fields after the tag `kind`. Throws Malformed. Keys and values are views. */
 export function readTransactionOperation(reader: ByteReader, kind: number): TransactionOperation {
   switch (kind) {
     case TRANSACTION_OPERATION.transact:
@@ -227,7 +223,7 @@ export function readTransactionOperation(reader: ByteReader, kind: number): Tran
       }
     case TRANSACTION_OPERATION.commit: {
       const term = reader.varint()
-      if (term > LOG_NUMBER_MAX) throw new Malformed('a term that nobody counts to')
+      if (term > LOG_NUMBER_MAX) throw new Malformed(`term ${term} is too large`)
       const votes = readList(reader, TRANSACTION_GROUPS_MAX - 1, () => readVote(reader))
       return { type: 'commit', term, votes }
     }
@@ -269,12 +265,12 @@ function readTransact(
     return { group, knownApplied: reader.varint(), ...readWork(reader, mayBeEmpty) }
   })
   const [first] = parts
-  if (first === undefined) throw new Malformed('a transaction without parts')
-  // The group of an idempotency key comes first, whichever it is.
+  if (first === undefined) throw new Malformed('the transaction has no parts')
+  // The group of an idempotency key comes first regardless of its id.
   let last = idempotent === undefined ? first.group : 0
   for (const { group } of parts.slice(1)) {
     if (group <= last || group === first.group) {
-      throw new Malformed('parts of a transaction out of order')
+      throw new Malformed('the parts of the transaction are not ordered by group')
     }
     last = group
   }
@@ -311,7 +307,7 @@ function workSize({ checks, writes }: Work): number {
   return size
 }
 
-/** Layout: checks, each kind u8 · key · what it is about; then writes; each list with its count. */
+/** Layout: count, checks · count, writes. */
 function writeWork(writer: ByteWriter, { checks, writes }: Work): void {
   writer.varint(checks.length)
   for (const check of checks) writeCheck(writer, check)
@@ -319,7 +315,7 @@ function writeWork(writer: ByteWriter, { checks, writes }: Work): void {
   for (const write of writes) writeDataOperation(writer, write)
 }
 
-/** Layout: kind u8 · key · what it is about. */
+/** Layout: tag u8 · key · the expected revision, value or token. */
 export function writeCheck(writer: ByteWriter, check: Check): void {
   switch (check.type) {
     case 'revision':
@@ -341,15 +337,17 @@ export function writeCheck(writer: ByteWriter, check: Check): void {
 }
 
 function readWork(reader: ByteReader, mayBeEmpty = false): Work {
-  // Conditions, and what was read and must not have moved.
+  // Checks come from explicit conditions, from validated reads and from pessimistic locks.
   const max = 2 * TRANSACTION_OPERATIONS_MAX + PESSIMISTIC_LOCKS_MAX
   const checks = readList(reader, max, () => readCheck(reader))
   const writes = readList(reader, TRANSACTION_OPERATIONS_MAX, () => {
     const write = readDataOperation(reader, reader.u8())
-    if (write.ifRevision !== undefined) throw new Malformed('a condition inside a transaction')
+    if (write.ifRevision !== undefined)
+      throw new Malformed('a write in a transaction must not have ifRevision')
     return write
   })
-  if (checks.length + writes.length === 0 && !mayBeEmpty) throw new Malformed('a part without work')
+  if (checks.length + writes.length === 0 && !mayBeEmpty)
+    throw new Malformed('a part of the transaction has no checks and no writes')
   return { checks, writes }
 }
 
@@ -375,7 +373,7 @@ function readCheck(reader: ByteReader): Check {
 
 function readGroup(reader: ByteReader): GroupId {
   const group = reader.varint()
-  if (group === 0 || group > 0xffff_ffff) throw new Malformed('not a group of keys')
+  if (group === 0 || group > 0xffff_ffff) throw new Malformed(`group ${group} is not a partition`)
   return group
 }
 
@@ -393,7 +391,7 @@ function readList<T>(reader: ByteReader, max: number, read: () => T): readonly T
   return items
 }
 
-// How people and programs name a transaction: SESSION-SEQ-ANCHOR, 32 hex digits and two decimals.
+// The public form of a transaction id: SESSION-SEQ-ANCHOR.
 
 const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
 const GROUP_MAX = 0xffff_ffff
@@ -402,7 +400,7 @@ export function formatTransactionId({ session, seq, anchor }: TransactionRef): s
   return `${session}-${seq}-${anchor}`
 }
 
-/** Undefined: `text` is not what `transactionText` writes. */
+/** Returns undefined unless `text` is exactly what `formatTransactionId` produces. */
 export function parseTransactionId(text: string): TransactionRef | undefined {
   const [, session, seq, anchor] = TRANSACTION_ID_PATTERN.exec(text) ?? []
   if (session === undefined) return undefined

@@ -4,61 +4,59 @@ import type { GroupId } from './ids.ts'
 import { FRAME_BODY_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX } from './limits.ts'
 import type { KeySpan } from './scan.ts'
 
-/** Where a watch of one group stands: it was told all that changed up to position `after`. */
+/** The watcher has received all changes of `group` up to and including position `after`. */
 export interface GroupPosition {
   readonly group: GroupId
   readonly after: number
 }
 
-/** What changed in `span` behind these places? */
+/** Requests the changes in `span` after the given positions. */
 export interface WatchQuery {
   readonly span: KeySpan
-  /** The answer may end once it holds so much. 0: it only says of which groups it could tell. */
+  /** A soft limit on the response size. With 0, the response only shows which groups are served. */
   readonly bytesMax: number
-  /** How long the answer may wait for something to tell. */
+  /** How long the node may wait for a change before it responds (long polling). */
   readonly holdMs: number
   readonly positions: readonly GroupPosition[]
 }
 
-/** What became of one key. */
 export interface WatchedChange {
-  /** The counter's number of the command by which it came into force. */
+  /** The counter value of the command that applied the change. */
   readonly position: number
-  /** Which of the changes of that command it is, among those of all keys; from 0. */
+  /** The index of this change among all changes of that command, watched or not. */
   readonly ordinal: number
   readonly key: Uint8Array
   readonly revision: number
-  /** Undefined: the key is gone. */
+  /** Undefined if the key was deleted or has expired. */
   readonly value: Uint8Array | undefined
   readonly attributes?: Attributes
-  /** It is gone because its ttl was over. */
   readonly expired: boolean
 }
 
 /**
- * - `told`: all up to `upTo` is in the answer.
- * - `compacted`: the group has a leader, and nothing is remembered here that goes so far back.
- * - `elsewhere`: there is no replica here, or none that can tell.
- * - `stale`: the replica here has not heard from its leader for a while; others may be further.
- * - `ahead`: the group has surely not come so far: the place is of another history.
+ * - `ok`: the page contains all changes up to `upTo`.
+ * - `compacted`: the group has a leader, but this replica's history no longer reaches the position.
+ * - `elsewhere`: this node has no replica that can answer.
+ * - `stale`: the replica has had no recent contact with its leader, so it may be behind.
+ * - `ahead`: the group has not reached the position, so it comes from a different history.
  */
 export const WATCH_VERDICTS = ['ok', 'compacted', 'elsewhere', 'stale', 'ahead'] as const
 export type WatchVerdict = (typeof WATCH_VERDICTS)[number]
 
-/** Of one group. A group that is not in an answer has nothing new. */
+/** The changes of one group. A group without a page in the response has no new changes. */
 export interface WatchPage {
   readonly group: GroupId
   readonly verdict: WatchVerdict
-  /** With `told`: complete up to here. */
+  /** With `ok`: the page is complete up to this position. */
   readonly upTo: number
-  /** Where the log stood whose changes these are; 0: there are none. */
+  /** A log index that includes these changes, or 0 if there are none. */
   readonly applied: number
-  /** In the order they came into force. Those of one position are all here, or none. */
+  /** In apply order. The changes of one position are never split across pages. */
   readonly changes: readonly WatchedChange[]
 }
 
 export const WATCH_GROUPS_MAX = 8_192
-/** The one behind the longest key. */
+/** `keyAfter` makes a key one byte longer. */
 const BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
 const DELETED = 0
 const EXPIRED = 1
@@ -68,8 +66,8 @@ const PUT_WITH_ATTRIBUTES = 3
 const VERSION = 1
 
 /**
- * Layout: version u8 · start with its length · has an end u8 · end with its length · bytesMax,
- * holdMs, count varints · for each place: group, after varints.
+ * Layout: version u8 · start with its length · has end u8 · end with its length · bytesMax, holdMs,
+ * count varints · positions (group, after varints).
  */
 export function encodeWatchQuery(query: WatchQuery): Uint8Array {
   const { span, bytesMax, holdMs, positions } = query
@@ -84,13 +82,13 @@ export function encodeWatchQuery(query: WatchQuery): Uint8Array {
 /** Throws Malformed. The span is a view. */
 export function decodeWatchQuery(bytes: Uint8Array): WatchQuery {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== VERSION) throw new Malformed('unknown version of a watch')
+  if (reader.u8() !== VERSION) throw new Malformed('unknown watch query version')
   const start = reader.bytes(BOUND_BYTES_MAX)
   const end = reader.u8() === 0 ? undefined : reader.bytes(BOUND_BYTES_MAX)
   const bytesMax = reader.varint()
   const holdMs = reader.varint()
   const count = reader.varint()
-  if (count > WATCH_GROUPS_MAX) throw new Malformed(`${count} groups watched`)
+  if (count > WATCH_GROUPS_MAX) throw new Malformed(`too many groups in a watch query: ${count}`)
   const positions: GroupPosition[] = []
   for (let i = 0; i < count; i++) positions.push({ group: reader.varint(), after: reader.varint() })
   reader.end()
@@ -98,9 +96,9 @@ export function decodeWatchQuery(bytes: Uint8Array): WatchQuery {
 }
 
 /**
- * Layout: version u8 · count of pages varint · of each: group varint · verdict u8 · upTo, applied,
- * count of changes varints · of each: position, place varints · kind u8 · key with its length ·
- * revision varint · of a put: attributes, if it has some · value with its length.
+ * Layout: version u8 · count, pages.
+ * Page: group · verdict u8 · upTo, applied · count, changes.
+ * Change: position, ordinal · kind u8 · key · revision · for a put: optional attributes, value.
  */
 export function encodeWatchResponse(pages: readonly WatchPage[], bytes = 256): Uint8Array {
   const writer = new ByteWriter(bytes).u8(VERSION).varint(pages.length)
@@ -122,13 +120,13 @@ function writeChange(writer: ByteWriter, change: WatchedChange): void {
   if (value !== undefined) writer.bytes(value)
 }
 
-/** Throws Malformed, unless positions rise and none is above `upTo`. Keys and values are views. */
+/** Throws Malformed, also if changes are out of order or past `upTo`. Keys and values are views. */
 export function decodeWatchResponse(bytes: Uint8Array): readonly WatchPage[] {
-  if (bytes.length > FRAME_BODY_BYTES_MAX) throw new Malformed('too large an answer')
+  if (bytes.length > FRAME_BODY_BYTES_MAX) throw new Malformed('the watch response is too large')
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== VERSION) throw new Malformed('unknown version of a watch')
+  if (reader.u8() !== VERSION) throw new Malformed('unknown watch response version')
   const count = reader.varint()
-  if (count > WATCH_GROUPS_MAX) throw new Malformed(`${count} groups told`)
+  if (count > WATCH_GROUPS_MAX) throw new Malformed(`too many pages in a watch response: ${count}`)
   const pages: WatchPage[] = []
   for (let i = 0; i < count; i++) pages.push(readPage(reader))
   reader.end()
@@ -138,11 +136,11 @@ export function decodeWatchResponse(bytes: Uint8Array): readonly WatchPage[] {
 function readPage(reader: ByteReader): WatchPage {
   const group = reader.varint()
   const verdict = WATCH_VERDICTS[reader.u8()]
-  if (verdict === undefined) throw new Malformed('unknown verdict of a watch')
+  if (verdict === undefined) throw new Malformed('unknown verdict in a watch page')
   const upTo = reader.varint()
   const applied = reader.varint()
   const count = reader.varint()
-  if (count > reader.remaining) throw new Malformed(`${count} changes in too few bytes`)
+  if (count > reader.remaining) throw new Malformed(`the page is too short for ${count} changes`)
   const changes: WatchedChange[] = []
   let last: WatchedChange | undefined
   for (let i = 0; i < count; i++) {
@@ -175,7 +173,7 @@ export function isWithin(key: Uint8Array, { start, end }: KeySpan): boolean {
   return compareBytes(key, start) >= 0 && (end === undefined || compareBytes(key, end) < 0)
 }
 
-/** The answer to a `position` request: the number the last command of the group took. */
+/** The response to a `position` request: the current value of the group's counter. */
 export function encodePosition(position: number): Uint8Array {
   return new ByteWriter(8).varint(position).finish()
 }

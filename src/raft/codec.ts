@@ -13,20 +13,20 @@ import type {
   Term
 } from './types.ts'
 
-// Integers are varints, texts and byte strings carry their length.
+// Integers are varints; texts and byte strings are length-prefixed.
 //
 //   configuration   version:u8=1  count  { replica  node:text  voter:u8 }*
-//   mark            index  term  configuration (of a mark at 0: with nobody in it)
+//   snapshot        index  term  configuration (may be empty at index 0)
 //   head            count  { group  type:u8  from  to  term  fields }*
 //   append          previousIndex  previousTerm  commit  count  { kind:u8  termStep  length }*
 //
-// An entry's index follows from its place; `termStep` is its term less that of the entry before it.
-// The body of a batch is the entries' data, one after the other in the order of the head.
+// Entry indexes are implicit. `termStep` is the difference from the previous entry's term. The body
+// of a batch is the data of all entries, concatenated in the order of the head.
 
 const CONFIGURATION_VERSION = 1
 const MEMBERS_MAX = 64
 const NODE_ID_BYTES_MAX = 128
-/** An entry weighs more than its data: what keeps a batch of tiny entries within a frame's head. */
+/** Upper bounds of the encoded sizes, used to keep a batch within the limit of a frame head. */
 const ENTRY_HEAD_BYTES_MAX = 14
 const FIELDS_BYTES_MAX = 64
 
@@ -45,29 +45,25 @@ const TYPES: readonly Message['type'][] = [
 
 type Append = Extract<Message, { type: 'append' }>
 
-/** A message and the group whose replicas exchange it. */
 export interface GroupMessage {
   readonly group: GroupId
   readonly message: Message
 }
 
-/** An encoded batch: `bodies` are the entries' own bytes, not copies, to be sent in this order. */
+/** `bodies` references the entries' data without copying, and must be sent in this order. */
 export interface EncodedMessages {
   readonly head: Uint8Array
   readonly bodies: readonly Uint8Array[]
 }
 
-/** The data of a configuration entry; also a part of every mark. Version byte first. */
+/** Encodes the data of a configuration entry. */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   const writer = new ByteWriter()
   writeConfiguration(writer, configuration)
   return writer.finish()
 }
 
-/**
- * Throws Malformed unless `bytes` is exactly one configuration, with a voter and no replica
- * twice.
- */
+/** Throws Malformed, also if there is no voter or a replica appears twice. */
 export function decodeConfiguration(bytes: Uint8Array): Configuration {
   const reader = new ByteReader(bytes)
   const configuration = readConfiguration(reader)
@@ -81,7 +77,7 @@ export function encodeSnapshotMetadata(snapshot: SnapshotMetadata): Uint8Array {
   return writer.finish()
 }
 
-/** Throws Malformed unless `bytes` is exactly one mark. */
+/** Throws Malformed. */
 export function decodeSnapshotMetadata(bytes: Uint8Array): SnapshotMetadata {
   const reader = new ByteReader(bytes)
   const index = readNumber(reader)
@@ -91,7 +87,7 @@ export function decodeSnapshotMetadata(bytes: Uint8Array): SnapshotMetadata {
   return { index, term, configuration }
 }
 
-/** Encodes what one node tells another in one frame. The entries' data is not copied. */
+/** Encodes the messages for one peer as the contents of one frame. */
 export function encodeGroupMessages(batch: readonly GroupMessage[]): EncodedMessages {
   const writer = new ByteWriter(16 + 32 * batch.length)
   const bodies: Uint8Array[] = []
@@ -104,10 +100,7 @@ export function encodeGroupMessages(batch: readonly GroupMessage[]): EncodedMess
   return { head: writer.finish(), bodies }
 }
 
-/**
- * The batch that `encodeGroupMessages` made. Entry data are views into `body`. Throws Malformed at
- * anything else, also at entries that no leader could have sent and at unreadable configurations.
- */
+/** Throws Malformed, also on entries that no leader could have sent. Entry data views `body`. */
 export function decodeGroupMessages(head: Uint8Array, body: Uint8Array): GroupMessage[] {
   const reader = new ByteReader(head)
   const data = new ByteReader(body)
@@ -122,7 +115,7 @@ export function decodeGroupMessages(head: Uint8Array, body: Uint8Array): GroupMe
   return batch
 }
 
-/** The most bytes `message` takes in a head; its entries' data comes to the body on top. */
+/** An upper bound of the size of `message` in a head. Entry data goes into the body. */
 export function headBytesMax(message: Message): number {
   const entries = message.type === 'append' ? message.entries.length : 0
   return FIELDS_BYTES_MAX + entries * ENTRY_HEAD_BYTES_MAX
@@ -140,7 +133,8 @@ function writeConfiguration(writer: ByteWriter, configuration: Configuration): v
 
 function readConfiguration(reader: ByteReader, votersMin = 1): Configuration {
   const version = reader.u8()
-  if (version !== CONFIGURATION_VERSION) throw new Malformed(`configuration version ${version}`)
+  if (version !== CONFIGURATION_VERSION)
+    throw new Malformed(`unknown configuration version ${version}`)
   const count = readCount(reader, MEMBERS_MAX)
   const members: Member[] = []
   for (let i = 0; i < count; i++) {
@@ -149,10 +143,11 @@ function readConfiguration(reader: ByteReader, votersMin = 1): Configuration {
     members.push({ replica, node, voter: readFlag(reader) })
   }
   const replicas = new Set(members.map((member) => member.replica))
-  if (replicas.has(0)) throw new Malformed('replica 0 in a configuration')
-  if (replicas.size !== members.length) throw new Malformed('a replica twice in a configuration')
+  if (replicas.has(0)) throw new Malformed('the configuration contains the invalid replica 0')
+  if (replicas.size !== members.length)
+    throw new Malformed('the configuration lists a replica twice')
   const voters = members.filter((member) => member.voter).length
-  if (voters < votersMin) throw new Malformed('a configuration with no voter')
+  if (voters < votersMin) throw new Malformed('the configuration has no voter')
   return { members }
 }
 
@@ -203,7 +198,8 @@ function readMessage(reader: ByteReader, data: ByteReader): Message {
   const type = TYPES[reader.u8()]
   if (type === undefined) throw new Malformed('unknown message type')
   const envelope = { from: reader.varint(), to: reader.varint(), term: readNumber(reader) }
-  if (envelope.from === 0 || envelope.to === 0) throw new Malformed('a message of replica 0')
+  if (envelope.from === 0 || envelope.to === 0)
+    throw new Malformed('invalid replica 0 in a message')
   switch (type) {
     case 'append':
       return readAppend(reader, data, envelope)
@@ -254,7 +250,8 @@ function readAppend(
     term = entry.term
     entries.push(entry)
   }
-  if (term > envelope.term) throw new Malformed('an entry later than the term of its message')
+  if (term > envelope.term)
+    throw new Malformed(`a message of term ${envelope.term} contains an entry of term ${term}`)
   return { type: 'append', ...envelope, previousIndex, previousTerm, commit, entries }
 }
 
@@ -265,18 +262,18 @@ function readEntry(
 ): Entry {
   const kind = KINDS[reader.u8()]
   if (kind === undefined) throw new Malformed('unknown entry kind')
-  // Not beyond the term of the message: see `readAppend`.
+  // `readAppend` checks that this does not exceed the term of the message.
   const term = position.previousTerm + reader.varint()
   const bytes = data.raw(reader.varint())
-  // Raft decodes a configuration when it appends it: what cannot be read is stopped at the door.
+  // Validate now, because Raft decodes the configuration on append and must not throw there.
   if (kind === 'configuration') decodeConfiguration(bytes)
   return { index: position.index, term, kind, data: bytes }
 }
 
-/** A term, or an index. */
+/** Reads a term or an index. */
 function readNumber(reader: ByteReader): number {
   const number = reader.varint()
-  if (number > LOG_NUMBER_MAX) throw new Malformed('a term or index too large')
+  if (number > LOG_NUMBER_MAX) throw new Malformed(`term or index ${number} is too large`)
   return number
 }
 

@@ -15,33 +15,33 @@ import type {
 } from './types.ts'
 
 /**
- * Between the campaigns of two voters that know their leader to be gone. Nodes do not tick
- * together: with one tick between them two may meet all the same, and split the votes.
+ * The gap between the campaigns of two voters after their leader has exited. Nodes do not tick in
+ * step, so a gap of one tick could still split the vote.
  */
 export const CAMPAIGN_STAGGER_TICKS = 2
 
-/** What a leader knows, for one term. */
+/** State that exists only while this replica leads, and is reset every term. */
 export interface LeaderState {
-  /** Every member of the active configuration but ourselves, learners too. */
+  /** Covers every other member of the active configuration, including learners. */
   readonly progress: Map<ReplicaId, Progress>
   /** The empty entry that opened this term. */
   readonly firstIndex: Index
   heartbeatElapsed: number
   /** Bytes of entries proposed in this term and not committed. */
   uncommittedBytes: number
-  /** Whom leadership is being handed to; 0: nobody. */
+  /** The target of a leadership transfer in progress, or 0. */
   transferTo: ReplicaId
   transferElapsed: number
-  /** Entries were appended since the last tick, and in the one before it. */
+  /** Whether entries were appended during the current tick (`busy`) and the previous one. */
   busy: boolean
   wasBusy: boolean
-  /** Followers were told of a new commit index by a message of its own since the last tick. */
+  /** Whether `announceCommit` has sent an empty append during the current tick. */
   commitAnnounced: boolean
-  /** Scratch of the commit rule, so that a reply allocates nothing. */
+  /** A scratch array for `advanceCommit`, so that handling a reply does not allocate. */
   readonly matches: Index[]
 }
 
-/** What was decided and not yet gathered by `ready`. */
+/** Output that waits for the next Ready. */
 export interface Outbox {
   reset: SnapshotMetadata | undefined
   messages: Message[]
@@ -49,7 +49,7 @@ export interface Outbox {
   snapshotsNeeded: ReplicaId[]
 }
 
-/** The state of one replica. The files of this room are its parts; `Raft` is its only door. */
+/** The state of one replica, shared by the files in this folder. Other code uses `Raft`. */
 export interface Core {
   readonly options: RaftOptions
   readonly self: ReplicaId
@@ -59,31 +59,30 @@ export interface Core {
   preferred: boolean
   role: Role
   term: Term
-  /** Whom we voted for in `term`; 0: nobody. */
+  /** The candidate voted for in `term`, or 0. */
   vote: ReplicaId
-  /** 0: none known. */
+  /** 0 if no leader is known. */
   leader: ReplicaId
-  /** Ticks since a leader was last heard, a vote given or, leading, the quorum checked. */
+  /** Ticks since the last leader message or granted vote; on a leader, since the quorum check. */
   electionElapsed: number
-  /** When `electionElapsed` reaches it, a voter campaigns. */
+  /** A voter campaigns when `electionElapsed` reaches this value. */
   electionTimeout: number
-  /** So many campaigns more follow each other closely; see `leaderGone`. */
+  /** How many more campaigns use a short timeout; see `handleLeaderGone`. */
   fastCampaignsLeft: number
-  /** The answers to our (pre-)campaign. */
+  /** The votes or pre-votes received in the current campaign. */
   readonly votes: Map<ReplicaId, boolean>
-  /** Defined while role is leader. */
   leaderState: LeaderState | undefined
-  /** What the driver was last given to persist. */
+  /** The hard state most recently included in a Ready. */
   submittedHardState: HardState
 }
 
 export function newCore(options: RaftOptions, start: RaftStart): Core {
-  assert(options.electionTicks > options.heartbeatTicks, 'elections faster than heartbeats')
-  assert(options.heartbeatTicks >= 1, 'heartbeatTicks below 1')
+  assert(options.electionTicks > options.heartbeatTicks, 'electionTicks must exceed heartbeatTicks')
+  assert(options.heartbeatTicks >= 1, 'heartbeatTicks must be at least 1')
   assert(options.self >= 1, 'replica ids start at 1')
   const log = new RaftLog(start, options.tailBytesMax)
-  // The log may have been reset to a mark later than a hard state that a crash held back. Nobody
-  // has our vote in a term that we never made durable.
+  // After a crash, the log may start at a snapshot whose term is above the stored hard state. This
+  // replica cannot have voted in that term, because votes are sent only once durable.
   const { term, vote } = start.hardState
   const isBehind = log.lastTerm > term
   const core: Core = {
@@ -105,16 +104,17 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
   }
   randomizeTimeout(core)
   const { voters } = log.configurations
-  // Where there are other nodes, their clocks are asked first: keys would outlive their ttl.
+  // Only a single node campaigns immediately. Other nodes first need time to compare clocks, or
+  // keys could outlive their TTL.
   const isAlone = options.isOnlyNode === true && voters.length === 1 && voters[0] === core.self
   if (isAlone) core.electionTimeout = 1
   return core
 }
 
 /**
- * A vote request waits for the disk too: one that left before its term was durable could be
- * answered after a crash that undid both the term and unsynced entries it boasted of, and elect a
- * shorter log.
+ * Unlike in etcd, vote requests also wait for the disk. Otherwise a crash could lose the new term
+ * along with unsynced entries that the request advertised. The replica could then campaign in the
+ * same term again, and win with the old votes but a shorter log.
  */
 export function send(core: Core, message: Message): void {
   switch (message.type) {
@@ -129,16 +129,16 @@ export function send(core: Core, message: Message): void {
   }
 }
 
-/** `leader` 0: none known. A later term forgets the vote of the earlier one. */
+/** `leader` is 0 if unknown. */
 export function becomeFollower(core: Core, term: Term, leader: ReplicaId): void {
   if (leader !== 0) core.fastCampaignsLeft = 0
   changeRole(core, 'follower', term)
   core.leader = leader
 }
 
-/** Takes a role and its term, and forgets what belonged to the one before. */
+/** Resets all state of the previous role. A higher term also clears the vote. */
 export function changeRole(core: Core, role: Role, term: Term): void {
-  assert(term >= core.term, `term ${term} after ${core.term}`)
+  assert(term >= core.term, `the term must not decrease from ${core.term} to ${term}`)
   if (term > core.term) core.vote = 0
   core.term = term
   core.role = role
@@ -151,8 +151,8 @@ export function changeRole(core: Core, role: Role, term: Term): void {
 }
 
 /**
- * Drawn from [E + 1, 2E] ticks: a timeout equal to E could livelock with check-quorum (etcd#10483).
- * Preferred leaders draw from the lower half of it.
+ * Picks a timeout in [E + 1, 2E], where E is `electionTicks`; exactly E could livelock with
+ * CheckQuorum (etcd#10483). Preferred leaders pick from the lower half.
  */
 function randomizeTimeout(core: Core): void {
   if (core.fastCampaignsLeft > 0) {
@@ -164,15 +164,12 @@ function randomizeTimeout(core: Core): void {
   core.electionTimeout = electionTicks + 1 + random.below(range)
 }
 
-/** We hear a live leader: rule 3 protects it from candidates. */
+/** While this is true, vote requests are ignored (leader stickiness, Ongaro's thesis 4.2.3). */
 export function hasActiveLeader(core: Core): boolean {
   return core.leader !== 0 && core.electionElapsed < core.options.electionTicks
 }
 
-/**
- * Learners and those who left the configuration never campaign, nor does anybody in the last term
- * there is.
- */
+/** Only voters campaign, and only while the term can still be incremented. */
 export function mayCampaign(core: Core): boolean {
   return core.log.configurations.isVoter(core.self) && core.term < LOG_NUMBER_MAX
 }

@@ -8,16 +8,15 @@ import type { HardState, Message } from './types.ts'
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>
 type VoteReply = Extract<Message, { type: 'vote-reply' | 'pre-vote-reply' }>
 
-/** A tick of anyone who does not lead. */
+/** Advances the election timer of a follower or candidate. */
 export function tickElection(core: Core): void {
   core.electionElapsed++
   if (core.electionElapsed >= core.electionTimeout) campaign(core)
 }
 
 /**
- * Asks for pre-votes (Ongaro's thesis 9.6): whoever cannot win does not disturb the others with a
- * new term. Changes neither term nor vote, but forgets the leader and earlier answers
- * (raft-rs#83).
+ * Starts a pre-vote (Ongaro's thesis 9.6), so that a replica that cannot win does not raise the
+ * term. Term and vote stay unchanged; the leader and earlier replies are cleared (raft-rs#83).
  */
 export function campaign(core: Core): void {
   if (core.role === 'leader' || !mayCampaign(core)) return
@@ -28,20 +27,20 @@ export function campaign(core: Core): void {
   tallyVotes(core)
 }
 
-/** `transfer`: the leader asked for it, so voters do not protect it, and no pre-vote is needed. */
+/** `transfer` marks an election requested by the leader, which overrides leader stickiness. */
 export function startElection(core: Core, transfer: boolean): void {
   if (!mayCampaign(core)) return
   changeRole(core, 'candidate', core.term + 1)
   core.vote = core.self
-  // Our own vote counts once it is durable: `selfVotePersisted`.
+  // The candidate's own vote counts only once it is durable; see `countOwnVote`.
   requestVotes(core, 'vote', transfer)
 }
 
-/** Counts our own vote now that a crash cannot take it back (nebula#3415). */
+/** Counts the candidate's own vote once a crash can no longer undo it (nebula#3415). */
 export function countOwnVote(core: Core, hardState: HardState): void {
   if (core.role !== 'candidate') return
   if (hardState.term !== core.term || hardState.vote !== core.self) {
-    probe('raft: keeps a vote for a campaign that is over')
+    probe('raft: own vote becomes durable after the campaign has ended')
     return
   }
   core.votes.set(core.self, true)
@@ -49,8 +48,8 @@ export function countOwnVote(core: Core, hardState: HardState): void {
 }
 
 /**
- * Any role, learners too (pitfalls R12). A grant echoes the term asked for; a rejection carries
- * ours, which a pre-candidate left behind adopts. Only a vote resets our own timeout.
+ * Learners vote too, because they may have been promoted without knowing it yet. A grant echoes the
+ * requested term; a rejection carries the local term, so that a stale pre-candidate catches up.
  */
 export function handleVoteRequest(core: Core, request: VoteRequest): void {
   const preVote = request.type === 'pre-vote'
@@ -66,18 +65,18 @@ export function handleVoteRequest(core: Core, request: VoteRequest): void {
     term: granted ? request.term : core.term,
     rejected: !granted
   })
-  if (canVote && !granted) probe('raft: refuses a vote to a shorter log')
+  if (canVote && !granted) probe('raft: rejects a candidate with an outdated log')
   if (granted && !preVote) {
     core.electionElapsed = 0
     core.vote = request.from
   }
 }
 
-/** A pre-candidate or candidate takes an answer to this very campaign; others are stale. */
+/** Ignores replies that do not belong to the current campaign. */
 export function handleVoteReply(core: Core, reply: VoteReply): void {
   if (reply.type === 'vote-reply') {
     if (core.role !== 'candidate' || reply.term !== core.term) {
-      probe('raft: is told of a vote too late')
+      probe('raft: receives a vote after the campaign has ended')
       return
     }
   } else {

@@ -5,16 +5,14 @@ import { startElection } from './election.ts'
 import type { Entry, Index, Message, SnapshotMetadata, Term } from './types.ts'
 
 type Append = Extract<Message, { type: 'append' }>
-/** Later ones wait for an election timeout: there may be no majority left. */
+/** After this many attempts the normal timeout applies, since there may be no quorum left. */
 const FAST_CAMPAIGNS = 3
 
 type Heartbeat = Extract<Message, { type: 'heartbeat' }>
 
-/**
- * A message of this term's leader: candidates yield to it, and everyone protects it for a while.
- */
+/** Called for every message from the leader of the current term. */
 export function followLeader(core: Core, leader: ReplicaId): void {
-  // A newly heard leader is a change of state: the hasty timeout of a false alarm must not stay.
+  // Becoming a follower also resets the short timeout that `handleLeaderGone` may have set.
   if (core.leader !== leader) {
     if (core.role === 'candidate') probe('raft: a candidate yields to a leader of its term')
     becomeFollower(core, core.term, leader)
@@ -22,16 +20,13 @@ export function followLeader(core: Core, leader: ReplicaId): void {
   core.electionElapsed = 0
 }
 
-/**
- * Paper 5.3: appends what fits after a matching entry, removes what conflicts, tells where it
- * ends.
- */
+/** The receiver's side of AppendEntries (Raft paper 5.3). */
 export function handleAppend(core: Core, append: Append): void {
   const { log } = core
   const end = append.previousIndex + append.entries.length
   if (append.previousIndex < log.commit) {
-    probe('raft: gets an append from below its commit')
-    // Committed entries are the same everywhere (paper 5.4.3), and may be compacted away here.
+    probe('raft: receives an append that starts below the commit index')
+    // Skip committed entries: they match the leader's (paper 5.4.3) and may have been compacted.
     const uncommitted = append.entries.slice(log.commit - append.previousIndex)
     const commitTerm = log.term(log.commit) ?? 0
     if ((uncommitted[0]?.term ?? commitTerm) < commitTerm) return
@@ -48,7 +43,7 @@ export function handleAppend(core: Core, append: Append): void {
   acknowledge(core, append, end)
 }
 
-/** Skips what is here already: an append that was overtaken must not shorten the log. */
+/** Skips entries that already match, because a reordered append must not truncate the log. */
 function appendEntries(core: Core, entries: readonly Entry[]): void {
   const { log } = core
   for (const entry of entries) {
@@ -75,10 +70,7 @@ function acknowledge(core: Core, append: Append, index: Index): void {
   })
 }
 
-/**
- * The hint skips all entries of terms later than the leader's at that place (paper 5.3, at its
- * end).
- */
+/** The hint lets the leader skip all entries with a term above `previousTerm` (paper 5.3). */
 function rejectAppend(core: Core, append: Append): void {
   const { log } = core
   const found = log.lastWithTermAtMost(append.previousIndex, append.previousTerm)
@@ -95,28 +87,27 @@ function rejectAppend(core: Core, append: Append): void {
   })
 }
 
-/** Its commit index was cut to what is known to match here, so it needs no check of ours. */
+/** The leader caps `commit` at this follower's match index, so no log check is needed. */
 export function handleHeartbeat(core: Core, heartbeat: Heartbeat): void {
   core.log.commitTo(heartbeat.commit)
   send(core, { type: 'heartbeat-reply', from: core.self, to: heartbeat.from, term: core.term })
 }
 
-/** The leader hands over: no pre-vote, and voters are told not to protect it (thesis 3.10). */
+/** Leadership transfer skips the pre-vote (Ongaro's thesis 3.10). */
 export function handleTimeoutNow(core: Core): void {
   if (core.role === 'follower') startElection(core, true)
-  else probe('raft: is handed what it already campaigns for')
+  else probe('raft: a non-follower receives timeout-now')
 }
 
 /**
- * The leader's process is surely gone: nobody needs protection any more. The first remaining
- * voter, in the configuration's order of preference, campaigns at its next tick, when the others
- * have noticed too; each of the rest in its turn, if still needed. Who asked before the others
- * noticed, or is refused for a shorter log, asks again after one turn of each, and not after an
- * election timeout.
+ * Starts a fast election when the leader's process is known to have exited. The remaining voters
+ * campaign in configuration order, CAMPAIGN_STAGGER_TICKS apart, starting at the next tick. A voter
+ * that fails, for example because the others have not noticed yet, retries after one such round
+ * instead of a full election timeout.
  */
 export function handleLeaderGone(core: Core): void {
   if (core.role !== 'follower' || core.leader === 0) return
-  probe('raft: hears that the process of the leader is gone')
+  probe('raft: learns that the leader process has exited')
   const rest = core.log.configurations.voters.filter((voter) => voter !== core.leader)
   becomeFollower(core, core.term, 0)
   core.electionTimeout = 1 + CAMPAIGN_STAGGER_TICKS * Math.max(0, rest.indexOf(core.self))
@@ -124,10 +115,9 @@ export function handleLeaderGone(core: Core): void {
 }
 
 /**
- * The driver replaced the state by a snapshot of the leader of `term`. Where the log leads up to
- * the mark it stays whole (etcd#1763): entries after the mark may be acknowledged already.
- * Elsewhere nothing after the mark's place can be committed, and the log starts anew from the
- * mark.
+ * Called after the driver has installed a snapshot. A log that contains the snapshot's last entry
+ * is kept, because later entries may have been acknowledged (etcd#1763). Otherwise no later entry
+ * can be committed, and the log is reset.
  */
 export function handleSnapshot(
   core: Core,
@@ -140,10 +130,10 @@ export function handleSnapshot(
   else if (term === core.term && core.role !== 'leader') followLeader(core, from)
   if (snapshot.index > log.commit) {
     if (log.term(snapshot.index) === snapshot.term) {
-      probe('raft: a snapshot lands inside of the log')
+      probe('raft: a snapshot matches an entry in the log')
       log.skipTo(snapshot.index)
     } else {
-      // A campaign boasted of the log that goes now.
+      // The campaign advertised a log that is now being discarded.
       if (core.role !== 'follower') {
         probe('raft: a snapshot ends a campaign')
         becomeFollower(core, core.term, 0)
@@ -152,7 +142,7 @@ export function handleSnapshot(
       core.outbox.reset = snapshot
     }
   } else {
-    probe('raft: a snapshot is no news')
+    probe('raft: a snapshot is not ahead of the commit index')
     log.skipTo(snapshot.index)
   }
   send(core, {

@@ -17,7 +17,7 @@ type AppendReply = Extract<Message, { type: 'append-reply' }>
 
 const NO_DATA = new Uint8Array(0)
 
-/** Opens the term with an empty entry: committing it commits all before it (paper 5.4.2, 8). */
+/** Appends an empty entry, whose commit also commits those of earlier terms (paper 5.4.2, 8). */
 export function becomeLeader(core: Core): void {
   changeRole(core, 'leader', core.term)
   core.leader = core.self
@@ -37,7 +37,7 @@ export function becomeLeader(core: Core): void {
   appendEntry(core, 'empty', NO_DATA)
 }
 
-/** Appends an entry of our term. It is sent when the driver next gathers a Ready. */
+/** Appends an entry in the leader's term. It is sent with the next Ready. */
 export function appendEntry(core: Core, kind: EntryKind, data: Uint8Array): Index {
   const leaderState = leaderStateOf(core)
   const entry = { index: core.log.last + 1, term: core.term, kind, data }
@@ -50,9 +50,8 @@ export function appendEntry(core: Core, kind: EntryKind, data: Uint8Array): Inde
 }
 
 /**
- * Keeps a progress for exactly the other members of the active configuration. One who joins now
- * counts as heard from until the quorum is checked again, or the next check could come too early
- * for it.
+ * Makes the progress map match the active configuration. A member added during the term starts as
+ * `recentActive`, because the next quorum check could come before its first reply.
  */
 function syncProgress(
   core: Core,
@@ -79,7 +78,7 @@ export function tickLeader(core: Core): void {
   if (core.electionElapsed >= core.options.electionTicks) {
     core.electionElapsed = 0
     if (!checkQuorum(core, leaderState)) {
-      probe('raft: a leader finds itself alone')
+      probe('raft: a leader fails the quorum check')
       becomeFollower(core, core.term, 0)
       return
     }
@@ -89,17 +88,14 @@ export function tickLeader(core: Core): void {
   if (due) leaderState.heartbeatElapsed = 0
   for (const [to, progress] of leaderState.progress) {
     const commit = Math.min(core.log.commit, progress.match)
-    // Between heartbeats only those are told who would otherwise not learn of a commit.
+    // Between heartbeats, send one only to followers that lack the latest commit index.
     if (!due && progress.sentCommit >= commit) continue
     progress.sentCommit = Math.max(progress.sentCommit, commit)
     send(core, { type: 'heartbeat', from: core.self, to, term: core.term, commit })
   }
 }
 
-/**
- * Whether a majority was heard from since the last check: a leader cut off must stop (thesis
- * 6.2).
- */
+/** Whether a majority has replied since the last check (Ongaro's thesis 6.2). */
 function checkQuorum(core: Core, leaderState: LeaderState): boolean {
   const alive = isMajority(
     core.log.configurations.voters,
@@ -115,13 +111,13 @@ export function handleAppendReply(core: Core, reply: AppendReply): void {
   if (progress === undefined) return
   progress.recentActive = true
   if (reply.rejected) {
-    probe('raft: a leader backs up')
+    probe('raft: a leader receives an append rejection')
     const hint = core.log.lastWithTermAtMost(reply.hintIndex, reply.hintTerm)
     decreaseNext(progress, reply.index, hint)
     return
   }
   if (reply.index > core.log.last) {
-    probe('raft: a follower has more than its leader')
+    probe('raft: a follower acknowledges an index past the end of the log')
     return
   }
   const advanced = advanceMatch(progress, reply.index)
@@ -140,14 +136,14 @@ export function handleHeartbeatReply(core: Core, from: ReplicaId): void {
   if (progress === undefined) return
   progress.recentActive = true
   progress.paused = false
-  // Whatever was sent and not acknowledged may be lost: an append after it makes the follower tell.
+  // Unacknowledged appends may have been lost. The reply to one more append reveals that.
   if (progress.match < core.log.last || progress.state === 'probe') progress.forceAppend = true
   maybeSendTimeoutNow(core, leaderState, from)
 }
 
 /**
- * Commits what a majority has durable, ourselves included only up to what is durable here. Paper
- * 5.4.2: only entries of our own term are counted; earlier ones are committed by what follows them.
+ * Commits the highest index that is durable on a majority. Only entries of the current term are
+ * committed by counting; earlier ones are committed with them (paper 5.4.2).
  */
 export function advanceCommit(core: Core): void {
   const leaderState = leaderStateOf(core)
@@ -173,9 +169,8 @@ export function advanceCommit(core: Core): void {
 }
 
 /**
- * Followers learn of a commit with the next append. Where none may follow soon they are told by an
- * append without entries, at most one per tick. A group that was busy in the last tick needs none
- * (they made an eighth of all its messages); should it fall silent now, the tick tells them.
+ * Sends the new commit index in an empty append, at most once per tick. A busy group skips this,
+ * which saves an eighth of its messages: the next append or tick carries the index.
  */
 function announceCommit(leaderState: LeaderState): void {
   if (leaderState.commitAnnounced || leaderState.wasBusy) return
@@ -185,7 +180,7 @@ function announceCommit(leaderState: LeaderState): void {
   }
 }
 
-/** Hands leadership to `to`: at once if it has everything, else as soon as it does. */
+/** Transfers leadership to `to` as soon as its log has caught up. */
 export function transferLeadership(core: Core, to: ReplicaId): void {
   const leaderState = leaderStateOf(core)
   if (to === core.self || leaderState.transferTo === to) return
@@ -198,9 +193,9 @@ export function transferLeadership(core: Core, to: ReplicaId): void {
 function tickTransfer(core: Core, leaderState: LeaderState): void {
   if (leaderState.transferTo === 0) return
   leaderState.transferElapsed++
-  // The target did not take over: lead on, rather than refuse proposals for ever.
+  // Abort the transfer after an election timeout, so that proposals are accepted again.
   if (leaderState.transferElapsed < core.options.electionTicks) return
-  probe('raft: gives up handing over')
+  probe('raft: a leadership transfer times out')
   leaderState.transferTo = 0
 }
 
@@ -211,22 +206,22 @@ function maybeSendTimeoutNow(core: Core, leaderState: LeaderState, from: Replica
 }
 
 /**
- * The driver's attempt to send a snapshot at `index` ended. The next append waits for a sign of
- * life from the follower: after a failure that keeps the next attempt a heartbeat away.
+ * Called when a snapshot transfer has ended. Replication pauses until the follower replies, so a
+ * failed transfer is retried at most once per heartbeat.
  */
 export function handleSnapshotSent(core: Core, to: ReplicaId, ok: boolean, index: Index): void {
   const progress = core.leaderState?.progress.get(to)
   if (progress?.state !== 'snapshot') {
-    probe('raft: a snapshot ends that nobody waits for')
+    probe('raft: a snapshot transfer ends after it is no longer needed')
     return
   }
   becomeProbe(progress)
-  if (!ok) probe('raft: a snapshot did not arrive')
+  if (!ok) probe('raft: a snapshot transfer fails')
   if (ok) progress.next = Math.max(progress.next, Math.min(index, core.log.last) + 1)
   progress.paused = true
 }
 
 export function leaderStateOf(core: Core): LeaderState {
-  assert(core.leaderState !== undefined, 'a leader knows what it leads')
+  assert(core.leaderState !== undefined, 'the replica is not the leader')
   return core.leaderState
 }

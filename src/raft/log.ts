@@ -12,23 +12,23 @@ import type {
   Term
 } from './types.ts'
 
-/** Entries of one message, however small: what their heads take must fit a frame. */
+/** Entries per message, so that the headers of many small entries still fit a frame head. */
 const ENTRIES_MAX = 4_096
 
-/** What a Ready gave the driver to persist: good up to `reach` once its batch is durable. */
+/** A batch that was submitted for persisting, identified by its last entry. */
 interface PendingWrite {
   readonly index: Index
   readonly term: Term
-  /** Less than `index` where the log was truncated since. */
+  /** Lower than `index` if the log was truncated after the batch was submitted. */
   validUpTo: Index
 }
 
 /**
- * The log of one replica: the recent entries, the terms of all, and how far it is handed to the
- * driver, durable, committed and delivered. The driver's StableLog has the entries that fell off
- * the tail.
+ * The log of one replica. Recent entries and all terms are in memory; older entries are read from
+ * the StableLog. An entry is "submitted" once a Ready has passed it on for persisting, and
+ * "delivered" once a Ready has passed it on for applying.
  *
- * Invariant: mark.index <= delivered <= commit <= last; persisted <= handed <= last.
+ * Invariant: snapshot.index <= delivered <= commit <= last; persisted <= submitted <= last.
  */
 export class RaftLog {
   readonly configurations: ConfigurationHistory
@@ -45,8 +45,11 @@ export class RaftLog {
 
   constructor(start: RaftStart, tailBytesMax: number) {
     const { snapshot, lastIndex, applied } = start
-    assert(snapshot.index <= applied, `applied ${applied} is below the mark ${snapshot.index}`)
-    assert(applied <= lastIndex, `applied ${applied} is ahead of the log's end ${lastIndex}`)
+    assert(
+      snapshot.index <= applied,
+      `applied index ${applied} is below snapshot index ${snapshot.index}`
+    )
+    assert(applied <= lastIndex, `applied index ${applied} is past the last index ${lastIndex}`)
     this.#stable = start.stable
     this.#snapshot = snapshot
     this.#last = lastIndex
@@ -79,17 +82,16 @@ export class RaftLog {
     return this.#commit
   }
 
-  /** Handed out as committed; the driver has applied or is applying it. */
   get delivered(): Index {
     return this.#delivered
   }
 
-  /** Durable here, with the terms it has now. */
+  /** The log on disk matches the log in memory up to this index. */
   get persisted(): Index {
     return this.#persisted
   }
 
-  /** Undefined for what is compacted away or does not exist. */
+  /** Returns undefined if the entry was compacted or does not exist. */
   term(index: Index): Term | undefined {
     if (index > this.#last || index < this.#snapshot.index) return undefined
     return index === this.#snapshot.index ? this.#snapshot.term : this.#terms.at(index)
@@ -101,8 +103,8 @@ export class RaftLog {
   }
 
   /**
-   * The highest index <= `index` whose term is <= `term`: where two logs may still agree. Below the
-   * mark nothing is known: mark.index - 1 says that even the mark is too late.
+   * The highest index <= `index` whose term is <= `term`, that is, where two logs may still match.
+   * Returns snapshot.index - 1 if even the snapshot's term is higher.
    */
   lastWithTermAtMost(index: Index, term: Term): Index {
     const from = Math.min(index, this.#last)
@@ -113,10 +115,9 @@ export class RaftLog {
       : Math.min(from, this.#snapshot.index)
   }
 
-  /** Requires: entry.index = last + 1, and a term no earlier than that of the last entry. */
   append(entry: Entry): void {
-    assert(entry.index === this.#last + 1, `entry ${entry.index} after ${this.#last}`)
-    assert(entry.term >= this.lastTerm, `term ${entry.term} after ${this.lastTerm}`)
+    assert(entry.index === this.#last + 1, `entry ${entry.index} cannot follow entry ${this.#last}`)
+    assert(entry.term >= this.lastTerm, `term ${entry.term} cannot follow term ${this.lastTerm}`)
     this.#terms.append(entry.index, entry.term)
     this.#tail.append(entry)
     if (entry.kind === 'configuration') this.configurations.append(entry)
@@ -124,51 +125,47 @@ export class RaftLog {
     this.#tail.evict(this.#delivered)
   }
 
-  /** Drops `index` and everything after it. Requires: nothing of it is committed. */
+  /** Drops `index` and all later entries. */
   truncate(index: Index): void {
-    assert(index > this.#commit, `committed entry ${index} <= ${this.#commit} would be lost`)
+    assert(index > this.#commit, `cannot truncate at ${index}: the commit index is ${this.#commit}`)
     this.#last = index - 1
     this.#terms.truncate(index)
     this.#tail.truncate(index)
     this.configurations.truncate(index)
     this.#submitted = Math.min(this.#submitted, this.#last)
     this.#persisted = Math.min(this.#persisted, this.#last)
-    if (this.#pendingWrites.length > 0) probe('raft: overwrites what is not durable yet')
+    if (this.#pendingWrites.length > 0) probe('raft: truncates the log while a write is pending')
     for (const write of this.#pendingWrites) write.validUpTo = Math.min(write.validUpTo, this.#last)
   }
 
-  /** A snapshot that the log does not lead up to takes its place. Requires: mark.index > commit. */
+  /** Replaces the whole log with a snapshot. */
   reset(snapshot: SnapshotMetadata): void {
     assert(
       snapshot.index > this.#commit,
-      `a snapshot at ${snapshot.index} behind commit ${this.#commit}`
+      `snapshot index ${snapshot.index} is not above commit index ${this.#commit}`
     )
     this.#snapshot = snapshot
     this.#last = snapshot.index
     this.#commit = snapshot.index
     this.#delivered = snapshot.index
     this.#submitted = snapshot.index
-    // The state at the mark is durable, and nobody needs the entries below it from us.
+    // The driver reports a snapshot only once it is durable.
     this.#persisted = snapshot.index
-    if (this.#pendingWrites.length > 0)
-      probe('raft: replaces what is not durable yet by a snapshot')
+    if (this.#pendingWrites.length > 0) probe('raft: resets the log while a write is pending')
     for (const write of this.#pendingWrites) write.validUpTo = 0
     this.#terms.clear()
     this.#tail.clear(snapshot.index + 1)
     this.configurations.reset(snapshot.configuration)
   }
 
-  /**
-   * State up to `index` came as a snapshot, and the log leads up to it: nothing below is
-   * delivered.
-   */
+  /** Marks the entries up to `index` as committed and delivered, because a snapshot covers them. */
   skipTo(index: Index): void {
-    assert(index <= this.#last, `a skip to ${index}, beyond ${this.#last}`)
+    assert(index <= this.#last, `cannot skip to ${index}: the last index is ${this.#last}`)
     this.#commit = Math.max(this.#commit, index)
     this.#delivered = Math.max(this.#delivered, index)
   }
 
-  /** Returns whether anything became committed. Never beyond the end of the log. */
+  /** Commits up to `index` or the end of the log. Returns whether the commit index advanced. */
   commitTo(index: Index): boolean {
     const commit = Math.min(index, this.#last)
     if (commit <= this.#commit) return false
@@ -176,16 +173,16 @@ export class RaftLog {
     return true
   }
 
-  /** Forgets entries up to mark.index. Requires: they were delivered. */
+  /** Drops the entries up to snapshot.index. */
   compact(snapshot: SnapshotMetadata): void {
     if (snapshot.index <= this.#snapshot.index) return
     assert(
       snapshot.index <= this.#delivered,
-      `compaction to ${snapshot.index} beyond ${this.#delivered}`
+      `cannot compact to ${snapshot.index}: entries are delivered only up to ${this.#delivered}`
     )
     assert(
       this.term(snapshot.index) === snapshot.term,
-      `a mark of term ${snapshot.term} at ${snapshot.index}`
+      `entry ${snapshot.index} does not have the snapshot's term ${snapshot.term}`
     )
     this.#snapshot = snapshot
     this.#terms.compact(snapshot.index)
@@ -193,7 +190,7 @@ export class RaftLog {
     this.configurations.compact(snapshot)
   }
 
-  /** Up to `bytesMax` of entries from `from` on, below `to`, at least one. Requires: from < to. */
+  /** Returns the first entries of [from, to): up to `bytesMax`, but at least one. */
   entries(from: Index, to: Index, bytesMax: number): readonly Entry[] {
     const recent = this.#tail.first
     const end = Math.min(to, from + ENTRIES_MAX)
@@ -204,7 +201,7 @@ export class RaftLog {
     return read
   }
 
-  /** Bytes of (from, to] that the tail has. */
+  /** The size of the entries in (from, to] that are in memory. */
   tailBytes(from: Index, to: Index): number {
     return this.#tail.bytesBetween(from, to)
   }
@@ -213,7 +210,7 @@ export class RaftLog {
     return this.#submitted < this.#last
   }
 
-  /** What the driver must append now, and that is remembered as promised. */
+  /** Returns the entries that the driver must persist next, and tracks them as a pending write. */
   takeUnsubmitted(): readonly Entry[] {
     const entries = this.#tail.slice(this.#submitted + 1, this.#last + 1, Number.POSITIVE_INFINITY)
     this.#submitted = this.#last
@@ -222,10 +219,9 @@ export class RaftLog {
   }
 
   /**
-   * The batch that ended in (index, term) is durable, and so is every earlier one. It counts only
-   * as far as the log was not truncated since it was handed out: an entry of the same index and
-   * term may have come back after a truncation, in a batch still under way (pitfalls R16). Returns
-   * whether `persisted` advanced.
+   * Marks the batch that ends in (index, term), and all earlier batches, as durable. A batch counts
+   * only up to where the log was truncated since: the same entry may have been appended again in a
+   * batch that is still pending (the ABA problem). Returns whether `persisted` advanced.
    */
   persist(index: Index, term: Term): boolean {
     const before = this.#persisted
@@ -247,9 +243,7 @@ export class RaftLog {
     return this.#delivered < Math.min(this.#commit, this.#persisted)
   }
 
-  /**
-   * The next committed entries that are durable here too, each once, about `bytesMax` at a time.
-   */
+  /** Returns about `bytesMax` of the next entries that are both committed and locally durable. */
   takeDeliverable(bytesMax: number): readonly Entry[] {
     const to = Math.min(this.#commit, this.#persisted) + 1
     const entries = this.entries(this.#delivered + 1, to, bytesMax)
@@ -259,12 +253,12 @@ export class RaftLog {
   }
 }
 
-/** What an entry costs beside its data, in memory and in a message's head. */
+/** The approximate overhead of an entry, in memory and in a message head. */
 const ENTRY_OVERHEAD_BYTES = 16
 
 export const entryBytes = (entry: Entry): number => entry.data.length + ENTRY_OVERHEAD_BYTES
 
-/** The recent end of a log, in memory. Consecutive entries from `first` on. */
+/** The most recent entries of the log, in memory. */
 export class Tail {
   readonly #bytesMax: number
   #slots: (Entry | undefined)[] = []
@@ -277,7 +271,7 @@ export class Tail {
     this.#bytesMax = bytesMax
   }
 
-  /** The index of the first entry held; one beyond the log where none is. */
+  /** The index of the first entry in memory, or of the next entry if the tail is empty. */
   get first(): Index {
     return this.#first
   }
@@ -287,7 +281,7 @@ export class Tail {
     this.#bytes += entryBytes(entry)
   }
 
-  /** Up to `bytesMax` of entries from `from` on, below `to`, at least one. */
+  /** Returns the first entries of [from, to): up to `bytesMax`, but at least one. */
   slice(from: Index, to: Index, bytesMax: number): readonly Entry[] {
     const begin = this.#head + from - this.#first
     const end = Math.min(this.#head + to - this.#first, this.#slots.length)
@@ -301,7 +295,6 @@ export class Tail {
     return this.#slots.slice(begin, stop) as Entry[]
   }
 
-  /** Bytes of the entries in (from, to] that are held. */
   bytesBetween(from: Index, to: Index): number {
     let bytes = 0
     for (let index = Math.max(from + 1, this.#first); index <= to; index++) {
@@ -337,7 +330,7 @@ export class Tail {
     this.#shrink()
   }
 
-  /** Empties it; the next entry will be `first`. */
+  /** `first` is the index of the next entry. */
   clear(first: Index): void {
     this.#slots = []
     this.#head = 0
@@ -347,7 +340,7 @@ export class Tail {
 
   #drop(): void {
     this.#bytes -= entryBytes(this.#slots[this.#head] as Entry)
-    // The slot stays until `#tidy`, the bytes it held must not.
+    // Release the entry now; `#shrink` removes the slot later.
     this.#slots[this.#head] = undefined
     this.#head++
     this.#first++
@@ -360,10 +353,7 @@ export class Tail {
   }
 }
 
-/**
- * The term of every entry of the log, as runs of equal terms: a few numbers however long the log
- * is.
- */
+/** The terms of all entries, run-length encoded. */
 export class TermRuns {
   readonly #starts: Index[] = []
   readonly #terms: Term[] = []
@@ -402,7 +392,7 @@ export class TermRuns {
     this.#starts.splice(0, run)
     this.#terms.splice(0, run)
     this.#starts[0] = index + 1
-    // The run may have ended at `index`: then the next one begins where this one would.
+    // If the run ended at `index`, it is now empty.
     if (this.#starts[1] === index + 1) {
       this.#starts.shift()
       this.#terms.shift()
@@ -414,7 +404,7 @@ export class TermRuns {
     this.#terms.length = 0
   }
 
-  /** The highest index <= `index` whose term is <= `term`; below all runs: their start less one. */
+  /** The highest index <= `index` whose term is <= `term`, or an index before the first run. */
   lastWithTermAtMost(index: Index, term: Term): Index {
     let at = index
     for (let run = this.#starts.length - 1; run >= 0; run--) {
@@ -435,7 +425,7 @@ export class TermRuns {
       if ((this.#starts[middle] as Index) <= index) low = middle
       else high = middle - 1
     }
-    assert((this.#starts[low] ?? Number.POSITIVE_INFINITY) <= index, `no term known at ${index}`)
+    assert((this.#starts[low] ?? Number.POSITIVE_INFINITY) <= index, `entry ${index} has no term`)
     return low
   }
 }
@@ -446,8 +436,8 @@ interface ConfigurationEntry {
 }
 
 /**
- * The configurations of a log. The latest one is active from the moment it is appended, and a
- * truncation brings back the one before (design rule 2; Ongaro's thesis 4.1).
+ * The configurations in the log. A configuration takes effect as soon as it is appended, and
+ * truncating it restores the previous one (Ongaro's thesis 4.1).
  */
 export class ConfigurationHistory {
   #base: Configuration
@@ -466,12 +456,12 @@ export class ConfigurationHistory {
     return this.#active
   }
 
-  /** Where the active one stands in the log; 0: at or below the mark. */
+  /** The log index of the active configuration, or 0 if it comes from the snapshot. */
   get activeIndex(): Index {
     return this.#appended[this.#appended.length - 1]?.index ?? 0
   }
 
-  /** Of the active one; the same array until it changes. */
+  /** The voters of the active configuration. */
   get voters(): readonly ReplicaId[] {
     return this.#voters
   }
@@ -480,7 +470,7 @@ export class ConfigurationHistory {
     return this.#voters.includes(replica)
   }
 
-  /** The one in force at `index`, which must not be below the mark. */
+  /** The configuration in effect at `index`, which must not be below the snapshot. */
   at(index: Index): Configuration {
     let found = this.#base
     for (const appended of this.#appended) {

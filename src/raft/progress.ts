@@ -2,31 +2,30 @@ import { probe } from '../platform/code-probe.ts'
 import type { Index } from './types.ts'
 
 /**
- * `probe`: it is not known where the logs agree, so one append at a time. `replicate`: they do, so
- * appends are sent ahead of replies. `snapshot`: the next entry is gone from the log, and a
- * snapshot is on its way.
+ * - `probe`: the match index is unknown, so only one append is in flight.
+ * - `replicate`: the logs match, so appends are pipelined.
+ * - `snapshot`: the next entry was compacted, and a snapshot is being sent.
  */
 export type ProgressState = 'probe' | 'replicate' | 'snapshot'
 
-/** What a leader knows of one follower. Invariant: match < next. */
+/** The leader's view of one follower. Invariant: match < next. */
 export interface Progress {
   state: ProgressState
-  /** The highest index known durable there and equal to ours. */
+  /** The highest index known to be durable on the follower and to match the leader's log. */
   match: Index
   /** The next entry to send. */
   next: Index
-  /** It was heard from since the quorum was last checked. */
+  /** The follower has replied since the last quorum check. */
   recentActive: boolean
-  /** Probing: one append is out, and the next waits for a sign of life. */
+  /** No append is sent until the follower replies. */
   paused: boolean
-  /** Send one append even if there is nothing new in it. */
+  /** Send one append even if there are no new entries. */
   forceAppend: boolean
-  /** The highest commit index it was told. */
+  /** The highest commit index sent to the follower. */
   sentCommit: Index
   readonly inflight: Inflight
 }
 
-/** What the driver may know of a follower. */
 export interface ProgressView {
   readonly match: Index
   readonly next: Index
@@ -47,7 +46,6 @@ export function newProgress(next: Index, recentActive: boolean): Progress {
   }
 }
 
-/** From here on one append at a time, starting after the last entry known to match. */
 export function becomeProbe(progress: Progress): void {
   progress.state = 'probe'
   progress.next = progress.match + 1
@@ -71,7 +69,7 @@ export function becomeSnapshot(progress: Progress): void {
   progress.inflight.clear()
 }
 
-/** Everything up to `index` is durable at the follower. Returns whether that is news. */
+/** Records an acknowledgement up to `index`. Returns whether `match` advanced. */
 export function advanceMatch(progress: Progress, index: Index): boolean {
   progress.next = Math.max(progress.next, index + 1)
   if (index <= progress.match) return false
@@ -80,12 +78,12 @@ export function advanceMatch(progress: Progress, index: Index): boolean {
 }
 
 /**
- * The follower refused an append after entry `rejected`; `hint` is the best place to try next.
- * Returns false when the refusal is stale: duplicated, overtaken or of an earlier attempt.
+ * Handles the rejection of an append whose previous index was `rejected`; `hint` is the highest
+ * index that may match. Returns false if the rejection is stale.
  */
 export function decreaseNext(progress: Progress, rejected: Index, hint: Index): boolean {
   if (progress.state === 'snapshot' || rejected <= progress.match) {
-    probe('raft: a refusal is of an earlier attempt')
+    probe('raft: ignores a stale append rejection')
     return false
   }
   if (progress.state === 'replicate') {
@@ -93,7 +91,7 @@ export function decreaseNext(progress: Progress, rejected: Index, hint: Index): 
     return true
   }
   if (progress.next - 1 !== rejected) {
-    probe('raft: a refusal is not of the last probe')
+    probe('raft: ignores the rejection of an earlier probe')
     return false
   }
   progress.next = Math.max(Math.min(rejected, hint + 1), progress.match + 1)
@@ -102,7 +100,7 @@ export function decreaseNext(progress: Progress, rejected: Index, hint: Index): 
   return true
 }
 
-/** Appends sent and not acknowledged, oldest first: how many, and how many bytes of entries. */
+/** The window of unacknowledged appends, oldest first. */
 export class Inflight {
   #lastIndexes: Index[] = []
   #sizes: number[] = []
@@ -117,14 +115,13 @@ export class Inflight {
     return this.#bytes
   }
 
-  /** An append whose last entry is `lastIndex` was sent. */
   add(lastIndex: Index, bytes: number): void {
     this.#lastIndexes.push(lastIndex)
     this.#sizes.push(bytes)
     this.#bytes += bytes
   }
 
-  /** A reply tells that everything up to `index` arrived. */
+  /** Removes the appends that end at or before `index`. */
   freeTo(index: Index): void {
     while (this.#head < this.#lastIndexes.length) {
       if ((this.#lastIndexes[this.#head] as Index) > index) break

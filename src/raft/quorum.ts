@@ -6,8 +6,8 @@ export type VoteOutcome = 'won' | 'lost' | 'pending'
 export const majority = (voters: number): number => Math.floor(voters / 2) + 1
 
 /**
- * The highest index that a majority has reached, given what each voter has. Reorders `matches`: an
- * insertion sort in place, because there are at most a few voters and this runs at every reply.
+ * The highest index that a majority has reached. Sorts `matches` in place with an insertion sort,
+ * because there are few voters and this runs on every reply.
  */
 export function majorityIndex(matches: Index[]): Index {
   for (let i = 1; i < matches.length; i++) {
@@ -32,7 +32,7 @@ export function isMajority(
   return count >= majority(voters.length)
 }
 
-/** Counts only the votes of `voters`; everyone may have answered. */
+/** Ignores the votes of replicas that are not in `voters`. */
 export function voteOutcome(
   voters: readonly ReplicaId[],
   votes: ReadonlyMap<ReplicaId, boolean>

@@ -47,21 +47,21 @@ import type {
   Term
 } from './types.ts'
 
-/** Committed entries of one Ready: more than this wait for the next, so that a turn stays short. */
+/** Limits the committed entries in one Ready, to keep event-loop turns short. */
 const COMMITTED_BYTES_MAX = 1024 * 1024
 
 const NO_ENTRIES: readonly Entry[] = []
 const NONE: readonly never[] = []
 
 /**
- * One replica of one group. Feed it with `step` and `propose`, then take `ready` until it returns
- * undefined, and obey each Ready in the order its type states. Deterministic: the same start,
- * inputs and random draws give the same output. Nothing a peer sends makes it throw.
+ * The Raft node of one replica, modelled on etcd's RawNode. The driver calls `step` and `propose`,
+ * then handles each `ready()` until it returns undefined. The class does no I/O and is
+ * deterministic. No message from a peer can make it throw.
  */
 export class Raft {
   readonly #core: Core
   #status: Status
-  /** Something came since `ready` last said that there is nothing more. */
+  /** False if `ready` is known to have nothing to return. */
   #changed = true
 
   constructor(options: RaftOptions, start: RaftStart) {
@@ -110,10 +110,8 @@ export class Raft {
   }
 
   /**
-   * Appends an entry as leader; `data` is kept, not copied. Refused before anything is appended
-   * while more than `uncommittedBytesMax` waits to be committed (a single larger entry passes when
-   * nothing does), while leadership is handed over, and when not leading. Empty entries are always
-   * accepted by a leader. A configuration must differ by one voter from a committed one.
+   * Appends an entry on the leader; `data` is not copied. A refused proposal appends nothing.
+   * `uncommittedBytesMax` does not apply to empty entries, or when nothing else is uncommitted.
    */
   propose(data: Uint8Array, kind: EntryKind = 'command'): ProposalResult {
     const core = this.#core
@@ -121,7 +119,7 @@ export class Raft {
     const { leaderState } = core
     if (leaderState === undefined) return { accepted: false, reason: 'not-leader' }
     if (leaderState.transferTo !== 0) {
-      probe('raft: refuses a proposal while it hands over')
+      probe('raft: refuses a proposal during a leadership transfer')
       return { accepted: false, reason: 'transferring' }
     }
     if (kind === 'configuration' && !mayChangeTo(core, decodeConfiguration(data))) {
@@ -133,10 +131,7 @@ export class Raft {
     return { accepted: true, index: appendEntry(core, kind, data), term: core.term }
   }
 
-  /**
-   * Whether `ready` may have something to say. Cheap: half of all inputs, such as the second of two
-   * acknowledgements, change nothing that anybody must be told.
-   */
+  /** A cheap check of whether to call `ready`. About half of all inputs produce no output. */
   get hasWork(): boolean {
     const core = this.#core
     const { role, outbox, log, term, vote, submittedHardState } = core
@@ -151,7 +146,7 @@ export class Raft {
     )
   }
 
-  /** Everything decided since the last call; undefined if nothing. */
+  /** Returns the output since the last call, or undefined if there is none. */
   ready(): Ready | undefined {
     if (!this.#changed) return undefined
     const core = this.#core
@@ -195,7 +190,7 @@ export class Raft {
     return this.#core.term
   }
 
-  /** 0: none known. */
+  /** 0 if no leader is known. */
   get leader(): ReplicaId {
     return this.#core.leader
   }
@@ -208,13 +203,13 @@ export class Raft {
     return this.#core.log.configurations.active
   }
 
-  /** Where the active configuration stands in the log; the mark, if it is not above that. */
+  /** The log index of the active configuration, or the snapshot index if that is higher. */
   get configurationIndex(): Index {
     const { log } = this.#core
     return Math.max(log.configurations.activeIndex, log.firstIndex - 1)
   }
 
-  /** See RaftOptions: from the next timeout on that is drawn. */
+  /** Takes effect with the next election timeout. See RaftOptions. */
   set preferred(preferred: boolean) {
     this.#core.preferred = preferred
   }
@@ -227,26 +222,24 @@ export class Raft {
     return isTransferring(this.#core)
   }
 
-  /** The present status: a value of its own, the same object until something in it changes. */
+  /** An immutable value. The same object is returned until the status changes. */
   get status(): Status {
     if (!isCurrent(this.#status, this.#core)) this.#status = statusOf(this.#core)
     return this.#status
   }
 
-  /**
-   * Whether the voters of the active configuration for whom `acks` holds, and we, are a majority.
-   */
+  /** Whether this replica and those for which `acks` is true form a majority of the voters. */
   isQuorum(acks: (replica: ReplicaId) => boolean): boolean {
     const { self, log } = this.#core
     return isMajority(log.configurations.voters, (replica) => replica === self || acks(replica))
   }
 
-  /** The term of an entry; undefined where it is compacted away or does not exist. */
+  /** Returns undefined if the entry was compacted or does not exist. */
   term(index: Index): Term | undefined {
     return this.#core.log.term(index)
   }
 
-  /** The mark that stands for the log up to `index`; undefined where its term is not known. */
+  /** Returns undefined if the entry at `index` was compacted or does not exist. */
   snapshotMetadataAt(index: Index): SnapshotMetadata | undefined {
     const { log } = this.#core
     const term = log.term(index)
@@ -254,7 +247,7 @@ export class Raft {
     return { index, term, configuration: log.configurations.at(index) }
   }
 
-  /** What this leader knows of a follower; undefined when not leading, or no such member. */
+  /** Returns undefined unless this replica leads and `replica` is one of its followers. */
   progress(replica: ReplicaId): ProgressView | undefined {
     const found = this.#core.leaderState?.progress.get(replica)
     if (found === undefined) return undefined
@@ -314,25 +307,22 @@ const hasCommittedInTerm = ({ leaderState, log }: Core): boolean =>
 const isTransferring = ({ leaderState }: Core): boolean =>
   leaderState !== undefined && leaderState.transferTo !== 0
 
-/**
- * One message, which may be late, doubled, out of order or of an earlier life of its sender. First
- * the terms are compared (design rule 3, as etcd does it), then the message takes effect.
- */
+/** Messages may be delayed, duplicated, reordered, or sent before their sender restarted. */
 export function receive(core: Core, message: Message): void {
   if (message.to !== core.self || message.from === core.self) return
   if (message.term > core.term && !handleHigherTerm(core, message)) return
-  // A pre-vote and its grant speak of a term that nobody has.
+  // The term can still be higher here, because pre-votes do not change the local term.
   if (message.term < core.term) handleLowerTerm(core, message)
   else dispatch(core, message)
 }
 
-/** Returns false if the message must leave no trace. */
+/** Returns false if the message must be ignored. */
 function handleHigherTerm(core: Core, message: Message): boolean {
   switch (message.type) {
     case 'vote':
     case 'pre-vote':
       if (!message.transfer && hasActiveLeader(core)) {
-        probe('raft: protects a live leader from a candidate')
+        probe('raft: ignores a vote request while the leader is active')
         return false
       }
       if (message.type === 'vote') becomeFollower(core, message.term, 0)
@@ -354,17 +344,17 @@ function handleHigherTerm(core: Core, message: Message): boolean {
 }
 
 /**
- * A leader or pre-candidate that was left behind learns our term: it could otherwise never rejoin,
- * because those who hear a leader ignore it (etcd#8501).
+ * Sends the current term to a stale leader or pre-candidate. Without this, leader stickiness could
+ * keep a replica from ever rejoining (etcd#8501).
  */
 function handleLowerTerm(core: Core, message: Message): void {
   const envelope = { from: core.self, to: message.from, term: core.term }
   if (message.type === 'append' || message.type === 'heartbeat') {
-    probe('raft: tells a leader of old the term')
+    probe('raft: sends the current term to a stale leader')
     const rejection = { rejected: true, index: 0, hintIndex: 0, hintTerm: 0 }
     send(core, { type: 'append-reply', ...envelope, ...rejection })
   } else if (message.type === 'pre-vote') {
-    probe('raft: tells a pre-candidate of old the term')
+    probe('raft: sends the current term to a stale pre-candidate')
     send(core, { type: 'pre-vote-reply', ...envelope, rejected: true })
   }
 }
@@ -404,14 +394,13 @@ function dispatch(core: Core, message: Message): void {
 }
 
 /**
- * Whether this leader may append `next` now: single-server changes are safe only one at a time, and
- * only after the leader committed an entry of its own term (Ongaro, raft-dev 2015; pitfalls R9).
- * Learners do not count, so any number of them may come and go in one change.
+ * Single-server changes are safe only one at a time, and only after the leader has committed an
+ * entry in its term (Ongaro, raft-dev 2015). Any number of learners may change at once.
  *
- * A leader does not let go of itself, and no voter becomes a learner: whoever has the entry that
- * takes its vote away campaigns no more, and votes for no shorter log. In a group of two, if the
- * other one lost that entry, nobody would ever lead. So a voter leaves whole, and gets no such
- * entry.
+ * The last configuration in a voter's log must list it as a voter, so a leader cannot remove itself
+ * and no voter is demoted. A replica that holds its own demotion neither campaigns nor votes for a
+ * shorter log; in a group of two, that could prevent any election. A removed voter never receives
+ * the entry that removes it.
  */
 export function mayChangeTo(core: Core, next: Configuration): boolean {
   const { log } = core

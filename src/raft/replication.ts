@@ -9,8 +9,8 @@ import type { Entry } from './types.ts'
 const NONE: readonly Entry[] = []
 
 /**
- * Sends every follower what it lacks, as far as its window allows. Once per Ready, not per input:
- * so all that was proposed in a turn leaves in one message.
+ * Sends each follower its missing entries, as far as its window allows. This runs once per Ready,
+ * so the proposals of one turn share a message.
  */
 export function replicate(core: Core): void {
   if (core.leaderState === undefined) return
@@ -43,20 +43,20 @@ function sendAppend(core: Core, to: ReplicaId, progress: Progress): void {
   const { log, options, outbox } = core
   progress.forceAppend = false
   if (progress.next < log.firstIndex) {
-    // Whoever has not been heard of does not get a snapshot; its first reply brings us here again.
+    // Do not send a snapshot to an unreachable follower. Its next reply triggers another attempt.
     if (progress.recentActive) {
-      probe('raft: a follower needs entries that are gone')
+      probe('raft: a follower needs compacted entries')
       becomeSnapshot(progress)
       outbox.snapshotsNeeded.push(to)
     } else {
-      probe('raft: waits for a sign of life before a snapshot')
+      probe('raft: delays a snapshot until the follower replies')
       progress.paused = true
     }
     return
   }
   const previousIndex = progress.next - 1
   const previousTerm = log.term(previousIndex)
-  assert(previousTerm !== undefined, `no term at ${previousIndex}`)
+  assert(previousTerm !== undefined, `entry ${previousIndex} has no term`)
   const sendable = progress.next <= log.last && !isFull(core, progress)
   const entries = sendable ? log.entries(progress.next, log.last + 1, options.appendBytesMax) : NONE
   progress.sentCommit = Math.max(progress.sentCommit, log.commit)

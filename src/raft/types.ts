@@ -5,29 +5,29 @@ import type { GroupId, ReplicaId } from '../protocol/ids.ts'
 export type Term = number
 export type Index = number
 
-/** `empty`: what a new leader appends to commit its term; `configuration`: an encoded one. */
+/** `empty` is the no-op entry that a new leader appends. */
 export type EntryKind = 'command' | 'configuration' | 'empty'
 
 export interface Entry {
   readonly index: Index
   readonly term: Term
   readonly kind: EntryKind
-  /** Opaque; encoded once by whoever proposed it, never copied. */
+  /** Encoded by the proposer. Raft never copies it. */
   readonly data: Uint8Array
 }
 
-/** What must never be forgotten: the latest term and whom we voted for in it (0: nobody). */
+/** The persistent state: the current term, and the vote cast in it (0 for none). */
 export interface HardState {
   readonly term: Term
   readonly vote: ReplicaId
 }
 
-/** The members of the group. Active from the moment it is appended (design rule 2). */
+/** The members of the group. A configuration takes effect as soon as it is appended. */
 export interface Configuration {
   readonly members: readonly Member[]
 }
 
-/** The point up to which the log was replaced by state: `configuration` is in force at `index`. */
+/** The last entry that a snapshot covers, and the configuration in effect at that entry. */
 export interface SnapshotMetadata {
   readonly index: Index
   readonly term: Term
@@ -36,20 +36,20 @@ export interface SnapshotMetadata {
 
 /** The durable log of one group, as Raft reads it. Synchronous; storage implements it. */
 export interface StableLog {
-  /** Up to `bytesMax` of data (but at least one entry) from `from` on, below `to`. */
+  /** Returns the first entries of [from, to): up to `bytesMax`, but at least one. */
   entries(from: Index, to: Index, bytesMax: number): readonly Entry[]
 }
 
-/** What a replica remembers at start. Entries (mark.index, lastIndex] are in `stable`. */
+/** The state recovered at startup. The entries in (snapshot.index, lastIndex] are in `stable`. */
 export interface RaftStart {
   readonly hardState: HardState
   readonly snapshot: SnapshotMetadata
-  /** Runs of equal terms over (mark.index, lastIndex], ascending: [first index, term]. */
+  /** The [first index, term] of each run of equal terms after the snapshot, ascending. */
   readonly termRuns: readonly (readonly [Index, Term])[]
   readonly lastIndex: Index
-  /** The configurations appended above mark.index, ascending. */
+  /** The configuration entries after the snapshot, ascending. */
   readonly configurations: readonly (readonly [Index, Configuration])[]
-  /** The durable applied index, >= mark.index: everything up to here is committed. */
+  /** The durable applied index, at least snapshot.index. It is also the initial commit index. */
   readonly applied: Index
   readonly stable: StableLog
 }
@@ -58,23 +58,22 @@ export interface RaftOptions {
   readonly group: GroupId
   readonly self: ReplicaId
   readonly random: Random
-  /** E: timeouts are drawn from [E + 1, 2E] ticks. Default 10. */
+  /** Election timeouts are random in [electionTicks + 1, 2 * electionTicks]. */
   readonly electionTicks: number
-  /** Default 2. */
   readonly heartbeatTicks: number
-  /** Entry bytes of one append message (at least one entry). Default 256 KiB. */
+  /** Entry bytes per append message. A single entry may exceed this. */
   readonly appendBytesMax: number
-  /** Append messages sent and not acknowledged, per follower. Default 64. */
+  /** Unacknowledged append messages per follower. */
   readonly inflightAppendsMax: number
-  /** Entry bytes sent and not acknowledged, per follower. Default 4 MiB. */
+  /** Unacknowledged entry bytes per follower. */
   readonly inflightBytesMax: number
-  /** Bytes proposed and not yet committed; over it proposals are refused. Default 16 MiB. */
+  /** Proposals are refused while this many bytes are uncommitted. */
   readonly uncommittedBytesMax: number
-  /** Recent entries kept in memory for sending. Default 4 MiB. */
+  /** The size of the recent entries that are cached in memory. */
   readonly tailBytesMax: number
-  /** We are a preferred leader: draw timeouts from the lower half. */
+  /** A preferred leader uses shorter election timeouts. */
   readonly preferred: boolean
-  /** This is the only node: whoever is the only voter then campaigns at its first tick. */
+  /** In a single-node cluster, the only voter campaigns on its first tick. */
   readonly isOnlyNode?: boolean
 }
 
@@ -95,14 +94,11 @@ export type Message = Envelope &
         /** Consecutive from previousIndex + 1. */
         readonly entries: readonly Entry[]
       }
-    /** Rejected: `index` is the hint where to try next, with the follower's term there. */
+    /** After a rejection, `hintIndex` and `hintTerm` name the last entry that may match. */
     | {
         readonly type: 'append-reply'
         readonly rejected: boolean
-        /**
-         * Accepted: the last index known durable and matching. Rejected: the refused
-         * previousIndex.
-         */
+        /** The last durable matching index, or the `previousIndex` that was rejected. */
         readonly index: Index
         readonly hintIndex: Index
         readonly hintTerm: Term
@@ -113,7 +109,7 @@ export type Message = Envelope &
         readonly type: 'vote' | 'pre-vote'
         readonly lastIndex: Index
         readonly lastTerm: Term
-        /** The leader asked for it: voters do not protect their leader. */
+        /** The leader requested this election, so leader stickiness does not apply. */
         readonly transfer: boolean
       }
     | { readonly type: 'vote-reply' | 'pre-vote-reply'; readonly rejected: boolean }
@@ -125,56 +121,49 @@ export type Input =
   | { readonly type: 'receive'; readonly message: Message }
   /** Ask for pre-votes now, without waiting for the timeout. */
   | { readonly type: 'campaign' }
-  /**
-   * The log is durable up to what a Ready promised. Ignored where the log has changed since:
-   * counts only if our entry at `index` still has `term`.
-   */
+  /** The batch of a Ready is durable. `index` and `term` identify its last entry. */
   | {
       readonly type: 'persisted'
       readonly hardState: HardState | undefined
       readonly index: Index
       readonly term: Term
     }
-  /**
-   * The link to the leader's process closed and a redial was refused: campaign within 0-2 ticks.
-   */
+  /** The leader's process has exited: its link closed and a redial was refused. */
   | { readonly type: 'leader-gone' }
-  /** Hand leadership to `to` once it has caught up; given up after one election timeout. */
+  /** Transfers leadership once `to` has caught up. Aborted after one election timeout. */
   | { readonly type: 'transfer'; readonly to: ReplicaId }
-  /** The disk hangs, or this process woke from a pause: stop leading until elected again. */
+  /** Gives up leadership, for example because the disk hangs or the process was paused. */
   | { readonly type: 'step-down' }
-  /** A snapshot went to `to` (ok) or failed to; ends its snapshot state. */
+  /** The snapshot transfer to `to` has succeeded or failed. */
   | {
       readonly type: 'snapshot-sent'
       readonly to: ReplicaId
       readonly ok: boolean
       readonly index: Index
     }
-  /** A snapshot from the leader was received whole and its state is durable: become it. */
+  /** A snapshot from the leader has been installed and is durable. */
   | {
       readonly type: 'snapshot-received'
       readonly from: ReplicaId
       readonly term: Term
       readonly snapshot: SnapshotMetadata
     }
-  /** State up to `index` is durable: the log may be dropped up to there (see `Raft.compact`). */
+  /** The state is durable up to `snapshot`, so the log can be compacted up to there. */
   | { readonly type: 'compact'; readonly snapshot: SnapshotMetadata }
 
 /**
- * Work the driver owes Raft, gathered over any number of inputs. The order is part of the contract:
- *   1. `reset`, then `entries` and `hardState` go to the log, in one batch;
- *   2. `messages` may go out at once, before they are durable;
- *   3. when the batch is durable: `messagesAfterPersist` go out, and `persisted` is stepped with
- *   the
- *      hardState and the last of `entries` of this Ready;
- *   4. `committed` is applied, in order. These entries are durable here too (a state flush can so
- *      never run ahead of the log).
+ * The work that the driver must do, in this order:
+ * 1. Write `reset`, then `entries` and `hardState`, to the log in one batch.
+ * 2. Send `messages` without waiting for the write.
+ * 3. Once the batch is durable, send `messagesAfterPersist` and step `persisted`.
+ * 4. Apply `committed` in order. These entries are already durable locally, so the flushed state
+ *    is never ahead of the log.
  */
 export interface Ready {
-  /** A snapshot replaces the log: forget all entries, go on from this mark. */
+  /** Discard all entries and continue the log after this snapshot. */
   readonly reset: SnapshotMetadata | undefined
   readonly hardState: HardState | undefined
-  /** The first may overwrite: entries at and after its index are gone. */
+  /** These replace any stored entries from the index of the first one on. */
   readonly entries: readonly Entry[]
   readonly messages: readonly Message[]
   readonly messagesAfterPersist: readonly Message[]
@@ -185,25 +174,24 @@ export interface Ready {
 
 export type Role = 'follower' | 'pre-candidate' | 'candidate' | 'leader'
 
-/** What the driver may know of a replica's Raft at any time. */
 export interface Status {
   readonly role: Role
   readonly term: Term
-  /** 0: none known. */
+  /** 0 if no leader is known. */
   readonly leader: ReplicaId
   readonly commit: Index
   readonly firstIndex: Index
   readonly lastIndex: Index
   readonly configuration: Configuration
-  /** Leader only: an entry of its own term is committed, so its commit index is the group's. */
+  /** The leader has committed an entry in its term, so its commit index is up to date. */
   readonly committedInTerm: boolean
-  /** Leader only: leadership is being handed over; proposals and reads are refused. */
+  /** A leadership transfer is in progress; proposals and reads are refused. */
   readonly transferring: boolean
 }
 
 export type ProposalResult =
   | { readonly accepted: true; readonly index: Index; readonly term: Term }
-  /** Definite: nothing was appended. */
+  /** Nothing was appended. */
   | {
       readonly accepted: false
       readonly reason: 'not-leader' | 'overloaded' | 'transferring' | 'change-refused'

@@ -26,21 +26,23 @@ import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
 import { CLUSTER_MAP_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
-/** What only the system group does. */
 export type SystemOperation = Extract<Operation, { type: 'register-node' | 'change-cluster' }>
 
 const MAP_BYTES_MAX = 4 * 1024 * 1024
 const DONE: Result = { type: 'done' }
 
-/** The cluster map as the system group keeps it. */
+/**
+ * The cluster map in the system group's state. The refusal texts in this file are replicated state
+ * and must not be reworded; see `refused` in protocol/result.ts.
+ */
 export class ClusterMapState {
   readonly #table: Table
   readonly #hash: MultisetHash
   #map: ClusterMap | undefined
-  /** What of the map stands in the sum. */
+  /** The map's current contribution to the state hash. */
   #mapHash: ItemHash | undefined
 
-  /** Requires: what the table holds is in `hash` already. */
+  /** `hash` must already include the rows in `table`. */
   constructor(table: Table, hash: MultisetHash) {
     this.#table = table
     this.#hash = hash
@@ -50,7 +52,7 @@ export class ClusterMapState {
     this.#mapHash = hashItem(CLUSTER_MAP_KEY, stored, 0)
   }
 
-  /** The same object until it changes. */
+  /** Returns the same object until the map changes. */
   get map(): ClusterMap | undefined {
     return this.#map
   }
@@ -69,7 +71,7 @@ export class ClusterMapState {
     return this.change(operation.change)
   }
 
-  /** Admits a node, or takes its new addresses, HTTP endpoint and zone. */
+  /** Admits a new node, or updates the addresses, HTTP endpoint and zone of a known one. */
   register(body: Uint8Array): Result {
     const map = this.#map
     assert(map !== undefined, 'the system group has no cluster map')
@@ -99,7 +101,6 @@ export class ClusterMapState {
     return DONE
   }
 
-  /** What an operator asks for, or the group's own leader. */
   change(change: ClusterChange): Result {
     const map = this.#map
     assert(map !== undefined, 'the system group has no cluster map')
@@ -117,7 +118,7 @@ export class ClusterMapState {
     return this.#commit({ ...map, nodes })
   }
 
-  /** The map travels whole in one frame, with the leaders: it must never outgrow that. */
+  /** Stores `map` with the next epoch, unless it would no longer fit into one frame. */
   #commit(map: ClusterMap): Result {
     const changed = { ...map, epoch: map.epoch + 1 }
     if (encodeClusterMap(changed).length > MAP_BYTES_MAX) {
@@ -128,7 +129,7 @@ export class ClusterMapState {
   }
 }
 
-/** Undefined: not a record, or of a version that no member may write yet. */
+/** Returns undefined for an invalid record or an unknown version. */
 function readNode(body: Uint8Array): NodeRecord | undefined {
   try {
     return decodeNodeRecord(body)
@@ -138,7 +139,7 @@ function readNode(body: Uint8Array): NodeRecord | undefined {
   }
 }
 
-/** A node tells where it is, not what was decided about it: draining stays draining. */
+/** Registering cannot override an operator's decision: a draining node keeps draining. */
 function stateAfterRegister(known: NodeRecord, reported: NodeRecord): NodeRecord['state'] {
   const mayChange = known.state === 'joining' || known.state === 'down'
   return mayChange && (reported.state === 'up' || reported.state === 'joining')
@@ -158,14 +159,14 @@ function isSame(a: NodeRecord, b: NodeRecord): boolean {
 
 const refused = (reason: string): Result => ({ type: 'refused', reason })
 
-/** The nodes that new replicas may go to. */
+/** The nodes that may receive new replicas. */
 export function candidateNodes(nodes: readonly NodeRecord[]): readonly NodeRecord[] {
   return nodes.filter(({ state }) => state === 'up' || state === 'joining')
 }
 
 /**
- * `map` after `change`, the same object if that changes nothing, or why it is refused: a code and
- * a sentence. Does not count the epoch.
+ * Returns the changed map (`map` itself for a no-op), or a refusal of the form "code: text". The
+ * epoch is not incremented here.
  */
 export function applyClusterChange(map: ClusterMap, change: ClusterChange): ClusterMap | string {
   if (!isOperatorChange(change) && change.epoch !== map.epoch) {
@@ -179,7 +180,7 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
     case 'set':
       return changeSettings(map, change.settings)
     case 'upgrade':
-      // It never goes back: formats of the newer version are in use.
+      // The version never decreases, because the newer formats may be in use.
       return change.version <= map.clusterVersion ? map : { ...map, clusterVersion: change.version }
     case 'drain':
     case 'undrain':
@@ -192,7 +193,7 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
   }
 }
 
-/** The least and the most of each setting. */
+/** The inclusive [min, max] of each setting. */
 export const SETTING_BOUNDS: Readonly<Record<SettingName, readonly [number, number]>> = {
   replicas: [1, REPLICAS_MAX],
   replaceAfterMs: [10_000, 30 * 24 * 3_600_000],
@@ -213,7 +214,7 @@ function changeSettings(map: ClusterMap, requested: NewSettings): ClusterMap | s
 
 type NodeChange = Exclude<ClusterChange['type'], 'place' | 'renew' | 'set' | 'upgrade'>
 
-/** From which states a change leads where; from the others it changes nothing. */
+/** A change is a no-op if the node is not in one of the `from` states. */
 const TRANSITIONS: Readonly<Record<NodeChange, { from: readonly NodeState[]; to: NodeState }>> = {
   drain: { from: ['joining', 'up', 'down', 'removing'], to: 'draining' },
   undrain: { from: ['draining', 'removing'], to: 'up' },

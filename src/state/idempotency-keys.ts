@@ -23,22 +23,21 @@ import {
 } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
-/** Part of what a command means: the same on all replicas of a group, for ever. */
+/** See StateLimits. */
 export interface IdempotencyLimits {
-  /** Idempotency keys held; one more is refused until the oldest may go. */
+  /** At this limit, new keys are refused until an old one expires. */
   readonly idempotencyKeysMax: number
-  /** How long one is held, in group time after the latest `notAfter` it came with. */
+  /** How long a key is stored after its latest `notAfter`, in group time. */
   readonly retentionMs: number
-  /** What may run for more than this is refused: it would be held for as long. */
+  /** How far `notAfter` may be ahead of group time. This bounds how long a key is stored. */
   readonly aheadMsMax: number
-  /** What answers of transactions may take: no new one is let in where there is more. */
+  /** The total size of stored transaction responses at which new ones are refused. */
   readonly idempotencyBytesMax: number
 }
 
 /**
- * A door gives each request the same time to run (ONCE_LIFE_MS), so what is repeated within ten
- * minutes bears a `notAfter` ten minutes behind that of the first: one minute is left for what the
- * clocks of doors differ by. A record of a change has at most 220 bytes, its slot 160.
+ * Retries are deduplicated for ten minutes; the eleventh minute allows for clock skew between
+ * nodes. For a single-key write, a record takes at most 220 bytes and its queue slot 160.
  */
 export const IDEMPOTENCY_LIMITS: IdempotencyLimits = {
   idempotencyKeysMax: 50_000,
@@ -47,45 +46,43 @@ export const IDEMPOTENCY_LIMITS: IdempotencyLimits = {
   idempotencyBytesMax: 64 * 1024 * 1024
 }
 
-/** What is remembered of a request. */
 interface IdempotencyRecord {
   readonly digest: Uint8Array
-  /** Group time, ms: it is known up to then, that moment included. */
+  /** The last group time at which the record is valid. */
   readonly until: number
-  /** Undefined: its key is taken, and it did not run here. */
+  /** Undefined if the key is claimed but the request has not run in this partition. */
   readonly result: KeyResult | StoredTransactionResult | undefined
-  /** Of a transaction that is under way: what its answer will show. */
+  /** Set only while a transaction is pending. */
   readonly responseData?: Uint8Array
 }
 
-/** A place in the queue of those that will be forgotten. */
+/** An entry in the eviction queue. */
 interface Slot {
-  /** When to look at it; it may have been prolonged since it got its place. */
+  /** When to examine the record. A retry may have extended it since it was queued. */
   readonly due: number
   readonly key: Uint8Array
 }
 
-/** Dropped before the commands of one entry, and by each request that may add one. */
+/** Bounds the eviction work per log entry, and per request that may add a key. */
 const EVICTIONS_PER_ENTRY = 8
 const EVICTIONS_PER_REQUEST = 2
 const RECORD_VERSION = 1
-/** Of a transaction under way. */
+/** Marks the record of a pending transaction. */
 const PENDING_VERSION = 2
-/** What a record may have for nothing: how many there are bounds that. */
+/** Only the bytes of a record beyond this size count towards `idempotencyBytesMax`. */
 const RECORD_BASE_BYTES = 256
 const DONE: KeyResult = { type: 'done' }
 
 /**
- * What was asked for under which idempotency key, and what came of it (decision 0062). All of it is
- * replicated state, kept in the table and in the hash of the group as keys are.
+ * Stores the request digest and result of each idempotency key, as replicated state. A request
+ * first claims its key in the key's own partition, so that no different request can use the key
+ * elsewhere. It then runs and stores its result in one command, so a crash cannot separate the two.
  *
- * Why nothing runs twice. A request runs only where its key is not known, or taken for it and not
- * run, at a time t <= notAfter; it is then known until notAfter + keptMs. Another command for it
- * runs only after that, and only if its own notAfter is later still: then it was made more than
- * keptMs after the first, by the clocks of those who made them. However late a copy comes, it
- * cannot be mistaken for a new request.
+ * A request runs only if its key has no result, and only until notAfter. The result is then stored
+ * until notAfter + retentionMs. A second run would need a still later notAfter, that is, a request
+ * made more than retentionMs after the first. A delayed duplicate therefore never runs.
  *
- * Invariant: each record has one slot, and slots have the numbers first to next - 1.
+ * Invariant: each record has one queue slot, and the slots are numbered first to next - 1.
  */
 export class IdempotencyKeys {
   readonly #table: Table
@@ -93,12 +90,12 @@ export class IdempotencyKeys {
   readonly #limits: IdempotencyLimits
   #first = 0
   #next = 0
-  /** What records have beyond RECORD_BYTES_FREE each. */
+  /** The sum of `excessBytes` over all records. */
   #bytes = 0
-  /** The first slot's; most entries need no more than a comparison with it. */
+  /** Caches the due time of the first slot, so that most entries need no table read. */
   #due = Number.POSITIVE_INFINITY
 
-  /** Requires: what the table holds is in `hash` already. */
+  /** `hash` must already include the rows in `table`. */
   constructor(table: Table, hash: MultisetHash, limits: IdempotencyLimits) {
     this.#table = table
     this.#hash = hash
@@ -112,19 +109,19 @@ export class IdempotencyKeys {
     this.#due = this.#firstDue()
   }
 
-  /** Idempotency keys held, those about to be forgotten included. */
+  /** Includes expired keys that have not been evicted yet. */
   get count(): number {
     return this.#next - this.#first
   }
 
-  /** Drops what may go at `time`, a bounded number. Called before the commands of every entry. */
+  /** Evicts up to `max` expired keys. Called before the commands of every entry. */
   evict(time: number, max = EVICTIONS_PER_ENTRY): void {
     if (time <= this.#due) return
     for (let left = max; left > 0 && time > this.#due; left--) this.#evictFirst(time)
     this.#writeBounds()
   }
 
-  /** Takes the key for the request, if nobody has it. A transaction that ran is told at once. */
+  /** Reserves the key for `request`. Returns the stored result if its transaction has committed. */
   claim(request: IdempotentRequest, time: number): KeyResult | StoredTransactionResult {
     this.evict(time, EVICTIONS_PER_REQUEST)
     const known = this.#find(request.key, time)
@@ -138,17 +135,17 @@ export class IdempotencyKeys {
       probe('state: an idempotency key is claimed by another request')
       return { type: 'not-run', why: 'reused' }
     }
-    // What it is claimed for may run elsewhere up to its time: the claim must last as long.
+    // The request may run in another partition until `notAfter`, so the claim must be extended.
     if (this.#isEarly(request, time)) return { type: 'not-run', why: 'early' }
     this.#extend(request, known)
     if (known.result?.type !== 'known') return DONE
-    probe('state: a transaction is asked for again and told')
+    probe('state: a retried transaction gets its stored result')
     return known.result
   }
 
   /**
-   * Takes the key for a transaction; undefined: it may run at this time. Whether another one with
-   * this key is under way is not looked at.
+   * Returns undefined if the transaction may run now. The caller must check whether another attempt
+   * with this key is pending.
    */
   claimForTransaction(
     { idempotency: request, responseData }: IdempotentTransaction,
@@ -161,15 +158,12 @@ export class IdempotencyKeys {
     return { type: 'not-run', why: 'full' }
   }
 
-  /** The transaction runs from now on. Requires: `take` let it, at this time. */
+  /** Marks the transaction as pending. `claimForTransaction` must have just allowed it. */
   begin({ idempotency: request, responseData }: IdempotentTransaction): void {
     this.#update(request, (known) => ({ ...known, responseData }))
   }
 
-  /**
-   * It is committed, and answered by `said` and what it shows. Nothing is kept if it took so long
-   * that its key was forgotten: whoever asks now asks for something new.
-   */
+  /** Stores the result of a committed transaction, unless its key has been evicted meanwhile. */
   commit(
     name: IdempotencyId,
     outcome: Omit<StoredTransactionResult, 'type' | 'responseData'>
@@ -182,12 +176,12 @@ export class IdempotencyKeys {
     })
   }
 
-  /** It is aborted: its key stays taken, and whoever repeats it may run it. */
+  /** The key stays claimed after an abort, and a retry may run. */
   abort(name: IdempotencyId): void {
     this.#update(name, ({ responseData: _, ...known }) => known)
   }
 
-  /** The result the request had, or that of `run`, which is then kept. */
+  /** Returns the stored result of `request`, or calls `run` and stores its result. */
   runOnce(
     runOnce: IdempotentRequest,
     time: number,
@@ -200,7 +194,7 @@ export class IdempotencyKeys {
       return { type: 'not-run', why: 'reused' }
     }
     if (known?.result !== undefined) {
-      probe('state: a repeat is answered by what the first one did')
+      probe('state: a retried write gets its stored result')
       if (!this.#isEarly(runOnce, time)) this.#extend(runOnce, known)
       return known.result
     }
@@ -217,7 +211,7 @@ export class IdempotencyKeys {
     return record === undefined || time > record.until ? undefined : record
   }
 
-  /** Why what did not run yet may not run now, if so. */
+  /** Why a request that has not run yet cannot run now, or undefined if it can. */
   #rejectionReason(request: IdempotentRequest, time: number): NotRunReason | undefined {
     if (time > request.notAfter) return 'late'
     if (this.#isEarly(request, time)) return 'early'
@@ -233,7 +227,7 @@ export class IdempotencyKeys {
     return Math.min(notAfter + this.#limits.retentionMs, Number.MAX_SAFE_INTEGER)
   }
 
-  /** A record whose time was over, and still there, is replaced where it stands. */
+  /** An existing record, even an expired one, is overwritten and keeps its queue slot. */
   #store(request: IdempotentRequest, result: KeyResult | undefined, minUntil = 0): void {
     const rowKey = idempotencyRowKey(request.key)
     const before = this.#table.get(rowKey)
@@ -244,7 +238,7 @@ export class IdempotencyKeys {
     this.#writeBounds()
   }
 
-  /** Who repeats a request may repeat it again: ten minutes count from the last time. */
+  /** Retention counts from the latest retry, because the caller may retry again. */
   #extend(request: IdempotentRequest, known: IdempotencyRecord): void {
     const until = this.#until(request)
     if (until <= known.until) return
@@ -252,7 +246,7 @@ export class IdempotencyKeys {
     this.#set(rowKey, this.#table.get(rowKey), encodeIdempotencyRecord({ ...known, until }))
   }
 
-  /** A record that is there and of this request, its time over or not. */
+  /** Updates the record of this request if it still exists, even if it has expired. */
   #update(
     { key, digest }: IdempotencyId,
     change: (known: IdempotencyRecord) => IdempotencyRecord
@@ -264,7 +258,7 @@ export class IdempotencyKeys {
     this.#set(rowKey, before, encodeIdempotencyRecord(change(known)))
   }
 
-  /** Forgets what the first slot stands for, or gives it a place at the end if it was prolonged. */
+  /** Evicts the record of the first slot, or requeues it if it was extended. */
   #evictFirst(time: number): void {
     const slotKey = queueSlotKey(this.#first)
     const slot = this.#mustGet(slotKey)
@@ -315,25 +309,23 @@ export class IdempotencyKeys {
   }
 }
 
-/** What a request is known by. */
 export type IdempotencyId = Pick<IdempotentRequest, 'key' | 'digest'>
 
 const NO_BYTES = new Uint8Array(0)
 
-/** What a record counts for among those that are too large to be bounded by their number. */
+/** The bytes of `record` that count towards `idempotencyBytesMax`. */
 export function excessBytes(record: Uint8Array | undefined): number {
   return Math.max(0, (record?.length ?? 0) - RECORD_BASE_BYTES)
 }
 
-/** Numbers of the queue's first slot, and of the one behind its last. */
+/** The queue consists of the slots in [first, next). */
 export interface QueueBounds {
   readonly first: number
   readonly next: number
-  /** See beyondFree; of all records. */
+  /** The sum of `excessBytes` over all records. */
   readonly bytes: number
 }
 
-/** Of a queue that never had a slot. */
 export const NO_BOUNDS: QueueBounds = { first: 0, next: 0, bytes: 0 }
 
 /** Layout: first, next varints · bytes varint, unless 0. Throws Malformed. */
@@ -342,13 +334,13 @@ export function decodeBounds(encoded: Uint8Array): QueueBounds {
   const queue = { first: reader.varint(), next: reader.varint() }
   const bounds = { ...queue, bytes: reader.remaining > 0 ? reader.varint() : 0 }
   reader.end()
-  if (bounds.next < bounds.first) throw new Malformed('a queue that ends before it begins')
+  if (bounds.next < bounds.first) throw new Malformed('the eviction queue ends before it begins')
   return bounds
 }
 
 /**
- * Layout: version u8 · digest 32 bytes · until varint · result, if it ran, to the end. Of a
- * transaction under way what it will show, in its place.
+ * Layout: version u8 · digest 32 bytes · until varint · the result, if any. A pending transaction
+ * has its responseData instead of a result.
  */
 function encodeIdempotencyRecord({
   digest,
@@ -372,7 +364,7 @@ export function decodeIdempotencyRecord(bytes: Uint8Array): IdempotencyRecord {
   const version = reader.u8()
   const isPending = version === PENDING_VERSION
   if (version !== RECORD_VERSION && !isPending) {
-    throw new Malformed('unknown version of a remembered request')
+    throw new Malformed(`unknown idempotency record version ${version}`)
   }
   const digest = reader.raw(DIGEST_BYTES)
   const until = reader.varint()

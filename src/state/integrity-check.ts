@@ -26,9 +26,9 @@ import { decodeSession } from './sessions.ts'
 import { decodeTransactionRecord, TransactionRecords } from './transaction-records.ts'
 
 /**
- * Whether a set of records is all of what one flush left of a group: give it each record once, in
- * any order, then ask. Tells a snapshot with a hole or a flipped bit from a sound one, and one that
- * this version could not read from one it can: the state machine opens whatever passes here.
+ * Verifies that a set of rows is exactly the state of one flush. Call `add` once for each row, in
+ * any order, then `finish`. Detects missing rows, flipped bits and unknown formats, so the state
+ * machine can open any state that passes.
  */
 export class IntegrityCheck {
   readonly #data = new MultisetHash()
@@ -41,16 +41,16 @@ export class IntegrityCheck {
   #meta: Meta | undefined
   #hasClusterMap = false
 
-  /** Whether a cluster map was among them: the system group cannot do without. */
+  /** The caller must check this for the system group. */
   get hasClusterMap(): boolean {
     return this.#hasClusterMap
   }
 
-  /** Throws Malformed at a record that cannot have been written. Keeps neither array. */
+  /** Throws Malformed if the row is invalid. Does not retain its arguments. */
   add(key: Uint8Array, value: Uint8Array): void {
     switch (key[0]) {
       case DATA_PREFIX[0]:
-        if (!hasValidHash(key, value)) throw new Malformed('a damaged key record')
+        if (!hasValidHash(key, value)) throw new Malformed('a key record does not match its hash')
         decodeRecord(value)
         this.#data.add(recordHash(value))
         this.#keyCount++
@@ -61,7 +61,7 @@ export class IntegrityCheck {
         this.#sessionCount++
         return
       case CLUSTER_MAP_KEY[0]:
-        if (key.length > 1) throw new Malformed('a record of no known kind')
+        if (key.length > 1) throw new Malformed('unknown row type')
         decodeClusterMap(value)
         this.#hasClusterMap = true
         this.#data.add(hashItem(key, value, 0))
@@ -84,23 +84,26 @@ export class IntegrityCheck {
         this.#data.add(hashItem(key, value, 0))
         return
       case META_KEY[0]:
-        if (key.length > 1) throw new Malformed('a record of no known kind')
+        if (key.length > 1) throw new Malformed('unknown row type')
         this.#meta = decodeMeta(value)
         return
       default:
-        throw new Malformed('a record of no known kind')
+        throw new Malformed(`unknown row type ${key[0]}`)
     }
   }
 
-  /** Throws Malformed unless the records are whole. */
+  /** Throws Malformed unless the rows are complete and consistent. */
   finish(): Meta {
     const meta = this.#meta
-    if (meta === undefined) throw new Malformed('no meta record')
+    if (meta === undefined) throw new Malformed('the meta record is missing')
     if (meta.keys !== this.#keyCount || meta.sessions !== this.#sessionCount) {
-      throw new Malformed('records are missing, or too many')
+      throw new Malformed(
+        `found ${this.#keyCount} keys and ${this.#sessionCount} sessions; expected ` +
+          `${meta.keys} and ${meta.sessions}`
+      )
     }
     if (!meta.dataHash.equals(this.#data) || !meta.sessionHash.equals(this.#sessions)) {
-      throw new Malformed('the records are not those of the last flush')
+      throw new Malformed('the rows do not match the hash of the last flush')
     }
     this.#idempotencyKeys.finish()
     this.#checkTransactions()
@@ -112,26 +115,23 @@ export class IntegrityCheck {
     const ids: TransactionId[] = loadParts(others).map(({ ref }) => ref)
     for (const [key, value] of records) ids.push(decodeTransactionRecord(key, value).id)
     for (const { session } of ids) {
-      if (!this.#sessionIds.has(session)) throw new Malformed('a transaction of no session')
+      if (!this.#sessionIds.has(session)) throw new Malformed('a transaction has no session')
     }
   }
 }
 
 const NO_BYTES = new Uint8Array(0)
 
-/**
- * Whether records of idempotency keys and their queue are whole: each key has one slot, and the
- * slots have the numbers that the bounds say. The state machine goes by that without looking.
- */
+/** Verifies the invariant of IdempotencyKeys: one slot per key, and no gaps in the queue. */
 export class QueueCheck {
   #bounds = NO_BOUNDS
   #slots = 0
   #lowest = Number.POSITIVE_INFINITY
   #highest = Number.NEGATIVE_INFINITY
-  /** Keys that slots speak of, less those that there are. */
+  /** Slots add their key and records remove it, so the hash must end up empty. */
   readonly #keys = new MultisetHash()
 
-  /** Throws Malformed. Requires: no key twice. */
+  /** Throws Malformed. Each row must be added only once. */
   add(key: Uint8Array, value: Uint8Array): void {
     if (key[0] === IDEMPOTENCY_PREFIX[0]) {
       decodeIdempotencyRecord(value)
@@ -151,7 +151,7 @@ export class QueueCheck {
     const { first, next } = this.#bounds
     const isFull = this.#slots === 0 || (this.#lowest === first && this.#highest === next - 1)
     if (this.#slots !== next - first || !isFull || !this.#keys.equals(new MultisetHash())) {
-      throw new Malformed('the queue of idempotency keys has holes')
+      throw new Malformed('the eviction queue does not match the stored idempotency keys')
     }
   }
 }

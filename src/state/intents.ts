@@ -19,39 +19,39 @@ import {
 } from './row-keys.ts'
 import { addRows, DirtyRows, type Row, type Table } from './rows.ts'
 
-/** What a transaction will leave under a key if it commits. */
+/** A write that takes effect if its transaction commits. */
 export interface Intent {
   readonly part: PreparedPart
-  /** Undefined: nothing. */
+  /** Undefined for a delete. */
   readonly next: KeyRecord | undefined
 }
 
-/** A key that parts hold, as it is now. */
+/** A key that is locked by at least one prepared part. */
 export interface HeldKey {
   readonly key: Uint8Array
-  /** The key is what it was then, until they are decided. */
+  /** When the key was first locked. Its TTL is evaluated at this time until the decision. */
   readonly since: number
   readonly intent: Intent | undefined
 }
 
-/** What is held of one key, or of one lock: that has readers only. */
+/** The holders of one key or lock. A lock has only readers. */
 interface Lock {
   intent: Intent | undefined
   readonly readers: Set<PreparedPart>
 }
 
 /**
- * The parts of transactions that are prepared in one group, indexed by what they hold. Most are
- * gone before the next flush: only those that are there then are encoded.
+ * The prepared transaction parts of one group, indexed by the keys they hold. Parts are encoded
+ * only at a flush, because most are resolved before then.
  *
- * Invariant: a key has one writer and no reader, or any number of readers.
+ * Invariant: a key has either one writer or any number of readers.
  */
 export class PreparedParts {
   readonly #parts = new Map<string, PreparedPart>()
   readonly #locks = new Map<string, Lock>()
   readonly #rows = new DirtyRows<PreparedPart>(rowsOf)
 
-  /** `rows`: those of parts and of what they hold. Throws Malformed unless they fit together. */
+  /** Throws Malformed if the rows of the parts and their holds are inconsistent. */
   constructor(rows: readonly Row[]) {
     for (const part of loadParts(rows)) {
       this.#index(part)
@@ -71,14 +71,13 @@ export class PreparedParts {
     return this.#parts.size === 0 ? undefined : this.#parts.get(transactionName(id))
   }
 
-  /** The part that will change `key` if it commits. */
   intentOn(key: Uint8Array): Intent | undefined {
     return this.#locks.size === 0 ? undefined : this.#locks.get(keyText(key))?.intent
   }
 
   /**
-   * The part that holds `key` for the longest time: until it is decided, the key is what it was
-   * then, whatever the time. An expiry that a lock did not keep back would be a write beside it.
+   * The earliest part that holds `key`. A held key does not expire, because expiry would amount to
+   * a write that bypasses the lock.
    */
   holderOf(key: Uint8Array): PreparedPart | undefined {
     if (this.#locks.size === 0) return undefined
@@ -90,7 +89,7 @@ export class PreparedParts {
     return first
   }
 
-  /** All keys of `span` that are held, in no order. */
+  /** The held keys in `span`, unordered. */
   heldIn(span: KeySpan): readonly HeldKey[] {
     const held = new Map<string, HeldKey>()
     for (const part of this.#parts.values()) {
@@ -105,7 +104,7 @@ export class PreparedParts {
     return [...held.values()]
   }
 
-  /** Who must be decided before anybody may read `key` in order to rely on it, or change it. */
+  /** A part that must be resolved before `key` can be checked (`read`) or written. */
   blockerOf(key: Uint8Array, access: 'read' | 'write'): PreparedPart | undefined {
     if (this.#locks.size === 0) return undefined
     const lock = this.#locks.get(keyText(key))
@@ -115,25 +114,24 @@ export class PreparedParts {
     return undefined
   }
 
-  /** Who must be decided before this lock may go to somebody else. */
+  /** A part that must be resolved before `lock` can be released or expire. */
   partRelyingOn(lock: LockName): PreparedPart | undefined {
     if (this.#locks.size === 0) return undefined
     for (const reader of this.#locks.get(lockText(lock))?.readers ?? []) return reader
     return undefined
   }
 
-  /** Requires: nobody blocks what it holds, and no key is held twice in the same way. */
+  /** The holds of `part` must be distinct and must not conflict with other parts. */
   add(part: PreparedPart): void {
-    // Of its own: what comes in is a view into an entry.
+    // Copy the holds, because they are views into a log entry.
     const copy = { ...part, holds: part.holds.map(copyHold) }
     this.#index(copy)
     this.#rows.markChanged(transactionName(part.ref), copy)
   }
 
-  /** The part is decided: what it held is free. */
   remove(part: PreparedPart): void {
     const name = transactionName(part.ref)
-    assert(this.#parts.delete(name), 'a part that is not prepared')
+    assert(this.#parts.delete(name), `transaction ${name} is not prepared`)
     for (const hold of part.holds) this.#unlock(part, hold)
     this.#rows.markChanged(name, undefined)
   }
@@ -142,7 +140,6 @@ export class PreparedParts {
     this.#rows.flush(table)
   }
 
-  /** The sum over the rows of all parts. */
   addTo(hash: MultisetHash): void {
     for (const part of this.#parts.values()) addRows(hash, rowsOf(part))
   }
@@ -164,7 +161,7 @@ export class PreparedParts {
   #unlock(part: PreparedPart, hold: Hold): void {
     const name = holdText(hold)
     const lock = this.#locks.get(name)
-    assert(lock !== undefined, 'a prepared part holds a key that nobody knows of')
+    assert(lock !== undefined, 'a held key is missing from the lock index')
     if (hold.type === 'write') lock.intent = undefined
     else lock.readers.delete(part)
     if (lock.intent === undefined && lock.readers.size === 0) this.#locks.delete(name)
@@ -180,7 +177,7 @@ function rowsOf(part: PreparedPart): readonly Row[] {
   return [head, ...held]
 }
 
-/** Throws Malformed unless each part has all it holds, once, and nothing else is there. */
+/** Throws Malformed if a hold is missing, orphaned or in conflict with another. */
 export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
   const heads: { readonly id: TransactionId; readonly head: PartHead }[] = []
   const held = new Map<string, Hold[]>()
@@ -198,18 +195,19 @@ export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
   const parts = heads.map(({ id, head }) => {
     const holds = held.get(transactionName(id)) ?? []
     for (let i = 0; i < Math.max(head.count, holds.length); i++) {
-      if (holds[i] === undefined || i >= head.count) throw new Malformed('a part with holes')
+      if (holds[i] === undefined || i >= head.count)
+        throw new Malformed('the holds of a prepared part do not match their count')
     }
     count -= head.count
     const { anchor, knownApplied, time, vote } = head
     return { ref: { ...id, anchor, knownApplied }, time, vote, holds }
   })
-  if (count !== 0) throw new Malformed('a hold of no part')
+  if (count !== 0) throw new Malformed('a hold belongs to no prepared part')
   checkLocks(parts)
   return parts
 }
 
-/** The invariant of Prepared. Throws Malformed. */
+/** Checks the invariant of PreparedParts. Throws Malformed. */
 function checkLocks(parts: readonly PreparedPart[]): void {
   const held = new Map<string, { readonly type: Hold['type']; readonly part: PreparedPart }>()
   for (const part of parts) {
@@ -218,31 +216,27 @@ function checkLocks(parts: readonly PreparedPart[]): void {
       const name = holdText(hold)
       const other = held.get(name)
       const isShared = type !== 'write' && other?.type === type && other.part !== part
-      if (other !== undefined && !isShared) throw new Malformed('a key that is held twice')
+      if (other !== undefined && !isShared) throw new Malformed('a key has conflicting holds')
       held.set(name, { type, part })
     }
   }
 }
 
-/** What a hold is of, as text. */
 function holdText(hold: Hold): string {
   return hold.type === 'lock' ? lockText(hold) : keyText(hold.key)
 }
 
-/**
- * What a prepared part holds: of one key a read lock, or what will stand there if it commits; or
- * that a lock stays with those who hold it.
- */
+/** A prepared part holds read locks, write intents, and locks that must not change hands. */
 export type Hold =
   | { readonly type: 'read'; readonly key: Uint8Array }
   | ({ readonly type: 'lock' } & LockName)
-  /** `next` undefined: the key will be gone. */
+  /** `next` is undefined for a delete. */
   | { readonly type: 'write'; readonly key: Uint8Array; readonly next: KeyRecord | undefined }
 
 /** A part that waits for its transaction's decision. */
 export interface PreparedPart {
   readonly ref: AnchoredTransaction
-  /** Of the entry that prepared it: what its keys had before was current then. */
+  /** The time of the log entry that prepared the part. */
   readonly time: number
   readonly vote: Vote
   readonly holds: readonly Hold[]
@@ -264,10 +258,10 @@ const PUT = 2
 const PUT_EXPIRING = 3
 const LOCK = 4
 const GUARD = 5
-/** With the kind of a put. */
+/** A flag that is combined with PUT or PUT_EXPIRING. */
 const HAS_ATTRIBUTES = 0x80
 
-/** Layout: version u8 · anchor, its basis, time, count of holds varints · vote. */
+/** Layout: version u8 · anchor, knownApplied, time, number of holds varints · vote. */
 export function encodePartHead({ ref, time, vote, holds }: PreparedPart): Uint8Array {
   const writer = new ByteWriter(32 + vote.results.length * 12)
   writer.u8(VERSION).varint(ref.anchor).varint(ref.knownApplied).varint(time).varint(holds.length)
@@ -289,8 +283,8 @@ export function decodePartHead(bytes: Uint8Array): PartHead {
 }
 
 /**
- * Layout: kind u8 (top bit: has attributes) · key with its length; of a put then: revision, created
- * varints · if it expires: when, varint · attributes, if it has some · value to the end.
+ * Layout: kind u8 · key with its length. A put continues: revision, created varints · optional
+ * expiresAt varint · optional attributes · value to the end.
  */
 export function encodeHold(hold: Hold): Uint8Array {
   const next = hold.type === 'write' ? hold.next : undefined
@@ -307,13 +301,12 @@ export function encodeHold(hold: Hold): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
-/** Of a hold that has a key and nothing else. */
+/** The kind of any hold other than a put. */
 function kindOf(hold: Hold): number {
   if (hold.type === 'lock') return hold.guard ? GUARD : LOCK
   return hold.type === 'read' ? READ : DELETE
 }
 
-/** The same in arrays of its own. */
 export function copyHold(hold: Hold): Hold {
   const key = stateSlab.copy(hold.key)
   if (hold.type !== 'write') return { ...hold, key }

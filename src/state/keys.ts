@@ -13,35 +13,33 @@ import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
 import { DATA_PREFIX, dataKey, dataLookup, expiryKey, readExpiryKey } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
-/** A key as reads see it. */
 export interface KeyRecord {
-  /** A view into the stored record: never change it. */
+  /** A view into the stored record; must not be modified. */
   readonly value: Uint8Array
-  /** The counter's number of the command that wrote it last. */
+  /** The counter value of the last write. */
   readonly revision: number
-  /** The counter's number of the command that made it exist. */
+  /** The counter value of the write that created the key. */
   readonly created: number
-  /** Entry time from which on it is absent, in milliseconds since 1970. */
+  /** The group time (Unix ms) from which the key counts as absent. */
   readonly expiresAt?: number
   readonly attributes?: Attributes
 }
 
-/** Where in the log a command runs: in which entry, under which number and at which time. */
+/** The log index, group time and counter value at which a command runs. */
 export interface CommandPosition {
   readonly index: number
   readonly time: number
   readonly number: number
 }
 
-/** A command while it runs. */
 export interface CommandContext extends CommandPosition {
   /** See EntryBody. */
   readonly flagsCounters: boolean
-  /** The next number of the counter, for what needs a second one. */
+  /** Takes another value from the counter. */
   nextNumber(): number
 }
 
-/** What an operation does: `next` stands there afterwards; undefined: nothing. */
+/** `next` is the new record, undefined for a delete, or 'same' if nothing changes. */
 export interface WriteEffect {
   readonly result: KeyResult
   readonly next: KeyRecord | undefined | 'same'
@@ -55,36 +53,33 @@ const NO_BYTES = new Uint8Array(0)
 const HASH_BYTES = 8
 const ABSENT: KeyResult = { type: 'absent' }
 const NOT_A_NUMBER: KeyResult = { type: 'not-a-number' }
-/** What is replaced of a key. */
+/** The state of a key before a write. */
 interface StoredKey {
   readonly rowKey: Uint8Array
-  /** Undefined: nothing is stored. */
   readonly stored: Uint8Array | undefined
-  /** It is stored, and its ttl is over. */
+  /** The record is still stored, but its TTL has run out. */
   readonly isExpired: boolean
-  /** Of its deletion, if that is not the number of the command. */
+  /** The revision reported for a delete. Defaults to the command's counter value. */
   readonly deleteRevision?: number
 }
 
 /** The longest safe integer as text: -9007199254740991. */
 const DIGITS_MAX = 17
-/** Keys share a mark of when one of them was created: absences are told apart by it. */
+/** The number of hash buckets that `absentSince` tracks. */
 const BUCKETS = 1_024
 
-/** The keys of one group: what data commands change, and the hash of all of it. */
+/** The user keys of one group. */
 export class Keys {
   /** Records in the table, expired ones included. */
   count: number
-  /** Is told every change; undefined: nobody is. */
   listener: ChangeListener | undefined
   readonly expiries: ExpiryIndex
   readonly #table: Table
   readonly #hash: MultisetHash
 
-  /** For each bucket, at which index a key of it was created last. */
+  /** For each bucket, the last log index at which one of its keys was created. */
   readonly #createdAt: Float64Array
 
-  /** `opened`: the index the state stands at. */
   constructor(
     table: Table,
     hash: MultisetHash,
@@ -97,15 +92,15 @@ export class Keys {
     this.#createdAt = new Float64Array(BUCKETS).fill(saved.appliedIndex)
   }
 
-  /** The key at `time`: an expired one is absent. */
+  /** Returns undefined if the key is absent or has expired at `time`. */
   read(key: Uint8Array, time: number): KeyRecord | undefined {
     const stored = this.#table.get(dataLookup(key))
     return stored === undefined ? undefined : unlessExpired(decodeRecord(stored), time)
   }
 
   /**
-   * No key that is absent now, and shares the bucket of `key`, was created after this index. What
-   * was before this object is not known: it begins with the index it was opened at.
+   * A log index after which `key` was not created. The bound is conservative: keys share buckets,
+   * and all buckets start at the index at which the state was opened.
    */
   absentSince(key: Uint8Array): number {
     return this.#createdAt[bucketOf(key)] as number
@@ -130,20 +125,20 @@ export class Keys {
     return result
   }
 
-  /** Whether `key` is stored, and was over at `time`. */
+  /** Whether `key` is still stored although it has expired at `time`. */
   isExpired(key: Uint8Array, time: number): boolean {
     const stored = this.#table.get(dataLookup(key))
     return stored !== undefined && unlessExpired(decodeRecord(stored), time) === undefined
   }
 
-  /** Ends `key` if its ttl is over: it is not stored any more. */
+  /** Deletes `key` if it has expired. */
   expire(key: Uint8Array, context: CommandPosition): void {
     const rowKey = dataKey(key)
     const stored = this.#table.get(rowKey)
     if (stored === undefined) return
     const current = unlessExpired(decodeRecord(stored), context.time)
     if (current !== undefined) {
-      // Whoever asked for it was ahead of the time of this entry, and must look again.
+      // The sweeper's clock was ahead of this entry's time, so it must check the key again.
       this.expiries.schedule(current.expiresAt ?? Number.POSITIVE_INFINITY)
       return
     }
@@ -152,8 +147,8 @@ export class Keys {
   }
 
   /**
-   * What a decided transaction leaves under `key`; `next` undefined: nothing. `prepared`: when it
-   * was prepared, and the revision of what it did: the time since does not count.
+   * Applies a write of a committed transaction; an undefined `next` deletes the key. Expiry of the
+   * old record is evaluated at the time of the prepare.
    */
   applyIntent(
     key: Uint8Array,
@@ -172,7 +167,7 @@ export class Keys {
     )
   }
 
-  /** The one place where a key changes. */
+  /** Every change of a key goes through this method. */
   #replace(
     key: Uint8Array,
     previous: StoredKey,
@@ -183,7 +178,7 @@ export class Keys {
     const { listener } = this
     const position = context.number
     if (isExpired && listener !== undefined) {
-      // Whoever wrote over it has drawn a number of its own, see `beyond`.
+      // The expiry gets the revision just below the new write; see `contextAfterExpiry`.
       const expiryRevision = next === undefined ? context.number : next.revision - 1
       listener({ position, rowKey, record: undefined, revision: expiryRevision, expired: true })
     }
@@ -217,11 +212,9 @@ export class Keys {
 }
 
 /**
- * Layout: item hash, two u32 lanes · version u8 (top bit: has an expiry; the next: has attributes)
- * · revision, created varints · expiresAt varint · attributes · value to the end. The hash covers
- * `at` and all after itself. It is kept so that an overwrite can take the old item out of the sum
- * without hashing the old value again, and so that a record rotten on disk can be told from a sound
- * one.
+ * Layout: item hash 2 × u32 · version and flags u8 · revision, created varints · optional expiresAt
+ * varint · optional attributes · value to the end. The hash covers `rowKey` and the rest of the
+ * record. It detects corruption, and saves rehashing the old value on an overwrite.
  */
 export function encodeRecord(rowKey: Uint8Array, record: KeyRecord): Uint8Array {
   const { value, revision, created, expiresAt, attributes } = record
@@ -260,30 +253,28 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
   return { value: reader.raw(reader.remaining), revision, created, ...expiry, ...more }
 }
 
-/** Of a stored record all but its value, as bytes of their own: a record with an empty one. */
+/** Returns a copy of a stored record with an empty value. */
 export function withoutValue(stored: Uint8Array): Uint8Array {
   return stored.slice(0, stored.length - decodeRecord(stored).value.length)
 }
 
-/** When the ttl of a stored record ends; undefined: it has none, or there is no record. */
 function expiryIn(stored: Uint8Array | undefined): number | undefined {
   if (stored === undefined || ((stored[HASH_BYTES] as number) & HAS_EXPIRY) === 0) return undefined
   return decodeRecord(stored).expiresAt
 }
 
-/** Whether the record under `at` is, byte for byte, one that was written there. */
 export function hasValidHash(rowKey: Uint8Array, bytes: Uint8Array): boolean {
   if (bytes.length <= HASH_BYTES) return false
   const [a, b] = hashItem(rowKey, bytes, HASH_BYTES)
   return u32At(bytes, 0) === a && u32At(bytes, 4) === b
 }
 
-/** Whether `record` can be one that was written under `subKey`, as far as it alone tells. */
+/** Checks the hash of a key record. Other rows have no hash of their own and always pass. */
 export function isIntactRow(subKey: Uint8Array, record: Uint8Array): boolean {
   return subKey[0] !== DATA_PREFIX[0] || hasValidHash(subKey, record)
 }
 
-/** What a sound record adds to the state hash. */
+/** The record's contribution to the state hash. */
 export function recordHash(bytes: Uint8Array): ItemHash {
   return [u32At(bytes, 0), u32At(bytes, 4)]
 }
@@ -304,7 +295,7 @@ function putU32(bytes: Uint8Array, offset: number, value: number): void {
   bytes[offset + 3] = value
 }
 
-/** As ByteWriter writes it, straight into a record of the right size. */
+/** Encodes like `ByteWriter.varint`, directly into `bytes`. Returns the next offset. */
 function putVarint(bytes: Uint8Array, offset: number, value: number): number {
   let position = offset
   let rest = value
@@ -322,7 +313,7 @@ function varintLength(value: number): number {
   return length
 }
 
-/** What `operation` makes of `current`, whatever its condition. */
+/** Computes the effect of `operation` on `current`, ignoring `ifRevision`. */
 export function evaluateWrite(
   operation: DataOperation,
   current: KeyRecord | undefined,
@@ -339,7 +330,7 @@ export function evaluateWrite(
       return { result: { type: 'written', revision: number }, next }
     }
     case 'delete':
-      // What has expired and is still stored goes, too.
+      // This also removes an expired record that is still stored.
       if (current === undefined) return { result: ABSENT, next: undefined }
       return { result: { type: 'deleted', revision: number }, next: undefined }
     case 'increment': {
@@ -357,8 +348,8 @@ export function evaluateWrite(
 }
 
 /**
- * Where what is written over an expired key gets its number: the expiry is a change as well, with
- * the number below, so that revisions of the key rise with each.
+ * Overwriting an expired key is two changes, the expiry and the write. The write takes a second
+ * counter value, so that each change has a higher revision.
  */
 function contextAfterExpiry({ type }: DataOperation, context: CommandContext): CommandContext {
   return type === 'put' || type === 'increment'
@@ -377,12 +368,10 @@ function expiry(ttlMs: number | undefined, time: number): number | undefined {
   return ttlMs === undefined ? undefined : Math.min(time + ttlMs, Number.MAX_SAFE_INTEGER)
 }
 
-/** Undefined: its time is over. */
 export function unlessExpired(record: KeyRecord, time: number): KeyRecord | undefined {
   return record.expiresAt !== undefined && time >= record.expiresAt ? undefined : record
 }
 
-/** What a write leaves as the value, and says of it. */
 interface Content {
   readonly value: Uint8Array
   readonly attributes?: Attributes | undefined
@@ -405,7 +394,7 @@ function successor(
   return attributes === undefined ? next : { ...next, attributes }
 }
 
-/** Undefined: no number there, or the sum is not a safe integer. */
+/** Returns undefined if the current value or the sum is not a safe integer. */
 function sum(current: KeyRecord | undefined, by: number): number | undefined {
   const before = current === undefined ? 0 : integerIn(current)
   if (before === undefined) return undefined
@@ -413,12 +402,12 @@ function sum(current: KeyRecord | undefined, by: number): number | undefined {
   return Number.isSafeInteger(after) ? after : undefined
 }
 
-/** What `increment` adds to. A value with a content encoding is none, whatever its bytes are. */
+/** The value as an integer. A value with a content encoding never counts as one. */
 export function integerIn({ value, attributes }: Content): number | undefined {
   return attributes?.contentEncoding === undefined ? canonicalInteger(value) : undefined
 }
 
-/** The safe integer whose one canonical decimal text `value` is. */
+/** Parses a safe integer in canonical decimal form: no plus sign, leading zeros or "-0". */
 export function canonicalInteger(value: Uint8Array): number | undefined {
   const length = value.length
   if (length === 0 || length > DIGITS_MAX) return undefined
@@ -443,44 +432,41 @@ function encodeInteger(value: number): Uint8Array {
   return bytes
 }
 
-/** What a command made of one key, as it is told to whoever listens. Its arrays never change. */
+/** A change of one key. Listeners may keep its arrays, which are never modified. */
 export interface KeyChange {
-  /** The number of the command: rises in the order of apply, equal on all replicas. */
+  /** The command's counter value. It is equal on all replicas, so a watch can resume on any. */
   readonly position: number
-  /** The key of the row, see dataKey. */
   readonly rowKey: Uint8Array
-  /** What stands there now, as it is stored; undefined: nothing. */
+  /** The encoded new record, or undefined if the key was deleted or has expired. */
   readonly record: Uint8Array | undefined
-  /** Of the key: higher with each change of it. */
+  /** Increases with every change of the key. */
   readonly revision: number
-  /** Its ttl was over. */
   readonly expired: boolean
 }
 
-/** Hears of changes as they are applied, those of one command right after each other. */
+/** Called for each change in apply order. The changes of one command are consecutive. */
 export type ChangeListener = (evaluateWrite: KeyChange) => void
 
-/** The key that changed: a view. */
+/** Returns a view of the user key. */
 export function changedKey({ rowKey }: KeyChange): Uint8Array {
   return rowKey.subarray(1)
 }
 
-/** The record it has now: its value is a view; undefined: it is gone. */
+/** The value of the returned record is a view. */
 export function changedRecord({ record }: KeyChange): KeyRecord | undefined {
   return record === undefined ? undefined : decodeRecord(record)
 }
 
-/** Rows have all they say in their keys. */
 const NOTHING = new Uint8Array(0)
 
 /**
- * The keys of one group that have a ttl, in the order in which it ends: a row of the table for
- * each, so that they take no memory, and are in snapshots and there after a start.
+ * Indexes keys by expiry time. Each key with a TTL has an empty row in the table, so the index
+ * takes no memory and survives restarts and snapshots.
  */
 export class ExpiryIndex {
-  /** No ttl that was set since ends before this, nor any other, as far as known; ms since 1970. */
+  /** When the sweeper must run next (Unix ms): a lower bound of all expiry times. */
   soonest = 0
-  /** Keys that ended by their ttl since the state was opened. */
+  /** The number of keys swept since the state was opened. */
   expiredCount = 0
   readonly #table: Table
   readonly #hash: MultisetHash
@@ -490,7 +476,7 @@ export class ExpiryIndex {
     this.#hash = hash
   }
 
-  /** The ttl of `key` ended at `before` and ends at `after` now; undefined: it has none. */
+  /** Changes the expiry time of `key` from `before` to `after`. Undefined means no TTL. */
   update(key: Uint8Array, before: number | undefined, after: number | undefined): void {
     if (before === after) return
     if (before !== undefined) this.#remove(expiryKey(before, key))
@@ -501,12 +487,12 @@ export class ExpiryIndex {
     this.schedule(after)
   }
 
-  /** Something ends at `time`, or may. */
+  /** Makes the sweeper run no later than `time`. */
   schedule(time: number): void {
     if (time < this.soonest) this.soonest = time
   }
 
-  /** States that were written before there were rows lack some. */
+  /** The row may be missing in a state that was written before this index existed. */
   #remove(rowKey: Uint8Array): void {
     if (this.#table.get(rowKey) === undefined) return
     this.#hash.remove(hashItem(rowKey, NOTHING, 0))
@@ -514,8 +500,8 @@ export class ExpiryIndex {
   }
 }
 
-/** Throws Malformed unless `key` and `value` can be such a row. */
+/** Throws Malformed. */
 export function checkExpiryRow(key: Uint8Array, value: Uint8Array): void {
   readExpiryKey(key)
-  if (value.length > 0) throw new Malformed('an expiry that says more than when')
+  if (value.length > 0) throw new Malformed('an expiry row must have an empty value')
 }

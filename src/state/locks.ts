@@ -21,13 +21,13 @@ import { HashedRows, type Row, type Table } from './rows.ts'
 
 type Acquire = Extract<LockOperation, { readonly type: 'acquire' }>
 
-/** Part of what a command means: equal on all replicas of a group, for ever. */
+/** See StateLimits. */
 export interface LockLimits {
   /** Holders and waiters of one lock. */
   readonly entriesPerLockMax: number
-  /** Of all locks together. */
+  /** Holders and waiters of all locks in the group. */
   readonly lockEntriesMax: number
-  /** Locks that nobody holds and whose last token is remembered. */
+  /** How many free locks are retained, so that their last token can still be read. */
   readonly freeLocksMax: number
 }
 
@@ -37,16 +37,16 @@ export const LOCK_LIMITS: LockLimits = {
   freeLocksMax: 1_000
 }
 
-/** Somebody holds the guard of this key: others wait before they change it, or rely on it. */
+/** A key that is blocked by a pessimistic lock. */
 export interface LockedKey {
   readonly lockedKey: Uint8Array
 }
 
-/** Hears of places as commands change them: for timers, and for those who wait for their turn. */
+/** Lets the leader run TTL timers and answer waiting requests. */
 export interface LockListener {
-  /** Its time begins anew: it was taken, or renewed, or is there already. */
+  /** The entry was queued or renewed, or already existed when the listener was set. */
   onTtlStart(lock: LockName, entry: LockEntry): void
-  /** So does the time of a place that was granted, at once or after waiting. */
+  /** A grant also restarts the TTL. */
   onGrant(lock: LockName, entry: LockEntry): void
   onEnd(entry: LockEntry, why: 'released' | 'expired'): void
 }
@@ -56,28 +56,29 @@ const QUEUE_FULL: LockResult = { type: 'full' }
 const RELEASED: LockResult = { type: 'released' }
 
 /**
- * The locks of one group (docs/locks.md): who holds them and who waits. All of it is replicated
- * state, and no clock is read here.
+ * The holders and waiters of all locks in one group. Entries are identified by counter values, not
+ * by sessions, so a token can be used through any client or node. No clock is read here: the leader
+ * measures TTLs and proposes `expire`.
  *
- * Invariant: a lock has one holder, or several who share it, or none; it has waiters only while it
- * is held, and the first of them could not be granted beside the holders.
+ * Invariant: a lock has at most one exclusive holder, or any number of shared ones. It has waiters
+ * only while it is held, and the first waiter conflicts with the holders.
  */
 export class Locks {
   readonly #limits: LockLimits
   readonly #nextNumber: () => number
   readonly #locks = new Map<string, LockRecord>()
-  /** Those nobody holds, in the order in which they came free. */
+  /** Free locks, in the order in which they were freed. */
   readonly #free = new Map<string, LockRecord>()
   readonly #rows = new HashedRows<LockRecord>(lockRow)
   #listener: LockListener | undefined
-  /** Guards that are held: mostly there are none, and no write has to ask. */
+  /** The number of held pessimistic locks. It is usually 0, so that writes can skip the lookup. */
   #pessimisticLocks = 0
-  /** Tokens above it are given by the entry that is applied now. */
+  /** Higher tokens were granted by the log entry that is being applied. */
   #lastToken = Number.POSITIVE_INFINITY
   #holders = 0
   #waiters = 0
 
-  /** `draw`: the next number of the counter. Throws Malformed unless `rows` are locks. */
+  /** `nextNumber` takes a value from the group's counter. Throws Malformed on invalid rows. */
   constructor(limits: LockLimits, rows: readonly Row[], nextNumber: () => number) {
     this.#limits = limits
     this.#nextNumber = nextNumber
@@ -96,13 +97,12 @@ export class Locks {
     return { holders: this.#holders, waiters: this.#waiters }
   }
 
-  /** The one who hears from now on; it hears of all places that there are. */
+  /** Replaces the listener, and calls its `onTtlStart` for every existing entry. */
   listen(listener: LockListener): void {
     this.#listener = listener
     for (const [lock, entry] of this.entries()) listener.onTtlStart(lock, entry)
   }
 
-  /** All places, with their locks. */
   *entries(): Iterable<readonly [LockRecord, LockEntry]> {
     for (const lock of this.#locks.values()) {
       for (const entry of lock.holders) yield [lock, entry]
@@ -110,7 +110,6 @@ export class Locks {
     }
   }
 
-  /** Whether the lock is held with this token. */
   isHeld(lock: LockName, token: number): boolean {
     return this.#find(lock)?.holders.some((entry) => entry.token === token) ?? false
   }
@@ -120,9 +119,9 @@ export class Locks {
   }
 
   /**
-   * `run` applies an entry, before which `counter` was the latest number. Whom it grants a guard
-   * has the key to himself from the next one on: so writes that wait for it come between two who
-   * do.
+   * Wraps the application of one log entry; `counter` is the value before it. A pessimistic lock
+   * granted in the entry takes effect only with the next entry, so that blocked writes can run
+   * between two holders.
    */
   duringEntry<T>(counter: number, run: () => T): T {
     this.#lastToken = counter
@@ -131,7 +130,6 @@ export class Locks {
     return result
   }
 
-  /** Undefined: nobody keeps others from `key`. */
   pessimisticLockOn(key: Uint8Array): LockedKey | undefined {
     if (this.#pessimisticLocks === 0) return undefined
     const lock = this.#find({ guard: true, key })
@@ -139,14 +137,14 @@ export class Locks {
     return isLocked && lock !== undefined ? { lockedKey: lock.key } : undefined
   }
 
-  /** The place that goes by this token or ticket. */
+  /** Finds an entry by its token or ticket. */
   entry(lock: LockName, number: number): LockEntry | undefined {
     const found = this.#find(lock)
     if (found === undefined) return undefined
     return holderOf(found, number) ?? found.queue.find(({ ticket }) => ticket === number)
   }
 
-  /** `leftMs`: of the first holder's ttl. */
+  /** `remainingMs` returns the remaining TTL of an entry. */
   view(lock: LockName, time: number, remainingMs: (entry: LockEntry) => number): LockView {
     const found = this.#find(lock)
     if (found === undefined) return { token: 0, waiters: 0, holders: 0 }
@@ -182,7 +180,7 @@ export class Locks {
     return { type: 'renewed', statuses: entries.map((entry) => this.#renew(entry)) }
   }
 
-  /** Requires: no transaction relies on it. */
+  /** The caller must ensure that no prepared transaction relies on the lock. */
   release(name: LockName, token: number, { time }: CommandPosition): LockResult {
     const lock = this.#find(name)
     const entry = lock?.holders.find((one) => one.token === token)
@@ -192,8 +190,8 @@ export class Locks {
   }
 
   /**
-   * What a guard was for is done: the next one has it. One that is shared is released by each.
-   * Requires: its holder did it, and no transaction relies on it any more.
+   * Releases the exclusive pessimistic lock of a transaction that has just committed. Shared locks
+   * are released explicitly by each holder.
    */
   releaseAfterCommit(name: LockName, { time }: CommandPosition): void {
     const lock = this.#find(name)
@@ -216,7 +214,7 @@ export class Locks {
     return { type: 'left', holder }
   }
 
-  /** The place is gone, unless it was renewed since. Requires: no transaction relies on it. */
+  /** Removes the entry unless it was renewed. No prepared transaction may rely on the lock. */
   expire(expiry: LockExpiry, { time }: CommandPosition): void {
     const lock = this.#find(expiry)
     const { number, renewals } = expiry
@@ -233,7 +231,7 @@ export class Locks {
     this.#end(lock, entry, time, 'expired')
   }
 
-  /** Drops all locks with their queues: no token of before is valid any more. */
+  /** Drops all locks and their queues, which invalidates all tokens. */
   clear(): void {
     for (const name of this.#locks.keys()) this.#rows.markChanged(name, undefined)
     this.#locks.clear()
@@ -243,12 +241,10 @@ export class Locks {
     this.#waiters = 0
   }
 
-  /** Brings the table up to date. */
   flush(table: Table): void {
     this.#rows.flush(table)
   }
 
-  /** The sum over the rows of all locks. */
   hash(): MultisetHash {
     return this.#rows.hash()
   }
@@ -287,7 +283,7 @@ export class Locks {
 
   #grant(lock: LockRecord, entry: LockEntry, time: number): Granted {
     const token = this.#nextNumber()
-    assert(token > lock.token, 'a token that is not above the last one')
+    assert(token > lock.token, `token ${token} is not above the previous token ${lock.token}`)
     if (lock.freed > 0) this.#free.delete(lock.name)
     if (lock.guard && lock.holders.length === 0) this.#pessimisticLocks++
     lock.freed = 0
@@ -301,7 +297,7 @@ export class Locks {
     return grantOf(entry)
   }
 
-  /** The place is no more: whoever is next gets the lock. */
+  /** Removes the entry, then grants the lock to as many waiters as possible. */
   #end(lock: LockRecord, entry: LockEntry, time: number, why: 'released' | 'expired'): void {
     if (entry.token > 0) {
       lock.holders.splice(lock.holders.indexOf(entry), 1)
@@ -328,7 +324,7 @@ export class Locks {
     this.#free.set(lock.name, lock)
     if (this.#free.size <= this.#limits.freeLocksMax) return
     const [oldest] = this.#free.values()
-    assert(oldest !== undefined, 'one of them is the oldest')
+    assert(oldest !== undefined, 'the list of free locks is empty')
     this.#free.delete(oldest.name)
     this.#locks.delete(oldest.name)
     this.#rows.markChanged(oldest.name, undefined)
@@ -340,52 +336,52 @@ export class Locks {
   }
 }
 
-/** Whether somebody may hold it beside those who do. */
+/** Whether a request in this mode is compatible with the current holders. */
 function isGrantable({ holders }: LockRecord, shared: boolean): boolean {
   const [first] = holders
   return first === undefined || (shared && first.shared)
 }
 
-/** Whether somebody who comes now may: nobody is overtaken. */
+/** A new request must not overtake waiters. */
 function canAcquireNow(lock: LockRecord, shared: boolean): boolean {
   return lock.queue.length === 0 && isGrantable(lock, shared)
 }
 
-/** Both of its numbers name a holder. */
+/** Finds a holder by its token or its original ticket. */
 function holderOf({ holders }: LockRecord, number: number): LockEntry | undefined {
   return holders.find(({ token, ticket }) => token === number || ticket === number)
 }
 
 const grantOf = ({ token, ttlMs }: LockEntry): Granted => ({ type: 'granted', token, ttlMs })
 
-/** Requires: it is held. */
+/** The lock must be held. */
 function firstHolder({ holders }: LockRecord, time: number): LockHolder {
   const { owner, since } = holders[0] as LockEntry
   return { owner, heldMs: Math.max(0, time - since) }
 }
 
-/** Somebody's place at a lock: the same object from its acquire to its end. */
+/** A holder or waiter. The object keeps its identity from the acquire until it is removed. */
 export interface LockEntry {
-  /** The number of its acquire. */
+  /** The counter value of the acquire command. */
   readonly ticket: number
-  /** The number of its grant; 0: it waits. */
+  /** The fencing token, or 0 while waiting. */
   token: number
   readonly shared: boolean
   readonly owner: string
   ttlMs: number
   renewals: number
-  /** Entry time of its grant, or of its acquire. */
+  /** The group time of the grant, or of the acquire while waiting. */
   since: number
 }
 
 export interface LockRecord extends LockName {
-  /** As lockText tells it. */
+  /** The result of `lockText`. */
   readonly name: string
-  /** Of the latest grant; 0: none yet. */
+  /** The token of the latest grant, or 0 before the first. */
   token: number
-  /** The number under which it came free; 0: it is held. */
+  /** The counter value at which the lock became free, or 0 while it is held. */
   freed: number
-  /** In the order of their grants: one, or any number who share it. */
+  /** In grant order. */
   readonly holders: LockEntry[]
   /** First come, first served. */
   readonly queue: LockEntry[]
@@ -393,12 +389,12 @@ export interface LockRecord extends LockName {
 
 const VERSION = 1
 const SHARED = 1
-/** Of both lists; more is no record of ours. */
+/** A record with more holders and waiters than this is corrupt. */
 const STORED_ENTRIES_MAX = 100_000
 
 /**
- * Layout: version u8 · token, freed, holders, waiters varints · places, each flags u8 · ticket,
- * token, ttl, renewals, since varints · owner with its length.
+ * Layout: version u8 · token, freed, holder count, waiter count varints · entries.
+ * Entry: flags u8 · ticket, token, ttlMs, renewals, since varints · owner with its length.
  */
 export function lockRow(lock: LockRecord): Row {
   const { token, freed, holders, queue } = lock
@@ -409,14 +405,14 @@ export function lockRow(lock: LockRecord): Row {
   return [lockKey(lock), stateSlab.copy(writer.finish())]
 }
 
-/** Throws Malformed unless it is a lock as one flush left it. */
+/** Throws Malformed. */
 export function decodeLock(key: Uint8Array, value: Uint8Array): LockRecord {
   const name = lockNameOf(key)
   const reader = new ByteReader(value)
   if (reader.u8() !== VERSION) throw new Malformed('unknown version of a lock')
   const [token, freed] = [reader.varint(), reader.varint()]
   const [held, waiting] = [reader.varint(), reader.varint()]
-  if (held + waiting > STORED_ENTRIES_MAX) throw new Malformed('too many places at one lock')
+  if (held + waiting > STORED_ENTRIES_MAX) throw new Malformed('the lock has too many entries')
   const entries = Array.from({ length: held + waiting }, () => readEntry(reader))
   reader.end()
   const holders = entries.slice(0, held)
@@ -426,21 +422,21 @@ export function decodeLock(key: Uint8Array, value: Uint8Array): LockRecord {
   return lock
 }
 
-/** What every command leaves as it is. Throws Malformed. */
+/** Checks the invariants of a lock. Throws Malformed. */
 function checkLock({ token, freed, holders, queue }: LockRecord): void {
   if (holders.length === 0 ? freed === 0 || queue.length > 0 : freed !== 0) {
-    throw new Malformed('a lock that is neither held nor free')
+    throw new Malformed('the free marker of a lock contradicts its holders or waiters')
   }
   if (holders.length > 1 && !holders.every(({ shared }) => shared)) {
-    throw new Malformed('an exclusive lock with several holders')
+    throw new Malformed('an exclusive lock has several holders')
   }
   if (!holders.every((entry) => entry.token > 0 && entry.token <= token)) {
-    throw new Malformed('a holder whose token was never given')
+    throw new Malformed('a lock holder has a token that was never granted')
   }
-  if (!queue.every((entry) => entry.token === 0)) throw new Malformed('a waiter with a token')
+  if (!queue.every((entry) => entry.token === 0)) throw new Malformed('a lock waiter has a token')
   const tickets = queue.map(({ ticket }) => ticket)
   if (tickets.some((ticket, i) => i > 0 && ticket <= (tickets[i - 1] as number))) {
-    throw new Malformed('a queue out of order')
+    throw new Malformed('the queue of a lock is not ordered by ticket')
   }
 }
 

@@ -4,9 +4,9 @@ import { ATTRIBUTES_SINCE, commandSince, isOlderVersion } from '../protocol/form
 import { PROTOCOL_VERSION } from '../protocol/handshake.ts'
 import { COMMAND_BYTES_MAX, FRAME_BODY_BYTES_MAX } from '../protocol/limits.ts'
 
-/** What a command entry carries: everything a leader gathered in one turn. */
+/** The data of a command entry: one batch of proposals. */
 export interface EntryBody {
-  /** Whether increments give a record the counter attribute: since the cluster was upgraded. */
+  /** Whether increments set the counter attribute. True from cluster version 2 on. */
   readonly flagsCounters: boolean
   /** The leader's clock, milliseconds since 1970. */
   readonly time: number
@@ -18,9 +18,8 @@ const PLAIN = 1
 const FLAGS_COUNTERS = 2
 
 /**
- * `clusterVersion` decides what the commands do, on every replica and at each replay of the log.
- * Layout: version u8 (2: increments flag counters) · time varint · count varint · each command with
- * its length before it.
+ * Layout: version u8 · time, count varints · each command with its length. The version records
+ * `clusterVersion`, so that the commands have the same effect on every replica and replay.
  */
 export function encodeBody(
   time: number,
@@ -33,7 +32,7 @@ export function encodeBody(
   writer.u8(clusterVersion < ATTRIBUTES_SINCE ? PLAIN : FLAGS_COUNTERS)
   writer.varint(time).varint(commands.length)
   for (const command of commands) writer.bytes(command)
-  // Of its own: an entry stays in the tail of a quiet log for hours, and must not keep a block.
+  // Copy out of the slab: an entry can stay in memory for hours and would pin a whole block.
   return writer.finish().slice()
 }
 
@@ -46,27 +45,25 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
     throw new Malformed(`unknown entry version ${version}`)
   const time = reader.varint()
   const count = reader.varint()
-  if (count > reader.remaining) throw new Malformed(`${count} commands in too few bytes`)
+  if (count > reader.remaining) throw new Malformed(`the entry is too short for ${count} commands`)
   const commands: Uint8Array[] = []
   for (let i = 0; i < count; i++) commands.push(reader.bytes(COMMAND_BYTES_MAX))
   reader.end()
   return { flagsCounters: version === FLAGS_COUNTERS, time, commands }
 }
 
-/** The version that the cluster of this entry had at least. */
+/** A lower bound of the cluster version at which the entry was proposed. */
 export const clusterVersionIn = (bytes: Uint8Array): number =>
   bytes[0] === FLAGS_COUNTERS ? ATTRIBUTES_SINCE : 1
 
-/**
- * Throws Malformed at what `apply` could not read, or a program of `version` could not: such an
- * entry must not get into a log.
- */
+/** Throws Malformed if a node of `version` could not apply the entry. Call before appending it. */
 export function checkEntry(bytes: Uint8Array, version = PROTOCOL_VERSION): void {
   const { flagsCounters, commands } = decodeBody(bytes)
-  if (flagsCounters && version < ATTRIBUTES_SINCE) throw new Malformed('newer entry')
+  if (flagsCounters && version < ATTRIBUTES_SINCE)
+    throw new Malformed(`version ${version} does not support the format of the entry`)
   for (const command of commands) {
     const { operation } = decodeCommand(command)
     if (isOlderVersion(version) && commandSince(operation) > version)
-      throw new Malformed('newer command')
+      throw new Malformed(`version ${version} does not support this ${operation.type} command`)
   }
 }

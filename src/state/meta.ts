@@ -7,28 +7,28 @@ import { META_KEY } from './row-keys.ts'
 import { addRows, type Row } from './rows.ts'
 import { loadSessions, type Session } from './sessions.ts'
 
-/** What a replica remembers about its state as a whole, written with every flush of it. */
+/** The summary of a replica's state, written with every flush. */
 export interface Meta {
-  /** The last entry that is in the state. */
+  /** The last applied entry. */
   readonly index: Index
   readonly term: Term
-  /** The number the last command took. */
+  /** The last value taken from the group's counter. */
   readonly counter: number
   /** The latest entry time, milliseconds since 1970. */
   readonly time: number
-  /** Index of the entry that brought the configuration in force; and itself, opaque here. */
+  /** The current Raft configuration (opaque here) and its log index. */
   readonly configurationIndex: Index
   readonly configuration: Uint8Array
   /** Key records, expired ones included. */
   readonly keys: number
   readonly sessions: number
-  /** See Sessions.floor. */
+  /** See Sessions.minKnownApplied. */
   readonly minKnownApplied: Index
   readonly dataHash: MultisetHash
   readonly sessionHash: MultisetHash
 }
 
-/** What is read whole when a replica opens its state; by prefix. */
+/** The rows that are loaded into memory when a replica opens its state. */
 export interface StoredRows {
   readonly sessions: readonly Row[]
   readonly transactions: readonly Row[]
@@ -37,14 +37,13 @@ export interface StoredRows {
 
 export const NO_ROWS: StoredRows = { sessions: [], transactions: [], locks: [] }
 
-/** A replica's state as its table holds it, apart from the keys, which stay there. */
+/** The state loaded from a table. User keys are not loaded. */
 export interface SavedState {
-  /** Undefined: nothing was ever flushed. */
+  /** Undefined before the first flush. */
   readonly meta: Meta | undefined
-  /** Of all that is no session's, transaction's or lock; the state machine takes it over. */
+  /** Covers all rows except sessions, transactions and locks. The state machine mutates it. */
   readonly dataHash: MultisetHash
   readonly sessions: readonly Session[]
-  /** As they stand in the table. */
   readonly transactions: readonly Row[]
   readonly locks: readonly Row[]
 }
@@ -53,8 +52,8 @@ const META_VERSION = 2
 
 /**
  * Layout: version u8 · index, term, counter, time, configurationIndex varints · configuration with
- * its length · keys, sessions, sessionFloor varints · hashes of data and sessions, 4 × u32 · hash
- * of all before, 2 × u32.
+ * its length · keys, sessions, minKnownApplied varints · data and session hashes 4 × u32 · hash of
+ * the preceding bytes 2 × u32.
  */
 export function encodeMeta(meta: Meta): Uint8Array {
   const writer = new ByteWriter(96 + meta.configuration.length)
@@ -88,18 +87,18 @@ export function decodeMeta(bytes: Uint8Array): Meta {
   const [a, b] = hashItem(META_KEY, bytes.subarray(0, reader.offset), 0)
   const isIntact = reader.u32() === a >>> 0 && reader.u32() === b >>> 0
   reader.end()
-  if (!isIntact) throw new Malformed('a damaged meta record')
+  if (!isIntact) throw new Malformed('the meta record does not match its hash')
   if (Math.max(meta.index, meta.term, meta.counter) > LOG_NUMBER_MAX) {
-    throw new Malformed('a meta record with numbers that nobody counts to')
+    throw new Malformed('the index, term or counter of the meta record is too large')
   }
-  if (meta.minKnownApplied > meta.index) throw new Malformed('a floor of sessions above the state')
+  if (meta.minKnownApplied > meta.index)
+    throw new Malformed('minKnownApplied in the meta record is above the applied index')
   return meta
 }
 
 /**
- * `meta`: the record under META_KEY; the others: all records under their prefixes, with these keys,
- * in any order. Throws Malformed when they are not what one flush left:
- * the state is damaged then, and to be rebuilt from the other replicas.
+ * `meta` is the row under META_KEY; the other rows may be in any order. Throws Malformed if they
+ * are inconsistent, in which case the replica must be rebuilt from the others.
  */
 export function loadSavedState(
   meta: Uint8Array | undefined,
@@ -107,7 +106,7 @@ export function loadSavedState(
 ): SavedState {
   if (meta === undefined) {
     const count = sessions.length + transactions.length + locks.length
-    if (count > 0) throw new Malformed('sessions, transactions or locks without a meta record')
+    if (count > 0) throw new Malformed(`the state has ${count} rows but no meta record`)
     return { meta: undefined, dataHash: new MultisetHash(), sessions: [], transactions, locks }
   }
   const decoded = decodeMeta(meta)
@@ -119,7 +118,7 @@ export function loadSavedState(
   const hash = new MultisetHash()
   for (const { recordHash } of saved.sessions) if (recordHash !== undefined) hash.add(recordHash)
   if (saved.sessions.length !== saved.meta.sessions || !hash.equals(saved.meta.sessionHash)) {
-    throw new Malformed('the sessions are not those of the last flush')
+    throw new Malformed('the sessions do not match the hash of the last flush')
   }
   return saved
 }

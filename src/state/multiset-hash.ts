@@ -4,10 +4,9 @@ import { hash64 } from '../protocol/partitioning.ts'
 const { imul } = Math
 
 /**
- * The hash of a set of items, kept while items come and go: the sum of their hashes, in two lanes
- * mod 2^32. It does not depend on the order, so replicas that applied the same entries agree
- * whatever their histories of flushes and snapshots. Guards against faults, not against an
- * adversary.
+ * An incremental hash of a set: the sum of the item hashes, in two lanes mod 2^32. It is
+ * independent of order, so replicas with equal state agree regardless of flushes and snapshots. It
+ * detects faults but is not cryptographic.
  */
 export class MultisetHash {
   #a: number
@@ -28,12 +27,10 @@ export class MultisetHash {
     this.#b = (this.#b - b) | 0
   }
 
-  /** The hash of both sets together. */
   plus(other: MultisetHash): MultisetHash {
     return new MultisetHash(this.#a + other.#a, this.#b + other.#b)
   }
 
-  /** Without what `other` is the hash of. */
   minus(other: MultisetHash): MultisetHash {
     return new MultisetHash(this.#a - other.#a, this.#b - other.#b)
   }
@@ -65,13 +62,12 @@ export type ItemHash = readonly [number, number]
 const LANE_A = 0x243f6a88
 const LANE_B = 0x13198a2e
 /**
- * Up to here the two lanes cost less than a call into wasm and the BigInt it returns. Above, xxh64
- * is far ahead: applying a put of 1,000 bytes takes 3 us instead of 8, one of 1 MiB 0.35 ms instead
- * of 2.
+ * Up to this size, MurmurHash3 in JavaScript is faster than a call into WebAssembly. Above it,
+ * xxh64 wins: a put of 1,000 bytes is applied in 3 us instead of 8.
  */
 const SHORT_BYTES_MAX = 192
 
-/** The hash of the record under `key`, without its first `from` bytes. Part of the formats. */
+/** Hashes `key` and `record[from..]`. The result is stored on disk, so it must never change. */
 export function hashItem(key: Uint8Array, record: Uint8Array, from: number): ItemHash {
   const a = laneHash(LANE_A, key, 0)
   const b = laneHash(LANE_B, key, 0)

@@ -7,60 +7,54 @@ import { stateSlab, transientSlab } from '../protocol/slab.ts'
 import type { TransactionId } from '../protocol/transaction.ts'
 
 /**
- * The keys of a state machine's table:
+ * The row keys of a state machine's table:
  *
- *   'm'              meta: see meta.ts
- *   'c'              the cluster map, in the system group only
- *   's' + 16 bytes   one session: see sessions.ts
- *   'k' + key        one key: see keys.ts
- *   'i' + text       what is known of one idempotency key: see repeats.ts
- *   'q'              the first and the next number of the queue of idempotency keys
- *   'q' + u64        one place in that queue
- *   't' 'r' + name   the record of a transaction: see transactions.ts
- *   't' 'p' + name   a prepared part: see prepared.ts
- *   't' 'w' + name + u32   one key of such a part
- *   'l' + guard u8 + key   a lock: see lock-record.ts
- *   'e' + u64 + key  when the ttl of that key is over, and nothing else: see expiries.ts
+ *   'm'                    the meta record (meta.ts)
+ *   'c'                    the cluster map, only in the system group (cluster.ts)
+ *   's' + 16 bytes         a session (sessions.ts)
+ *   'k' + key              a user key (keys.ts)
+ *   'e' + u64 + key        the expiry time of a user key (keys.ts)
+ *   'i' + key              an idempotency key (idempotency-keys.ts)
+ *   'q'                    the bounds of the eviction queue of idempotency keys
+ *   'q' + u64              a slot of that queue
+ *   't' 'r' + id           a transaction record (transaction-records.ts)
+ *   't' 'p' + id           a prepared part (intents.ts)
+ *   't' 'w' + id + u32     a hold of a prepared part
+ *   'l' + guard u8 + key   a lock (locks.ts)
  *
- * The name of a transaction is its session, 16 bytes, and its seq, u64.
+ * A transaction id is its session (16 bytes) and its seq (u64). The functions below that build a
+ * row key return a new array, which the table may keep.
  */
 export const META_KEY: Uint8Array = Uint8Array.of(0x6d)
 export const CLUSTER_MAP_KEY: Uint8Array = Uint8Array.of(0x63)
-/** Every session record's key begins with it, and nothing else. */
 export const SESSION_PREFIX: Uint8Array = Uint8Array.of(0x73)
-/** Every key record's key begins with it, and nothing else. */
 export const DATA_PREFIX: Uint8Array = Uint8Array.of(0x6b)
 
-/** Behind all of them. */
+/** The exclusive upper bound of DATA_PREFIX. */
 const DATA_END: Uint8Array = Uint8Array.of(0x6c)
 
-/** Every record of an idempotency key begins with it, and nothing else. */
 export const IDEMPOTENCY_PREFIX: Uint8Array = Uint8Array.of(0x69)
-/** Every key of their queue begins with it, and nothing else. */
+/** Also the prefix of the queue's slots. */
 export const IDEMPOTENCY_QUEUE_KEY: Uint8Array = Uint8Array.of(0x71)
 
-/** Everything of transactions begins with it, and nothing else. */
 export const TRANSACTION_PREFIX: Uint8Array = Uint8Array.of(0x74)
 export const TRANSACTION_ROW = { record: 0x72, part: 0x70, key: 0x77 } as const
 const TRANSACTION_NAME_BYTES = 24
 
-/** Every lock's key begins with it, and nothing else. */
 export const LOCK_PREFIX: Uint8Array = Uint8Array.of(0x6c)
 
-/** Every row of a ttl begins with it, and nothing else. */
 export const EXPIRY_PREFIX: Uint8Array = Uint8Array.of(0x65)
-/** All of them, in the order in which they end. */
+/** All expiry rows, ordered by expiry time. */
 export const EXPIRY_SPAN = { gte: EXPIRY_PREFIX, lt: Uint8Array.of(0x66) } as const
 const EXPIRY_HEAD_BYTES = 9
 
-/** Where the table says that the ttl of `key` ends at `expiresAt`; a fresh copy. */
 export function expiryKey(expiresAt: number, key: Uint8Array): Uint8Array {
   const writer = new ByteWriter(EXPIRY_HEAD_BYTES + key.length).raw(EXPIRY_PREFIX)
   writer.u32(Math.floor(expiresAt / 2 ** 32)).u32(expiresAt >>> 0)
   return stateSlab.copy(writer.raw(key).finish())
 }
 
-/** What such a key says; the user's key is a view. Throws Malformed. */
+/** The returned key is a view. Throws Malformed. */
 export function readExpiryKey(row: Uint8Array): {
   readonly expiresAt: number
   readonly key: Uint8Array
@@ -70,12 +64,11 @@ export function readExpiryKey(row: Uint8Array): {
   const expiresAt = reader.u32() * 2 ** 32 + reader.u32()
   const key = reader.raw(reader.remaining)
   if (!Number.isSafeInteger(expiresAt) || key.length === 0 || key.length > KEY_BYTES_MAX) {
-    throw new Malformed('an expiry of no key, or at no time')
+    throw new Malformed('an expiry row has an invalid time or key')
   }
   return { expiresAt, key }
 }
 
-/** Where the table keeps a lock; a fresh copy. */
 export function lockKey({ guard, key }: LockName): Uint8Array {
   const rowKey = stateSlab.allocate(key.length + 2)
   rowKey[0] = LOCK_PREFIX[0] as number
@@ -84,31 +77,30 @@ export function lockKey({ guard, key }: LockName): Uint8Array {
   return rowKey
 }
 
-/** What such a key says. Throws Malformed. */
+/** The inverse of `lockKey`. Throws Malformed. */
 export function lockNameOf(key: Uint8Array): LockName {
   const [prefix, guard] = key
   const isKey = prefix === LOCK_PREFIX[0] && (guard === 0 || guard === 1)
   if (!isKey || key.length < 3 || key.length > KEY_BYTES_MAX + 2) {
-    throw new Malformed('not the key of a lock')
+    throw new Malformed('invalid row key of a lock')
   }
   return { guard: guard === 1, key: key.subarray(2) }
 }
 
-/** Bytes as text, one unit each: for the keys of a map. */
+/** Converts bytes to a string with one character per byte, for use as a Map key. */
 export function keyText(key: Uint8Array): string {
-  // As many arguments as a key has bytes at most. It takes whatever has numbers and a length.
+  // `apply` accepts any array-like, and KEY_BYTES_MAX is well below the argument limit.
   return String.fromCharCode.apply(null, key as unknown as number[])
 }
 
-/** A lock's name as text: no key's text is like it. */
+/** A Map key for a lock. Its prefix is above 0xff, so it never collides with a `keyText`. */
 export function lockText({ guard, key }: LockName): string {
   return (guard ? '\u0101' : '\u0100') + keyText(key)
 }
 
-/** A transaction's name as text: the same name, the same text. */
+/** A Map key for a transaction. */
 export const transactionName = ({ session, seq }: TransactionId): string => `${session}-${seq}`
 
-/** Where the table keeps a row of a transaction; a fresh copy. */
 export function transactionKey(
   kind: (typeof TRANSACTION_ROW)[keyof typeof TRANSACTION_ROW],
   { session, seq }: TransactionId,
@@ -122,10 +114,10 @@ export function transactionKey(
   return stateSlab.copy(writer.finish())
 }
 
-/** What such a key says. Throws Malformed. */
+/** Throws Malformed. */
 export function readTransactionKey(key: Uint8Array): TransactionId & {
   readonly kind: number
-  /** 0 where the kind has none. */
+  /** The index of a hold; 0 for other kinds of rows. */
   readonly index: number
 } {
   const reader = new ByteReader(key)
@@ -136,38 +128,32 @@ export function readTransactionKey(key: Uint8Array): TransactionId & {
   const index = kind === TRANSACTION_ROW.key ? reader.u32() : 0
   reader.end()
   const kinds: readonly number[] = Object.values(TRANSACTION_ROW)
-  if (!kinds.includes(kind)) throw new Malformed('a row of no known kind')
+  if (!kinds.includes(kind)) throw new Malformed(`unknown transaction row type ${kind}`)
   return { kind, session, seq, index }
 }
 
-/**
- * The user's key that a key of the table stands for; a view. Requires: it is one of DATA_PREFIX.
- */
+/** The inverse of `dataKey`; returns a view. */
 export function userKeyOf(rowKey: Uint8Array): Uint8Array {
   return rowKey.subarray(DATA_PREFIX.length)
 }
 
-/** Where the table keeps the keys of `span`, first and behind the last. */
 export function dataSpan({ start, end }: KeySpan): readonly [gte: Uint8Array, lt: Uint8Array] {
   return [dataLookup(start), end === undefined ? DATA_END : dataLookup(end)]
 }
 
-/** Where the table keeps a user's key; a fresh copy. */
 export function dataKey(key: Uint8Array): Uint8Array {
   return withPrefix(DATA_PREFIX, key)
 }
 
-/** The same, for a look that keeps nothing. */
+/** Like `dataKey`, for a lookup that does not retain the key. */
 export function dataLookup(key: Uint8Array): Uint8Array {
   return withPrefix(DATA_PREFIX, key, transientSlab)
 }
 
-/** Where the table keeps an idempotency key; a fresh copy. */
 export function idempotencyRowKey(key: Uint8Array): Uint8Array {
   return withPrefix(IDEMPOTENCY_PREFIX, key)
 }
 
-/** Where the table keeps place `number` of the queue of idempotency keys. */
 export function queueSlotKey(number: number): Uint8Array {
   const high = Math.floor(number / 2 ** 32)
   const writer = new ByteWriter(9).raw(IDEMPOTENCY_QUEUE_KEY)
@@ -175,7 +161,7 @@ export function queueSlotKey(number: number): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
-/** The number in such a key. Throws Malformed. */
+/** The inverse of `queueSlotKey`. Throws Malformed. */
 export function queueSlotNumber(key: Uint8Array): number {
   const reader = new ByteReader(key)
   reader.u8()

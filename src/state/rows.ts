@@ -1,36 +1,34 @@
 import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 
 /**
- * The ordered bytes a state machine keeps: one partition's window on the overlay and the store
- * below it. Reads see every earlier `set`. Durable later, together with the partition's applied
- * index.
+ * One group's rows in the write-back cache and the store below it. Reads see every earlier `set`.
+ * Writes become durable at the next flush, atomically with the applied index.
  */
 export interface Table {
   /** `key` must not change afterwards. */
   get(key: Uint8Array): Uint8Array | undefined
   /**
-   * `value` undefined deletes. Both arrays belong to the table afterwards: never change them.
-   * Requires: they are no views of something large and short-lived, such as a frame.
+   * An undefined `value` deletes the row. The table keeps both arrays, so they must not be modified
+   * later, and must not be views into a large buffer such as a frame.
    */
   set(key: Uint8Array, value: Uint8Array | undefined): void
 }
 
-/** A row as the table has it. */
 export type Row = readonly [key: Uint8Array, value: Uint8Array]
 
-/** What changed since the last flush, of things that stand in rows of their own. */
+/** Tracks items that changed since the last flush, and encodes their rows only at the flush. */
 export class DirtyRows<T> {
   readonly #rowsOf: (item: T) => readonly Row[]
-  /** By name, as they are now; undefined: gone. */
+  /** An undefined value marks a deleted item. */
   readonly #changed = new Map<string, T | undefined>()
-  /** By name, the keys that the table has. */
+  /** The row keys that the table currently has for each item. */
   readonly #written = new Map<string, readonly Uint8Array[]>()
 
   constructor(rowsOf: (item: T) => readonly Row[]) {
     this.#rowsOf = rowsOf
   }
 
-  /** The table has `thing` already. */
+  /** Registers an item that was loaded from the table. */
   markStored(name: string, item: T): void {
     this.#written.set(
       name,
@@ -43,7 +41,6 @@ export class DirtyRows<T> {
     else this.#changed.set(name, item)
   }
 
-  /** Brings the table up to date. */
   flush(table: Table): void {
     for (const [name, item] of this.#changed) {
       for (const key of this.#written.get(name) ?? []) table.set(key, undefined)
@@ -65,16 +62,16 @@ export function addRows(hash: MultisetHash, rows: readonly Row[]): void {
 }
 
 /**
- * Things that stand in one row each, and the sum over these rows. Nothing is encoded before the sum
- * or the table is asked for: whatever changes ten times in between is encoded once.
+ * Tracks items with one row each, and the hash of those rows. An item is encoded only when the hash
+ * or a flush needs it, however often it changed before.
  */
 export class HashedRows<T> {
   readonly #rowOf: (item: T) => Row
-  /** By name, as they are now; undefined: gone. */
+  /** An undefined value marks a deleted item. */
   readonly #changed = new Map<string, T | undefined>()
-  /** By name, what stands in the sum. */
+  /** Each item's current contribution to the hash. */
   readonly #hashed = new Map<string, { readonly key: Uint8Array; readonly hash: ItemHash }>()
-  /** In the sum, and not yet in the table. */
+  /** Rows that are in the hash but not yet in the table. */
   readonly #unwritten = new Map<string, readonly [Uint8Array, Uint8Array | undefined]>()
   readonly #hash = new MultisetHash()
 
@@ -82,7 +79,7 @@ export class HashedRows<T> {
     this.#rowOf = rowOf
   }
 
-  /** The table has this row already. */
+  /** Registers a row that was loaded from the table. */
   markStored(name: string, row: Row): void {
     this.#addToHash(name, row)
   }
@@ -91,7 +88,6 @@ export class HashedRows<T> {
     this.#changed.set(name, item)
   }
 
-  /** The sum over all rows. */
   hash(): MultisetHash {
     for (const [name, item] of this.#changed) {
       const before = this.#hashed.get(name)
@@ -109,7 +105,6 @@ export class HashedRows<T> {
     return this.#hash
   }
 
-  /** Brings the table up to date. */
   flush(table: Table): void {
     this.hash()
     for (const [key, value] of this.#unwritten.values()) table.set(key, value)

@@ -12,17 +12,17 @@ import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 import { SESSION_PREFIX } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
-/** Part of what a command means: the same on all replicas of a group, for ever. */
+/** See StateLimits. */
 export interface SessionLimits {
-  /** Sessions held; one more takes the place of one unused for `unusedMsMin`, or is refused. */
+  /** At this limit, a new session replaces one that was idle for `unusedMsMin`, or is refused. */
   readonly sessionsMax: number
   /** Unacknowledged results one session may have. */
   readonly sessionResultsMax: number
-  /** Keys that the unacknowledged results of one session tell of: its record has to fit a frame. */
+  /** Keys in the unacknowledged results of one session, whose record must fit into a frame. */
   readonly sessionKeysMax: number
   /** Unacknowledged results of all sessions together. */
   readonly resultsMax: number
-  /** A session may go after more entries than this unused, and more than `unusedMsMin`. */
+  /** A session expires once it has been idle for this many entries and for `unusedMsMin`. */
   readonly indexWindow: number
   readonly unusedMsMin: number
 }
@@ -36,37 +36,37 @@ export const SESSION_LIMITS: SessionLimits = {
   unusedMsMin: 10 * 60_000
 }
 
-/** Why a command did not run. It left nothing behind, and neither did this copy of it. */
+/** Why this attempt of a command did not run. No result is stored for it. */
 export type Rejection = 'session_expired' | 'stale_request' | 'overloaded'
 
 const SHARE_RESERVED_FOR_NODES = 0.1
 
 /**
- * Who asked for what already, so that each command happens once (design §7). All of it is
- * replicated state: it depends on entries alone, and two replicas at the same index hold the same.
+ * Deduplicates commands by storing their results per client session (Ongaro's thesis 6.3).
  *
- * Why no copy of a command can run twice. Let b be its basis, u > b the index where it first ran.
- * Its result is kept until acknowledged (then copies are stale) or the session is evicted. To run
- * again, a copy must find the session absent or opened later, at o, and b no lower than the floor
- * it is opened with. A session is evicted after u + window, and then the floor is at least
- * o - window > b; or earlier, to make room for another, and then `#floor` is u or higher, for ever.
+ * A command cannot run twice, even after its session is evicted. Suppose it ran at index u, so that
+ * knownApplied < u. Its result is stored until it is acknowledged, after which duplicates are
+ * stale, or until eviction. After eviction, a duplicate needs a session whose minKnownApplied is at
+ * most its knownApplied, but every session opened later has a minimum of at least u:
+ * - Expiry happens after u + indexWindow, and the minimum is at least index - indexWindow.
+ * - Eviction for space permanently raises the group's minimum to the session's last use.
  */
 export class Sessions {
   readonly #limits: SessionLimits
   /** Least recently used first. */
   readonly #sessions = new Map<SessionId, Session>()
-  /** The last of them, if it is known to be. */
+  /** The last entry of `#sessions`, if known. Saves reordering the map on consecutive uses. */
   #mostRecent: Session | undefined
   readonly #hash = new MultisetHash()
   #results = 0
-  /** Whatever was evicted to make room was last used at this index or before. */
+  /** The highest index at which any session evicted for space was last used. */
   #minKnownApplied: number
   /** Changed since they were last encoded. */
   readonly #changed = new Set<Session>()
-  /** Encoded (or gone: undefined) and not yet in the table. */
+  /** Encoded sessions that are not in the table yet. Undefined marks a deletion. */
   readonly #unwritten = new Map<SessionId, Uint8Array | undefined>()
 
-  /** `saved`: as loadSessions returns them; `floor`: as it was then. */
+  /** `saved` must be in the order that `loadSessions` returns. */
   constructor(limits: SessionLimits, saved: readonly Session[], minKnownApplied: number) {
     this.#limits = limits
     this.#minKnownApplied = minKnownApplied
@@ -81,20 +81,20 @@ export class Sessions {
     return this.#sessions.size
   }
 
-  /** How many there are, if none of them would make room for another at `time`; else 0. */
+  /** The number of sessions, or 0 if at least one could be evicted for space at `time`. */
   activeCount(time: number): number {
     const oldest = this.#oldestUnpinned()
     return oldest !== undefined && this.#isUnused(oldest, time) ? 0 : this.#sessions.size
   }
 
-  /** Whether only the last tenth of the places is free, or less: `isOpenTo` says for whom. */
+  /** Whether only the slots reserved for nodes are left. */
   get isNearlyFull(): boolean {
     return this.#sessions.size >= this.#limits.sessionsMax * (1 - SHARE_RESERVED_FOR_NODES)
   }
 
   /**
-   * Whether a client may come in whose session is `id`: those who are known, and new ones as long
-   * as there are places to spare. The last tenth is for the gateways of nodes, with their callers.
+   * Whether a remote client may use session `id`. The last tenth of the slots is reserved for the
+   * nodes' local clients, which serve the HTTP API.
    */
   admitsClient(id: SessionId, time: number): boolean {
     if (!this.isNearlyFull || this.#sessions.has(id)) return true
@@ -108,7 +108,7 @@ export class Sessions {
     return false
   }
 
-  /** A command with a lower basis opens no session. */
+  /** A command with a lower `knownApplied` cannot open a session. */
   get minKnownApplied(): number {
     return this.#minKnownApplied
   }
@@ -117,7 +117,7 @@ export class Sessions {
     return this.#sessions.get(id)
   }
 
-  /** Drops what may go at this point of the log. Called before the commands of every entry. */
+  /** Drops expired sessions. Called before the commands of every entry. */
   evict(index: number, time: number): void {
     for (const session of this.#sessions.values()) {
       if (session.pins > 0) continue
@@ -128,9 +128,8 @@ export class Sessions {
   }
 
   /**
-   * The session in which `command` runs now, or why it does not run.
-   * Requires: `session` is what `find` returned and has no answer to it; `settle` follows if a
-   * session is returned.
+   * Returns the session in which `command` may run, opening it if necessary, or a rejection.
+   * `session` is the result of `find`, and must have no stored result for the command.
    */
   admit(
     session: Session | undefined,
@@ -152,7 +151,6 @@ export class Sessions {
     return admitted
   }
 
-  /** Keeps the result of the command that entered. */
   storeResult(session: Session, seq: number, result: Result): void {
     session.results.set(seq, result)
     session.keys += keysIn(result)
@@ -160,8 +158,8 @@ export class Sessions {
   }
 
   /**
-   * Keeps what became of a transaction, unless it is kept already or its client said that it will
-   * not ask. Opens the session if it is not known. False: there is no room for it.
+   * Stores a transaction's outcome unless it is already stored or acknowledged. Opens the session
+   * if necessary, and returns false if there is no space for it.
    */
   storeDecision(
     { session: id, seq }: TransactionId,
@@ -176,12 +174,13 @@ export class Sessions {
     return true
   }
 
-  /** Whether the client of this transaction said that it will never ask for it again. */
   isAcknowledged({ session, seq }: TransactionId): boolean {
     return seq <= (this.#sessions.get(session)?.ackedUpTo ?? 0)
   }
 
-  /** Whether a command of this basis may have run here in a session that is not known any more. */
+  /**
+   * Whether a command with this `knownApplied` may have run in a session that was evicted since.
+   */
   mayBeEvicted(
     { session }: TransactionId,
     { knownApplied, index }: { readonly knownApplied: number; readonly index: number }
@@ -192,39 +191,34 @@ export class Sessions {
     )
   }
 
-  /** Requires: the session is known, and `release` follows. */
+  /** Protects the session from eviction until the matching `unpin`. */
   pin(id: SessionId): void {
     const session = this.#sessions.get(id)
-    assert(session !== undefined, 'a transaction of no session')
+    assert(session !== undefined, `cannot pin the unknown session ${id}`)
     session.pins++
   }
 
   unpin(id: SessionId): void {
     const session = this.#sessions.get(id)
-    assert(session !== undefined && session.pins > 0, 'a session is released and was not held')
+    assert(session !== undefined && session.pins > 0, `session ${id} is not pinned`)
     session.pins--
   }
 
-  /**
-   * Drops all of them. From now on a command with a basis below `floor` opens none. Requires: no
-   * transaction holds one.
-   */
+  /** Drops all sessions, none of which may be pinned, and sets the minimum for new ones. */
   clear(minKnownApplied: number): void {
     for (const session of this.#sessions.values()) {
-      assert(session.pins === 0, 'a session is dropped while a transaction holds it')
+      assert(session.pins === 0, `cannot drop the pinned session ${session.id}`)
       this.#drop(session)
     }
     this.#minKnownApplied = minKnownApplied
   }
 
-  /** Brings the table up to date. */
   flush(table: Table): void {
     this.#encodeChanged()
     for (const [id, record] of this.#unwritten) table.set(sessionKey(id), record)
     this.#unwritten.clear()
   }
 
-  /** The sum over all session records. */
   hash(): MultisetHash {
     this.#encodeChanged()
     return this.#hash
@@ -241,14 +235,14 @@ export class Sessions {
     this.#changed.clear()
   }
 
-  /** A partition with few writes would else be closed to new senders for as long as it has few. */
+  /** Evicts for space, because a partition with few writes takes years to pass `indexWindow`. */
   #open(id: SessionId, minKnownApplied: number, context: CommandPosition): Session | Rejection {
     return this.#evictForSpace(context) ? newSession(id, minKnownApplied, context) : 'overloaded'
   }
 
   /**
-   * For one more result; of `session`, or of one that is to be opened. Those that were not used for
-   * long make room, with all the results that their clients never acknowledged.
+   * Evicts idle sessions until one more result fits, and also one more session unless `session` is
+   * given. Returns false if too few sessions are idle.
    */
   #evictForSpace(context: CommandPosition, session?: Session): boolean {
     const { sessionsMax, resultsMax } = this.#limits
@@ -256,14 +250,13 @@ export class Sessions {
     while (this.#results >= resultsMax || isFull()) {
       const oldest = this.#oldestUnpinned(session)
       if (oldest === undefined || !this.#isUnused(oldest, context.time)) return false
-      probe('state: a session makes room for another')
+      probe('state: an idle session is evicted for space')
       this.#minKnownApplied = Math.max(this.#minKnownApplied, oldest.lastUsed.index)
       this.#drop(oldest)
     }
     return true
   }
 
-  /** Of those that may go. */
   #oldestUnpinned(except?: Session): Session | undefined {
     for (const session of this.#sessions.values()) {
       if (session.pins === 0 && session !== except) return session
@@ -288,7 +281,6 @@ export class Sessions {
     this.#unwritten.set(session.id, undefined)
   }
 
-  /** Whether there is room for one more result of `session`. */
   #canStoreResult(session: Session, ackedUpTo: number, context: CommandPosition): boolean {
     const { sessionResultsMax, sessionKeysMax, resultsMax } = this.#limits
     const hasSpace = session.results.size < sessionResultsMax && session.keys < sessionKeysMax
@@ -303,7 +295,7 @@ export class Sessions {
     return results < session.results.size || this.#evictForSpace(context, session)
   }
 
-  /** Moves the session to the young end. Every change of a session comes through here. */
+  /** Marks the session as most recently used and dirty. Must accompany every change to it. */
   touch(session: Session, context: CommandPosition): void {
     session.lastUsed = context
     this.#changed.add(session)
@@ -324,7 +316,7 @@ export class Sessions {
       results.delete(seq)
     }
     if (upTo - ackedUpTo <= before) {
-      // Acknowledgements mostly move by a few: ask for those, not for all that is held.
+      // Iterate over the acknowledged range when it is smaller than the map, as it usually is.
       for (let seq = ackedUpTo + 1; seq <= upTo; seq++) drop(seq)
     } else {
       for (const seq of results.keys()) if (seq <= upTo) drop(seq)
@@ -333,10 +325,10 @@ export class Sessions {
   }
 }
 
-/** What `session` answered to `seq` before: its result, or `stale_request`. */
+/** Returns `stale_request` if the client has already acknowledged `seq`. */
 export function storedResult(session: Session, seq: number): Result | 'stale_request' | undefined {
   if (seq > session.ackedUpTo) return session.results.get(seq)
-  probe('state: a copy comes after its sender was done with it')
+  probe('state: a duplicate arrives after its acknowledgement')
   return 'stale_request'
 }
 
@@ -355,30 +347,31 @@ function newSession(id: SessionId, minKnownApplied: number, context: CommandPosi
 
 export interface Session {
   readonly id: SessionId
-  /** Commands with a lower basis may have run before it was opened: it refuses them. */
+  /** Commands with a lower `knownApplied` are refused: they may have run before an eviction. */
   readonly minKnownApplied: number
   ackedUpTo: number
   lastUsed: CommandPosition
-  /** By seq, in the order they came. */
+  /** Unacknowledged results by seq, in apply order. */
   readonly results: Map<number, Result>
-  /** That these tell of. */
+  /** The sum of `keysIn` over `results`. */
   keys: number
-  /** What of it stands in the sum: the hash of its record as last counted. */
+  /** The session's current contribution to the hash. */
   recordHash: ItemHash | undefined
-  /** Parts and records of its transactions: it stays as long as there are any. */
+  /** The number of prepared parts and transaction records that prevent eviction. */
   pins: number
 }
 
 const SESSION_VERSION = 1
 
-/** How many keys a result tells of, about. */
+/** The approximate number of keys in a result, as a measure of its size. */
 export function keysIn(result: Result): number {
   if (result.type !== 'transacted') return 1
   return result.votes.reduce((sum, { results }) => sum + results.length + 1, 1)
 }
 
 /**
- * Layout: version u8 · floor, ackedUpTo, used index, time, number, count varints · (seq, result)…
+ * Layout: version u8 · minKnownApplied, ackedUpTo · lastUsed (index, time, number) · count, results
+ * (seq, result).
  */
 export function encodeSession(session: Session): Uint8Array {
   const { minKnownApplied, ackedUpTo, lastUsed, results } = session
@@ -392,9 +385,9 @@ export function encodeSession(session: Session): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
-/** Throws Malformed unless this version can read the record. */
+/** Throws Malformed. */
 export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
-  if (key.length !== 17 || key[0] !== SESSION_PREFIX[0]) throw new Malformed('not a session key')
+  if (key.length !== 17 || key[0] !== SESSION_PREFIX[0]) throw new Malformed('invalid session key')
   const reader = new ByteReader(value)
   if (reader.u8() !== SESSION_VERSION) throw new Malformed('unknown session version')
   const minKnownApplied = reader.varint()
@@ -410,7 +403,7 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
     keys += keysIn(result)
   }
   reader.end()
-  if (results.size !== count) throw new Malformed('a result twice in one session')
+  if (results.size !== count) throw new Malformed('a session has two results for one command')
   const id = hex(key.subarray(1))
   return {
     id,
@@ -424,7 +417,7 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
   }
 }
 
-/** From the records under SESSION_PREFIX, in any order. Throws Malformed. */
+/** Decodes the rows under SESSION_PREFIX, least recently used first. Throws Malformed. */
 export function loadSessions(
   records: readonly (readonly [Uint8Array, Uint8Array])[]
 ): readonly Session[] {

@@ -39,48 +39,43 @@ import {
 } from './sessions.ts'
 import { type Blocked, type Blocker, Transactions } from './transactions.ts'
 
-/**
- * What became of one command. `rejected`, `blocked`: this copy did not run and nothing of it is
- * kept.
- */
+/** With `rejected` and `blocked`, the command did not run and no result is stored. */
 export type ApplyResult =
   | { readonly type: 'result'; readonly result: Result }
   | { readonly type: 'rejected'; readonly code: Rejection; readonly applied: Index }
-  /** What it is about is held by somebody: the same again once it is not. */
+  /** A transaction or pessimistic lock is in the way. Propose again once it is gone. */
   | { readonly type: 'blocked'; readonly by: Blocker }
 
 export interface StateMachineOptions {
   readonly group: GroupId
   readonly table: Table
-  /** Where they are others than the usual ones. */
+  /** Overrides STATE_LIMITS, for tests. */
   readonly limits?: Partial<StateLimits> | undefined
 }
 
-/** The answer of a command that ran, or never will. */
 export type FinalResult = Exclude<ApplyResult, { readonly type: 'blocked' }>
 
 type DecisionOperation = Extract<TransactionOperation, { readonly type: DecisionType }>
 
-/** Those that are a client's, and happen once by the session table. */
+/** Operations that the session table deduplicates. */
 type SessionOperation = Exclude<Operation, DecisionOperation | ExpiryOperation>
 
 function isDecision(operation: Operation): operation is DecisionOperation {
   return isDecisionType(operation.type)
 }
 
-/** Where the log stands that a state is the sum of. */
 export interface AppliedEntry {
   readonly index: Index
   readonly term: Term
 }
 
-/** Where a group begins that takes over the state of another one. */
+/** The starting point of a new group that takes over an existing state. */
 export interface GroupStart {
   readonly applied: AppliedEntry
   readonly counter: number
-  /** As the driver encodes it. */
+  /** An encoded Raft configuration. */
   readonly configuration: Uint8Array
-  /** Of the system group. */
+  /** Only for the system group. */
   readonly map?: ClusterMap
 }
 
@@ -89,17 +84,16 @@ const NOT_A_PARTITION = wrongGroup('the system group holds no keys')
 const NOT_SYSTEM = wrongGroup('only the system group knows the nodes')
 const NOT_SINGLE_GROUP = wrongGroup('a transaction of other groups, or of several')
 const DONE: Result = { type: 'done' }
-/** Under this number nothing was run, and nothing will be: a copy asks again under another. */
+/** Stored in the session instead of a `known` result. A duplicate then retries under a new seq. */
 const ANSWERED_BY_IDEMPOTENCY_KEY: Result = { type: 'aborted', why: 'ended' }
 const NO_BYTES = new Uint8Array(0)
 
 /**
- * One replica's state: what the entries of its group mean. It depends on nothing but them, in their
- * order: replicas that applied the same entries hold the same state, whatever flushes, restarts
- * and snapshots came between.
+ * The replicated state machine of one group. It is deterministic: replicas that applied the same
+ * entries have the same state, regardless of flushes, restarts and snapshots.
  *
- * Every command takes the next number of the counter, whatever becomes of it; that number is the
- * revision of the key it writes. Each grant of a lock draws another one, its token.
+ * Every command, even a rejected one, takes the next value of the group's counter, which becomes
+ * the revision of the keys it writes. Each lock grant takes another value as its token.
  */
 export class StateMachine {
   readonly #system: boolean
@@ -118,7 +112,7 @@ export class StateMachine {
   #configuration: Uint8Array
   #configurationIndex: Index
   #flushed = true
-  /** Of the entry that is being applied. */
+  /** The flag of the entry that is being applied. */
   #flagsCounters = false
   readonly #nextNumber = (): number => ++this.#counter
 
@@ -156,22 +150,22 @@ export class StateMachine {
     return this.#applied
   }
 
-  /** Tells each change of a key from now on; undefined: to nobody. */
+  /** Receives every change of a key from now on. */
   set listener(listener: ChangeListener | undefined) {
     this.#keys.listener = listener
   }
 
-  /** The number that was taken last; no position of a change is above it. */
+  /** The last value taken from the counter, and so an upper bound of all watch positions. */
   get counter(): number {
     return this.#counter
   }
 
-  /** The latest entry time; never goes back. */
+  /** The group time: the highest time of any applied entry. */
   get time(): number {
     return this.#time
   }
 
-  /** The configuration in force at `applied`, as the driver encoded it; empty before the first. */
+  /** The encoded Raft configuration at `applied`; empty until one is set. */
   get configuration(): Uint8Array {
     return this.#configuration
   }
@@ -180,27 +174,24 @@ export class StateMachine {
     return this.#configurationIndex
   }
 
-  /** Key records held, expired ones not yet swept included. */
+  /** Includes expired keys that have not been swept yet. */
   get keyCount(): number {
     return this.#keys.count
   }
 
-  /** Keys that have a ttl. */
   get expiries(): ExpiryIndex {
     return this.#keys.expiries
   }
 
-  /** Only to ask. */
   get sessions(): Pick<Sessions, 'isNearlyFull' | 'count' | 'admitsClient' | 'activeCount'> {
     return this.#sessions
   }
 
-  /** Idempotency keys held. */
   get idempotencyKeyCount(): number {
     return this.#idempotencyKeys.count
   }
 
-  /** Starts an empty state at the initial mark of its group. Requires: nothing applied yet. */
+  /** Initializes an empty state at the bootstrap snapshot of its group. */
   begin(applied: AppliedEntry, configuration: Uint8Array): void {
     assert(this.#applied.index === 0 && this.#counter === 0, 'the state has begun already')
     this.#applied = applied
@@ -208,14 +199,14 @@ export class StateMachine {
   }
 
   /**
-   * Makes this state the first one of a new group, which has its keys and idempotency keys. Locks,
-   * sessions and transactions of the old one end. Requires: all its transactions are resolved, and
-   * the numbers of `start` are above all that the old group can have given out.
+   * Turns this state into the initial state of a new group. Keys and idempotency keys are kept;
+   * locks, sessions and transaction records are dropped. All transactions must be resolved, and
+   * `applied` and `counter` must exceed every value that the old group may have used.
    */
   restart({ applied, counter, configuration, map }: GroupStart): void {
     assert(
       applied.index > this.#applied.index && counter >= this.#counter,
-      'a start that goes back'
+      'a restart must raise the applied index and must not lower the counter'
     )
     this.transactions.clear()
     this.locks.clear()
@@ -226,22 +217,22 @@ export class StateMachine {
     this.setConfiguration(configuration, applied.index)
   }
 
-  /** The configuration entry at `index` is being applied; `skip` follows. Keeps `bytes`. */
+  /** Applies the configuration entry at `index`; call `skip` afterwards. `bytes` is not copied. */
   setConfiguration(bytes: Uint8Array, index: Index): void {
     this.#configuration = bytes
     this.#configurationIndex = index
     this.#flushed = false
   }
 
-  /** An entry without commands of its own: empty, or a configuration. */
+  /** Advances past an empty entry or a configuration entry. */
   skip(index: Index, term: Term): void {
     this.#advance(index, term)
   }
 
   /**
-   * Applies a command entry; one answer per command, in order. Throws Malformed at an entry this
-   * version cannot read: the replica must stop then, for going on would make it differ. So whoever
-   * proposes reads each command first, and new kinds wait for `clusterVersion`.
+   * Applies a command entry and returns one result per command. Throws Malformed if this version
+   * cannot decode the entry; the replica must then stop, or it would diverge. Leaders therefore
+   * validate commands before proposing them.
    */
   apply(index: Index, term: Term, body: Uint8Array): readonly ApplyResult[] {
     const { time, commands, flagsCounters } = decodeBody(body)
@@ -254,30 +245,29 @@ export class StateMachine {
     return this.locks.duringEntry(this.#counter, () => decoded.map((command) => this.#run(command)))
   }
 
-  /** The answer this command has already, if any: ask before proposing it. */
+  /** The stored result of a command, if any. Check this before proposing the command. */
   lookup(id: SessionId, seq: number): FinalResult | undefined {
     return this.#storedResult(this.#sessions.find(id), seq)
   }
 
-  /**
-   * The key at `time`, the state's own: one that expires later than that is still there, and so is
-   * one that a transaction holds.
-   */
+  /** Reads `key` at the group time. A key held by a prepared transaction does not expire. */
   read(key: Uint8Array): KeyRecord | undefined {
     return this.transactions.read(key, this.#time)
   }
 
-  /** See Keys. */
+  /** See Keys.absentSince. */
   absentSince(key: Uint8Array): Index {
     return this.#keys.absentSince(key)
   }
 
-  /** System group only; the same object until the map changes. Undefined before the first. */
+  /** Defined only in the system group. Returns the same object until the map changes. */
   clusterMap(): ClusterMap | undefined {
     return this.#cluster?.map
   }
 
-  /** Requires: the system group, before any entry; the same map on all initial members. */
+  /**
+   * Sets the bootstrap map before any entry is applied. All initial members must use the same map.
+   */
   seedClusterMap(map: ClusterMap): void {
     assert(this.#cluster !== undefined, 'only the system group has a cluster map')
     assert(this.#cluster.map === undefined && this.#counter === 0, 'the map is seeded already')
@@ -285,7 +275,7 @@ export class StateMachine {
     this.#flushed = false
   }
 
-  /** Puts into the table whatever is not there yet: all of the state at `applied` is then in it. */
+  /** Writes all in-memory state to the table, which then holds the complete state at `applied`. */
   prepareFlush(): void {
     if (this.#flushed) return
     this.#sessions.flush(this.#table)
@@ -308,9 +298,7 @@ export class StateMachine {
     this.#flushed = true
   }
 
-  /**
-   * Equal on all replicas at the same applied index; different, almost surely, if a bit differs.
-   */
+  /** A fingerprint for comparing replicas at the same applied index. */
   digest(): string {
     const sessions = `${this.#sessions.hash()}-${this.#sessions.minKnownApplied}`
     const data = this.#hash.plus(this.locks.hash())
@@ -318,8 +306,8 @@ export class StateMachine {
   }
 
   #advance(index: Index, term: Term): void {
-    assert(index === this.#applied.index + 1, `entry ${index} after ${this.#applied.index}`)
-    assert(term >= this.#applied.term, `term ${term} after ${this.#applied.term}`)
+    assert(index === this.#applied.index + 1, `entry ${index} cannot follow ${this.#applied.index}`)
+    assert(term >= this.#applied.term, `term ${term} cannot follow term ${this.#applied.term}`)
     this.#applied = { index, term }
     this.#flushed = false
   }
@@ -345,7 +333,7 @@ export class StateMachine {
     const session = this.#sessions.find(command.session)
     const before = this.#storedResult(session, command.seq)
     if (before !== undefined) {
-      probe('state: a command stands in the log twice')
+      probe('state: the log contains a duplicate command')
       if (session !== undefined && before.type === 'result') this.#sessions.touch(session, context)
       return before
     }
@@ -353,7 +341,7 @@ export class StateMachine {
     if (typeof admitted === 'string') return this.#rejected(admitted)
     const result = this.#execute(command, operation, context)
     if ('by' in result) return { type: 'blocked', by: result.by }
-    // Of a transaction that is not decided there is nothing to keep: its part is there.
+    // An undecided transaction has no final result yet. Its prepared part detects duplicates.
     if (result.type !== 'prepared' && result.type !== 'pending') {
       this.#sessions.storeResult(
         admitted,
@@ -370,7 +358,7 @@ export class StateMachine {
     return before === 'stale_request' ? this.#rejected(before) : { type: 'result', result: before }
   }
 
-  /** These name a transaction, and are the same whoever sends them: no session is asked. */
+  /** Decisions are idempotent and may come from any node, so they bypass deduplication. */
   #decide(id: Command, operation: DecisionOperation, context: CommandContext): Result {
     if (this.#system) return NOT_A_PARTITION
     switch (operation.type) {
@@ -457,7 +445,7 @@ export class StateMachine {
   }
 }
 
-/** Part of what commands mean: equal on all replicas of a group, for ever. */
+/** These limits affect the results of commands, so all replicas and versions must agree on them. */
 export type StateLimits = SessionLimits & IdempotencyLimits & LockLimits
 
 export const STATE_LIMITS: StateLimits = {
@@ -466,7 +454,7 @@ export const STATE_LIMITS: StateLimits = {
   ...LOCK_LIMITS
 }
 
-/** What a leader proposes by itself: without a session, as doing it again changes nothing. */
+/** Proposed by the leader itself. These operations are idempotent and need no session. */
 export type ExpiryOperation = Extract<Operation, { readonly type: 'expire' | 'sweep' }>
 
 export function isExpiry(operation: Operation): operation is ExpiryOperation {
@@ -489,10 +477,7 @@ export function runExpiry(
   return DONE
 }
 
-/**
- * Ends the keys whose ttl is over at the time of the entry, and no others. What a prepared
- * transaction holds is what it was when it was prepared: that is looked at again later.
- */
+/** Deletes the keys that have expired. Keys held by a transaction are left for a later sweep. */
 function sweepKeys(
   { keys, transactions }: Parts,
   swept: readonly Uint8Array[],
@@ -507,10 +492,9 @@ function sweepKeys(
   }
 }
 
-/** Those that somebody asks for: they happen once, by the session table. */
 export type ClientLockOperation = Exclude<LockOperation, { readonly type: 'expire' }>
 
-/** A lock that a prepared transaction relies on stays with its holder: who releases it waits. */
+/** A release is blocked while a prepared transaction relies on the lock. */
 export function runLock(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: ClientLockOperation,
@@ -532,7 +516,7 @@ export function runLock(
   }
 }
 
-/** The same for what the leader found to be over: the lock is looked at again later. */
+/** Skips locks that a prepared transaction relies on. The leader proposes them again later. */
 export function expireLocks(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: Extract<LockOperation, { readonly type: 'expire' }>,

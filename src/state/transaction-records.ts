@@ -11,26 +11,28 @@ import { addRows, DirtyRows, type Row, type Table } from './rows.ts'
 
 const STATES = ['pending', 'committed', 'aborted'] as const
 
-/** Where a transaction of several groups is decided: one, at its anchor. */
+/**
+ * The commit point of a multi-group transaction, stored at its anchor. The state changes only once,
+ * from pending to committed or aborted. A committed record is deleted only after every participant
+ * has resolved its part, so a part without a record can be aborted (presumed abort).
+ */
 export interface TransactionRecord {
   readonly id: TransactionId
-  /** As nameOf tells it. */
+  /** The result of `transactionName`. */
   readonly name: string
-  /** Of the entry that created it: only its leader commits. */
+  /** The term in which the record was created. Only the leader of that term may commit. */
   readonly term: number
-  /** The participants beside the anchor, ascending. */
+  /** The participants other than the anchor, ascending. */
   readonly others: readonly GroupId[]
-  /** Entry time of its creation. */
+  /** The group time at creation. */
   readonly time: number
   readonly state: (typeof STATES)[number]
-  /** The idempotency key it bears. */
   readonly idempotent?: IdempotencyId
 }
 
 const VERSION = 1
 const IDEMPOTENT_VERSION = 2
 
-/** The records of one group's transactions. */
 export class TransactionRecords {
   readonly #records = new Map<string, TransactionRecord>()
   readonly #rows = new DirtyRows<TransactionRecord>((record) => [rowOf(record)])
@@ -44,7 +46,7 @@ export class TransactionRecords {
     }
   }
 
-  /** Of all rows of transactions, those of records, and the others. Throws Malformed. */
+  /** Separates the rows of records from those of prepared parts. Throws Malformed. */
   static split(rows: readonly Row[]): { records: readonly Row[]; others: readonly Row[] } {
     const isRecord = ([key]: Row): boolean =>
       readTransactionKey(key).kind === TRANSACTION_ROW.record
@@ -63,7 +65,6 @@ export class TransactionRecords {
     return this.#records.size === 0 ? undefined : this.#records.get(transactionName(id))
   }
 
-  /** Takes the place of one with this name, if there is one. */
   set(record: TransactionRecord): void {
     this.#records.set(record.name, record)
     this.#rows.markChanged(record.name, record)
@@ -78,7 +79,6 @@ export class TransactionRecords {
     this.#rows.flush(table)
   }
 
-  /** The sum over the rows of all records. */
   addTo(hash: MultisetHash): void {
     for (const record of this.#records.values()) addRows(hash, [rowOf(record)])
   }
@@ -89,8 +89,8 @@ function rowOf(record: TransactionRecord): Row {
 }
 
 /**
- * Layout: version u8 · term, time varints · state u8 · count varint · groups varints · if it is
- * keyed: the key with its length, the digest.
+ * Layout: version u8 · term, time varints · state u8 · count, groups varints. With an idempotency
+ * key, the key with its length and the digest follow.
  */
 function encodeTransactionRecord(record: TransactionRecord): Uint8Array {
   const { term, time, state, others, idempotent } = record
@@ -118,7 +118,7 @@ export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): Tra
   const state = STATES[reader.u8()]
   const count = reader.varint()
   if (state === undefined || count > TRANSACTION_GROUPS_MAX) {
-    throw new Malformed('not a transaction record')
+    throw new Malformed('the transaction record has an invalid state or too many participants')
   }
   const others: GroupId[] = []
   for (let i = 0; i < count; i++) others.push(reader.varint())

@@ -44,32 +44,29 @@ import type { Row, Table } from './rows.ts'
 import type { Sessions } from './sessions.ts'
 import { type TransactionRecord, TransactionRecords } from './transaction-records.ts'
 
-/** What work would do here: nothing of it is done yet. */
+/** The results and holds that a part would have. Nothing is applied yet. */
 interface Evaluation {
   readonly results: readonly KeyResult[]
   readonly holds: readonly Hold[]
 }
 
-/** What a transaction does here; `keyed`: under an idempotency key, whose group this is. */
+/** `idempotent` is set only in the group of the idempotency key. */
 interface LocalWork {
   readonly work: Work
   readonly idempotent?: IdempotentTransaction
 }
 
-/** What is in the way of a command, for the time being. */
 export type Blocker = AnchoredTransaction | LockedKey
 
-/** Another transaction holds a key of it, or somebody its guard. */
 export interface Blocked {
   readonly by: Blocker
 }
 
-/** What a decision leaves to say to those who hear it for the second time, or come late. */
 const COMMITTED: Result = { type: 'ended', committed: true }
 const ABORTED: Result = { type: 'ended', committed: false }
 const GONE: Result = { type: 'gone' }
 const PENDING: Result = { type: 'pending' }
-/** Part of what a command means: the same on all replicas of a group, for ever. */
+/** Like StateLimits, these limits must be equal on all replicas and versions. */
 const RECORDS_MAX = 10_000
 const PARTS_MAX = 10_000
 const BLOCKED: Result = { type: 'aborted', why: 'blocked' }
@@ -80,8 +77,8 @@ const SESSIONS_FULL: Result = {
 }
 
 /**
- * What transactions over several groups leave in one of them (docs/transactions.md). All of it is
- * replicated state. The memos of what became of them are results in the session table.
+ * One group's side of two-phase commit, as anchor and as participant (docs/transactions.md). The
+ * outcomes of finished transactions are stored in the session table.
  */
 export class Transactions {
   readonly #group: GroupId
@@ -92,7 +89,7 @@ export class Transactions {
   readonly #records: TransactionRecords
   readonly #idempotent: IdempotentTransactions
 
-  /** Throws Malformed unless `rows`, all those of transactions, fit together. */
+  /** Throws Malformed if the rows under TRANSACTION_PREFIX are inconsistent. */
   constructor(
     group: GroupId,
     rows: readonly Row[],
@@ -115,12 +112,11 @@ export class Transactions {
     for (const { ref } of this.#prepared.all()) this.#sessions.pin(ref.session)
   }
 
-  /** Parts that are prepared and not decided, and records that are not forgotten. */
   get counts(): { readonly parts: number; readonly records: number } {
     return { parts: this.#prepared.count, records: this.#records.count }
   }
 
-  /** Whether any key is held or guarded: else nobody is in anybody's way. */
+  /** If false, no write can be blocked. */
   get holdsAny(): boolean {
     return this.#prepared.count > 0 || this.#locks.hasPessimisticLocks
   }
@@ -141,12 +137,11 @@ export class Transactions {
     return this.#records.get(id)
   }
 
-  /** The key at `time`; while a part holds it, at the time of that. */
+  /** Reads `key` at `time` or, while a part holds the key, at the time of the prepare. */
   read(key: Uint8Array, time: number): KeyRecord | undefined {
     return this.#keys.read(key, this.#prepared.holderOf(key)?.time ?? time)
   }
 
-  /** See Prepared. */
   heldIn(span: KeySpan): readonly HeldKey[] {
     return this.#prepared.heldIn(span)
   }
@@ -160,23 +155,23 @@ export class Transactions {
     return this.#prepared.intentOn(key)
   }
 
-  /** What must be over before `key` may be changed. */
+  /** The transaction or pessimistic lock that blocks writes to `key`. */
   blockerOf(key: Uint8Array): Blocker | undefined {
     return this.#prepared.blockerOf(key, 'write')?.ref ?? this.#locks.pessimisticLockOn(key)
   }
 
-  /** The same for all of `work`, but for guards: they refuse a transaction, which may take them. */
+  /** Ignores pessimistic locks: they abort a transaction, which may then queue for them. */
   blockerOfWork({ checks, writes }: Work): AnchoredTransaction | undefined {
     const keyChecks = checks.filter(isKeyCheck)
     return (this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref
   }
 
-  /** The transaction that must be decided before this lock may go to somebody else. */
+  /** The transaction that must be resolved before `lock` can be released or expire. */
   blockerOfLock(lock: LockName): AnchoredTransaction | undefined {
     return this.#prepared.partRelyingOn(lock)?.ref
   }
 
-  /** All of a transaction in one step; undefined results in nothing: another one is in the way. */
+  /** Commits a single-group transaction in one phase. */
   transact(
     id: TransactionId,
     { work, idempotent }: LocalWork,
@@ -195,7 +190,7 @@ export class Transactions {
     return { type: 'transacted', votes }
   }
 
-  /** The part at the anchor, with the record of a coordinator of `term`. */
+  /** Creates the pending record and prepares the anchor's part. */
   create(
     id: TransactionId,
     { work, others, idempotent }: LocalWork & { readonly others: readonly GroupId[] },
@@ -232,7 +227,7 @@ export class Transactions {
     return result
   }
 
-  /** The part of another participant than the anchor. */
+  /** Prepares the part of a participant other than the anchor. */
   prepare(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
     const part = this.#prepared.get(ref)
     if (part === undefined) return this.#preparePart(ref, work, context)
@@ -240,7 +235,7 @@ export class Transactions {
     return { type: 'prepared', vote: part.vote }
   }
 
-  /** See the command of that name. What it returns is kept for the client, too. */
+  /** Commits the pending record if it was created in `term`, and stores the client's result. */
   commit(
     id: TransactionId,
     { term, votes }: { readonly term: number; readonly votes: readonly Vote[] },
@@ -260,7 +255,7 @@ export class Transactions {
     return result
   }
 
-  /** Aborts what is pending, or was never heard of; says what became of it. */
+  /** Aborts a pending or unknown transaction. Otherwise returns the existing decision. */
   abort(
     id: TransactionId,
     { why, knownApplied }: { readonly why: AbortReason; readonly knownApplied: number },
@@ -277,27 +272,27 @@ export class Transactions {
     }
     const decision = this.#decision(id)
     if (decision !== GONE || this.#sessions.isAcknowledged(id)) return decision
-    // It may have been here, and committed, in a session that had to go since.
+    // The transaction may have committed in a session that was evicted since.
     if (this.#sessions.mayBeEvicted(id, { knownApplied, index: context.index })) return decision
-    // A tombstone: its CREATE may still come.
+    // Store a tombstone, because a delayed `create` may still arrive.
     probe('state: a transaction is aborted before it is known')
     return this.#sessions.storeDecision(id, { type: 'aborted', why }, context)
       ? ABORTED
       : SESSIONS_FULL
   }
 
-  /** The decision reaches a participant, for the first time or again. */
+  /** Applies the decision at a participant. Idempotent. */
   resolve(id: TransactionId, committed: boolean, context: CommandPosition): Result {
     const part = this.#prepared.get(id)
     if (part !== undefined) this.#resolvePart(part, committed, context)
     else probe('state: a decision finds nothing prepared')
     const decision = committed ? COMMITTED : ABORTED
-    // Without room nobody can prepare under an unknown session either.
+    // If there is no space for the session, a delayed `prepare` cannot open it either.
     this.#sessions.storeDecision(id, decision, context)
     return decision
   }
 
-  /** Drops records that are decided and resolved everywhere. */
+  /** Drops the given records unless they are still pending. */
   forget(transactions: readonly TransactionId[]): Result {
     for (const id of transactions) {
       const record = this.#records.get(id)
@@ -318,13 +313,11 @@ export class Transactions {
     }
   }
 
-  /** Brings the table up to date. */
   flush(table: Table): void {
     this.#prepared.flush(table)
     this.#records.flush(table)
   }
 
-  /** The sum over all rows of transactions. */
   hash(): MultisetHash {
     const hash = new MultisetHash()
     this.#prepared.addTo(hash)
@@ -332,14 +325,14 @@ export class Transactions {
     return hash
   }
 
-  /** What became of it, as far as is known here; only of its anchor. */
+  /** The transaction's status. Meaningful only at its anchor. */
   outcome(id: TransactionId): Result {
     const decision = this.#decision(id)
     if (decision.type === 'transacted') return COMMITTED
     return decision.type === 'aborted' || decision.type === 'not-run' ? ABORTED : decision
   }
 
-  /** Takes the idempotency key, or tells what there is to answer, or to wait for. */
+  /** Claims the idempotency key. Returns undefined if the transaction may run. */
   #claim(
     idempotent: IdempotentTransaction,
     { time }: CommandPosition
@@ -347,11 +340,11 @@ export class Transactions {
     const claimResult = this.#idempotent.claim(idempotent, time)
     if (claimResult === undefined || 'type' in claimResult) return claimResult
     const part = this.#prepared.get(claimResult)
-    assert(part !== undefined, 'a record is pending without its own part')
+    assert(part !== undefined, 'a pending transaction has no prepared part at its anchor')
     return { by: part.ref }
   }
 
-  /** With all that is kept of it. */
+  /** Prefers the result in the session, which includes the votes or the abort reason. */
   #decision(id: TransactionId): Result {
     const stored = this.#sessions.find(id.session)?.results.get(id.seq)
     if (stored !== undefined) return stored
@@ -391,11 +384,11 @@ export class Transactions {
     return { group: this.#group, applied: index, results }
   }
 
-  /** Checks, then writes on paper. */
+  /** Runs the checks, then the writes as a dry run. */
   #evaluate({ checks, writes }: Work, context: CommandContext): Evaluation | Blocked | AbortReason {
     const required = checks.filter(isLockCheck).filter(({ guard }) => !guard)
     const keyChecks = checks.filter(isKeyCheck)
-    // Whoever waits for keys meanwhile may have lost them: he is told that first, and for good.
+    // A lost lock is final, so report it before any conflict that the caller would wait for.
     if (!required.every((check) => this.#locks.isHeld(check, check.token))) return 'fenced'
     const ownLocks = heldPessimisticLocks(this.#locks, { checks, writes })
     if (isLockedByOthers(this.#locks, { checks, writes }, ownLocks)) return 'guarded'
@@ -406,7 +399,7 @@ export class Transactions {
       if (!isSatisfied(check, this.read(check.key, context.time))) return 'moved'
     }
     const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, context.time))
-    // As with a single write over an expired key: the expiry has the number below.
+    // As for a single write, overwriting an expired key takes a second counter value.
     const own = overwritesExpired ? { ...context, number: context.nextNumber() } : context
     const tentative = dryRun(writes, (key) => this.read(key, context.time), own)
     if (typeof tentative === 'string') return tentative
@@ -423,8 +416,8 @@ export class Transactions {
   }
 
   /**
-   * Who keeps a key from expiring that `checks` are about, and whose time is over: a part that
-   * relied on it now would begin to hold it too late.
+   * Finds a transaction that keeps a checked key alive past its TTL. A new part must wait for it,
+   * because the key expires as soon as that transaction is resolved.
    */
   #holderOfExpiredKey(checks: readonly KeyCheck[], time: number): AnchoredTransaction | undefined {
     for (const { key } of checks) {
@@ -447,7 +440,7 @@ export class Transactions {
   }
 }
 
-/** All that a part writes has one. Undefined: it changes nothing. */
+/** All writes of a part share one revision. Returns undefined if the part changes nothing. */
 function revisionIn({ results }: Vote): number | undefined {
   for (const result of results) if ('revision' in result) return result.revision
   return undefined
@@ -459,15 +452,14 @@ function decisionOf({ state }: TransactionRecord): Result {
 }
 
 /**
- * Transactions under idempotency keys, in the group of the key, which is their anchor (decision
- * 0092). What came of them is kept in `Repeats`, in the same entry that decides; here is who of
- * them is under way.
+ * Tracks the pending transactions that have an idempotency key, at their anchor. The result is
+ * stored in IdempotencyKeys by the same log entry that commits.
  *
- * Invariant: of one key at most one record is PENDING.
+ * Invariant: each key has at most one pending record.
  */
 export class IdempotentTransactions {
   readonly #idempotencyKeys: IdempotencyKeys
-  /** By the text of the key. Derived from the records. */
+  /** Indexed by `keyText`, and rebuilt from the records at startup. */
   readonly #pending = new Map<string, TransactionId>()
 
   constructor(idempotencyKeys: IdempotencyKeys, records: Iterable<TransactionRecord>) {
@@ -479,8 +471,8 @@ export class IdempotentTransactions {
   }
 
   /**
-   * Takes the key. Undefined: it may run now; a transaction: that one is under way with this key,
-   * and what comes of it will be the answer.
+   * Claims the key. Returns undefined if the transaction may run, a result to answer with, or the
+   * id of the pending attempt to wait for.
    */
   claim(
     idempotent: IdempotentTransaction,
@@ -489,11 +481,11 @@ export class IdempotentTransactions {
     const claimResult = this.#idempotencyKeys.claimForTransaction(idempotent, time)
     if (claimResult !== undefined) return claimResult
     const other = this.#pending.get(keyText(idempotent.idempotency.key))
-    if (other !== undefined) probe('state: a transaction is asked for again while it runs')
+    if (other !== undefined) probe('state: a transaction is retried while it is pending')
     return other
   }
 
-  /** It is PENDING from now on. Requires: `enter` let it, in this entry. */
+  /** Requires a successful `claim` in the same log entry. */
   begin(id: TransactionId, idempotent: IdempotentTransaction): IdempotencyId {
     const { key, digest } = idempotent.idempotency
     this.#pending.set(keyText(key), id)
@@ -501,21 +493,19 @@ export class IdempotentTransactions {
     return { key: key.slice(), digest: digest.slice() }
   }
 
-  /** It is COMMITTED, in this entry. */
   commit({ id, idempotent }: TransactionRecord, votes: readonly Vote[]): void {
     if (idempotent === undefined) return
     this.#pending.delete(keyText(idempotent.key))
     this.#idempotencyKeys.commit(idempotent, { ...id, votes })
   }
 
-  /** It is ABORTED, in this entry. */
   abort({ idempotent }: TransactionRecord): void {
     if (idempotent === undefined) return
     this.#pending.delete(keyText(idempotent.key))
     this.#idempotencyKeys.abort(idempotent)
   }
 
-  /** It ran in one step. Requires: `enter` let it, in this entry. */
+  /** Requires a successful `claim` in the same log entry. */
   commitOnePhase(
     id: TransactionId,
     idempotent: IdempotentTransaction,
@@ -526,13 +516,13 @@ export class IdempotentTransactions {
   }
 }
 
-/** What writes would leave, by the text of their keys, and answer. */
+/** `written` is indexed by `keyText`. */
 export interface TentativeWrites {
   readonly results: readonly KeyResult[]
   readonly written: ReadonlyMap<string, Hold & { readonly type: 'write' }>
 }
 
-/** Each write sees what those before it left. Nothing of it is done. */
+/** Evaluates `writes` without applying them. Each write sees the effects of the earlier ones. */
 export function dryRun(
   writes: readonly DataOperation[],
   read: (key: Uint8Array) => KeyRecord | undefined,
@@ -554,7 +544,7 @@ export function dryRun(
   return { results, written }
 }
 
-/** What an earlier write left: nothing, if its ttl was over at once. */
+/** An earlier write with a TTL of 0 has already expired. */
 function visibleRecord(next: KeyRecord | undefined, time: number): KeyRecord | undefined {
   return next === undefined ? undefined : unlessExpired(next, time)
 }
@@ -564,7 +554,6 @@ const NONE: readonly LockCheck[] = []
 export const isKeyCheck = (check: Check): check is KeyCheck => check.type !== 'lock'
 export const isLockCheck = (check: Check): check is LockCheck => check.type === 'lock'
 
-/** Whether it holds where its key has `record`. */
 export function isSatisfied(check: KeyCheck, record: KeyRecord | undefined): boolean {
   switch (check.type) {
     case 'revision':
@@ -578,16 +567,13 @@ export function isSatisfied(check: KeyCheck, record: KeyRecord | undefined): boo
   }
 }
 
-/**
- * The guards that `work` shows and has. One that was lost meanwhile is no condition: it lets nobody
- * pass any more.
- */
+/** The pessimistic locks that the work presents and still holds. Losing one is not an error. */
 export function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
   if (!locks.hasPessimisticLocks) return NONE
   return checks.filter(isLockCheck).filter((one) => one.guard && locks.isHeld(one, one.token))
 }
 
-/** Whether somebody else guards a key of `work`; `own`: the guards it has. */
+/** Whether a key of the work has a pessimistic lock that is not in `own`. */
 export function isLockedByOthers(
   locks: Locks,
   { checks, writes }: Work,

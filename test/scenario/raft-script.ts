@@ -2,25 +2,25 @@ import { Malformed } from '../../src/protocol/bytes.ts'
 import { Group, type Packet } from '../unit/raft/group.ts'
 import { InvariantChecker } from '../unit/raft/oracle.ts'
 
-// A script is lines of a command and its arguments; replicas are numbers, links are `from>to`.
+// Each line of a script is a command. Replicas are numbers, and links are `FROM>TO`.
 //
-//   group N [learners=N] [disks=held] [entries-per-append=N]   the first line
-//   tick R N · tick all N        time passes
+//   group N [learners=N] [disks=held] [entries-per-append=N]   must be the first command
+//   tick R N · tick all N        advances time by N ticks
 //   campaign R · propose R TEXT · transfer R TO · step-down R · leader-gone R
-//   deliver FROM>TO [TYPE]       the oldest packet of this link (and type) arrives
-//   repeat FROM>TO [TYPE]        the same, but it stays in the network and will arrive again
-//   drop FROM>TO [TYPE]          it is lost
-//   none FROM>TO [TYPE]          fails if there is such a packet
-//   settle                       everything arrives and is synced until nothing is left
-//   sync R                       R's oldest batch is durable (disks=held)
-//   cut A>B · isolate R · heal   links lose what enters them
-//   crash R · restart R          unsynced records are lost
-//   flush R [keep=N]             R's state is durable and its log dropped, but for N entries
-//   status                       one line a replica
+//   deliver FROM>TO [TYPE]       delivers the oldest matching packet
+//   repeat FROM>TO [TYPE]        delivers the packet and keeps a duplicate in the network
+//   drop FROM>TO [TYPE]          drops the packet
+//   none FROM>TO [TYPE]          fails if there is a matching packet
+//   settle                       delivers and syncs until the group is idle
+//   sync R                       makes R's oldest batch durable (with disks=held)
+//   cut A>B · isolate R · heal   breaks or restores links
+//   crash R · restart R          a crash loses unsynced records
+//   flush R [keep=N]             flushes R's state and compacts all but N applied entries
+//   status                       prints one line per replica
 
 const SETTLE_MAX = 10_000
 
-/** Runs a script; returns it with everything that happened under each of its lines. */
+/** Runs a script and returns its text with the resulting events under each command. */
 export function runScript(text: string): string {
   const out: string[] = []
   let script: Script | undefined
@@ -30,7 +30,7 @@ export function runScript(text: string): string {
     const [command = '', ...rest] = words
     if (command === '') continue
     if (command === 'group') script = new Script(rest, (shown) => out.push(shown))
-    else if (script === undefined) throw new Malformed('a script starts with `group`')
+    else if (script === undefined) throw new Malformed('a script must start with `group`')
     else script.run(command, rest)
   }
   return out.join('\n')
@@ -75,7 +75,7 @@ class Script {
         this.#move(command, this.#find(words))
         break
       case 'none':
-        if (this.#at(words) >= 0) throw new Malformed(`it was sent: ${words.join(' ')}`)
+        if (this.#at(words) >= 0) throw new Malformed(`unexpected packet: ${words.join(' ')}`)
         break
       case 'cut':
         this.#brokenLinks.add(words[0] ?? '')
@@ -123,7 +123,7 @@ class Script {
         group.flush(id, number((words[0] ?? 'keep=0').replace('keep=', '')))
         break
       default:
-        throw new Malformed(`no command ${command}`)
+        throw new Malformed(`unknown command ${command}`)
     }
   }
 
@@ -147,7 +147,7 @@ class Script {
       }
       if (!busy) return
     }
-    throw new Malformed(`no end: ${network.length} packets`)
+    throw new Malformed(`the group did not become idle: ${network.length} packets are left`)
   }
 
   #move(command: string, at: number): void {
@@ -195,6 +195,7 @@ const typeOf = (packet: Packet): string =>
 
 function number(word: string | undefined): number {
   const value = Number(word)
-  if (word === undefined || !Number.isSafeInteger(value)) throw new Malformed(`no number: ${word}`)
+  if (word === undefined || !Number.isSafeInteger(value))
+    throw new Malformed(`invalid number ${word}`)
   return value
 }

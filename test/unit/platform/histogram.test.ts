@@ -25,13 +25,13 @@ test('each value is in the first bucket that it does not exceed', () => {
   )
 })
 
-test('bounds rise', () => {
+test('bucket bounds are strictly ascending', () => {
   for (const bounds of [LATENCY_MS, BATCH_SIZES]) {
     expect(bounds).toEqual([...new Set(bounds)].sort((a, b) => a - b))
   }
 })
 
-test('a tally keeps kinds and ends apart', () => {
+test('operations are counted by kind and outcome', () => {
   const metrics = new OperationMetrics()
   metrics.record('get', 'ok', 1)
   metrics.record('get', 'ok', 2)

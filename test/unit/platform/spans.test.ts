@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { RecentSpans } from '../../../src/platform/metrics.ts'
 
-test('the first to begin after a moment is found, whatever ended first', () => {
+test('firstFrom finds spans by start time, regardless of their end', () => {
   const spans = new RecentSpans()
   expect(spans.firstFrom(0)).toBeUndefined()
   expect(spans.longestFrom(0)).toBe(0)
@@ -16,7 +16,7 @@ test('the first to begin after a moment is found, whatever ended first', () => {
   expect(spans.longestFrom(41)).toBe(0)
 })
 
-test('what is long past is forgotten', () => {
+test('old spans are overwritten', () => {
   const spans = new RecentSpans()
   for (let at = 0; at < 10_000; at++) spans.record(at, at + 1)
   expect(spans.firstFrom(0)?.began).toBeGreaterThan(5_000)

@@ -1,8 +1,6 @@
 import { expect, test } from 'vitest'
 import { SuspendAwareClock } from '../../../src/platform/suspensions.ts'
 
-// Goal: elapsed time goes on while the machine is suspended, and by nothing else.
-
 const HOUR_MS = 3_600_000
 
 class Machine {
@@ -51,7 +49,7 @@ test('a suspension counts as soon as the process runs again', () => {
   expect(machine.elapsed).toBe(HOUR_MS + 3_010)
 })
 
-test('a clock that is set counts for nothing, in either direction', () => {
+test('setting the wall clock does not change elapsed time', () => {
   const machine = new Machine()
   for (const ms of [HOUR_MS, -HOUR_MS, 700, -HOUR_MS]) {
     machine.wall += ms
@@ -61,7 +59,7 @@ test('a clock that is set counts for nothing, in either direction', () => {
   expect(machine.elapsed).toBe(4_000)
 })
 
-test('of a clock that is set during a suspension no more than the suspension counts', () => {
+test('setting the wall clock during a suspension adds no extra time', () => {
   const machine = new Machine()
   machine.suspend(60_000)
   machine.wall += HOUR_MS
@@ -69,7 +67,7 @@ test('of a clock that is set during a suspension no more than the suspension cou
   expect(machine.elapsed).toBe(60_010)
 })
 
-test('an uptime that jumps by itself is no suspension, nor is what is set later', () => {
+test('separate jumps of uptime and wall clock are not a suspension', () => {
   const machine = new Machine()
   machine.uptime += 1_000 * HOUR_MS
   for (let i = 0; i < 11; i++) {
@@ -81,7 +79,7 @@ test('an uptime that jumps by itself is no suspension, nor is what is set later'
   expect(machine.elapsed).toBe(12_000)
 })
 
-test('the uptime is read seldom', () => {
+test('the uptime is read at most every ten seconds', () => {
   const machine = new Machine()
   const before = machine.reads
   for (let i = 0; i < 60_000; i++) {
@@ -91,7 +89,7 @@ test('the uptime is read seldom', () => {
   expect(machine.reads - before).toBeLessThanOrEqual(6)
 })
 
-test('without an uptime a clock that goes forward is taken for a suspension', () => {
+test('without an uptime, a forward jump counts as a suspension', () => {
   const machine = new Machine(false)
   machine.wall += HOUR_MS
   machine.run(10)

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { realClock, realTimers, systemRandom } from '../../../src/platform/system.ts'
 
-test('goal: the end of a turn comes before any timer, never inside the call', async () => {
+test('soon runs asynchronously and before timers', async () => {
   const order: string[] = []
   const all = new Promise<void>((resolve) => realTimers.after(5, resolve))
   realTimers.soon(() => order.push('soon'))
@@ -11,7 +11,7 @@ test('goal: the end of a turn comes before any timer, never inside the call', as
   expect(order).toEqual(['now', 'soon', 'then'])
 })
 
-test('goal: a cancelled timer stays silent, cancelling twice does no harm', async () => {
+test('a cancelled timer does not fire, and can be cancelled again', async () => {
   const fired: string[] = []
   const cancel = realTimers.after(1, () => fired.push('cancelled'))
   cancel()
@@ -20,7 +20,7 @@ test('goal: a cancelled timer stays silent, cancelling twice does no harm', asyn
   expect(fired).toEqual([])
 })
 
-test('goal: the monotonic clock measures what a timer waits', async () => {
+test('the monotonic clock advances by the delay of a timer', async () => {
   const start = realClock.monotonic()
   await new Promise<void>((resolve) => realTimers.after(20, resolve))
   const waited = realClock.monotonic() - start
@@ -28,7 +28,7 @@ test('goal: the monotonic clock measures what a timer waits', async () => {
   expect(Number.isInteger(realClock.wall())).toBe(true)
 })
 
-test('goal: numbers stay in their range and reach all of it; bytes may exceed one draw', () => {
+test('system random numbers cover their range and fill large arrays', () => {
   const random = systemRandom()
   const seen = new Set<number>()
   for (let i = 0; i < 400; i++) seen.add(random.below(6))

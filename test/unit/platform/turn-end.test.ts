@@ -1,33 +1,33 @@
 import { expect, test } from 'vitest'
 import { TurnEnd } from '../../../src/platform/system.ts'
 
-/** A turn end whose turns the test ends: `turns` are those that wait. */
+/** The test ends each turn by calling the next function in `turns`. */
 function manualTurnEnd(): { readonly end: TurnEnd; readonly turns: (() => void)[] } {
   const turns: (() => void)[] = []
   return { end: new TurnEnd((run) => turns.push(run)), turns }
 }
 
-test('goal: what work of a turn asks for ends with it, and what carries it away comes last', () => {
+test('nested soon tasks run in the same turn, before last tasks', () => {
   const { end, turns } = manualTurnEnd()
   const order: string[] = []
-  end.last(() => order.push('leaves'))
+  end.last(() => order.push('last'))
   end.soon(() => {
     order.push('first')
-    end.last(() => order.push('leaves, too'))
+    end.last(() => order.push('last too'))
     end.soon(() => order.push('third'))
   })
   end.soon(() => order.push('second'))
   expect(order).toEqual([])
   expect(turns).toHaveLength(1)
   turns.shift()?.()
-  expect(order).toEqual(['first', 'second', 'third', 'leaves', 'leaves, too'])
+  expect(order).toEqual(['first', 'second', 'third', 'last', 'last too'])
   expect(turns).toEqual([])
   end.soon(() => order.push('next turn'))
   turns.shift()?.()
   expect(order.at(-1)).toBe('next turn')
 })
 
-test('goal: what always asks for more lets the network have its turn', () => {
+test('a task that keeps rescheduling itself yields to the event loop', () => {
   const { end, turns } = manualTurnEnd()
   let runs = 0
   const again = (): void => {
@@ -42,7 +42,7 @@ test('goal: what always asks for more lets the network have its turn', () => {
   expect(runs).toBe(2 * first)
 })
 
-test('goal: what throws takes nobody with it', () => {
+test('a task that throws does not drop the other tasks', () => {
   const { end, turns } = manualTurnEnd()
   const ran: string[] = []
   end.soon(() => {

@@ -8,9 +8,6 @@ import { decodeRead, encodeRead, type ReadRecord } from '../../../src/protocol/r
 import { decodeScanPage, encodeScanPage } from '../../../src/protocol/scan.ts'
 import { decodeWatchResponse, encodeWatchResponse } from '../../../src/protocol/watch.ts'
 
-// Goal: answers carry the attributes of records to those who can read them, and to clients of the
-// released version the same answers without them.
-
 const attributes: fc.Arbitrary<Attributes> = fc.constantFrom(
   COUNTER,
   { contentEncoding: 'gzip' },
@@ -32,7 +29,7 @@ function withoutAttributes<T extends { readonly attributes?: Attributes }>(recor
   return rest
 }
 
-test('a read, a page of a scan and a watch bring attributes; older readers get none', () => {
+test('reads, scans and watches carry attributes, except for version 1', () => {
   fc.assert(
     fc.property(fc.array(anyRecord, { minLength: 1, maxLength: 5 }), (records) => {
       const [record] = records as [(typeof records)[number]]
@@ -71,7 +68,7 @@ test('a read, a page of a scan and a watch bring attributes; older readers get n
   )
 })
 
-test('a put with a content encoding needs version 2 wherever it stands', () => {
+test('a put with a content encoding needs version 2, also when nested', () => {
   const put = { type: 'put', key: utf8('a'), value: utf8('b'), ttlMs: 5 } as const
   const encoded = { ...put, contentEncoding: 'gzip' }
   const idempotency = { key: utf8('k'), digest: new Uint8Array(32), notAfter: 1 }
@@ -90,7 +87,7 @@ test('a put with a content encoding needs version 2 wherever it stands', () => {
   }
 })
 
-test('what cannot stand in a header is refused as a content encoding', () => {
+test('a content encoding must be a valid header value', () => {
   for (const contentEncoding of ['', 'a b', 'gzip\r\nset-cookie: a', 'é', 'x'.repeat(129), ',']) {
     const operation = { type: 'put', key: utf8('a'), value: utf8('b'), contentEncoding } as const
     const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 0, operation }

@@ -15,7 +15,7 @@ test('a cluster id is 32 hex digits that say when the cluster was formed', () =>
   )
 })
 
-test('of two clusters exactly one is younger, if their ids have a time', () => {
+test('cluster ids with a time are totally ordered by age', () => {
   fc.assert(
     fc.property(time, time, random, random, (a, b, one, other) => {
       const [first, second] = [newClusterId(a, one), newClusterId(b, other)]
@@ -26,7 +26,7 @@ test('of two clusters exactly one is younger, if their ids have a time', () => {
   )
 })
 
-test('an id without a time is that of an older cluster', () => {
+test('an id without a time counts as older', () => {
   const timed = newClusterId(1_800_000_000_000, new Uint8Array(16))
   const [untimed, another] = ['0'.repeat(32), 'f'.repeat(32)]
   expect(formedAt(untimed)).toBeUndefined()

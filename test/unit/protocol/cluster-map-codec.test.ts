@@ -14,9 +14,6 @@ import {
 } from '../../../src/protocol/cluster-map.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord, SETTINGS } from '../state/cluster-maps.ts'
 
-// Goal: maps, views and node records come back as they were; whatever else comes in is Malformed,
-// never another error, and costs no more than its bytes.
-
 const text = fc.string({ unit: 'grapheme', maxLength: 20 })
 const name = fc.string({ minLength: 1, maxLength: 20 })
 const anyNode: fc.Arbitrary<NodeRecord> = fc.record({
@@ -30,7 +27,7 @@ const anyNode: fc.Arbitrary<NodeRecord> = fc.record({
 
 const CLUSTER = '0123456789abcdef'.repeat(2)
 
-/** At least one of a placement votes, and none is there twice. */
+/** A placement needs at least one voter and distinct replica ids. */
 const anyMember = fc.tuple(
   fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }),
   fc.nat(),
@@ -71,7 +68,7 @@ const anyMap: fc.Arbitrary<ClusterMap> = fc
     return { ...rest, nodes: sorted, placements }
   })
 
-test('a node record comes back', () => {
+test('a node record round-trips', () => {
   fc.assert(
     fc.property(anyNode, (node) => {
       expect(decodeNodeRecord(encodeNodeRecord(node))).toEqual(node)
@@ -79,7 +76,7 @@ test('a node record comes back', () => {
   )
 })
 
-test('a map comes back', () => {
+test('a map round-trips', () => {
   fc.assert(
     fc.property(anyMap, (map) => {
       expect(decodeClusterMap(encodeClusterMap(map))).toEqual(map)
@@ -87,8 +84,8 @@ test('a map comes back', () => {
   )
 })
 
-test('a view comes back; who leads or is gone and is not in the map is nobody', () => {
-  const unknownNode = 'nobody knows me, not at all'
+test('a view round-trips, except for nodes that are not in the map', () => {
+  const unknownNode = 'a node id that is not in the map'
   fc.assert(
     fc.property(anyMap, fc.array(fc.nat(), { maxLength: 8 }), fc.nat(), (map, picks, gone) => {
       const nodes = map.nodes.map(({ id }) => id)
@@ -120,7 +117,7 @@ test('a view comes back; who leads or is gone and is not in the map is nobody', 
   )
 })
 
-test('cut, extended or garbled, it is Malformed or something well-formed, never a crash', () => {
+test('truncated or corrupted input decodes or throws Malformed', () => {
   const decoders = [decodeClusterMap, decodeClusterView, decodeNodeRecord]
   const garble = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 4 })
   fc.assert(
@@ -150,7 +147,7 @@ const unknown = { leaders: [], ...NOTHING_KNOWN }
 
 const map = clusterMap([nodeRecord('a'), nodeRecord('b')], [['a']], { settings: SETTINGS })
 
-test('each rule of the format is kept', () => {
+test('the decoder enforces every rule of the format', () => {
   const bytes = encodeClusterMap(map)
   expect(() => decodeClusterMap(Uint8Array.of(9, ...bytes.subarray(1)))).toThrow(/version/)
   expect(() => decodeClusterMap(Uint8Array.of(...bytes, 0))).toThrow(/too many/)
@@ -174,7 +171,7 @@ test('each rule of the format is kept', () => {
   refused(placed(), /no voter/)
 })
 
-test('a view of another version, or of a node at no place, is refused', () => {
+test('a view with an unknown version or node index is rejected', () => {
   const bytes = encodeClusterView({ ...unknown, map, full: ['b'] })
   expect(() => decodeClusterView(Uint8Array.of(1, ...bytes.subarray(1)))).toThrow(/view version/)
   expect(() => decodeClusterView(Uint8Array.of(...bytes.subarray(0, -3), 2, 0, 0))).toThrow(
@@ -182,7 +179,7 @@ test('a view of another version, or of a node at no place, is refused', () => {
   )
 })
 
-test('what no reader would take is not written', () => {
+test('the encoder refuses values that the decoder would reject', () => {
   expect(() => encodeNodeRecord({ ...nodeRecord('a'), zone: 'ü'.repeat(129) })).toThrow(/258 bytes/)
   expect(() => encodeNodeRecord({ ...nodeRecord('a'), addresses: Array(33).fill('/x') })).toThrow(
     /many/
@@ -192,7 +189,7 @@ test('what no reader would take is not written', () => {
   )
 })
 
-test('a count that the bytes cannot hold is refused at once', () => {
+test('an oversized count is rejected before any item is read', () => {
   const writer = new ByteWriter().u8(2).text(CLUSTER).varint(1).varint(1)
   writer.varint(2).varint(3).varint(0).varint(0).varint(0).u8(1)
   const bytes = writer
@@ -203,7 +200,7 @@ test('a count that the bytes cannot hold is refused at once', () => {
   expect(() => decodeClusterMap(bytes)).toThrow(/at most/)
 })
 
-test('names are given once, so a large map stays small', () => {
+test('node ids are encoded once, so a large map stays small', () => {
   const ids = Array.from({ length: 100 }, (_, i) => `12D3KooWnode${String(i).padStart(40, '0')}`)
   const members = (p: number) =>
     [0, 1, 2].map((i) => ({

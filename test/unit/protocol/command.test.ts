@@ -21,8 +21,6 @@ import {
   transactionResults
 } from './transaction-arbitraries.ts'
 
-// Goal: every command and result comes back as it was written, and bytes that are none are refused.
-
 const count = fc.maxSafeNat()
 const key = fc.uint8Array({ minLength: 1, maxLength: 40 })
 const condition = { ifRevision: count }
@@ -104,7 +102,7 @@ function bytesOf(original: Result): Uint8Array {
   return writer.finish()
 }
 
-test('a command comes back', () => {
+test('a command round-trips', () => {
   fc.assert(
     fc.property(command, (original) => {
       expect(decodeCommand(encodeCommand(original))).toEqual(original)
@@ -113,7 +111,7 @@ test('a command comes back', () => {
   )
 })
 
-test('a result comes back', () => {
+test('a result round-trips', () => {
   fc.assert(
     fc.property(result, (original) => {
       const reader = new ByteReader(bytesOf(original))
@@ -124,7 +122,7 @@ test('a result comes back', () => {
   )
 })
 
-test('a command that was cut or changed is another one, or Malformed', () => {
+test('a truncated or corrupted command decodes or throws Malformed', () => {
   const edit = fc.tuple(fc.nat(), fc.integer({ min: 0, max: 255 }))
   const edits = fc.array(edit, { minLength: 1, maxLength: 3 })
   fc.assert(
@@ -143,7 +141,7 @@ test('a command that was cut or changed is another one, or Malformed', () => {
   )
 })
 
-test('any bytes are a result or Malformed', () => {
+test('random bytes decode as a result or throw Malformed', () => {
   fc.assert(
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 30 }), (bytes) => {
       bytes[0] = (bytes[0] as number) % 26
@@ -158,7 +156,7 @@ test('any bytes are a result or Malformed', () => {
   )
 })
 
-test('what a command asks for is read without the rest of it', () => {
+test('operationTypeOf reads the type without decoding the command', () => {
   fc.assert(
     fc.property(command, (one) => {
       expect(operationTypeOf(encodeCommand(one))).toBe(one.operation.type)

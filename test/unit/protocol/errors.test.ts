@@ -6,7 +6,7 @@ import {
   UnknownOutcomeError
 } from '../../../src/protocol/errors.ts'
 
-test('goal: refusals, of which there are many, pay for no stack; all others tell theirs', () => {
+test('only overloaded errors omit the stack trace', () => {
   const before = Error.stackTraceLimit
   const refused = errorOf(failure('overloaded', 'full'))
   expect(refused).toBeInstanceOf(KeyMeshError)

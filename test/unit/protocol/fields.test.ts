@@ -14,7 +14,7 @@ import {
 
 type Check = (value: unknown) => unknown
 
-/** Each check, what it lets through, and what it does not. */
+/** Each row has a name, a validator, valid values and invalid values. */
 const CHECKS: readonly (readonly [string, Check, readonly unknown[], readonly unknown[]])[] = [
   ['integer', (v) => asInteger(v), [0, 1, 2 ** 53 - 1], [-1, -0, 1.5, 2 ** 53, '1', null, 1n]],
   ['not a number', (v) => asInteger(v, -5, 5), [-5, 5], [Number.NaN, Infinity, -6, 6, [1]]],
@@ -38,7 +38,7 @@ test.each(CHECKS)('%s', (_, check, good, bad) => {
   for (const value of bad) expect(() => check(value), String(value)).toThrow(Malformed)
 })
 
-test('a check answers what it was given; a choice answers the choice', () => {
+test('asInteger returns its input, and asChoice the selected value', () => {
   expect(asInteger(7)).toBe(7)
   expect(asChoice(1, ['a', 'b'])).toBe('b')
 })

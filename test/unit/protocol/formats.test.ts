@@ -3,8 +3,6 @@ import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
 import { commandSince, frameSince, requestSince } from '../../../src/protocol/formats.ts'
 import { FRAME } from '../../../src/protocol/frame.ts'
 
-// Goal: what a cluster is too old for is found wherever it stands in a command.
-
 const UPGRADE = { type: 'change-cluster', change: { type: 'upgrade', version: 2 } } as const
 const key = Uint8Array.of(1)
 const work = { checks: [], writes: [{ type: 'delete', key }] } as const
@@ -20,7 +18,7 @@ test('commands of version 1 need version 1, whatever they contain', () => {
   expect(commandSince(UPGRADE)).toBe(2)
 })
 
-test('a request needs what the command in it needs; one that is garbled needs nothing', () => {
+test('a request needs the version of its command, if it has one', () => {
   const command = {
     session: 'ab'.repeat(16),
     seq: 1,
@@ -33,6 +31,6 @@ test('a request needs what the command in it needs; one that is garbled needs no
   expect(requestSince({ kind: 'get', body: encodeCommand(command) })).toBe(1)
 })
 
-test('a frame of a kind that no version knows needs none', () => {
+test('frameSince returns 0 for an unknown kind', () => {
   expect([FRAME.raft, FRAME.removalReply, 200].map(frameSince)).toEqual([1, 1, 0])
 })

@@ -37,7 +37,7 @@ test('the largest head and body pass, larger ones do not', () => {
   expect(() => decodeFrame(concatBytes([frame, utf8('x')]))).toThrow(Malformed)
 })
 
-test('a head that is too long, too short or no array with a kind is refused', () => {
+test('a head with a wrong length or without a valid kind is rejected', () => {
   const framed = (head: Uint8Array, length = head.length): Uint8Array =>
     concatBytes([Uint8Array.of(length >>> 24, length >>> 16, length >>> 8, length), head])
   for (const head of [1, 'x', null, [], ['x'], [0], [256], [1.5], [[1]], [-1]]) {

@@ -27,7 +27,7 @@ const hello: fc.Arbitrary<Hello> = fc.record({
   zone: fc.string({ maxLength: 40 })
 })
 
-test('goal: a hello arrives as it was sent', () => {
+test('a hello round-trips', () => {
   const same = (sent: Hello): void => {
     expect(decodeHello(encodeHello(sent))).toEqual(sent)
   }
@@ -35,7 +35,7 @@ test('goal: a hello arrives as it was sent', () => {
   expect(decodeHello(encodeHello(CLIENT_HELLO))).toEqual(CLIENT_HELLO)
 })
 
-test('goal: hostile bytes are Malformed, whatever they are, and nothing else', () => {
+test('random or corrupted bytes decode or throw Malformed', () => {
   const check = (bytes: Uint8Array): void => {
     try {
       decodeHello(bytes)
@@ -53,14 +53,14 @@ test('goal: hostile bytes are Malformed, whatever they are, and nothing else', (
   fc.assert(fc.property(flipped, flip))
 })
 
-test('goal: a truncated hello is refused at every length', () => {
+test('a truncated hello is rejected at every length', () => {
   const bytes = encodeHello({ ...CLIENT_HELLO, addresses: ['/ip4/127.0.0.1/tcp/1'] })
   for (let length = 0; length < bytes.length; length++) {
     expect(() => decodeHello(bytes.subarray(0, length))).toThrow(Malformed)
   }
 })
 
-test('goal: fields that are added from version 2 on are ignored; version 1 has none', () => {
+test('trailing fields are ignored from version 2 on', () => {
   const more = (version: number): Uint8Array =>
     new ByteWriter()
       .raw(encodeHello({ ...CLIENT_HELLO, version }))
@@ -70,7 +70,7 @@ test('goal: fields that are added from version 2 on are ignored; version 1 has n
   expect(() => decodeHello(more(1))).toThrow(Malformed)
 })
 
-test('goal: the hello of version 1 stays as it was released', () => {
+test('the encoding of a version 1 hello is unchanged', () => {
   const id = '0123456789abcdef'.repeat(2)
   const own = { client: false, clusterId: id, nodeId: 'n', storeId: id, bootCount: 3 } as const
   const incarnation = {
@@ -88,7 +88,7 @@ test('goal: the hello of version 1 stays as it was released', () => {
   )
 })
 
-test('goal: a node without an id and a client with one are refused', () => {
+test('a node without an id and a client with one are rejected', () => {
   expect(() => decodeHello(encodeHello({ ...CLIENT_HELLO, client: false }))).toThrow(Malformed)
   expect(() => decodeHello(encodeHello({ ...CLIENT_HELLO, nodeId: 'a' }))).toThrow(Malformed)
 })

@@ -11,7 +11,7 @@ const isJson = (text: string): boolean => {
   }
 }
 
-test('goal: whatever JSON.parse refuses has a fault, and nothing else', () => {
+test('a syntax error is reported exactly when JSON.parse fails', () => {
   const parts = ['{', '}', '[', ']', ',', ':', '"a"', '"b"', '1', '-0.5e1', '01', 'null', ' ', '\n']
   const odd = ['"', '\\', "'a'", '//', '\u00a0', '\ufeff', '\t', '\u0001', '-', '1.', '"\\x"', '+1']
   const pieces = fc.array(fc.constantFrom(...parts, ...odd), { maxLength: 12 })
@@ -36,6 +36,6 @@ test('goal: whatever JSON.parse refuses has a fault, and nothing else', () => {
   )
 })
 
-test('levels that no stack has are refused where they begin', () => {
+test('excessive nesting is reported with its position', () => {
   expect(findJsonError('[\n'.repeat(60_000))).toBe('has more than 500 levels at line 501, column 1')
 })

@@ -19,14 +19,13 @@ import {
 import { lockNames, lockViews } from './lock-arbitraries.ts'
 import type { Arbitraries } from './transaction-arbitraries.ts'
 
-// Goal: what is said of locks comes back as it was written, and nothing beyond the bounds is taken.
-// Commands and results are in command.test.ts, with all others.
+// command.test.ts covers the round trips of lock commands and results.
 
 const count = fc.maxSafeNat()
 const key = fc.uint8Array({ minLength: 1, maxLength: 40 })
 const views = lockViews({ count } as Arbitraries)
 
-test('names and places come back', () => {
+test('lock names and entry ids round-trip', () => {
   fc.assert(
     fc.property(lockNames({ key }), count, (name, number) => {
       const writer = new ByteWriter()
@@ -40,7 +39,7 @@ test('names and places come back', () => {
   )
 })
 
-test('a view of a lock comes back', () => {
+test('a lock view round-trips', () => {
   fc.assert(
     fc.property(views, (view) => {
       expect(decodeLockView(encodeLockView(view))).toEqual(view)
@@ -48,7 +47,7 @@ test('a view of a lock comes back', () => {
   )
 })
 
-test('any bytes are a view of a lock or Malformed', () => {
+test('random bytes decode as a lock view or throw Malformed', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 30 }), (bytes) => {
       try {
@@ -62,7 +61,7 @@ test('any bytes are a view of a lock or Malformed', () => {
   )
 })
 
-test('a ttl, an owner or a list of places beyond the bounds is refused', () => {
+test('the limits of TTL, owner and batch size are enforced', () => {
   const read = (operation: Operation): Operation =>
     decodeCommand(
       encodeCommand({ session: '0f'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 0, operation })

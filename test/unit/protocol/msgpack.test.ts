@@ -9,7 +9,7 @@ const refused = (input: Uint8Array): void => {
   expect(() => unpack(input, 1024 * KIB)).toThrow(Malformed)
 }
 
-test('what is packed comes back', () => {
+test('values round-trip', () => {
   const values = [
     [0, 1, 127, 128, 255, 256, 65_535, 65_536, 2 ** 31, 2 ** 32, Number.MAX_SAFE_INTEGER],
     [-1, -32, -33, -128, -129, -32_768, -32_769, -(2 ** 31), -(2 ** 32), Number.MIN_SAFE_INTEGER],
@@ -20,7 +20,7 @@ test('what is packed comes back', () => {
   for (const value of values) expect(unpack(pack(value), 1024 * KIB)).toEqual(value)
 })
 
-test('bytes come back as views into the input, of any length', () => {
+test('byte strings of any length are decoded as views into the input', () => {
   for (const length of [0, 1, 255, 256, 65_535, 65_536]) {
     const packed = pack([new Uint8Array(length).fill(7), Buffer.alloc(length, 8)])
     const [first, second] = unpack(packed, 1024 * KIB) as [Uint8Array, Uint8Array]
@@ -40,17 +40,17 @@ test('a result is never overwritten by a later one', () => {
   expect(Buffer.compare(first, copy)).toBe(0)
 })
 
-test('packAfter leaves room in front', () => {
+test('packAfter reserves bytes in front', () => {
   expect(unpack(packAfter(4, [1, 'x']).subarray(4), KIB)).toEqual([1, 'x'])
 })
 
-test('more bytes than may stand are refused before they are read', () => {
+test('input above the size limit is rejected', () => {
   const packed = pack('x'.repeat(100))
   expect(unpack(packed, packed.length)).toBe('x'.repeat(100))
   expect(() => unpack(packed, packed.length - 1)).toThrow(Malformed)
 })
 
-test('everything beyond positional arrays is refused, though msgpackr takes it', () => {
+test('maps and extension types that msgpackr accepts are rejected', () => {
   const permissive = new Packr({ moreTypes: true, structuredClone: true })
   const cyclic: unknown[] = []
   cyclic.push(cyclic)
@@ -78,14 +78,14 @@ test('every extension, map and unused token is refused', () => {
   for (const token of tokens) refused(Buffer.concat([bytes(token), new Uint8Array(64)]))
 })
 
-test('what ends early or late is refused', () => {
+test('truncated input and trailing bytes are rejected', () => {
   const whole = pack([1, 'text', bytes(1, 2, 3), [300, 70_000, -70_000, 0.5, null]])
   for (let end = 0; end < whole.length; end++) refused(whole.subarray(0, end))
   refused(Buffer.concat([whole, bytes(0)]))
   refused(bytes())
 })
 
-test('lengths that lie are refused at once', () => {
+test('a length that exceeds the input is rejected', () => {
   for (const token of [0xc6, 0xdb, 0xdd]) refused(bytes(token, 0xff, 0xff, 0xff, 0xff))
   refused(bytes(0xdd, 0x00, 0x10, 0x00, 0x00, 0x90, 0x90))
 })
@@ -114,17 +114,17 @@ test('text that is not UTF-8 is refused, short or long', () => {
   expect(unpack(Buffer.concat([bytes(0xa2), utf8('ok')]), KIB)).toBe('ok')
 })
 
-test('floats, and integers as others may write them, are read', () => {
+test('floats and 64-bit integers from other encoders are decoded', () => {
   expect(unpack(bytes(0xca, 0x3f, 0xc0, 0, 0), KIB)).toBe(1.5)
   expect(unpack(bytes(0xcb, 0xc0, 0x04, 0, 0, 0, 0, 0, 0), KIB)).toBe(-2.5)
   expect(unpack(bytes(0xcf, 0, 0, 0, 1, 0, 0, 0, 2), KIB)).toBe(2 ** 32 + 2)
   expect(unpack(bytes(0xd3, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe), KIB)).toBe(-2)
-  // Not safe: whoever asks for an integer refuses it.
+  // The result is not a safe integer, so `asInteger` rejects it.
   const huge = unpack(bytes(0xcf, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff), KIB)
   expect(Number.isSafeInteger(huge)).toBe(false)
 })
 
-test('decoded bytes are plain, whatever the input is', () => {
+test('decoded bytes are a plain Uint8Array even if the input is a Buffer', () => {
   const [view] = unpack(Buffer.from(pack([bytes(1, 2)])), KIB) as [Uint8Array]
   expect(view.constructor).toBe(Uint8Array)
 })

@@ -4,8 +4,7 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { hash64, hashedPart, partitionOf } from '../../../src/protocol/partitioning.ts'
 
-// Goal: a key goes where docs/keyspace.md says, for ever: clients of any version and language
-// agree.
+// Clients of every version and language must agree with the documented test vectors.
 
 const page = readFileSync(new URL('../../../docs/keyspace.md', import.meta.url), 'utf8')
 const vectors = [
@@ -14,7 +13,7 @@ const vectors = [
   return { key, part, hash, of64, of4096 }
 })
 
-test('the page has its vectors', () => {
+test('the documentation lists 12 test vectors', () => {
   expect(vectors.length).toBe(12)
 })
 
@@ -26,13 +25,13 @@ test.each(vectors)('$key', ({ key, part, hash, of64, of4096 }) => {
   expect(partitionOf(bytes, 4_096)).toBe(Number(of4096))
 })
 
-test('xxh64 of nothing, and of bytes that are no text', () => {
+test('empty and binary input have the reference hashes', () => {
   expect(hash64(new Uint8Array(0))).toBe(0xef46db3751d8e999n)
   expect(hash64(Uint8Array.of(0))).toBe(0xe934a84adb052768n)
   expect(partitionOf(Uint8Array.of(0xff, 0xfe), 64)).toBe(7)
 })
 
-test('twice the partitions split each in two', () => {
+test('doubling the number of partitions splits each in two', () => {
   fc.assert(
     fc.property(fc.uint8Array({ minLength: 1 }), fc.nat(16), (key, bits) => {
       const coarse = partitionOf(key, 2 ** bits)
@@ -53,7 +52,7 @@ test('keys spread evenly', () => {
   expect(Math.max(...counts.values())).toBeLessThan(1_150)
 })
 
-test('a number of partitions that is no power of two is our own mistake', () => {
+test('the number of partitions must be a power of two', () => {
   for (const partitions of [0, 3, 63, -1]) {
     expect(() => partitionOf(utf8('a'), partitions)).toThrow(/power of two/)
   }

@@ -16,15 +16,15 @@ const status = {
   isSettled: true
 }
 
-test('a prospect comes back as it was', () => {
+test('a placement status round-trips', () => {
   expect(decodePlacementStatus(encodePlacementStatus(status))).toEqual(status)
 })
 
-test('cut, or with a node at no place, it is refused', () => {
+test('a truncated status or an unknown node index is rejected', () => {
   const bytes = encodePlacementStatus(status)
   expect(() => decodePlacementStatus(bytes.subarray(0, -1))).toThrow(Malformed)
   const withUnknownNode = { ...status, waiting: [{ group: 0, nodes: ['c'] }] }
   expect(() => decodePlacementStatus(encodePlacementStatus(withUnknownNode))).toThrow(
-    /no node at that place/
+    /invalid node index/
   )
 })

@@ -17,7 +17,7 @@ const observedExpiry: fc.Arbitrary<ObservedExpiry> = fc.record({
   expiresAt: number
 })
 
-test('a record comes back with what is left of its ttl; past it only its end is told', () => {
+test('a read returns the remaining TTL, or an observed expiry', () => {
   fc.assert(
     fc.property(
       value,
@@ -39,7 +39,7 @@ test('a record comes back with what is left of its ttl; past it only its end is 
   expect(decodeRead(encodeRead(undefined, 7))).toEqual({})
 })
 
-test('of an absent key it is told since when none like it was created, if that is known', () => {
+test('absentSince round-trips', () => {
   fc.assert(
     fc.property(fc.nat(), (index) => {
       expect(decodeRead(encodeRead(undefined, 7, index))).toEqual({ absentSince: index })
@@ -47,7 +47,7 @@ test('of an absent key it is told since when none like it was created, if that i
   )
 })
 
-test('bytes that nobody wrote are refused as malformed, or read without harm', () => {
+test('random bytes decode or throw Malformed', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 20 }), (bytes) => {
       try {
@@ -62,7 +62,7 @@ test('bytes that nobody wrote are refused as malformed, or read without harm', (
   }
 })
 
-test('two lapses together pass over what either does, and nothing that never expires', () => {
+test('a merged expiry covers both inputs, but no key without a TTL', () => {
   const small = fc.integer({ min: 1, max: 5 })
   const few = fc.record({ revision: small, expiresAt: small })
   fc.assert(

@@ -50,7 +50,7 @@ const roundTrip = <T>(
   return decode(head, body)
 }
 
-test('a request comes back, whatever its kind and consistency', () => {
+test('a request round-trips for each kind and consistency', () => {
   for (const kind of ['get', 'mutate', 'basis', 'map', 'outcome', 'lock', 'await-grant'] as const) {
     for (const consistency of ['strong', 'session', 'eventual'] as const) {
       const request = { ...REQUEST, kind, consistency }
@@ -61,7 +61,7 @@ test('a request comes back, whatever its kind and consistency', () => {
   expect(roundTrip(encodeRequest(first), decodeRequest)).toEqual(first)
 })
 
-test('a reply comes back, whatever became of the request', () => {
+test('a reply round-trips for each outcome', () => {
   const replies: Reply[] = [
     REPLY,
     { ...REPLY, outcome: 'ok', code: '', body: utf8('value') },
@@ -71,7 +71,7 @@ test('a reply comes back, whatever became of the request', () => {
   for (const reply of replies) expect(roundTrip(encodeReply(reply, 1), decodeReply)).toEqual(reply)
 })
 
-test('a message too long for the wire is cut, not fatal', () => {
+test('an overlong message is truncated', () => {
   const reply = roundTrip(encodeReply({ ...REPLY, message: 'x'.repeat(10_000) }, 1), decodeReply)
   expect(reply.message).toBe('x'.repeat(4_096))
 })
@@ -80,7 +80,7 @@ test('a cancel names its request', () => {
   expect(roundTrip(encodeCancel(42), decodeCancel)).toBe(42)
 })
 
-/** The head with each field in turn replaced by values of every wrong sort. */
+/** Yields `head` with one field at a time replaced by invalid values. */
 function* corruptedHeads(head: readonly unknown[]): Generator<readonly unknown[]> {
   const wrong = [null, -1, 1.5, 2 ** 53, true, [], 'x'.repeat(5_000), new Uint8Array(3), 99]
   for (const [i, old] of head.entries()) {
@@ -106,7 +106,7 @@ test('every field is checked', () => {
   }
 })
 
-test('goal: fields that a newer node adds are ignored in replies, and nowhere else', () => {
+test('extra fields are ignored only in replies', () => {
   const [reply, request, cancel] = [encodeReply(REPLY, 1), encodeRequest(REQUEST), encodeCancel(1)]
     .map((parts) => decodeFrame(concatBytes(parts)))
     .map(({ head, body }) => ({ head: [...head, 0], body }))
@@ -115,7 +115,7 @@ test('goal: fields that a newer node adds are ignored in replies, and nowhere el
   expect(() => decodeCancel(cancel?.head ?? [], cancel?.body ?? NOTHING)).toThrow(Malformed)
 })
 
-/** All that version 1 accepts in a reply; it closes the link at any other. */
+/** Version 1 closes the link when a reply has any other code. */
 const CODES_OF_VERSION_1 = new Set(
   `invalid_argument unauthenticated forbidden not_found unknown_node unknown_route not_a_number
   contention locked lock_lost too_few_nodes compacted conflict fenced too_large idempotency_reused
@@ -123,7 +123,7 @@ const CODES_OF_VERSION_1 = new Set(
   session_expired stale_request wrong_cluster`.split(/\s+/)
 )
 
-test('goal: a reader of version 1 gets only codes and fields that it knows', () => {
+test('version 1 receives only the codes and fields that it knows', () => {
   for (const code of Object.keys(CODES) as Code[]) {
     const { head } = decodeFrame(concatBytes(encodeReply({ ...REPLY, code }, 1)))
     expect(CODES_OF_VERSION_1, code).toContain(head[3])
@@ -131,14 +131,14 @@ test('goal: a reader of version 1 gets only codes and fields that it knows', () 
   }
 })
 
-test('goal: a code is replaced for those alone whose version is too old for it', () => {
+test('a new code is replaced only for versions that predate it', () => {
   const newer = { fenced: { since: 3, fallback: 'conflict' } } as const
   const read = [1, 2, 3, 4].map((version) => codeFor('fenced', version, newer))
   expect(read).toEqual(['conflict', 'conflict', 'fenced', 'fenced'])
   expect(codeFor('locked', 1, newer)).toBe('locked')
 })
 
-test('a kind, consistency, outcome or code nobody knows is refused', () => {
+test('an unknown kind, consistency, outcome or code is rejected', () => {
   const request = decodeFrame(concatBytes(encodeRequest(REQUEST)))
   const reply = decodeFrame(concatBytes(encodeReply(REPLY, 1)))
   expect(() => decodeRequest(request.head.with(0, 2), request.body)).toThrow(Malformed)
@@ -151,7 +151,7 @@ test('a kind, consistency, outcome or code nobody knows is refused', () => {
   expect(() => decodeCancel([3, 1], utf8('x'))).toThrow(Malformed)
 })
 
-test('a timeout further away than any is refused', () => {
+test('a timeout above the maximum is rejected', () => {
   const { head, body } = decodeFrame(concatBytes(encodeRequest(REQUEST)))
   expect(decodeRequest(head.with(6, 600_000), body).timeoutMs).toBe(600_000)
   expect(() => decodeRequest(head.with(6, 600_001), body)).toThrow(Malformed)

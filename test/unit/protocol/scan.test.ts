@@ -11,8 +11,6 @@ import {
   spanOfPrefix
 } from '../../../src/protocol/scan.ts'
 
-// Goal: what is asked and answered arrives as it was; anything else is Malformed and no worse.
-
 const bytes = fc.uint8Array({ maxLength: 40 })
 const key = fc.uint8Array({ minLength: 1, maxLength: 40 })
 const number = fc.integer({ min: 1, max: 2 ** 40 })
@@ -37,7 +35,7 @@ const page = fc.record({
   observedExpiry: fc.option(fc.record({ revision: number, expiresAt: number }), { nil: undefined })
 })
 
-test('a request and a page come back as they were', () => {
+test('a request and a page round-trip', () => {
   fc.assert(
     fc.property(request, page, (scan, one) => {
       expect(decodeScan(encodeScan(scan))).toEqual(scan)
@@ -46,7 +44,7 @@ test('a request and a page come back as they were', () => {
   )
 })
 
-test('any other bytes are refused or read, and do nothing else', () => {
+test('corrupted bytes decode or throw Malformed', () => {
   const invalid = fc.tuple(fc.oneof(request.map(encodeScan), page.map(encodeScanPage)), bytes)
   fc.assert(
     fc.property(invalid, fc.nat(), ([valid, noise], at) => {
@@ -63,7 +61,7 @@ test('any other bytes are refused or read, and do nothing else', () => {
   )
 })
 
-test('a page of no size, or of more than may be, is refused', () => {
+test('a page size of 0 or above the maximum is rejected', () => {
   const scan = { start: utf8('a'), end: undefined, reverse: false, keysOnly: false }
   for (const [entriesMax, bytesMax] of [
     [0, 1],
@@ -75,7 +73,7 @@ test('a page of no size, or of more than may be, is refused', () => {
   }
 })
 
-test('the span of a prefix holds just what begins with it', () => {
+test('the span of a prefix contains exactly the keys with that prefix', () => {
   const short = fc.uint8Array({ maxLength: 4 }).map((all) => all.map((one) => one | 0xfc))
   fc.assert(
     fc.property(short, short, (prefix, one) => {
@@ -88,6 +86,6 @@ test('the span of a prefix holds just what begins with it', () => {
   )
 })
 
-test('nothing is between a key and the one behind it', () => {
+test('keyAfter returns the immediate successor', () => {
   expect(keyAfter(utf8('a'))).toEqual(utf8('a\0'))
 })

@@ -4,10 +4,10 @@ import { LOG_NUMBER_MAX } from '../../../src/protocol/limits.ts'
 import type { KeyResult, TransactionResult, Vote } from '../../../src/protocol/result.ts'
 import type { Check, Part, TransactionOperation, Work } from '../../../src/protocol/transaction.ts'
 
-/** What operations of transactions are made of. */
+/** Building blocks for generated operations. */
 export interface Arbitraries {
   readonly key: fc.Arbitrary<Uint8Array>
-  /** Conditions are left out. */
+  /** `ifRevision` is removed before use in a transaction. */
   readonly data: fc.Arbitrary<DataOperation>
   readonly count: fc.Arbitrary<number>
   readonly group: fc.Arbitrary<number>

@@ -5,7 +5,7 @@ import { formatTransactionId, parseTransactionId } from '../../../src/protocol/t
 
 const SESSION = '000102030405060708090a0b0c0d0e0f'
 
-test('goal: every name of a transaction has one text, and is read back from it', () => {
+test('a transaction id round-trips through its text form', () => {
   const ref = fc.record({
     session: fc.stringMatching(/^[0-9a-f]{32}$/),
     seq: fc.integer({ min: 1, max: LOG_NUMBER_MAX }),
@@ -40,6 +40,6 @@ test.each([
   `${SESSION}0-7-3`,
   `${SESSION}-7.0-3`,
   `${SESSION}-1e3-3`
-])('goal: %j is none', (text) => {
+])('%j is not a transaction id', (text) => {
   expect(parseTransactionId(text)).toBeUndefined()
 })

@@ -14,13 +14,10 @@ import {
   type WatchPage
 } from '../../../src/protocol/watch.ts'
 
-// Goal: questions and answers of watches come through as they were, nothing else comes through, and
-// ranges hold just what they name.
-
 const key = fc.uint8Array({ minLength: 1, maxLength: 6 })
 const small = fc.nat(1_000_000)
 
-test('questions come through', () => {
+test('a query round-trips', () => {
   const span = fc.record({ start: key, end: fc.option(key, { nil: undefined }) })
   const positions = fc.array(fc.record({ group: fc.nat(5_000), after: fc.maxSafeNat() }))
   const query = fc.record({ span, bytesMax: small, holdMs: small, positions })
@@ -36,7 +33,7 @@ const change = (position: number, ordinal: number, more: Partial<WatchedChange> 
   return { position, ordinal, key: utf8('k'), revision: 7, value, expired: false, ...more }
 }
 
-test('answers come through', () => {
+test('a response round-trips', () => {
   const pages: WatchPage[] = [
     {
       group: 3,

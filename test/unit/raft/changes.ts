@@ -12,8 +12,8 @@ interface Announcement extends LogPosition {
 }
 
 /**
- * Members come and go at random: whatever leaders may ask for, by however old a map, and whoever
- * may leave, by however late a word of what its group once was.
+ * Adds and removes members at random, including changes that a leader with a stale map could
+ * propose, and removals that are triggered by delayed replies.
  */
 export class RandomMembershipChanges {
   readonly #group: Group
@@ -27,7 +27,6 @@ export class RandomMembershipChanges {
     this.#random = random
   }
 
-  /** The leader asks for other members. */
   proposeChange(): void {
     const leader = this.#group.leader()
     if (leader === undefined) return
@@ -36,7 +35,7 @@ export class RandomMembershipChanges {
     if (next?.some(({ voter }) => voter)) this.#group.change(leader.id, next)
   }
 
-  /** Somebody says who is in the group as far as it knows, and somebody hears of that, or else. */
+  /** Records one replica's configuration, and delivers a random recorded one to a replica. */
   announceMembers(): void {
     const nodes = this.#filterNodes(({ alive }) => alive)
     const { snapshot } = this.#pick(nodes)?.state ?? {}
@@ -52,7 +51,7 @@ export class RandomMembershipChanges {
     }
   }
 
-  /** Whom `leader` does without, and who could not leave if it heard of that. */
+  /** The replicas that `leader` has removed, but that would refuse to delete themselves. */
   stuck(leader: Node): readonly Node[] {
     const { index, term, configuration } = leader.state.snapshot
     const announcement = { index, term, members: configuration.members }
@@ -72,7 +71,7 @@ export class RandomMembershipChanges {
         return replica === 0 ? undefined : [...members, learner]
       }
       case 1: {
-        // Also the leader, and also as a learner: Raft must not let that happen.
+        // This also tries to remove the leader and to demote voters, which Raft must refuse.
         const removed = this.#pick(members)
         if (this.#random.below(4) > 0) return members.filter((member) => member !== removed)
         return members.map((one) => (one === removed ? { ...one, voter: false } : one))
@@ -87,7 +86,7 @@ export class RandomMembershipChanges {
     }
   }
 
-  /** Somebody new, or who was let go and has not left yet. */
+  /** Returns a new replica, or one that was removed but still exists. */
   #pickNewMember(members: readonly Member[]): number {
     const known = this.#pick(this.#filterNodes(({ id }) => !isIn(members, id)))
     if (known !== undefined && this.#random.below(2) === 0) return known.id

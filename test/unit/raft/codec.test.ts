@@ -14,8 +14,6 @@ import {
 } from '../../../src/raft/codec.ts'
 import type { Configuration, Entry, Message } from '../../../src/raft/types.ts'
 
-// Goal: what is encoded comes back the same, and no other bytes do anything but throw Malformed.
-
 const number = fc.integer({ min: 0, max: 2 ** 50 })
 const replica = fc.integer({ min: 1, max: 2 ** 40 })
 
@@ -99,7 +97,6 @@ const batch: fc.Arbitrary<GroupMessage[]> = fc.array(fc.record({ group: number, 
 const plain = (list: readonly GroupMessage[]): unknown =>
   JSON.parse(JSON.stringify(list, (_, value) => (value instanceof Uint8Array ? [...value] : value)))
 
-/** Runs `decode`; only Malformed may come out of it. */
 function expectOnlyMalformed(decode: () => unknown): void {
   try {
     decode()
@@ -108,7 +105,7 @@ function expectOnlyMalformed(decode: () => unknown): void {
   }
 }
 
-test('a batch of messages comes back as it was', () => {
+test('a batch of messages round-trips', () => {
   fc.assert(
     fc.property(batch, (sent) => {
       const { head, bodies } = encodeGroupMessages(sent)
@@ -120,7 +117,7 @@ test('a batch of messages comes back as it was', () => {
   )
 })
 
-test('the data of entries is neither copied by encoding nor by decoding', () => {
+test('encoding and decoding do not copy entry data', () => {
   const data = new Uint8Array([1, 2, 3])
   const { head, bodies } = encodeGroupMessages([
     {
@@ -143,7 +140,7 @@ test('the data of entries is neither copied by encoding nor by decoding', () => 
   expect(decoded?.type === 'append' && decoded.entries[0]?.data.buffer).toBe(body.buffer)
 })
 
-test('a flipped byte, a missing byte and a byte too many throw Malformed at most', () => {
+test('corrupted, truncated or extended input throws only Malformed', () => {
   fc.assert(
     fc.property(batch, fc.nat(), fc.integer({ min: 1, max: 255 }), (sent, at, flip) => {
       const { head, bodies } = encodeGroupMessages(sent)
@@ -159,7 +156,7 @@ test('a flipped byte, a missing byte and a byte too many throw Malformed at most
   )
 })
 
-test('random bytes throw Malformed at most', () => {
+test('random bytes throw only Malformed', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), fc.uint8Array({ maxLength: 9 }), (head, body) => {
       expectOnlyMalformed(() => decodeGroupMessages(head, body))
@@ -169,7 +166,7 @@ test('random bytes throw Malformed at most', () => {
   )
 })
 
-test('an append whose entries are later than its term is refused', () => {
+test('an append with entries from a higher term is rejected', () => {
   const { head, bodies } = encodeGroupMessages([
     {
       group: 1,
@@ -189,7 +186,7 @@ test('an append whose entries are later than its term is refused', () => {
   expect(() => decodeGroupMessages(head, new Uint8Array())).toThrow(Malformed)
 })
 
-test('configurations and marks come back as they were', () => {
+test('configurations and snapshot metadata round-trip', () => {
   fc.assert(
     fc.property(configuration, number, number, (members, index, term) => {
       expect(decodeConfiguration(encodeConfiguration(members))).toEqual(members)
@@ -214,7 +211,7 @@ test('a configuration without a voter, with a replica twice or replica 0 is refu
   }
 })
 
-test('terms and indexes that nobody counts to are refused', () => {
+test('terms and indexes above the maximum are rejected', () => {
   const configuration = { members: [{ replica: 1, node: 'a', voter: true }] }
   const decoded = (term: number, index: number): unknown => {
     const message = { type: 'heartbeat', from: 1, to: 2, term, commit: index } as const

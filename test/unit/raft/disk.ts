@@ -14,7 +14,7 @@ import type {
 
 export type Records = Pick<Ready, 'reset' | 'entries' | 'hardState'>
 
-/** One group's log as records leave it: once as written, once as a power cut would leave it. */
+/** An in-memory log. Each replica has two: the written log, and the durable one. */
 export class LogImage implements StableLog {
   hardState: HardState
   snapshot: SnapshotMetadata
@@ -42,10 +42,10 @@ export class LogImage implements StableLog {
     }
     const first = entries[0]
     if (first !== undefined) {
-      assert(first.index > this.snapshot.index && first.index <= this.last + 1, 'a hole in the log')
+      assert(first.index > this.snapshot.index && first.index <= this.last + 1, 'the log has a gap')
       this.list.length = first.index - this.snapshot.index - 1
       for (const entry of entries) {
-        assert(entry.index === this.last + 1, 'entries are consecutive')
+        assert(entry.index === this.last + 1, 'entries must be consecutive')
         this.list.push(entry)
       }
     }
@@ -58,7 +58,7 @@ export class LogImage implements StableLog {
     this.snapshot = snapshot
   }
 
-  /** 0: not there. Below the mark everything is as committed, so it has any term asked for. */
+  /** Returns 0 if the entry is not in the log. */
   term(index: Index): Term {
     if (index === this.snapshot.index) return this.snapshot.term
     return this.list[index - this.snapshot.index - 1]?.term ?? 0

@@ -20,7 +20,7 @@ import type {
 import { LogImage } from './disk.ts'
 import { LIMITS } from './limits.ts'
 
-/** What a replica's driver made of the log: the data of every command, and up to where. */
+/** A trivial state machine: the applied commands and the last applied entry. */
 export interface State {
   readonly snapshot: SnapshotMetadata
   readonly items: readonly string[]
@@ -36,12 +36,11 @@ export type Packet =
       readonly state: State
     }
 
-/** Records on their way to the disk, in order, and what waits for them. */
+/** A write that is not durable yet. */
 type Batch =
   | { readonly type: 'ready'; readonly ready: Ready; readonly persists: boolean }
   | { readonly type: 'compact'; readonly snapshot: SnapshotMetadata }
 
-/** What an observer may check; called when it happens. */
 export interface Observer {
   onSubmit(node: Node, entries: readonly Entry[]): void
   onPersist(node: Node, hardState: HardState): void
@@ -50,7 +49,7 @@ export interface Observer {
   onStep(node: Node): void
 }
 
-/** A replica and its driver: obeys Ready as its type demands, with a disk that takes its time. */
+/** A replica with its driver and an asynchronous disk. */
 export class Node {
   readonly id: ReplicaId
   readonly durableLog: LogImage
@@ -81,13 +80,13 @@ export interface GroupOptions {
   readonly learners?: number
   readonly raft?: Partial<RaftOptions>
   readonly observer?: Observer
-  /** Told of everything that happens, for golden traces. */
+  /** Receives one line per event, for golden traces. */
   readonly trace?: (line: string) => void
   /** Batches are durable as soon as they are written. */
   readonly syncAtOnce: boolean
 }
 
-/** A whole group in memory: drivers, disks and a network that does only what it is told. */
+/** A Raft group in memory. The test controls every delivery and every disk sync. */
 export class Group {
   readonly nodes = new Map<ReplicaId, Node>()
   readonly random: Random
@@ -110,7 +109,7 @@ export class Group {
     for (const { replica } of members) this.#add(replica, { term: 1, vote: 0 }, snapshot)
   }
 
-  /** An empty replica, as a node makes it that is to join the group. */
+  /** Creates an empty replica that can be added to the group. */
   join(): ReplicaId {
     const id = ++this.#latest
     this.#trace(`  ${id} is new`)
@@ -118,7 +117,7 @@ export class Group {
     return id
   }
 
-  /** For good: its id never comes back. */
+  /** Deletes the replica. Its id is never reused. */
   leave(id: ReplicaId): void {
     this.#trace(`  ${id} leaves`)
     this.nodes.delete(id)
@@ -156,7 +155,7 @@ export class Group {
     return this.#propose(id, utf8(text), 'command')
   }
 
-  /** The leader's next configuration. */
+  /** Proposes a configuration. */
   change(id: ReplicaId, members: readonly Member[]): boolean {
     return this.#propose(id, encodeConfiguration({ members }), 'configuration')
   }
@@ -170,7 +169,7 @@ export class Group {
     return proposed.accepted
   }
 
-  /** Takes the packet at `at` out of the network and hands it over. */
+  /** Delivers the packet at index `at`. */
   deliver(at: number): void {
     const [packet] = this.network.splice(at, 1)
     if (packet === undefined) return
@@ -187,7 +186,7 @@ export class Group {
     if (packet?.type === 'snapshot') this.#reportSnapshot(packet, false)
   }
 
-  /** The oldest batch is durable. */
+  /** Makes the oldest batch durable. */
   sync(node: Node): boolean {
     const batch = node.batches.shift()
     if (batch === undefined) return false
@@ -205,7 +204,7 @@ export class Group {
     return true
   }
 
-  /** Power off: all but the first `kept` batches on their way to the disk are lost. */
+  /** Simulates a power failure in which only the first `retained` pending batches survive. */
   crash(id: ReplicaId, retained: number): void {
     const node = this.node(id)
     for (const batch of node.batches.slice(0, retained)) this.#makeDurable(node, batch)
@@ -218,7 +217,7 @@ export class Group {
     assert(!node.alive, `replica ${id} is running`)
     node.state = node.durableState
     const { snapshot } = node.state
-    // The state came as a snapshot and the log's reset was lost: design, storage.
+    // A snapshot was installed, but the crash lost the log reset. Redo it, as a real node does.
     if (node.durableLog.last < snapshot.index || conflicts(node.durableLog, snapshot)) {
       node.durableLog.write({ reset: snapshot, entries: [], hardState: undefined })
     }
@@ -229,7 +228,7 @@ export class Group {
     this.drain(node)
   }
 
-  /** The state becomes durable, and the log is dropped up to `kept` entries before it. */
+  /** Makes the state durable and compacts all but the last `retained` applied entries. */
   flush(id: ReplicaId, retained = 0): void {
     const node = this.node(id)
     node.durableState = node.state
@@ -242,7 +241,7 @@ export class Group {
     this.drain(node)
   }
 
-  /** Obeys Raft until it has nothing more to say. */
+  /** Handles Ready values until there are none left. */
   drain(node: Node): void {
     this.#options.observer?.onStep(node)
     for (let ready = node.raft.ready(); ready !== undefined; ready = node.raft.ready()) {

@@ -5,8 +5,8 @@ import { LOG_NUMBER_MAX } from '../../../src/protocol/limits.ts'
 import type { Entry } from '../../../src/raft/types.ts'
 import { entry, type MessageBody, SingleReplica, voters } from './solo.ts'
 
-// Goal: no sequence of messages that pass the codec makes Raft throw, loses a committed entry or
-// takes a term or commit index back, whatever nonsense they tell.
+// No sequence of decodable messages may make Raft throw, lose a committed entry, or decrease its
+// term or commit index.
 
 const small = fc.nat({ max: 8 })
 const flag = fc.boolean()
@@ -65,7 +65,7 @@ function act(
   solo.drain()
 }
 
-test('codec-valid nonsense does no harm', () => {
+test('arbitrary well-formed messages preserve the local invariants', () => {
   fc.assert(
     fc.property(fc.array(event, { maxLength: 60 }), (steps) => {
       const solo = new SingleReplica({ members: voters(3) })
@@ -83,7 +83,7 @@ test('codec-valid nonsense does no harm', () => {
   )
 })
 
-test('in the last term there is nobody campaigns', () => {
+test('a replica does not campaign at the maximum term', () => {
   const solo = new SingleReplica({ members: voters(3) })
   solo.receive(2, { type: 'heartbeat', term: LOG_NUMBER_MAX, commit: 0 })
   solo.tick(100)

@@ -1,4 +1,4 @@
-/** Of every Raft in these tests, unless it asks for others: golden traces hang on them. */
+/** The default options of these tests. The golden traces depend on them. */
 export const LIMITS = {
   electionTicks: 10,
   heartbeatTicks: 2,

@@ -11,7 +11,7 @@ import type {
 } from '../../../src/raft/types.ts'
 import { LogImage } from './disk.ts'
 
-// Goal: the log with its tail, term runs and promises says what a plain array of all entries says.
+// Compares RaftLog with a plain array of all entries.
 
 const configuration: Configuration = { members: [{ replica: 1, node: 'a', voter: true }] }
 const SNAPSHOT: SnapshotMetadata = { index: 1, term: 1, configuration }
@@ -19,7 +19,7 @@ const SNAPSHOT: SnapshotMetadata = { index: 1, term: 1, configuration }
 class LogFixture {
   readonly disk = new LogImage({ term: 1, vote: 0 }, SNAPSHOT)
   readonly log: RaftLog
-  /** Every entry ever kept, from index 2 on. */
+  /** The terms of all entries from index 2 on, including compacted ones. */
   readonly all: Term[] = []
 
   constructor(tailBytesMax: number) {
@@ -139,7 +139,7 @@ test('entries are served from the tail or the stable log, a bounded piece at a t
   expect(seen).toEqual([2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12])
 })
 
-test('what came back after a truncation is durable only when its own batch is (ABA)', () => {
+test('a re-appended entry is durable only with its own batch (ABA)', () => {
   const { log } = new LogFixture(1_000)
   const entry = (index: Index, term: Term): Entry => ({
     index,
@@ -165,7 +165,7 @@ test('what came back after a truncation is durable only when its own batch is (A
   expect(log.persisted).toBe(3)
 })
 
-test('a reset forgets all entries, and completions of the old log count for nothing', () => {
+test('a reset drops all entries and ignores earlier pending writes', () => {
   const fixture = new LogFixture(1_000)
   for (let i = 0; i < 5; i++) fixture.append(2)
   fixture.log.takeUnsubmitted()
@@ -181,7 +181,7 @@ test('a reset forgets all entries, and completions of the old log count for noth
   expect(fixture.log.hasUnsubmitted).toBe(false)
 })
 
-test('a committed entry is never truncated, and no undelivered one compacted away', () => {
+test('truncating committed or compacting undelivered entries throws', () => {
   const fixture = new LogFixture(1_000)
   for (let i = 0; i < 3; i++) fixture.append(2)
   fixture.log.commitTo(3)

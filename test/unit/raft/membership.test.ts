@@ -5,9 +5,7 @@ import { LIMITS } from './limits.ts'
 import { appends, idleLeader, three } from './settled.ts'
 import { configurationEntry, entry, SingleReplica, voters } from './solo.ts'
 
-// Goal: who counts, who may campaign, and that a change of that is safe.
-
-test('a quorum is a majority of the voters, ourselves included if we are one', () => {
+test('a quorum is a majority of voters, counting self only as a voter', () => {
   const learner = { replica: 4, node: 'n4', voter: false }
   const { raft } = new SingleReplica({ members: [...three, learner] })
   expect(raft.isQuorum(() => false)).toBe(false)
@@ -64,7 +62,7 @@ test('a leader changes one voter and makes one change at a time, after its first
   expect(change([...four, { replica: 5, node: 'n5', voter: false }])).toBe(true)
 })
 
-test('no vote is taken away: a voter leaves whole, and a leader hands over first', () => {
+test('a leader neither removes itself nor demotes a voter', () => {
   const solo = idleLeader()
   const without = (id: number) =>
     three.map((member) => ({ ...member, voter: member.replica !== id }))
@@ -90,7 +88,7 @@ test('only the first remaining voter campaigns at once when the leader is gone',
   expect(ticksUntilCampaign(3, [...three].reverse())).toBe(3)
 })
 
-test('who campaigns before the others know that the leader is gone does so again soon', () => {
+test('a failed fast campaign is retried before the election timeout', () => {
   const solo = new SingleReplica({ members: three })
   solo.receive(2, { type: 'heartbeat', term: 2, commit: 1 })
   solo.raft.step({ type: 'leader-gone' })

@@ -7,19 +7,20 @@ import type { Entry, HardState, Message, Term } from '../../../src/raft/types.ts
 import type { Group, Node, Observer } from './group.ts'
 
 /**
- * Sees the true state of every replica and disk, and checks what Raft promises (paper, figure 3)
- * after every step: at most one leader a term, log matching, leader completeness, a committed
- * prefix that never changes and stands on a majority of disks, one vote a term, and Ready's own
- * contract.
+ * Checks the safety properties of Raft (paper, figure 3) after every step: election safety, log
+ * matching, leader completeness and state machine safety. It also checks that committed entries are
+ * durable on a majority, and that each replica votes once per term.
  */
 export class InvariantChecker implements Observer {
   readonly #leaders = new Map<Term, ReplicaId>()
-  /** By index/term: the term before and the data. Equal for all logs, hence equal prefixes. */
+  /**
+   * Maps "index/term" to the previous term and the data. By induction, this checks log matching.
+   */
   readonly #entries = new Map<string, string>()
   readonly #votes = new Map<string, ReplicaId>()
   /** The entries known committed, from index 2 on. */
   readonly #committed: { readonly term: Term; readonly text: string }[] = []
-  /** Of the latest configuration that is committed. */
+  /** The members of the latest committed configuration. */
   #members: readonly Member[] = []
   #group: Group | undefined
 
@@ -28,11 +29,11 @@ export class InvariantChecker implements Observer {
     this.#members = group.node(1).raft.configuration.members
   }
 
-  /** A replica that leaves must count for nobody any more. */
+  /** A replica may delete itself only if it is no longer a voter. */
   onLeave(id: ReplicaId): void {
     const members = [...this.#members, ...(this.#group?.leader()?.raft.configuration.members ?? [])]
     const votes = members.some(({ replica, voter }) => voter && replica === id)
-    assert(!votes, `${id} leaves and votes`)
+    assert(!votes, `${id} deleted itself while it is a voter`)
   }
 
   get leaders(): number {
@@ -103,10 +104,13 @@ export class InvariantChecker implements Observer {
   #extend(node: Node): void {
     const { commit, term } = node.raft.status
     const hasAdvanced = this.#committed.length + 2 <= commit
-    assert(!hasAdvanced || node.raft.term(commit) === term, `${commit} counted in a later term`)
+    assert(
+      !hasAdvanced || node.raft.term(commit) === term,
+      `entry ${commit} of an earlier term was committed by counting`
+    )
     for (let index = this.#committed.length + 2; index <= commit; index++) {
       const entry = node.writtenLog.entries(index, index + 1, 1)[0]
-      assert(entry !== undefined, `leader ${node.id} commits ${index} and has it not`)
+      assert(entry !== undefined, `leader ${node.id} committed ${index}, which is not in its log`)
       this.#committed.push({ term: entry.term, text: show(entry) })
       const voters = node.raft.configuration.members.filter(({ voter }) => voter)
       const isDurable = ({ replica }: Member): boolean =>

@@ -2,14 +2,14 @@ import { expect, test } from 'vitest'
 import type { Message, Term } from '../../../src/raft/types.ts'
 import { entry, SingleReplica, voters } from './solo.ts'
 
-// Goal: every statement that section 5 of the Raft paper makes of one server, by its number there.
-// Pre-vote and asynchronous storage are ours: a vote request leaves after its term is durable.
+// Tests the rules in section 5 of the Raft paper; titles start with the subsection. KeyMesh adds
+// pre-vote, and sends vote requests only once the term is durable.
 
 const three = voters(3)
 const ofType = (messages: readonly Message[], type: Message['type']): Message[] =>
   messages.filter((message) => message.type === type)
 
-test('5.1 a server that meets a later term adopts it and becomes a follower', () => {
+test('5.1 a server that sees a higher term adopts it as a follower', () => {
   for (const role of ['follower', 'pre-candidate', 'candidate', 'leader']) {
     const solo = new SingleReplica({ members: three })
     if (role === 'leader') solo.lead()
@@ -30,7 +30,7 @@ test('5.1 a server that meets a later term adopts it and becomes a follower', ()
   }
 })
 
-test('5.1 a request of an earlier term changes nothing, and its leader is told ours', () => {
+test('5.1 a request from a lower term is rejected with the current term', () => {
   const solo = new SingleReplica({ members: three, hardState: { term: 5, vote: 0 } })
   const append = { type: 'append', previousIndex: 1, previousTerm: 1, commit: 1 } as const
   solo.receive(2, { ...append, term: 4, entries: [entry(2, 4)] })
@@ -40,7 +40,7 @@ test('5.1 a request of an earlier term changes nothing, and its leader is told o
   expect(ofType(solo.takeSent(), 'vote-reply')).toEqual([])
 })
 
-test('5.2 servers start as followers and stay so while they hear a leader', () => {
+test('5.2 a server stays a follower while it receives heartbeats', () => {
   const solo = new SingleReplica({ members: three })
   expect(solo.raft.status.role).toBe('follower')
   for (let i = 0; i < 20; i++) {
@@ -58,7 +58,7 @@ test('5.2 a leader sends heartbeats to all followers', () => {
   expect(beats.map((beat) => beat.to)).toEqual([2, 3])
 })
 
-test('5.2 without a leader a follower raises its term, votes for itself and asks', () => {
+test('5.2 a follower without a leader starts an election', () => {
   const solo = new SingleReplica({ members: three })
   solo.tick(20)
   expect(solo.takeSent()).toMatchObject([
@@ -87,21 +87,24 @@ test.each([
   [5, [true, true], 'leader'],
   [5, [true], 'candidate'],
   [5, [false, false, false], 'follower']
-] as const)('5.2 of %i voters, answers %j make it %s', (count, answers, role) => {
-  const solo = new SingleReplica({ members: voters(count) })
-  solo.raft.step({ type: 'campaign' })
-  for (let i = 2; i <= count; i++) {
-    solo.receive(i, { type: 'pre-vote-reply', term: 2, rejected: false })
+] as const)(
+  '5.2 with %i voters, the replies %j leave the candidate a %s',
+  (count, answers, role) => {
+    const solo = new SingleReplica({ members: voters(count) })
+    solo.raft.step({ type: 'campaign' })
+    for (let i = 2; i <= count; i++) {
+      solo.receive(i, { type: 'pre-vote-reply', term: 2, rejected: false })
+    }
+    solo.sync()
+    for (const [i, granted] of answers.entries()) {
+      if (granted === undefined) continue
+      solo.receive(i + 2, { type: 'vote-reply', term: 2, rejected: !granted })
+    }
+    expect(solo.raft.status.role).toBe(role)
   }
-  solo.sync()
-  for (const [i, granted] of answers.entries()) {
-    if (granted === undefined) continue
-    solo.receive(i + 2, { type: 'vote-reply', term: 2, rejected: !granted })
-  }
-  expect(solo.raft.status.role).toBe(role)
-})
+)
 
-test('5.2 a server votes for one candidate a term, first come first served, repeatably', () => {
+test('5.2 a server votes only for the first candidate of a term', () => {
   const request = { type: 'vote', term: 2, lastIndex: 1, lastTerm: 1, transfer: false } as const
   const solo = new SingleReplica({ members: three })
   const answer = (from: number): unknown => {
@@ -114,7 +117,7 @@ test('5.2 a server votes for one candidate a term, first come first served, repe
   expect(solo.disk.hardState).toEqual({ term: 2, vote: 2 })
 })
 
-test('5.2 a candidate that hears the leader of its term follows it', () => {
+test('5.2 a candidate follows a leader of its own term', () => {
   const solo = new SingleReplica({ members: three })
   solo.raft.step({ type: 'campaign' })
   solo.receive(3, { type: 'pre-vote-reply', term: 2, rejected: false })
@@ -187,7 +190,7 @@ test.each([
   ['an extra entry of an earlier term', [1, 2, 2], [4], [1, 4]],
   ['the same entries', [1, 4], [4], [1, 4]],
   ['the same and more', [1, 4, 4], [4], [1, 4, 4]]
-] as const)('5.3 figure 7: a follower with %s comes to agree', (_, before, entries, after) => {
+] as const)('5.3 figure 7: a follower with %s converges', (_, before, entries, after) => {
   const solo = new SingleReplica({ members: three, log: before, hardState: { term: 4, vote: 0 } })
   solo.receive(2, {
     type: 'append',
@@ -201,7 +204,7 @@ test.each([
   expect(solo.disk.list.map((it) => it.term)).toEqual(after)
 })
 
-test('5.3 (figure 2) a follower commits no further than what the append vouches for', () => {
+test('5.3 a follower commits only up to the end of the append', () => {
   const solo = new SingleReplica({ members: three, log: [1, 2, 2, 2] })
   const append = { type: 'append', term: 3, previousTerm: 1, commit: 5 } as const
   solo.receive(2, { ...append, previousIndex: 2, entries: [] })
@@ -226,7 +229,7 @@ test.each([
   [4, 2, true],
   [2, 3, true]
 ])(
-  '5.4.1 a candidate ending in %i/%i gets our vote: %s (we end in 3/2)',
+  '5.4.1 a voter at 3/2 grants its vote to a candidate at %i/%i: %s',
   (lastIndex, lastTerm, yes) => {
     const solo = new SingleReplica({ members: three, log: [1, 2] })
     solo.receive(2, { type: 'vote', term: 5, lastIndex, lastTerm, transfer: false })
@@ -245,7 +248,7 @@ test('5.4.2 an entry of an earlier term is not committed by counting', () => {
   expect(solo.raft.status).toMatchObject({ commit: 4, committedInTerm: true })
 })
 
-test('5.5 a follower that does not answer is asked again', () => {
+test('5.5 an unacknowledged append is sent again', () => {
   const solo = new SingleReplica({ members: three })
   solo.lead()
   solo.acknowledge(2, 2)

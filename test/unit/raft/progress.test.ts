@@ -8,9 +8,7 @@ import {
   newProgress
 } from '../../../src/raft/progress.ts'
 
-// Goal: a leader's picture of a follower only moves on fresh news.
-
-test('a refusal while probing moves to the hint, and a second copy of it does nothing', () => {
+test('a rejected probe moves next to the hint; a duplicate is ignored', () => {
   const progress = newProgress(10, false)
   expect(decreaseNext(progress, 9, 5)).toBe(true)
   expect(progress.next).toBe(6)
@@ -18,7 +16,7 @@ test('a refusal while probing moves to the hint, and a second copy of it does no
   expect(progress.next).toBe(6)
 })
 
-test('a hint never leads below what is known to match, nor stands still', () => {
+test('a hint always lowers next, but not below match + 1', () => {
   const progress = newProgress(10, false)
   advanceMatch(progress, 4)
   expect(decreaseNext(progress, 9, 1)).toBe(true)
@@ -28,7 +26,7 @@ test('a hint never leads below what is known to match, nor stands still', () => 
   expect(other.next).toBe(9)
 })
 
-test('a refusal while replicating means a loss: probe again after the last match', () => {
+test('a rejection while replicating restarts probing after match', () => {
   const progress = newProgress(4, true)
   advanceMatch(progress, 3)
   becomeReplicate(progress)
@@ -40,14 +38,14 @@ test('a refusal while replicating means a loss: probe again after the last match
   expect(progress.inflight.count).toBe(0)
 })
 
-test('refusals mean nothing while a snapshot is on its way', () => {
+test('rejections are ignored during a snapshot transfer', () => {
   const progress = newProgress(4, true)
   becomeSnapshot(progress)
   expect(decreaseNext(progress, 3, 1)).toBe(false)
   expect(progress.state).toBe('snapshot')
 })
 
-test('match and next only grow with what the follower acknowledges', () => {
+test('acknowledgements never lower match or next', () => {
   const progress = newProgress(4, true)
   expect(advanceMatch(progress, 7)).toBe(true)
   expect(advanceMatch(progress, 5)).toBe(false)

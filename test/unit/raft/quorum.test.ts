@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { isMajority, majority, majorityIndex, voteOutcome } from '../../../src/raft/quorum.ts'
 
-// Goal: the quick counting agrees with counting by hand, also for even groups.
+// Compares the quorum functions with naive counting, for odd and even group sizes.
 
 const matches = fc.array(fc.nat({ max: 8 }), { minLength: 1, maxLength: 9 })
 

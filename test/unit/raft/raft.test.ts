@@ -2,9 +2,7 @@ import { expect, test } from 'vitest'
 import { appends, bytes, idleLeader, three } from './settled.ts'
 import { entry, SingleReplica, voters } from './solo.ts'
 
-// Goal: what the driver may rely on: Ready's contract, refusals, windows and handover.
-
-test('ready is undefined when nothing was decided', () => {
+test('ready is undefined when there is no output', () => {
   const solo = idleLeader()
   expect(solo.raft.ready()).toBe(undefined)
   solo.tick(1)
@@ -36,7 +34,7 @@ test('replies and votes wait for the disk; appends, heartbeats and pre-votes do 
   expect(ready?.hardState).toEqual({ term: 2, vote: 2 })
 })
 
-test('an entry is handed out as committed only when it is durable here, and once', () => {
+test('a committed entry is delivered once, after it is locally durable', () => {
   const solo = idleLeader()
   solo.raft.propose(bytes(1))
   solo.drain()
@@ -61,7 +59,7 @@ test('committed entries come about 1 MiB at a time, in order', () => {
   expect(sizes).toEqual([1, 1, 1, 1, 1])
 })
 
-test('all proposals of a turn leave in one append, and the next turn waits for no reply', () => {
+test('the proposals of a turn share one append, and appends are pipelined', () => {
   const solo = idleLeader()
   for (let i = 0; i < 3; i++) solo.raft.propose(bytes(10))
   expect(appends(solo.takeSent()).map((it) => it.entries.length)).toEqual([3, 3])
@@ -86,7 +84,7 @@ test("a follower's window is bounded in messages and bytes, and opens with its r
   }
 })
 
-test('a lost append with a full window is found out by a heartbeat', () => {
+test('a heartbeat detects a lost append when the window is full', () => {
   const solo = idleLeader({ options: { appendBytesMax: 1, inflightAppendsMax: 2 } })
   for (let i = 0; i < 4; i++) solo.raft.propose(bytes(100))
   solo.takeSent()
@@ -107,7 +105,7 @@ test('a lost append with a full window is found out by a heartbeat', () => {
   expect(solo.raft.progress(2)).toMatchObject({ state: 'probe', match: 2 })
 })
 
-test('over the bound of uncommitted bytes a proposal is refused before it is appended', () => {
+test('a proposal above uncommittedBytesMax is refused and not appended', () => {
   const solo = idleLeader({ options: { uncommittedBytesMax: 1_000 } })
   expect(solo.raft.propose(bytes(5_000)).accepted).toBe(true)
   const { lastIndex } = solo.raft.status
@@ -120,7 +118,7 @@ test('over the bound of uncommitted bytes a proposal is refused before it is app
   expect(solo.raft.propose(bytes(900)).accepted).toBe(false)
 })
 
-test('who does not lead, or hands over, refuses proposals', () => {
+test('followers and transferring leaders refuse proposals', () => {
   const follower = new SingleReplica({ members: three })
   expect(follower.raft.propose(bytes(1))).toEqual({ accepted: false, reason: 'not-leader' })
   const leader = idleLeader()
@@ -130,7 +128,7 @@ test('who does not lead, or hands over, refuses proposals', () => {
   expect(leader.takeSent()).toMatchObject([{ type: 'timeout-now', to: 2 }])
 })
 
-test('leadership is handed only to a voter, and only with the whole log', () => {
+test('leadership is transferred only to a voter that has caught up', () => {
   const members = [...three, { replica: 4, node: 'n4', voter: false }]
   const solo = idleLeader({ members })
   for (const to of [1, 4, 9]) solo.raft.step({ type: 'transfer', to })
@@ -142,7 +140,7 @@ test('leadership is handed only to a voter, and only with the whole log', () => 
   expect(solo.takeSent()[0]).toMatchObject({ type: 'timeout-now', to: 3 })
 })
 
-test('whoever is handed leadership campaigns past pre-vote and protection', () => {
+test('a transfer bypasses pre-vote and leader stickiness', () => {
   const solo = new SingleReplica({ members: three })
   solo.receive(2, { type: 'heartbeat', term: 2, commit: 1 })
   solo.receive(2, { type: 'timeout-now', term: 2 })
@@ -159,7 +157,7 @@ test('whoever is handed leadership campaigns past pre-vote and protection', () =
   expect(voter.raft.status.term).toBe(3)
 })
 
-test('a group of one leads and commits only by what is durable', () => {
+test('a single voter leads and commits only after its writes are durable', () => {
   const solo = new SingleReplica({ members: voters(1) })
   solo.raft.step({ type: 'campaign' })
   solo.drain()
@@ -168,7 +166,7 @@ test('a group of one leads and commits only by what is durable', () => {
   expect(solo.raft.status).toMatchObject({ role: 'leader', commit: 2 })
 })
 
-test("a quiet group's followers learn of a commit at once, others with an append", () => {
+test('an idle group announces a commit immediately, once per tick', () => {
   const solo = idleLeader()
   solo.tick(2)
   solo.takeSent()
@@ -210,7 +208,7 @@ test('followers of a group that was busy in the last tick wait for the next appe
   ])
 })
 
-test('status is a value of its own, and the same object while nothing changes', () => {
+test('status is immutable, and is reused while nothing changes', () => {
   const solo = idleLeader()
   const before = solo.raft.status
   expect(solo.raft.status).toBe(before)
@@ -219,7 +217,7 @@ test('status is a value of its own, and the same object while nothing changes', 
   expect(solo.raft.status.lastIndex).toBe(3)
 })
 
-test('messages for another replica, from ourselves or from strangers do no harm', () => {
+test('misaddressed messages and replies from non-members are ignored', () => {
   const solo = idleLeader()
   const before = solo.raft.status
   const stray = { from: 2, to: 7, term: 99, type: 'heartbeat', commit: 1 } as const

@@ -6,7 +6,7 @@ export const bytes = (length: number): Uint8Array => new Uint8Array(length)
 export const appends = (messages: readonly Message[]): Extract<Message, { type: 'append' }>[] =>
   messages.filter((message) => message.type === 'append')
 
-/** A leader of three whose followers have everything, and nothing left to send. */
+/** The leader of three replicas whose followers have caught up. */
 export function idleLeader(
   setup: Partial<ConstructorParameters<typeof SingleReplica>[0]> = {}
 ): SingleReplica {

@@ -5,16 +5,14 @@ import { LogImage } from './disk.ts'
 import { bytes, idleLeader, three } from './settled.ts'
 import { entry, SingleReplica, voters } from './solo.ts'
 
-// Goal: followers behind the log are brought back by snapshots, and no snapshot undoes anything.
-
-test('a follower below the log gets one snapshot, another try only after a sign of life', () => {
+test('a failed snapshot is retried only after the follower replies', () => {
   const solo = idleLeader()
   for (let i = 0; i < 4; i++) solo.raft.propose(bytes(1))
   solo.sync()
   solo.acknowledge(2, 6)
   solo.takeSent()
   const snapshot = solo.raft.snapshotMetadataAt(5)
-  if (snapshot === undefined) throw new Error('no mark')
+  if (snapshot === undefined) throw new Error('entry 5 is not in the log')
   solo.raft.step({ type: 'compact', snapshot })
   solo.disk.compact(snapshot)
   expect(solo.raft.status.firstIndex).toBe(6)
@@ -40,7 +38,7 @@ test('a follower below the log gets one snapshot, another try only after a sign 
   expect(solo.raft.progress(3)).toMatchObject({ state: 'replicate', match: 6 })
 })
 
-test('a received snapshot replaces a log that does not lead up to it', () => {
+test('a snapshot replaces a log that does not match it', () => {
   const solo = new SingleReplica({ members: three, log: [1, 2, 2] })
   const snapshot = { index: 3, term: 3, configuration: { members: voters(2) } }
   solo.raft.step({ type: 'snapshot-received', from: 2, term: 4, snapshot })
@@ -63,7 +61,7 @@ test('a received snapshot replaces a log that does not lead up to it', () => {
   expect(solo.committed.map((it) => it.index)).toEqual([4])
 })
 
-test('a received snapshot that the log leads up to truncates nothing', () => {
+test('a snapshot that matches the log truncates nothing', () => {
   const solo = new SingleReplica({ members: three, log: [1, 2, 2] })
   const snapshot = { index: 3, term: 2, configuration: { members: three } }
   solo.raft.step({ type: 'snapshot-received', from: 2, term: 2, snapshot })
@@ -78,7 +76,7 @@ test('a received snapshot that the log leads up to truncates nothing', () => {
   expect(solo.raft.status.commit).toBe(4)
 })
 
-test('a log reset to a mark later than the hard state starts in the term of the mark', () => {
+test('a replica starts in the snapshot term if its hard state is older', () => {
   const snapshot = { index: 9, term: 7, configuration: { members: three } }
   const disk = new LogImage({ term: 4, vote: 3 }, snapshot)
   const raft = new Raft(

@@ -19,15 +19,12 @@ import { LIMITS } from './limits.ts'
 type Body<M> = M extends unknown ? Omit<M, 'from' | 'to'> : never
 export type MessageBody = Body<Message>
 
-/**
- * One replica, id 1, whose peers are played by the test. Batches are durable when the test says
- * so.
- */
+/** Replica 1 on its own. The test plays its peers and decides when writes are durable. */
 export class SingleReplica {
   readonly raft: Raft
   readonly disk: LogImage
   readonly unsynced: Ready[] = []
-  /** All that left since the last `taken`. */
+  /** The messages sent since the last `takeSent`. */
   sent: Message[] = []
   readonly committed: Entry[] = []
 
@@ -62,7 +59,7 @@ export class SingleReplica {
     for (let i = 0; i < count; i++) this.raft.step({ type: 'tick' })
   }
 
-  /** Takes Readies; their batches wait for `sync`. Returns the last of them. */
+  /** Handles all Ready values and returns the last. Their writes wait for `sync`. */
   drain(): Ready | undefined {
     let last: Ready | undefined
     for (let ready = this.raft.ready(); ready !== undefined; ready = this.raft.ready()) {
@@ -75,7 +72,7 @@ export class SingleReplica {
     return last
   }
 
-  /** Everything handed out becomes durable, and what follows from that. */
+  /** Makes all pending writes durable, including those that this triggers. */
   sync(): void {
     this.drain()
     for (let ready = this.unsynced.shift(); ready !== undefined; ready = this.unsynced.shift()) {
@@ -87,7 +84,7 @@ export class SingleReplica {
     }
   }
 
-  /** Syncs, and returns what left since the last call. */
+  /** Syncs, then returns the messages sent since the last call. */
   takeSent(): Message[] {
     this.sync()
     const { sent } = this

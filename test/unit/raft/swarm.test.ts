@@ -5,11 +5,10 @@ import { RandomMembershipChanges } from './changes.ts'
 import { Group, type Node } from './group.ts'
 import { InvariantChecker } from './oracle.ts'
 
-// Goal: no mix of lost, doubled, overtaking and late messages, slow disks, crashes that lose
-// unsynced records, cuts, snapshots, handovers and changes of members breaks a promise of Raft; and
-// once the faults end, the group makes progress, all its members agree, and the others may leave.
-// Each seed draws its own mix (swarm testing), so that rare paths are not drowned by common ones. A
-// failing seed is its own reproduction.
+// Swarm testing: each seed picks its own mix of message faults, slow disks, crashes, network
+// partitions, snapshots, transfers and membership changes. Raft must stay safe throughout. Once the
+// faults end, the group must make progress and converge, and removed replicas must be able to
+// leave.
 
 const ROUNDS = 100
 const STEPS = 250
@@ -29,8 +28,8 @@ const ACTIONS = [
   'step-down',
   'leader-gone',
   'campaign',
-  'ask-members',
-  'tell-members'
+  'change-members',
+  'announce-members'
 ] as const
 type Action = (typeof ACTIONS)[number]
 
@@ -49,14 +48,14 @@ const BASE_WEIGHTS: Readonly<Record<Action, number>> = {
   'step-down': 1,
   'leader-gone': 1,
   campaign: 4,
-  'ask-members': 8,
-  'tell-members': 4
+  'change-members': 8,
+  'announce-members': 4
 }
 
 /** The actions that make up a fault-free run; the others may be left out by a seed. */
 const NEEDED: ReadonlySet<Action> = new Set(['tick', 'deliver', 'sync', 'propose', 'restart'])
 
-/** As in production, windows that are always full, and one entry a message (paper, figure 8). */
+/** Production limits, tiny windows, and one entry per message (paper, figure 8). */
 const LIMITS = [
   {},
   { appendBytesMax: 60, inflightAppendsMax: 3, inflightBytesMax: 200, tailBytesMax: 120 },
@@ -70,7 +69,7 @@ class Swarm {
   readonly #random
   readonly #weights: number[]
   readonly #total: number
-  /** This round: who hears whom no more, whose disk hangs, whose clock runs ahead. */
+  /** The faults of the current round: broken links, hung disks and one fast clock. */
   readonly #brokenLinks = new Set<string>()
   readonly #hung = new Set<number>()
   #fastClock = 0
@@ -99,7 +98,7 @@ class Swarm {
     this.#weights = ACTIONS.map((action) => {
       if (NEEDED.has(action)) return BASE_WEIGHTS[action] * 2 ** this.#random.below(3)
       if (this.#random.below(3) === 0) return 0
-      // From a quarter to four times the usual: mild averages would make all seeds alike.
+      // Scale by 1/4 to 4, so that the seeds differ strongly.
       return BASE_WEIGHTS[action] * 2 ** (this.#random.below(5) - 2)
     })
     this.#total = this.#weights.reduce((sum, weight) => sum + weight, 0)
@@ -114,7 +113,7 @@ class Swarm {
     }
   }
 
-  /** Faults end: everyone runs, everything arrives and is synced. */
+  /** Ends all faults and checks that the group converges. */
   recover(): void {
     const { group } = this
     this.#brokenLinks.clear()
@@ -136,7 +135,7 @@ class Swarm {
   }
 
   #allApplied({ raft }: Node, index: number): boolean {
-    // A learner may have left: only who votes must be there.
+    // A learner may have deleted itself already.
     const { members } = raft.configuration
     const states = members.flatMap(({ replica }) => this.group.nodes.get(replica)?.state ?? [])
     if (states.some(({ snapshot }) => snapshot.index < index)) return false
@@ -155,10 +154,10 @@ class Swarm {
       }
       if (!busy) return
     }
-    assert(false, 'messages without end')
+    assert(false, 'the group never stops sending messages')
   }
 
-  /** Storms last for a while: single mishaps are repaired before the next one can build on them. */
+  /** Faults last a whole round. Brief ones would be repaired before they could combine. */
   #chooseFaults(): void {
     const ids = [...this.group.nodes.keys()]
     this.#brokenLinks.clear()
@@ -219,10 +218,10 @@ class Swarm {
       case 'restart':
         if (!node.alive) group.restart(id)
         return
-      case 'ask-members':
+      case 'change-members':
         this.#changes.proposeChange()
         return
-      case 'tell-members':
+      case 'announce-members':
         this.#changes.announceMembers()
         return
       case 'flush':

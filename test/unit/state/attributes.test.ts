@@ -6,9 +6,6 @@ import { checkEntry, encodeBody } from '../../../src/state/log-entry.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
 import { Runner } from './fixture.ts'
 
-// Goal: a record says that `increment` wrote it, or in which encoding its value is, until another
-// value replaces it; entries of a cluster that was not upgraded write records as before.
-
 const attributesOf = ({ machine }: Runner, key: string): Attributes | undefined =>
   machine.read(utf8(key))?.attributes
 
@@ -21,7 +18,7 @@ function upgraded(): Runner {
 const gzipped = (key: string) =>
   ({ type: 'put', key: utf8(key), value: utf8('7'), contentEncoding: 'gzip' }) as const
 
-test('an increment flags the record from the upgrade on, whoever wrote it before', () => {
+test('after the upgrade, an increment marks any record as a counter', () => {
   const on = new Runner()
   on.increment('n', 3)
   on.put('text', '4')
@@ -38,7 +35,7 @@ test('an increment flags the record from the upgrade on, whoever wrote it before
   expect([attributesOf(on, 'n'), on.read('n')?.[0]]).toEqual([COUNTER, '5'])
 })
 
-test('a touch keeps attributes, a put ends them, and a deleted key has none', () => {
+test('a touch keeps attributes; a put or delete clears them', () => {
   const on = upgraded()
   on.increment('n', 1)
   on.run(gzipped('page'))
@@ -58,7 +55,7 @@ test('a touch keeps attributes, a put ends them, and a deleted key has none', ()
   expect(attributesOf(on, 'n')).toBeUndefined()
 })
 
-test('a value with a content encoding is no number, whatever its bytes are', () => {
+test('a value with a content encoding cannot be incremented', () => {
   const on = upgraded()
   on.run(gzipped('page'))
   expect(on.increment('page', 1)).toEqual({ type: 'result', result: { type: 'not-a-number' } })
@@ -68,7 +65,7 @@ test('a value with a content encoding is no number, whatever its bytes are', () 
   ])
 })
 
-test('a transaction writes attributes, also one that is prepared when the node restarts', () => {
+test('a transaction writes attributes, also across a restart', () => {
   const on = upgraded()
   const writes = [{ type: 'increment', key: utf8('n'), by: 2 } as const, gzipped('page')]
   const work = { checks: [], writes }
@@ -94,7 +91,7 @@ test('a transaction writes attributes, also one that is prepared when the node r
   ])
 })
 
-test('a node of version 1 refuses such entries, and gets none before the upgrade', () => {
+test('version 1 rejects entries that use attributes', () => {
   const numbers = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1 }
   const plain = encodeCommand({ ...numbers, operation: { type: 'delete', key: utf8('a') } })
   const encoded = encodeCommand({ ...numbers, operation: gzipped('a') })

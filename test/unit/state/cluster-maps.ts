@@ -16,7 +16,7 @@ export const SETTINGS: ClusterSettings = {
   hash: 'xxh64-0'
 }
 
-/** Of a view: no hint of the present, but for its leaders. */
+/** The status fields of a view, all empty. */
 export const NOTHING_KNOWN: Omit<ClusterView, 'map' | 'leaders'> = {
   unreachable: [],
   low: [],
@@ -25,12 +25,11 @@ export const NOTHING_KNOWN: Omit<ClusterView, 'map' | 'leaders'> = {
   waiting: 0
 }
 
-/** A node that is up, with all that its record needs. */
 export function nodeRecord(id: NodeId, more: Partial<NodeRecord> = {}): NodeRecord {
   return { id, storeId: `store-${id}`, addresses: [], http: '', zone: '', state: 'up', ...more }
 }
 
-/** A map of `nodes`, whose placements are on these nodes from group 0 on, with ids from 1 on. */
+/** `placed[g]` lists the nodes of group g. Replica ids start at 1. */
 export function clusterMap(
   nodes: readonly NodeRecord[],
   placed: readonly (readonly NodeId[])[],

@@ -8,9 +8,6 @@ import { StateMachine } from '../../../src/state/state-machine.ts'
 import { SETTINGS } from './cluster-maps.ts'
 import { Runner } from './fixture.ts'
 
-// Goal: the system group admits nodes, follows their addresses, and refuses a disk that is not the
-// one registered; the map's epoch and object change when it does, and only then.
-
 const store = (digit: string): string => digit.repeat(32)
 
 function node(id: string, more: Partial<NodeRecord> = {}): NodeRecord {
@@ -45,7 +42,7 @@ const refused = (reason: RegExp) => ({
   result: { type: 'refused', reason: expect.stringMatching(reason) }
 })
 
-test('a new node is admitted in its place', () => {
+test('a new node is inserted in id order', () => {
   const on = formed()
   expect(register(on, node('c', { state: 'joining' }))).toEqual(done)
   expect(on.machine.clusterMap()).toEqual({
@@ -55,7 +52,7 @@ test('a new node is admitted in its place', () => {
   })
 })
 
-test('the same again changes nothing, not even the object', () => {
+test('registering an unchanged node keeps the same map object', () => {
   const on = formed()
   const before = on.machine.clusterMap()
   expect(register(on, node('b'))).toEqual(done)
@@ -63,7 +60,7 @@ test('the same again changes nothing, not even the object', () => {
   expect(on.machine.counter).toBe(1)
 })
 
-test('a known node may move and say that it is up, and no more', () => {
+test('a known node can change its addresses but cannot end its drain', () => {
   const on = formed({ ...MAP, nodes: [node('b', { state: 'draining' }), node('d')] })
   register(on, node('d', { addresses: ['/x', '/y'], http: 'h:1', zone: 'z', state: 'joining' }))
   register(on, node('b', { zone: 'z' }))
@@ -77,7 +74,7 @@ test('a known node may move and say that it is up, and no more', () => {
   expect(on.machine.clusterMap()?.nodes[2]?.state).toBe('up')
 })
 
-test('another disk under a known name, or a known disk under another, is refused', () => {
+test('a node id and its store id cannot be registered separately', () => {
   const on = formed({ ...MAP, nodes: [node('b'), node('d', { state: 'removed' })] })
   const before = on.machine.clusterMap()
   expect(register(on, node('b', { storeId: store('9') }))).toEqual(refused(/^store_mismatch: /))
@@ -89,7 +86,7 @@ test('another disk under a known name, or a known disk under another, is refused
   expect(on.machine.clusterMap()).toBe(before)
 })
 
-test('keys and nodes each have their groups', () => {
+test('operations sent to the wrong kind of group are refused', () => {
   const on = formed()
   for (const answer of [on.put('a', '1'), on.delete('a'), on.increment('a', 1)]) {
     expect(answer).toEqual(refused(/^wrong_group: /))
@@ -101,7 +98,7 @@ test('keys and nodes each have their groups', () => {
   expect(() => partition.machine.seedClusterMap(MAP)).toThrow(/only the system group/)
 })
 
-test('map, configuration and mark outlive a restart', () => {
+test('map, configuration and applied index survive a restart', () => {
   const on = formed()
   register(on, node('c'))
   on.machine.setConfiguration(Uint8Array.of(9), 3)
@@ -115,7 +112,7 @@ test('map, configuration and mark outlive a restart', () => {
   expect(again.digest()).toBe(on.machine.digest())
 })
 
-test('two members seeded alike are alike, a different map shows', () => {
+test('the digest depends on the bootstrap map, which is set only once', () => {
   expect(formed().machine.digest()).toBe(formed().machine.digest())
   expect(formed({ ...MAP, epoch: 2 }).machine.digest()).not.toBe(formed().machine.digest())
   const on = formed()

@@ -7,9 +7,6 @@ import { DATA_PREFIX, EXPIRY_PREFIX, readExpiryKey } from '../../../src/state/ro
 import { StateMachine } from '../../../src/state/state-machine.ts'
 import { type MapTable, Runner } from './fixture.ts'
 
-// Goal: the rows of a state say just which of its keys end when, whatever happened to them, and
-// only what is over by the time of an entry is ever swept.
-
 /** `key@time` of each record that has a ttl. */
 function expiringKeys(table: MapTable): string[] {
   const found: string[] = []
@@ -33,7 +30,7 @@ function rows(table: MapTable): string[] {
 
 const sweep = (...names: string[]) => ({ type: 'sweep', keys: names.map(utf8) }) as const
 
-test('rows and records agree, through every kind of change', () => {
+test('the expiry index matches the records after every kind of change', () => {
   const runner = new Runner()
   const random = new World('expiries').random.fork('changes')
   for (let step = 0; step < 3_000; step++) {
@@ -57,7 +54,7 @@ test('rows and records agree, through every kind of change', () => {
   expect(again.digest()).toBe(runner.machine.digest())
 })
 
-test('a sweep ends what is over, and nothing that is alive, absent or without a ttl', () => {
+test('a sweep deletes only expired keys', () => {
   const runner = new Runner()
   runner.put('over', 'v', { ttlMs: 10 })
   runner.put('alive', 'v', { ttlMs: 11 })
@@ -73,7 +70,7 @@ test('a sweep ends what is over, and nothing that is alive, absent or without a 
   expect([runner.machine.keyCount, rows(runner.table)]).toEqual([1, []])
 })
 
-test('a key that a transaction holds is not swept, and looked at again', () => {
+test('a key held by a transaction is left for a later sweep', () => {
   const runner = new Runner()
   runner.put('held', 'v', { ttlMs: 10 })
   runner.put('read', 'v', { ttlMs: 10 })
@@ -89,7 +86,7 @@ test('a key that a transaction holds is not swept, and looked at again', () => {
   expect([runner.read('held')?.[0], runner.read('read')?.[0]]).toEqual(['v', 'v'])
 })
 
-test('who sweeps ahead of the time of the group looks again when that is there', () => {
+test('a sweep that comes too early is rescheduled', () => {
   const runner = new Runner()
   runner.put('early', 'v', { ttlMs: 30 })
   const { expiries } = runner.machine
@@ -98,7 +95,7 @@ test('who sweeps ahead of the time of the group looks again when that is there',
   expect(expiries.soonest).toBe(runner.time + 30)
 })
 
-test('the soonest end is never later than that of any key', () => {
+test('soonest is a lower bound of all expiry times', () => {
   const runner = new Runner()
   const { expiries } = runner.machine
   expect(expiries.soonest).toBe(0)

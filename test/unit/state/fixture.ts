@@ -12,7 +12,7 @@ import {
 import type { Table } from '../../../src/state/rows.ts'
 import { type ApplyResult, StateMachine } from '../../../src/state/state-machine.ts'
 
-/** A table that remembers, and can be restored from: what overlay and LevelDB are together. */
+/** An in-memory stand-in for the write-back cache and LevelDB. */
 export class MapTable implements Table {
   readonly records = new Map<string, readonly [Uint8Array, Uint8Array]>()
 
@@ -25,7 +25,7 @@ export class MapTable implements Table {
     else this.records.set(hex(key), [key, value])
   }
 
-  /** What a start reads from it. `backwards`: records in the opposite order. */
+  /** Loads the state as a restart does. `backwards` reverses the order of the rows. */
   saved(backwards = false): SavedState {
     const under = (prefix: Uint8Array) => {
       const rows = [...this.records.values()].filter(([key]) => key[0] === prefix[0])
@@ -44,7 +44,7 @@ export class MapTable implements Table {
     return copy
   }
 
-  /** All of it as text, in key order. */
+  /** All rows as text, in key order. */
   dump(): string {
     const lines = [...this.records].map(([key, [, value]]) => `${key} ${hex(value)}`)
     return lines.sort().join('\n')
@@ -53,7 +53,7 @@ export class MapTable implements Table {
 
 export const SESSION = '0123456789abcdef0123456789abcdef'
 
-/** Puts single operations through a machine, as one well-behaved session would. */
+/** Applies one operation per entry, from a single well-behaved session. */
 export class Runner {
   readonly table = new MapTable()
   readonly machine: StateMachine

@@ -7,20 +7,18 @@ import { encodeBody } from '../../../src/state/log-entry.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
 import { MapTable } from './fixture.ts'
 
-// Goal: whatever copies come, however late and in whatever order, what is asked under one
-// idempotency key within ten minutes has one effect, in one partition, and one answer. Method:
-// doors that claim and then change, as ours do, with clocks of their own; three partitions with
-// theirs, that restart; a network that keeps every copy for ever. The judge knows only when each
-// request was made and which runs there were.
+// Requests with one idempotency key have one effect and one result within ten minutes, however they
+// are duplicated, delayed or reordered. The senders claim and then write, like the HTTP API. All
+// clocks are skewed, the three partitions restart, and the network can redeliver any message.
 
 const MINUTE = 60_000
 const WINDOW = 10 * MINUTE
 const REQUEST_TTL = MINUTE
-/** Within it of the true time are the clocks of doors and partitions. */
+/** The maximum error of any sender's or partition's clock. */
 const SKEW = 10_000
 const HOME = 0
 
-/** What may be asked: a partition, a counter in it, and a digest that tells it from the others. */
+/** The possible requests. The index of each serves as its digest. */
 const REQUESTS = [
   { partition: HOME, counter: 'x' },
   { partition: 1, counter: 'y' },
@@ -29,7 +27,7 @@ const REQUESTS = [
 ] as const
 
 type Step =
-  | { readonly do: 'ask'; readonly key: number; readonly variant: number; readonly skew: number }
+  | { readonly do: 'send'; readonly key: number; readonly variant: number; readonly skew: number }
   | { readonly do: 'deliver'; readonly which: number }
   | { readonly do: 'pass'; readonly ms: number }
   | { readonly do: 'restart'; readonly partition: number }
@@ -38,7 +36,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   {
     weight: 4,
     arbitrary: fc.record({
-      do: fc.constant('ask' as const),
+      do: fc.constant('send' as const),
       key: fc.nat(1),
       variant: fc.nat(REQUESTS.length - 1),
       skew: fc.integer({ min: -SKEW, max: SKEW })
@@ -93,7 +91,7 @@ class Partition {
     this.machine = this.#open()
   }
 
-  /** Undefined: its session answered, or refused it. */
+  /** Returns undefined if the command was rejected or blocked. */
   apply({ session, knownApplied, operation }: Copy, time: number): Result | undefined {
     this.#time = Math.max(this.#time, time)
     const command = encodeCommand({ session, seq: 1, ackedUpTo: 0, knownApplied, operation })
@@ -114,7 +112,7 @@ class Run {
 
   step(next: Step): void {
     switch (next.do) {
-      case 'ask': {
+      case 'send': {
         const { key, variant, skew } = next
         const notAfter = this.now + skew + REQUEST_TTL
         const request = { key, variant, at: this.now, notAfter, claimed: false }
@@ -138,7 +136,7 @@ class Run {
     this.network.push({ session, partition, knownApplied, operation, request })
   }
 
-  /** Mostly one of the newest; at times any that ever was. */
+  /** Usually delivers a recent message, and occasionally an old one. */
   #deliver(n: number): void {
     const { length } = this.network
     const back = n % 4 === 0 ? n % length : n % Math.min(length, 4)
@@ -162,7 +160,7 @@ class Run {
       this.#checkResult(request, result, result.revision === number)
   }
 
-  /** `isRun`: it ran just now. Else it was answered with what an earlier one did. */
+  /** `isRun` is true if the request ran just now, and false if it got a stored result. */
   #checkResult(request: SentRequest, result: Result, isRun: boolean): void {
     const ofKey = this.ran.filter((other) => other.request.key === request.key)
     if (isRun) {
@@ -172,7 +170,7 @@ class Run {
       expect(withinWindow, 'ran again').toEqual([])
       this.ran.push({ request, result })
     } else if (!this.#hasTimedOut(request)) {
-      // Of a run longer ago, if repeats prolonged what it left.
+      // The result may come from an older run if retries extended its retention.
       const same = ofKey.filter((other) => other.request.variant === request.variant)
       expect(same.map((one) => one.result)).toContainEqual(result)
       const before = ofKey.filter(
@@ -183,7 +181,7 @@ class Run {
     this.#tally(isRun ? 'ran' : 'answered', undefined)
   }
 
-  /** No call lasts longer (see runOnce): nobody waits for its answer any more. */
+  /** After REQUEST_TTL, no caller waits for the result. */
   #hasTimedOut({ at }: SentRequest): boolean {
     return this.now - at > REQUEST_TTL
   }
@@ -208,7 +206,7 @@ test('within ten minutes one key has one effect and one answer', () => {
     }),
     { numRuns: 250, endOnFailure: true }
   )
-  // Vacuity: what matters did happen.
+  // Make sure that the runs covered every relevant case.
   for (const name of ['ran', 'answered', 'claim', 'claim late', 'claim reused', 'once late']) {
     expect(counts.get(name) ?? 0, name).toBeGreaterThan(50)
   }

@@ -11,10 +11,6 @@ import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
 import { MapTable, SESSION } from './fixture.ts'
 
-// Goal: what bears an idempotency key runs once and is answered alike afterwards, another request
-// under the key is refused, nothing is forgotten early, all is forgotten in the end, and the memory
-// is bounded.
-
 const START = 1_000_000
 const MINUTE = 60_000
 
@@ -63,7 +59,7 @@ class Fixture {
     })
   }
 
-  /** A request under `key` that adds one to `n`; `digest` stands for what is asked. */
+  /** Increments `n` under the idempotency key `key`. `digest` identifies the request. */
   count(key: string, digest = 1, ttlMs = MINUTE): Result | undefined {
     return this.run(this.counting(key, digest, ttlMs))[0]
   }
@@ -92,7 +88,7 @@ const REUSED = { type: 'not-run', why: 'reused' }
 const LATE = { type: 'not-run', why: 'late' }
 const FULL = { type: 'not-run', why: 'full' }
 
-test('a repeat is answered with the first result and does not run, restarts or not', () => {
+test('a retry gets the first result without running, also after a restart', () => {
   const on = new Fixture()
   const first = on.count('a')
   expect(first).toEqual({ type: 'counted', value: 1, revision: 1 })
@@ -104,7 +100,7 @@ test('a repeat is answered with the first result and does not run, restarts or n
   expect(on.n).toBe('2')
 })
 
-test('a failed condition is a result, too', () => {
+test('a failed condition is stored like any other result', () => {
   const on = new Fixture()
   const create = (key: string): Operation => ({
     type: 'once',
@@ -121,7 +117,7 @@ test('a failed condition is a result, too', () => {
   expect(on.run(create('b'))).toEqual([{ type: 'conflict', revision: 1 }])
 })
 
-test('another request under the key is refused, and prolongs nothing', () => {
+test('a different request is refused and does not extend the retention', () => {
   const on = new Fixture()
   on.count('a')
   expect(on.count('a', 2)).toEqual(REUSED)
@@ -132,7 +128,7 @@ test('another request under the key is refused, and prolongs nothing', () => {
   expect(on.count('a', 2)).toMatchObject({ type: 'counted', value: 2 })
 })
 
-test('a claim takes the key for one request, and leaves it to that one to run', () => {
+test('a claim reserves the key without running the request', () => {
   const on = new Fixture()
   expect(on.claim('a')).toEqual({ type: 'done' })
   expect(on.claim('a')).toEqual({ type: 'done' })
@@ -146,7 +142,7 @@ test('a claim takes the key for one request, and leaves it to that one to run', 
   expect(on.machine.idempotencyKeyCount).toBe(1)
 })
 
-test('it is known for ten minutes and more after each repeat, and then no longer', () => {
+test('each retry extends the retention', () => {
   const on = new Fixture()
   const first = on.count('a')
   for (let i = 0; i < 5; i++) {
@@ -157,7 +153,7 @@ test('it is known for ten minutes and more after each repeat, and then no longer
   expect(on.count('a')).toMatchObject({ type: 'counted', value: 2 })
 })
 
-test('what comes late does not run, known or not, and no sooner than it may be known', () => {
+test('a late request never runs, but still gets a stored result', () => {
   const on = new Fixture()
   const late = on.counting('a')
   const other = on.counting('b')
@@ -174,14 +170,14 @@ test('what comes late does not run, known or not, and no sooner than it may be k
   expect(on.n).toBe('2')
 })
 
-test('a claim that was made does not let the request run after its time', () => {
+test('a claim does not let a request run after notAfter', () => {
   const on = new Fixture()
   on.claim('a')
   expect(on.count('a', 1, -1)).toEqual(LATE)
   expect(on.n).toBeUndefined()
 })
 
-test('a request whose time is too far ahead is refused, and prolongs nothing', () => {
+test('a notAfter too far ahead is refused and does not extend retention', () => {
   const on = new Fixture()
   const { aheadMsMax } = IDEMPOTENCY_LIMITS
   expect(on.count('a', 1, aheadMsMax + 1)).toEqual({ type: 'not-run', why: 'early' })
@@ -193,7 +189,7 @@ test('a request whose time is too far ahead is refused, and prolongs nothing', (
   expect(on.count('a')).toMatchObject({ type: 'counted', value: 2 })
 })
 
-test('when the memory is full new keys are refused and known ones answered', () => {
+test('at the limit, new keys are refused and known keys are answered', () => {
   const on = new Fixture({ idempotencyKeysMax: 3 })
   const first = on.count('a')
   on.claim('b')
@@ -207,7 +203,7 @@ test('when the memory is full new keys are refused and known ones answered', () 
   expect(on.count('d')).toMatchObject({ type: 'counted' })
 })
 
-test('all is forgotten in the end, some at a time, and nothing of it stays in the table', () => {
+test('expired keys are evicted gradually and leave no rows', () => {
   const on = new Fixture()
   const rowCount = (): number =>
     [...on.table.records.keys()].filter((at) => /^(69|71.)/.test(at)).length
@@ -230,7 +226,7 @@ test('all is forgotten in the end, some at a time, and nothing of it stays in th
   expect(rowCount()).toBe(0)
 })
 
-test('a flood of new keys frees the room it needs', () => {
+test('a burst of new keys evicts enough expired ones', () => {
   const on = new Fixture({ idempotencyKeysMax: 500 })
   on.run(...Array.from({ length: 500 }, (_, i) => on.counting(`old${i}`)))
   on.time += 12 * MINUTE + 1
@@ -239,7 +235,7 @@ test('a flood of new keys frees the room it needs', () => {
   expect(on.machine.idempotencyKeyCount).toBeLessThanOrEqual(500)
 })
 
-test('a key whose time is over and that was not forgotten yet is free', () => {
+test('an expired key can be reused before it is evicted', () => {
   const on = new Fixture()
   on.run(...Array.from({ length: 40 }, (_, i) => on.counting(`k${i}`)))
   on.time += 12 * MINUTE + 1
@@ -249,7 +245,7 @@ test('a key whose time is over and that was not forgotten yet is free', () => {
   expect(on.count('k39', 2)).toMatchObject({ type: 'counted', value: 41 })
 })
 
-test('a lost or changed record is found before it is used', () => {
+test('the integrity check detects a missing or corrupted record', () => {
   const on = new Fixture()
   on.run(on.counting('a'), on.counting('b'))
   on.machine.prepareFlush()
@@ -269,7 +265,7 @@ test('a lost or changed record is found before it is used', () => {
   }
 })
 
-test('the system group knows no idempotency keys', () => {
+test('the system group refuses idempotency keys', () => {
   const table = new MapTable()
   const machine = new StateMachine({ group: 0, table }, loadSavedState(undefined, NO_ROWS))
   const fixture = new Fixture()

@@ -5,9 +5,6 @@ import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
 import { META_KEY } from '../../../src/state/row-keys.ts'
 import { type MapTable, Runner } from './fixture.ts'
 
-// Goal: a snapshot or a table that lost, changed or gained one record is never taken for whole.
-// Method: one flush of some keys and a session, damaged in each way in turn.
-
 function flushed(): MapTable {
   const on = new Runner()
   for (const key of ['a', 'b', 'c', 'd']) on.put(key, key.repeat(200))
@@ -23,13 +20,13 @@ function check(table: MapTable): void {
   whole.finish()
 }
 
-test('what a flush left is whole', () => {
+test('a flushed table passes', () => {
   const table = flushed()
   expect(table.records.size).toBe(6)
   expect(() => check(table)).not.toThrow()
 })
 
-test('a record missing, from a later time or garbled shows', () => {
+test('a missing, corrupted or foreign row is detected', () => {
   const table = flushed()
   for (const [name, [key, value]] of table.records) {
     const hole = table.copy()
@@ -45,10 +42,10 @@ test('a record missing, from a later time or garbled shows', () => {
   later.put('a', 'other')
   const mixed = table.copy()
   for (const [name, record] of later.table.records) mixed.records.set(name, record)
-  expect(() => check(mixed)).toThrow(/not those/)
+  expect(() => check(mixed)).toThrow(/do not match the hash/)
 })
 
-test('a queue of idempotency keys with a hole shows, whatever the hashes say', () => {
+test('a gap in the eviction queue is detected without the state hash', () => {
   const on = new Runner()
   for (const key of [1, 2, 3]) {
     const idempotency = { key: Uint8Array.of(key), digest: new Uint8Array(32), notAfter: on.time }
@@ -68,11 +65,11 @@ test('a queue of idempotency keys with a hole shows, whatever the hashes say', (
   for (const [i] of queue.entries()) expect(() => checked(queue.toSpliced(i, 1))).toThrow(Malformed)
 })
 
-test('a record of no kind is refused', () => {
+test('a row of an unknown type is rejected', () => {
   expect(() => new IntegrityCheck().add(Uint8Array.of(0x7a), Uint8Array.of(1))).toThrow(Malformed)
 })
 
-test('a start refuses sessions that are not those of the flush', () => {
+test('loading rejects sessions that do not match the meta record', () => {
   const table = flushed()
   const meta = table.get(META_KEY)
   const sessions = [...table.records.values()].filter(([key]) => key.length === 17)

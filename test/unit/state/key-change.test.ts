@@ -5,8 +5,8 @@ import { changedKey, changedRecord, type KeyChange } from '../../../src/state/ke
 import { encodeBody } from '../../../src/state/log-entry.ts'
 import { Runner } from './fixture.ts'
 
-// Goal: whoever listens is told every change of a key, once, in the order of apply, with a position
-// that rises and a revision that rises for each key; and nothing that is no change.
+// The listener receives every change exactly once, in apply order. Events are written as "position
+// key value revision".
 
 function listening(): {
   readonly on: Runner
@@ -25,7 +25,7 @@ function listening(): {
   return { on, events, all }
 }
 
-test('puts, increments, touches and deletes are told with their numbers', () => {
+test('puts, increments, touches and deletes are reported', () => {
   const { on, events } = listening()
   on.put('a', '1')
   on.increment('a', 4)
@@ -34,7 +34,7 @@ test('puts, increments, touches and deletes are told with their numbers', () => 
   expect(events).toEqual(['1 a 1 1', '2 a 5 2', '3 a 5 3', '4 a gone 4'])
 })
 
-test('what changes nothing is not told', () => {
+test('a command that changes nothing is not reported', () => {
   const { on, events } = listening()
   on.delete('a')
   on.touch('a', 10)
@@ -45,7 +45,7 @@ test('what changes nothing is not told', () => {
   expect(events).toEqual(['4 t text 4'])
 })
 
-test('an expired key that is written over is told as gone, and then as written', () => {
+test('overwriting an expired key reports the expiry, then the write', () => {
   const { on, events, all } = listening()
   on.put('a', 'old', { ttlMs: 10 })
   on.time += 10
@@ -56,7 +56,7 @@ test('an expired key that is written over is told as gone, and then as written',
   expect(events.at(-1)).toBe('4 a newer 4')
 })
 
-test('an expired key that is deleted is told as expired', () => {
+test('deleting an expired key reports an expiry', () => {
   const { on, events } = listening()
   on.put('a', 'old', { ttlMs: 10 })
   on.time += 10
@@ -70,7 +70,7 @@ const gone = { type: 'delete', key: utf8('gone') } as const
 const put = (key: string, value: string) =>
   ({ type: 'put', key: utf8(key), value: utf8(value) }) as const
 
-test('a transaction in one group is told as one, with one position', () => {
+test('the changes of a transaction share one position', () => {
   const { on, events } = listening()
   on.put('old', 'x', { ttlMs: 5 })
   on.put('gone', 'x')
@@ -84,14 +84,14 @@ test('a transaction in one group is told as one, with one position', () => {
   expect(events.slice(2)).toEqual(['3 a 1 4', '3 old expired 3', '3 old 2 4', '3 gone gone 4'])
 })
 
-/** Under one and the same name, of a transaction of others. */
+/** Applies `operation` under a fixed transaction id from another session. */
 function asTransaction({ machine, time }: Runner, operation: Operation): void {
   const numbers = { session: 'f'.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 0 }
   const body = encodeBody(time, [encodeCommand({ ...numbers, operation })])
   machine.apply(machine.applied.index + 1, 1, body)
 }
 
-test('a prepared part is told at its decision, under the revision it was promised', () => {
+test('a prepared write is reported at commit, with its prepared revision', () => {
   const { on, events } = listening()
   on.put('gone', 'x')
   const work = { checks: [], writes: [put('a', '1'), gone] }
@@ -104,7 +104,7 @@ test('a prepared part is told at its decision, under the revision it was promise
   expect(events).toHaveLength(4)
 })
 
-test('what is aborted is not told', () => {
+test('an aborted write is not reported', () => {
   const { on, events } = listening()
   const work = { checks: [], writes: [put('a', '1')] }
   asTransaction(on, { type: 'prepare', anchor: 9, anchorKnownApplied: 0, work })

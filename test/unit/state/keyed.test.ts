@@ -16,9 +16,6 @@ import {
   workOf
 } from './transaction-site.ts'
 
-// Goal: in the group of its idempotency key a transaction happens once, whoever asks for it, and
-// what it answered is told to all others, until the key may be forgotten.
-
 const MINUTE_MS = 60_000
 
 const idempotent = (
@@ -47,7 +44,7 @@ const transact = (partition: PartitionFixture, work: Work, more = {}): Operation
 const counted = (value: number, revision: number) => ({ type: 'counted', value, revision })
 const OTHERS = { group: 2, applied: 9, results: [{ type: 'written', revision: 4 }] } as const
 const commit = { ...COMMIT, votes: [OTHERS] }
-/** Nothing of it is done here: the key's group has no other part in it. */
+/** The part of an anchor that stores only the idempotency key. */
 const NO_WORK = workOf([])
 
 const known = (seq: number, votes: unknown, responseData = 'shown') => ({
@@ -58,8 +55,8 @@ const known = (seq: number, votes: unknown, responseData = 'shown') => ({
   responseData: utf8(responseData)
 })
 
-describe('in one step', () => {
-  test('a repeat of another session has the first answer, and changes nothing', () => {
+describe('one-phase commit', () => {
+  test('a retry from another session gets the first result', () => {
     const on = new PartitionFixture()
     const votes = [{ group: 1, applied: 1, results: [counted(1, 1)] }]
     expect(on.result(1, transact(on, workOf([add('n')])))).toEqual({ type: 'transacted', votes })
@@ -69,14 +66,14 @@ describe('in one step', () => {
     expect(on.text('n')).toBe('1')
   })
 
-  test('its copy, too: under this number it never runs', () => {
+  test('a duplicate of the retry does not run either', () => {
     const on = new PartitionFixture()
     on.run(1, transact(on, workOf([add('n')])))
     on.run(1, transact(on, workOf([add('n')])), { session: B })
     expect(on.result(1, transact(on, workOf([add('n')])), { session: B })).toEqual(aborted('ended'))
   })
 
-  test('an answer without a write is kept like any other', () => {
+  test('the result of a transaction without writes is stored', () => {
     const on = new PartitionFixture()
     const votes = [{ group: 1, applied: 1, results: [] }]
     expect(on.result(1, transact(on, NO_WORK))).toEqual({ type: 'transacted', votes })
@@ -100,7 +97,7 @@ describe('in one step', () => {
     expect(on.text('n')).toBe('1')
   })
 
-  test('one that came to nothing takes the key and leaves the repeat free', () => {
+  test('a retry runs if the first attempt was aborted', () => {
     const on = new PartitionFixture()
     on.run(1, { ...put('n', 'text') })
     expect(on.result(2, transact(on, workOf([add('n')])))).toEqual(aborted('not_a_number'))
@@ -110,8 +107,8 @@ describe('in one step', () => {
   })
 })
 
-describe('in several groups', () => {
-  test('a repeat waits while it runs, and then has its answer, with the votes of all', () => {
+describe('two-phase commit', () => {
+  test('a retry is blocked until the commit, then gets all votes', () => {
     const on = new PartitionFixture()
     expect(on.result(1, create(on, workOf([add('n')])))).toMatchObject({ type: 'prepared' })
     const again = { session: B }
@@ -143,7 +140,7 @@ describe('in several groups', () => {
     expect(on.result(2, create(on, NO_WORK))).toEqual(known(1, votes))
   })
 
-  test('an abort lets the repeat run', () => {
+  test('a retry runs after an abort', () => {
     const on = new PartitionFixture()
     on.run(1, create(on, workOf([add('n')])))
     on.restart()
@@ -153,7 +150,7 @@ describe('in several groups', () => {
     expect(on.text('n')).toBe('1')
   })
 
-  test('a refusal by the key is remembered: a later copy is not placed', () => {
+  test('a duplicate of a refused attempt is refused too', () => {
     const on = new PartitionFixture()
     const late = create(on, workOf([add('n')]))
     on.time += MINUTE_MS + 1
@@ -164,8 +161,8 @@ describe('in several groups', () => {
   })
 })
 
-describe('what is kept is bounded', () => {
-  test('a key is forgotten after its time, and a request of before does not run', () => {
+describe('limits', () => {
+  test('after the key expires, the original request cannot run again', () => {
     const on = new PartitionFixture()
     const first = create(on, workOf([add('n')]))
     on.run(1, first)
@@ -177,7 +174,7 @@ describe('what is kept is bounded', () => {
     expect(on.result(4, create(on, workOf([add('n')])))).toMatchObject({ type: 'prepared' })
   })
 
-  test('a decision after that leaves nothing', () => {
+  test('a commit after the key was evicted stores nothing', () => {
     const on = new PartitionFixture()
     on.run(1, create(on, workOf([add('n')])))
     on.time += 12 * MINUTE_MS + 1
@@ -187,7 +184,7 @@ describe('what is kept is bounded', () => {
     on.restart()
   })
 
-  test('answers beyond 64 MiB are refused, and freed by aborts', () => {
+  test('responses beyond 64 MiB are refused until an abort frees space', () => {
     const on = new PartitionFixture()
     const responseData = 'x'.repeat(7 * 1024 * 1024)
     const under = (seq: number): Operation => {

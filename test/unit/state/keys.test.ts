@@ -10,12 +10,9 @@ import {
 import { dataKey } from '../../../src/state/row-keys.ts'
 import { Runner } from './fixture.ts'
 
-// Goal: each data command does what the contract (§3) says, condition by condition, and every
-// command, refused ones too, takes the next number.
-
 const result = (value: Result) => ({ type: 'result', result: value })
 
-test('a put is written under its number and keeps when it was created', () => {
+test('a put gets the next revision and keeps the creation revision', () => {
   const on = new Runner()
   expect(on.put('a', 'one')).toEqual(result({ type: 'written', revision: 1 }))
   expect(on.put('a', 'two')).toEqual(result({ type: 'written', revision: 2 }))
@@ -23,7 +20,7 @@ test('a put is written under its number and keeps when it was created', () => {
   expect(on.read('b')).toBeUndefined()
 })
 
-test('revisions go on after a delete', () => {
+test('revisions keep increasing after a delete', () => {
   const on = new Runner()
   on.put('a', 'one')
   expect(on.delete('a')).toEqual(result({ type: 'deleted', revision: 2 }))
@@ -34,7 +31,7 @@ test('revisions go on after a delete', () => {
   expect(on.machine.keyCount).toBe(1)
 })
 
-test('a condition that fails changes nothing but takes a number', () => {
+test('a failed condition changes nothing but advances the counter', () => {
   const on = new Runner()
   on.put('a', 'one')
   expect(on.put('a', 'x', { ifRevision: 0 })).toEqual(result({ type: 'conflict', revision: 1 }))
@@ -62,7 +59,7 @@ test('increment counts from zero and keeps the expiry', () => {
   expect(on.read('n')).toEqual(['1', 5, 1, undefined])
 })
 
-test('increment refuses what is no safe integer, before and after', () => {
+test('increment requires the value and the sum to be safe integers', () => {
   const on = new Runner()
   const max = Number.MAX_SAFE_INTEGER
   for (const [text, by] of [
@@ -87,7 +84,7 @@ test('only the canonical decimal text of a safe integer is a number', () => {
   for (const text of [...no, ...big]) expect(canonicalInteger(utf8(text)), text).toBeUndefined()
 })
 
-test('from its expiry on a key is absent to everything', () => {
+test('an expired key is absent for every operation', () => {
   const on = new Runner()
   on.put('a', '1', { ttlMs: 100 })
   on.time += 99
@@ -97,7 +94,7 @@ test('from its expiry on a key is absent to everything', () => {
   on.run({ type: 'tick' })
   expect(on.read('a')).toBeUndefined()
   expect(on.put('a', '2', { ifRevision: 1 })).toEqual(result({ type: 'conflict', revision: 0 }))
-  // The end of the old one has 5.
+  // The expiry takes revision 5.
   expect(on.increment('a', 4)).toEqual(result({ type: 'counted', value: 4, revision: 6 }))
   expect(on.read('a')).toEqual(['4', 6, 6, undefined])
   on.put('a', '2', { ttlMs: 0 })
@@ -125,7 +122,7 @@ test('a touch sets the expiry, keeps the value, and moves the revision', () => {
   expect(on.read('a')).toBeUndefined()
 })
 
-test('entry time never goes back, and no ttl is too long', () => {
+test('group time never decreases, and a huge TTL is capped', () => {
   const on = new Runner()
   on.put('a', '1', { ttlMs: 10 })
   on.time += 10
@@ -138,7 +135,7 @@ test('entry time never goes back, and no ttl is too long', () => {
   expect(on.read('b')?.[3]).toBe(Number.MAX_SAFE_INTEGER)
 })
 
-test('a record knows its key and every one of its bits', () => {
+test('the record hash covers the key and every byte', () => {
   for (const length of [0, 3, 100, 1_000]) {
     const at = dataKey(utf8('key'))
     const value = new Uint8Array(length).fill(65)

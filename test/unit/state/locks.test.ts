@@ -17,12 +17,9 @@ import {
   workOf
 } from './transaction-site.ts'
 
-// Goal: one lock, command by command: who holds it, who is next, and whom the store believes.
-// Every test restarts the machine between commands: nothing may hang on what is not in the table.
-
 const TTL = 1_000
 
-/** A site that restarts after each command, and numbers them. */
+/** Restarts the state machine after every command, to prove that all lock state is persisted. */
 class LockFixture {
   readonly partition = new PartitionFixture()
   #seq = 0
@@ -34,7 +31,7 @@ class LockFixture {
     return result
   }
 
-  /** The same command once more. */
+  /** Sends a duplicate of the last command. */
   again(operation: Operation): unknown {
     return this.partition.result(this.#seq, operation)
   }
@@ -46,7 +43,7 @@ class LockFixture {
     return { type: 'acquire', guard: false, key: utf8(key), shared, wait, ttlMs: TTL, owner }
   }
 
-  /** The token or ticket of who comes next. */
+  /** Requests the lock and returns the token or ticket. */
   request(options: Parameters<LockFixture['acquire']>[0] = {}): number {
     const result = this.do(this.acquire(options))
     return (result as { token?: number }).token ?? (result as { ticket: number }).ticket
@@ -57,7 +54,7 @@ class LockFixture {
     return locks.view({ guard: false, key: utf8(key) }, time, () => 7)
   }
 
-  /** What became of these tickets. */
+  /** Renews the entries. Returns the token of each new grant, or else the status. */
   statuses(...numbers: number[]): unknown[] {
     const { statuses } = this.do(renew(...numbers)) as { statuses: { type: string }[] }
     return statuses.map((one) => ('token' in one ? one.token : one.type))
@@ -73,7 +70,7 @@ const leave = (ticket: number): Operation => ({ type: 'leave', ...lock, ticket }
 const expire = (number: number, renewals: number): Operation => {
   return { type: 'expire', entries: [{ ...lock, number, renewals }] }
 }
-/** Of the store's own lock on that key, see docs/locks.md. */
+/** The pessimistic lock on the same key. */
 const guard = { guard: true, key: utf8('k') }
 const LOCK_KEY = {
   type: 'acquire',
@@ -89,7 +86,7 @@ const requires = (token: number): Check => ({ type: 'lock', ...lock, token })
 const granted = (token: number) => ({ type: 'granted', token, ttlMs: TTL })
 const LOST = { type: 'lost' }
 
-test('a free lock is granted at once, a held one in the order of those who wait', () => {
+test('a free lock is granted at once, and waiters are served in order', () => {
   const on = new LockFixture()
   expect(on.do(on.acquire({ owner: 'first' }))).toEqual(granted(2))
   on.partition.time += 500
@@ -99,7 +96,7 @@ test('a free lock is granted at once, a held one in the order of those who wait'
   expect(on.do(on.acquire())).toEqual({ type: 'waiting', ticket: 5, ahead: 1, holder })
   expect(on.statuses(2, 1, 4, 5, 99)).toEqual(['held', 2, 'queued', 'queued', 'lost'])
   expect(on.do(release(2))).toEqual({ type: 'released' })
-  // The number of a grant is drawn for it: after that of the release.
+  // The grant takes the counter value after that of the release.
   expect(on.statuses(4, 5)).toEqual([8, 'queued'])
   expect(on.view()).toMatchObject({ token: 8, waiters: 1, holders: 1, held: { token: 8 } })
   expect(on.do(release(2))).toEqual(LOST)
@@ -112,7 +109,7 @@ test('a free lock is granted at once, a held one in the order of those who wait'
   expect(on.request()).toBeGreaterThan(token)
 })
 
-test('a copy of an acquire takes no second place', () => {
+test('a duplicate acquire is not queued twice', () => {
   const on = new LockFixture()
   const first = on.request()
   const waiting = on.do(on.acquire())
@@ -122,7 +119,7 @@ test('a copy of an acquire takes no second place', () => {
   expect(on.view()).toMatchObject({ waiters: 0, holders: 1 })
 })
 
-test('those who share come in together, and overtake nobody', () => {
+test('shared requests are granted together but do not overtake waiters', () => {
   const on = new LockFixture()
   const readers = [on.request({ shared: true }), on.request({ shared: true })] as const
   const writer = on.request()
@@ -142,7 +139,7 @@ test('those who share come in together, and overtake nobody', () => {
   expect(on.view()).toMatchObject({ holders: 2, waiters: 0, token: b, held: { token: a } })
 })
 
-test('a waiter that leaves lets those behind it in, and cannot leave what it was granted', () => {
+test('leaving unblocks later waiters, but does not undo a grant', () => {
   const on = new LockFixture()
   const reader = on.request({ shared: true, owner: 'reader' })
   const writer = on.request()
@@ -155,19 +152,19 @@ test('a waiter that leaves lets those behind it in, and cannot leave what it was
   expect(on.statuses(reader, behind)).toEqual(['held', 'lost'])
 })
 
-test('what was renewed since does not expire, what was not does', () => {
+test('an entry expires only if it was not renewed meanwhile', () => {
   const on = new LockFixture()
   const first = on.request()
   const [second, third] = [on.request(), on.request()]
   on.do(renew(first))
   on.do(expire(first, 0))
   expect(on.view().held?.token).toBe(first)
-  // Whoever waits is skipped when it is not there any more.
+  // An expired waiter is skipped.
   on.do(expire(second, 0))
   on.do(expire(first, 1))
   expect(on.statuses(first, second)).toEqual(['lost', 'lost'])
   const [token] = on.statuses(third) as [number]
-  // By a ticket, or with a count of before the grant, nothing ends that is held.
+  // A holder does not expire by its ticket, or by an outdated renewal count.
   on.do(expire(third, 1))
   on.do(expire(token, 0))
   expect(on.view().held?.token).toBe(token)
@@ -182,7 +179,7 @@ test('a renewal sets a new ttl', () => {
   expect(on.partition.machine.locks.entry(lock, token)).toMatchObject({ ttlMs: 5_000, renewals: 1 })
 })
 
-test('what requires a lock happens while it is held with that token, and never after', () => {
+test('a fenced write succeeds only while its token holds the lock', () => {
   const on = new LockFixture()
   const first = on.request()
   const next = on.request()
@@ -198,7 +195,7 @@ test('what requires a lock happens while it is held with that token, and never a
   expect(on.partition.text('v')).toBe('four')
 })
 
-test('a lock stays where it is while a prepared transaction relies on it', () => {
+test('a lock is not released while a prepared transaction relies on it', () => {
   for (const committed of [true, false]) {
     const on = new LockFixture()
     const first = on.request()
@@ -236,7 +233,7 @@ test('several transactions may rely on one lock', () => {
   expect(on.do(release(token))).toEqual({ type: 'released' })
 })
 
-test('a lock and a group have so much room, and no more', () => {
+test('entries are limited per lock and per group', () => {
   const on = new LockFixture()
   const first = on.request()
   for (let i = 0; i < 3; i++) on.request()
@@ -249,7 +246,7 @@ test('a lock and a group have so much room, and no more', () => {
   expect(on.do(on.acquire({ key: 'fourth' }))).toMatchObject({ type: 'granted' })
 })
 
-test('of free locks the last token is remembered, of the latest few', () => {
+test('only the most recently freed locks keep their last token', () => {
   const on = new LockFixture()
   const tokens = ['a', 'b', 'c'].map((key) => {
     const token = on.request({ key })
@@ -257,11 +254,11 @@ test('of free locks the last token is remembered, of the latest few', () => {
     return token
   })
   expect(['a', 'b', 'c'].map((key) => on.view(key).token)).toEqual([0, tokens[1], tokens[2]])
-  // Whatever is forgotten, no token comes twice.
+  // Tokens keep increasing after a lock is evicted.
   expect(on.request({ key: 'a' })).toBeGreaterThan(tokens[2] as number)
 })
 
-test('a lock, a guard and a value of one name are three things', () => {
+test('locks, pessimistic locks and values have separate namespaces', () => {
   const on = new LockFixture()
   on.do(put('k', 'value'))
   const token = on.request()
@@ -280,7 +277,7 @@ test('a lock, a guard and a value of one name are three things', () => {
   expect(on.partition.machine.locks.isHeld({ ...lock, guard: true }, guard.token)).toBe(true)
 })
 
-test('the state tells the places of its locks to who listens, and what becomes of them', () => {
+test('the listener receives existing entries and every later change', () => {
   const on = new PartitionFixture()
   const fixture = new LockFixture()
   on.result(1, fixture.acquire())
@@ -306,7 +303,7 @@ test('the state tells the places of its locks to who listens, and what becomes o
   ])
 })
 
-test('a guarded key refuses transactions, has writes wait, and lets through who shows it', () => {
+test('a pessimistic lock blocks writes and aborts other transactions', () => {
   const on = new LockFixture()
   const { token } = on.do(LOCK_KEY) as { token: number }
   const blocked = { type: 'blocked', by: { lockedKey: lock.key } }
@@ -317,7 +314,7 @@ test('a guarded key refuses transactions, has writes wait, and lets through who 
   const prepared = prepare(workOf([put('k', 'x')]))
   expect(on.partition.result(1, prepared, { session: B })).toEqual(refused)
   expect(on.do(put('free', 'x'))).toMatchObject({ type: 'written' })
-  // A lock of that name is no guard, and shows nothing.
+  // A user lock of the same name does not count as the pessimistic lock.
   const own = on.request()
   expect(on.do(transact(workOf([put('k', 'x')], [requires(own)])))).toEqual(refused)
   expect(on.do(transact(workOf([put('k', 'mine')], [holdsKeyLock(token)])))).toMatchObject({
@@ -326,13 +323,13 @@ test('a guarded key refuses transactions, has writes wait, and lets through who 
   expect(on.partition.text('k')).toBe('mine')
 })
 
-test('a guard ends with the commit it was for; one that is shared does not', () => {
+test('a commit releases an exclusive pessimistic lock, not a shared one', () => {
   const on = new LockFixture()
   const { partition } = on
   const first = on.do(LOCK_KEY) as { token: number }
   on.do(transact(workOf([put('k', 'one')], [holdsKeyLock(first.token)])))
   expect(on.do(unlockKey(first.token))).toEqual({ type: 'lost' })
-  // It is no condition: where nobody has the key to himself it passes without.
+  // A lost pessimistic lock does not abort the transaction while the key is unlocked.
   on.do(transact(workOf([put('k', 'two')], [holdsKeyLock(first.token)])))
   expect(partition.text('k')).toBe('two')
 
@@ -354,7 +351,7 @@ test('a guard ends with the commit it was for; one that is shared does not', () 
   expect(on.do(unlockKey(shared.token))).toEqual({ type: 'released' })
 })
 
-test('what stands right behind the end of a guard comes before the next who has it', () => {
+test('a write in the same entry as a release runs before the next holder', () => {
   const on = new PartitionFixture()
   const { token } = on.result(1, LOCK_KEY) as { token: number }
   on.result(2, LOCK_KEY)
@@ -372,7 +369,7 @@ test('what stands right behind the end of a guard comes before the next who has 
   expect(on.text('k')).toBe('between')
 })
 
-test('a guard that expires lets others write', () => {
+test('an expired pessimistic lock no longer blocks writes', () => {
   const on = new LockFixture()
   const { token } = on.do(LOCK_KEY) as { token: number }
   on.do(LOCK_KEY)

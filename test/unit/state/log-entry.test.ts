@@ -3,9 +3,7 @@ import { expect, test } from 'vitest'
 import { Malformed } from '../../../src/protocol/bytes.ts'
 import { decodeBody, encodeBody } from '../../../src/state/log-entry.ts'
 
-// Goal: an entry's body comes back as it was made, and anything else is Malformed, never more.
-
-test('a body comes back as it was', () => {
+test('an entry body round-trips', () => {
   const commands = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 20 })
   fc.assert(
     fc.property(fc.maxSafeNat(), commands, fc.constantFrom(1, 2, 3), (time, original, version) => {
@@ -19,7 +17,7 @@ test('a body comes back as it was', () => {
   )
 })
 
-test('what is no body is Malformed', () => {
+test('an invalid body throws Malformed', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
       try {

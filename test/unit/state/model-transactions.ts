@@ -6,26 +6,23 @@ import type { Check, TransactionId, Work } from '../../../src/protocol/transacti
 import type { KeyRecord } from '../../../src/state/keys.ts'
 import type { ApplyResult } from '../../../src/state/state-machine.ts'
 
-/** By whom a command is blocked is for those who wait, and no part of the state. */
+/** Omits the identity of the blocker, which is not part of the state. */
 export type ModelAnswer =
   | Exclude<ApplyResult, { readonly type: 'blocked' }>
   | { readonly type: 'blocked' }
 
-/** What the model of a partition lends to that of its transactions. */
 interface ModelDeps {
   read(key: Uint8Array): KeyRecord | undefined
   dryRun<T>(run: (change: (operation: DataOperation) => KeyResult) => T): T
-  /** What stands there, expired or not. */
+  /** Also returns expired records. */
   stored(key: Uint8Array): KeyRecord | undefined
-  /** These are about to be written, by one part. */
+  /** Takes an extra counter value if any of these keys has expired. */
   countExpiry(keys: readonly Uint8Array[]): void
   set(key: Uint8Array, record: KeyRecord | undefined): void
   remember(id: TransactionId, result: Result): boolean
   storedResult(id: TransactionId): Result | undefined
   acked(id: TransactionId): number
-  /** Commands of this one's session with a lower basis may have run, and be forgotten. */
   minKnownApplied(id: TransactionId): number
-  /** As if nobody held it. */
   readIgnoringHolds(key: Uint8Array): KeyRecord | undefined
 }
 
@@ -42,7 +39,6 @@ interface ModelPart {
   readonly writes: readonly Write[]
 }
 
-/** In which entry, and at which time. */
 interface LogPosition {
   readonly index: number
   readonly time: number
@@ -53,7 +49,7 @@ type Planned = Pick<ModelPart, 'reads' | 'writes'> & { readonly results: readonl
 const GROUP = 1
 const nameOf = ({ session, seq }: TransactionId): string => `${session} ${seq}`
 
-/** What transactions mean in one partition: lists, and a search through all of them each time. */
+/** A reference model of transactions in one partition, using linear search instead of indexes. */
 export class ModelTransactions {
   readonly #deps: ModelDeps
   readonly parts = new Map<string, ModelPart>()
@@ -77,7 +73,7 @@ export class ModelTransactions {
     return Math.min(...holders.map(({ time }) => time))
   }
 
-  /** Undefined: it is no decision. */
+  /** Returns undefined if the command is not a decision. */
   decide({ session, seq, operation }: Command): Result | undefined {
     const id = { session, seq }
     const record = this.records.get(nameOf(id))
@@ -125,7 +121,7 @@ export class ModelTransactions {
     }
   }
 
-  /** Undefined: it has nothing to do with transactions. */
+  /** Returns undefined if transactions do not affect the operation. */
   run(id: TransactionId, operation: Operation, at: LogPosition): Result | 'blocked' | undefined {
     switch (operation.type) {
       case 'put':
@@ -194,7 +190,7 @@ export class ModelTransactions {
 
   #plan({ checks, writes }: Work): Planned | AbortReason {
     const isForeign = checks.some(({ key }) => {
-      // What only its holders keep from expiring is nothing to rely on.
+      // A check must wait if only a hold keeps its key from expiring.
       const isLate = this.#deps.read(key) !== undefined && !this.#deps.readIgnoringHolds(key)
       return this.#isWritten(key) || isLate
     })
@@ -219,7 +215,7 @@ export class ModelTransactions {
   }
 
   #isTrue(check: Check): boolean {
-    if (check.type === 'lock') throw new Error('the model knows no locks')
+    if (check.type === 'lock') throw new Error('the model does not support locks')
     const record = this.#deps.read(check.key)
     if (check.type === 'exists') return (record !== undefined) === check.exists
     if (check.type === 'revision') return (record?.revision ?? 0) === check.revision

@@ -24,9 +24,7 @@ interface ModelIdempotencyRecord {
   readonly result: Result | undefined
 }
 
-/**
- * What a partition means, said as plainly as possible: no bytes, no order of use, no dirty sets.
- */
+/** A reference model of a partition, without encoding, LRU order or dirty tracking. */
 export class Model {
   readonly #limits: SessionLimits & IdempotencyLimits
   readonly #idempotencyKeys = new Map<string, ModelIdempotencyRecord>()
@@ -55,7 +53,7 @@ export class Model {
   #time = 0
   #minKnownApplied = 0
 
-  /** Takes it that the memory for idempotency keys is never full. */
+  /** Assumes that the limit of idempotency keys is never reached. */
   constructor(limits: SessionLimits & IdempotencyLimits) {
     this.#limits = limits
   }
@@ -74,7 +72,6 @@ export class Model {
     return commands.map((command) => this.#command(index, command))
   }
 
-  /** Whether a session had to make room for another. */
   get hasEvictedForSpace(): boolean {
     return this.#minKnownApplied > 0
   }
@@ -124,7 +121,7 @@ export class Model {
     return { type: 'result', result }
   }
 
-  /** It is used now, and opened if it is not known. */
+  /** Marks the session as used, and opens it if necessary. */
   #use(id: string, minKnownApplied: number): ModelSession {
     const session = this.#sessions.get(id) ?? {
       minKnownApplied,
@@ -141,7 +138,7 @@ export class Model {
     return session
   }
 
-  /** Who was used in the same entry was used in the order of the commands; some may not go. */
+  /** The least recently used session that is neither pinned nor `known`. */
   #oldestBut(known: ModelSession | undefined): ModelSession | undefined {
     return [...this.#sessions]
       .filter(([id, session]) => !this.transactions.holds(id) && session !== known)
@@ -157,7 +154,7 @@ export class Model {
     return Math.max(0, this.#index - this.#limits.indexWindow, this.#minKnownApplied)
   }
 
-  /** For one more result; of a session that is `known`, or of a new one. */
+  /** Makes space for one more result, and for a new session unless `known` is given. */
   #evictForSpace(known?: ModelSession): boolean {
     const { resultsMax, sessionsMax } = this.#limits
     for (;;) {
@@ -182,7 +179,7 @@ export class Model {
     return true
   }
 
-  /** What `run` makes of the keys, which stay as they are. */
+  /** Calls `run` on a temporary copy of the keys. */
   #dryRun<T>(run: (change: (operation: DataOperation) => KeyResult) => T): T {
     const before = this.#keys
     this.#keys = new Map(before)
@@ -193,7 +190,7 @@ export class Model {
     return fresh
   }
 
-  /** What is written over an expired key takes a second number. */
+  /** Overwriting an expired key takes a second counter value. */
   #countExpiry(keys: readonly Uint8Array[]): void {
     const isExpired = (key: Uint8Array): boolean =>
       this.#keys.has(hex(key)) && this.#readAt(key, this.#time) === undefined
@@ -214,11 +211,11 @@ export class Model {
     if (operation.type === 'claim') return this.#runIdempotent(operation.idempotency, undefined)
     if (operation.type === 'once')
       return this.#runIdempotent(operation.idempotency, operation.operation)
-    if (!isDataOperation(operation)) throw new Error(`the model knows no ${operation.type}`)
+    if (!isDataOperation(operation)) throw new Error(`the model lacks ${operation.type}`)
     return this.#change(operation)
   }
 
-  /** `operation` undefined: the key is only claimed. */
+  /** Without `operation`, the key is only claimed. */
   #runIdempotent(
     { key, digest, notAfter }: IdempotentRequest,
     operation: DataOperation | undefined
@@ -247,7 +244,7 @@ export class Model {
       return { type: 'conflict', revision }
     }
     const name = hex(operation.key)
-    // The expiry takes the number before; a transaction has seen to that.
+    // A transaction has already counted the expiry before its dry run.
     if (['put', 'increment'].includes(operation.type) && !this.#isDryRun) {
       this.#countExpiry([operation.key])
     }

@@ -12,10 +12,9 @@ import { MapTable } from './fixture.ts'
 import { Model } from './model.ts'
 import type { ModelAnswer } from './model-transactions.ts'
 
-// Goal: under any order of copies, losses and restarts no command runs twice, each answer is the
-// model's, and replicas that applied the same entries are the same. Method: clients that keep the
-// rules of exactly-once, a network that keeps every copy for ever and delivers any of them at any
-// time, tiny limits so that sessions come and go, and two replicas of which one restarts at will.
+// Compares two replicas, one of which restarts at random, with the reference model. The network can
+// drop, reorder and redeliver any command, and tiny limits force sessions to be evicted. No command
+// may run twice, and all results and states must agree.
 
 const LIMITS = {
   sessionsMax: 3,
@@ -32,7 +31,7 @@ const LIMITS = {
 const SESSIONS = ['1', '2', '3', '4'].map((digit) => digit.repeat(32))
 const KEYS = ['a', 'b', 'c'].map(utf8)
 
-/** Of a transaction that is drawn later. */
+/** The transaction is chosen when the step runs. */
 type Decision =
   | Extract<TransactionOperation, { type: 'commit' | 'abort' | 'resolve' }>
   | { readonly type: 'forget' }
@@ -54,7 +53,6 @@ const condition = fc.oneof(
 const ttl = fc.option(fc.nat(80), { nil: undefined, freq: 2 })
 const value = fc.constantFrom('', '7', '-3', '01', 'text').map(utf8)
 
-/** Without undefined fields, which the types do not allow. */
 function withoutUndefined<T extends object>(record: T): T {
   return Object.fromEntries(Object.entries(record).filter(([, v]) => v !== undefined)) as T
 }
@@ -74,7 +72,7 @@ const data: fc.Arbitrary<DataOperation> = fc.oneof(
     .map((fields) => withoutUndefined({ type: 'touch', ...fields }) as DataOperation)
 )
 
-/** Its time counts from when it is sent. */
+/** `notAfter` is relative until the command is sent. */
 const idempotency = fc.record({
   key: fc.constantFrom('x', 'y').map(utf8),
   digest: fc.constantFrom(0, 1).map((byte) => new Uint8Array(32).fill(byte)),
@@ -236,7 +234,7 @@ class Run {
     }
   }
 
-  /** Whatever transaction it is of, at whatever time: it may be sent by anybody, in any order. */
+  /** Sends a decision for a random transaction, regardless of its state. */
   #decide(which: number, decision: Decision): void {
     const transactions = this.network.filter(({ operation: { type } }) => {
       return type === 'create' || type === 'prepare'
@@ -276,7 +274,7 @@ class Run {
     expect(this.restarted.machine.transactions.counts).toEqual(counts)
   }
 
-  /** One of the newest, or any that was ever sent: a copy is never too late to come. */
+  /** Usually picks a recent command, and occasionally an old one. */
   #copy(n: number): Command {
     const { length } = this.network
     const back = n % 3 === 0 ? n % length : n % Math.min(length, 6)
@@ -284,8 +282,7 @@ class Run {
   }
 
   /**
-   * What a command wrote bears a number it took when it ran, one of those `taken` by its entry: a
-   * second number, a second run.
+   * Detects a command that ran twice by its second revision. `taken` is the entry's counter range.
    */
   #count(
     command: Command,
@@ -299,7 +296,7 @@ class Run {
     if (answer.type !== 'result' || !('revision' in answer.result)) return
     const { revision } = answer.result
     const isNew = revision > taken.above && revision <= taken.upTo
-    // Another command may have run for it.
+    // The result may come from another command with the same idempotency key.
     if (command.operation.type === 'once') {
       if (!isNew) this.stored++
       return
@@ -308,7 +305,7 @@ class Run {
     const name = `${command.session} ${command.seq}`
     const first = this.ran.get(name)
     this.ran.set(name, revision)
-    if (first === undefined) expect(isNew, `${name} has an old number`).toBe(true)
+    if (first === undefined) expect(isNew, `${name} has an old revision`).toBe(true)
     else {
       this.duplicates++
       expect(revision, `${name} ran again`).toBe(first)
@@ -330,7 +327,7 @@ class Run {
   }
 }
 
-test('copies, reorder and restarts never change what happens', () => {
+test('replicas match the model under duplicates, reordering and restarts', () => {
   let ran = 0
   let duplicates = 0
   let expired = 0
@@ -355,8 +352,7 @@ test('copies, reorder and restarts never change what happens', () => {
     }),
     { numRuns: 350 }
   )
-  // Vacuity: commands ran, copies of them came, and copies came after their session had gone. The
-  // bounds are half of what is usual, as chance decides how many.
+  // Make sure that the runs covered every relevant case. The bounds are half the typical counts.
   expect(ran).toBeGreaterThan(250)
   expect(duplicates).toBeGreaterThan(700)
   expect(expired).toBeGreaterThan(800)
@@ -365,6 +361,5 @@ test('copies, reorder and restarts never change what happens', () => {
     [blocked, transacted, ended].every((count) => count > 50),
     `${blocked} ${transacted} ${ended}`
   ).toBe(true)
-  // ... and sessions had to go before their time to make room.
   expect(runsWithEviction).toBeGreaterThan(100)
 })

@@ -6,8 +6,7 @@ import { encodeBody } from '../../../src/state/log-entry.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
 import { Runner, SESSION } from './fixture.ts'
 
-// Goal: the state of a group begins a new one: its keys go on, and nobody who had to do with the
-// old group is answered as if nothing had happened.
+// Tests StateMachine.restart, which starts a new group from an existing state.
 
 const START = { applied: { index: 5_000, term: 3 }, counter: 5_000, configuration: utf8('alone') }
 const JOB = { guard: false, key: utf8('job') } as const
@@ -21,7 +20,6 @@ function restarted(runner: Runner): StateMachine {
   return new StateMachine({ group: 1, table: runner.table }, runner.table.saved())
 }
 
-/** As a client sends it that knew the group up to `basis`. */
 function run(state: StateMachine, operation: Operation, knownApplied: number, seq = 1): unknown {
   const command = { session: SESSION, seq, ackedUpTo: 0, knownApplied, operation }
   const { index } = state.applied
@@ -29,7 +27,7 @@ function run(state: StateMachine, operation: Operation, knownApplied: number, se
   return answer?.type === 'result' ? answer.result : answer
 }
 
-test('keys are what they were, and new revisions are above all old ones', () => {
+test('keys are kept, and new revisions are above all old ones', () => {
   const runner = new Runner()
   runner.put('key', 'value')
   const state = restarted(runner)
@@ -54,7 +52,7 @@ test('a command of an old session does not run, whether it had run or not', () =
   expect(utf8Text(state.read(utf8('count'))?.value ?? utf8(''))).toBe('1')
 })
 
-test('locks are free, and what waited for them waits no more', () => {
+test('all holders and waiters of locks are dropped', () => {
   const runner = new Runner()
   const acquire = { type: 'acquire', ...JOB, shared: false, wait: true, ttlMs: 60_000 } as const
   runner.run({ ...acquire, owner: 'first' })

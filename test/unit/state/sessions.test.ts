@@ -7,9 +7,6 @@ import type { SessionLimits } from '../../../src/state/sessions.ts'
 import { type ApplyResult, StateMachine } from '../../../src/state/state-machine.ts'
 import { MapTable } from './fixture.ts'
 
-// Goal: a command runs once whatever copies of it come, sessions stay bounded, and none goes while
-// a copy that could run again may be on its way (design §7, Exactly once).
-
 const LIMITS: SessionLimits = {
   sessionsMax: 2,
   sessionResultsMax: 3,
@@ -32,7 +29,7 @@ class Group {
     this.machine = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
   }
 
-  /** One more entry, holding one copy of increment (session, seq). */
+  /** Applies an entry with one increment command. */
   send(
     session: string,
     seq: number,
@@ -66,7 +63,7 @@ const counted = (value: number, revision: number) => ({
 })
 const rejected = (code: string, applied: number) => ({ type: 'rejected', code, applied })
 
-test('a copy gets the first answer and changes nothing, over restarts too', () => {
+test('a duplicate gets the first result, also after a restart', () => {
   const on = new Group()
   expect(on.machine.lookup(A, 1)).toBeUndefined()
   expect(on.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
@@ -86,7 +83,7 @@ test('commands of one session may come in any order', () => {
   expect(on.send(A, 2)).toEqual(counted(3, 3))
 })
 
-test('what was acknowledged is refused, its result gone', () => {
+test('an acknowledged command is rejected as stale', () => {
   const on = new Group()
   on.send(A, 1)
   on.send(A, 2)
@@ -98,7 +95,7 @@ test('what was acknowledged is refused, its result gone', () => {
   expect(on.value).toBe('3')
 })
 
-test('an acknowledgement far ahead frees all before it', () => {
+test('an acknowledgement far ahead frees all earlier results', () => {
   const on = new Group()
   on.send(A, 1)
   on.send(A, 2)
@@ -108,7 +105,7 @@ test('an acknowledgement far ahead frees all before it', () => {
   expect(on.send(A, 2 ** 50 + 4, { acked: 2 ** 50 })).toEqual(rejected('overloaded', 6))
 })
 
-test('an unknown session is opened only near its basis', () => {
+test('a session opens only if knownApplied is within the window', () => {
   const on = new Group()
   on.skip(10)
   expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 11))
@@ -117,14 +114,14 @@ test('an unknown session is opened only near its basis', () => {
   expect(on.machine.sessions.count).toBe(1)
 })
 
-test('a session that is known may use an old basis as long as it likes', () => {
+test('an open session accepts a knownApplied outside the window', () => {
   const on = new Group()
   on.send(A, 1, { knownApplied: 0 })
   on.skip(100)
   expect(on.send(A, 2, { knownApplied: 1 })).toEqual(counted(2, 2))
 })
 
-test('a session goes by itself only after both entries and time unused', () => {
+test('a session expires after enough idle entries and idle time', () => {
   const on = new Group({ ...LIMITS, sessionsMax: 3 })
   on.send(A, 1)
   on.send(B, 1)
@@ -142,7 +139,7 @@ test('a session goes by itself only after both entries and time unused', () => {
   expect(on.machine.lookup(C, 1)).toEqual(counted(3, 3))
 })
 
-test('who goes first is the same after a restart, whatever the order of the records', () => {
+test('the eviction order survives a restart, in any row order', () => {
   for (const backwards of [false, true]) {
     const on = new Group()
     on.send(A, 1)
@@ -157,7 +154,7 @@ test('who goes first is the same after a restart, whatever the order of the reco
   }
 })
 
-test('unused time alone does not make a session go, nor do entries alone', () => {
+test('idle time alone or idle entries alone do not expire a session', () => {
   const on = new Group({ ...LIMITS, sessionsMax: 3 })
   on.send(A, 1)
   on.time += 1_000_000
@@ -170,7 +167,7 @@ test('unused time alone does not make a session go, nor do entries alone', () =>
   expect(slow.send(C, 1)).toEqual(rejected('overloaded', 1_003))
 })
 
-test('where all places are taken one unused for long makes room, however few entries', () => {
+test('a full table evicts an idle session regardless of the index window', () => {
   const on = new Group()
   on.send(A, 1)
   on.send(B, 1)
@@ -185,7 +182,7 @@ test('where all places are taken one unused for long makes room, however few ent
   expect(on.machine.sessions.count).toBe(2)
 })
 
-test('no copy from before a session made room runs again, whoever comes and goes after', () => {
+test('a duplicate never runs after its session was evicted for space', () => {
   const on = new Group()
   on.send(A, 1, { knownApplied: 0 })
   on.send(B, 1)
@@ -197,7 +194,7 @@ test('no copy from before a session made room runs again, whoever comes and goes
   expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 6))
   on.restart()
   expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 7))
-  // Places are free again: what made room is remembered all the same.
+  // The minimum still applies when the table is no longer full.
   on.skip(3)
   on.time += 101
   expect(on.send(B, 9, { acked: 8 })).toEqual(counted(5, 8))
@@ -205,7 +202,7 @@ test('no copy from before a session made room runs again, whoever comes and goes
   expect(on.value).toBe('5')
 })
 
-test('a session opened anew refuses copies from before it went', () => {
+test('a reopened session rejects duplicates from before its eviction', () => {
   const on = new Group()
   on.send(A, 1, { knownApplied: 0 })
   on.skip(20)
@@ -217,7 +214,7 @@ test('a session opened anew refuses copies from before it went', () => {
   expect(on.value).toBe('2')
 })
 
-test('a copy keeps its session young, a refused command does not', () => {
+test('a duplicate refreshes its session, but a rejected command does not', () => {
   const on = new Group()
   on.send(A, 1)
   on.send(B, 1)
@@ -233,7 +230,7 @@ test('a copy keeps its session young, a refused command does not', () => {
   expect(on.machine.lookup(B, 2)).toBeUndefined()
 })
 
-test('unacknowledged results are bounded per session and in all', () => {
+test('unacknowledged results are limited per session and in total', () => {
   const on = new Group()
   for (let seq = 1; seq <= 3; seq++) on.send(A, seq)
   expect(on.send(A, 4)).toEqual(rejected('overloaded', 4))
@@ -245,7 +242,7 @@ test('unacknowledged results are bounded per session and in all', () => {
   expect(on.value).toBe('6')
 })
 
-test('results of who is gone for long make room for those of others, known or new', () => {
+test('idle sessions are evicted when the result limit is reached', () => {
   for (const [name, gone] of [
     [B, A],
     [C, B]
@@ -256,12 +253,12 @@ test('results of who is gone for long make room for those of others, known or ne
     expect(on.send(name, 2)).toEqual(rejected('overloaded', 6))
     on.time += 101
     expect(on.send(name, 2)).toEqual(counted(6, 7))
-    // A late copy from before finds no session that it could open.
+    // A delayed duplicate cannot reopen the evicted session.
     expect(on.send(gone, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 8))
   }
 })
 
-test('results that tell of many keys are bounded by those: the record fits a frame', () => {
+test('the number of keys in the results of a session is limited', () => {
   const group = new Group({ ...LIMITS, sessionResultsMax: 10_000, resultsMax: 10_000 })
   const writes = Array.from({ length: 400 }, (_, i) => {
     return { type: 'put', key: utf8(`k${i}`), value: utf8('v') } as const
@@ -279,7 +276,7 @@ test('results that tell of many keys are bounded by those: the record fits a fra
   expect([transact(4), transact(4, 1), transact(5, 3)]).toEqual(['rejected', 'result', 'result'])
 })
 
-test('a session that goes takes its record along', () => {
+test('evicting a session deletes its row', () => {
   const on = new Group()
   on.send(A, 1)
   on.machine.prepareFlush()
@@ -298,7 +295,7 @@ test('a session that goes takes its record along', () => {
   expect(on.machine.sessions.count).toBe(1)
 })
 
-test('the last places are for nodes, also where a table was full once', () => {
+test('the last tenth of the session slots is reserved for nodes', () => {
   const on = new Group({ ...LIMITS, sessionsMax: 20, resultsMax: 100, indexWindow: 1_000 })
   const name = (i: number): string => i.toString(16).padStart(32, '0')
   const isOpenTo = (i: number): boolean =>
@@ -309,7 +306,7 @@ test('the last places are for nodes, also where a table was full once', () => {
     on.time += 1
   }
   expect(isOpenTo(1)).toBe(true)
-  // Those that went unused for long enough make room: for two of them nodes, then for clients.
+  // Idle sessions count as free slots: the first two for nodes, further ones for clients.
   on.time += 82
   on.send(name(20), 2)
   expect(isOpenTo(21)).toBe(false)

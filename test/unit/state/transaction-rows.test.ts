@@ -17,10 +17,7 @@ import {
   workOf
 } from './transaction-site.ts'
 
-// Goal: what a table keeps of transactions is no more than what is asked for, goes with them, and
-// is not taken for whole with a row too few or two that cannot be.
-
-test('what a part holds is bounded by what was asked for', () => {
+test('a part stores one row per key, and none after it is resolved', () => {
   const on = new PartitionFixture()
   const value = 'v'.repeat(10_000)
   const keys = Array.from({ length: 50 }, (_, i) => `key${i}`)
@@ -44,7 +41,7 @@ test('what a part holds is bounded by what was asked for', () => {
   expect([...on.table.records.values()].some(([key]) => key[0] === 0x74)).toBe(false)
 })
 
-test('parts with holes, and holds of no part, are told', () => {
+test('missing and orphaned holds are detected', () => {
   const on = new PartitionFixture()
   on.run(1, prepare(workOf([add('a'), drop('b')], [exists('c', false)])))
   on.run(2, create(workOf([add('d')])))
@@ -62,7 +59,7 @@ test('parts with holes, and holds of no part, are told', () => {
   }
 })
 
-test('a key that is held twice is told', () => {
+test('conflicting holds are detected', () => {
   const rowsOf = (seq: number, work: Work): readonly Row[] => {
     const on = new PartitionFixture()
     on.run(seq, prepare(work))

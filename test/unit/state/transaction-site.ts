@@ -63,7 +63,6 @@ export const forget = (seq: number): TransactionOperation => {
 export const ended = (committed: boolean) => ({ type: 'ended', committed })
 export const aborted = (why: string) => ({ type: 'aborted', why })
 
-/** One group, and single commands for it. */
 export class PartitionFixture {
   readonly table = new MapTable()
   machine: StateMachine
@@ -73,7 +72,7 @@ export class PartitionFixture {
     this.machine = this.#open()
   }
 
-  /** In an entry of its own; what it answers. */
+  /** Applies the command in its own entry. */
   run(seq: number, operation: Operation, more: Partial<Command> = {}): ApplyResult {
     const index = this.machine.applied.index + 1
     const numbers = { session: A, seq, ackedUpTo: 0, knownApplied: index - 1 }
@@ -81,7 +80,7 @@ export class PartitionFixture {
     return this.machine.apply(index, 1, encodeBody(this.time, [bytes]))[0] as ApplyResult
   }
 
-  /** The same, of what ran. */
+  /** Like `run`, but unwraps the result. */
   result(seq: number, operation: Operation, more: Partial<Command> = {}): unknown {
     const answer = this.run(seq, operation, more)
     return answer.type === 'result' ? answer.result : answer

@@ -24,10 +24,7 @@ import {
   workOf
 } from './transaction-site.ts'
 
-// Goal: one group's share of a transaction, whatever comes in whatever order: it is decided once,
-// holds what it must until then, and leaves nothing but what somebody may still ask for.
-
-test('at the anchor: created, committed and forgotten, each time with the same answer', () => {
+test('create, commit and forget are idempotent at the anchor', () => {
   const on = new PartitionFixture()
   const work = workOf([add('n')])
   const vote = { group: 1, applied: 1, results: [{ type: 'counted', value: 1, revision: 1 }] }
@@ -51,7 +48,7 @@ test('at the anchor: created, committed and forgotten, each time with the same a
     on.restart()
   }
   expect(on.result(1, create(work))).toEqual({ type: 'transacted', votes: [vote] })
-  // Its client has its answer: all that is left is that it has.
+  // Once the client acknowledges the result, the outcome is dropped.
   on.run(2, add('m'), { ackedUpTo: 1 })
   expect(on.outcome(1)).toEqual({ type: 'gone' })
   expect(on.result(1, ABORT)).toEqual({ type: 'gone' })
@@ -59,7 +56,7 @@ test('at the anchor: created, committed and forgotten, each time with the same a
   expect([on.text('n'), on.left]).toEqual(['1', [0, 0]])
 })
 
-test('at another participant: prepared, resolved, and a memo until it is acknowledged', () => {
+test('a participant stores the decision until it is acknowledged', () => {
   for (const committed of [true, false]) {
     const on = new PartitionFixture()
     const work = workOf([put('k', 'new')], [exists('other', false)])
@@ -74,7 +71,7 @@ test('at another participant: prepared, resolved, and a memo until it is acknowl
       on.restart()
     }
     expect(on.result(1, prepare(work))).toEqual(ended(committed))
-    // Nobody may turn it round.
+    // The decision cannot be reversed.
     on.run(1, resolve(!committed))
     expect(on.result(1, prepare(work))).toEqual(ended(committed))
     on.run(2, add('m'), { ackedUpTo: 1 })
@@ -84,7 +81,7 @@ test('at another participant: prepared, resolved, and a memo until it is acknowl
   }
 })
 
-test('only a pending record of that term is committed', () => {
+test('commit requires a pending record of the same term', () => {
   const on = new PartitionFixture()
   expect(on.result(1, COMMIT)).toEqual({ type: 'gone' })
   on.run(1, create(workOf([add('n')])))
@@ -97,7 +94,7 @@ test('only a pending record of that term is committed', () => {
   expect([on.text('n'), on.left, on.outcome(1)]).toEqual([undefined, [0, 1], ended(false)])
 })
 
-test('an abort of what is not known keeps it from ever being created', () => {
+test('aborting an unknown transaction prevents its creation', () => {
   const on = new PartitionFixture()
   expect(on.result(1, ABORT)).toEqual(ended(false))
   expect(on.result(1, ABORT)).toEqual(aborted('ended'))
@@ -108,7 +105,7 @@ test('an abort of what is not known keeps it from ever being created', () => {
   expect(on.machine.lookup(A, 1)).toMatchObject({ code: 'stale_request' })
 })
 
-test('a tombstone without room for a session is no decision', () => {
+test('an abort is refused if its tombstone cannot be stored', () => {
   const on = new PartitionFixture()
   for (const session of [B, C]) on.run(1, add('n'), { session })
   expect(on.result(1, ABORT)).toMatchObject({ type: 'refused' })
@@ -117,7 +114,7 @@ test('a tombstone without room for a session is no decision', () => {
   expect(on.result(1, ABORT)).toEqual(ended(false))
 })
 
-test('what was refused is refused for ever, and holds nothing', () => {
+test('an aborted attempt stays aborted and holds no keys', () => {
   const on = new PartitionFixture()
   on.run(9, put('text', 'x'))
   const cases: [Work, string][] = [
@@ -139,7 +136,7 @@ test('what was refused is refused for ever, and holds nothing', () => {
   expect([on.text('n'), on.left]).toEqual([undefined, [0, 0]])
 })
 
-test('what is only checked is locked against writes, and not against other checks', () => {
+test('a checked key blocks writes but not other checks', () => {
   const on = new PartitionFixture()
   on.run(90, put('k', '1'))
   const reads = workOf([], [revision('k', 1)])
@@ -162,7 +159,7 @@ test('what is only checked is locked against writes, and not against other check
   expect(on.result(23, put('gone', ''))).toMatchObject({ type: 'written' })
 })
 
-test('an intent stands in the way of checks and writes, and its own checks do not', () => {
+test('an intent blocks the checks of other transactions', () => {
   const on = new PartitionFixture()
   on.run(90, put('k', '1'))
   const both = workOf([put('k', '2')], [revision('k', 1), exists('k', true)])
@@ -177,7 +174,7 @@ test('an intent stands in the way of checks and writes, and its own checks do no
   expect(on.text('k')).toBe('2')
 })
 
-test('a command that was blocked did not run: the same runs later, once', () => {
+test('a blocked command can be sent again and runs once', () => {
   const on = new PartitionFixture()
   on.run(1, prepare(workOf([add('n', 10)])))
   expect(on.run(2, add('n'))).toMatchObject({ type: 'blocked' })
@@ -239,7 +236,7 @@ test('a ttl counts from when its part was prepared', () => {
   expect(on.text('k')).toBeUndefined()
 })
 
-test('a key that is held does not expire, and nobody begins to hold it after its time', () => {
+test('a held key does not expire, and blocks new checks after its TTL', () => {
   const on = new PartitionFixture()
   on.run(9, put('k', 'v', 100))
   on.run(1, prepare(workOf([], [exists('k', true)])))
@@ -261,7 +258,7 @@ test('a key that is held does not expire, and nobody begins to hold it after its
   })
 })
 
-test('where a key was created is where its transaction was resolved', () => {
+test('absentSince advances when a transaction is resolved', () => {
   const on = new PartitionFixture()
   on.run(1, prepare(workOf([put('k', 'v')])))
   expect(on.machine.absentSince(utf8('k'))).toBe(0)
@@ -270,7 +267,7 @@ test('where a key was created is where its transaction was resolved', () => {
   expect(on.machine.absentSince(utf8('k'))).toBe(5)
 })
 
-test('a session whose transaction is not over does not go, for whatever reason', () => {
+test('a session with an unfinished transaction is never evicted', () => {
   for (const of of [create, prepare]) {
     const on = new PartitionFixture()
     on.run(1, of(workOf([add('n')])))
@@ -280,7 +277,7 @@ test('a session whose transaction is not over does not go, for whatever reason',
     expect(on.machine.sessions.count).toBe(2)
     on.restart()
     on.time += 1_000
-    // B makes room though A is older.
+    // B is evicted although A is older.
     expect(on.result(1, add('m'), { session: C })).toMatchObject({ type: 'counted' })
     expect(on.machine.lookup(B, 1)).toBeUndefined()
     on.run(2, prepare(workOf([add('o')])), { session: C })
@@ -292,9 +289,9 @@ test('a session whose transaction is not over does not go, for whatever reason',
     on.time += 1_000
     expect(on.result(2, add('m'), { session: B })).toMatchObject({ type: 'counted' })
     expect(on.machine.lookup(A, 1)).toBeUndefined()
-    // Nor does anybody learn that it was aborted: for all that is known it was not.
+    // After the eviction, the outcome is unknown and must not be reported as aborted.
     expect(on.result(1, ABORT)).toEqual({ type: 'gone' })
-    // The copy of a transaction of a session that went cannot come back.
+    // A duplicate from the evicted session is rejected.
     expect(on.run(1, of(workOf([add('n')])), { knownApplied: 0 })).toMatchObject({
       type: 'rejected'
     })
