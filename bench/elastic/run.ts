@@ -10,7 +10,7 @@ import type { ClusterStatus } from '../../src/http/cluster-status.ts'
 import { type Call, Loops } from '../faults/callers.ts'
 import { atMost, isMet, verdictRow } from '../faults/verdicts.ts'
 import { digits, rounded, whole } from '../rig/figures.ts'
-import { fillKeyMesh, openClient, startKeyMesh } from '../rig/keymesh.ts'
+import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
 import { Stretch } from './stretch.ts'
 
@@ -40,7 +40,7 @@ async function run(stage: Stage): Promise<number> {
   const { urls, seeds } = await startKeyMesh(stage, 3, partitions)
   const [url = ''] = urls
   const kv = await openClient(seeds)
-  await fillKeyMesh(kv, keys, Buffer.from(VALUE))
+  await fillKeys(kv, keys, Buffer.from(VALUE))
   const load = new Load(kv)
   const full = await load.during('all it can do', () => wait(FULL_MS))
   // Who waits as long as a call takes at full speed asks for half of it.

@@ -4,7 +4,7 @@ import { perform, type Stage } from '../../cluster/stage.ts'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
-import { fillKeyMesh } from '../rig/keymesh.ts'
+import { fillKeys } from '../rig/keymesh.ts'
 import { Trio } from './trio.ts'
 
 await loadHash()
@@ -29,7 +29,7 @@ async function run(stage: Stage): Promise<number> {
   const trio = await Trio.form(stage, 'scan', { nodes: 3, partitions: Number(values.partitions) })
   const kv = await connect({ seeds: trio.seeds, codec: bytes, timeout: 30_000 })
   const keys = Array.from({ length: keyCount }, (_, i) => `scan:${String(i).padStart(8, '0')}`)
-  await fillKeyMesh(kv, keys, VALUE)
+  await fillKeys(kv, keys, VALUE)
   for (const [name, options] of [
     ['forward', {}],
     ['reverse', { reverse: true }],

@@ -1,7 +1,8 @@
-import { KeyMeshError, type ReadOptions } from 'keymesh'
+import type { ReadOptions } from 'keymesh'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { serve, settingsOf } from '../rig/generator.ts'
-import { openClient } from '../rig/keymesh.ts'
+import { clientModule, openClient } from '../rig/keymesh.ts'
+import { runClosedLoop, Timed } from './closed-loop.ts'
 import {
   drawer,
   filled,
@@ -12,12 +13,10 @@ import {
   type Load,
   type LockLoad,
   MIX_PERIOD,
-  type Outcome,
   type Settings,
   type TransactionLoad
 } from './job.ts'
 import { type Pair, pairDrawer } from './pairs.ts'
-import { Window } from './window.ts'
 
 await loadHash()
 
@@ -29,40 +28,13 @@ const keys = keysOf(settings.keys)
 const value = filled(valueBytes)
 const EVENTUAL: ReadOptions = { consistency: 'eventual' }
 
-const kv = await openClient(targets)
-serve(run)
+const { KeyMeshError } = await clientModule(settings.client)
+const kv = await openClient(targets, settings.client)
+serve((job: Job) => runClosedLoop(job, callOf(job.load), codeOf))
 
-async function run(job: Job): Promise<Outcome> {
-  const window = new Window()
-  const call = callOf(job.load)
-  const loops = Array.from({ length: job.inFlight }, () => loop(call, window))
-  const outcome = await window.measure(job)
-  await Promise.all(loops)
-  return outcome
-}
-
-async function loop(call: () => Promise<unknown>, window: Window): Promise<void> {
-  while (!window.isOver) {
-    const began = performance.now()
-    try {
-      const answer = await call()
-      if (answer === undefined) window.failed('missing', 'a key that was written is not there')
-      else if (answer instanceof Took) window.succeeded(answer.ms)
-      else window.succeeded(performance.now() - began)
-    } catch (error) {
-      if (!(error instanceof KeyMeshError)) throw error
-      window.failed(error.code, error.message)
-    }
-  }
-}
-
-/** What counts of a call is not the whole time it took. */
-class Took {
-  readonly ms: number
-
-  constructor(ms: number) {
-    this.ms = ms
-  }
+function codeOf(error: unknown): string {
+  if (error instanceof KeyMeshError) return error.code
+  throw error
 }
 
 function lockOf(load: LockLoad): () => Promise<unknown> {
@@ -77,7 +49,7 @@ function lockOf(load: LockLoad): () => Promise<unknown> {
   }
   return async () => {
     const lock = await kv.lock('handover', { wait: 60_000 })
-    const took = new Took(performance.now() - releasedAt)
+    const took = new Timed(performance.now() - releasedAt)
     releasedAt = performance.now()
     await lock.release()
     return took

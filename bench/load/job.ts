@@ -26,6 +26,8 @@ export interface Job {
   /** Under the same load before the measurement begins; nothing of it is counted. */
   readonly rampMs: number
   readonly seconds: number
+  /** Ends the measurement before `seconds`: after this many calls, or at the first failure. */
+  readonly calls?: number
   /** Processes whose CPU time is to be told. */
   readonly pids: readonly number[]
   /** Over HTTP with fewer connections than nodes: the node that gets the first one. */
@@ -61,6 +63,8 @@ export interface Settings {
   readonly api: 'keymesh' | 'etcd'
   /** HTTP URLs, or multiaddrs for the client. */
   readonly targets: readonly string[]
+  /** URL of the client module to load; by default that of the current build. */
+  readonly client?: string
   readonly keys: number
   readonly valueBytes: number
   /** That keys are spread over. */

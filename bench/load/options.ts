@@ -100,7 +100,7 @@ export function parseOptions(args: readonly string[]): Options | undefined {
   }
 }
 
-function count(name: string, text: string, max: number): number {
+export function count(name: string, text: string, max: number): number {
   const value = Number(text)
   if (/^\d+$/.test(text) && value >= 1 && value <= max) return value
   throw new Refused(`--${name}: a whole number from 1 to ${max}, not ${text}`)

@@ -4,6 +4,7 @@ import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { digits, whole } from '../rig/figures.ts'
 import { machineLine } from '../rig/machine.ts'
+import { markdown } from '../rig/markdown.ts'
 import { plot } from './plot.ts'
 import type { Figures, Results } from './results.ts'
 import { apiName, pairs, ratio, row } from './table.ts'
@@ -74,11 +75,4 @@ function transactionsPart(results: Results): string[] {
   const lines = besidePuts(results).map(besideRow)
   if (lines.length === 0) return []
   return [`Transactions beside single puts of the same run:\n\n${markdown(BESIDE_HEAD, lines)}`]
-}
-
-/** Text to the left, numbers to the right. */
-function markdown(head: readonly string[], lines: readonly (readonly string[])[]): string {
-  const isText = (column: number): boolean => /^[a-z ]*$/i.test(lines[0]?.[column] ?? '')
-  const rule = head.map((_, column) => (isText(column) ? '---' : '---:'))
-  return [head, rule, ...lines].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
 }

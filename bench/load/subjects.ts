@@ -2,7 +2,7 @@ import { Refused } from '../../cluster/refused.ts'
 import type { Stage } from '../../cluster/stage.ts'
 import { etcdVersion, fillEtcd, startEtcd } from '../rig/etcd.ts'
 import { Generator } from '../rig/generator.ts'
-import { fillKeyMesh, openClient, startKeyMesh } from '../rig/keymesh.ts'
+import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { type HttpCall, holdsValue, httpCall } from './http-calls.ts'
 import { isCommitted, twoPuts } from './http-transactions.ts'
 import {
@@ -31,8 +31,8 @@ export interface Subject {
   readonly refused: ReadonlyMap<Load, string>
 }
 
-const CLIENT = new URL('./client-generator.ts', import.meta.url)
-const HTTP = new URL('./http-generator.ts', import.meta.url)
+export const CLIENT = new URL('./client-generator.ts', import.meta.url)
+export const HTTP = new URL('./http-generator.ts', import.meta.url)
 
 /** Starts the clusters that are needed, with all keys written, and a generator for each API. */
 export async function openSubjects(stage: Stage, options: Options): Promise<Subject[]> {
@@ -50,7 +50,7 @@ async function openOurs(stage: Stage, options: Options): Promise<Subject[]> {
   say(`${options.nodes} nodes of KeyMesh serve`)
   const value = filled(options.valueBytes)
   const kv = await openClient(cluster.seeds)
-  await fillKeyMesh(kv, allKeys(options), value)
+  await fillKeys(kv, allKeys(options), value)
   await kv.close()
   const of = { pids: cluster.nodes.map(({ pid }) => pid), logged: cluster.urls }
   const found: Subject[] = []

@@ -12,16 +12,21 @@ export class Window {
   /** What was asked for once, and is over. */
   isOver = false
   #isOpen = false
+  #calls: number | undefined
+  readonly #end = Promise.withResolvers<void>()
   readonly #latencies = new Latencies()
   readonly #failed = new Map<string, { count: number; example: string }>()
 
   /** An operation that succeeded. */
   succeeded(ms: number): void {
-    if (this.#isOpen) this.#latencies.record(ms)
+    if (!this.#isOpen) return
+    this.#latencies.record(ms)
+    if (this.#latencies.count === this.#calls) this.#end.resolve()
   }
 
   /** An operation that did not. */
   failed(code: string, example: string): void {
+    if (this.#calls !== undefined) this.#end.resolve()
     const known = this.#failed.get(code)
     if (known !== undefined) known.count++
     else this.#failed.set(code, { count: 1, example: example.slice(0, EXAMPLE_LENGTH_MAX) })
@@ -29,12 +34,15 @@ export class Window {
 
   /** Waits for the ramp, then measures. Requires: the load is on. */
   async measure(job: Job): Promise<Outcome> {
-    await wait(job.rampMs)
+    this.#calls = job.calls
+    if (job.rampMs > 0) await wait(job.rampMs)
     const before = job.pids.map(cpuMicros)
     const own = process.cpuUsage()
     const began = performance.now()
     this.#isOpen = true
-    await wait(job.seconds * 1_000)
+    const timer = setTimeout(this.#end.resolve, job.seconds * 1_000)
+    await this.#end.promise
+    clearTimeout(timer)
     this.#isOpen = false
     const seconds = (performance.now() - began) / 1_000
     const { user, system } = process.cpuUsage(own)

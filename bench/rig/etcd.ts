@@ -1,11 +1,9 @@
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
-import { closeSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import process from 'node:process'
-import { setTimeout as wait } from 'node:timers/promises'
 import { freePorts } from '../../cluster/ports.ts'
 import { Refused } from '../../cluster/refused.ts'
-import { type Stage, startedChild } from '../../cluster/stage.ts'
+import type { Stage } from '../../cluster/stage.ts'
+import { startServer, untilReady, versionOf } from './server.ts'
 
 /** etcd as processes of this machine, healthy. */
 export interface Etcd {
@@ -13,15 +11,13 @@ export interface Etcd {
   readonly pids: readonly number[]
 }
 
-const READY_MS_MAX = 30_000
-const POLL_MS = 50
+const PROGRAM = process.env.BENCH_ETCD ?? 'etcd'
 /** What one transaction of etcd takes by default. */
 const TRANSACTION_OPS_MAX = 128
 
 /** Undefined: there is none on the PATH. */
 export function etcdVersion(): string | undefined {
-  const { stdout, error } = spawnSync('etcd', ['--version'], { encoding: 'utf8' })
-  return error === undefined ? /^etcd Version: (\S+)/m.exec(stdout)?.[1] : undefined
+  return versionOf(PROGRAM, ['--version'])
 }
 
 /** As etcd comes, so it syncs each write: only names, addresses and directories are given. */
@@ -33,21 +29,16 @@ export async function startEtcd(stage: Stage, count: number): Promise<Etcd> {
     peer: `http://127.0.0.1:${ports[2 * i + 1]}`
   }))
   const together = members.map(({ name, peer }) => `${name}=${peer}`).join(',')
-  const children = members.map(({ name, client, peer }) => {
+  const servers = members.map(({ name, client, peer }) => {
     const args = ['--name', name, '--data-dir', join(stage.directory, name)]
     args.push('--listen-client-urls', client, '--advertise-client-urls', client)
     args.push('--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer)
     args.push('--initial-cluster', together, '--initial-cluster-state', 'new')
-    const logFile = join(stage.directory, `${name}.log`)
-    const log = openSync(logFile, 'a')
-    const child = spawn('etcd', args, { stdio: ['ignore', log, log], env: plainEnvironment() })
-    closeSync(log)
-    stage.add(startedChild(child))
-    return { child, client, logFile }
+    return startServer(stage, name, [PROGRAM, ...args], plainEnvironment())
   })
-  await Promise.all(children.map(({ child, client, logFile }) => healthy(child, client, logFile)))
-  const pids = children.map(({ child }) => child.pid ?? 0)
-  return { urls: members.map(({ client }) => client), pids }
+  const urls = members.map(({ client }) => client)
+  await untilReady(servers, () => Promise.all(urls.map(checkHealth)))
+  return { urls, pids: servers.map(({ pid }) => pid) }
 }
 
 /** Writes `value` at every key. */
@@ -78,21 +69,7 @@ function plainEnvironment(): NodeJS.ProcessEnv {
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^ETCD_/.test(name)))
 }
 
-async function healthy(child: ChildProcess, url: string, logFile: string): Promise<void> {
-  const end = performance.now() + READY_MS_MAX
-  while (!(await answersHealthy(url))) {
-    const isOver = child.exitCode !== null || performance.now() >= end
-    if (isOver) throw new Refused(`etcd does not serve:\n${readFileSync(logFile, 'utf8')}`)
-    await wait(POLL_MS)
-  }
-}
-
-async function answersHealthy(url: string): Promise<boolean> {
-  try {
-    const response = await fetch(`${url}/health`)
-    return response.ok && /"true"/.test(await response.text())
-  } catch {
-    // Nobody listens there yet; the caller asks again until its time is over.
-    return false
-  }
+async function checkHealth(url: string): Promise<void> {
+  const text = await (await fetch(`${url}/health`)).text()
+  if (!text.includes('"true"')) throw new Error(`${url}/health returned ${text}`)
 }

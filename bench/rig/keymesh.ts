@@ -1,4 +1,5 @@
-import { bytes, connect, type KeyMesh } from 'keymesh'
+import process from 'node:process'
+import type { KeyMesh } from 'keymesh'
 import { leadersKnown, type NodeProcess } from '../../cluster/nodes.ts'
 import type { Stage } from '../../cluster/stage.ts'
 import { startNodes } from '../../cluster/together.ts'
@@ -10,14 +11,33 @@ export interface Cluster {
   readonly seeds: readonly string[]
 }
 
+/** The public entry points of one build, as file URLs. */
+export interface Build {
+  readonly program: string
+  readonly client: string
+}
+
+export function buildAt(root: URL): Build {
+  return {
+    program: new URL('bin/keymesh.js', root).href,
+    client: new URL('dist/client/index.js', root).href
+  }
+}
+
+export const CURRENT_BUILD = buildAt(new URL('../../', import.meta.url))
+
 const READY_MS_MAX = 60_000
 const FILLING = 128
 
-/** Starts `count` nodes of the built package on free ports of loopback, with new data. */
+/**
+ * Starts `count` empty nodes on free loopback ports. `program` is the URL of the `bin/keymesh.js`
+ * to run. It is passed through the environment, so clusters must start one at a time.
+ */
 export async function startKeyMesh(
   stage: Stage,
   count: number,
-  partitions: number
+  partitions: number,
+  program = CURRENT_BUILD.program
 ): Promise<Cluster> {
   const shape = { nodes: count, replicas: Math.min(3, count), partitions }
   const nodes: NodeProcess[] = []
@@ -28,19 +48,28 @@ export async function startKeyMesh(
     ended: () => Promise.all(nodes.map((node) => node.ended()))
   })
   const plan = { data: stage.directory, shape, httpPort: 0, p2pPort: 0 }
+  process.env.MEMBER_PROGRAM = program
   const urls = await startNodes(plan, nodes, READY_MS_MAX)
   for (const url of urls) await leadersKnown(url, READY_MS_MAX)
   const seeds = await Promise.all(nodes.map((node) => node.listening()))
   return { nodes, urls, seeds }
 }
 
-export async function openClient(seeds: readonly string[]): Promise<KeyMesh<Uint8Array>> {
+export async function clientModule(url = CURRENT_BUILD.client): Promise<typeof import('keymesh')> {
+  return await import(url)
+}
+
+export async function openClient(
+  seeds: readonly string[],
+  moduleUrl?: string
+): Promise<KeyMesh<Uint8Array>> {
+  const { bytes, connect } = await clientModule(moduleUrl)
   return await connect({ seeds, codec: bytes })
 }
 
 /** Writes `value` at every key. */
-export async function fillKeyMesh(
-  kv: KeyMesh<Uint8Array>,
+export async function fillKeys(
+  kv: { put(key: string, value: Uint8Array): Promise<unknown> },
   keys: readonly string[],
   value: Uint8Array
 ): Promise<void> {

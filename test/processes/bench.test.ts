@@ -6,6 +6,8 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
+import type { Sample } from '../../bench/compare/measure.ts'
+import { comparisonTable } from '../../bench/compare/report.ts'
 import type { Results as FaultResults } from '../../bench/faults/results.ts'
 import { isTransaction } from '../../bench/load/job.ts'
 import type { Results } from '../../bench/load/results.ts'
@@ -15,6 +17,8 @@ import type { Results } from '../../bench/load/results.ts'
 
 const RUN = fileURLToPath(new URL('../../bench/load/run.ts', import.meta.url))
 const FAULTS = fileURLToPath(new URL('../../bench/faults/run.ts', import.meta.url))
+const COMPARE = fileURLToPath(new URL('../../bench/compare/run.ts', import.meta.url))
+const PEERS = fileURLToPath(new URL('../../bench/peers/run.ts', import.meta.url))
 
 interface Run {
   readonly child: ReturnType<typeof spawn>
@@ -26,8 +30,8 @@ function run(...args: readonly string[]): Run {
   return start(RUN, [...quick, '--partitions', '4', ...args])
 }
 
-function start(program: string, args: readonly string[]): Run {
-  const child = spawn(process.execPath, ['--no-warnings', program, ...args])
+function start(program: string, args: readonly string[], env = process.env): Run {
+  const child = spawn(process.execPath, ['--no-warnings', program, ...args], { env })
   let text = ''
   child.stdout.on('data', (chunk) => {
     text += chunk
@@ -125,4 +129,31 @@ test('who held keys when it was killed is told apart from who only fell', async 
   expect(coordinator?.load.requests).toBeGreaterThan(0)
   expect(coordinator?.load.failed).toEqual([])
   rmSync(directory, { recursive: true })
+})
+
+test('builds are compared round by round', () => {
+  const fixed = { api: 'client', load: 'put', calls: 1, p99Ms: 1, clientMicros: 10 } as const
+  const rounds = (name: string, rates: readonly number[]): Sample[] =>
+    rates.map((perSecond) => ({ ...fixed, name, perSecond, nodesMicros: Number.NaN }))
+  const samples = [...rounds('old', [100, 400, 200]), ...rounds('current', [200, 600, 100])]
+  expect(comparisonTable(samples, 'old').split('\n').slice(2)).toEqual([
+    '| put, client | old | 200 (100-400) | - | 10 (10-10) |',
+    '|  | current | 200 (100-600) | - | 10 (10-10) |',
+    '|  | ratio | 1.50 (0.50-2.00) | - | 1.00 (1.00-1.00) |'
+  ])
+})
+
+test('a comparison with an unknown commit is rejected', async () => {
+  const { child, output } = start(COMPARE, ['no-such-commit'])
+  const [code] = await once(child, 'close')
+  expect([code, output()]).toEqual([2, expect.stringMatching(/^no commit no-such-commit /)])
+})
+
+test('a peer that is not installed is named and left out', async () => {
+  const small = '--warm-puts 30 --rounds 1 --seconds 0.1 --keys 50 --partitions 2 --in-flight 4'
+  const env = { ...process.env, BENCH_NATS: 'no-such-program' }
+  const { child, output } = start(PEERS, ['--only', 'keymesh,nats', ...small.split(' ')], env)
+  const [code] = await once(child, 'close')
+  expect([code, output()]).toEqual([0, expect.stringContaining('apt-get install nats-server')])
+  expect(output()).toMatch(/\| KeyMesh \| client \| yes .*\n\| KeyMesh \| HTTP \| yes .*\n\n/)
 })

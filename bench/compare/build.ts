@@ -1,0 +1,71 @@
+import { execFileSync, spawnSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+
+const ROOT = fileURLToPath(new URL('../..', import.meta.url))
+/** Below `node_modules`, so that a cached build resolves the packages of this checkout. */
+const CACHE = join(ROOT, 'node_modules', '.cache')
+const SHIPPED = ['bin', 'dist', 'package.json']
+
+/** The short hash of a commit, branch or tag; undefined if the history does not have it. */
+export function resolveCommit(revision: string): string | undefined {
+  const args = ['rev-parse', '--verify', '--short', '--end-of-options', `${revision}^{commit}`]
+  const { stdout, status } = spawnSync('git', args, { cwd: ROOT, encoding: 'utf8' })
+  return status === 0 ? stdout.trim() : undefined
+}
+
+/** Builds the commit with this hash unless it is cached, and returns the package's directory. */
+export function buildCommit(hash: string): string {
+  // A build may use the packages of this checkout, so it is only valid while they stay the same.
+  const packages = createHash('sha256').update(lockedPackages(ROOT).join()).digest('hex')
+  const directory = join(CACHE, `keymesh-${hash}-${packages.slice(0, 8)}`)
+  if (!existsSync(directory)) build(hash, directory)
+  return directory
+}
+
+/** Compiles in a temporary directory: tsc emits nothing for sources below `node_modules`. */
+function build(hash: string, directory: string): void {
+  console.error(`building ${hash}`)
+  mkdirSync(CACHE, { recursive: true })
+  const cwd = mkdtempSync(join(tmpdir(), 'keymesh-commit-'))
+  const partial = mkdtempSync(join(CACHE, 'keymesh-partial-'))
+  try {
+    const archive = execFileSync('git', ['archive', hash], { cwd: ROOT, maxBuffer: 2 ** 28 })
+    execFileSync('tar', ['-x'], { cwd, input: archive })
+    const installed = new Set(lockedPackages(ROOT))
+    const sharesPackages = lockedPackages(cwd).every((one) => installed.has(one))
+    if (sharesPackages) symlinkSync(join(ROOT, 'node_modules'), join(cwd, 'node_modules'))
+    else execFileSync('npm', ['ci'], { cwd, stdio: ['ignore', 2, 2] })
+    execFileSync('npm', ['run', '--silent', 'build'], { cwd, stdio: ['ignore', 2, 2] })
+    for (const name of sharesPackages ? SHIPPED : [...SHIPPED, 'node_modules']) {
+      cpSync(join(cwd, name), join(partial, name), { recursive: true, verbatimSymlinks: true })
+    }
+    // A concurrent run may have finished first.
+    if (!existsSync(directory)) renameSync(partial, directory)
+  } finally {
+    rmSync(partial, { recursive: true, force: true })
+    rmSync(cwd, { recursive: true, force: true })
+  }
+}
+
+/** `PATH@VERSION` of every dependency in the lock file. */
+function lockedPackages(directory: string): string[] {
+  const { packages } = JSON.parse(readFileSync(join(directory, 'package-lock.json'), 'utf8')) as {
+    readonly packages: Readonly<Record<string, { readonly version?: string }>>
+  }
+  return Object.entries(packages)
+    .filter(([path]) => path !== '')
+    .map(([path, { version }]) => `${path}@${version}`)
+}

@@ -1,0 +1,175 @@
+import { pathToFileURL } from 'node:url'
+import { asked, chosen, flagsOf } from '../../cluster/asked.ts'
+import { Refused } from '../../cluster/refused.ts'
+import { perform, Stage } from '../../cluster/stage.ts'
+import { isTransaction, type Load, USUAL_LOADS } from '../load/job.ts'
+import { count } from '../load/options.ts'
+import { whole } from '../rig/figures.ts'
+import { buildAt, CURRENT_BUILD } from '../rig/keymesh.ts'
+import { commitOf, machineOf } from '../rig/machine.ts'
+import { buildCommit, resolveCommit } from './build.ts'
+import { type Api, HTTP_WARM_SHARE, type NamedBuild, startBuild } from './cluster.ts'
+import {
+  logProgress,
+  measureCalls,
+  measureRounds,
+  orderOf,
+  type Sample,
+  type Target,
+  warmUp
+} from './measure.ts'
+import { CALLS_MAX, FLAGS, FLAGS_HELP, type Options, optionsOf } from './options.ts'
+import { comparisonTable, conditions, writeJson } from './report.ts'
+
+// `npm run bench:compare -- COMMIT`: the current build and another commit, alternating in one run.
+
+interface CompareOptions extends Options {
+  readonly baseline: string
+  readonly only: readonly ('new' | 'warm')[]
+  readonly apis: readonly Api[]
+  readonly loads: readonly Load[]
+  readonly newRounds: number
+  readonly newPuts: number
+}
+
+const HELP = `npm run bench:compare -- COMMIT [options]
+  --only new,warm      measure new nodes, warm nodes or both
+  --loads put,get,txn  any of ${USUAL_LOADS.join(', ')}
+  --http               measure HTTP as well as the client
+  --new-rounds 3       new clusters of each build
+  --new-puts 5000      puts on a new cluster; then 3 times as many gets, 1/3 as many transactions
+${FLAGS_HELP}`
+
+const COMPARE_FLAGS = {
+  ...FLAGS,
+  only: { type: 'string', default: 'new,warm' },
+  loads: { type: 'string', default: 'put,get,txn' },
+  http: { type: 'boolean', default: false },
+  'new-rounds': { type: 'string', default: '3' },
+  'new-puts': { type: 'string', default: '5000' }
+} as const
+
+/** Writing more keys for the reads to find would warm up the new nodes. */
+const NEW_KEYS_MAX = 1_000
+const WARM_STEPS = 4
+
+const options = asked(parseOptions, HELP)
+if (options !== undefined) await perform((stage) => compare(stage, options), options.directory)
+
+function parseOptions(args: readonly string[]): CompareOptions | undefined {
+  if (args.includes('--help')) return undefined
+  const [revision, ...flags] = args
+  if (revision === undefined || revision.startsWith('-')) {
+    throw new Refused(`the first argument must be the commit to compare with\n${HELP}`)
+  }
+  const values = flagsOf(flags, COMPARE_FLAGS, HELP)
+  const baseline = resolveCommit(revision)
+  if (baseline === undefined) {
+    throw new Refused(`no commit ${revision} in this clone: check the name, or fetch the history`)
+  }
+  return {
+    ...optionsOf(values),
+    baseline,
+    only: chosen('only', values.only, ['new', 'warm']),
+    apis: values.http ? ['client', 'HTTP'] : ['client'],
+    loads: chosen('loads', values.loads, USUAL_LOADS),
+    newRounds: count('new-rounds', values['new-rounds'], 100),
+    newPuts: count('new-puts', values['new-puts'], CALLS_MAX)
+  }
+}
+
+async function compare(stage: Stage, options: CompareOptions): Promise<number> {
+  const { baseline, only, newRounds, warmPuts, rounds, seconds } = options
+  const builds = [
+    { name: baseline, ...buildAt(pathToFileURL(`${buildCommit(baseline)}/`)) },
+    { name: 'current', ...CURRENT_BUILD }
+  ]
+  const machine = await machineOf(stage.directory)
+  const samples = {
+    new: only.includes('new') ? await measureNew(stage, builds, options) : [],
+    warm: only.includes('warm') ? await measureWarm(stage, builds, options) : []
+  }
+  const titles = {
+    new: `New nodes: the first calls of ${newRounds} clusters per build`,
+    warm: `Warm nodes: ${rounds} rounds of ${seconds} s after ${whole(warmPuts)} puts`
+  }
+  for (const phase of only) {
+    console.log(`${titles[phase]}\n\n${comparisonTable(samples[phase], baseline)}\n`)
+  }
+  console.log(`Median (min-max). Ratio: current (${commitOf()}) ÷ ${baseline}, round by round.`)
+  console.log(conditions(machine, options))
+  writeJson(machine, options, samples)
+  return 0
+}
+
+async function measureNew(
+  stage: Stage,
+  builds: readonly NamedBuild[],
+  options: CompareOptions
+): Promise<Sample[]> {
+  const samples: Sample[] = []
+  for (let round = 0; round < options.newRounds; round++) {
+    for (const api of options.apis) {
+      for (const build of orderOf(builds, round)) {
+        samples.push(...(await measureFirstCalls(stage, build, api, options)))
+      }
+    }
+  }
+  return samples
+}
+
+/** Measures by count, so that both builds have served the same calls when each load starts. */
+async function measureFirstCalls(
+  parent: Stage,
+  build: NamedBuild,
+  api: Api,
+  options: CompareOptions
+): Promise<Sample[]> {
+  const stage = childStage(parent)
+  const keys = Math.min(options.keys, NEW_KEYS_MAX)
+  const cluster = await startBuild(stage, build, { ...options, keys })
+  const target = await cluster.target(api)
+  const firstAfterPuts = options.loads.find((load) => load !== 'put')
+  const samples: Sample[] = []
+  for (const load of options.loads) {
+    if (load === firstAfterPuts) await cluster.fill()
+    const factor = load === 'put' ? 1 : isTransaction(load) ? 1 / 3 : 3
+    const sample = await measureCalls(target, load, options.newPuts * factor, options)
+    logProgress('new nodes', sample)
+    samples.push(sample)
+  }
+  // The data is discarded, so a graceful shutdown would only take time.
+  stage.abandon()
+  await stage[Symbol.asyncDispose]()
+  return samples
+}
+
+async function measureWarm(
+  stage: Stage,
+  builds: readonly NamedBuild[],
+  options: CompareOptions
+): Promise<Sample[]> {
+  const targets: Target[] = []
+  for (const build of builds) {
+    const cluster = await startBuild(childStage(stage), build, options)
+    await cluster.fill()
+    for (const api of options.apis) targets.push(await cluster.target(api))
+  }
+  const paired = options.apis.flatMap((api) => targets.filter((target) => target.api === api))
+  // V8 shrinks the heap of an idle process. Warming up in alternating steps keeps one cluster from
+  // idling through the whole warm-up of the other.
+  for (let step = 0; step < WARM_STEPS; step++) {
+    for (const target of paired) {
+      const puts = options.warmPuts * (target.api === 'HTTP' ? HTTP_WARM_SHARE : 1)
+      await warmUp(target, options.loads, puts / WARM_STEPS, options)
+    }
+  }
+  return await measureRounds(paired, options.loads, options)
+}
+
+/** A stage with its own directory, which ends with its parent at the latest. */
+function childStage(parent: Stage): Stage {
+  const child = new Stage(parent.directory)
+  parent.add({ kill: () => child.abandon(), ended: () => child[Symbol.asyncDispose]() })
+  return child
+}

@@ -1,0 +1,43 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { Job, Outcome } from './job.ts'
+import { Window } from './window.ts'
+
+/** Returned by a call that measures its own latency. */
+export class Timed {
+  readonly ms: number
+
+  constructor(ms: number) {
+    this.ms = ms
+  }
+}
+
+/**
+ * Measures `job.inFlight` loops, each with one call at a time. A call that resolves to undefined
+ * counts as a missing key. `codeOf` classifies an error, or rethrows it to end the run.
+ */
+export async function runClosedLoop(
+  job: Job,
+  call: () => Promise<unknown>,
+  codeOf: (error: unknown) => string
+): Promise<Outcome> {
+  const window = new Window()
+  const loop = async (): Promise<void> => {
+    while (!window.isOver) {
+      const began = performance.now()
+      try {
+        const result = await call()
+        if (result === undefined) window.failed('missing', 'a key that was written is missing')
+        else window.succeeded(result instanceof Timed ? result.ms : performance.now() - began)
+      } catch (error) {
+        window.failed(codeOf(error), error instanceof Error ? error.message : String(error))
+        // A closed client may reject at once, which would starve the timer that ends the window.
+        await nextTurn()
+      }
+    }
+  }
+  const [outcome] = await Promise.all([
+    window.measure(job),
+    ...Array.from({ length: job.inFlight }, loop)
+  ])
+  return outcome
+}

@@ -1,0 +1,42 @@
+import type { Stage } from '../../cluster/stage.ts'
+
+/** What a system guarantees as it is configured here, in the words of the table. */
+export interface Guarantees {
+  readonly syncsOnMajority: string
+  readonly reads: string
+}
+
+/** Another store that KeyMesh is measured against. */
+export interface Peer extends Guarantees {
+  readonly title: string
+  /** The npm package that sends the load. */
+  readonly library: string
+  readonly howToInstall: string
+  /** Whether the server compiles at run time, and so needs the same warm-up as KeyMesh. */
+  readonly hasJit: boolean
+  /** Undefined if the server is not installed. */
+  version(): string | undefined
+  /** Starts an empty cluster on loopback, and resolves when it serves. */
+  start(stage: Stage, nodes: number): Promise<PeerCluster>
+  connect(ports: readonly number[]): Promise<PeerClient>
+}
+
+export interface PeerCluster {
+  /** The client port of each node. */
+  readonly ports: readonly number[]
+  readonly pids: readonly number[]
+}
+
+export interface PeerClient {
+  /** Never resolves to undefined. */
+  put(key: string, value: Buffer): Promise<unknown>
+  get(key: string): Promise<Uint8Array | undefined>
+}
+
+export const HOST = '127.0.0.1'
+
+/** Spreads calls evenly over the connections to all nodes. */
+export function roundRobin<T>(connections: readonly T[]): () => T {
+  let calls = 0
+  return () => connections[calls++ % connections.length] as T
+}
