@@ -30,7 +30,7 @@ export const FLAGS = {
   help: { type: 'boolean', default: false }
 } as const
 
-export const FLAGS_HELP = `  --warm-puts 300000   puts that warm up a cluster; other loads run in proportion
+export const FLAGS_HELP = `  --warm-puts 300000   warm-up puts; other loads run in proportion
   --rounds 5           measurements of each load on warm nodes
   --seconds 2          length of each of them
   --in-flight 64       concurrent calls, or HTTP connections

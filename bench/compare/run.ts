@@ -2,7 +2,7 @@ import { pathToFileURL } from 'node:url'
 import { asked, chosen, flagsOf } from '../../cluster/asked.ts'
 import { Refused } from '../../cluster/refused.ts'
 import { perform, Stage } from '../../cluster/stage.ts'
-import { isTransaction, type Load, USUAL_LOADS } from '../load/job.ts'
+import { DEFAULT_LOADS, isTransaction, type Load } from '../load/job.ts'
 import { count } from '../load/options.ts'
 import { whole } from '../rig/figures.ts'
 import { buildAt, CURRENT_BUILD } from '../rig/keymesh.ts'
@@ -34,7 +34,7 @@ interface CompareOptions extends Options {
 
 const HELP = `npm run bench:compare -- COMMIT [options]
   --only new,warm      measure new nodes, warm nodes or both
-  --loads put,get,txn  any of ${USUAL_LOADS.join(', ')}
+  --loads put,get,txn  any of ${DEFAULT_LOADS.join(', ')}
   --http               measure HTTP as well as the client
   --new-rounds 3       new clusters of each build
   --new-puts 5000      puts on a new cluster; then 3 times as many gets, 1/3 as many transactions
@@ -72,7 +72,7 @@ function parseOptions(args: readonly string[]): CompareOptions | undefined {
     baseline,
     only: chosen('only', values.only, ['new', 'warm']),
     apis: values.http ? ['client', 'HTTP'] : ['client'],
-    loads: chosen('loads', values.loads, USUAL_LOADS),
+    loads: chosen('loads', values.loads, DEFAULT_LOADS),
     newRounds: count('new-rounds', values['new-rounds'], 100),
     newPuts: count('new-puts', values['new-puts'], CALLS_MAX)
   }

@@ -12,10 +12,10 @@ import { atMost, isMet, verdictRow } from '../faults/verdicts.ts'
 import { digits, rounded, whole } from '../rig/figures.ts'
 import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
-import { Stretch } from './stretch.ts'
+import { Phase } from './phase.ts'
 
-// `npm run bench:elastic -- --mib 1024`: three nodes with that much data become five and three
-// again, while callers of the client library ask for half of what the three can do.
+// `npm run bench:elastic -- --mib 1024`: a cluster with that much data grows from three nodes to
+// five and shrinks again, while clients load it at half of its peak throughput.
 
 const CALLERS = 16
 const VALUE = 'v'.repeat(8 * 1024)
@@ -42,18 +42,18 @@ async function run(stage: Stage): Promise<number> {
   const kv = await openClient(seeds)
   await fillKeys(kv, keys, Buffer.from(VALUE))
   const load = new Load(kv)
-  const full = await load.during('all it can do', () => wait(FULL_MS))
-  // Who waits as long as a call takes at full speed asks for half of it.
+  const full = await load.during('peak load', () => wait(FULL_MS))
+  // A pause as long as a call at peak throughput halves the request rate.
   load.pauseMs = (CALLERS / full.rate) * 1_000
-  const quiet = await load.during('half of it, quiet', () =>
+  const quiet = await load.during('half load, 3 nodes', () =>
     wait(Number(values['quiet-seconds']) * 1_000)
   )
   const joiners: Joiner[] = []
-  const grown = await load.during('three become five', async () => {
+  const grown = await load.during('growing to 5 nodes', async () => {
     for (const name of ['four', 'five']) joiners.push(await startJoiner(stage, name, seeds))
-    await atRest(url, 5)
+    await untilRebalanced(url, 5)
   })
-  const shrunk = await load.during('five become three', async () => {
+  const shrunk = await load.during('shrinking to 3 nodes', async () => {
     for (const { id } of joiners) {
       const answer = await fetch(`${url}/v1/cluster/nodes/${id}`, { method: 'DELETE' })
       if (!answer.ok) throw new Error(await answer.text())
@@ -85,7 +85,7 @@ async function startJoiner(stage: Stage, name: string, seeds: readonly string[])
 }
 
 /** Waits until `nodes` nodes have replicas and none moves. */
-async function atRest(url: string, nodes: number): Promise<void> {
+async function untilRebalanced(url: string, nodes: number): Promise<void> {
   for (;;) {
     const status = (await (await fetch(`${url}/v1/cluster`)).json()) as ClusterStatus
     const holders = status.nodes.filter(({ replicas }) => replicas > 0).length
@@ -95,7 +95,7 @@ async function atRest(url: string, nodes: number): Promise<void> {
   }
 }
 
-/** Callers who read what was filled in, and write new keys. */
+/** Callers that read the preloaded keys and write new ones. */
 class Load {
   pauseMs = 0
   /** Keys whose write was acknowledged. */
@@ -107,20 +107,20 @@ class Load {
     this.#kv = kv
   }
 
-  async during(name: string, run: () => Promise<unknown>): Promise<Stretch> {
-    const stretch = new Stretch(name)
+  async during(name: string, run: () => Promise<unknown>): Promise<Phase> {
+    const phase = new Phase(name)
     const loops = new Loops()
     const caller = {
       call: () => this.#call(),
       pauseMs: () => this.pauseMs,
-      record: stretch.add.bind(stretch)
+      record: phase.add.bind(phase)
     }
     for (let i = 0; i < CALLERS; i++) loops.add(caller)
     await run()
     await loops.stop()
-    stretch.end()
-    console.error(`${name}: ${stretch.seconds.toFixed(0)} s`)
-    return stretch
+    phase.end()
+    console.error(`${name}: ${phase.seconds.toFixed(0)} s`)
+    return phase
   }
 
   async #call(): ReturnType<Call> {
@@ -143,30 +143,25 @@ class Load {
   }
 }
 
-function report(stretches: readonly Stretch[], lost: number): number {
+function report(intervals: readonly Phase[], lost: number): number {
   const table = new Table({
     head: ['', 'seconds', 'calls/s', 'failed', 'p50 ms', 'p99 ms', 'longest ms'],
     style: { head: [], border: [] },
     colAligns: ['left', 'right', 'right', 'right', 'right', 'right', 'right']
   })
-  for (const one of stretches) {
+  for (const one of intervals) {
     const { name, seconds, rate, latencies, log } = one
     const times = [latencies.at(0.5), latencies.at(0.99), log.longestMs].map(digits)
     table.push([name, whole(seconds), whole(rate), log.failures, ...times])
     for (const { code, count, example } of log.failed) console.log(`${count} ${code}: ${example}`)
   }
   console.log(table.toString())
-  const [, quiet, ...moving] = stretches
+  const [, quiet, ...moving] = intervals
   const p99Ms = Math.max(...moving.map(({ latencies }) => latencies.at(0.99)))
-  const failed = stretches.reduce((sum, { log }) => sum + log.failures, 0)
+  const failed = intervals.reduce((sum, { log }) => sum + log.failures, 0)
   const verdicts = [
     atMost('failed calls', failed, 0, 'calls'),
-    atMost(
-      'p99 while nodes come and go',
-      p99Ms,
-      rounded(3 * (quiet?.latencies.at(0.99) ?? 0)),
-      'ms'
-    ),
+    atMost('p99 while resizing', p99Ms, rounded(3 * (quiet?.latencies.at(0.99) ?? 0)), 'ms'),
     atMost('acknowledged writes that are lost', lost, 0, 'writes')
   ]
   for (const verdict of verdicts) console.log(verdictRow(verdict).join('  '))

@@ -3,23 +3,23 @@ import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { type HttpAnswer, HttpConnection } from '../../cluster/http-connection.ts'
 
 /** How one call ended; `code` is '' if it succeeded. */
-export interface Ended {
+export interface CallResult {
   readonly code: string
   readonly message: string
 }
 
-/** Makes call number `n`: puts and strong gets in turn. Never rejects for what a server may do. */
-export type Call = (n: number) => Promise<Ended>
+/** Makes call number `n`, a put or a strong get. A server error is returned, never thrown. */
+export type Call = (n: number) => Promise<CallResult>
 
-export interface Way {
+export interface Api {
   readonly keys: readonly string[]
   readonly value: Uint8Array
   readonly timeoutMs: number
 }
 
-const SUCCESS: Ended = { code: '', message: '' }
+const SUCCESS: CallResult = { code: '', message: '' }
 
-export function clientCall(kv: KeyMesh<Uint8Array>, { keys, value, timeoutMs }: Way): Call {
+export function clientCall(kv: KeyMesh<Uint8Array>, { keys, value, timeoutMs }: Api): Call {
   const options = { timeout: timeoutMs }
   return async (n) => {
     const key = keys[n % keys.length] ?? ''
@@ -34,13 +34,13 @@ export function clientCall(kv: KeyMesh<Uint8Array>, { keys, value, timeoutMs }: 
   }
 }
 
-/** A call and what ends its connection. */
+/** A call over one HTTP connection, and a function to close it. */
 export interface HttpCaller {
   readonly call: Call
   readonly close: () => void
 }
 
-export function httpCaller(url: string, { keys, value, timeoutMs }: Way): HttpCaller {
+export function httpCaller(url: string, { keys, value, timeoutMs }: Api): HttpCaller {
   const connection = new HttpConnection(url)
   const text = Buffer.from(value).toString('latin1')
   return {
@@ -60,30 +60,30 @@ function isPut(n: number, keys: readonly string[]): boolean {
   return Math.floor(n / keys.length) % 2 === 0
 }
 
-function endedBy({ status, body }: HttpAnswer): Ended {
+function endedBy({ status, body }: HttpAnswer): CallResult {
   if (status === 200) return SUCCESS
   if (status === 0) return { code: 'connection', message: body }
   const code = /"code":"(\w+)"/.exec(body)?.[1] ?? String(status)
-  // A read of a key that nobody put was served, too, as the client's is.
+  // A 404 for an absent key counts as success, as it does in the client.
   return code === 'not_found' ? SUCCESS : { code, message: body }
 }
 
-/** One call that ended. Times in milliseconds of `performance.now()`. */
+/** A completed call. Times are milliseconds of `performance.now()`. */
 export interface Sample {
   readonly began: number
   readonly ms: number
-  readonly ended: Ended
+  readonly ended: CallResult
 }
 
-/** One caller: what it calls, and what it does when that ended. */
+/** A call to repeat, and the handler of its results. */
 export interface Caller {
   readonly call: Call
   /** Milliseconds until the next call. */
-  readonly pauseMs: (ended: Ended) => number
+  readonly pauseMs: (ended: CallResult) => number
   readonly record: (sample: Sample) => void
 }
 
-/** Callers who call again and again, each one call at a time, until told to stop. */
+/** Closed-loop callers: each makes one call at a time until it is stopped. */
 export class Loops {
   #isOver = false
   #made = 0
@@ -93,7 +93,7 @@ export class Loops {
     this.#running.push(this.#loop(caller))
   }
 
-  /** Resolves when the calls under way have ended. */
+  /** Resolves when the calls in flight have completed. */
   async stop(): Promise<void> {
     this.#isOver = true
     await Promise.all(this.#running)
@@ -110,7 +110,7 @@ export class Loops {
   }
 }
 
-/** Calls of one stretch of time, for people. */
+/** Summarizes the calls of one phase. */
 export class Log {
   requests = 0
   longestMs = 0

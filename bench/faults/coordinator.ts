@@ -4,42 +4,42 @@ import type { Stage } from '../../cluster/stage.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
-import { type Ended, Log, Loops } from './callers.ts'
+import { type CallResult, Log, Loops } from './callers.ts'
 import { firstWrite } from './first-write.ts'
 import type { Options } from './options.ts'
-import { keyOfEach, Trio } from './trio.ts'
+import { keyOfEach, RestartableCluster } from './restartable-cluster.ts'
 import { atLeast, atMost, type Verdict } from './verdicts.ts'
 
 /** Milliseconds from SIGKILL to the first acknowledged write, begun after the kill; sorted. */
 export interface CoordinatorKill {
   readonly node: number
-  /** Under way at the kill, with an anchor the node led: it coordinated them. */
+  /** Transactions in flight that the killed node coordinated. */
   readonly transactions: number
-  /** Of the keys of these, in partitions that other nodes lead. */
+  /** For their keys in partitions that other nodes lead. */
   readonly heldMs: readonly number[]
-  /** Of the keys of these, in partitions the node led. */
+  /** For their keys in partitions that the killed node led. */
   readonly ledMs: readonly number[]
-  /** Of a key that no transaction touches, of each partition the node led: plain failover. */
+  /** For one untouched key in each partition that the node led: plain failover time. */
   readonly failoverMs: readonly number[]
-  /** Of such a key of each partition that others lead. */
+  /** For one untouched key in each partition that other nodes lead. */
   readonly othersMs: readonly number[]
-  /** The same writes just before the kill: what they take anyway. */
+  /** Baseline: the same writes just before the kill. */
   readonly beforeMs: readonly number[]
 }
 
 export interface Coordinator {
   readonly kills: readonly CoordinatorKill[]
-  /** The longest of all kills. */
+  /** Maxima over all kills. */
   readonly worst: {
     readonly heldMs: number
     readonly ledMs: number
     readonly failoverMs: number
     readonly othersMs: number
     readonly beforeMs: number
-    /** Of one kill: the longest of the others, beyond the longest before. */
+    /** The maximum of `othersMs` minus that of `beforeMs`, within one kill. */
     readonly addedMs: number
   }
-  /** Transactions of the load: those under way at a kill, and all others. */
+  /** Transactions in flight at a kill. `load` counts all others. */
   readonly struck: { readonly requests: number; readonly failed: Log['failed'] }
   readonly load: { readonly requests: number; readonly failed: Log['failed'] }
 }
@@ -50,31 +50,31 @@ interface Transaction {
 }
 
 const CALLERS = 24
-/** Of the load: so few calls at a time and so many keys hardly ever meet. */
+/** Enough keys that the few concurrent transactions rarely conflict. */
 const KEYS = 5_000
 const PAUSE_MS = 2
 const CALM_MS = 2_000
-/** Elections of the other partitions take the same processors. */
+/** Allows for the CPU time that the elections of other partitions take. */
 const ADDED_S_MAX = 0.5
 const VALUE = new Uint8Array(100).fill(0x61)
 
 /** Kills coordinators under a light load of transactions, and writes to the keys they held. */
 export async function coordinator(stage: Stage, options: Options): Promise<Coordinator> {
-  const trio = await Trio.form(stage, 'coordinator', options)
-  const load = new TransactionLoad(await openClient(trio.seeds), options.partitions)
-  // Who writes after a kill is another client: it knows nothing of what is under way.
-  const kv = await openClient(trio.seeds)
+  const cluster = await RestartableCluster.form(stage, 'coordinator', options)
+  const load = new TransactionLoad(await openClient(cluster.seeds), options.partitions)
+  // A separate client writes after the kill, so it knows nothing of the transactions in flight.
+  const kv = await openClient(cluster.seeds)
   const kills: CoordinatorKill[] = []
   for (let i = 0; i < options.kills; i++) {
     load.go()
     await wait(CALM_MS)
-    const kill = await killOne({ trio, kv, load }, i % options.nodes)
+    const kill = await killOne({ cluster, kv, load }, i % options.nodes)
     kills.push(kill)
-    say(i, options, kill)
+    logProgress(i, options, kill)
   }
   await load.stop()
   await kv.close()
-  await trio.stop()
+  await cluster.stop()
   return {
     kills,
     worst: {
@@ -90,7 +90,7 @@ export async function coordinator(stage: Stage, options: Options): Promise<Coord
   }
 }
 
-function say(i: number, { kills }: Options, kill: CoordinatorKill): void {
+function logProgress(i: number, { kills }: Options, kill: CoordinatorKill): void {
   const { node, transactions, heldMs, ledMs, failoverMs, othersMs } = kill
   const ms = (times: readonly number[]): string => `${longest(times).toFixed(0)} ms`
   console.error(
@@ -103,9 +103,9 @@ function longest(times: readonly number[]): number {
   return Math.max(0, ...times)
 }
 
-/** Callers who write two keys of two partitions at one moment, again and again. */
+/** Callers that repeatedly write two keys of two partitions in one transaction. */
 class TransactionLoad {
-  /** By what was under way when the load was held. */
+  /** The transactions that were in flight at `hold`. */
   readonly struck = new Log()
   readonly calm = new Log()
   readonly #kv: KeyMesh<Uint8Array>
@@ -126,7 +126,7 @@ class TransactionLoad {
     this.#gate.resolve()
   }
 
-  /** None begins from now on, until `go`. Returns what is under way. */
+  /** Starts no transaction until `go`. Returns those in flight. */
   hold(): Transaction[] {
     this.#gate = Promise.withResolvers()
     for (const one of this.#underWay) this.#struck.add(one)
@@ -142,7 +142,7 @@ class TransactionLoad {
 
   #addCaller(): void {
     let current: Transaction | undefined
-    const call = async (): Promise<Ended> => {
+    const call = async (): Promise<CallResult> => {
       await this.#gate.promise
       const transaction = this.#draw()
       current = transaction
@@ -155,8 +155,8 @@ class TransactionLoad {
       call,
       pauseMs: () => PAUSE_MS,
       record: (sample) => {
-        const isStruck = current !== undefined && this.#struck.has(current)
-        const log = isStruck ? this.struck : this.calm
+        const isInterrupted = current !== undefined && this.#struck.has(current)
+        const log = isInterrupted ? this.struck : this.calm
         log.add(sample)
       }
     })
@@ -178,7 +178,7 @@ class TransactionLoad {
   }
 }
 
-async function commit(kv: KeyMesh<Uint8Array>, { keys }: Transaction): Promise<Ended> {
+async function commit(kv: KeyMesh<Uint8Array>, { keys }: Transaction): Promise<CallResult> {
   try {
     await kv.batch(keys.map((put) => ({ put, value: VALUE })))
     return { code: '', message: '' }
@@ -188,18 +188,18 @@ async function commit(kv: KeyMesh<Uint8Array>, { keys }: Transaction): Promise<E
   }
 }
 
-interface Scene {
-  readonly trio: Trio
+interface Context {
+  readonly cluster: RestartableCluster
   readonly kv: KeyMesh<Uint8Array>
   readonly load: TransactionLoad
 }
 
-async function killOne({ trio, kv, load }: Scene, victim: number): Promise<CoordinatorKill> {
-  const led = new Set(trio.led(await trio.status(trio.other(victim)), victim))
-  const untouched = keyOfEach(trio.partitions)
+async function killOne({ cluster, kv, load }: Context, victim: number): Promise<CoordinatorKill> {
+  const led = new Set(cluster.led(await cluster.status(cluster.other(victim)), victim))
+  const untouched = keyOfEach(cluster.partitions)
   const others = untouched.filter((_, partition) => !led.has(partition))
   const beforeMs = await times(kv, untouched)
-  trio.nodes[victim]?.kill('SIGKILL')
+  cluster.nodes[victim]?.kill('SIGKILL')
   // The anchor is the lowest group of a transaction, and its leader coordinates.
   const coordinated = load.hold().filter(({ partitions }) => led.has(Math.min(...partitions)))
   const touched = new Map(
@@ -219,7 +219,7 @@ async function killOne({ trio, kv, load }: Scene, victim: number): Promise<Coord
     ),
     times(kv, others)
   ])
-  await trio.restart(victim)
+  await cluster.restart(victim)
   return {
     node: victim + 1,
     transactions: coordinated.length,
@@ -231,7 +231,7 @@ async function killOne({ trio, kv, load }: Scene, victim: number): Promise<Coord
   }
 }
 
-/** From now until each key has taken a write. */
+/** Milliseconds from now to the first acknowledged write of each key. */
 async function times(kv: KeyMesh<Uint8Array>, keys: readonly string[]): Promise<number[]> {
   const began = performance.now()
   const all = await Promise.all(keys.map((key) => firstWrite(kv, key, began)))
@@ -242,9 +242,9 @@ export function coordinatorVerdicts({ kills, worst }: Coordinator): Verdict[] {
   const touched = kills.reduce((sum, { heldMs, ledMs }) => sum + heldMs.length + ledMs.length, 0)
   const longestMs = Math.max(worst.heldMs, worst.ledMs)
   return [
-    // None that was held would prove nothing.
-    atLeast('coordinator: keys it was at, per kill', touched / kills.length, 1, 'keys'),
-    atMost('coordinator: longest until one is written', longestMs / 1_000, 5, 's'),
-    atMost('coordinator: added for other keys', worst.addedMs / 1_000, ADDED_S_MAX, 's')
+    // A kill that interrupts no transaction proves nothing.
+    atLeast('coordinator: keys in flight, per kill', touched / kills.length, 1, 'keys'),
+    atMost('coordinator: longest until one is writable', longestMs / 1_000, 5, 's'),
+    atMost('coordinator: added latency for other keys', worst.addedMs / 1_000, ADDED_S_MAX, 's')
   ]
 }

@@ -7,7 +7,7 @@ import { openClient } from '../rig/keymesh.ts'
 import { type Call, clientCall, Log, Loops, type Sample } from './callers.ts'
 import { firstWrite } from './first-write.ts'
 import type { Options } from './options.ts'
-import { keyOfEach, Trio } from './trio.ts'
+import { keyOfEach, RestartableCluster } from './restartable-cluster.ts'
 import { atMost, type Verdict } from './verdicts.ts'
 
 export interface Kill {
@@ -24,36 +24,36 @@ export interface Failover {
   readonly medianMs: number
   readonly p90Ms: number
   readonly worstMs: number
-  /** The light load on all partitions, puts and gets: of a call counts when it began. */
+  /** A light load of puts and gets on all partitions. A call counts in the phase it starts in. */
   readonly load: {
-    /** From a kill until each partition took a write. */
-    readonly outage: Stretch
+    /** From a kill until every partition has accepted a write. */
+    readonly outage: Phase
     /** From then on, until the node is back and leads again. */
-    readonly back: Stretch
+    readonly back: Phase
   }
 }
 
-interface Stretch {
+interface Phase {
   readonly requests: number
   readonly longestMs: number
   readonly failed: Log['failed']
 }
 
 const VALUE = new Uint8Array(100).fill(0x61)
-/** Between two writes of one partition: light enough to leave time for elections. */
+/** Pause between writes to one partition, which leaves CPU time for elections. */
 const PAUSE_MS = 50
 const CALM_MS = 2_000
 
-/** Kills one node after the other and times the first write each of their partitions takes. */
+/** Kills each node in turn, and times the first write to each partition that it led. */
 export async function failover(stage: Stage, options: Options): Promise<Failover> {
-  const trio = await Trio.form(stage, 'failover', options)
+  const cluster = await RestartableCluster.form(stage, 'failover', options)
   const keys = keyOfEach(options.partitions)
-  const kv = await openClient(trio.seeds)
+  const kv = await openClient(cluster.seeds)
   const load = new LightLoad(kv, keys)
   const kills: Kill[] = []
   for (let i = 0; i < options.kills; i++) {
     await wait(CALM_MS)
-    const kill = await killOne({ trio, kv, keys, load }, i % options.nodes)
+    const kill = await killOne({ cluster, kv, keys, load }, i % options.nodes)
     kills.push(kill)
     const { node, ledPartitions, ms } = kill
     const times = `median ${at(ms, 0.5).toFixed(0)} ms, worst ${(ms.at(-1) ?? 0).toFixed(0)} ms`
@@ -61,11 +61,11 @@ export async function failover(stage: Stage, options: Options): Promise<Failover
   }
   await load.stop()
   await kv.close()
-  await trio.stop()
+  await cluster.stop()
   return {
     kills,
     ...summary(kills),
-    load: { outage: stretch(load.outage), back: stretch(load.back) }
+    load: { outage: phase(load.outage), back: phase(load.back) }
   }
 }
 
@@ -94,32 +94,32 @@ class LightLoad {
   }
 }
 
-function stretch({ requests, longestMs, failed }: Log): Stretch {
+function phase({ requests, longestMs, failed }: Log): Phase {
   return { requests, longestMs: rounded(longestMs), failed }
 }
 
 function summary(kills: readonly Kill[]) {
   const all = kills.flatMap(({ ms }) => ms).sort((a, b) => a - b)
-  if (all.length === 0) throw new Refused('no node that was killed led anything')
+  if (all.length === 0) throw new Refused('none of the killed nodes led a partition')
   return { medianMs: at(all, 0.5), p90Ms: at(all, 0.9), worstMs: all.at(-1) ?? 0 }
 }
 
-interface Scene {
-  readonly trio: Trio
+interface Context {
+  readonly cluster: RestartableCluster
   readonly kv: KeyMesh<Uint8Array>
   readonly keys: readonly string[]
   readonly load: LightLoad
 }
 
-async function killOne({ trio, kv, keys, load }: Scene, victim: number): Promise<Kill> {
-  const led = trio.led(await trio.status(trio.other(victim)), victim)
+async function killOne({ cluster, kv, keys, load }: Context, victim: number): Promise<Kill> {
+  const led = cluster.led(await cluster.status(cluster.other(victim)), victim)
   load.isOutage = true
   const killed = performance.now()
-  trio.nodes[victim]?.kill('SIGKILL')
-  // Begun after the kill: an answer that was on its way already proves nothing.
+  cluster.nodes[victim]?.kill('SIGKILL')
+  // These writes start after the kill: an earlier one may already have been answered.
   const times = await Promise.all(led.map((p) => firstWrite(kv, keys[p] ?? '', killed)))
   load.isOutage = false
-  const back = await trio.restart(victim)
+  const back = await cluster.restart(victim)
   return {
     node: victim + 1,
     ledPartitions: led.length,

@@ -1,7 +1,7 @@
 import type { KeyMesh } from 'keymesh'
 import { clientCall } from './callers.ts'
 
-/** A key that takes longer than this does not become writable again. */
+/** After this time a key counts as permanently unavailable. */
 const GIVE_UP_MS = 60_000
 const VALUE = new Uint8Array(100).fill(0x61)
 
@@ -13,7 +13,7 @@ export async function firstWrite(
 ): Promise<number> {
   const call = clientCall(kv, { keys: [key], value: VALUE, timeoutMs: GIVE_UP_MS })
   while (performance.now() - since < GIVE_UP_MS) {
-    // Number 0 of one key is a put.
+    // Call number 0 is a put.
     const { code } = await call(0)
     if (code === '') return performance.now() - since
   }

@@ -6,49 +6,52 @@ import { rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { clientCall, Log, Loops } from './callers.ts'
 import type { Options } from './options.ts'
-import { Trio } from './trio.ts'
+import { RestartableCluster } from './restartable-cluster.ts'
 import { atMost, type Verdict } from './verdicts.ts'
 
-/** Of one node in a stretch without requests. */
-export interface Rest {
-  /** Of one core. */
+/** The resources that one idle node uses. */
+export interface IdleUsage {
+  /** Percent of one core. */
   readonly cpuPercent: number
   readonly residentMiB: number
 }
 
 export interface Idle {
-  readonly formed: readonly Rest[]
-  readonly loaded: readonly Rest[]
+  readonly formed: readonly IdleUsage[]
+  readonly loaded: readonly IdleUsage[]
 }
 
 const VALUE = new Uint8Array(100).fill(0x61)
 const LOAD_LOOPS = 64
 const LOAD_KEYS = 20_000
 
-/** What a cluster costs that nobody uses: when it is new, and after a load. */
+/** Measures CPU and memory of an idle cluster, when it is new and after a load. */
 export async function idle(stage: Stage, options: Options): Promise<Idle> {
-  const trio = await Trio.form(stage, 'idle', options)
-  const formed = await rest(trio, options)
-  say('idle, new', formed)
-  await load(trio, options.loadSeconds)
-  const loaded = await rest(trio, options)
-  say('idle, after a load', loaded)
-  await trio.stop()
+  const cluster = await RestartableCluster.form(stage, 'idle', options)
+  const formed = await rest(cluster, options)
+  logProgress('idle, new', formed)
+  await load(cluster, options.loadSeconds)
+  const loaded = await rest(cluster, options)
+  logProgress('idle, after a load', loaded)
+  await cluster.stop()
   return { formed, loaded }
 }
 
-async function rest(trio: Trio, { settleSeconds, idleSeconds }: Options): Promise<Rest[]> {
+async function rest(
+  cluster: RestartableCluster,
+  { settleSeconds, idleSeconds }: Options
+): Promise<IdleUsage[]> {
   await wait(settleSeconds * 1_000)
-  const before = trio.pids.map(cpuMicros)
+  const before = cluster.pids.map(cpuMicros)
   const began = performance.now()
   await wait(idleSeconds * 1_000)
   const micros = (performance.now() - began) * 1_000
-  return trio.pids.map((pid, i) => {
+  return cluster.pids.map((pid, i) => {
     const after = cpuMicros(pid)
     const resident = residentBytes(pid)
     const first = before[i]
     if (after === undefined || first === undefined || resident === undefined) {
-      throw new Refused('this system does not tell what a process uses: only Linux does')
+      throw new Refused('measuring the CPU and memory of a process needs Linux')
     }
     return {
       cpuPercent: rounded(((after - first) / micros) * 100),
@@ -57,9 +60,9 @@ async function rest(trio: Trio, { settleSeconds, idleSeconds }: Options): Promis
   })
 }
 
-async function load(trio: Trio, seconds: number): Promise<void> {
+async function load(cluster: RestartableCluster, seconds: number): Promise<void> {
   const keys = Array.from({ length: LOAD_KEYS }, (_, i) => `idle/${i}`)
-  const kv = await openClient(trio.seeds)
+  const kv = await openClient(cluster.seeds)
   const loops = new Loops()
   const call = clientCall(kv, { keys, value: VALUE, timeoutMs: 5_000 })
   const log = new Log()
@@ -71,11 +74,11 @@ async function load(trio: Trio, seconds: number): Promise<void> {
   await kv.close()
   const [failed] = log.failed
   if (failed !== undefined) {
-    throw new Refused(`the load before the rest failed: ${failed.code}: ${failed.example}`)
+    throw new Refused(`the load before the idle phase failed: ${failed.code}: ${failed.example}`)
   }
 }
 
-function say(what: string, rests: readonly Rest[]): void {
+function logProgress(what: string, rests: readonly IdleUsage[]): void {
   const each = rests.map(
     ({ cpuPercent, residentMiB }) => `${cpuPercent.toFixed(1)} % ${residentMiB.toFixed(0)} MiB`
   )
@@ -83,7 +86,7 @@ function say(what: string, rests: readonly Rest[]): void {
 }
 
 export function idleVerdicts({ formed, loaded }: Idle): Verdict[] {
-  const most = (rests: readonly Rest[], of: (rest: Rest) => number): number =>
+  const most = (rests: readonly IdleUsage[], of: (rest: IdleUsage) => number): number =>
     Math.max(...rests.map(of))
   return [
     atMost(

@@ -8,14 +8,14 @@ export interface Options {
   readonly nodes: number
   readonly partitions: number
   readonly kills: number
-  /** Before an idle cluster is measured. */
+  /** Wait before an idle cluster is measured. */
   readonly settleSeconds: number
   readonly idleSeconds: number
-  /** Between the two measurements of an idle cluster. */
+  /** Length of the load between the two idle measurements. */
   readonly loadSeconds: number
   readonly overloadSeconds: number
   readonly overloadInFlight: number
-  /** Before a caller who was refused comes back. */
+  /** Pause before a rejected caller retries. */
   readonly overloadPauseMs: number
   readonly directory: string | undefined
   readonly json: string | undefined
@@ -24,13 +24,13 @@ export interface Options {
 export const HELP = `npm run bench:faults -- [options]
   --only failover,coordinator,stop,idle,overload
   --nodes 3  --partitions 64
-  --kills 12               SIGKILLs, of one node after the other
-  --idle-seconds 60        measured at rest, after 20 s of settling
+  --kills 12               SIGKILLs, sent to each node in turn
+  --idle-seconds 60        idle time measured, after 20 s of settling
   --overload-seconds 60    --in-flight 5000 calls at a time, half of them over HTTP
-  --pause 20               ms before a refused caller comes back; Retry-After asks for 1000
-  --dir DIR                on which disk the data lie (default: that of temporary files)
-  --json FILE              where figures go
-  --quick                  the same in small: does it work at all?
+  --pause 20               ms before a rejected caller retries; Retry-After asks for 1000
+  --dir DIR                parent of the data directories (default: the temporary directory)
+  --json FILE              result file
+  --quick                  a short smoke test
   --help
 Exit code 1: a target was missed, or nothing could be measured.`
 
@@ -51,7 +51,7 @@ const FLAGS = {
   help: { type: 'boolean', default: false }
 } as const
 
-/** Undefined: help was asked for. Throws Refused. */
+/** Returns undefined for `--help`. Throws Refused for an invalid option. */
 export function parseOptions(args: readonly string[]): Options | undefined {
   const values = flagsOf(args, FLAGS, HELP)
   if (values.help) return undefined

@@ -5,9 +5,9 @@ import { rounded } from '../rig/figures.ts'
 import { serve, settingsOf } from '../rig/generator.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
-import { clientCall, type Ended, httpCaller, Loops, type Sample } from './callers.ts'
+import { type CallResult, clientCall, httpCaller, Loops, type Sample } from './callers.ts'
 
-// A process full of callers: through clients of the library, or over HTTP connections.
+// Load generator with thousands of callers, through the client library or over HTTP.
 
 export interface OverloadSettings {
   readonly way: 'client' | 'http'
@@ -19,15 +19,15 @@ export interface OverloadSettings {
 export interface OverloadJob {
   readonly inFlight: number
   readonly seconds: number
-  /** That each call gives the server. */
+  /** The timeout that each call sends to the server. */
   readonly timeoutMs: number
-  /** Before a caller who was refused comes back. */
+  /** Pause before a rejected caller retries. */
   readonly shedPauseMs: number
 }
 
-/** Calls that ended alike. */
+/** Calls with the same result code. */
 export interface Kind {
-  /** '': they succeeded. */
+  /** Empty for success. */
   readonly code: string
   readonly count: number
   readonly example: string
@@ -41,13 +41,13 @@ export interface OverloadOutcome {
   readonly useful: readonly number[]
   /** When the last call began, in milliseconds of the clock all processes share. */
   readonly endedAt: number
-  /** How late timers of the generator came: a caller who is late himself waits for himself. */
+  /** Event-loop delay of the generator, which is part of the latencies that it reports. */
   readonly lateMs: { readonly p50: number; readonly p99: number }
 }
 
 const TIMER_MS = 10
-/** What the library itself lets a client have in flight; more would be refused on this side. */
-const CALLS_OF_A_CLIENT = 1_000
+/** The client library's limit of calls in flight. It rejects further calls locally. */
+const CLIENT_CALLS_MAX = 1_000
 const VALUE = new Uint8Array(100).fill(0x61)
 
 const settings = settingsOf<OverloadSettings>()
@@ -69,8 +69,8 @@ async function run(job: OverloadJob): Promise<OverloadOutcome> {
   const late = monitorEventLoopDelay({ resolution: TIMER_MS })
   late.enable()
   const record = (sample: Sample): void => tally.add(sample)
-  // A refused caller who came back at once would load its own processor, not the server.
-  const pauseMs = ({ code }: Ended): number => (code === '' ? 0 : job.shedPauseMs)
+  // Immediate retries would saturate the generator instead of the server.
+  const pauseMs = ({ code }: CallResult): number => (code === '' ? 0 : job.shedPauseMs)
   for (const { call } of callers) loops.add({ call, pauseMs, record })
   await wait(job.seconds * 1_000)
   const endedAt = performance.timeOrigin + performance.now()
@@ -81,13 +81,13 @@ async function run(job: OverloadJob): Promise<OverloadOutcome> {
   return { ...tally.outcome(), endedAt, lateMs }
 }
 
-/** The monitor tells the whole time between two timers, in nanoseconds. */
+/** The monitor reports the whole interval between two timers, in nanoseconds. */
 function lateness(nanoseconds: number): number {
   return rounded(Math.max(0, nanoseconds / 1e6 - TIMER_MS))
 }
 
 async function clientFor(i: number): Promise<KeyMesh<Uint8Array>> {
-  const at = Math.floor(i / CALLS_OF_A_CLIENT)
+  const at = Math.floor(i / CLIENT_CALLS_MAX)
   clients[at] ??= openClient(settings.targets)
   return await clients[at]
 }

@@ -8,10 +8,10 @@ import type { Sample } from './callers.ts'
 import type { Options } from './options.ts'
 import type { OverloadJob, OverloadOutcome, OverloadSettings } from './overload-generator.ts'
 import { Probe } from './probe.ts'
-import { Trio } from './trio.ts'
+import { RestartableCluster } from './restartable-cluster.ts'
 import { atLeast, atMost, type Verdict } from './verdicts.ts'
 
-/** Calls of one way that ended with one code. */
+/** Calls through one API with the same result code. */
 export interface Ending {
   readonly way: 'client' | 'http'
   readonly code: string
@@ -22,16 +22,16 @@ export interface Ending {
 }
 
 export interface Overload {
-  /** The most useful operations a second, and with how many in flight. */
+  /** Peak throughput of successful calls, and the concurrency that reached it. */
   readonly peak: { readonly perSecond: number; readonly inFlight: number }
   readonly inFlight: number
   readonly usefulPerSecond: number
   readonly endings: readonly Ending[]
   /** Resident memory of each node in MiB, twice a second. */
   readonly residentMiB: readonly (readonly number[])[]
-  /** Of a few callers who come all the while: 99 of 100 calls before, alone. */
+  /** The p99 latency of the probe before the overload. */
   readonly calmP99Ms: number
-  /** From then on no call of theirs failed or took longer than `calmLimitMs`. */
+  /** Time after the overload until no probe call fails or exceeds `calmLimitMs`. */
   readonly healthyAfterMs: number
   readonly calmLimitMs: number
   readonly nodesAlive: number
@@ -40,7 +40,7 @@ export interface Overload {
     readonly nodes: readonly number[]
     readonly generators: readonly number[]
   }
-  /** How late the timers of each generator came. */
+  /** Event-loop delay of each generator. */
   readonly generatorsLateMs: readonly OverloadOutcome['lateMs'][]
 }
 
@@ -54,15 +54,15 @@ const TIMEOUT_MS = 1_000
 const CALM_SECONDS = 5
 const AFTER_SECONDS = 10
 const MEMORY_EVERY_MS = 500
-/** A machine that does other things, too, has calls like this at any time. */
+/** On a shared machine, calls take this long even without overload. */
 const CALM_LIMIT_MS_MIN = 100
 
-/** Far more callers than a cluster can serve, and what becomes of them and of it. */
+/** Offers far more load than the cluster can serve, and measures shedding and recovery. */
 export async function overload(stage: Stage, options: Options): Promise<Overload> {
-  const trio = await Trio.form(stage, 'overload', options)
+  const cluster = await RestartableCluster.form(stage, 'overload', options)
   const ways = [
-    { way: 'client' as const, targets: trio.seeds },
-    { way: 'http' as const, targets: trio.urls }
+    { way: 'client' as const, targets: cluster.seeds },
+    { way: 'http' as const, targets: cluster.urls }
   ]
   const loads = await Promise.all(
     ways.map(({ way, targets }) => {
@@ -71,13 +71,13 @@ export async function overload(stage: Stage, options: Options): Promise<Overload
     })
   )
   const peak = await findPeak(loads, options)
-  const probe = await Probe.start(trio)
+  const probe = await Probe.start(cluster)
   await wait(1_000)
   const calmFrom = probe.samples.length
   await wait(CALM_SECONDS * 1_000)
   const calm = probe.samples.slice(calmFrom)
-  const memory = new Memory(trio)
-  const busy = cpuOf([...trio.pids, ...loads.map(({ pid }) => pid)])
+  const memory = new Memory(cluster)
+  const busy = cpuOf([...cluster.pids, ...loads.map(({ pid }) => pid)])
   const [outcomes, percents] = await Promise.all([
     together(loads, options, options.overloadInFlight, options.overloadSeconds),
     wait(options.overloadSeconds * 1_000).then(busy)
@@ -85,8 +85,8 @@ export async function overload(stage: Stage, options: Options): Promise<Overload
   await wait(AFTER_SECONDS * 1_000)
   memory.stop()
   await probe.stop()
-  const nodesAlive = trio.nodes.filter(({ ending }) => ending === undefined).length
-  await trio.stop()
+  const nodesAlive = cluster.nodes.filter(({ ending }) => ending === undefined).length
+  await cluster.stop()
   return {
     peak,
     inFlight: options.overloadInFlight,
@@ -96,14 +96,14 @@ export async function overload(stage: Stage, options: Options): Promise<Overload
     ...health(calm, probe.samples, Math.max(...outcomes.map(({ endedAt }) => endedAt))),
     nodesAlive,
     cpuPercent: {
-      nodes: percents.slice(0, trio.nodes.length),
-      generators: percents.slice(trio.nodes.length)
+      nodes: percents.slice(0, cluster.nodes.length),
+      generators: percents.slice(cluster.nodes.length)
     },
     generatorsLateMs: outcomes.map(({ lateMs }) => lateMs)
   }
 }
 
-/** From now until the call, in percent of a core; none where the system does not tell. */
+/** Returns a function that reports CPU use since now, in percent of a core. Linux only. */
 function cpuOf(pids: readonly number[]): () => number[] {
   const before = pids.map(cpuMicros)
   const began = performance.now()
@@ -120,13 +120,13 @@ function cpuOf(pids: readonly number[]): () => number[] {
 }
 
 async function findPeak(loads: readonly Load[], options: Options): Promise<Overload['peak']> {
-  // What is run first is compiled meanwhile.
+  // Warm-up for the JIT compiler.
   await together(loads, options, LEVELS[0] ?? 1, LEVEL_SECONDS)
   let peak = { perSecond: 0, inFlight: 0 }
   for (const inFlight of LEVELS) {
     const outcomes = await together(loads, options, inFlight, LEVEL_SECONDS)
     const perSecond = rounded(usefulRate(outcomes, LEVEL_SECONDS))
-    console.error(`${inFlight} in flight: ${perSecond.toFixed(0)} useful operations a second`)
+    console.error(`${inFlight} in flight: ${perSecond.toFixed(0)} successful operations per second`)
     if (perSecond > peak.perSecond) peak = { perSecond, inFlight }
   }
   return peak
@@ -158,15 +158,15 @@ function endingsOf({ kinds }: OverloadOutcome, way: Ending['way']): Ending[] {
   })
 }
 
-/** Looks at the memory of the nodes until it is stopped. */
+/** Samples the memory of the nodes until it is stopped. */
 class Memory {
   readonly mebibytes: number[][]
   readonly #timer: NodeJS.Timeout
 
-  constructor(trio: Trio) {
-    this.mebibytes = trio.nodes.map(() => [])
+  constructor(cluster: RestartableCluster) {
+    this.mebibytes = cluster.nodes.map(() => [])
     this.#timer = setInterval(() => {
-      trio.nodes.forEach(({ pid, ending }, i) => {
+      cluster.nodes.forEach(({ pid, ending }, i) => {
         const bytes = ending === undefined ? residentBytes(pid) : undefined
         if (bytes !== undefined) this.mebibytes[i]?.push(Math.round(bytes / 2 ** 20))
       })
@@ -182,7 +182,7 @@ function health(calm: readonly Sample[], all: readonly Sample[], endedAt: number
   const times = calm.map(({ ms }) => ms).sort((a, b) => a - b)
   const calmP99Ms = rounded(at(times, 0.99))
   const calmLimitMs = Math.max(CALM_LIMIT_MS_MIN, 3 * calmP99Ms)
-  // A call from before that hangs on is no health either.
+  // Includes calls that started during the overload and ended after it.
   const after = all.filter(({ began, ms }) => began + ms >= endedAt)
   const bad = after.filter(({ ms, ended }) => ended.code !== '' || ms > calmLimitMs)
   const end = ({ began, ms }: Sample): number => began + ms
@@ -192,7 +192,7 @@ function health(calm: readonly Sample[], all: readonly Sample[], endedAt: number
   return { calmP99Ms, calmLimitMs: rounded(calmLimitMs), healthyAfterMs }
 }
 
-/** How much more the last third needs than the one before: what grows for ever, grows there. */
+/** Memory in the last third of the run relative to the middle third, which reveals a leak. */
 function growth(samples: readonly number[]): number {
   const third = Math.floor(samples.length / 3)
   const most = (part: readonly number[]): number => Math.max(1, ...part)
@@ -206,11 +206,11 @@ export function overloadVerdicts(result: Overload): Verdict[] {
   const shed = endings.find(({ way, code }) => way === 'http' && code === 'overloaded')
   const share = (usefulPerSecond / peak.perSecond) * 100
   return [
-    atLeast('overload: nodes that live on', nodesAlive, residentMiB.length, 'nodes'),
-    atMost('overload: most memory of a node', most, 512, 'MiB'),
-    atMost('overload: memory, last third to the one before', grown, 1.2, 'times'),
-    atLeast('overload: useful operations, of the peak', share, 80, '%'),
+    atLeast('overload: surviving nodes', nodesAlive, residentMiB.length, 'nodes'),
+    atMost('overload: peak memory of a node', most, 512, 'MiB'),
+    atMost('overload: memory, last third ÷ middle third', grown, 1.2, 'times'),
+    atLeast('overload: goodput relative to the peak', share, 80, '%'),
     ...(shed === undefined ? [] : [atMost('overload: 429 after, median', shed.p50Ms, 50, 'ms')]),
-    atMost('overload: healthy after its end', healthyAfterMs / 1_000, 2, 's')
+    atMost('overload: recovery time', healthyAfterMs / 1_000, 2, 's')
   ]
 }

@@ -1,16 +1,16 @@
 import type { KeyMesh } from 'keymesh'
 import { openClient } from '../rig/keymesh.ts'
 import { clientCall, httpCaller, Loops, type Sample } from './callers.ts'
-import { keyOfEach, type Trio } from './trio.ts'
+import { keyOfEach, type RestartableCluster } from './restartable-cluster.ts'
 
 const CLIENT_LOOPS = 4
 const HTTP_LOOPS = 4
 const PAUSE_MS = 10
 const VALUE = new Uint8Array(100).fill(0x61)
 
-/** A few callers, on keys of all partitions, by whom one sees how a cluster is. */
+/** A few callers on keys of all partitions, whose latencies show the health of the cluster. */
 export class Probe {
-  /** In the order they ended; times of the clock all processes share. */
+  /** In order of completion, timed by the clock that all processes share. */
   readonly samples: Sample[] = []
   readonly #kv: KeyMesh<Uint8Array>
   readonly #loops = new Loops()
@@ -20,9 +20,9 @@ export class Probe {
     this.#kv = kv
   }
 
-  static async start(trio: Trio): Promise<Probe> {
-    const probe = new Probe(await openClient(trio.seeds))
-    const way = { keys: keyOfEach(trio.partitions), value: VALUE, timeoutMs: 5_000 }
+  static async start(cluster: RestartableCluster): Promise<Probe> {
+    const probe = new Probe(await openClient(cluster.seeds))
+    const way = { keys: keyOfEach(cluster.partitions), value: VALUE, timeoutMs: 5_000 }
     const record = (sample: Sample): void => {
       probe.samples.push({ ...sample, began: performance.timeOrigin + sample.began })
     }
@@ -31,7 +31,7 @@ export class Probe {
       probe.#loops.add({ call: clientCall(probe.#kv, way), pauseMs, record })
     }
     for (let i = 0; i < HTTP_LOOPS; i++) {
-      const { call, close } = httpCaller(trio.urls[i % trio.urls.length] ?? '', way)
+      const { call, close } = httpCaller(cluster.urls[i % cluster.urls.length] ?? '', way)
       probe.#loops.add({ call, pauseMs, record })
       probe.#closers.push(close)
     }

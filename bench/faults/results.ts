@@ -7,17 +7,14 @@ import type { Overload } from './overload.ts'
 import type { Stop } from './stopping.ts'
 import type { Verdict } from './verdicts.ts'
 
-/** The file of one run: bench/results/README.md says what each field means. */
+/** The result file of one run. bench/results/README.md describes its fields. */
 export interface Results {
   readonly format: 1
   readonly at: string
   readonly commit: string
   readonly machine: Machine
   readonly settings: Omit<Options, 'directory' | 'json'>
-  /**
-   * The longest time this process, which measures, got no processor: figures of that order are
-   * those of the machine.
-   */
+  /** The longest event-loop stall of the measuring process. Times of this order are noise. */
   readonly stalledMs: number
   readonly failover: Failover | null
   readonly coordinator: Coordinator | null

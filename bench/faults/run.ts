@@ -19,14 +19,14 @@ import { isMet, verdictRow } from './verdicts.ts'
 
 await loadHash()
 
-// `npm run bench:faults`: what a failure, a stop, rest and too many callers cost.
+// `npm run bench:faults`: measures failover, graceful shutdown, idle cost and overload.
 
 const STALLED_MS_MAX = 100
 
 const options = asked(parseOptions, HELP)
-if (options !== undefined) await play(options)
+if (options !== undefined) await main(options)
 
-async function play(options: Options): Promise<void> {
+async function main(options: Options): Promise<void> {
   await perform(async (stage) => {
     const results = await measure(stage, options)
     report(results, options)
@@ -80,7 +80,7 @@ function report(results: Results, { json }: Options): void {
   console.log(table.toString())
   for (const line of details(results)) console.log(line)
   const { stalledMs } = results
-  const stalled = `this process itself stood still for up to ${whole(stalledMs)} ms`
+  const stalled = `the measuring process stalled for up to ${whole(stalledMs)} ms`
   if (stalledMs > STALLED_MS_MAX) console.log(`The machine is busy with something else: ${stalled}`)
   if (json === undefined) return
   mkdirSync(dirname(json), { recursive: true })
@@ -88,11 +88,11 @@ function report(results: Results, { json }: Options): void {
   console.log(`written: ${json}`)
 }
 
-/** What stands behind the figures, as far as it may be bad news. */
+/** Details on failed and slow calls. */
 function details({ failover, coordinator, stops, overload }: Results): string[] {
   return [
     ...(failover === null ? [] : failures('calls after a kill', failover.load.outage.failed)),
-    ...(failover === null ? [] : failures('calls at a return', failover.load.back.failed)),
+    ...(failover === null ? [] : failures('calls during a restart', failover.load.back.failed)),
     ...(coordinator === null ? [] : coordinatorLines(coordinator)),
     ...(stops ?? []).flatMap(({ node, before, during, back }) => [
       ...failures(`before node ${node} stopped`, before.failed),
@@ -115,8 +115,8 @@ function coordinatorLines({ kills, worst, struck, load }: Coordinator): string[]
   const times = Object.entries(worst).map(([what, ms]) => `${what.slice(0, -2)} ${whole(ms)} ms`)
   return [
     `coordinator, ${kills.length} kills, longest: ${times.join(', ')}`,
-    `coordinator: ${whole(struck.requests)} transactions under way, ${whole(load.requests)} others`,
-    ...failures('transactions under way at a kill', struck.failed),
+    `coordinator: ${whole(struck.requests)} transactions in flight, ${whole(load.requests)} others`,
+    ...failures('transactions in flight at a kill', struck.failed),
     ...failures('transactions at other times', load.failed)
   ]
 }
@@ -126,6 +126,6 @@ function busyLine({ cpuPercent, generatorsLateMs }: Overload): string {
   const late = generatorsLateMs.map(({ p50, p99 }) => `${whole(p50)} (p99 ${whole(p99)})`)
   return (
     `overload, % of a core: nodes ${percents(cpuPercent.nodes)}, callers ` +
-    `${percents(cpuPercent.generators)}; callers late by ${late.join(', ')} ms`
+    `${percents(cpuPercent.generators)}; event-loop delay of callers ${late.join(', ')} ms`
   )
 }

@@ -5,15 +5,15 @@ import { loadHash } from '../../src/protocol/partitioning.ts'
 import { residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
 import { fillKeys } from '../rig/keymesh.ts'
-import { Trio } from './trio.ts'
+import { RestartableCluster } from './restartable-cluster.ts'
 
 await loadHash()
 
-// `npm run bench:scan -- --keys 100000 --partitions 64`: a client reads all keys of a prefix, of
-// three nodes on this machine, and the memory of the nodes is looked at while it does.
+// `npm run bench:scan -- --keys 100000 --partitions 64`: measures a prefix scan on three local
+// nodes, and samples their memory meanwhile.
 
 const VALUE = new Uint8Array(100).fill(0x61)
-const LOOK_EVERY_MS = 20
+const SAMPLE_EVERY_MS = 20
 const MIB = 2 ** 20
 
 const { values } = parseArgs({
@@ -26,8 +26,11 @@ const { values } = parseArgs({
 const keyCount = Number(values.keys)
 
 async function run(stage: Stage): Promise<number> {
-  const trio = await Trio.form(stage, 'scan', { nodes: 3, partitions: Number(values.partitions) })
-  const kv = await connect({ seeds: trio.seeds, codec: bytes, timeout: 30_000 })
+  const cluster = await RestartableCluster.form(stage, 'scan', {
+    nodes: 3,
+    partitions: Number(values.partitions)
+  })
+  const kv = await connect({ seeds: cluster.seeds, codec: bytes, timeout: 30_000 })
   const keys = Array.from({ length: keyCount }, (_, i) => `scan:${String(i).padStart(8, '0')}`)
   await fillKeys(kv, keys, VALUE)
   for (const [name, options] of [
@@ -35,25 +38,25 @@ async function run(stage: Stage): Promise<number> {
     ['reverse', { reverse: true }],
     ['keys only', { keysOnly: true }]
   ] as const) {
-    await measure(kv, trio, { name, options })
+    await measure(kv, cluster, { name, options })
   }
   await kv.close()
-  await trio.stop()
+  await cluster.stop()
   return 0
 }
 
 async function measure(
   kv: KeyMesh<Uint8Array>,
-  trio: Trio,
+  cluster: RestartableCluster,
   { name, options }: { readonly name: string; readonly options: object }
 ): Promise<void> {
-  const before = trio.pids.map((pid) => residentBytes(pid) ?? 0)
+  const before = cluster.pids.map((pid) => residentBytes(pid) ?? 0)
   const most = [...before]
   const looking = setInterval(() => {
-    for (const [i, pid] of trio.pids.entries()) {
+    for (const [i, pid] of cluster.pids.entries()) {
       most[i] = Math.max(most[i] ?? 0, residentBytes(pid) ?? 0)
     }
-  }, LOOK_EVERY_MS)
+  }, SAMPLE_EVERY_MS)
   const rates: number[] = []
   for (let round = 0; round < Number(values.rounds); round++) {
     const began = performance.now()

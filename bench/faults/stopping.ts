@@ -4,11 +4,11 @@ import { rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { type Call, clientCall, httpCaller, Log, Loops, type Sample } from './callers.ts'
 import type { Options } from './options.ts'
-import { keyOfEach, Trio } from './trio.ts'
+import { keyOfEach, RestartableCluster } from './restartable-cluster.ts'
 import { atMost, type Verdict } from './verdicts.ts'
 
-/** Requests of one stretch of time. */
-interface Stretch {
+/** The requests of one phase. */
+interface Phase {
   readonly requests: number
   readonly failed: Log['failed']
   readonly longestClientMs: number
@@ -17,15 +17,15 @@ interface Stretch {
 
 export interface Stop {
   readonly node: number
-  /** Or the name of a signal. */
+  /** An exit code, or the name of a signal. */
   readonly exitCode: number | string
   readonly tookMs: number
-  /** Before anything happened: what the longest request takes anyway. */
-  readonly before: Stretch
-  /** From SIGTERM until two seconds after the end. */
-  readonly during: Stretch
+  /** Baseline before the shutdown. */
+  readonly before: Phase
+  /** From SIGTERM until two seconds after the exit. */
+  readonly during: Phase
   /** From the restart until the node leads again. */
-  readonly back: Stretch
+  readonly back: Phase
 }
 
 const VALUE = new Uint8Array(100).fill(0x61)
@@ -35,12 +35,12 @@ const PAUSE_MS = 5
 const BEFORE_MS = 3_000
 const AFTER_MS = 2_000
 
-/** Stops one node after the other while clients, and HTTP callers of the others, go on. */
+/** Stops each node in turn, under load from clients and from HTTP callers of the other nodes. */
 export async function stopping(stage: Stage, options: Options): Promise<Stop[]> {
-  const trio = await Trio.form(stage, 'stopping', options)
+  const cluster = await RestartableCluster.form(stage, 'stopping', options)
   const stops: Stop[] = []
   for (let node = 0; node < options.nodes; node++) {
-    const stop = await stopOne(trio, node)
+    const stop = await stopOne(cluster, node)
     stops.push(stop)
     const { exitCode, tookMs, during } = stop
     const longest = Math.max(during.longestClientMs, during.longestHttpMs).toFixed(0)
@@ -49,42 +49,42 @@ export async function stopping(stage: Stage, options: Options): Promise<Stop[]> 
         `${during.requests} requests, ${total(during)} failed, longest ${longest} ms`
     )
   }
-  await trio.stop()
+  await cluster.stop()
   return stops
 }
 
-async function stopOne(trio: Trio, node: number): Promise<Stop> {
+async function stopOne(cluster: RestartableCluster, node: number): Promise<Stop> {
   const before = new Logs()
   const during = new Logs()
   const back = new Logs()
   let logs = before
-  const load = await startLoad(trio, node, () => logs)
+  const load = await startLoad(cluster, node, () => logs)
   await wait(BEFORE_MS)
   logs = during
   const began = performance.now()
-  trio.nodes[node]?.kill('SIGTERM')
-  const exitCode = (await trio.nodes[node]?.ended()) ?? 'lost'
+  cluster.nodes[node]?.kill('SIGTERM')
+  const exitCode = (await cluster.nodes[node]?.ended()) ?? 'lost'
   const tookMs = performance.now() - began
   await wait(AFTER_MS)
   logs = back
-  await trio.restart(node)
+  await cluster.restart(node)
   await load.stop()
   return {
     node: node + 1,
     exitCode,
     tookMs: rounded(tookMs),
-    before: before.stretch(),
-    during: during.stretch(),
-    back: back.stretch()
+    before: before.phase(),
+    during: during.phase(),
+    back: back.phase()
   }
 }
 
-/** A call belongs to the stretch in which it began. */
+/** A call counts in the phase it starts in. */
 class Logs {
   readonly client = new Log()
   readonly http = new Log()
 
-  stretch(): Stretch {
+  phase(): Phase {
     return {
       requests: this.client.requests + this.http.requests,
       failed: [...this.client.failed, ...this.http.failed],
@@ -95,12 +95,12 @@ class Logs {
 }
 
 async function startLoad(
-  trio: Trio,
+  cluster: RestartableCluster,
   except: number,
   logs: () => Logs
 ): Promise<{ stop: () => Promise<void> }> {
-  const way = { keys: keyOfEach(trio.partitions), value: VALUE, timeoutMs: 5_000 }
-  const kv = await openClient(trio.seeds)
+  const way = { keys: keyOfEach(cluster.partitions), value: VALUE, timeoutMs: 5_000 }
+  const kv = await openClient(cluster.seeds)
   const loops = new Loops()
   const add = (call: Call, of: (logs: Logs) => Log): void => {
     let current = of(logs())
@@ -113,7 +113,7 @@ async function startLoad(
   }
   const call = clientCall(kv, way)
   for (let i = 0; i < CLIENT_LOOPS; i++) add(call, ({ client }) => client)
-  const callers = trio.urls
+  const callers = cluster.urls
     .filter((_, i) => i !== except)
     .flatMap((url) => Array.from({ length: HTTP_LOOPS_EACH }, () => httpCaller(url, way)))
   for (const caller of callers) add(caller.call, ({ http }) => http)
@@ -126,7 +126,7 @@ async function startLoad(
   }
 }
 
-function total({ failed }: Stretch): number {
+function total({ failed }: Phase): number {
   return failed.reduce((sum, { count }) => sum + count, 0)
 }
 

@@ -1,12 +1,12 @@
 import { digits } from '../rig/figures.ts'
 
-/** One figure and what it is to be. */
+/** A measured value and its target. */
 export interface Verdict {
   readonly what: string
   readonly value: number
   readonly unit: string
   readonly target: number
-  /** Whether it may be less (`at-most`), or more. */
+  /** Whether the target is an upper or a lower bound. */
   readonly bound: 'at-most' | 'at-least'
 }
 
@@ -22,7 +22,7 @@ export function atLeast(what: string, value: number, target: number, unit: strin
   return { what, value, unit, target, bound: 'at-least' }
 }
 
-/** What it is, figure, target, whether it is met. */
+/** Table cells: description, value, target, and whether the target is met. */
 export function verdictRow(verdict: Verdict): string[] {
   const { what, value, unit, target, bound } = verdict
   const shown = value === 0 ? '0' : digits(value)

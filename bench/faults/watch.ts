@@ -4,13 +4,13 @@ import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { perform, type Stage } from '../../cluster/stage.ts'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { openClient } from '../rig/keymesh.ts'
-import { Trio } from './trio.ts'
+import { RestartableCluster } from './restartable-cluster.ts'
 
 await loadHash()
 
-// `npm run bench:watch -- --changes 1000000`: counters are incremented while every five seconds
-// another node is killed, a leader of some of them, and comes back. A watch must be shown each
-// value of each counter once, in order, up to the last; what it was not is counted.
+// `npm run bench:watch -- --changes 1000000`: increments counters while a node is killed and
+// restarted every five seconds. A watch must deliver every value of every counter exactly once and
+// in order. Violations are counted.
 
 const KEYS = Array.from({ length: 64 }, (_, i) => `watched:${i}`)
 const KILL_EVERY_MS = 5_000
@@ -22,11 +22,11 @@ const { values } = parseArgs({ options: { changes: { type: 'string', default: '1
 const wanted = Number(values.changes)
 
 async function run(stage: Stage): Promise<number> {
-  const trio = await Trio.form(stage, 'watch', { nodes: 3, partitions: 8 })
-  const kv = await openClient(trio.seeds)
+  const cluster = await RestartableCluster.form(stage, 'watch', { nodes: 3, partitions: 8 })
+  const kv = await openClient(cluster.seeds)
   const began = performance.now()
   let isOver = false
-  const seen = new Seen()
+  const seen = new WatchChecker()
   const watching = seen.watch(kv)
   await seen.begun.promise
   const loops = Array.from({ length: IN_FLIGHT }, (_, i) => count(kv, i, () => isOver))
@@ -34,9 +34,9 @@ async function run(stage: Stage): Promise<number> {
   for (; seen.changes < wanted; kills++) {
     const due = wait(KILL_EVERY_MS)
     const node = kills % 3
-    trio.nodes[node]?.kill('SIGKILL')
-    await trio.nodes[node]?.ended()
-    await trio.revive(node)
+    cluster.nodes[node]?.kill('SIGKILL')
+    await cluster.nodes[node]?.ended()
+    await cluster.startAgain(node)
     await due
   }
   isOver = true
@@ -46,22 +46,22 @@ async function run(stage: Stage): Promise<number> {
   console.log(JSON.stringify({ changes: seen.changes, wrong: seen.wrong, missing, kills, seconds }))
   await kv.close()
   await watching
-  await trio.stop()
+  await cluster.stop()
   return seen.wrong + missing === 0 ? 0 : 1
 }
 
 async function count(kv: KeyMesh<Uint8Array>, i: number, isOver: () => boolean): Promise<void> {
   while (!isOver()) {
-    // Whatever became of it, a value that comes is the next one.
+    // Errors do not matter: applied or not, the values of a counter stay consecutive.
     await kv.increment(KEYS[i % KEYS.length] ?? '').catch(() => wait(POLL_MS))
   }
 }
 
-/** What a watch of all counters was shown. */
-class Seen {
+/** Checks the events of a watch on all counters. */
+class WatchChecker {
   readonly begun = Promise.withResolvers<void>()
   changes = 0
-  /** Shown, and not the next value of its counter. */
+  /** Events whose value was not the next one of their counter. */
   wrong = 0
   readonly #last = new Map<string, number>()
 
@@ -80,7 +80,7 @@ class Seen {
     }
   }
 
-  /** Changes up to the values of now that the watch is not shown within a minute. */
+  /** Counts the committed changes that the watch does not deliver within a minute. */
   async missing(kv: KeyMesh<Uint8Array>): Promise<number> {
     const ends = await Promise.all(
       KEYS.map(async (key) => [key, numberOf(await kv.get(key))] as const)

@@ -4,23 +4,23 @@ import { serve, settingsOf } from '../rig/generator.ts'
 import { clientModule, openClient } from '../rig/keymesh.ts'
 import { runClosedLoop, Timed } from './closed-loop.ts'
 import {
-  drawer,
   filled,
-  isOfLocks,
+  isLockLoad,
   isTransaction,
   type Job,
   keysOf,
   type Load,
   type LockLoad,
   MIX_PERIOD,
+  randomIndexes,
   type Settings,
   type TransactionLoad
 } from './job.ts'
-import { type Pair, pairDrawer } from './pairs.ts'
+import { type Pair, randomPairs } from './pairs.ts'
 
 await loadHash()
 
-// Load through the client library: so many loops, each with one call at a time.
+// Load generator for the client library.
 
 const settings = settingsOf<Settings>()
 const { targets, valueBytes } = settings
@@ -38,7 +38,7 @@ function codeOf(error: unknown): string {
 }
 
 function lockOf(load: LockLoad): () => Promise<unknown> {
-  const draw = drawer(keys.length, 1)
+  const draw = randomIndexes(keys.length, 1)
   let releasedAt = performance.now()
   if (load === 'lock') {
     return async () => {
@@ -59,8 +59,8 @@ function lockOf(load: LockLoad): () => Promise<unknown> {
 /** A function that makes the next call of this load. */
 function callOf(load: Load): () => Promise<unknown> {
   if (isTransaction(load)) return transactionOf(load)
-  if (isOfLocks(load)) return lockOf(load)
-  const draw = drawer(keys.length, 1)
+  if (isLockLoad(load)) return lockOf(load)
+  const draw = randomIndexes(keys.length, 1)
   const key = (): string => keys[draw()] ?? ''
   let made = 0
   switch (load) {
@@ -76,7 +76,7 @@ function callOf(load: Load): () => Promise<unknown> {
 }
 
 function transactionOf(load: TransactionLoad): () => Promise<unknown> {
-  const pair = pairDrawer(load, settings, 1)
+  const pair = randomPairs(load, settings, 1)
   if (load === 'rmw') return () => swap(pair())
   return () => {
     const [first, second] = pair()
@@ -87,7 +87,7 @@ function transactionOf(load: TransactionLoad): () => Promise<unknown> {
   }
 }
 
-/** Lets each key have the other's value; undefined: one of them is not there. */
+/** Swaps the values of two keys. Returns undefined if one is missing. */
 async function swap(keys: Pair): Promise<unknown> {
   return await kv.transaction(async (tx) => {
     const [first, second] = await tx.getMany(keys)

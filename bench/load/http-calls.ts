@@ -10,33 +10,33 @@ export interface HttpCall {
 
 type Kind = 'put' | 'get' | 'eventual'
 
-/** The request of the HTTP API in question: ours, or the JSON gateway of etcd. */
+/** Builds a request for KeyMesh or for the JSON gateway of etcd. */
 export function httpCall(
   api: Settings['api'],
   kind: Kind,
   key: string,
   value: Uint8Array
 ): HttpCall {
-  return api === 'keymesh' ? ours(kind, key, value) : theirs(kind, key, value)
+  return api === 'keymesh' ? keyMeshCall(kind, key, value) : etcdCall(kind, key, value)
 }
 
-function ours(kind: Kind, key: string, value: Uint8Array): HttpCall {
+function keyMeshCall(kind: Kind, key: string, value: Uint8Array): HttpCall {
   const path = `/v1/kv/${key}`
   if (kind === 'put') return { method: 'PUT', path, body: Buffer.from(value) }
   return { method: 'GET', path: kind === 'get' ? path : `${path}?consistency=eventual` }
 }
 
-function theirs(kind: Kind, key: string, value: Uint8Array): HttpCall {
+function etcdCall(kind: Kind, key: string, value: Uint8Array): HttpCall {
   if (kind === 'put') return post('put', { key: base64(key), value: base64(value) })
-  const asked = { key: base64(key), ...(kind === 'eventual' ? { serializable: true } : {}) }
-  return post('range', asked)
+  const request = { key: base64(key), ...(kind === 'eventual' ? { serializable: true } : {}) }
+  return post('range', request)
 }
 
 function post(name: string, body: object): HttpCall {
   return { method: 'POST', path: `/v3/kv/${name}`, body: Buffer.from(JSON.stringify(body)) }
 }
 
-/** Whether the answer to a get holds `value`: a store that finds nothing is fast. */
+/** Whether a get returned `value`. Reads that miss would look misleadingly fast. */
 export function holdsValue(api: Settings['api'], body: Uint8Array, value: Uint8Array): boolean {
   const text = Buffer.from(body).toString()
   return api === 'keymesh' ? Buffer.compare(body, value) === 0 : text.includes(base64(value))

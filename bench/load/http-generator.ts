@@ -6,35 +6,35 @@ import { serve, settingsOf } from '../rig/generator.ts'
 import { type HttpCall, httpCall } from './http-calls.ts'
 import { swap, twoPuts } from './http-transactions.ts'
 import {
-  drawer,
   filled,
-  isOfLocks,
+  isLockLoad,
   isTransaction,
   type Job,
   keysOf,
   type Load,
   MIX_PERIOD,
   type Outcome,
+  randomIndexes,
   type Settings
 } from './job.ts'
-import { type Pair, pairDrawer } from './pairs.ts'
+import { type Pair, randomPairs } from './pairs.ts'
 import { Window } from './window.ts'
 
 await loadHash()
 
-// Load over HTTP, by autocannon. Requests are built before they are needed, and times are taken
-// from each answer, because autocannon itself tells whole milliseconds only. It cannot make a
-// request of what was answered before, so whoever reads and then writes does without it.
+// Load generator for HTTP, using autocannon. Requests are built in advance. Latencies are recorded
+// per response, because autocannon reports only whole milliseconds. Read-modify-write requests
+// depend on earlier responses, so that load uses plain connections.
 
 const settings = settingsOf<Settings>()
 const { api, targets, valueBytes } = settings
 const keys = keysOf(settings.keys)
 const value = filled(valueBytes)
-/** All connections together repeat themselves after so many requests. */
+/** Prebuilt requests over all connections. Each connection cycles through its share. */
 const REQUESTS = 20_000
 const REQUESTS_MIN = 50
 const TIMEOUT_SECONDS = 30
-/** autocannon connects again at once, and for ever, when it is refused. */
+/** Without a limit, autocannon retries a refused connection forever. */
 const FAILED_MAX = 10_000
 
 serve(run)
@@ -42,10 +42,10 @@ serve(run)
 async function run(job: Job): Promise<Outcome> {
   const window = new Window()
   if (job.load === 'rmw') return await swaps(job, window)
-  const cannon = aim(job, window)
+  const cannon = startAutocannon(job, window)
   await once(cannon.instance, 'start')
   const early = cannon.ended.then(() => {
-    throw new Error(`the load broke down: ${JSON.stringify(window.failures())}`)
+    throw new Error(`autocannon stopped early: ${JSON.stringify(window.failures())}`)
   })
   const outcome = await Promise.race([window.measure(job), early])
   cannon.instance.stop()
@@ -58,13 +58,13 @@ interface Cannon {
   readonly ended: Promise<void>
 }
 
-function aim(job: Job, window: Window): Cannon {
+function startAutocannon(job: Job, window: Window): Cannon {
   const each = Math.max(REQUESTS_MIN, Math.ceil(REQUESTS / job.inFlight))
   const { promise: ended, resolve, reject } = Promise.withResolvers<void>()
   let connection = 0
   const options: autocannon.Options = {
-    // It takes several, to which it spreads its connections; its types do not know.
-    url: inTurn(job.firstNode) as unknown as string,
+    // autocannon spreads connections over an array of URLs, although its types omit that.
+    url: rotatedUrls(job.firstNode) as unknown as string,
     connections: job.inFlight,
     // Longer than the measurement: it is stopped when that is over.
     duration: job.rampMs / 1_000 + job.seconds + TIMEOUT_SECONDS,
@@ -84,7 +84,7 @@ function aim(job: Job, window: Window): Cannon {
   return { instance, ended }
 }
 
-function inTurn(first: number): string[] {
+function rotatedUrls(first: number): string[] {
   return [...targets.slice(first), ...targets.slice(0, first)]
 }
 
@@ -96,11 +96,11 @@ function requestsOf(load: Load, count: number, connection: number): autocannon.R
 /** A function that makes request number `i` of one connection. */
 function callOf(load: Load, seed: number): (i: number) => HttpCall {
   if (isTransaction(load)) {
-    const pair = pairDrawer(load, settings, seed)
+    const pair = randomPairs(load, settings, seed)
     return () => twoPuts(api, pair(), value)
   }
-  if (isOfLocks(load)) throw new Error(`${load} goes through the client alone`)
-  const draw = drawer(keys.length, seed)
+  if (isLockLoad(load)) throw new Error(`${load} is only available through the client`)
+  const draw = randomIndexes(keys.length, seed)
   return (i) => {
     const kind = load === 'mix' ? (i % MIX_PERIOD === 0 ? 'put' : 'get') : load
     return httpCall(api, kind, keys[draw()] ?? '', value)
@@ -117,19 +117,19 @@ function listen(client: autocannon.Client, window: Window): void {
     const { statusCode } = head as unknown as { readonly statusCode: number }
     if (statusCode === 200) return
     example = ''
-    // autocannon hands on what came from the socket: the head, too.
+    // autocannon passes the raw bytes, including the headers.
     client.once('body', (bytes) => {
       example = bytes.toString().split('\r\n\r\n').at(-1) ?? ''
     })
   })
 }
 
-/** So many connections, on each of which one pair of keys after the other is read and written. */
+/** Runs one read-modify-write loop per connection. */
 async function swaps(job: Job, window: Window): Promise<Outcome> {
-  const urls = inTurn(job.firstNode)
+  const urls = rotatedUrls(job.firstNode)
   const loops = Array.from({ length: job.inFlight }, async (_, i) => {
     const connection = new HttpConnection(urls[i % urls.length] ?? '')
-    await swapLoop(connection, pairDrawer('rmw', settings, i + 1), window)
+    await swapLoop(connection, randomPairs('rmw', settings, i + 1), window)
     connection.close()
   })
   const outcome = await window.measure(job)

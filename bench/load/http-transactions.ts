@@ -4,34 +4,31 @@ import { type HttpCall, httpCall } from './http-calls.ts'
 import type { Settings } from './job.ts'
 import type { Pair } from './pairs.ts'
 
-/** What one transaction over HTTP came to. */
+/** The result of one transaction over HTTP. */
 export interface Committed {
   /** '' if it is committed, else a status. */
   readonly code: string
-  /** What was answered last. */
+  /** The body of the last response. */
   readonly body: string
 }
 
-/** A key that was read; `value` as the API in question wants it back. */
+/** A key that was read, with `value` in the encoding of its API. */
 interface Found {
   readonly value: string
   readonly revision: number
 }
 
-/** Somebody else writes one of two keys of thousands: so often in a row is no coincidence. */
+/** Conflicts are rare among thousands of keys, so this many in a row indicate a bug. */
 const ATTEMPTS_MAX = 1_000
 
-/** The request that writes `value` at both keys, or nothing. */
+/** A request that writes `value` to both keys atomically. */
 export function twoPuts(api: Settings['api'], pair: Pair, value: Uint8Array): HttpCall {
-  if (api === 'etcd') return theirTransaction([], pair, [base64(value), base64(value)])
+  if (api === 'etcd') return etcdTransaction([], pair, [base64(value), base64(value)])
   const text = Buffer.from(value).toString()
-  return ourTransaction([], pair, [text, text])
+  return keyMeshTransaction([], pair, [text, text])
 }
 
-/**
- * Reads both keys, one after the other, and lets each have the other's value if neither has moved;
- * again from the beginning if one has.
- */
+/** Reads both keys and swaps their values if neither has changed. Retries on a conflict. */
 export async function swap(
   connection: HttpConnection,
   api: Settings['api'],
@@ -69,12 +66,12 @@ function foundIn(api: Settings['api'], { head, body }: HttpAnswer): Found {
 function swapped(api: Settings['api'], pair: Pair, found: readonly Found[]): HttpCall {
   const values = found.map(({ value }) => value).reverse()
   const revisions = found.map(({ revision }) => revision)
-  const make = api === 'keymesh' ? ourTransaction : theirTransaction
+  const make = api === 'keymesh' ? keyMeshTransaction : etcdTransaction
   return make(revisions, pair, values)
 }
 
-/** `revisions`: of each key, which it must still have; of none, nothing must hold. */
-function ourTransaction(
+/** `revisions` holds the expected revision of each key, or is empty for a blind write. */
+function keyMeshTransaction(
   revisions: readonly number[],
   pair: Pair,
   values: readonly string[]
@@ -84,7 +81,7 @@ function ourTransaction(
   return post('/v1/txn', { if: checks, ops })
 }
 
-function theirTransaction(
+function etcdTransaction(
   revisions: readonly number[],
   pair: Pair,
   values: readonly string[]

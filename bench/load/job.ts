@@ -1,40 +1,47 @@
-/** Of several keys at one moment. */
+/** Atomic operations on two keys. */
 export type TransactionLoad = 'txn' | 'tagged' | 'rmw'
 /**
- * Of locks, through the client alone: `lock` takes a free lock and gives it back, `handover` waits
- * for the one lock that all want; its latency is the time from release to grant.
+ * Client only. `lock` acquires and releases a free lock. In `handover` all callers contend for one
+ * lock, and the latency is the time from release to grant.
  */
 export type LockLoad = 'lock' | 'handover'
-/** Of single keys. */
+/** Operations on one key. */
 export type KeyLoad = 'put' | 'get' | 'eventual' | 'mix'
 /**
- * What is asked for: `eventual` is a get, `mix` four strong gets and one put, `txn` two puts in two
- * partitions, `tagged` two puts in one, `rmw` reads two keys of two partitions and writes both.
+ * A workload. `eventual` is an eventually consistent get, `mix` four strong gets per put, `txn` two
+ * puts in two partitions, `tagged` two puts in one, and `rmw` a read-modify-write of two keys in
+ * two partitions.
  */
 export type Load = KeyLoad | TransactionLoad | LockLoad
 export const TRANSACTION_LOADS: readonly TransactionLoad[] = ['txn', 'tagged', 'rmw']
 export const LOCK_LOADS: readonly LockLoad[] = ['lock', 'handover']
-/** Those of a run that names none. */
-export const USUAL_LOADS: readonly Load[] = ['put', 'get', 'eventual', 'mix', ...TRANSACTION_LOADS]
-export const LOADS: readonly Load[] = [...USUAL_LOADS, ...LOCK_LOADS]
+/** Used when `--loads` is not given. */
+export const DEFAULT_LOADS: readonly Load[] = [
+  'put',
+  'get',
+  'eventual',
+  'mix',
+  ...TRANSACTION_LOADS
+]
+export const LOADS: readonly Load[] = [...DEFAULT_LOADS, ...LOCK_LOADS]
 
-/** One measurement a generator is told to make. */
+/** One measurement for a generator to run. */
 export interface Job {
   readonly load: Load
-  /** Calls without an answer: as many connections over HTTP, each with one request at a time. */
+  /** Concurrent calls. Over HTTP, each has its own connection. */
   readonly inFlight: number
-  /** Under the same load before the measurement begins; nothing of it is counted. */
+  /** How long the load runs before the measurement starts. */
   readonly rampMs: number
   readonly seconds: number
   /** Ends the measurement before `seconds`: after this many calls, or at the first failure. */
   readonly calls?: number
-  /** Processes whose CPU time is to be told. */
+  /** Processes whose CPU time is measured. */
   readonly pids: readonly number[]
   /** Over HTTP with fewer connections than nodes: the node that gets the first one. */
   readonly firstNode: number
 }
 
-/** Operations that failed in one way. */
+/** Operations that failed with the same code. */
 export interface Failed {
   /** A status, or the code of an error. */
   readonly code: string
@@ -43,16 +50,16 @@ export interface Failed {
   readonly example: string
 }
 
-/** What a generator found. */
+/** The result of a job. */
 export interface Outcome {
-  /** That succeeded between the beginning and the end of the measurement. */
+  /** Operations that succeeded during the measurement. */
   readonly operations: number
   readonly seconds: number
   /** A histogram as `Latencies` encodes it. */
   readonly latencies: string
-  /** During the ramp, too. */
+  /** Includes failures during the ramp. */
   readonly failed: readonly Failed[]
-  /** CPU time of each of `Job.pids`, in microseconds; null where it cannot be told. */
+  /** CPU time of each of `Job.pids`, in microseconds; null if it is not available. */
   readonly cpuMicros: readonly (number | null)[]
   /** CPU time of the generator itself. */
   readonly ownMicros: number
@@ -67,11 +74,11 @@ export interface Settings {
   readonly client?: string
   readonly keys: number
   readonly valueBytes: number
-  /** That keys are spread over. */
+  /** The number of partitions in the cluster. */
   readonly partitions: number
 }
 
-/** One share of writes in the mix: each fifth operation. */
+/** Every fifth operation of `mix` is a put. */
 export const MIX_PERIOD = 5
 export const KEY_PREFIX = 'bench/'
 
@@ -87,12 +94,12 @@ export function isTransaction(load: Load): load is TransactionLoad {
   return TRANSACTION_LOADS.some((one) => one === load)
 }
 
-export function isOfLocks(load: Load): load is LockLoad {
+export function isLockLoad(load: Load): load is LockLoad {
   return LOCK_LOADS.some((one) => one === load)
 }
 
-/** Draws numbers below `bound`, the same ones each time, without allocating. */
-export function drawer(bound: number, seed: number): () => number {
+/** A seeded generator of integers below `bound` that does not allocate. */
+export function randomIndexes(bound: number, seed: number): () => number {
   let state = (seed * 2_654_435_761 + 1) >>> 0
   return () => {
     state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0

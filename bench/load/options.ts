@@ -1,26 +1,26 @@
 import { chosen, flagsOf } from '../../cluster/asked.ts'
 import { Refused } from '../../cluster/refused.ts'
-import { isTransaction, LOADS, type Load, USUAL_LOADS } from './job.ts'
+import { DEFAULT_LOADS, isTransaction, LOADS, type Load } from './job.ts'
 
 export type Api = 'client' | 'http' | 'etcd'
 
 export interface Options {
   readonly seconds: number
   readonly rampMs: number
-  /** Of each load before the first round, not counted. */
+  /** Unmeasured time for each load before the first round. */
   readonly warmUpSeconds: number
   readonly rounds: number
   readonly only: readonly Api[]
   readonly loads: readonly Load[]
-  /** Undefined: those of each API. */
+  /** Undefined selects the defaults of each API. */
   readonly inFlight: readonly number[] | undefined
   readonly nodes: number
   readonly partitions: number
   readonly keys: number
   readonly valueBytes: number
-  /** Where the data of all nodes lie while it runs. */
+  /** Parent of the nodes' data directories. */
   readonly directory: string | undefined
-  /** Where the figures go; undefined: where they always go. */
+  /** The result file; undefined selects the default path. */
   readonly json: string | undefined
   readonly isQuick: boolean
 }
@@ -31,17 +31,17 @@ export const HELP = `npm run bench -- [options]
   --warm-up 4              seconds of each load before the first round, not counted
   --only client,http,etcd  what to measure; etcd needs an etcd on the PATH
   --loads put,get,eventual,mix,txn,tagged,rmw
-                           what to ask for; npm run bench:txn: put and the last three;
-                           lock and handover, of the client only: npm run bench:locks
+                           workloads; npm run bench:txn: put and the last three;
+                           lock and handover (client only): npm run bench:locks
   --in-flight 1,64         calls at a time (default: client 1,64,256; HTTP 1,48,256 connections)
   --nodes 3                nodes of each cluster
-  --partitions 64          of KeyMesh
+  --partitions 64          KeyMesh partitions
   --keys 20000             distinct keys
-  --value-bytes 100        of each value
-  --dir DIR                on which disk the data lie (default: that of temporary files)
-  --json FILE              where figures go, FILE.svg beside it
+  --value-bytes 100        size of each value
+  --dir DIR                parent of the data directories (default: the temporary directory)
+  --json FILE              result file; the chart goes to FILE.svg
                            (default: bench/results/DATE-COMMIT.json; with --quick: nowhere)
-  --quick                  one round of one second at one number in flight: does it work at all?
+  --quick                  smoke test: one round of one second at one concurrency level
   --help`
 
 const APIS: readonly Api[] = ['client', 'http', 'etcd']
@@ -53,7 +53,7 @@ const FLAGS = {
   rounds: { type: 'string' },
   'warm-up': { type: 'string' },
   only: { type: 'string', default: APIS.join(',') },
-  loads: { type: 'string', default: USUAL_LOADS.join(',') },
+  loads: { type: 'string', default: DEFAULT_LOADS.join(',') },
   'in-flight': { type: 'string' },
   nodes: { type: 'string', default: '3' },
   partitions: { type: 'string', default: '64' },
@@ -65,7 +65,7 @@ const FLAGS = {
   help: { type: 'boolean', default: false }
 } as const
 
-/** Undefined: help was asked for. Throws Refused. */
+/** Returns undefined for `--help`. Throws Refused for an invalid option. */
 export function parseOptions(args: readonly string[]): Options | undefined {
   const values = flagsOf(args, FLAGS, HELP)
   if (values.help) return undefined
@@ -80,7 +80,8 @@ export function parseOptions(args: readonly string[]): Options | undefined {
   }
   const loads = chosen('loads', values.loads, LOADS)
   const keys = count('keys', values.keys, KEYS_MAX)
-  if (keys < 2 && loads.some(isTransaction)) throw new Refused('--keys: a transaction takes two')
+  if (keys < 2 && loads.some(isTransaction))
+    throw new Refused('--keys: transactions need at least 2')
   const inFlight = values['in-flight']?.split(',').map((n) => count('in-flight', n, IN_FLIGHT_MAX))
   return {
     seconds,

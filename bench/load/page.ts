@@ -41,7 +41,7 @@ function part(results: Results, name: string): string {
   return [
     `\`${name}\`: ${at.slice(0, 10)}, commit \`${results.commit}\`, ${settings.rounds} rounds of ` +
       `${settings.seconds} s per line.\n${machineLine(machine)}.`,
-    '![Operations a second and latency, KeyMesh and etcd](performance.svg)',
+    '![Operations per second and latency, KeyMesh and etcd](performance.svg)',
     figuresPart(results.figures),
     etcdPart(results),
     ...transactionsPart(results)

@@ -1,12 +1,12 @@
 import { partitionOf } from '../../src/protocol/partitioning.ts'
-import { drawer, KEY_PREFIX, keysOf, type Settings, type TransactionLoad } from './job.ts'
+import { KEY_PREFIX, keysOf, randomIndexes, type Settings, type TransactionLoad } from './job.ts'
 
 /** Two keys of one transaction. */
 export type Pair = readonly [first: string, second: string]
 
-/** What one reads before it writes is rarely the whole store. */
+/** Limits the working set of the read-modify-write load. */
 const READ_KEYS_MAX = 10_000
-/** With two partitions half of all keys would do; so many in vain are a fault of ours. */
+/** About half of all draws succeed, or more, unless all keys share one partition. */
 const DRAWS_MAX = 1_000
 
 /** The two keys of each `{tag}`: they share a partition. As many keys as `keysOf(count)`. */
@@ -17,20 +17,20 @@ export function taggedPairs(count: number): Pair[] {
   })
 }
 
-/** Draws the keys of one transaction after the other, the same ones for each `seed`. */
-export function pairDrawer(
+/** Returns a seeded generator of key pairs. */
+export function randomPairs(
   load: TransactionLoad,
   { keys: count, partitions }: Pick<Settings, 'keys' | 'partitions'>,
   seed: number
 ): () => Pair {
   if (load === 'tagged') {
     const pairs = taggedPairs(count)
-    const draw = drawer(pairs.length, seed)
+    const draw = randomIndexes(pairs.length, seed)
     return () => pairs[draw()] as Pair
   }
   const keys = keysOf(load === 'rmw' ? Math.min(count, READ_KEYS_MAX) : count)
   const at = keys.map((key) => partitionOf(Buffer.from(key), partitions))
-  const draw = drawer(keys.length, seed)
+  const draw = randomIndexes(keys.length, seed)
   return () => {
     const first = draw()
     for (let draws = 0; draws < DRAWS_MAX; draws++) {

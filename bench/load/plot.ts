@@ -5,8 +5,8 @@ import { LOADS } from './job.ts'
 import { type Figures, type Percentiles, type Results, sum } from './results.ts'
 import { apiName } from './table.ts'
 
-// One picture for light and dark pages alike: nothing behind it, and colours that stand out as well
-// from white as from #0d1117 (a contrast of 4.0 or more with both).
+// The chart suits light and dark pages: its background is transparent, and its colours have a
+// contrast of at least 4.0 with both white and #0d1117.
 
 const INK = '#717984'
 const GRID = '#71798440'
@@ -30,14 +30,14 @@ const PERCENTILES: readonly (readonly [keyof Percentiles, string])[] = [
 const WIDTH = 150
 const FONT = 'system-ui, -apple-system, "Segoe UI", Helvetica, Arial, sans-serif'
 
-/** Throughput and latency of one number in flight for each API, as SVG. */
+/** Plots throughput and latency of each API at one concurrency level, as SVG. */
 export async function plot(results: Results): Promise<string> {
   const shown = results.figures.filter((one) => one.refused === null && isShown(one, results))
   const spec = compile(specOf(shown, results)).spec
   return await new View(parse(spec), { renderer: 'none' }).toSVG()
 }
 
-/** The middle one of the numbers measured, so that each API has one bar a load. */
+/** Selects the middle concurrency level, so that each API has one bar per load. */
 function isShown({ api, inFlight }: Figures, { figures }: Results): boolean {
   const same = figures.filter((one) => one.api === api).map((one) => one.inFlight)
   const numbers = [...new Set(same)].sort((a, b) => a - b)
@@ -66,14 +66,13 @@ function specOf(shown: readonly Figures[], results: Results): TopLevelSpec {
 
 function titleOf({ settings, machine, commit, at }: Results) {
   const { nodes, keys, valueBytes } = settings
-  // Short lines: without a font at hand widths are guessed, and the picture is as wide as the
-  // guess.
+  // Keep these lines short: Vega estimates their width, and widens the chart to fit.
   const subtitle = [
     `${nodes} nodes on one machine with ${machine.cores} cores; each write synced by a majority`,
     `${whole(keys)} keys, ${valueBytes}-byte values; commit ${commit}, ${at.slice(0, 10)}`
   ]
   const style = { color: INK, subtitleColor: INK, fontSize: 16, subtitleFontSize: 12 }
-  const text = 'Operations a second and latency'
+  const text = 'Operations per second and latency'
   return { text, subtitle, ...style, anchor: 'start' as const, offset: 16, subtitlePadding: 6 }
 }
 
@@ -119,7 +118,7 @@ const COLUMN = {
 function throughput(shown: readonly Figures[]) {
   const scale = whoScale(shown)
   const x = { field: 'who', type: 'nominal' as const, sort: scale.domain, axis: null }
-  const y = { field: 'perSecond', type: 'quantitative' as const, title: 'operations a second' }
+  const y = { field: 'perSecond', type: 'quantitative' as const, title: 'operations per second' }
   const color = {
     field: 'who',
     type: 'nominal' as const,
@@ -150,7 +149,7 @@ function throughput(shown: readonly Figures[]) {
   }
 }
 
-/** Where lines are drawn: at 1, 10, 100. */
+/** Grid lines at powers of ten. */
 function decades(shown: readonly Figures[]): number[] {
   const most = Math.max(1, ...shown.map(({ ms }) => ms.p999))
   return Array.from({ length: 3 + Math.ceil(Math.log10(most)) }, (_, i) => 10 ** (i - 2))

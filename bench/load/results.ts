@@ -5,7 +5,7 @@ import type { Machine } from '../rig/machine.ts'
 import type { Failed, Load, Outcome } from './job.ts'
 import type { Api } from './options.ts'
 
-/** The file of one run: bench/results/README.md says what each field means. */
+/** The result file of one run. bench/results/README.md describes its fields. */
 export interface Results {
   readonly format: 1
   readonly at: string
@@ -21,7 +21,7 @@ export interface Results {
     readonly rounds: number
     readonly warmUpSeconds: number
   }
-  /** Its version; null: it was not measured. */
+  /** The version of etcd; null if it was not measured. */
   readonly etcd: string | null
   readonly figures: readonly Figures[]
 }
@@ -32,7 +32,7 @@ export interface Percentiles {
   readonly p999: number
 }
 
-/** CPU time per operation in microseconds; null where it cannot be told. */
+/** CPU time per operation in microseconds; null if it is not available. */
 export interface Cpu {
   readonly total: number | null
   readonly nodes: readonly (number | null)[]
@@ -43,13 +43,13 @@ export interface Figures {
   readonly api: Api
   readonly load: Load
   readonly inFlight: number
-  /** What the server said when it does not offer this load at all; nothing was measured then. */
+  /** The server's response if it does not support this load, which is then not measured. */
   readonly refused: string | null
   readonly perSecond: Spread
-  /** Of the operations of all rounds together. */
+  /** Latencies over all rounds. */
   readonly ms: Percentiles
   readonly cpuMicros: Cpu
-  /** Of all nodes, ramps included; null: of etcd. */
+  /** Summed over all nodes, ramps included; null for etcd. */
   readonly logSyncs: LogSyncs | null
   readonly failed: readonly Failed[]
   readonly rounds: readonly {
@@ -61,7 +61,7 @@ export interface Figures {
 
 export type Subject = Pick<Figures, 'api' | 'load' | 'inFlight' | 'refused'>
 
-/** All rounds of one load in one. */
+/** Aggregates all rounds of one load. */
 export function figuresOf(
   subject: Subject,
   outcomes: readonly Outcome[]

@@ -5,13 +5,13 @@ import type { Api, Options } from './options.ts'
 import { type Figures, figuresOf } from './results.ts'
 import type { Subject } from './subjects.ts'
 
-/** One line of the table: what is run once a round. */
+/** One row of the table, measured once per round. */
 interface Line {
   readonly subject: Subject
   readonly load: Load
   readonly inFlight: number
   readonly outcomes: Outcome[]
-  /** Before and after each of them. */
+  /** Sync counters before and after each measurement. */
   readonly syncs: (readonly [SyncCounts, SyncCounts])[]
 }
 
@@ -20,17 +20,17 @@ const IN_FLIGHT: Readonly<Record<Api, readonly number[]>> = {
   http: [1, 48, 256],
   etcd: [1, 48, 256]
 }
-/** One number in flight, where all have work and nothing queues for long. */
+/** Index of the concurrency level that keeps the nodes busy without long queues. */
 const MIDDLE = 1
 
-/** Runs everything, and says on stderr how far it is. */
+/** Runs all rounds, and reports progress on stderr. */
 export async function runRounds(
   subjects: readonly Subject[],
   options: Options
 ): Promise<Figures[]> {
   const lines = linesOf(subjects, options)
   const measured = lines.filter(({ subject, load }) => !subject.refused.has(load))
-  // The first seconds of a process are slow ones: code that never ran is compiled, later optimised.
+  // Warm-up for the JIT compiler.
   for (const line of measured) await run(line, options, 0, options.warmUpSeconds)
   for (let round = 0; round < options.rounds; round++) {
     for (const line of measured) {
@@ -49,7 +49,7 @@ export async function runRounds(
   })
 }
 
-/** Interleaved: what is to be compared runs one after the other. */
+/** Orders the rows so that those to be compared run back to back. */
 function linesOf(subjects: readonly Subject[], options: Options): Line[] {
   const numbers = (api: Api): readonly number[] => {
     if (options.inFlight !== undefined) return options.inFlight

@@ -11,7 +11,7 @@ import { plot } from './plot.ts'
 import type { Results } from './results.ts'
 import { runRounds } from './rounds.ts'
 import { openSubjects } from './subjects.ts'
-import { etcdTable, figuresTable, pairs, troubles } from './table.ts'
+import { etcdTable, failureLines, figuresTable, pairs } from './table.ts'
 import { besidePuts, transactionsTable } from './transactions-table.ts'
 
 await loadHash()
@@ -21,9 +21,9 @@ await loadHash()
 const RESULTS = fileURLToPath(new URL('../results/', import.meta.url))
 
 const options = asked(parseOptions, HELP)
-if (options !== undefined) await play(options)
+if (options !== undefined) await main(options)
 
-async function play(options: Options): Promise<void> {
+async function main(options: Options): Promise<void> {
   await perform(async (stage) => {
     const results = await measure(stage, options)
     await report(results, options)
@@ -36,10 +36,10 @@ async function play(options: Options): Promise<void> {
 async function measure(stage: Stage, options: Options): Promise<Results> {
   const machine = await machineOf(stage.directory)
   console.log(machineLine(machine))
-  if (isInMemory(machine)) console.log('The data lie in memory: syncs cost nothing here (--dir).')
+  if (isInMemory(machine)) console.log('The data is on tmpfs, where syncs are free: use --dir.')
   const asked = options.only.includes('etcd')
   const etcd = asked ? (etcdVersion() ?? null) : null
-  if (asked && etcd === null) console.log('There is no etcd on the PATH: it is not measured.')
+  if (asked && etcd === null) console.log('etcd is not on the PATH and is left out.')
   const subjects = await openSubjects(stage, options)
   const figures = await runRounds(subjects, options)
   const { nodes, partitions, keys, valueBytes, seconds, rampMs, rounds, warmUpSeconds } = options
@@ -74,7 +74,7 @@ async function report(results: Results, options: Options): Promise<void> {
     console.log('Transactions beside single puts of the same run:')
     console.log(transactionsTable(results))
   }
-  for (const trouble of troubles(results)) console.log(trouble)
+  for (const line of failureLines(results)) console.log(line)
   const usual = `${RESULTS}${results.at.slice(0, 10)}-${results.commit}.json`
   const file = options.json ?? (options.isQuick ? undefined : usual)
   if (file === undefined) return

@@ -7,7 +7,7 @@ import { type HttpCall, holdsValue, httpCall } from './http-calls.ts'
 import { isCommitted, twoPuts } from './http-transactions.ts'
 import {
   filled,
-  isOfLocks,
+  isLockLoad,
   isTransaction,
   type Job,
   keysOf,
@@ -17,17 +17,17 @@ import {
   type Settings
 } from './job.ts'
 import type { Api, Options } from './options.ts'
-import { pairDrawer, taggedPairs } from './pairs.ts'
+import { randomPairs, taggedPairs } from './pairs.ts'
 
-/** What can be loaded, with who makes the load. */
+/** An API of a running cluster, and its load generator. */
 export interface Subject {
   readonly api: Api
   readonly generator: Generator<Job, Outcome>
-  /** Of the nodes behind it. */
+  /** Process ids of the nodes. */
   readonly pids: readonly number[]
-  /** HTTP URLs of those that tell of the syncs of their logs. */
+  /** HTTP URLs of the nodes that export log sync metrics. */
   readonly logged: readonly string[]
-  /** Loads it does not offer, with what it answered. */
+  /** Unsupported loads, each with the server's response. */
   readonly refused: ReadonlyMap<Load, string>
 }
 
@@ -37,17 +37,17 @@ export const HTTP = new URL('./http-generator.ts', import.meta.url)
 /** Starts the clusters that are needed, with all keys written, and a generator for each API. */
 export async function openSubjects(stage: Stage, options: Options): Promise<Subject[]> {
   const found: Subject[] = []
-  if (options.only.some((api) => api !== 'etcd')) found.push(...(await openOurs(stage, options)))
+  if (options.only.some((api) => api !== 'etcd')) found.push(...(await openKeyMesh(stage, options)))
   if (options.only.includes('etcd')) {
-    const theirs = await openTheirs(stage, options)
+    const theirs = await openEtcd(stage, options)
     if (theirs !== undefined) found.push(theirs)
   }
   return found
 }
 
-async function openOurs(stage: Stage, options: Options): Promise<Subject[]> {
+async function openKeyMesh(stage: Stage, options: Options): Promise<Subject[]> {
   const cluster = await startKeyMesh(stage, options.nodes, options.partitions)
-  say(`${options.nodes} nodes of KeyMesh serve`)
+  logProgress(`${options.nodes} KeyMesh nodes are ready`)
   const value = filled(options.valueBytes)
   const kv = await openClient(cluster.seeds)
   await fillKeys(kv, allKeys(options), value)
@@ -66,10 +66,10 @@ async function openOurs(stage: Stage, options: Options): Promise<Subject[]> {
   return found
 }
 
-async function openTheirs(stage: Stage, options: Options): Promise<Subject | undefined> {
+async function openEtcd(stage: Stage, options: Options): Promise<Subject | undefined> {
   if (etcdVersion() === undefined) return undefined
   const etcd = await startEtcd(stage, options.nodes)
-  say(`${options.nodes} nodes of etcd serve`)
+  logProgress(`${options.nodes} etcd nodes are ready`)
   await fillEtcd(etcd.urls[0] ?? '', allKeys(options), filled(options.valueBytes))
   const settings = settingsOf('etcd', etcd.urls, options)
   const http = await openHttp(stage, settings, options.loads)
@@ -89,7 +89,7 @@ async function openHttp(
   const generator = await Generator.start<Job, Outcome>(stage, HTTP, settings)
   const refused = new Map<Load, string>()
   for (const load of loads) {
-    if (isOfLocks(load)) {
+    if (isLockLoad(load)) {
       refused.set(load, 'locks are measured through the client')
       continue
     }
@@ -101,10 +101,10 @@ async function openHttp(
   return { generator, refused }
 }
 
-type WayOfHttp = Exclude<Load, LockLoad>
+type HttpLoad = Exclude<Load, LockLoad>
 
-/** What one request of this load is refused with; undefined: it is answered as it should be. */
-async function refusal(settings: Settings, load: WayOfHttp): Promise<string | undefined> {
+/** Sends one request of this load. Returns the error response, or undefined on success. */
+async function refusal(settings: Settings, load: HttpLoad): Promise<string | undefined> {
   const value = filled(settings.valueBytes)
   const { method, path, body } = sample(settings, load, value)
   const init = body === undefined ? { method } : { method, body }
@@ -120,13 +120,13 @@ async function refusal(settings: Settings, load: WayOfHttp): Promise<string | un
   throw new Refused(`${settings.api} answers ${load} with another value than was written`)
 }
 
-function sample(settings: Settings, load: WayOfHttp, value: Uint8Array): HttpCall {
-  if (isTransaction(load)) return twoPuts(settings.api, pairDrawer(load, settings, 1)(), value)
+function sample(settings: Settings, load: HttpLoad, value: Uint8Array): HttpCall {
+  if (isTransaction(load)) return twoPuts(settings.api, randomPairs(load, settings, 1)(), value)
   return httpCall(settings.api, load === 'mix' ? 'get' : load, keysOf(1)[0] ?? '', value)
 }
 
-/** How far it is; the table alone goes to stdout. */
-function say(line: string): void {
+/** Progress goes to stderr, so that stdout holds only the results. */
+function logProgress(line: string): void {
   console.error(line)
 }
 

@@ -24,7 +24,7 @@ const CPU_HEAD = ['CPU us/op', 'nodes + generator', 'failed']
 export function row(one: Figures): string[] {
   const { api, load, inFlight, refused, perSecond, ms, cpuMicros, failed } = one
   const what = [apiName(api), load, String(inFlight)]
-  if (refused !== null) return [...what, 'not offered', ...Array<string>(7).fill('')]
+  if (refused !== null) return [...what, 'not supported', ...Array<string>(7).fill('')]
   const { median, min, max } = perSecond
   return [
     ...what,
@@ -48,7 +48,7 @@ export function apiName(api: Figures['api']): string {
   return { client: 'client', http: 'HTTP', etcd: 'etcd HTTP' }[api]
 }
 
-/** A line of ours over HTTP and the same of etcd. */
+/** The same HTTP load on KeyMesh and on etcd. */
 export interface Pair {
   readonly ours: Figures
   readonly theirs: Figures
@@ -96,11 +96,11 @@ export function ratio(ours: Figures, theirs: Figures): string {
   return (ours.perSecond.median / theirs.perSecond.median).toFixed(2)
 }
 
-/** What failed or was refused, with what was answered; empty if nothing. */
-export function troubles({ figures }: Results): string[] {
+/** One line for each kind of failure and each unsupported load. */
+export function failureLines({ figures }: Results): string[] {
   return figures.flatMap(({ api, load, inFlight, refused, failed }) => {
     const what = `${apiName(api)} ${load} ×${inFlight}`
-    if (refused !== null) return [`${what} is not offered: ${refused}`]
+    if (refused !== null) return [`${what} is not supported: ${refused}`]
     return failed.map(({ code, count, example }) => `${what}: ${count} failed, ${code}: ${example}`)
   })
 }

@@ -4,7 +4,7 @@ import { isTransaction } from './job.ts'
 import type { Figures, Results } from './results.ts'
 import { apiName, PLAIN, ratio } from './table.ts'
 
-/** A load of transactions, and puts of the same run: as many callers, by the same way. */
+/** A transaction load, and the puts of the same run with the same API and concurrency. */
 export interface BesidePuts {
   readonly transactions: Figures
   readonly puts: Figures
@@ -26,7 +26,7 @@ export function besidePuts({ figures }: Results): BesidePuts[] {
   })
 }
 
-/** What transactions cost, in puts and in syncs of a log. */
+/** The cost of transactions relative to puts and to log syncs. */
 export function transactionsTable(results: Results): string {
   const table = new Table({
     head: HEAD,

@@ -4,12 +4,12 @@ import { cpuMicros } from '../rig/cpu.ts'
 import { Latencies } from '../rig/latencies.ts'
 import type { Failed, Job, Outcome } from './job.ts'
 
-/** Kept of an answer that tells of a failure. */
+/** Error responses are truncated to this length. */
 const EXAMPLE_LENGTH_MAX = 300
 
-/** The stretch of a load that is measured: not how it begins, and not how it ends. */
+/** The measured interval of a load, without ramp-up and shutdown. */
 export class Window {
-  /** What was asked for once, and is over. */
+  /** Set when the measurement has ended. A window is used once. */
   isOver = false
   #isOpen = false
   #calls: number | undefined
@@ -17,14 +17,14 @@ export class Window {
   readonly #latencies = new Latencies()
   readonly #failed = new Map<string, { count: number; example: string }>()
 
-  /** An operation that succeeded. */
+  /** Records the latency of a successful operation. */
   succeeded(ms: number): void {
     if (!this.#isOpen) return
     this.#latencies.record(ms)
     if (this.#latencies.count === this.#calls) this.#end.resolve()
   }
 
-  /** An operation that did not. */
+  /** Counts a failed operation. */
   failed(code: string, example: string): void {
     if (this.#calls !== undefined) this.#end.resolve()
     const known = this.#failed.get(code)
@@ -32,7 +32,7 @@ export class Window {
     else this.#failed.set(code, { count: 1, example: example.slice(0, EXAMPLE_LENGTH_MAX) })
   }
 
-  /** Waits for the ramp, then measures. Requires: the load is on. */
+  /** Waits for the ramp, then measures. The load must already be running. */
   async measure(job: Job): Promise<Outcome> {
     this.#calls = job.calls
     if (job.rampMs > 0) await wait(job.rampMs)

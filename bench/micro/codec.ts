@@ -20,8 +20,7 @@ import { decodeBody, encodeBody } from '../../src/state/log-entry.ts'
 import { FrameReader } from '../../src/transport/frame-stream.ts'
 import { keep, repeated, type Section, timed, type Work } from './measure.ts'
 
-// Everything a put passes through as bytes: its command, the request and its reply, the entry, and
-// the message that carries it to a follower.
+// The codecs on the path of a put: command, request, reply, log entry and append message.
 
 const KEY = utf8('bench/012345')
 const VALUE = new Uint8Array(100).fill(0x61)
@@ -59,7 +58,7 @@ const REPLY: Reply = {
   body: new Uint8Array(8)
 }
 
-/** The parts of a frame as they arrive: in one piece. */
+/** Concatenates the parts of a frame, as the receiver sees them. */
 function joined(parts: readonly Uint8Array[]): Uint8Array {
   return new Uint8Array(Buffer.concat(parts))
 }
@@ -124,7 +123,7 @@ function entryWorks(commands: number): Work[] {
   ]
 }
 
-/** What arrives in one read, cut into frames. */
+/** Splits the bytes of one socket read into frames. */
 function readerWork(frames: number): Work {
   const frame = joined(encodeRequest(REQUEST))
   const length = new Uint8Array(4)
@@ -135,7 +134,7 @@ function readerWork(frames: number): Work {
     keep(one)
     return true
   }
-  return repeated(`cut a chunk into ${frames} frames`, () => reader.feed(chunk, take))
+  return repeated(`split a chunk into ${frames} frames`, () => reader.feed(chunk, take))
 }
 
 export function codecSections(seconds: number): Section[] {

@@ -4,7 +4,7 @@ import { hashItem, MultisetHash } from '../../src/state/multiset-hash.ts'
 import { checksum } from '../../src/storage/log-records.ts'
 import { repeated, type Section, timed, type Work } from './measure.ts'
 
-// What places a key, what tells whether replicas are the same, and what guards the log.
+// The key hash, the state digest and the log checksum.
 
 const KEY = utf8('bench/012345')
 

@@ -10,23 +10,23 @@ import { failure } from '../../src/protocol/errors.ts'
 import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 
 /**
- * What the HTTP door costs, beside bare Fastify and bare node:http: requests a second, and CPU time
- * of the serving process per request. Nothing is behind the door but an answer a turn later.
+ * Compares our HTTP server with bare Fastify and bare node:http: requests per second, and CPU time
+ * of the serving process per request. A stub store answers in the next event-loop turn.
  *
  *   node bench/micro/http.ts [rounds] [connections]
  *
- * To profile one of them: node --cpu-prof bench/micro/http.ts serve door
+ * To profile one of them: node --cpu-prof bench/micro/http.ts serve keymesh
  */
 const ROUNDS = Number(process.argv[2] ?? 12)
-/** Of one round: short, so that some rounds are not disturbed. */
+/** Requests per round. Short rounds make it likely that some run undisturbed. */
 const AMOUNT = 8_000
 const CONNECTIONS = Number(process.argv[3] ?? 48)
 const VALUE = Buffer.alloc(100, 'a')
-const SERVERS = { door, fastify, node: bare }
+const SERVERS = { keymesh, fastify, node: bare }
 
 type Name = keyof typeof SERVERS
 
-/** Answers in the next turn, all at once, as a node does whose disk flushed. */
+/** Answers all calls in the next event-loop turn, as a node does after a sync. */
 function stubCalls(): Calls {
   const where = { ok: true, group: 1, applied: 1 } as const
   let waiting: (() => void)[] = []
@@ -63,7 +63,7 @@ function stubCalls(): Calls {
   }
 }
 
-async function door(): Promise<string> {
+async function keymesh(): Promise<string> {
   const place = { host: '127.0.0.1', port: 0 }
   const opened = await openHttp({ place, token: undefined, logger: silentLogger })
   opened.serve(stubCalls())
@@ -93,7 +93,7 @@ async function bare(): Promise<string> {
   return `http://127.0.0.1:${typeof bound === 'object' ? bound?.port : bound}`
 }
 
-/** In a process of its own: tells its URL, and at each message its CPU time in us. */
+/** Runs in a child process. Sends its URL, then its CPU time in µs in reply to each message. */
 async function serve(name: Name): Promise<void> {
   const url = await SERVERS[name]()
   process.on('message', () => {
@@ -101,7 +101,7 @@ async function serve(name: Name): Promise<void> {
     process.send?.(user + system)
   })
   process.on('disconnect', () => process.exit())
-  // Leaves the profile behind, if one is taken.
+  // A normal exit lets `--cpu-prof` write its file.
   process.on('SIGINT', () => process.exit())
   process.send?.(url)
   if (process.send === undefined) console.log(url)
@@ -116,13 +116,13 @@ interface Child {
 
 async function start(name: Name): Promise<Child> {
   const child = fork(import.meta.filename, ['serve', name])
-  const heard = async (): Promise<unknown> => ((await once(child, 'message')) as [unknown])[0]
+  const receive = async (): Promise<unknown> => ((await once(child, 'message')) as [unknown])[0]
   return {
     name,
-    url: String(await heard()),
+    url: String(await receive()),
     cpuMicros: async () => {
       child.send('cpu')
-      return Number(await heard())
+      return Number(await receive())
     },
     end: async () => {
       child.disconnect()
@@ -131,7 +131,7 @@ async function start(name: Name): Promise<Child> {
   }
 }
 
-/** Requests a second and us of CPU per request; throws if one of them failed. */
+/** Returns requests per second and µs of CPU per request. Throws if a request failed. */
 async function round(child: Child, method: 'GET' | 'PUT'): Promise<{ rate: number; us: number }> {
   const before = await child.cpuMicros()
   const began = performance.now()
@@ -150,7 +150,7 @@ async function round(child: Child, method: 'GET' | 'PUT'): Promise<{ rate: numbe
   return { rate: result['2xx'] / ((performance.now() - began) / 1_000), us }
 }
 
-/** Rounds in turn, and the best of each: what else runs on the machine only ever adds. */
+/** Alternates between servers and keeps the best round of each, since noise only adds time. */
 async function measure(): Promise<void> {
   const children: Child[] = []
   for (const name of Object.keys(SERVERS) as Name[]) children.push(await start(name))

@@ -13,7 +13,7 @@ const ENTRY = new Uint8Array(200).fill(7)
 const APPENDERS = [1, 16, 256]
 const COLUMNS = ['entries/s', 'CPU us/entry', 'commit p50 ms', 'p99 ms', 'reopen ms', 'log MiB']
 
-/** `base`: where the logs go while they are measured. */
+/** `base` is the parent directory of the logs. */
 export async function logSections(seconds: number, base: string): Promise<Section[]> {
   const rows: Section['rows'][number][] = []
   for (const appenders of APPENDERS) {
@@ -54,7 +54,7 @@ function openGroups(directory: string): NodeLog {
   return log
 }
 
-/** So many appenders, each with its next entry as soon as the one before is durable. */
+/** Concurrent appenders. Each appends its next entry once the previous one is durable. */
 class Load {
   readonly waits: number[] = []
   entries = 0

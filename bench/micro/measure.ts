@@ -1,41 +1,41 @@
 import process from 'node:process'
 import { at, rounded } from '../rig/figures.ts'
 
-/** What a micro benchmark found: a table, and each of its numbers with a name for the file. */
+/** The result table of a microbenchmark. */
 export interface Section {
   readonly title: string
-  /** Names with their units, of the values of each row. */
+  /** Column names, with units. */
   readonly columns: readonly string[]
   readonly rows: readonly { readonly name: string; readonly values: readonly number[] }[]
 }
 
-/** One thing that is done again and again. */
+/** An operation to time. */
 export interface Work {
   readonly name: string
   /** `count` is a multiple of it. Default 1. */
   readonly step?: number
   /**
-   * Makes whatever `count` times need, and returns what does them: only that is timed. What it does
-   * must reach `keep`, or the compiler may leave it out.
+   * Sets up `count` iterations and returns the function to time. Its results must be passed to
+   * `keep`, or the compiler may eliminate the work.
    */
   readonly prepare: (count: number) => () => void
 }
 
-/** One run: long enough for the clock, short enough that another process spoils few of them. */
+/** Long enough for the clock's resolution, and short enough that most runs are undisturbed. */
 const RUN_MS = 20
 const RUNS_MIN = 5
-/** Share of the time in which code is compiled and nothing counted. */
+/** The share of the time spent on warm-up. */
 const WARM_UP = 0.3
 const COLUMNS = ['CPU ns, median', 'fastest', 'p90']
 
-/** Reachable from outside, so the compiler must believe that somebody looks. */
+/** Exported, so that the compiler cannot eliminate the work as dead code. */
 export const result: { kept: unknown } = { kept: undefined }
 
 export function keep(value: unknown): void {
   result.kept = value
 }
 
-/** Work that needs nothing: the same again and again. */
+/** An operation without set-up. */
 export function repeated(name: string, once: () => unknown): Work {
   return {
     name,
@@ -53,7 +53,7 @@ export function timed(title: string, works: readonly Work[], seconds: number): S
   return { title, columns: COLUMNS, rows }
 }
 
-/** Of one time: the median of all runs, the fastest and the slowest but a tenth. */
+/** Time per iteration: median, minimum and p90 of all runs. */
 function nanoseconds(work: Work, seconds: number): number[] {
   const { prepare } = work
   const count = warmUp(work, seconds * WARM_UP)
@@ -66,7 +66,7 @@ function nanoseconds(work: Work, seconds: number): number[] {
   return [at(times, 0.5), times[0] ?? 0, at(times, 0.9)].map(rounded)
 }
 
-/** How often makes a run. */
+/** Returns the number of iterations that fill one run. */
 function warmUp({ prepare, step = 1 }: Work, seconds: number): number {
   const end = performance.now() + seconds * 1_000
   let count = step
@@ -78,7 +78,7 @@ function warmUp({ prepare, step = 1 }: Work, seconds: number): number {
   return count
 }
 
-/** Of CPU: another process that takes the core for a while does not count. */
+/** Measures CPU time, so that preemption does not count. */
 function milliseconds(run: () => void): number {
   const before = process.cpuUsage()
   run()

@@ -5,11 +5,10 @@ import type { Entry, Message, RaftOptions, SnapshotMetadata } from '../../src/ra
 import { NODE_LIMITS } from '../../src/server/limits.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 
-// Three replicas of one group in memory, with disks and a network that take no time: what it costs
-// Raft alone, on all three, to commit an entry.
+// The cost of Raft alone to commit an entry: three replicas in memory, without disk or network.
 
 const ENTRY = new Uint8Array(200).fill(7)
-/** The log is cut when it is so long, as state flushes do. */
+/** The log is truncated at this length, as after a state flush. */
 const LOG_ENTRIES_MAX = 8_192
 
 const OPTIONS: Omit<RaftOptions, 'self'> = {
@@ -21,7 +20,7 @@ const OPTIONS: Omit<RaftOptions, 'self'> = {
 const MEMBERS = [1, 2, 3].map((replica) => ({ replica, node: `node${replica}`, voter: true }))
 const MARK: SnapshotMetadata = { index: 1, term: 1, configuration: { members: MEMBERS } }
 
-/** A replica with a log in memory, and a driver that obeys Ready at once. */
+/** A replica with an in-memory log that handles each Ready synchronously. */
 class Replica {
   readonly raft: Raft
   applied = 1
@@ -48,7 +47,7 @@ class Replica {
     )
   }
 
-  /** False: nothing was owed. */
+  /** Returns false if there was nothing to do. */
   turn(): boolean {
     const ready = this.raft.ready()
     if (ready === undefined) return false
@@ -91,7 +90,7 @@ class Group {
     assert(this.#leader.raft.status.committedInTerm, 'nobody leads')
   }
 
-  /** Until it is committed on all three. */
+  /** Proposes entries and runs the replicas until they are committed. */
   commit(entries: number): void {
     for (let i = 0; i < entries; i++) this.#leader.raft.propose(ENTRY)
     this.#run()

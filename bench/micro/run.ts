@@ -18,7 +18,7 @@ import { transportSections } from './transport.ts'
 
 await loadHash()
 
-// `npm run bench:micro`: the parts of a put, each alone.
+// `npm run bench:micro`: measures each component of the write path in isolation.
 
 type Bench = (seconds: number, directory: string) => Section[] | Promise<Section[]>
 
@@ -44,9 +44,9 @@ const { values } = parseArgs({
   }
 })
 if (values.help) console.log(HELP)
-else await perform(async (stage) => await play(stage.directory))
+else await perform(async (stage) => await main(stage.directory))
 
-async function play(directory: string): Promise<number> {
+async function main(directory: string): Promise<number> {
   const seconds = Number(values.seconds)
   if (!(seconds > 0)) throw new Refused(`--seconds: more than 0, not ${values.seconds}`)
   const machine = await machineOf(directory)

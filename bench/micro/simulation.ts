@@ -7,12 +7,12 @@ import { World } from '../../src/simulation/world.ts'
 import { rounded } from '../rig/figures.ts'
 import type { Section } from './measure.ts'
 
-// How fast the simulator is, oracles included: one thread that is a whole cluster and its clients.
+// The speed of the simulator, including its invariant checks.
 
 interface Shape {
   readonly nodes: number
   readonly partitions: number
-  /** Calls under way all the time; each is made anew when it ended, after PAUSE_MS at most. */
+  /** Concurrent callers. Each pauses for at most PAUSE_MS between calls. */
   readonly callers: number
 }
 
@@ -26,7 +26,7 @@ const CLIENTS = 4
 const PAUSE_MS = 100
 const KEYS = 200
 const STEP_MS = 500
-/** Share of the time in which code is compiled and nothing counted. */
+/** The share of the time spent on warm-up. */
 const WARM_UP = 0.3
 
 /** Runs each shape for about `seconds` of real time. */
@@ -66,7 +66,7 @@ function speed({ nodes, partitions, callers }: Shape, seconds: number): number[]
   return [...rates, (answered.count - calls) / simulated].map(rounded)
 }
 
-/** Runs for at least `seconds` of this process; returns how many it took. */
+/** Runs for at least `seconds`, and returns the seconds it took. */
 function runFor(cluster: SimulatedCluster, seconds: number): number {
   const before = process.cpuUsage()
   for (;;) {

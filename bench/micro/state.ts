@@ -11,14 +11,14 @@ import { WriteBackCache } from '../../src/storage/write-back-cache.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 import { transactionSection } from './transactions.ts'
 
-// Committed puts applied: session table, key records, hash of the state, and the overlay over a
-// real LevelDB.
+// The cost of applying committed puts: session table, key records, state digest, and the write-back
+// cache over a real LevelDB.
 
 const KEYS = Array.from({ length: 20_000 }, (_, i) => utf8(`bench/${i}`))
 const VALUE = new Uint8Array(100).fill(0x61)
 const TIME = 1_800_000_000_000
 
-/** Makes the entries of one group, one after the other, as clients would fill them. */
+/** Generates consecutive log entries of one group. */
 class Entries {
   readonly machine: StateMachine
   readonly #sessions: readonly string[]

@@ -8,14 +8,14 @@ import { StateMachine } from '../../src/state/state-machine.ts'
 import type { WriteBackCache } from '../../src/storage/write-back-cache.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 
-// What one group applies for one transaction: a command of its own when it is alone, else those of
-// the commit protocol, each in an entry, as they come one after the other.
+// The cost of applying a transaction in one group: a single command if no other group takes part,
+// otherwise the commands of the commit protocol, one per entry.
 
 const KEYS = Array.from({ length: 20_000 }, (_, i) => utf8(`bench/${i}`))
 const VALUE = new Uint8Array(100).fill(0x61)
 const TIME = 1_800_000_000_000
 const SESSION = 'a'.repeat(32)
-/** One for each line, so that none finds what another left; other parts are elsewhere. */
+/** Each row uses its own group, so that rows share no state. */
 const GROUPS = { alone: 11, anchor: 12, participant: 13 }
 const OTHER = 14
 const ANCHOR = 1

@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline'
 import { cpuMicros, handlers, openTransport } from './transport-end.ts'
 
-// Answers every frame with itself; says its CPU time for every line it reads.
+// Echoes every frame, and prints its CPU time for every line on stdin.
 
 const transport = await openTransport(['/ip4/127.0.0.1/tcp/0'])
 transport.start(

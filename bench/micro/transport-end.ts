@@ -9,7 +9,7 @@ interface CpuUsage {
 /** User and system time in microseconds. */
 export const cpuMicros = ({ user, system }: CpuUsage): number => user + system
 
-/** Of an end on which nothing may go wrong. */
+/** Handlers that treat any transport error as fatal. */
 export function handlers(
   frame: TransportHandlers['frame'],
   up: TransportHandlers['up']
@@ -27,7 +27,7 @@ export function handlers(
   }
 }
 
-/** With a key of zeros, so that both ends have the same. */
+/** Both ends use an all-zero key. */
 export async function openTransport(listen: string[]): Promise<Transport> {
   return await openLibp2p({
     privateKey: undefined,

@@ -7,14 +7,14 @@ import { rounded } from '../rig/figures.ts'
 import type { Section } from './measure.ts'
 import { cpuMicros, handlers, openTransport } from './transport-end.ts'
 
-// Request and response of 200 bytes between two processes, at several numbers in flight.
+// Round trips of 200 bytes between two processes, at several concurrency levels.
 
 const DEPTHS = [1, 16, 64, 256]
 const FRAME = new Uint8Array(200)
 const COLUMNS = ['messages/s', 'CPU us, asking', 'CPU us, answering']
 const ECHO = new URL('./transport-echo.ts', import.meta.url).pathname
 
-/** The process that answers, and what we ask it. */
+/** The echo process. */
 interface Other {
   readonly address: string
   cpuMicros(): Promise<number>
@@ -39,8 +39,8 @@ async function start(): Promise<Other> {
   }
 }
 
-/** Our side: keeps as many frames in flight as were sent first, while `going`. */
-class Asker {
+/** Keeps a constant number of frames in flight while `going` is set. */
+class Sender {
   answered = 0
   going = false
   readonly #transport: Transport
@@ -71,22 +71,22 @@ class Asker {
 }
 
 async function round(
-  asker: Asker,
+  sender: Sender,
   other: Other,
   depth: number,
   seconds: number
 ): Promise<number[]> {
   const [own, theirs] = [cpuMicros(process.cpuUsage()), await other.cpuMicros()]
   const begin = performance.now()
-  asker.answered = 0
-  asker.going = true
-  asker.ask(depth)
+  sender.answered = 0
+  sender.going = true
+  sender.ask(depth)
   await setTimeout(seconds * 1_000)
-  asker.going = false
-  const count = asker.answered
+  sender.going = false
+  const count = sender.answered
   const rate = (count * 1_000) / (performance.now() - begin)
   const spent = [cpuMicros(process.cpuUsage()) - own, (await other.cpuMicros()) - theirs]
-  // What is still on its way belongs to no round.
+  // Lets the frames in flight drain before the next round.
   await setTimeout(50)
   return [rate, ...spent.map((micros) => micros / count)].map(rounded)
 }
@@ -94,12 +94,12 @@ async function round(
 export async function transportSections(seconds: number): Promise<Section[]> {
   const other = await start()
   const transport = await openTransport([])
-  const asker = new Asker(transport)
-  await asker.link(other.address)
+  const sender = new Sender(transport)
+  await sender.link(other.address)
   const rows: Section['rows'][number][] = []
   for (const depth of DEPTHS) {
-    await round(asker, other, depth, seconds / 4) // warms up
-    rows.push({ name: `${depth} in flight`, values: await round(asker, other, depth, seconds) })
+    await round(sender, other, depth, seconds / 4) // warms up
+    rows.push({ name: `${depth} in flight`, values: await round(sender, other, depth, seconds) })
   }
   await new Promise<void>((resolve) => transport.stop(resolve))
   await other.end()

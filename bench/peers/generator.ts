@@ -1,5 +1,5 @@
 import { runClosedLoop } from '../load/closed-loop.ts'
-import { drawer, filled, type Job, keysOf } from '../load/job.ts'
+import { filled, type Job, keysOf, randomIndexes } from '../load/job.ts'
 import { serve, settingsOf } from '../rig/generator.ts'
 import { fillKeys } from '../rig/keymesh.ts'
 import { PEERS, type PeerName } from './peers.ts'
@@ -20,7 +20,7 @@ const client = await PEERS[settings.peer].connect(settings.ports)
 await fillKeys(client, keys, value)
 
 serve((job: Job) => {
-  const draw = drawer(keys.length, 1)
+  const draw = randomIndexes(keys.length, 1)
   const key = (): string => keys[draw()] ?? ''
   const call = job.load === 'put' ? () => client.put(key(), value) : () => client.get(key())
   return runClosedLoop(job, call, (error) => (error instanceof Error ? error.name : 'error'))

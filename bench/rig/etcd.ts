@@ -5,22 +5,22 @@ import { Refused } from '../../cluster/refused.ts'
 import type { Stage } from '../../cluster/stage.ts'
 import { startServer, untilReady, versionOf } from './server.ts'
 
-/** etcd as processes of this machine, healthy. */
+/** A running local etcd cluster. */
 export interface Etcd {
   readonly urls: readonly string[]
   readonly pids: readonly number[]
 }
 
 const PROGRAM = process.env.BENCH_ETCD ?? 'etcd'
-/** What one transaction of etcd takes by default. */
+/** The default of etcd's `--max-txn-ops`. */
 const TRANSACTION_OPS_MAX = 128
 
-/** Undefined: there is none on the PATH. */
+/** Undefined if etcd is not installed. */
 export function etcdVersion(): string | undefined {
   return versionOf(PROGRAM, ['--version'])
 }
 
-/** As etcd comes, so it syncs each write: only names, addresses and directories are given. */
+/** Starts etcd with its default settings, which sync every write. */
 export async function startEtcd(stage: Stage, count: number): Promise<Etcd> {
   const ports = await freePorts(2 * count)
   const members = Array.from({ length: count }, (_, i) => ({
@@ -55,7 +55,7 @@ export async function fillEtcd(
       method: 'POST',
       body: JSON.stringify({ success })
     })
-    if (!response.ok) throw new Refused(`etcd refused to be filled: ${await response.text()}`)
+    if (!response.ok) throw new Refused(`etcd rejected the initial keys: ${await response.text()}`)
     await response.arrayBuffer()
   }
 }
@@ -64,7 +64,7 @@ export function base64(data: string | Uint8Array): string {
   return Buffer.from(data).toString('base64')
 }
 
-/** Settings of etcd in the environment would make it another one than described. */
+/** Drops `ETCD_*` variables, which would override the defaults. */
 function plainEnvironment(): NodeJS.ProcessEnv {
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^ETCD_/.test(name)))
 }

@@ -5,13 +5,13 @@ import { fileURLToPath } from 'node:url'
 import { Refused } from '../../cluster/refused.ts'
 import { type Stage, startedChild } from '../../cluster/stage.ts'
 
-/** What a generator says: `ready` once, then one answer for each job. */
-type Said<Outcome> =
+/** A generator sends `ready` once, then one message per job. */
+type Message<Outcome> =
   | { readonly type: 'ready' }
   | { readonly type: 'outcome'; readonly outcome: Outcome }
   | { readonly type: 'fault'; readonly message: string }
 
-/** A process that makes load: apart from ours, so that its CPU time is its own. */
+/** A load generator. It runs in its own process, so that its CPU time can be measured. */
 export class Generator<Job extends object, Outcome> {
   readonly #child: ChildProcess
   readonly #over: Promise<never>
@@ -19,11 +19,11 @@ export class Generator<Job extends object, Outcome> {
   private constructor(child: ChildProcess) {
     this.#child = child
     this.#over = once(child, 'exit').then(([code, signal]) => {
-      throw new Refused(`a load generator ended with ${code ?? signal}`)
+      throw new Refused(`a load generator exited with ${code ?? signal}`)
     })
   }
 
-  /** `program`: one that serves; it finds `settings` with `settingsOf`. */
+  /** `program` must call `serve`, and reads `settings` with `settingsOf`. */
   static async start<Job extends object, Outcome>(
     stage: Stage,
     program: URL,
@@ -43,36 +43,37 @@ export class Generator<Job extends object, Outcome> {
 
   async run(job: Job): Promise<Outcome> {
     this.#child.send(job)
-    const said = await this.#next()
-    if (said.type !== 'outcome') throw new Refused(`a load generator said ${said.type}`)
-    return said.outcome
+    const reply = await this.#next()
+    if (reply.type !== 'outcome')
+      throw new Refused(`a load generator sent an unexpected ${reply.type}`)
+    return reply.outcome
   }
 
-  async #next(): Promise<Said<Outcome>> {
-    const [said] = (await Promise.race([once(this.#child, 'message'), this.#over])) as [
-      Said<Outcome>
+  async #next(): Promise<Message<Outcome>> {
+    const [reply] = (await Promise.race([once(this.#child, 'message'), this.#over])) as [
+      Message<Outcome>
     ]
-    if (said.type === 'fault') throw new Refused(said.message)
-    return said
+    if (reply.type === 'fault') throw new Refused(reply.message)
+    return reply
   }
 }
 
-/** The other end: answers one job after the other until our parent is gone. */
+/** The generator's side: runs jobs until the parent process disconnects. */
 export function serve<Job, Outcome>(run: (job: Job) => Promise<Outcome>): void {
-  const say = (said: Said<Outcome>): void => {
-    process.send?.(said)
+  const send = (reply: Message<Outcome>): void => {
+    process.send?.(reply)
   }
   process.on('message', (job: Job) => {
     run(job).then(
-      (outcome) => say({ type: 'outcome', outcome }),
+      (outcome) => send({ type: 'outcome', outcome }),
       (error: unknown) => {
         const message = error instanceof Error ? (error.stack ?? error.message) : String(error)
-        say({ type: 'fault', message })
+        send({ type: 'fault', message })
       }
     )
   })
   process.once('disconnect', () => process.exit(0))
-  say({ type: 'ready' })
+  send({ type: 'ready' })
 }
 
 /** What this process was started with. */

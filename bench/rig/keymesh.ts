@@ -4,7 +4,7 @@ import { leadersKnown, type NodeProcess } from '../../cluster/nodes.ts'
 import type { Stage } from '../../cluster/stage.ts'
 import { startNodes } from '../../cluster/together.ts'
 
-/** Nodes as processes of this machine, each partition of them with a leader. */
+/** A running local cluster in which every partition has a leader. */
 export interface Cluster {
   readonly nodes: NodeProcess[]
   readonly urls: string[]

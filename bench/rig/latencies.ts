@@ -5,10 +5,10 @@ import {
   type Histogram
 } from 'hdr-histogram-js'
 
-/** Longer ones count as this. */
+/** Longer latencies are clamped to this. */
 const MS_MAX = 120_000
 
-/** Times in milliseconds, kept in microseconds with three digits. */
+/** A latency histogram. Takes milliseconds, and keeps three significant digits. */
 export class Latencies {
   readonly #histogram: Histogram = build({
     bitBucketSize: 32,
@@ -24,7 +24,7 @@ export class Latencies {
     this.#histogram.recordValue(Math.round(Math.min(ms, MS_MAX) * 1_000))
   }
 
-  /** In milliseconds; 0 of none at all. `share`: 0.5 for the median. */
+  /** The quantile `share` in milliseconds (0.5 is the median); 0 if the histogram is empty. */
   at(share: number): number {
     if (this.count === 0) return 0
     return this.#histogram.getValueAtPercentile(share * 100) / 1_000
@@ -34,7 +34,7 @@ export class Latencies {
     return encodeIntoCompressedBase64(this.#histogram)
   }
 
-  /** Adds all that another one holds. */
+  /** Merges an encoded histogram into this one. */
   addEncoded(text: string): void {
     this.#histogram.add(decodeFromCompressedBase64(text))
   }

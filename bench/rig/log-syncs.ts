@@ -1,18 +1,18 @@
 import { Refused } from '../../cluster/refused.ts'
 import { at, rounded } from './figures.ts'
 
-/** Syncs of the logs of all nodes in a stretch of time. */
+/** The log syncs of all nodes during an interval. */
 export interface LogSyncs {
   readonly count: number
   readonly meanMs: number
-  /** Between two bounds of a histogram, as if evenly spread there. */
+  /** Interpolated linearly within a histogram bucket. */
   readonly p50Ms: number
 }
 
-/** What the nodes counted since they started. */
+/** Counters since the start of the nodes. */
 export interface SyncCounts {
   readonly sumMs: number
-  /** Cumulative, as in /metrics: how many took at most so many milliseconds. */
+  /** Cumulative, as in /metrics: `count` syncs took at most `ms`. */
   readonly buckets: readonly { readonly ms: number; readonly count: number }[]
 }
 
@@ -20,7 +20,7 @@ const NAME = 'keymesh_log_sync_duration_seconds'
 const BUCKET = new RegExp(`^${NAME}_bucket\\{.*le="([^"]+)".*\\} (\\S+)$`, 'gm')
 const SUM = new RegExp(`^${NAME}_sum(?:\\{.*\\})? (\\S+)$`, 'm')
 
-/** Of all nodes together. */
+/** Sums the counters of all nodes. */
 export async function syncCounts(urls: readonly string[]): Promise<SyncCounts> {
   const each = await Promise.all(urls.map(countsOf))
   return {
@@ -47,23 +47,23 @@ async function countsOf(url: string): Promise<SyncCounts> {
   return { sumMs: Number(sum) * 1_000, buckets }
 }
 
-/** The syncs between two counts; several such stretches together. */
+/** Sums the syncs of several intervals, each given by the counters before and after it. */
 export function syncsBetween(
-  stretches: readonly (readonly [before: SyncCounts, after: SyncCounts])[]
+  intervals: readonly (readonly [before: SyncCounts, after: SyncCounts])[]
 ): LogSyncs {
-  const sumMs = total(stretches, ({ sumMs }) => sumMs)
-  const bounds = (stretches[0]?.[0].buckets ?? []).map(({ ms }) => ms)
-  const counts = bounds.map((_, i) => total(stretches, ({ buckets }) => buckets[i]?.count ?? 0))
+  const sumMs = total(intervals, ({ sumMs }) => sumMs)
+  const bounds = (intervals[0]?.[0].buckets ?? []).map(({ ms }) => ms)
+  const counts = bounds.map((_, i) => total(intervals, ({ buckets }) => buckets[i]?.count ?? 0))
   const count = counts.at(-1) ?? 0
   const meanMs = rounded(sumMs / Math.max(1, count))
   return { count, meanMs, p50Ms: rounded(middle(bounds, counts)) }
 }
 
 function total(
-  stretches: readonly (readonly [SyncCounts, SyncCounts])[],
+  intervals: readonly (readonly [SyncCounts, SyncCounts])[],
   of: (counts: SyncCounts) => number
 ): number {
-  return stretches.reduce((sum, [before, after]) => sum + of(after) - of(before), 0)
+  return intervals.reduce((sum, [before, after]) => sum + of(after) - of(before), 0)
 }
 
 function middle(bounds: readonly number[], cumulative: readonly number[]): number {
@@ -72,6 +72,6 @@ function middle(bounds: readonly number[], cumulative: readonly number[]): numbe
   if (i < 0) return 0
   const [from, to] = [bounds[i - 1] ?? 0, bounds[i] ?? 0]
   const [below, upTo] = [cumulative[i - 1] ?? 0, cumulative[i] ?? 0]
-  // The last bucket has no end.
+  // The last bucket has no upper bound.
   return Number.isFinite(to) ? at([from, to], (half - below) / (upTo - below)) : from
 }

@@ -6,18 +6,18 @@ import process from 'node:process'
 import { at, rounded } from './figures.ts'
 import { type Wake, wakeOf } from './wake.ts'
 
-/** What figures hang on, besides the code. */
+/** The hardware and software that a result depends on. */
 export interface Machine {
   readonly processor: string
   readonly cores: number
   readonly memoryGiB: number
   readonly system: string
   readonly node: string
-  /** Of the directory the data lie in. */
+  /** The file system of the data directory. */
   readonly fileSystem: string
-  /** One append of 1 KiB and fdatasync, nothing else going on. */
+  /** Latency of a 1 KiB append and fdatasync, without load. */
   readonly fdatasyncMs: { readonly p50: number; readonly p99: number }
-  /** Absent in results of before it was measured. */
+  /** Absent in older result files. */
   readonly wake?: Wake
 }
 
@@ -32,7 +32,7 @@ const FILE_SYSTEMS = new Map([
 ])
 const SYNCS = 200
 
-/** `directory`: where the data will lie. */
+/** Measures the machine, using the disk that holds `directory`. */
 export async function machineOf(directory: string): Promise<Machine> {
   const { type: kind } = statfsSync(directory)
   return {
@@ -47,12 +47,12 @@ export async function machineOf(directory: string): Promise<Machine> {
   }
 }
 
-/** In memory a sync costs nothing, and figures of durable writes mean nothing. */
+/** On tmpfs a sync is free, so figures for durable writes are meaningless. */
 export function isInMemory(machine: Machine): boolean {
   return machine.fileSystem === 'tmpfs'
 }
 
-/** One line for people. */
+/** A one-line summary. */
 export function machineLine(machine: Machine): string {
   const { processor, cores, memoryGiB, system, node, fileSystem, fdatasyncMs: sync } = machine
   const { wake } = machine
@@ -60,12 +60,12 @@ export function machineLine(machine: Machine): string {
   const parts = [`${processor}, ${cores} cores, ${memoryGiB} GiB`, system, `Node.js ${node}`, disk]
   if (wake !== undefined) {
     const { p50Ms, cpuMicros } = wake
-    parts.push(`loopback and back ${p50Ms.toFixed(3)} ms, ${cpuMicros.toFixed(0)} us of CPU`)
+    parts.push(`loopback round trip ${p50Ms.toFixed(3)} ms, ${cpuMicros.toFixed(0)} us of CPU`)
   }
   return parts.join('; ')
 }
 
-/** The commit measured; `-dirty`: with changes on top of it. */
+/** The current commit, with `-dirty` if there are uncommitted changes. */
 export function commitOf(): string {
   try {
     const git = (...args: readonly string[]): string =>
@@ -75,7 +75,7 @@ export function commitOf(): string {
     const commit = git('rev-parse', '--short', 'HEAD')
     return git('status', '--porcelain', '--untracked-files=no') === '' ? commit : `${commit}-dirty`
   } catch {
-    // A copy without its history, or no git: the date has to do.
+    // Not a git checkout, or git is not installed.
     return 'unknown'
   }
 }

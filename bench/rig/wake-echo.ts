@@ -1,7 +1,7 @@
 import { createServer } from 'node:net'
 import process from 'node:process'
 
-// Sends every byte back; says its port first, and its CPU time when it is asked.
+// Echo server. Sends its address to the parent, then its CPU time in reply to each message.
 
 const server = createServer({ noDelay: true }, (socket) => socket.pipe(socket))
 server.listen(0, '127.0.0.1', () => process.send?.(server.address()))

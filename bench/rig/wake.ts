@@ -5,22 +5,22 @@ import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { at, rounded } from './figures.ts'
 
-/** 64 bytes to another process over loopback and back, one at a time, nothing else going on. */
+/** Sequential 64-byte round trips to another process over loopback, without load. */
 export interface Wake {
-  /** Of one there and back. */
+  /** Median round-trip time. */
   readonly p50Ms: number
-  /** Of one there and back, both processes together. */
+  /** CPU time of both processes per round trip. */
   readonly cpuMicros: number
 }
 
 const TRIPS = 3_000
-/** Before any is counted: the code is compiled. */
+/** Unmeasured round trips for the JIT compiler. */
 const WARM_UP_TRIPS = 1_000
 const MESSAGE_BYTES = 64
 
 /**
- * How dear it is to wake another process. A store on one machine does little else at few requests
- * in flight, and two machines of one clock rate can differ by three times in it.
+ * Measures the cost of waking another process. It dominates at low concurrency, and can differ
+ * threefold between machines with the same clock rate.
  */
 export async function wakeOf(): Promise<Wake> {
   const child = fork(fileURLToPath(new URL('wake-echo.ts', import.meta.url)), {

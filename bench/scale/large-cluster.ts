@@ -6,18 +6,18 @@ import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { World } from '../../src/simulation/world.ts'
 import { rounded } from '../rig/figures.ts'
 
-/** What one node sends in a second. Frames of one turn to one peer leave in one write. */
+/** What one node sends per second. Frames to one peer in one event-loop turn share a write. */
 export interface Traffic {
   readonly frames: number
   readonly bytes: number
 }
 
 export interface Recovery {
-  /** From the deaths until every partition had a leader that answers. */
+  /** From the failures until every partition has a serving leader. */
   readonly servingMs: number
-  /** From the first node that was given up until every partition had all its replicas. */
+  /** From the first node being declared dead until every partition is fully replicated. */
   readonly wholeMs: number
-  /** Replicas that the dead had. */
+  /** The number of replicas on the failed nodes. */
   readonly moved: number
 }
 
@@ -29,7 +29,7 @@ const GIVE_UP_MS = 10_000
 const FORM_MS_MAX = 120_000
 const HEAL_MS_MAX = 900_000
 
-/** A cluster in one thread, with clocks, links and disks of its own. */
+/** A simulated cluster: clocks, network and disks all run in one thread. */
 export class LargeCluster {
   readonly #cluster: SimulatedCluster
 
@@ -44,13 +44,13 @@ export class LargeCluster {
     })
   }
 
-  /** Returns how long it took. */
+  /** Forms the cluster, and returns the simulated milliseconds that took. */
   form(): number {
     this.#cluster.boot()
     return this.#until(FORM_MS_MAX, () => this.#cluster.isHealthy)
   }
 
-  /** The traffic while so many writes a second come in. */
+  /** Measures the traffic at the given write rate. */
   measure(writesPerSecond: number): Traffic {
     this.#load(SETTLE_MS, writesPerSecond)
     const { nodes, network } = this.#cluster
@@ -61,7 +61,7 @@ export class LargeCluster {
     return { frames: per(frames - before.frames), bytes: per(bytes - before.bytes) }
   }
 
-  /** Kills `count` nodes of one zone at once, and waits until nothing is missing. */
+  /** Kills `count` nodes of one zone at once, and waits for full replication. */
   lose(count: number): Recovery {
     this.#change({ type: 'set', settings: { replaceAfterMs: GIVE_UP_MS } })
     this.#change({ type: 'set', settings: { movesMax: 100 } })
@@ -91,7 +91,7 @@ export class LargeCluster {
   #map() {
     const maps = this.#cluster.sound.flatMap(({ machine }) => machine?.membership.map ?? [])
     const [latest] = maps.sort((a, b) => b.epoch - a.epoch)
-    assert(latest !== undefined, 'nobody has a map')
+    assert(latest !== undefined, 'no node has a cluster map')
     return latest
   }
 
@@ -100,7 +100,7 @@ export class LargeCluster {
     const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
     let isDone = false
     this.#cluster.clients[0]?.call(call, 10_000, ({ ok }) => {
-      assert(ok, `the cluster does not take ${change.type}`)
+      assert(ok, `the cluster rejected ${change.type}`)
       isDone = true
     })
     this.#until(FORM_MS_MAX, () => isDone)
@@ -120,12 +120,12 @@ export class LargeCluster {
     }
   }
 
-  /** Returns how long it took, to a step. */
+  /** Returns the simulated time until the condition holds, to within one step. */
   #until(msMax: number, holds: () => boolean): number {
     const { world } = this.#cluster
     const began = world.now
     while (!holds()) {
-      assert(world.now - began < msMax, `nothing came of ${msMax} ms`)
+      assert(world.now - began < msMax, `timed out after ${msMax} ms`)
       world.runUntil(world.now + STEP_MS)
     }
     return rounded(world.now - began)

@@ -33,7 +33,10 @@ export async function plot(lines: readonly Line[]): Promise<string> {
   const colours = { labelColor: INK, titleColor: INK, gridColor: GRID, domainColor: INK }
   const { spec } = compile({
     data: { values },
-    hconcat: [chart('frames', 'frames a second and node'), chart('kib', 'KiB a second and node')],
+    hconcat: [
+      chart('frames', 'frames per second per node'),
+      chart('kib', 'KiB per second per node')
+    ],
     background: 'transparent',
     config: { view: { stroke: null }, axis: { ...colours, tickColor: INK }, legend: colours }
   })

@@ -11,14 +11,14 @@ import { plot } from './plot.ts'
 
 await loadHash()
 
-// `npm run bench:scale`: what nodes say to each other in clusters of many sizes, and how a large
-// one gets over the loss of a tenth of its nodes. Simulated, so it is the same on any machine.
+// `npm run bench:scale`: measures traffic between nodes at several cluster sizes, and recovery from
+// the loss of a tenth of the nodes. It is simulated, so results are the same on any machine.
 
 const HELP = `npm run bench:scale -- [options]
   --sizes 3x64,10x128,30x512,100x1024   nodes x partitions
-  --deaths 10      so many nodes of the last size die at once, all of one zone, for good
-  --rate 20        writes a second and node, for the columns under load
-  --json FILE      where figures go, FILE.svg beside it`
+  --deaths 10      nodes of one zone that fail permanently in the last cluster
+  --rate 20        writes per second per node, for the columns under load
+  --json FILE      result file; the chart goes to FILE.svg`
 
 const { values } = parseArgs({
   options: {
@@ -41,9 +41,9 @@ export interface Line {
 }
 
 if (values.help) console.log(HELP)
-else await play()
+else await main()
 
-async function play(): Promise<void> {
+async function main(): Promise<void> {
   const lines: Line[] = []
   const table = new Table({
     head: ['nodes', 'partitions', 'formed ms', 'frames idle', 'KiB', 'frames loaded', 'KiB'],
@@ -63,13 +63,15 @@ async function play(): Promise<void> {
     table.push([...numbers, kib(loaded)].map(digits))
     console.log(`${nodes} nodes, ${partitions} partitions: measured`)
   }
-  console.log(`Per node and second, ${values.rate} writes a node under load\n${table.toString()}`)
+  console.log(`Per node and second, ${values.rate} writes per node under load\n${table.toString()}`)
   const deaths = Number(values.deaths)
   const recovery = deaths > 0 ? last?.lose(deaths) : undefined
   if (recovery !== undefined) {
     const { servingMs, wholeMs, moved } = recovery
     console.log(`${deaths} nodes died at once: every partition served again after ${servingMs} ms`)
-    console.log(`all ${moved} lost replicas made anew ${wholeMs} ms after the nodes were given up`)
+    console.log(
+      `all ${moved} lost replicas rebuilt ${wholeMs} ms after the nodes were declared dead`
+    )
   }
   if (values.json === undefined) return
   const results = { format: 1, at: new Date().toISOString(), commit: commitOf(), lines, recovery }

@@ -12,7 +12,7 @@ import type { Results as FaultResults } from '../../bench/faults/results.ts'
 import { isTransaction } from '../../bench/load/job.ts'
 import type { Results } from '../../bench/load/results.ts'
 
-// Goal: a load test that fails nobody would trust. Method: the shortest run there is, and one that
+// Goal: the benchmarks run, report and clean up. Method: the shortest possible runs, and one that
 // is interrupted.
 
 const RUN = fileURLToPath(new URL('../../bench/load/run.ts', import.meta.url))
@@ -72,7 +72,7 @@ test('a run measures every load, and leaves nothing behind', async () => {
 test('an interrupted run ends what it started', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
   const { child, output } = run('--only', 'http', '--dir', directory)
-  await expect.poll(output, { timeout: 100_000 }).toContain('nodes of KeyMesh serve')
+  await expect.poll(output, { timeout: 100_000 }).toContain('KeyMesh nodes are ready')
   const [stage] = readdirSync(directory)
   expect(existsSync(join(directory, stage ?? '', 'node-1'))).toBe(true)
   child.kill('SIGINT')
@@ -86,7 +86,7 @@ test('an interrupted run ends what it started', async () => {
 test('what cannot be measured is refused in one line', async () => {
   for (const [args, line] of [
     [['--only', 'disk'], /^--only: client, http, etcd, not disk\n$/],
-    [['--loads', 'txn', '--keys', '1'], /^--keys: a transaction takes two\n$/],
+    [['--loads', 'txn', '--keys', '1'], /^--keys: transactions need at least 2\n$/],
     [['--rounds', '0'], /^--rounds: a whole number from 1 to 100, not 0\n$/]
   ] as const) {
     const { child, output } = run(...args)
@@ -101,7 +101,7 @@ test('a failover is timed for each partition the killed node led', async () => {
   const small = ['--quick', '--only', 'failover', '--kills', '1', '--partitions', '8']
   const { child, output } = start(FAULTS, [...small, '--dir', directory, '--json', file])
   const [code] = await once(child, 'close')
-  // Whether targets are met hangs on the machine; that they are judged does not.
+  // Whether targets are met depends on the machine, so only their evaluation is checked.
   expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringContaining('written:')])
   const { failover, verdicts } = JSON.parse(readFileSync(file, 'utf8')) as FaultResults
   const [kill] = failover?.kills ?? []
@@ -113,7 +113,7 @@ test('a failover is timed for each partition the killed node led', async () => {
   rmSync(directory, { recursive: true })
 })
 
-test('who held keys when it was killed is told apart from who only fell', async () => {
+test('a killed coordinator is timed separately from plain failover', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
   const file = join(directory, 'out.json')
   const small = ['--quick', '--only', 'coordinator', '--kills', '1', '--partitions', '8']

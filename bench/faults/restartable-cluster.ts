@@ -11,8 +11,8 @@ const READY_MS_MAX = 60_000
 const SETTLED_MS_MAX = 120_000
 const POLL_MS = 100
 
-/** A cluster whose nodes die and come back at the same addresses. */
-export class Trio {
+/** A cluster whose nodes can be killed and restarted at the same addresses. */
+export class RestartableCluster {
   readonly partitions: number
   readonly nodes: NodeProcess[] = []
   readonly urls: string[] = []
@@ -29,39 +29,39 @@ export class Trio {
     this.partitions = partitions
   }
 
-  /** `name`: of its directory on the stage. */
+  /** `name` is its subdirectory in the directory of the run. */
   static async form(
     stage: Stage,
     name: string,
     shape: { readonly nodes: number; readonly partitions: number }
-  ): Promise<Trio> {
-    const trio = new Trio(stage, name, shape.partitions)
+  ): Promise<RestartableCluster> {
+    const cluster = new RestartableCluster(stage, name, shape.partitions)
     const ports = await freePorts(2 * shape.nodes)
     const listen = (i: number): string => `/ip4/127.0.0.1/tcp/${ports[2 * i]}`
     const forming = ['--bootstrap', '--expect', String(shape.nodes)]
     forming.push('--partitions', String(shape.partitions))
     for (let i = 0; i < shape.nodes; i++) {
-      const data = join(trio.#directory, `node-${i + 1}`)
+      const data = join(cluster.#directory, `node-${i + 1}`)
       const own = ['--data', data, '--listen', listen(i), '--http', `127.0.0.1:${ports[2 * i + 1]}`]
       const seeds = Array.from({ length: shape.nodes }, (_, other) => other)
         .filter((other) => other !== i)
         .flatMap((other) => ['--seed', listen(other)])
-      trio.#args.push([...own, ...seeds, ...(i === 0 ? forming : [])])
-      trio.#start(i)
+      cluster.#args.push([...own, ...seeds, ...(i === 0 ? forming : [])])
+      cluster.#start(i)
     }
-    trio.urls.push(...(await Promise.all(trio.nodes.map((node) => node.ready(READY_MS_MAX)))))
-    trio.seeds.push(...(await Promise.all(trio.nodes.map((node) => node.listening()))))
-    trio.ids.push(...trio.seeds.map((seed) => seed.split('/p2p/')[1] ?? ''))
-    for (const url of trio.urls) await leadersKnown(url, READY_MS_MAX)
-    if (!(await trio.#isBalanced(0))) throw new Refused('the leaders do not spread over the nodes')
-    return trio
+    cluster.urls.push(...(await Promise.all(cluster.nodes.map((node) => node.ready(READY_MS_MAX)))))
+    cluster.seeds.push(...(await Promise.all(cluster.nodes.map((node) => node.listening()))))
+    cluster.ids.push(...cluster.seeds.map((seed) => seed.split('/p2p/')[1] ?? ''))
+    for (const url of cluster.urls) await leadersKnown(url, READY_MS_MAX)
+    if (!(await cluster.#isBalanced(0))) throw new Refused('the leaders did not become balanced')
+    return cluster
   }
 
   get pids(): number[] {
     return this.nodes.map(({ pid }) => pid)
   }
 
-  /** As node `i` sees it. */
+  /** The cluster status that node `i` reports. */
   async status(i: number): Promise<ClusterStatus> {
     const response = await fetch(`${this.urls[i]}/v1/cluster`)
     if (!response.ok) throw new Refused(`node ${i + 1} answered ${response.status}`)
@@ -74,7 +74,7 @@ export class Trio {
     return mine.map(({ partition }) => partition)
   }
 
-  /** A living node that is not this one. */
+  /** A running node other than `i`. */
   other(i: number): number {
     const found = this.nodes.findIndex(({ ending }, j) => j !== i && ending === undefined)
     if (found < 0) throw new Refused('no node is left')
@@ -82,24 +82,24 @@ export class Trio {
   }
 
   /**
-   * The next life of node `i`: milliseconds until it said that it is ready, and until it leads
-   * again nine tenths of what it led at first; null: not within two minutes.
+   * Restarts node `i`. Returns the milliseconds until it is ready, and until it leads 90 % as many
+   * partitions as at first (null if that takes over two minutes).
    */
   async restart(i: number): Promise<{ readyMs: number; leadersBackMs: number | null }> {
     const began = performance.now()
-    await this.revive(i)
+    await this.startAgain(i)
     const readyMs = performance.now() - began
     const isBalanced = await this.#isBalanced(i)
     return { readyMs, leadersBackMs: isBalanced ? performance.now() - began : null }
   }
 
-  /** The next life of node `i`, until it says that it is ready. */
-  async revive(i: number): Promise<void> {
+  /** Restarts node `i` and waits until it is ready. */
+  async startAgain(i: number): Promise<void> {
     this.#start(i)
     await this.#at(i).ready(READY_MS_MAX)
   }
 
-  /** Ends all nodes, in order. */
+  /** Stops all nodes gracefully. */
   async stop(): Promise<void> {
     for (const node of this.nodes) node.kill('SIGTERM')
     await Promise.all(this.nodes.map((node) => node.ended()))

@@ -1,8 +1,8 @@
 import { Log, type Sample } from '../faults/callers.ts'
 import { Latencies } from '../rig/latencies.ts'
 
-/** The calls of one stretch of time. */
-export class Stretch {
+/** The calls of one phase of the run. */
+export class Phase {
   readonly name: string
   readonly log = new Log()
   readonly latencies = new Latencies()
@@ -26,7 +26,7 @@ export class Stretch {
     return (this.#ended - this.#began) / 1_000
   }
 
-  /** Calls a second. */
+  /** Calls per second. */
   get rate(): number {
     return this.log.requests / this.seconds
   }
