@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process'
+import { spawnSync } from 'node:child_process'
 import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -7,73 +7,64 @@ import { MUTANTS } from './all.ts'
 import { mutated } from './apply.ts'
 import type { Mutant } from './mutant.ts'
 
-// `npm run mutants [-- --only M3,M10 --seeds 500 --from 1 --seconds 600]`: each mutant is planted
-// in a copy of the tree and hunted seed by seed until one is broken; then the same seed must be
-// sound without it. One process at a time.
+// `npm run mutants [-- --only M3,M10 --shard 1/3 --seeds 500 --from 1 --seconds 600]` applies each
+// mutant to a copy of the source and simulates seeds until one fails. The mutant counts as caught
+// if the same seed passes without it.
 
-/** What `hunt.ts` prints. */
-interface Hunted {
+/** The output of hunt.ts. */
+interface SearchResult {
   readonly ran: number
-  readonly simulatedMs: number
   readonly broken?: { readonly seed: number; readonly what: string }
 }
 
-/** A seed that takes so long hangs: that is found out, and is no catch. */
+/** A search that exceeds its time by this much is killed; its mutant does not count as caught. */
 const GRACE_SECONDS = 120
+/** A mutant that uses a name that does not exist fails every seed, and proves nothing. */
+const UNKNOWN_NAME = /is not (defined|a function|a constructor)/
 
 const { values } = parseArgs({
   options: {
     only: { type: 'string' },
+    shard: { type: 'string', default: '1/1' },
     from: { type: 'string', default: '1' },
     seeds: { type: 'string', default: '500' },
     seconds: { type: 'string', default: '600' }
   }
 })
 
-async function main(): Promise<number> {
-  const wanted = values.only?.split(',')
-  const mutants = MUTANTS.filter(({ id }) => wanted === undefined || wanted.includes(id))
-  const strangers = (wanted ?? []).filter((id) => !MUTANTS.some((mutant) => mutant.id === id))
-  if (strangers.length > 0) throw new Error(`no such mutants: ${strangers.join(', ')}`)
-  let caught = 0
-  for (const mutant of mutants) {
-    const found = await tryMutant(mutant)
-    if (found.isCaught) caught++
-    console.log(`${mutant.id.padEnd(5)} ${found.line}`)
+function selectMutants(): Mutant[] {
+  const ids = values.only?.split(',')
+  const unknown = (ids ?? []).filter((id) => !MUTANTS.some((mutant) => mutant.id === id))
+  if (unknown.length > 0) throw new Error(`unknown mutants: ${unknown.join(', ')}`)
+  const [shard = 0, shards = 0] = values.shard.split('/').map(Number)
+  if (!(shard >= 1 && shard <= shards)) {
+    throw new Error(`--shard must be K/N with K from 1 to N, not ${values.shard}`)
   }
-  console.log(`${caught} of ${mutants.length} caught`)
-  return caught === mutants.length ? 0 : 1
+  return MUTANTS.filter(({ id }, i) => (ids?.includes(id) ?? true) && i % shards === shard - 1)
 }
 
-async function tryMutant(mutant: Mutant): Promise<{ isCaught: boolean; line: string }> {
-  const copy = plant(process.cwd(), mutant)
-  const began = performance.now()
+function testMutant(mutant: Mutant): { isCaught: boolean; line: string } {
+  const copy = copyWithMutant(process.cwd(), mutant)
   try {
-    const { from, seeds, seconds } = values
-    const runs = mutant.ofLocks ? ['--locks'] : []
-    const most = ['--seeds', seeds, '--seconds', seconds]
-    const hunted = await hunt(copy, ['--from', from, ...most, ...runs])
-    const took = `${((performance.now() - began) / 1_000).toFixed(1)} s`
-    if (hunted === undefined) return { isCaught: false, line: `HANGS (${mutant.does})` }
-    const { ran, simulatedMs, broken } = hunted
-    const perSeed = `${(simulatedMs / 1_000 / Math.max(1, ran)).toFixed(1)} simulated s a seed`
-    if (broken === undefined) {
-      return { isCaught: false, line: `NOT CAUGHT by ${ran} seeds, ${perSeed}, ${took}` }
+    const result = search(copy, mutant, values.from, values.seeds)
+    if (result === undefined) return { isCaught: false, line: `HANGS: ${mutant.does}` }
+    if (result.broken === undefined) {
+      return { isCaught: false, line: `NOT CAUGHT by ${result.ran} seeds: ${mutant.does}` }
     }
-    const control = await hunt(process.cwd(), ['--from', `${broken.seed}`, '--seeds', '1', ...runs])
-    const [what] = broken.what.split('\n')
+    const { seed } = result.broken
+    const [violation = ''] = result.broken.what.split('\n')
+    if (UNKNOWN_NAME.test(violation)) return { isCaught: false, line: `OUTDATED: ${violation}` }
+    const control = search(process.cwd(), mutant, String(seed), '1')
     if (control === undefined || control.broken !== undefined) {
-      const line = `seed ${broken.seed} is broken without it, too: ${what}`
-      return { isCaught: false, line }
+      return { isCaught: false, line: `seed ${seed} also fails without the mutant: ${violation}` }
     }
-    return { isCaught: true, line: `caught by seed ${broken.seed} (${perSeed}, ${took}): ${what}` }
+    return { isCaught: true, line: `caught by seed ${seed}: ${violation}` }
   } finally {
     rmSync(copy, { recursive: true })
   }
 }
 
-/** A copy of what a simulation needs of the tree at `root`, with the mutant in it. */
-function plant(root: string, mutant: Mutant): string {
+function copyWithMutant(root: string, mutant: Mutant): string {
   const copy = mkdtempSync(join(tmpdir(), 'keymesh-mutant-'))
   for (const part of ['src', 'test', 'package.json']) {
     cpSync(join(root, part), join(copy, part), { recursive: true })
@@ -83,25 +74,36 @@ function plant(root: string, mutant: Mutant): string {
   return copy
 }
 
-/** Undefined: it had to be ended. */
-function hunt(root: string, args: readonly string[]): Promise<Hunted | undefined> {
-  const child = spawn('node', ['--no-warnings', join(root, 'test/mutants/hunt.ts'), ...args], {
+/** Returns undefined if the search had to be killed. */
+function search(
+  root: string,
+  mutant: Mutant,
+  from: string,
+  seeds: string
+): SearchResult | undefined {
+  const args = ['--from', from, '--seeds', seeds, '--seconds', values.seconds]
+  if (mutant.ofLocks) args.push('--locks')
+  const child = spawnSync(process.execPath, ['--no-warnings', 'test/mutants/hunt.ts', ...args], {
     cwd: root,
+    encoding: 'utf8',
+    maxBuffer: Number.POSITIVE_INFINITY,
     stdio: ['ignore', 'pipe', 'inherit'],
     timeout: (Number(values.seconds) + GRACE_SECONDS) * 1_000,
     killSignal: 'SIGKILL'
   })
-  const chunks: Buffer[] = []
-  child.stdout.on('data', (chunk: Buffer) => chunks.push(chunk))
-  return new Promise((resolve, reject) => {
-    child.on('error', reject)
-    child.on('close', (code) => {
-      const last = Buffer.concat(chunks).toString().trim().split('\n').at(-1)
-      if (code === 0 && last) resolve(JSON.parse(last) as Hunted)
-      else if (code === null) resolve(undefined)
-      else reject(new Error(`the hunt in ${root} ended with ${code}`))
-    })
-  })
+  if (child.signal !== null) return undefined
+  if (child.status !== 0) {
+    throw child.error ?? new Error(`the search for ${mutant.id} exited with ${child.status}`)
+  }
+  return JSON.parse(child.stdout.trim().split('\n').at(-1) ?? '') as SearchResult
 }
 
-process.exitCode = await main()
+const mutants = selectMutants()
+let failed = 0
+for (const mutant of mutants) {
+  const { isCaught, line } = testMutant(mutant)
+  if (!isCaught) failed++
+  console.log(`${mutant.id.padEnd(5)} ${line}`)
+}
+console.log(`${mutants.length - failed} passed, ${failed} failed`)
+process.exitCode = failed === 0 ? 0 : 1
