@@ -114,7 +114,7 @@ class TransactionLoad {
   readonly #struck = new WeakSet<Transaction>()
   readonly #loops = new Loops()
   #drawn = 0
-  #gate = Promise.withResolvers<void>()
+  #entryNode = Promise.withResolvers<void>()
 
   constructor(kv: KeyMesh<Uint8Array>, partitions: number) {
     this.#kv = kv
@@ -123,12 +123,12 @@ class TransactionLoad {
   }
 
   go(): void {
-    this.#gate.resolve()
+    this.#entryNode.resolve()
   }
 
   /** Starts no transaction until `go`. Returns those in flight. */
   hold(): Transaction[] {
-    this.#gate = Promise.withResolvers()
+    this.#entryNode = Promise.withResolvers()
     for (const one of this.#underWay) this.#struck.add(one)
     return [...this.#underWay]
   }
@@ -143,7 +143,7 @@ class TransactionLoad {
   #addCaller(): void {
     let current: Transaction | undefined
     const call = async (): Promise<CallResult> => {
-      await this.#gate.promise
+      await this.#entryNode.promise
       const transaction = this.#draw()
       current = transaction
       this.#underWay.add(transaction)

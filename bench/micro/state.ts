@@ -25,8 +25,8 @@ class Entries {
   readonly #seqs: number[]
   #next = 0
 
-  constructor(overlay: WriteBackCache, group: number, sessions: number) {
-    const options = { group, table: overlay.table(group) }
+  constructor(cache: WriteBackCache, group: number, sessions: number) {
+    const options = { group, table: cache.table(group) }
     this.machine = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
     this.#sessions = Array.from({ length: sessions }, (_, i) => i.toString(16).padStart(32, '0'))
     this.#seqs = this.#sessions.map(() => 0)
@@ -51,12 +51,12 @@ class Entries {
 }
 
 function applies(
-  overlay: WriteBackCache,
+  cache: WriteBackCache,
   group: number,
   shape: [batch: number, sessions: number]
 ): Work {
   const [batch, sessions] = shape
-  const entries = new Entries(overlay, group, sessions)
+  const entries = new Entries(cache, group, sessions)
   return {
     name: `apply, ${batch} in an entry, ${sessions} sessions`,
     step: batch,
@@ -91,20 +91,20 @@ function reads(entries: Entries): Work {
 export async function stateSections(seconds: number, base: string): Promise<Section[]> {
   const directory = mkdtempSync(join(base, 'state-'))
   const store = await openLevel(join(directory, 'state'))
-  const overlay = new WriteBackCache(store, {
+  const cache = new WriteBackCache(store, {
     onFault: (fault) => {
       throw fault
     }
   })
   const works = [
-    applies(overlay, 1, [1, 1]),
-    applies(overlay, 2, [16, 1]),
-    applies(overlay, 3, [16, 256]),
-    reads(new Entries(overlay, 4, 1))
+    applies(cache, 1, [1, 1]),
+    applies(cache, 2, [16, 1]),
+    applies(cache, 3, [16, 256]),
+    reads(new Entries(cache, 4, 1))
   ]
   const puts = timed('State: puts of 100 bytes on 20,000 keys', works, seconds)
-  const transactions = transactionSection(seconds, overlay)
-  await new Promise<void>((resolve) => overlay.close(resolve))
+  const transactions = transactionSection(seconds, cache)
+  await new Promise<void>((resolve) => cache.close(resolve))
   rmSync(directory, { recursive: true })
   return [puts, transactions]
 }

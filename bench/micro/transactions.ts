@@ -49,9 +49,9 @@ const participant: Commands = (_, writes) => {
 
 const COMMANDS = { alone, anchor, participant }
 
-function applies(name: string, overlay: WriteBackCache, role: keyof typeof GROUPS): Work {
+function applies(name: string, cache: WriteBackCache, role: keyof typeof GROUPS): Work {
   const group = GROUPS[role]
-  const options = { group, table: overlay.table(group) }
+  const options = { group, table: cache.table(group) }
   const machine = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
   let seq = 0
   let drawn = 0
@@ -84,11 +84,11 @@ function applies(name: string, overlay: WriteBackCache, role: keyof typeof GROUP
   }
 }
 
-export function transactionSection(seconds: number, overlay: WriteBackCache): Section {
+export function transactionSection(seconds: number, cache: WriteBackCache): Section {
   const works = [
-    applies('2 puts, one group: transact', overlay, 'alone'),
-    applies('1 put, anchor: create, commit, forget', overlay, 'anchor'),
-    applies('1 put, participant: prepare, resolve', overlay, 'participant')
+    applies('2 puts, one group: transact', cache, 'alone'),
+    applies('1 put, anchor: create, commit, forget', cache, 'anchor'),
+    applies('1 put, participant: prepare, resolve', cache, 'participant')
   ]
   return timed('State: commands of a transaction, 100 bytes on 20,000 keys', works, seconds)
 }

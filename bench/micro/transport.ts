@@ -54,7 +54,7 @@ class Sender {
     await new Promise<void>((resolve) => {
       const answer = (): void => {
         this.answered++
-        if (this.going) this.ask(1)
+        if (this.going) this.request(1)
       }
       const up = (link: { readonly peer: string }): void => {
         this.#peer = link.peer
@@ -65,7 +65,7 @@ class Sender {
     })
   }
 
-  ask(count: number): void {
+  request(count: number): void {
     for (let i = 0; i < count; i++) this.#transport.send(this.#peer, [FRAME])
   }
 }
@@ -80,7 +80,7 @@ async function round(
   const begin = performance.now()
   sender.answered = 0
   sender.going = true
-  sender.ask(depth)
+  sender.request(depth)
   await setTimeout(seconds * 1_000)
   sender.going = false
   const count = sender.answered
