@@ -22,6 +22,32 @@ export interface Metric<S> {
 
 const MS_PER_SECOND = 1_000
 
+export const LATENCY_MS: readonly number[] = [
+  0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000
+]
+
+export const BATCH_SIZES: readonly number[] = [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024]
+
+export interface OperationStats {
+  readonly outcomes: ReadonlyMap<string, number>
+  /** In milliseconds. */
+  readonly latency: Histogram
+}
+
+interface Row {
+  readonly outcomes: Map<string, number>
+  readonly latency: Histogram
+}
+
+/** An interval in milliseconds on the monotonic clock. */
+interface Span {
+  readonly began: number
+  readonly ended: number
+}
+
+/** Covers about a second under full load. */
+const SPANS_MAX = 4_096
+
 /** `read` returns undefined while the value is unknown. */
 export function gauge<S>(
   name: string,
@@ -67,12 +93,6 @@ function singleSample<S>(
   }
 }
 
-export const LATENCY_MS: readonly number[] = [
-  0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000
-]
-
-export const BATCH_SIZES: readonly number[] = [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024]
-
 /** `observe` does not allocate, and takes 7 ns where prom-client takes 290 ns. */
 export class Histogram {
   /** Inclusive upper bounds, ascending. The last bucket has no bound. */
@@ -106,17 +126,6 @@ export class Histogram {
   }
 }
 
-export interface OperationStats {
-  readonly outcomes: ReadonlyMap<string, number>
-  /** In milliseconds. */
-  readonly latency: Histogram
-}
-
-interface Row {
-  readonly outcomes: Map<string, number>
-  readonly latency: Histogram
-}
-
 /** Counts operations by kind and outcome. Both are labels and must come from small fixed sets. */
 export class OperationMetrics {
   readonly #rows = new Map<string, Row>()
@@ -143,15 +152,6 @@ export class OperationMetrics {
     return row
   }
 }
-
-/** An interval in milliseconds on the monotonic clock. */
-export interface Span {
-  readonly began: number
-  readonly ended: number
-}
-
-/** Covers about a second under full load. */
-const SPANS_MAX = 4_096
 
 /** A ring buffer of recent intervals, used to find out where a slow request spent its time. */
 export class RecentSpans {

@@ -1,5 +1,5 @@
 /** All sources return milliseconds. */
-export interface TimeSources {
+interface TimeSources {
   /** On Linux and macOS, this clock stops while the machine is suspended. */
   readonly running: () => number
   readonly wall: () => number

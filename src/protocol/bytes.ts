@@ -195,10 +195,9 @@ export class ByteReader {
   }
 
   signed(): number {
-    const negative = this.u8()
-    if (negative > 1) throw new Malformed(`the sign byte is ${negative}; expected 0 or 1`)
+    const isNegative = this.boolean()
     const magnitude = this.varint()
-    return negative === 1 ? -magnitude : magnitude
+    return isNegative ? -magnitude : magnitude
   }
 
   /** Returns a view into the input. Copy it if it must outlive the input. */
@@ -222,7 +221,25 @@ export class ByteReader {
     return value
   }
 
-  /** Requires the input to end here. */
+  /** Reads the length of a list. */
+  count(max: number): number {
+    const count = this.varint()
+    if (count > max) throw new Malformed(`a list has ${count} items; at most ${max} are allowed`)
+    return count
+  }
+
+  /** Reads a byte in which only the bits of `allowed` may be set. */
+  flags(allowed: number): number {
+    const flags = this.u8()
+    if (flags & ~allowed) throw new Malformed(`unknown flags ${flags}`)
+    return flags
+  }
+
+  boolean(): boolean {
+    return this.flags(1) === 1
+  }
+
+  /** Throws unless all input has been read. */
   end(): void {
     if (this.remaining > 0) throw new Malformed(`the input has ${this.remaining} bytes too many`)
   }

@@ -225,7 +225,7 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VIEW_VERSION) throw new Malformed('unknown view version')
   const { map, names } = readMap(reader)
-  const count = readCount(reader, GROUPS_MAX)
+  const count = reader.count(GROUPS_MAX)
   const leaders: NodeId[] = []
   for (let i = 0; i < count; i++) {
     const index = reader.varint()
@@ -233,13 +233,13 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
   }
   const nodes = (): NodeId[] => {
     const found: NodeId[] = []
-    const count = readCount(reader, NODES_MAX)
+    const count = reader.count(NODES_MAX)
     for (let i = 0; i < count; i++) found.push(nameAt(names, reader.varint()))
     return found
   }
   const levels = { unreachable: nodes(), low: nodes(), full: nodes() }
   const moving: GroupMove[] = []
-  for (let left = readCount(reader, GROUPS_MAX); left > 0; left--) {
+  for (let left = reader.count(GROUPS_MAX); left > 0; left--) {
     moving.push({ ...readPlacement(reader, names), sentBytes: reader.varint() })
   }
   const view = { map, leaders, ...levels, moving, waiting: reader.varint() }
@@ -271,7 +271,7 @@ function readNode(reader: ByteReader): NodeRecord {
   if (state === undefined) throw new Malformed('unknown node state')
   const http = reader.text(ADDRESS_BYTES_MAX)
   const zone = reader.text(NAME_BYTES_MAX)
-  const count = readCount(reader, ADDRESSES_MAX)
+  const count = reader.count(ADDRESSES_MAX)
   const addresses: string[] = []
   for (let i = 0; i < count; i++) addresses.push(reader.text(ADDRESS_BYTES_MAX))
   return { id, storeId, addresses, http, zone, state }
@@ -338,9 +338,9 @@ function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[
   const nextReplica = reader.varint()
   const nodes = readNodes(reader)
   const names = nodes.map((node) => node.id)
-  const unlisted = readCount(reader, NODES_MAX)
+  const unlisted = reader.count(NODES_MAX)
   for (let i = 0; i < unlisted; i++) names.push(readName(reader))
-  const groups = readCount(reader, GROUPS_MAX)
+  const groups = reader.count(GROUPS_MAX)
   const placements: Placement[] = []
   let previous = -1
   for (let i = 0; i < groups; i++) {
@@ -382,7 +382,7 @@ function readSettings(reader: ByteReader): ClusterSettings {
 }
 
 function readNodes(reader: ByteReader): readonly NodeRecord[] {
-  const count = readCount(reader, NODES_MAX)
+  const count = reader.count(NODES_MAX)
   const nodes: NodeRecord[] = []
   let previous = ''
   for (let i = 0; i < count; i++) {
@@ -397,7 +397,7 @@ function readNodes(reader: ByteReader): readonly NodeRecord[] {
 function readPlacement(reader: ByteReader, names: readonly NodeId[]): Placement {
   const group = reader.varint()
   if (group >= GROUPS_MAX) throw new Malformed(`group id ${group} is too large`)
-  const count = readCount(reader, MEMBERS_MAX)
+  const count = reader.count(MEMBERS_MAX)
   const members: Member[] = []
   for (let i = 0; i < count; i++) {
     const replica = reader.varint()
@@ -422,13 +422,6 @@ function writeText(writer: ByteWriter, text: string, bytesMax: number): void {
   const bytes = utf8(text)
   assert(bytes.length <= bytesMax, `a field has ${bytes.length} bytes; the maximum is ${bytesMax}`)
   writer.bytes(bytes)
-}
-
-/** Reads the length of a list. Throws Malformed. */
-export function readCount(reader: ByteReader, max: number): number {
-  const count = reader.varint()
-  if (count > max) throw new Malformed(`a list has ${count} items; at most ${max} are allowed`)
-  return count
 }
 
 function readName(reader: ByteReader): string {

@@ -7,7 +7,6 @@ import {
   GROUPS_MAX,
   ID_BYTES_MAX,
   MEMBERS_MAX,
-  readCount,
   type SettingName
 } from './cluster-map.ts'
 import type { GroupId, NodeId } from './ids.ts'
@@ -71,6 +70,15 @@ type ChangeType = ClusterChange['type']
 const TYPES = new Map<number, ChangeType>(
   (Object.keys(CHANGE) as ChangeType[]).map((type) => [CHANGE[type], type])
 )
+
+/** The cluster and its planned moves, as seen by the leader of the system group. */
+export interface PlacementStatus {
+  readonly view: ClusterView
+  /** The moves that have not started yet. */
+  readonly waiting: readonly PlacementTarget[]
+  /** Every group has exactly the members that the map assigns to it. */
+  readonly isSettled: boolean
+}
 
 export function isOperatorChange(change: ClusterChange): change is OperatorChange {
   return change.type === 'upgrade' || CHANGE[change.type] <= CHANGE.set
@@ -138,11 +146,11 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
 
 function readTargets(reader: ByteReader): readonly PlacementTarget[] {
   const targets: PlacementTarget[] = []
-  const count = readCount(reader, GROUPS_MAX)
+  const count = reader.count(GROUPS_MAX)
   for (let i = 0; i < count; i++) {
     const group = reader.varint()
     const nodes: NodeId[] = []
-    for (let left = readCount(reader, MEMBERS_MAX); left > 0; left--) nodes.push(readNode(reader))
+    for (let left = reader.count(MEMBERS_MAX); left > 0; left--) nodes.push(readNode(reader))
     targets.push({ group, nodes })
   }
   return targets
@@ -152,15 +160,6 @@ function readNode(reader: ByteReader): NodeId {
   const node = reader.text(ID_BYTES_MAX)
   if (node === '') throw new Malformed('a cluster change has an empty node id')
   return node
-}
-
-/** The cluster and its planned moves, as seen by the leader of the system group. */
-export interface PlacementStatus {
-  readonly view: ClusterView
-  /** The moves that have not started yet. */
-  readonly waiting: readonly PlacementTarget[]
-  /** Every group has exactly the members that the map assigns to it. */
-  readonly isSettled: boolean
 }
 
 /**
@@ -190,9 +189,9 @@ export function decodePlacementStatus(bytes: Uint8Array): PlacementStatus {
   const isSettled = reader.u8() === 1
   const view = decodeClusterView(reader.bytes())
   const waiting: PlacementTarget[] = []
-  for (let left = readCount(reader, GROUPS_MAX); left > 0; left--) {
+  for (let left = reader.count(GROUPS_MAX); left > 0; left--) {
     const group = reader.varint()
-    const nodes = Array.from({ length: readCount(reader, MEMBERS_MAX) }, () => {
+    const nodes = Array.from({ length: reader.count(MEMBERS_MAX) }, () => {
       const node = view.map.nodes[reader.varint()]
       if (node === undefined) throw new Malformed('a waiting move has an invalid node index')
       return node.id

@@ -5,14 +5,6 @@ import type { ClusterId, NodeId, StoreId } from './ids.ts'
 /** The newest version of hellos, frames, commands and records that this build supports. */
 export const PROTOCOL_VERSION = 2
 
-/** A node of version N can talk to nodes of versions N - 1 to N + 1. */
-export const isPeerCompatible = (version: number, own: number = PROTOCOL_VERSION): boolean =>
-  Math.abs(version - own) <= 1
-
-/** Clients of all earlier versions are served, in the formats of their own version. */
-export const isClientCompatible = (version: number, own: number = PROTOCOL_VERSION): boolean =>
-  version <= own + 1
-
 /** The first message from each end of a new link. A client leaves most fields empty. */
 export interface Hello {
   /** The sender's protocol version. A node answers an older client with the client's version. */
@@ -62,6 +54,14 @@ export const CLIENT_HELLO: Hello = {
   http: '',
   zone: ''
 }
+
+/** A node of version N can talk to nodes of versions N - 1 to N + 1. */
+export const isPeerCompatible = (version: number, own: number = PROTOCOL_VERSION): boolean =>
+  Math.abs(version - own) <= 1
+
+/** Clients of all earlier versions are served, in the formats of their own version. */
+export const isClientCompatible = (version: number, own: number = PROTOCOL_VERSION): boolean =>
+  version <= own + 1
 
 /**
  * Layout: version varint · flags u8 · clusterId, nodeId, storeId texts · bootCount, bootNonce,

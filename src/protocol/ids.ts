@@ -15,19 +15,36 @@ export type ReplicaId = number
 export type SessionId = string
 
 export const SYSTEM_GROUP: GroupId = 0
-export const groupOfPartition = (partition: number): GroupId => partition + 1
-export const partitionOfGroup = (group: GroupId): number => group - 1
 
 const HEX = Array.from({ length: 256 }, (_, i) => i.toString(16).padStart(2, '0'))
+
+/** A one-entry cache, because a sender encodes the same session id in every command. */
+let lastEncoded = { session: '', bytes: new Uint8Array(0) }
+
+interface CachedSession {
+  readonly words: readonly [number, number, number, number]
+  readonly session: SessionId
+}
+
+/** Recent session ids are cached: converting one to hex costs as much as decoding a command. */
+const SESSION_CACHE_SIZE = 256
+const sessionCache = new Array<CachedSession | undefined>(SESSION_CACHE_SIZE).fill(undefined)
+
+const CLUSTER_ID_BYTES = 16
+/** The first 48 bits are the time, as in a UUID of version 7 (RFC 9562); the others are random. */
+const TIME_DIGITS = 12
+const VERSION_7 = /^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
+/** The year 2100. An id with a later time is an old, fully random one. */
+const FORMED_AT_MS_MAX = 4_102_444_800_000
+
+export const groupOfPartition = (partition: number): GroupId => partition + 1
+export const partitionOfGroup = (group: GroupId): number => group - 1
 
 export function hex(bytes: Uint8Array): string {
   let text = ''
   for (const byte of bytes) text += HEX[byte]
   return text
 }
-
-/** A one-entry cache, because a sender encodes the same session id in every command. */
-let lastEncoded = { session: '', bytes: new Uint8Array(0) }
 
 /** Writes the 32 hex digits of `session` as 16 bytes. */
 export function writeSession(writer: ByteWriter, session: SessionId): void {
@@ -39,15 +56,6 @@ export function writeSession(writer: ByteWriter, session: SessionId): void {
   }
   writer.raw(lastEncoded.bytes)
 }
-
-interface CachedSession {
-  readonly words: readonly [number, number, number, number]
-  readonly session: SessionId
-}
-
-/** Recent session ids are cached: converting one to hex costs as much as decoding a command. */
-const SESSION_CACHE_SIZE = 256
-const sessionCache = new Array<CachedSession | undefined>(SESSION_CACHE_SIZE).fill(undefined)
 
 export function readSession(reader: ByteReader): SessionId {
   const [a, b, c, d] = [reader.u32(), reader.u32(), reader.u32(), reader.u32()]
@@ -63,13 +71,6 @@ export function readSession(reader: ByteReader): SessionId {
 }
 
 const hexWord = (value: number): string => value.toString(16).padStart(8, '0')
-
-const CLUSTER_ID_BYTES = 16
-/** The first 48 bits are the time, as in a UUID of version 7 (RFC 9562); the others are random. */
-const TIME_DIGITS = 12
-const VERSION_7 = /^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
-/** The year 2100. An id with a later time is an old, fully random one. */
-const FORMED_AT_MS_MAX = 4_102_444_800_000
 
 /** `wallMs` is the current Unix time, and `random` must have 16 bytes. */
 export function newClusterId(wallMs: number, random: Uint8Array): ClusterId {

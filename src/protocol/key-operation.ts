@@ -37,9 +37,14 @@ export const ENCODED_PUT = 34
 const HAS_CONDITION = 1
 const HAS_TTL = 2
 
-export function isDataOperation(operation: { readonly type: string }): operation is DataOperation {
-  return Object.hasOwn(DATA_OPERATION, operation.type)
+/** Proposed by the leader to delete expired keys. It is idempotent and needs no session. */
+export interface SweepOperation {
+  readonly type: 'sweep'
+  readonly keys: readonly Uint8Array[]
 }
+
+/** First byte of the encoded operation. */
+export const SWEEP_OPERATION = { sweep: 32 } as const
 
 /** The encoding is canonical: equal operations have equal bytes. */
 export function encodeOperation(operation: DataOperation): Uint8Array {
@@ -93,7 +98,7 @@ export function readDataOperation(reader: ByteReader, kind: number): DataOperati
     }
     case DATA_OPERATION.put:
     case DATA_OPERATION.touch: {
-      const flags = readFlags(reader, HAS_CONDITION | HAS_TTL)
+      const flags = reader.flags(HAS_CONDITION | HAS_TTL)
       const ifRevision = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
       const ttl = flags & HAS_TTL ? { ttlMs: reader.varint() } : {}
       const key = readKey(reader)
@@ -101,12 +106,12 @@ export function readDataOperation(reader: ByteReader, kind: number): DataOperati
       return { type: 'put', key, value: reader.bytes(VALUE_BYTES_MAX), ...ifRevision, ...ttl }
     }
     case DATA_OPERATION.delete: {
-      const flags = readFlags(reader, HAS_CONDITION)
+      const flags = reader.flags(HAS_CONDITION)
       const ifRevision = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
       return { type: 'delete', key: readKey(reader), ...ifRevision }
     }
     case DATA_OPERATION.increment: {
-      const flags = readFlags(reader, HAS_CONDITION)
+      const flags = reader.flags(HAS_CONDITION)
       const ifRevision = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
       return { type: 'increment', key: readKey(reader), by: reader.signed(), ...ifRevision }
     }
@@ -115,27 +120,12 @@ export function readDataOperation(reader: ByteReader, kind: number): DataOperati
   }
 }
 
-function readFlags(reader: ByteReader, allowed: number): number {
-  const flags = reader.u8()
-  if (flags & ~allowed) throw new Malformed(`unknown flags ${flags}`)
-  return flags
-}
-
 /** Returns a view into the input. Throws Malformed. */
 export function readKey(reader: ByteReader): Uint8Array {
   const key = reader.bytes(KEY_BYTES_MAX)
   if (key.length === 0) throw new Malformed('empty key')
   return key
 }
-
-/** Proposed by the leader to delete expired keys. It is idempotent and needs no session. */
-export interface SweepOperation {
-  readonly type: 'sweep'
-  readonly keys: readonly Uint8Array[]
-}
-
-/** First byte of the encoded operation. */
-export const SWEEP_OPERATION = { sweep: 32 } as const
 
 /** An estimate of the encoded size. */
 export function sweepOperationSize({ keys }: SweepOperation): number {

@@ -60,155 +60,6 @@ const SHARED = 2
 const WAIT = 4
 const HAS_TTL = 2
 
-export function isLockKind(kind: number): boolean {
-  return kind >= LOCK_OPERATION.acquire && kind <= LOCK_OPERATION.expire
-}
-
-export function isLockType(type: string): type is LockOperation['type'] {
-  return Object.hasOwn(LOCK_OPERATION, type)
-}
-
-/** Operations that must not be shed under load, or locks would be lost or held for too long. */
-export function isLockMaintenanceType(type: string | undefined): boolean {
-  return type === 'renew' || type === 'release' || type === 'leave' || type === 'expire'
-}
-
-/** An estimate of the encoded size. */
-export function lockOperationSize(operation: LockOperation): number {
-  switch (operation.type) {
-    case 'acquire':
-      return operation.key.length + operation.owner.length * 3 + 16
-    case 'renew':
-    case 'expire':
-      return operation.entries.reduce((sum, { key }) => sum + key.length + 24, 8)
-    case 'release':
-    case 'leave':
-      return operation.key.length + 16
-    default:
-      return unreachable(operation)
-  }
-}
-
-export function writeLockOperation(writer: ByteWriter, operation: LockOperation): void {
-  writer.u8(LOCK_OPERATION[operation.type])
-  switch (operation.type) {
-    case 'acquire': {
-      const { guard, shared, wait } = operation
-      writer.u8((guard ? GUARD : 0) | (shared ? SHARED : 0) | (wait ? WAIT : 0))
-      writer.bytes(operation.key).varint(operation.ttlMs).text(operation.owner)
-      return
-    }
-    case 'renew':
-      writer.varint(operation.entries.length)
-      for (const { guard, key, number, ttlMs } of operation.entries) {
-        writer.u8((guard ? GUARD : 0) | (ttlMs === undefined ? 0 : HAS_TTL))
-        writer.bytes(key).varint(number)
-        if (ttlMs !== undefined) writer.varint(ttlMs)
-      }
-      return
-    case 'release':
-      writeLockEntryId(writer, { ...operation, number: operation.token })
-      return
-    case 'leave':
-      writeLockEntryId(writer, { ...operation, number: operation.ticket })
-      return
-    case 'expire':
-      writer.varint(operation.entries.length)
-      for (const entry of operation.entries) {
-        writeLockEntryId(writer, entry)
-        writer.varint(entry.renewals)
-      }
-      return
-    default:
-      unreachable(operation)
-  }
-}
-
-/** Reads the fields after the tag `kind`. Throws Malformed. Keys are views. */
-export function readLockOperation(reader: ByteReader, kind: number): LockOperation {
-  switch (kind) {
-    case LOCK_OPERATION.acquire: {
-      const flags = readFlags(reader, GUARD | SHARED | WAIT)
-      const is = (flag: number): boolean => (flags & flag) !== 0
-      const key = readKey(reader)
-      const ttlMs = readTtl(reader)
-      const owner = reader.text(LOCK_OWNER_BYTES_MAX)
-      const mode = { guard: is(GUARD), shared: is(SHARED), wait: is(WAIT) }
-      return { type: 'acquire', key, ...mode, ttlMs, owner }
-    }
-    case LOCK_OPERATION.renew:
-      return { type: 'renew', entries: readBatch(reader, readRenewal) }
-    case LOCK_OPERATION.release: {
-      const { number, ...lock } = readLockEntryId(reader)
-      return { type: 'release', ...lock, token: number }
-    }
-    case LOCK_OPERATION.leave: {
-      const { number, ...lock } = readLockEntryId(reader)
-      return { type: 'leave', ...lock, ticket: number }
-    }
-    case LOCK_OPERATION.expire: {
-      const read = (): LockExpiry => ({ ...readLockEntryId(reader), renewals: reader.varint() })
-      return { type: 'expire', entries: readBatch(reader, read) }
-    }
-    default:
-      throw new Malformed(`unknown operation ${kind}`)
-  }
-}
-
-/** Layout: guard u8 · key with its length. This is the body of a `lock` request. */
-export function writeLockName(writer: ByteWriter, { guard, key }: LockName): void {
-  writer.u8(guard ? GUARD : 0).bytes(key)
-}
-
-/** Throws Malformed. The key is a view. */
-export function readLockName(reader: ByteReader): LockName {
-  return { guard: readFlags(reader, GUARD) === GUARD, key: readKey(reader) }
-}
-
-/** Layout: LockName · number varint. This is the body of an `await-grant` request. */
-export function writeLockEntryId(writer: ByteWriter, entry: LockEntryId): void {
-  writeLockName(writer, entry)
-  writer.varint(entry.number)
-}
-
-/** Throws Malformed. The key is a view. */
-export function readLockEntryId(reader: ByteReader): LockEntryId {
-  return { ...readLockName(reader), number: reader.varint() }
-}
-
-function readRenewal(reader: ByteReader): Renewal {
-  const flags = readFlags(reader, GUARD | HAS_TTL)
-  const key = readKey(reader)
-  const entry = { guard: (flags & GUARD) !== 0, key, number: reader.varint() }
-  return flags & HAS_TTL ? { ...entry, ttlMs: readTtl(reader) } : entry
-}
-
-function readTtl(reader: ByteReader): number {
-  const ttlMs = reader.varint()
-  if (ttlMs < LOCK_TTL_MS_MIN || ttlMs > LOCK_TTL_MS_MAX) {
-    throw new Malformed(
-      `the lock ttl is ${ttlMs} ms; it must be ${LOCK_TTL_MS_MIN} to ${LOCK_TTL_MS_MAX} ms`
-    )
-  }
-  return ttlMs
-}
-
-function readFlags(reader: ByteReader, allowed: number): number {
-  const flags = reader.u8()
-  if (flags & ~allowed) throw new Malformed('unknown flags')
-  return flags
-}
-
-function readBatch<T>(reader: ByteReader, read: (reader: ByteReader) => T): readonly T[] {
-  const count = reader.varint()
-  if (count === 0 || count > LOCK_BATCH_MAX) {
-    throw new Malformed(`the command has ${count} lock entries; expected 1 to ${LOCK_BATCH_MAX}`)
-  }
-  const all: T[] = []
-  for (let i = 0; i < count; i++) all.push(read(reader))
-  return all
-}
-
 /** For a shared lock, this describes the earliest of the current holders. */
 export interface LockHolder {
   readonly owner: string
@@ -283,6 +134,145 @@ export const LOCK_RESULT = {
   lost: 24
 } as const
 const RENEWAL_STATUS = { held: 1, queued: 2, granted: 3, lost: 4 } as const
+
+export function isLockKind(kind: number): boolean {
+  return kind >= LOCK_OPERATION.acquire && kind <= LOCK_OPERATION.expire
+}
+
+/** Operations that must not be shed under load, or locks would be lost or held for too long. */
+export function isLockMaintenanceType(type: string | undefined): boolean {
+  return type === 'renew' || type === 'release' || type === 'leave' || type === 'expire'
+}
+
+/** An estimate of the encoded size. */
+export function lockOperationSize(operation: LockOperation): number {
+  switch (operation.type) {
+    case 'acquire':
+      return operation.key.length + operation.owner.length * 3 + 16
+    case 'renew':
+    case 'expire':
+      return operation.entries.reduce((sum, { key }) => sum + key.length + 24, 8)
+    case 'release':
+    case 'leave':
+      return operation.key.length + 16
+    default:
+      return unreachable(operation)
+  }
+}
+
+export function writeLockOperation(writer: ByteWriter, operation: LockOperation): void {
+  writer.u8(LOCK_OPERATION[operation.type])
+  switch (operation.type) {
+    case 'acquire': {
+      const { guard, shared, wait } = operation
+      writer.u8((guard ? GUARD : 0) | (shared ? SHARED : 0) | (wait ? WAIT : 0))
+      writer.bytes(operation.key).varint(operation.ttlMs).text(operation.owner)
+      return
+    }
+    case 'renew':
+      writer.varint(operation.entries.length)
+      for (const { guard, key, number, ttlMs } of operation.entries) {
+        writer.u8((guard ? GUARD : 0) | (ttlMs === undefined ? 0 : HAS_TTL))
+        writer.bytes(key).varint(number)
+        if (ttlMs !== undefined) writer.varint(ttlMs)
+      }
+      return
+    case 'release':
+      writeLockEntryId(writer, { ...operation, number: operation.token })
+      return
+    case 'leave':
+      writeLockEntryId(writer, { ...operation, number: operation.ticket })
+      return
+    case 'expire':
+      writer.varint(operation.entries.length)
+      for (const entry of operation.entries) {
+        writeLockEntryId(writer, entry)
+        writer.varint(entry.renewals)
+      }
+      return
+    default:
+      unreachable(operation)
+  }
+}
+
+/** Reads the fields after the tag `kind`. Throws Malformed. Keys are views. */
+export function readLockOperation(reader: ByteReader, kind: number): LockOperation {
+  switch (kind) {
+    case LOCK_OPERATION.acquire: {
+      const flags = reader.flags(GUARD | SHARED | WAIT)
+      const is = (flag: number): boolean => (flags & flag) !== 0
+      const key = readKey(reader)
+      const ttlMs = readTtl(reader)
+      const owner = reader.text(LOCK_OWNER_BYTES_MAX)
+      const mode = { guard: is(GUARD), shared: is(SHARED), wait: is(WAIT) }
+      return { type: 'acquire', key, ...mode, ttlMs, owner }
+    }
+    case LOCK_OPERATION.renew:
+      return { type: 'renew', entries: readBatch(reader, readRenewal) }
+    case LOCK_OPERATION.release: {
+      const { number, ...lock } = readLockEntryId(reader)
+      return { type: 'release', ...lock, token: number }
+    }
+    case LOCK_OPERATION.leave: {
+      const { number, ...lock } = readLockEntryId(reader)
+      return { type: 'leave', ...lock, ticket: number }
+    }
+    case LOCK_OPERATION.expire: {
+      const read = (): LockExpiry => ({ ...readLockEntryId(reader), renewals: reader.varint() })
+      return { type: 'expire', entries: readBatch(reader, read) }
+    }
+    default:
+      throw new Malformed(`unknown operation ${kind}`)
+  }
+}
+
+/** Layout: guard u8 · key with its length. This is the body of a `lock` request. */
+export function writeLockName(writer: ByteWriter, { guard, key }: LockName): void {
+  writer.u8(guard ? GUARD : 0).bytes(key)
+}
+
+/** Throws Malformed. The key is a view. */
+export function readLockName(reader: ByteReader): LockName {
+  return { guard: reader.flags(GUARD) === GUARD, key: readKey(reader) }
+}
+
+/** Layout: LockName · number varint. This is the body of an `await-grant` request. */
+export function writeLockEntryId(writer: ByteWriter, entry: LockEntryId): void {
+  writeLockName(writer, entry)
+  writer.varint(entry.number)
+}
+
+/** Throws Malformed. The key is a view. */
+export function readLockEntryId(reader: ByteReader): LockEntryId {
+  return { ...readLockName(reader), number: reader.varint() }
+}
+
+function readRenewal(reader: ByteReader): Renewal {
+  const flags = reader.flags(GUARD | HAS_TTL)
+  const key = readKey(reader)
+  const entry = { guard: (flags & GUARD) !== 0, key, number: reader.varint() }
+  return flags & HAS_TTL ? { ...entry, ttlMs: readTtl(reader) } : entry
+}
+
+function readTtl(reader: ByteReader): number {
+  const ttlMs = reader.varint()
+  if (ttlMs < LOCK_TTL_MS_MIN || ttlMs > LOCK_TTL_MS_MAX) {
+    throw new Malformed(
+      `the lock ttl is ${ttlMs} ms; it must be ${LOCK_TTL_MS_MIN} to ${LOCK_TTL_MS_MAX} ms`
+    )
+  }
+  return ttlMs
+}
+
+function readBatch<T>(reader: ByteReader, read: (reader: ByteReader) => T): readonly T[] {
+  const count = reader.varint()
+  if (count === 0 || count > LOCK_BATCH_MAX) {
+    throw new Malformed(`the command has ${count} lock entries; expected 1 to ${LOCK_BATCH_MAX}`)
+  }
+  const all: T[] = []
+  for (let i = 0; i < count; i++) all.push(read(reader))
+  return all
+}
 
 /** Writes the fields after the tag. */
 export function writeLockResult(writer: ByteWriter, result: LockResult): void {
@@ -368,9 +358,7 @@ export function decodeLockView(bytes: Uint8Array): LockView {
     return view
   }
   const first = { token: reader.varint(), expiresInMs: reader.varint() }
-  const shared = reader.u8()
-  if (shared > 1) throw new Malformed('unknown flags')
-  const held = { ...first, shared: shared === 1, ...readHolder(reader) }
+  const held = { ...first, shared: reader.boolean(), ...readHolder(reader) }
   reader.end()
   return { ...view, held }
 }

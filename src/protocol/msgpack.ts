@@ -1,5 +1,5 @@
 import { Packr, RESERVE_START_SPACE } from 'msgpackr/pack'
-import { Malformed } from './bytes.ts'
+import { Malformed, utf8Text } from './bytes.ts'
 
 /** The deepest KeyMesh format has five levels of arrays. */
 const DEPTH_MAX = 16
@@ -11,6 +11,16 @@ const ELEMENTS_MAX = 131_072
 
 /** `msgpackr/pack` is the entry point without the native addon, which clients must not load. */
 const packr = new Packr({ useRecords: false, structuredClone: false, int64AsType: 'number' })
+
+const float = new DataView(new ArrayBuffer(8))
+
+/** Up to this length ASCII is read byte by byte, which is faster than a call of the decoder. */
+const SHORT_TEXT = 48
+
+const HEX_ID = /^[0-9a-f]{32}$/
+
+/** Caches the last valid id, because nearly every request carries the same cluster id. */
+let lastId = '0'.repeat(32)
 
 /**
  * Encodes numbers, strings, Uint8Arrays, booleans, null and arrays of these; `unpack` rejects
@@ -43,8 +53,6 @@ export function unpack(bytes: Uint8Array, bytesMax: number): unknown {
   }
   return new Unpacker(bytes).readAll()
 }
-
-const float = new DataView(new ArrayBuffer(8))
 
 class Unpacker {
   readonly #bytes: Uint8Array
@@ -172,10 +180,6 @@ class Unpacker {
   }
 }
 
-const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
-/** Up to this length ASCII is read byte by byte, which is faster than a call of the decoder. */
-const SHORT_TEXT = 48
-
 /** Decodes `length` bytes at `start` as UTF-8. The range must be in bounds. Throws Malformed. */
 export function textAt(bytes: Uint8Array, start: number, length: number): string {
   if (length === 0) return ''
@@ -191,14 +195,12 @@ export function textAt(bytes: Uint8Array, start: number, length: number): string
     // Appending one character at a time would build a rope that V8 must flatten later.
     if (i === end) return String.fromCharCode(...units)
   }
-  try {
-    return decoder.decode(bytes.subarray(start, end))
-  } catch {
-    throw new Malformed('text is not UTF-8')
-  }
+  const text = utf8Text(bytes.subarray(start, end))
+  if (text === undefined) throw new Malformed('text is not UTF-8')
+  return text
 }
 
-/** Each `as…` function validates one element of an unpacked head, or throws Malformed. */
+// Each `as…` function validates one element of an unpacked head, or throws Malformed.
 
 export function asArray(value: unknown, lengthMax: number, lengthMin = 0): readonly unknown[] {
   if (!Array.isArray(value)) throw new Malformed('expected an array')
@@ -234,8 +236,6 @@ export function asText(value: unknown, lengthMax: number, lengthMin = 0): string
   return value
 }
 
-const HEX_ID = /^[0-9a-f]{32}$/
-
 /** The text form of 16 bytes: cluster, store and session ids. */
 export function asHexId(value: unknown): string {
   if (value === lastId) return lastId
@@ -243,9 +243,6 @@ export function asHexId(value: unknown): string {
   lastId = value
   return value
 }
-
-/** Caches the last valid id, because nearly every request carries the same cluster id. */
-let lastId = '0'.repeat(32)
 
 /** A libp2p PeerId in text form; base58 or base32, so letters and digits only. */
 export function asPeerId(value: unknown): string {

@@ -28,7 +28,7 @@ export interface ConfirmGroup {
 }
 
 /** Head: [kind, sender's boot nonce, round, [group, from, to, term, …]] */
-export interface Confirm {
+interface Confirm {
   readonly nonce: number
   readonly round: number
   readonly groups: readonly ConfirmGroup[]
@@ -58,7 +58,7 @@ export function decodeConfirm(head: Head): Confirm {
 }
 
 /** Head: [kind, nonce and round of the request, groups that were not confirmed] */
-export interface ConfirmReply {
+interface ConfirmReply {
   readonly nonce: number
   readonly round: number
   readonly failed: readonly GroupId[]
@@ -75,7 +75,7 @@ export function decodeConfirmReply(head: Head): ConfirmReply {
 }
 
 /** Asks a leader for the applied indexes of its groups. Head: [kind, nonce, round, groups] */
-export interface StalenessQuery {
+interface StalenessQuery {
   /** The sender's boot nonce, which the reply echoes. */
   readonly nonce: number
   readonly round: number
@@ -96,7 +96,7 @@ export function decodeStalenessQuery(head: Head): StalenessQuery {
 }
 
 /** Lists only groups with confirmed leadership. Head: [kind, nonce, round, [group, index, …]] */
-export interface StalenessReply {
+interface StalenessReply {
   readonly nonce: number
   readonly round: number
   /** Each applied index covers everything that was committed before the query was sent. */
@@ -204,7 +204,7 @@ function asMove(value: unknown): GroupMove {
   return { group: asInteger(group), members, sentBytes: asInteger(sentBytes) }
 }
 
-export function asAddresses(value: unknown): readonly string[] {
+function asAddresses(value: unknown): readonly string[] {
   return asArray(value, ADDRESSES_MAX).map((address) => asText(address, 512, 1))
 }
 
@@ -371,7 +371,7 @@ function readTuples(head: Head, size: number): readonly (readonly number[])[] {
 export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 
 /** Bounds the memory that decoding a page of tiny entries can take. */
-export const PAGE_ENTRIES_MAX = 65_536
+const PAGE_ENTRIES_MAX = 65_536
 
 /** Layout: count varint, then per entry key and value, each with its length. */
 export function encodeStatePage(entries: readonly StateEntry[]): Uint8Array {

@@ -22,7 +22,7 @@ export interface ObservedExpiry {
 }
 
 /** Without `record` and `observedExpiry`, the key is absent according to the log. */
-export interface ReadResponse {
+interface ReadResponse {
   readonly record?: ReadRecord
   readonly observedExpiry?: ObservedExpiry
   /** Only for an absent key: the key was not created at any log index after this one. */

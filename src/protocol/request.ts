@@ -61,7 +61,7 @@ export interface Request {
  * - `rejected`: this attempt had no effect and never will.
  * - `unknown`: this attempt was proposed, but the node does not know whether it was committed.
  */
-export type ReplyOutcome = 'ok' | 'rejected' | 'unknown'
+type ReplyOutcome = 'ok' | 'rejected' | 'unknown'
 
 export interface Reply {
   readonly id: number

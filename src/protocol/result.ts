@@ -242,11 +242,8 @@ export function readResult(reader: ByteReader): Result {
       return readStoredTransaction(reader)
     case RESULT.aborted:
       return { type: 'aborted', why: readAbortReason(reader) }
-    case RESULT.ended: {
-      const committed = reader.u8()
-      if (committed > 1) throw new Malformed('unknown flags')
-      return { type: 'ended', committed: committed === 1 }
-    }
+    case RESULT.ended:
+      return { type: 'ended', committed: reader.boolean() }
     case RESULT.pending:
       return { type: 'pending' }
     case RESULT.gone:
@@ -257,7 +254,7 @@ export function readResult(reader: ByteReader): Result {
 }
 
 /** Throws Malformed on any other type of result, so that votes cannot nest. */
-export function readKeyResult(reader: ByteReader): KeyResult {
+function readKeyResult(reader: ByteReader): KeyResult {
   return readKeyResultFields(reader, reader.u8())
 }
 

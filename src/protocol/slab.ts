@@ -6,7 +6,7 @@ const POOLED_BYTES_MAX = 4 * 1024
  * plus garbage collection. Any view keeps its whole block alive, so use one slab for data of
  * similar lifetime, and copy bytes that are kept for long.
  */
-export class Slab {
+class Slab {
   #block = new Uint8Array(BLOCK_BYTES)
   #used = 0
 

@@ -128,6 +128,10 @@ export const IDEMPOTENT_OPERATION = { transact: 21, create: 22 } as const
 
 const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5 } as const
 
+/** The public form of a transaction id: SESSION-SEQ-ANCHOR. */
+const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
+const GROUP_MAX = 0xffff_ffff
+
 export function isTransactionKind(kind: number): boolean {
   if (kind >= TRANSACTION_OPERATION.transact && kind <= TRANSACTION_OPERATION.forget) return true
   return kind === IDEMPOTENT_OPERATION.transact || kind === IDEMPOTENT_OPERATION.create
@@ -230,7 +234,7 @@ export function readTransactionOperation(reader: ByteReader, kind: number): Tran
     case TRANSACTION_OPERATION.abort:
       return { type: 'abort', why: readAbortReason(reader), knownApplied: reader.varint() }
     case TRANSACTION_OPERATION.resolve:
-      return { type: 'resolve', committed: readFlag(reader) }
+      return { type: 'resolve', committed: reader.boolean() }
     case TRANSACTION_OPERATION.forget: {
       const transactions = readList(reader, FORGET_BATCH_MAX, () => readTransactionId(reader))
       return { type: 'forget', transactions }
@@ -256,7 +260,7 @@ function readTransact(
   reader: ByteReader,
   idempotent?: IdempotentTransaction
 ): TransactionOperation {
-  const inOrder = readFlag(reader)
+  const inOrder = reader.boolean()
   let isFirst = true
   const parts = readList(reader, TRANSACTION_GROUPS_MAX, () => {
     const mayBeEmpty = isFirst && idempotent !== undefined
@@ -373,28 +377,16 @@ function readCheck(reader: ByteReader): Check {
 
 function readGroup(reader: ByteReader): GroupId {
   const group = reader.varint()
-  if (group === 0 || group > 0xffff_ffff) throw new Malformed(`group ${group} is not a partition`)
+  if (group === 0 || group > GROUP_MAX) throw new Malformed(`group ${group} is not a partition`)
   return group
 }
 
-function readFlag(reader: ByteReader): boolean {
-  const flag = reader.u8()
-  if (flag > 1) throw new Malformed('unknown flags')
-  return flag === 1
-}
-
 function readList<T>(reader: ByteReader, max: number, read: () => T): readonly T[] {
-  const count = reader.varint()
-  if (count > max) throw new Malformed(`${count} of what may be ${max}`)
+  const count = reader.count(max)
   const items: T[] = []
   for (let i = 0; i < count; i++) items.push(read())
   return items
 }
-
-// The public form of a transaction id: SESSION-SEQ-ANCHOR.
-
-const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
-const GROUP_MAX = 0xffff_ffff
 
 export function formatTransactionId({ session, seq, anchor }: TransactionRef): string {
   return `${session}-${seq}-${anchor}`

@@ -40,7 +40,7 @@ export interface WatchedChange {
  * - `stale`: the replica has had no recent contact with its leader, so it may be behind.
  * - `ahead`: the group has not reached the position, so it comes from a different history.
  */
-export const WATCH_VERDICTS = ['ok', 'compacted', 'elsewhere', 'stale', 'ahead'] as const
+const WATCH_VERDICTS = ['ok', 'compacted', 'elsewhere', 'stale', 'ahead'] as const
 export type WatchVerdict = (typeof WATCH_VERDICTS)[number]
 
 /** The changes of one group. A group without a page in the response has no new changes. */

@@ -51,7 +51,7 @@ export interface GroupMessage {
 }
 
 /** `bodies` references the entries' data without copying, and must be sent in this order. */
-export interface EncodedMessages {
+interface EncodedMessages {
   readonly head: Uint8Array
   readonly bodies: readonly Uint8Array[]
 }
@@ -104,7 +104,7 @@ export function encodeGroupMessages(batch: readonly GroupMessage[]): EncodedMess
 export function decodeGroupMessages(head: Uint8Array, body: Uint8Array): GroupMessage[] {
   const reader = new ByteReader(head)
   const data = new ByteReader(body)
-  const count = readCount(reader, reader.remaining)
+  const count = reader.count(reader.remaining)
   const batch: GroupMessage[] = []
   for (let i = 0; i < count; i++) {
     const group = reader.varint()
@@ -135,12 +135,12 @@ function readConfiguration(reader: ByteReader, votersMin = 1): Configuration {
   const version = reader.u8()
   if (version !== CONFIGURATION_VERSION)
     throw new Malformed(`unknown configuration version ${version}`)
-  const count = readCount(reader, MEMBERS_MAX)
+  const count = reader.count(MEMBERS_MAX)
   const members: Member[] = []
   for (let i = 0; i < count; i++) {
     const replica = reader.varint()
     const node = reader.text(NODE_ID_BYTES_MAX)
-    members.push({ replica, node, voter: readFlag(reader) })
+    members.push({ replica, node, voter: reader.boolean() })
   }
   const replicas = new Set(members.map((member) => member.replica))
   if (replicas.has(0)) throw new Malformed('the configuration contains the invalid replica 0')
@@ -204,7 +204,7 @@ function readMessage(reader: ByteReader, data: ByteReader): Message {
     case 'append':
       return readAppend(reader, data, envelope)
     case 'append-reply': {
-      const rejected = readFlag(reader)
+      const rejected = reader.boolean()
       const index = reader.varint()
       return {
         type,
@@ -221,11 +221,11 @@ function readMessage(reader: ByteReader, data: ByteReader): Message {
     case 'pre-vote': {
       const lastIndex = reader.varint()
       const lastTerm = reader.varint()
-      return { type, ...envelope, lastIndex, lastTerm, transfer: readFlag(reader) }
+      return { type, ...envelope, lastIndex, lastTerm, transfer: reader.boolean() }
     }
     case 'vote-reply':
     case 'pre-vote-reply':
-      return { type, ...envelope, rejected: readFlag(reader) }
+      return { type, ...envelope, rejected: reader.boolean() }
     case 'heartbeat-reply':
     case 'timeout-now':
       return { type, ...envelope }
@@ -242,7 +242,7 @@ function readAppend(
   const previousIndex = readNumber(reader)
   const previousTerm = reader.varint()
   const commit = reader.varint()
-  const count = readCount(reader, reader.remaining)
+  const count = reader.count(reader.remaining)
   const entries: Entry[] = []
   let term = previousTerm
   for (let index = previousIndex + 1; index <= previousIndex + count; index++) {
@@ -275,17 +275,4 @@ function readNumber(reader: ByteReader): number {
   const number = reader.varint()
   if (number > LOG_NUMBER_MAX) throw new Malformed(`term or index ${number} is too large`)
   return number
-}
-
-function readFlag(reader: ByteReader): boolean {
-  const value = reader.u8()
-  if (value > 1) throw new Malformed('bad flag')
-  return value === 1
-}
-
-/** Everything counted takes at least one byte: a larger count lies, and allocates nothing. */
-function readCount(reader: ByteReader, max: number): number {
-  const count = reader.varint()
-  if (count > max) throw new Malformed(`${count} items where ${max} may stand`)
-  return count
 }

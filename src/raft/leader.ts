@@ -221,7 +221,7 @@ export function handleSnapshotSent(core: Core, to: ReplicaId, ok: boolean, index
   progress.paused = true
 }
 
-export function leaderStateOf(core: Core): LeaderState {
+function leaderStateOf(core: Core): LeaderState {
   assert(core.leaderState !== undefined, 'the replica is not the leader')
   return core.leaderState
 }

@@ -23,6 +23,14 @@ interface PendingWrite {
   validUpTo: Index
 }
 
+/** The approximate overhead of an entry, in memory and in a message head. */
+const ENTRY_OVERHEAD_BYTES = 16
+
+interface ConfigurationEntry {
+  readonly index: Index
+  readonly configuration: Configuration
+}
+
 /**
  * The log of one replica. Recent entries and all terms are in memory; older entries are read from
  * the StableLog. An entry is "submitted" once a Ready has passed it on for persisting, and
@@ -253,13 +261,10 @@ export class RaftLog {
   }
 }
 
-/** The approximate overhead of an entry, in memory and in a message head. */
-const ENTRY_OVERHEAD_BYTES = 16
-
 export const entryBytes = (entry: Entry): number => entry.data.length + ENTRY_OVERHEAD_BYTES
 
 /** The most recent entries of the log, in memory. */
-export class Tail {
+class Tail {
   readonly #bytesMax: number
   #slots: (Entry | undefined)[] = []
   #head = 0
@@ -354,7 +359,7 @@ export class Tail {
 }
 
 /** The terms of all entries, run-length encoded. */
-export class TermRuns {
+class TermRuns {
   readonly #starts: Index[] = []
   readonly #terms: Term[] = []
 
@@ -430,16 +435,11 @@ export class TermRuns {
   }
 }
 
-interface ConfigurationEntry {
-  readonly index: Index
-  readonly configuration: Configuration
-}
-
 /**
  * The configurations in the log. A configuration takes effect as soon as it is appended, and
  * truncating it restores the previous one (Ongaro's thesis 4.1).
  */
-export class ConfigurationHistory {
+class ConfigurationHistory {
   #base: Configuration
   #appended: ConfigurationEntry[]
   #voters: readonly ReplicaId[] = []

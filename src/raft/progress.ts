@@ -6,7 +6,7 @@ import type { Index } from './types.ts'
  * - `replicate`: the logs match, so appends are pipelined.
  * - `snapshot`: the next entry was compacted, and a snapshot is being sent.
  */
-export type ProgressState = 'probe' | 'replicate' | 'snapshot'
+type ProgressState = 'probe' | 'replicate' | 'snapshot'
 
 /** The leader's view of one follower. Invariant: match < next. */
 export interface Progress {

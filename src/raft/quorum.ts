@@ -1,7 +1,7 @@
 import type { ReplicaId } from '../protocol/ids.ts'
 import type { Index } from './types.ts'
 
-export type VoteOutcome = 'won' | 'lost' | 'pending'
+type VoteOutcome = 'won' | 'lost' | 'pending'
 
 export const majority = (voters: number): number => Math.floor(voters / 2) + 1
 

@@ -308,7 +308,7 @@ const isTransferring = ({ leaderState }: Core): boolean =>
   leaderState !== undefined && leaderState.transferTo !== 0
 
 /** Messages may be delayed, duplicated, reordered, or sent before their sender restarted. */
-export function receive(core: Core, message: Message): void {
+function receive(core: Core, message: Message): void {
   if (message.to !== core.self || message.from === core.self) return
   if (message.term > core.term && !handleHigherTerm(core, message)) return
   // The term can still be higher here, because pre-votes do not change the local term.
@@ -402,7 +402,7 @@ function dispatch(core: Core, message: Message): void {
  * shorter log; in a group of two, that could prevent any election. A removed voter never receives
  * the entry that removes it.
  */
-export function mayChangeTo(core: Core, next: Configuration): boolean {
+function mayChangeTo(core: Core, next: Configuration): boolean {
   const { log } = core
   const { configurations } = log
   if (log.term(log.commit) !== core.term) return false

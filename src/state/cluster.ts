@@ -26,10 +26,29 @@ import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
 import { CLUSTER_MAP_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
-export type SystemOperation = Extract<Operation, { type: 'register-node' | 'change-cluster' }>
+type SystemOperation = Extract<Operation, { type: 'register-node' | 'change-cluster' }>
 
 const MAP_BYTES_MAX = 4 * 1024 * 1024
 const DONE: Result = { type: 'done' }
+
+/** The inclusive [min, max] of each setting. */
+export const SETTING_BOUNDS: Readonly<Record<SettingName, readonly [number, number]>> = {
+  replicas: [1, REPLICAS_MAX],
+  replaceAfterMs: [10_000, 30 * 24 * 3_600_000],
+  movesMax: [1, 1_000],
+  moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3]
+}
+
+type NodeChange = Exclude<ClusterChange['type'], 'place' | 'renew' | 'set' | 'upgrade'>
+
+/** A change is a no-op if the node is not in one of the `from` states. */
+const TRANSITIONS: Readonly<Record<NodeChange, { from: readonly NodeState[]; to: NodeState }>> = {
+  drain: { from: ['joining', 'up', 'down', 'removing'], to: 'draining' },
+  undrain: { from: ['draining', 'removing'], to: 'up' },
+  remove: { from: ['joining', 'up', 'down', 'draining'], to: 'removing' },
+  'mark-down': { from: ['joining', 'up'], to: 'down' },
+  'mark-removed': { from: ['removing'], to: 'removed' }
+}
 
 /**
  * The cluster map in the system group's state. The refusal texts in this file are replicated state
@@ -193,14 +212,6 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
   }
 }
 
-/** The inclusive [min, max] of each setting. */
-export const SETTING_BOUNDS: Readonly<Record<SettingName, readonly [number, number]>> = {
-  replicas: [1, REPLICAS_MAX],
-  replaceAfterMs: [10_000, 30 * 24 * 3_600_000],
-  movesMax: [1, 1_000],
-  moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3]
-}
-
 function changeSettings(map: ClusterMap, requested: NewSettings): ClusterMap | string {
   const names = Object.keys(requested) as SettingName[]
   for (const name of names) {
@@ -210,17 +221,6 @@ function changeSettings(map: ClusterMap, requested: NewSettings): ClusterMap | s
   }
   if (names.every((name) => requested[name] === map.settings[name])) return map
   return { ...map, settings: { ...map.settings, ...requested } }
-}
-
-type NodeChange = Exclude<ClusterChange['type'], 'place' | 'renew' | 'set' | 'upgrade'>
-
-/** A change is a no-op if the node is not in one of the `from` states. */
-const TRANSITIONS: Readonly<Record<NodeChange, { from: readonly NodeState[]; to: NodeState }>> = {
-  drain: { from: ['joining', 'up', 'down', 'removing'], to: 'draining' },
-  undrain: { from: ['draining', 'removing'], to: 'up' },
-  remove: { from: ['joining', 'up', 'down', 'draining'], to: 'removing' },
-  'mark-down': { from: ['joining', 'up'], to: 'down' },
-  'mark-removed': { from: ['removing'], to: 'removed' }
 }
 
 function changeNode(map: ClusterMap, id: NodeId, type: NodeChange): ClusterMap | string {

@@ -73,6 +73,20 @@ const PENDING_VERSION = 2
 const RECORD_BASE_BYTES = 256
 const DONE: KeyResult = { type: 'done' }
 
+export type IdempotencyId = Pick<IdempotentRequest, 'key' | 'digest'>
+
+const NO_BYTES = new Uint8Array(0)
+
+/** The queue consists of the slots in [first, next). */
+interface QueueBounds {
+  readonly first: number
+  readonly next: number
+  /** The sum of `excessBytes` over all records. */
+  readonly bytes: number
+}
+
+export const NO_BOUNDS: QueueBounds = { first: 0, next: 0, bytes: 0 }
+
 /**
  * Stores the request digest and result of each idempotency key, as replicated state. A request
  * first claims its key in the key's own partition, so that no different request can use the key
@@ -309,24 +323,10 @@ export class IdempotencyKeys {
   }
 }
 
-export type IdempotencyId = Pick<IdempotentRequest, 'key' | 'digest'>
-
-const NO_BYTES = new Uint8Array(0)
-
 /** The bytes of `record` that count towards `idempotencyBytesMax`. */
-export function excessBytes(record: Uint8Array | undefined): number {
+function excessBytes(record: Uint8Array | undefined): number {
   return Math.max(0, (record?.length ?? 0) - RECORD_BASE_BYTES)
 }
-
-/** The queue consists of the slots in [first, next). */
-export interface QueueBounds {
-  readonly first: number
-  readonly next: number
-  /** The sum of `excessBytes` over all records. */
-  readonly bytes: number
-}
-
-export const NO_BOUNDS: QueueBounds = { first: 0, next: 0, bytes: 0 }
 
 /** Layout: first, next varints · bytes varint, unless 0. Throws Malformed. */
 export function decodeBounds(encoded: Uint8Array): QueueBounds {

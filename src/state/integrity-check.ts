@@ -25,6 +25,8 @@ import type { Row } from './rows.ts'
 import { decodeSession } from './sessions.ts'
 import { decodeTransactionRecord, TransactionRecords } from './transaction-records.ts'
 
+const NO_BYTES = new Uint8Array(0)
+
 /**
  * Verifies that a set of rows is exactly the state of one flush. Call `add` once for each row, in
  * any order, then `finish`. Detects missing rows, flipped bits and unknown formats, so the state
@@ -119,8 +121,6 @@ export class IntegrityCheck {
     }
   }
 }
-
-const NO_BYTES = new Uint8Array(0)
 
 /** Verifies the invariant of IdempotencyKeys: one slot per key, and no gaps in the queue. */
 export class QueueCheck {

@@ -40,6 +40,41 @@ interface Lock {
   readonly readers: Set<PreparedPart>
 }
 
+/** A prepared part holds read locks, write intents, and locks that must not change hands. */
+export type Hold =
+  | { readonly type: 'read'; readonly key: Uint8Array }
+  | ({ readonly type: 'lock' } & LockName)
+  /** `next` is undefined for a delete. */
+  | { readonly type: 'write'; readonly key: Uint8Array; readonly next: KeyRecord | undefined }
+
+/** A part that waits for its transaction's decision. */
+export interface PreparedPart {
+  readonly ref: AnchoredTransaction
+  /** The time of the log entry that prepared the part. */
+  readonly time: number
+  readonly vote: Vote
+  readonly holds: readonly Hold[]
+}
+
+/** The row of a part, without its holds. */
+interface PartHead {
+  readonly anchor: number
+  readonly knownApplied: number
+  readonly time: number
+  readonly vote: Vote
+  readonly count: number
+}
+
+const VERSION = 1
+const READ = 0
+const DELETE = 1
+const PUT = 2
+const PUT_EXPIRING = 3
+const LOCK = 4
+const GUARD = 5
+/** A flag that is combined with PUT or PUT_EXPIRING. */
+const HAS_ATTRIBUTES = 0x80
+
 /**
  * The prepared transaction parts of one group, indexed by the keys they hold. Parts are encoded
  * only at a flush, because most are resolved before then.
@@ -226,43 +261,8 @@ function holdText(hold: Hold): string {
   return hold.type === 'lock' ? lockText(hold) : keyText(hold.key)
 }
 
-/** A prepared part holds read locks, write intents, and locks that must not change hands. */
-export type Hold =
-  | { readonly type: 'read'; readonly key: Uint8Array }
-  | ({ readonly type: 'lock' } & LockName)
-  /** `next` is undefined for a delete. */
-  | { readonly type: 'write'; readonly key: Uint8Array; readonly next: KeyRecord | undefined }
-
-/** A part that waits for its transaction's decision. */
-export interface PreparedPart {
-  readonly ref: AnchoredTransaction
-  /** The time of the log entry that prepared the part. */
-  readonly time: number
-  readonly vote: Vote
-  readonly holds: readonly Hold[]
-}
-
-/** The row of a part, without its holds. */
-export interface PartHead {
-  readonly anchor: number
-  readonly knownApplied: number
-  readonly time: number
-  readonly vote: Vote
-  readonly count: number
-}
-
-const VERSION = 1
-const READ = 0
-const DELETE = 1
-const PUT = 2
-const PUT_EXPIRING = 3
-const LOCK = 4
-const GUARD = 5
-/** A flag that is combined with PUT or PUT_EXPIRING. */
-const HAS_ATTRIBUTES = 0x80
-
 /** Layout: version u8 · anchor, knownApplied, time, number of holds varints · vote. */
-export function encodePartHead({ ref, time, vote, holds }: PreparedPart): Uint8Array {
+function encodePartHead({ ref, time, vote, holds }: PreparedPart): Uint8Array {
   const writer = new ByteWriter(32 + vote.results.length * 12)
   writer.u8(VERSION).varint(ref.anchor).varint(ref.knownApplied).varint(time).varint(holds.length)
   writeVote(writer, vote)
@@ -270,7 +270,7 @@ export function encodePartHead({ ref, time, vote, holds }: PreparedPart): Uint8A
 }
 
 /** Throws Malformed. */
-export function decodePartHead(bytes: Uint8Array): PartHead {
+function decodePartHead(bytes: Uint8Array): PartHead {
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VERSION) throw new Malformed('unknown version of a prepared part')
   const anchor = reader.varint()
@@ -286,7 +286,7 @@ export function decodePartHead(bytes: Uint8Array): PartHead {
  * Layout: kind u8 · key with its length. A put continues: revision, created varints · optional
  * expiresAt varint · optional attributes · value to the end.
  */
-export function encodeHold(hold: Hold): Uint8Array {
+function encodeHold(hold: Hold): Uint8Array {
   const next = hold.type === 'write' ? hold.next : undefined
   const writer = new ByteWriter(hold.key.length + (next?.value.length ?? 0) + 32)
   if (next === undefined) writer.u8(kindOf(hold)).bytes(hold.key)
@@ -307,7 +307,7 @@ function kindOf(hold: Hold): number {
   return hold.type === 'read' ? READ : DELETE
 }
 
-export function copyHold(hold: Hold): Hold {
+function copyHold(hold: Hold): Hold {
   const key = stateSlab.copy(hold.key)
   if (hold.type !== 'write') return { ...hold, key }
   const { next } = hold
@@ -316,7 +316,7 @@ export function copyHold(hold: Hold): Hold {
 }
 
 /** Throws Malformed. Key and value are views. */
-export function decodeHold(bytes: Uint8Array): Hold {
+function decodeHold(bytes: Uint8Array): Hold {
   const reader = new ByteReader(bytes)
   const kind = reader.u8()
   const key = reader.bytes(KEY_BYTES_MAX)

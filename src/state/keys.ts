@@ -40,7 +40,7 @@ export interface CommandContext extends CommandPosition {
 }
 
 /** `next` is the new record, undefined for a delete, or 'same' if nothing changes. */
-export interface WriteEffect {
+interface WriteEffect {
   readonly result: KeyResult
   readonly next: KeyRecord | undefined | 'same'
 }
@@ -67,6 +67,26 @@ interface StoredKey {
 const DIGITS_MAX = 17
 /** The number of hash buckets that `absentSince` tracks. */
 const BUCKETS = 1_024
+
+interface Content {
+  readonly value: Uint8Array
+  readonly attributes?: Attributes | undefined
+}
+
+/** A change of one key. Listeners may keep its arrays, which are never modified. */
+export interface KeyChange {
+  /** The command's counter value. It is equal on all replicas, so a watch can resume on any. */
+  readonly position: number
+  readonly rowKey: Uint8Array
+  /** The encoded new record, or undefined if the key was deleted or has expired. */
+  readonly record: Uint8Array | undefined
+  /** Increases with every change of the key. */
+  readonly revision: number
+  readonly expired: boolean
+}
+
+/** Called for each change in apply order. The changes of one command are consecutive. */
+export type ChangeListener = (evaluateWrite: KeyChange) => void
 
 /** The user keys of one group. */
 export class Keys {
@@ -372,11 +392,6 @@ export function unlessExpired(record: KeyRecord, time: number): KeyRecord | unde
   return record.expiresAt !== undefined && time >= record.expiresAt ? undefined : record
 }
 
-interface Content {
-  readonly value: Uint8Array
-  readonly attributes?: Attributes | undefined
-}
-
 function contentOf(put: DataOperation & { readonly type: 'put' }): Content {
   const { value, contentEncoding } = put
   return contentEncoding === undefined ? put : { value, attributes: { contentEncoding } }
@@ -432,21 +447,6 @@ function encodeInteger(value: number): Uint8Array {
   return bytes
 }
 
-/** A change of one key. Listeners may keep its arrays, which are never modified. */
-export interface KeyChange {
-  /** The command's counter value. It is equal on all replicas, so a watch can resume on any. */
-  readonly position: number
-  readonly rowKey: Uint8Array
-  /** The encoded new record, or undefined if the key was deleted or has expired. */
-  readonly record: Uint8Array | undefined
-  /** Increases with every change of the key. */
-  readonly revision: number
-  readonly expired: boolean
-}
-
-/** Called for each change in apply order. The changes of one command are consecutive. */
-export type ChangeListener = (evaluateWrite: KeyChange) => void
-
 /** Returns a view of the user key. */
 export function changedKey({ rowKey }: KeyChange): Uint8Array {
   return rowKey.subarray(1)
@@ -456,8 +456,6 @@ export function changedKey({ rowKey }: KeyChange): Uint8Array {
 export function changedRecord({ record }: KeyChange): KeyRecord | undefined {
   return record === undefined ? undefined : decodeRecord(record)
 }
-
-const NOTHING = new Uint8Array(0)
 
 /**
  * Indexes keys by expiry time. Each key with a TTL has an empty row in the table, so the index
@@ -482,8 +480,8 @@ export class ExpiryIndex {
     if (before !== undefined) this.#remove(expiryKey(before, key))
     if (after === undefined) return
     const rowKey = expiryKey(after, key)
-    this.#hash.add(hashItem(rowKey, NOTHING, 0))
-    this.#table.set(rowKey, NOTHING)
+    this.#hash.add(hashItem(rowKey, NO_BYTES, 0))
+    this.#table.set(rowKey, NO_BYTES)
     this.schedule(after)
   }
 
@@ -495,7 +493,7 @@ export class ExpiryIndex {
   /** The row may be missing in a state that was written before this index existed. */
   #remove(rowKey: Uint8Array): void {
     if (this.#table.get(rowKey) === undefined) return
-    this.#hash.remove(hashItem(rowKey, NOTHING, 0))
+    this.#hash.remove(hashItem(rowKey, NO_BYTES, 0))
     this.#table.set(rowKey, undefined)
   }
 }

@@ -55,6 +55,38 @@ const LOST = { type: 'lost' } as const
 const QUEUE_FULL: LockResult = { type: 'full' }
 const RELEASED: LockResult = { type: 'released' }
 
+/** A holder or waiter. The object keeps its identity from the acquire until it is removed. */
+export interface LockEntry {
+  /** The counter value of the acquire command. */
+  readonly ticket: number
+  /** The fencing token, or 0 while waiting. */
+  token: number
+  readonly shared: boolean
+  readonly owner: string
+  ttlMs: number
+  renewals: number
+  /** The group time of the grant, or of the acquire while waiting. */
+  since: number
+}
+
+export interface LockRecord extends LockName {
+  /** The result of `lockText`. */
+  readonly name: string
+  /** The token of the latest grant, or 0 before the first. */
+  token: number
+  /** The counter value at which the lock became free, or 0 while it is held. */
+  freed: number
+  /** In grant order. */
+  readonly holders: LockEntry[]
+  /** First come, first served. */
+  readonly queue: LockEntry[]
+}
+
+const VERSION = 1
+const SHARED = 1
+/** A record with more holders and waiters than this is corrupt. */
+const STORED_ENTRIES_MAX = 100_000
+
 /**
  * The holders and waiters of all locks in one group. Entries are identified by counter values, not
  * by sessions, so a token can be used through any client or node. No clock is read here: the leader
@@ -360,43 +392,11 @@ function firstHolder({ holders }: LockRecord, time: number): LockHolder {
   return { owner, heldMs: Math.max(0, time - since) }
 }
 
-/** A holder or waiter. The object keeps its identity from the acquire until it is removed. */
-export interface LockEntry {
-  /** The counter value of the acquire command. */
-  readonly ticket: number
-  /** The fencing token, or 0 while waiting. */
-  token: number
-  readonly shared: boolean
-  readonly owner: string
-  ttlMs: number
-  renewals: number
-  /** The group time of the grant, or of the acquire while waiting. */
-  since: number
-}
-
-export interface LockRecord extends LockName {
-  /** The result of `lockText`. */
-  readonly name: string
-  /** The token of the latest grant, or 0 before the first. */
-  token: number
-  /** The counter value at which the lock became free, or 0 while it is held. */
-  freed: number
-  /** In grant order. */
-  readonly holders: LockEntry[]
-  /** First come, first served. */
-  readonly queue: LockEntry[]
-}
-
-const VERSION = 1
-const SHARED = 1
-/** A record with more holders and waiters than this is corrupt. */
-const STORED_ENTRIES_MAX = 100_000
-
 /**
  * Layout: version u8 · token, freed, holder count, waiter count varints · entries.
  * Entry: flags u8 · ticket, token, ttlMs, renewals, since varints · owner with its length.
  */
-export function lockRow(lock: LockRecord): Row {
+function lockRow(lock: LockRecord): Row {
   const { token, freed, holders, queue } = lock
   const writer = new ByteWriter(32 + (holders.length + queue.length) * 48)
   writer.u8(VERSION).varint(token).varint(freed).varint(holders.length).varint(queue.length)
@@ -451,8 +451,7 @@ function writeEntry(writer: ByteWriter, entry: LockEntry): void {
 }
 
 function readEntry(reader: ByteReader): LockEntry {
-  const flags = reader.u8()
-  if (flags & ~SHARED) throw new Malformed('unknown flags')
+  const flags = reader.flags(SHARED)
   return {
     shared: flags === SHARED,
     ticket: reader.varint(),

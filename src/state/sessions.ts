@@ -41,6 +41,24 @@ export type Rejection = 'session_expired' | 'stale_request' | 'overloaded'
 
 const SHARE_RESERVED_FOR_NODES = 0.1
 
+export interface Session {
+  readonly id: SessionId
+  /** Commands with a lower `knownApplied` are refused: they may have run before an eviction. */
+  readonly minKnownApplied: number
+  ackedUpTo: number
+  lastUsed: CommandPosition
+  /** Unacknowledged results by seq, in apply order. */
+  readonly results: Map<number, Result>
+  /** The sum of `keysIn` over `results`. */
+  keys: number
+  /** The session's current contribution to the hash. */
+  recordHash: ItemHash | undefined
+  /** The number of prepared parts and transaction records that prevent eviction. */
+  pins: number
+}
+
+const SESSION_VERSION = 1
+
 /**
  * Deduplicates commands by storing their results per client session (Ongaro's thesis 6.3).
  *
@@ -345,26 +363,8 @@ function newSession(id: SessionId, minKnownApplied: number, context: CommandPosi
   }
 }
 
-export interface Session {
-  readonly id: SessionId
-  /** Commands with a lower `knownApplied` are refused: they may have run before an eviction. */
-  readonly minKnownApplied: number
-  ackedUpTo: number
-  lastUsed: CommandPosition
-  /** Unacknowledged results by seq, in apply order. */
-  readonly results: Map<number, Result>
-  /** The sum of `keysIn` over `results`. */
-  keys: number
-  /** The session's current contribution to the hash. */
-  recordHash: ItemHash | undefined
-  /** The number of prepared parts and transaction records that prevent eviction. */
-  pins: number
-}
-
-const SESSION_VERSION = 1
-
 /** The approximate number of keys in a result, as a measure of its size. */
-export function keysIn(result: Result): number {
+function keysIn(result: Result): number {
   if (result.type !== 'transacted') return 1
   return result.votes.reduce((sum, { results }) => sum + results.length + 1, 1)
 }
@@ -373,7 +373,7 @@ export function keysIn(result: Result): number {
  * Layout: version u8 · minKnownApplied, ackedUpTo · lastUsed (index, time, number) · count, results
  * (seq, result).
  */
-export function encodeSession(session: Session): Uint8Array {
+function encodeSession(session: Session): Uint8Array {
   const { minKnownApplied, ackedUpTo, lastUsed, results } = session
   const writer = new ByteWriter(64 + results.size * 12)
   writer.u8(SESSION_VERSION).varint(minKnownApplied).varint(ackedUpTo)
@@ -426,7 +426,7 @@ export function loadSessions(
   return sessions.sort((a, b) => a.lastUsed.number - b.lastUsed.number)
 }
 
-export function sessionKey(id: SessionId): Uint8Array {
+function sessionKey(id: SessionId): Uint8Array {
   const writer = new ByteWriter(17).raw(SESSION_PREFIX)
   writeSession(writer, id)
   return stateSlab.copy(writer.finish())

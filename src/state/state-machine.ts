@@ -60,17 +60,13 @@ type DecisionOperation = Extract<TransactionOperation, { readonly type: Decision
 /** Operations that the session table deduplicates. */
 type SessionOperation = Exclude<Operation, DecisionOperation | ExpiryOperation>
 
-function isDecision(operation: Operation): operation is DecisionOperation {
-  return isDecisionType(operation.type)
-}
-
-export interface AppliedEntry {
+interface AppliedEntry {
   readonly index: Index
   readonly term: Term
 }
 
 /** The starting point of a new group that takes over an existing state. */
-export interface GroupStart {
+interface GroupStart {
   readonly applied: AppliedEntry
   readonly counter: number
   /** An encoded Raft configuration. */
@@ -87,6 +83,30 @@ const DONE: Result = { type: 'done' }
 /** Stored in the session instead of a `known` result. A duplicate then retries under a new seq. */
 const ANSWERED_BY_IDEMPOTENCY_KEY: Result = { type: 'aborted', why: 'ended' }
 const NO_BYTES = new Uint8Array(0)
+
+/** These limits affect the results of commands, so all replicas and versions must agree on them. */
+export type StateLimits = SessionLimits & IdempotencyLimits & LockLimits
+
+const STATE_LIMITS: StateLimits = {
+  ...SESSION_LIMITS,
+  ...IDEMPOTENCY_LIMITS,
+  ...LOCK_LIMITS
+}
+
+/** Proposed by the leader itself. These operations are idempotent and need no session. */
+type ExpiryOperation = Extract<Operation, { readonly type: 'expire' | 'sweep' }>
+
+interface Parts {
+  readonly keys: Keys
+  readonly locks: Locks
+  readonly transactions: Transactions
+}
+
+type ClientLockOperation = Exclude<LockOperation, { readonly type: 'expire' }>
+
+function isDecision(operation: Operation): operation is DecisionOperation {
+  return isDecisionType(operation.type)
+}
 
 /**
  * The replicated state machine of one group. It is deterministic: replicas that applied the same
@@ -445,33 +465,11 @@ export class StateMachine {
   }
 }
 
-/** These limits affect the results of commands, so all replicas and versions must agree on them. */
-export type StateLimits = SessionLimits & IdempotencyLimits & LockLimits
-
-export const STATE_LIMITS: StateLimits = {
-  ...SESSION_LIMITS,
-  ...IDEMPOTENCY_LIMITS,
-  ...LOCK_LIMITS
-}
-
-/** Proposed by the leader itself. These operations are idempotent and need no session. */
-export type ExpiryOperation = Extract<Operation, { readonly type: 'expire' | 'sweep' }>
-
-export function isExpiry(operation: Operation): operation is ExpiryOperation {
+function isExpiry(operation: Operation): operation is ExpiryOperation {
   return operation.type === 'expire' || operation.type === 'sweep'
 }
 
-interface Parts {
-  readonly keys: Keys
-  readonly locks: Locks
-  readonly transactions: Transactions
-}
-
-export function runExpiry(
-  parts: Parts,
-  operation: ExpiryOperation,
-  context: CommandPosition
-): Result {
+function runExpiry(parts: Parts, operation: ExpiryOperation, context: CommandPosition): Result {
   if (operation.type === 'expire') return expireLocks(parts, operation, context)
   sweepKeys(parts, operation.keys, context)
   return DONE
@@ -492,10 +490,8 @@ function sweepKeys(
   }
 }
 
-export type ClientLockOperation = Exclude<LockOperation, { readonly type: 'expire' }>
-
 /** A release is blocked while a prepared transaction relies on the lock. */
-export function runLock(
+function runLock(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: ClientLockOperation,
   context: CommandPosition
@@ -517,7 +513,7 @@ export function runLock(
 }
 
 /** Skips locks that a prepared transaction relies on. The leader proposes them again later. */
-export function expireLocks(
+function expireLocks(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: Extract<LockOperation, { readonly type: 'expire' }>,
   context: CommandPosition

@@ -76,6 +76,14 @@ const SESSIONS_FULL: Result = {
   reason: 'overloaded: the table of sessions is full'
 }
 
+/** `written` is indexed by `keyText`. */
+interface TentativeWrites {
+  readonly results: readonly KeyResult[]
+  readonly written: ReadonlyMap<string, Hold & { readonly type: 'write' }>
+}
+
+const NONE: readonly LockCheck[] = []
+
 /**
  * One group's side of two-phase commit, as anchor and as participant (docs/transactions.md). The
  * outcomes of finished transactions are stored in the session table.
@@ -516,14 +524,8 @@ export class IdempotentTransactions {
   }
 }
 
-/** `written` is indexed by `keyText`. */
-export interface TentativeWrites {
-  readonly results: readonly KeyResult[]
-  readonly written: ReadonlyMap<string, Hold & { readonly type: 'write' }>
-}
-
 /** Evaluates `writes` without applying them. Each write sees the effects of the earlier ones. */
-export function dryRun(
+function dryRun(
   writes: readonly DataOperation[],
   read: (key: Uint8Array) => KeyRecord | undefined,
   context: CommandContext
@@ -549,12 +551,10 @@ function visibleRecord(next: KeyRecord | undefined, time: number): KeyRecord | u
   return next === undefined ? undefined : unlessExpired(next, time)
 }
 
-const NONE: readonly LockCheck[] = []
-
-export const isKeyCheck = (check: Check): check is KeyCheck => check.type !== 'lock'
+const isKeyCheck = (check: Check): check is KeyCheck => check.type !== 'lock'
 export const isLockCheck = (check: Check): check is LockCheck => check.type === 'lock'
 
-export function isSatisfied(check: KeyCheck, record: KeyRecord | undefined): boolean {
+function isSatisfied(check: KeyCheck, record: KeyRecord | undefined): boolean {
   switch (check.type) {
     case 'revision':
       return (record?.revision ?? 0) === check.revision
@@ -568,13 +568,13 @@ export function isSatisfied(check: KeyCheck, record: KeyRecord | undefined): boo
 }
 
 /** The pessimistic locks that the work presents and still holds. Losing one is not an error. */
-export function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
+function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
   if (!locks.hasPessimisticLocks) return NONE
   return checks.filter(isLockCheck).filter((one) => one.guard && locks.isHeld(one, one.token))
 }
 
 /** Whether a key of the work has a pessimistic lock that is not in `own`. */
-export function isLockedByOthers(
+function isLockedByOthers(
   locks: Locks,
   { checks, writes }: Work,
   own: readonly LockCheck[]
