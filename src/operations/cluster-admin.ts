@@ -9,18 +9,15 @@ export type PlacementStatusOutcome =
   | { readonly ok: true; readonly placement: PlacementStatus }
   | { readonly ok: false; readonly failure: Failure }
 
-/** What of a driver it takes. */
 export interface AdminContext {
   readonly call: RequestRouter['call']
   readonly clock: Clock
 }
 
 /**
- * Has the cluster changed as an operator wants, then asks how it is: the answer shows the change,
- * and whatever came after it. To ask for the same again does no harm. `done` is called once.
- *
- * An `upgrade` begins with a request that every version knows: its answer shows who leads, and so
- * who is to be named if that node is too old for the change.
+ * Applies an operator's change, then fetches the placement status, which includes the change.
+ * Changes are idempotent. An `upgrade` fetches the status first, which every version supports: that
+ * finds the leader, so that the error can name it if it is too old for the change.
  */
 export function changeCluster(
   context: AdminContext,
@@ -56,7 +53,7 @@ export function changeCluster(
   return () => cancel()
 }
 
-/** How the cluster is now, by the leader of its system group. */
+/** Queries the leader of the system group. */
 export function fetchPlacementStatus(
   context: Pick<AdminContext, 'call'>,
   options: RequestOptions,
@@ -69,18 +66,21 @@ export function fetchPlacementStatus(
 }
 
 const STATUS_UNKNOWN = markRepeatable(
-  failure('unknown_outcome', 'it was changed, but no answer came to how the cluster is', 'unknown')
+  failure(
+    'unknown_outcome',
+    'the change was applied, but the cluster status could not be read afterwards',
+    'unknown'
+  )
 )
 
-/** Whoever does not know what became of it may ask again. */
 function markRepeatable(failed: Failure): Failure {
   return failed.outcome === 'unknown' ? { ...failed, repeatable: true } : failed
 }
 
-/** Refusals that users know by the same code. */
+/** Rejection codes of the system group that are also public error codes. */
 const PUBLIC_CODES: readonly Code[] = ['unknown_node', 'too_few_nodes']
 
-/** What a refusal of the system group means to users: it begins with a code of its own. */
+/** Parses a rejection by the system group, which has the form `code: message`. */
 export function parseRejection(reason: string): Failure {
   const [name = '', ...sentence] = reason.split(': ')
   return failure(

@@ -5,21 +5,19 @@ import type { KeySpan } from '../protocol/scan.ts'
 import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
 import { type ScanBatch, type ScanContext, ScanStream, type StreamOptions } from './scan.ts'
 
-/** `deleted`: for sure; with a failure there may be more. */
+/** `deleted` counts confirmed deletes; after a failure, more keys may be gone. */
 export type DeleteRangeOutcome = {
   readonly deleted: number
-  /** Who shows this to a session sees that they are gone. */
   readonly groups: readonly ObservedGroup[]
 } & ({ readonly ok: true } | { readonly ok: false; readonly failure: Failure })
 
-/** Deletes without an answer. */
 const DELETES_IN_FLIGHT_MAX = 64
-/** An overloaded node is asked again after this, if it does not say when. */
+/** Used when an overloaded node gives no retry time. */
 const OVERLOADED_RETRY_MS = 100
 
 /**
- * Deletes every key of a span that is there from its call to its end, one by one, whatever is
- * written meanwhile. `timeoutMs` is for all of it. `done` is called once; the result gives it up.
+ * Deletes, one by one, every key that exists in the span from the start of the call to its end. Not
+ * atomic. `timeoutMs` covers the whole operation.
  */
 export function deleteRange(
   context: ScanContext,
@@ -32,7 +30,7 @@ export function deleteRange(
   const query = { groups, span, ...order, consistency: 'strong' } as const
   const deletion = new Deletion(context, { ...options, deadline }, done)
   deletion.run(new ScanStream(context, query, { ...options, deadline }))
-  return () => deletion.fail(failure('timeout', 'its caller stopped waiting'))
+  return () => deletion.fail(failure('timeout', 'the call was cancelled'))
 }
 
 class Deletion {
@@ -65,7 +63,7 @@ class Deletion {
     this.#advance()
   }
 
-  /** What is on its way is given up, and may have happened. */
+  /** Cancels the deletes in flight; they may still be applied. */
   fail(failed: Failure): void {
     if (this.#isDone) return
     this.#isDone = true
@@ -76,12 +74,12 @@ class Deletion {
   }
 
   #partialFailure({ message }: Failure): Failure {
-    const progress = `${this.#deleted} keys are deleted for sure, others may be or not: ${message}`
+    const progress = `at least ${this.#deleted} keys were deleted before a failure: ${message}`
     return failure('unknown_outcome', `${progress} ${RETRY_ADVICE}`, 'unknown')
   }
 
   #end(failed: Failure | undefined): void {
-    // Whoever finds nothing to delete has seen that, too.
+    // An empty scan also advances the session: later reads must not show the keys again.
     for (const [group, applied] of this.#stream?.observed ?? [])
       this.#observeApplied(group, applied)
     const groups = [...this.#applied].map(([group, applied]) => ({ group, applied }))
@@ -112,7 +110,7 @@ class Deletion {
         return
       }
       this.#isScanDone = batch.entries.length === 0
-      // The last is taken first.
+      // Reversed, because keys are popped from the end.
       this.#keys = batch.entries.map(({ key }) => key.slice()).reverse()
       this.#advance()
     })
@@ -121,7 +119,9 @@ class Deletion {
   #delete(key: Uint8Array): void {
     const timeoutMs = this.#options.deadline - this.#context.clock.monotonic()
     if (timeoutMs <= 0) {
-      this.fail(failure('timeout', 'the time was over.'))
+      this.fail(
+        failure('timeout', `the timeout of ${Math.round(this.#options.timeoutMs)} ms has passed.`)
+      )
       return
     }
     const mutation = { kind: 'mutate', operation: { type: 'delete', key } } as const
@@ -170,10 +170,12 @@ class Deletion {
   }
 }
 
-const RETRY_ADVICE = 'Send it again to delete the rest.'
+const RETRY_ADVICE = 'Repeat the call to delete the remaining keys.'
 
-/** Of what changed nothing, whichever of its reads failed. */
 function nothingDeleted(failed: Failure): Failure {
   if (failed.code !== 'timeout') return failed
-  return failure('unavailable', `nothing is deleted: ${failed.message} ${CODES.unavailable.advice}`)
+  return failure(
+    'unavailable',
+    `nothing was deleted: ${failed.message} ${CODES.unavailable.advice}`
+  )
 }

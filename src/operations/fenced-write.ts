@@ -8,7 +8,7 @@ import type { ObservedGroup, RequestOptions } from '../routing/types.ts'
 import { type CallContext, RetryLoop } from './retry-loop.ts'
 import { keyModesOf } from './transaction-steps.ts'
 
-/** A change of one key that happens only while a lock is held. */
+/** A write to one key that is applied only while a lock is held. */
 export interface FencedChange {
   readonly fence: LockCheck
   readonly operation: DataOperation
@@ -20,16 +20,14 @@ export type FencedOutcome =
 
 export const FENCED = failure('fenced', CODES.fenced.advice)
 
-/** What the key is now, and whose word that is. */
 interface KeyState {
   readonly revision: number
   readonly groups: readonly ObservedGroup[]
 }
 
 /**
- * Makes the change at one moment with the check of its lock: in one entry if they share a
- * partition, else as a transaction over two. `done` is called once, possibly before this returns;
- * the result gives it up.
+ * Checks the lock and writes atomically: in one log entry if lock and key share a partition,
+ * otherwise by two-phase commit. `done` may be called synchronously.
  */
 export function writeFenced(
   context: CallContext,
@@ -78,7 +76,7 @@ class FencedWrite {
       case 'fenced':
         this.#readKey(
           (state) => this.#failFenced(state),
-          // So much is certain.
+          // The lock is lost, even if the revision cannot be read.
           () => this.#fail(FENCED)
         )
         return
@@ -106,7 +104,7 @@ class FencedWrite {
     )
   }
 
-  /** Whoever is refused is told at which revision the key is. */
+  /** A rejected write reports the current revision of the key. */
   #readKey(onRead: (state: KeyState) => void, onError: (why: Failure) => void): void {
     const { key } = this.#change.operation
     this.#loop.call({ kind: 'get', key, consistency: 'strong' }, (outcome) => {
@@ -123,15 +121,14 @@ class FencedWrite {
     this.#done({ ok: false, failure: { ...FENCED, revision }, groups })
   }
 
-  /** Most likely the key is at another revision. */
   #onKeyChanged({ revision, groups }: KeyState): void {
     if (revision === this.#change.operation.ifRevision) this.#retry('moved')
     else this.#finishUnlessFenced({ type: 'conflict', revision }, groups)
   }
 
   /**
-   * The key refused the change. Where the lock stands elsewhere it may be lost, too: that counts
-   * more, and nobody has asked for it yet.
+   * The key rejected the write. If the lock is in another partition, it may not have been checked
+   * yet, and a lost lock takes precedence as the error.
    */
   #finishUnlessFenced(result: KeyResult, groups: readonly ObservedGroup[]): void {
     const { fence } = this.#change
@@ -145,7 +142,7 @@ class FencedWrite {
   }
 
   #retry(why: AbortReason): void {
-    probe('client: a fenced write is tried again')
+    probe('operations: a fenced write is retried')
     const { key } = this.#change.operation
     this.#loop.retry(why, keyModesOf([], [key]), (error) => {
       if (error === undefined) this.start()
@@ -154,10 +151,10 @@ class FencedWrite {
   }
 
   #failUnexpected(kind: string): void {
-    this.#fail(failure('internal', `a fenced write answered as ${kind}`, 'unknown'))
+    this.#fail(failure('internal', `unexpected reply to a fenced write: ${kind}`, 'unknown'))
   }
 
-  /** `timeout` is for reads: of a write it would leave open what happened. */
+  /** Only reads fail with `timeout`: that code does not say whether a write was applied. */
   #fail(failed: Failure): void {
     const isTimeout = failed.code === 'timeout'
     const reported = isTimeout ? failure('unavailable', failed.message) : failed

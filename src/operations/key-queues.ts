@@ -2,38 +2,33 @@ import { assert } from '../platform/assert.ts'
 import { LockManager } from './lock-manager.ts'
 import type { CallContext } from './retry-loop.ts'
 
-/** `sole`: nobody else may use the key meanwhile; `shared`: others who share it may. */
 export type LockMode = 'sole' | 'shared'
 
-/** What somebody is about to use, by name of the key. */
+/** The keys of a transaction, by `nameOfKey`. */
 export type KeyModes = ReadonlyMap<string, LockMode>
 
-/** A place at the gates of some keys. */
 export interface QueueSlot {
-  /** Whether all of them are open for it. */
   readonly isGranted: boolean
-  /** Gives the place up, wherever it is. May be called again. */
+  /** Also cancels the wait if the slot is not granted yet. Idempotent. */
   release(): void
 }
 
-/** Who waits beyond so many goes on without: gates only save vain attempts. */
+/** Further transactions run without queueing; the queues only avoid aborts. */
 const WAITING_MAX = 16_384
 
-/** Not shared: it has no place anywhere. */
 const UNQUEUED: QueueSlot = { isGranted: true, release: () => {} }
 
-/** Those at one key, in the order they came; the first `inside` of them are in there. */
+/** The waiters of one key in arrival order; the first `holders` of them hold the key. */
 interface KeyQueue {
   readonly waiters: Set<KeyWaiter>
   holders: number
-  /** Of those inside. */
+  /** The mode of the holders. */
   mode: LockMode
 }
 
 class KeyWaiter implements QueueSlot {
   readonly modes: KeyModes
   readonly onGranted: () => void
-  /** Keys at which it is not inside. */
   readonly blockedOn = new Set<string>()
   readonly #release: (waiter: KeyWaiter) => void
   isReleased = false
@@ -56,15 +51,14 @@ class KeyWaiter implements QueueSlot {
 }
 
 /**
- * Lets those through one after another who would stand in each other's way. Each takes its place at
- * all of its keys at once, so that of any two that meet somewhere the same one is first everywhere:
- * nobody overtakes, and nobody waits in a circle. What nobody uses takes no memory.
+ * Orders the conflicting transactions of one client, so that they do not abort each other. This is
+ * only an optimization: the groups enforce isolation. A transaction joins the queues of all its
+ * keys in one step, so any two have the same order in every queue and cannot deadlock.
  */
 export class KeyQueues {
   readonly #queues = new Map<string, KeyQueue>()
   readonly #waitingMax: number
   #waiting = 0
-  /** In there now, and not told yet. */
   readonly #toNotify: KeyWaiter[] = []
   #isNotifying = false
 
@@ -72,12 +66,11 @@ export class KeyQueues {
     this.#waitingMax = waitingMax
   }
 
-  /** Keys that somebody uses or waits for. */
+  /** The number of keys with a holder or waiter. */
   get size(): number {
     return this.#queues.size
   }
 
-  /** Whether somebody with these uses would be in at once. */
   areFree(modes: KeyModes): boolean {
     for (const [key, mode] of modes) {
       const queue = this.#queues.get(key)
@@ -86,7 +79,7 @@ export class KeyQueues {
     return true
   }
 
-  /** If it is not in at once `onTurn` tells when it is: later, and never after it left. */
+  /** `onGranted` is called only if the slot has to wait, and never after its release. */
   acquire(modes: KeyModes, onGranted: () => void): QueueSlot {
     if (this.#waiting >= this.#waitingMax && !this.areFree(modes)) return UNQUEUED
     const waiter = new KeyWaiter(modes, onGranted, (released) => this.#release(released))
@@ -113,7 +106,7 @@ export class KeyQueues {
     if (!waiter.isGranted) this.#waiting--
     for (const key of waiter.modes.keys()) {
       const queue = this.#queues.get(key)
-      assert(queue !== undefined, 'a ticket stands at a gate')
+      assert(queue !== undefined, 'each key of a waiter has a queue')
       queue.waiters.delete(waiter)
       if (!waiter.blockedOn.has(key)) queue.holders--
       if (queue.waiters.size === 0) this.#queues.delete(key)
@@ -122,10 +115,8 @@ export class KeyQueues {
     this.#notify()
   }
 
-  /** Lets in whoever may follow those inside. */
   #grantWaiters(key: string, queue: KeyQueue): void {
     if (queue.waiters.size === queue.holders) return
-    // A sole one that waits is behind those inside.
     if (queue.holders > 0 && queue.mode === 'sole') return
     let index = 0
     for (const waiter of queue.waiters) {
@@ -140,7 +131,7 @@ export class KeyQueues {
     }
   }
 
-  /** One after another, also when one that is called leaves at once: no recursion for each. */
+  /** Loops instead of recursing when a callback releases its slot synchronously. */
   #notify(): void {
     if (this.#isNotifying) return
     this.#isNotifying = true
@@ -151,7 +142,6 @@ export class KeyQueues {
   }
 }
 
-/** Whether one that comes now would be inside. */
 function canGrant(queue: KeyQueue, mode: LockMode): boolean {
   if (queue.waiters.size > queue.holders) return false
   return queue.holders === 0 || (mode === 'shared' && queue.mode === 'shared')
@@ -162,16 +152,16 @@ function grant(queue: KeyQueue, mode: LockMode): void {
   queue.mode = mode
 }
 
-/** After so long without a wait for its guard a key is like any other. */
+/** How long a key counts as contended after a wait for its pessimistic lock. */
 const CONTENDED_MS = 500
 const KEYS_MAX = 1_000
 
 /**
- * Keys whose guards had to be waited for a moment ago. An attempt to commit without would come to
- * nothing, and get in the way of those who have their turn.
+ * Keys whose pessimistic lock this client recently had to wait for. A commit without the lock would
+ * be aborted, and would delay the lock holders.
  */
 export class ContendedKeys {
-  /** Until when, by name of the key, the latest last. */
+  /** Expiry time by key name, oldest first. */
   readonly #until = new Map<string, number>()
 
   add(name: string, now: number): void {
@@ -193,10 +183,8 @@ export class ContendedKeys {
   }
 }
 
-/** A place in a line. */
 export interface Slot {
   readonly isGranted: boolean
-  /** Requires: called once. */
   release(): void
 }
 
@@ -212,13 +200,13 @@ class QueuedSlot implements Slot {
   }
 
   release(): void {
-    assert(!this.#isReleased, 'a place in line is left once')
+    assert(!this.#isReleased, 'a slot is released only once')
     this.#isReleased = true
     this.#release(this)
   }
 }
 
-/** At most so many at once, the others in the order they came. */
+/** A counting semaphore with a bounded FIFO queue. */
 export class Semaphore {
   readonly capacity: number
   readonly #waitingMax: number
@@ -231,15 +219,11 @@ export class Semaphore {
     this.#waitingMax = waitingMax
   }
 
-  /** Neither in nor left. */
   get waiting(): number {
     return this.#waiting.size
   }
 
-  /**
-   * If it is not in at once `onTurn` tells when it is: later, and never after it left. Undefined:
-   * too many wait already.
-   */
+  /** Returns undefined if the queue is full. `onGranted` is called only if the slot has to wait. */
   acquire(onGranted: () => void): Slot | undefined {
     const isFull = this.#holders >= this.capacity || this.#waiting.size > 0
     if (isFull && this.#waiting.size >= this.#waitingMax) return undefined
@@ -260,7 +244,6 @@ export class Semaphore {
     this.#notify()
   }
 
-  /** One after another, also when one that is called leaves at once: no recursion for each. */
   #notify(): void {
     if (this.#isNotifying) return
     this.#isNotifying = true
@@ -275,12 +258,9 @@ export class Semaphore {
   }
 }
 
-/** Calls of transactions that are out at once: half of what a client may have in flight. */
 export const CALLS_IN_FLIGHT_MAX = 512
-/** Calls of transactions that wait for that. */
 const CALLS_WAITING_MAX = 65_536
 
-/** How the transactions of one carrier keep out of each other's way. */
 export class Turns {
   readonly keyQueues = new KeyQueues()
   readonly limiter: Semaphore
@@ -291,7 +271,6 @@ export class Turns {
     this.limiter = new Semaphore(callsInFlightMax, CALLS_WAITING_MAX)
   }
 
-  /** All locks of the carrier, guards among them. */
   locksOf(context: CallContext): LockManager {
     this.#locks ??= new LockManager(context)
     return this.#locks

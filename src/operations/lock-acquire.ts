@@ -27,12 +27,11 @@ import { QueuedCall } from './queued-call.ts'
 import type { CallContext } from './retry-loop.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
-/** What is needed to come to a lock. */
 export interface LockDeps {
   readonly context: CallContext
   readonly renewals: Renewals
   readonly watch: GrantWatch
-  /** Requests whose places and locks are not known to be given back yet. */
+  /** Cancelled requests whose queue entry or lock has not been released yet. */
   readonly cleanups: WaitGroup
 }
 
@@ -41,35 +40,33 @@ interface LockReply extends ReplyInfo {
   readonly group: GroupId
 }
 
-/** Between two questions of one who was in line already, and has nobody to ask. */
 const ACQUIRE_RETRY_MS = 250
-/** Of its ttl: a grant that is heard of later is renewed before it is handed out. */
+/** A grant older than this share of its TTL is renewed before the caller gets it. */
 const FRESH_SHARE = 1 / 2
 
 /**
- * One way to a lock, from the question to the grant or the end of the wait. Whoever gives it up is
- * told at once; what is left behind, a place or a lock that was granted meanwhile, is given back.
+ * Acquires one lock. A cancelled request fails immediately; its queue entry, or a lock granted in
+ * the meantime, is released in the background.
  */
 export class LockRequest {
   readonly #deps: LockDeps
   readonly #spec: LockSpec
-  /** Its timeout is for each answer, beside the wait for the lock. */
+  /** The timeout applies to each request, not to the wait for the lock. */
   readonly #options: RequestOptions
   readonly #done: (outcome: LockOutcome) => void
-  /** When the wait is over, on the monotonic clock. */
+  /** On the monotonic clock. */
   readonly #waitDeadline: number
   #isCancelled = false
-  /** The place in the queue, if there is one. */
+  /** Identifies the entry in the lock's queue; undefined while not queued. */
   #ticket: number | undefined
-  /** Since when that place is good. */
+  /** When the lease of the queue entry began. */
   #since = 0
   #group: GroupId = 0
-  /** By that group, as far as it said; 0: it said nothing. */
+  /** The highest applied index in the group's replies; 0 before the first reply. */
   #applied = 0
   #holder: LockHolder | undefined
   #acquireCall: QueuedCall | undefined
   #stops: Cancel[] = []
-  /** Questions without an answer. */
   #inFlight = 0
 
   constructor(
@@ -89,21 +86,19 @@ export class LockRequest {
     this.#acquire()
   }
 
-  /** Nobody waits any more: the caller is told why. */
   cancel(why: Failure): void {
     if (this.#isCancelled) return
     this.#isCancelled = true
     this.#deps.cleanups.begin()
     this.#inFlight++
     this.#stop()
-    // What left already has to be heard of, to be given back.
+    // An acquire in flight is not cancelled: its reply says what has to be released.
     if (this.#acquireCall?.isInFlight === false) this.#acquireCall.cancel()
     else if (this.#ticket !== undefined) this.#leave(this.#ticket)
     this.#done({ ok: false, failure: why, groups: this.#groups })
     this.#onCallEnd()
   }
 
-  /** Who was given up has gone when there is nothing left to hear of. */
   #onCallEnd(): void {
     if (--this.#inFlight === 0 && this.#isCancelled) this.#deps.cleanups.end()
   }
@@ -130,7 +125,7 @@ export class LockRequest {
     if (!isDone) this.#acquireCall = call
   }
 
-  /** Who stood in line once stays until its wait is over, whatever happens to the cluster. */
+  /** A request that has been queued outlasts cluster failures until its wait ends. */
   #scheduleRetry(failed: Failure): boolean {
     if (this.#holder === undefined || this.#waitLeftMs <= ACQUIRE_RETRY_MS) return false
     if (!isRetryable(failed) && failed.outcome !== 'unknown') return false
@@ -152,10 +147,12 @@ export class LockRequest {
         this.#fail(this.#lockedFailure(result.holder))
         return
       case 'full':
-        this.#fail(failure('overloaded', `too many wait for this lock. ${CODES.overloaded.advice}`))
+        this.#fail(
+          failure('overloaded', `the queue of this lock is full. ${CODES.overloaded.advice}`)
+        )
         return
       default:
-        this.#fail(failure('internal', `a lock answered as ${result.type}`))
+        this.#fail(failure('internal', `unexpected reply to a lock request: ${result.type}`))
     }
   }
 
@@ -185,7 +182,6 @@ export class LockRequest {
     }
   }
 
-  /** By a renewal, or by the watch. */
   #onVerdict(verdict: RenewalStatus, { since, applied }: ReplyInfo): void {
     this.#since = Math.max(this.#since, since)
     this.#applied = Math.max(this.#applied, applied)
@@ -193,16 +189,15 @@ export class LockRequest {
     else if (verdict.type === 'lost') this.#reacquire()
   }
 
-  /** The place is gone: it was not renewed in time. */
+  /** Starts over after the entry has expired or an acquire has failed. */
   #reacquire(): void {
-    probe('client: a place in the queue of a lock is lost')
+    probe('operations: an entry in a lock queue is lost')
     this.#stop()
     this.#ticket = undefined
     if (this.#waitLeftMs > 0) this.#acquire()
     else this.#fail(this.#lockedFailure(this.#holder))
   }
 
-  /** The wait is over, or nobody waits any more. */
   #leave(ticket: number): void {
     this.#stop()
     this.#ticket = undefined
@@ -214,7 +209,7 @@ export class LockRequest {
       }
       const { result } = reply
       if (result.type === 'granted') {
-        probe('client: a lock is granted as its wait ends')
+        probe('operations: a lock is granted just as the wait ends')
         this.#onGranted(result.token, this.#since)
       } else this.#fail(this.#lockedFailure(result.type === 'left' ? result.holder : this.#holder))
     })
@@ -244,9 +239,9 @@ export class LockRequest {
     }
   }
 
-  /** It was granted long ago: whether it still is, a renewal tells. */
+  /** Renews an old grant to check that it has not expired. */
   #confirm(grant: Grant): void {
-    probe('client: a grant is heard of late')
+    probe('operations: a grant arrives late')
     const { key, guard, token } = grant
     const entries = [{ key, guard, number: token }]
     this.#send({ type: 'renew', entries }, (reply) => {
@@ -266,7 +261,7 @@ export class LockRequest {
     const isNeeded = (): boolean => operation.type !== 'acquire' || !this.#isCancelled
     const caller = {
       context,
-      // Who has a place already is not kept from giving it up by those who want one.
+      // Only acquires are throttled: overload must not block renewing or leaving.
       options: { ...this.#options, admitted: operation.type !== 'acquire' },
       get remainingMs(): number {
         return since + timeoutMs - context.clock.monotonic()
@@ -291,13 +286,13 @@ export class LockRequest {
 
   #lockedFailure(holder: LockHolder | undefined): Failure {
     const { owner = '', heldMs = 0 } = holder ?? {}
-    const name = owner === '' ? 'another' : JSON.stringify(owner)
-    const message = `the lock is held by ${name}, for ${heldMs} ms by now. ${CODES.locked.advice}`
+    const name = owner === '' ? 'another client' : JSON.stringify(owner)
+    const message = `the lock has been held by ${name} for ${heldMs} ms. ${CODES.locked.advice}`
     const holderInfo = { owner, since: Math.round(this.#deps.context.clock.wall() - heldMs) }
     return { ...failure('locked', message), holder: holderInfo }
   }
 
-  /** Whoever gave up was told already. */
+  /** The caller of a cancelled request already has its failure. */
   #fail(failed: Failure): void {
     this.#stop()
     if (!this.#isCancelled) this.#done({ ok: false, failure: failed, groups: this.#groups })
@@ -308,7 +303,7 @@ export class LockRequest {
   }
 }
 
-/** Whoever is next gets it now, and not when its ttl is over; which it is if this has no answer. */
+/** Best effort: if the release fails, the lock expires after its TTL. */
 export function releaseGrant(
   context: Pick<CallContext, 'call'>,
   { key, guard, token }: Grant,
@@ -325,35 +320,30 @@ function toLockReply(
 ): LockReply | { readonly failure: Failure } {
   if (!outcome.ok) return { failure: outcome.failure }
   if (outcome.kind === 'lock') return { ...outcome, since }
-  return { failure: failure('internal', `a lock answered as ${outcome.kind}`) }
+  return { failure: failure('internal', `unexpected reply to a lock request: ${outcome.kind}`) }
 }
 
 function isHeld(result: LockResult): boolean {
   return result.type === 'renewed' && result.statuses[0]?.type === 'held'
 }
 
-/** A place in the queue of a lock. */
 export interface QueuedEntry extends LockEntryId {
   readonly shared: boolean
 }
 
-/** Hears that a place is over; `applied`: by the group of the lock, when it said so. */
+/** `applied` is the applied index of the lock's group at the time of the reply. */
 export type OnWaitEnd = (end: Granted | Lost, applied: number) => void
 
-/**
- * Of one lock so many places are watched at once: those who share it are granted it together. Who
- * is not watched hears of its grant by its next renewal.
- */
+/** Shared waiters polled per lock. The others learn of their grant at their next renewal. */
 const WATCHED_MAX = 64
-/** Questions of one carrier that are out: it has other calls to make. */
+/** Long polls in flight per client, so that capacity remains for other calls. */
 const POLLS_MAX = 256
-/** After a question that had no answer, or could not be asked. */
 const POLL_RETRY_MS = 200
 
 class WatchedEntry {
   readonly entry: QueuedEntry
   readonly onEnd: OnWaitEnd
-  /** The question that is out, or the pause before the next. */
+  /** Cancels the poll in flight, or the retry timer. */
   stop: Cancel | undefined
 
   constructor(entry: QueuedEntry, onEnd: OnWaitEnd) {
@@ -363,13 +353,12 @@ class WatchedEntry {
 }
 
 /**
- * Asks for grants before they are made, so that they are heard of at once. Of those of one carrier
- * who wait for the same lock only the first asks: nobody behind it is granted the lock before it.
- * Nothing rests on this: renewals tell the same, later.
+ * Long-polls for grants. Only this client's first waiter for each lock polls, because grants follow
+ * the queue order. Polls only reduce latency: renewals report grants too.
  */
 export class GrantWatch {
   readonly #context: CallContext
-  /** Of each lock, in the order of their tickets. */
+  /** The waiters of each lock, in ticket order. */
   readonly #queues = new Map<string, WatchedEntry[]>()
   #polls = 0
 
@@ -377,17 +366,15 @@ export class GrantWatch {
     this.#context = context
   }
 
-  /** Locks that are waited for. */
   get size(): number {
     return this.#queues.size
   }
 
-  /** `onEnd` is called once, unless the result is called before. */
   watch(entry: QueuedEntry, onEnd: OnWaitEnd): Cancel {
     const name = nameOf(entry)
     const queue = this.#queues.get(name) ?? []
     const watched = new WatchedEntry(entry, onEnd)
-    // They come nearly in order: the search begins at the end.
+    // Tickets arrive almost in order, so search from the end.
     let index = queue.length
     while (index > 0 && (queue[index - 1]?.entry.number ?? 0) > entry.number) index--
     queue.splice(index, 0, watched)
@@ -406,7 +393,7 @@ export class GrantWatch {
     else this.#pollHead(queue)
   }
 
-  /** The first, and those who share the lock with it. */
+  /** Consecutive shared waiters at the head are granted together, so each of them polls. */
   #pollHead(queue: readonly WatchedEntry[]): void {
     for (let i = 0; i < Math.min(queue.length, WATCHED_MAX); i++) {
       const watched = queue[i] as WatchedEntry
@@ -424,7 +411,6 @@ export class GrantWatch {
     const { key, guard, number } = watched.entry
     let isDone = false
     this.#polls++
-    // It waits as long as it takes: to give it up means to give up the place.
     const options = { timeoutMs: TIMEOUT_MS_MAX, admitted: true }
     const operation = { kind: 'await-grant', key, guard, number } as const
     const cancel = this.#context.call(operation, options, (outcome) => {

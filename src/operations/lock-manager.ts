@@ -16,17 +16,15 @@ import {
 } from './lock-renewal.ts'
 import type { CallContext } from './retry-loop.ts'
 
-/** Hears that a lock is free of its holder, or why nobody can tell. */
 export type OnReleased = (failed: Failure | undefined) => void
 
-const CANCELLED = failure('unavailable', 'its caller stopped waiting')
+const CANCELLED = failure('unavailable', 'the call was cancelled')
 
-/** All locks of one carrier: those that are waited for and those that are held. */
+/** The locks that one client holds or waits for. */
 export class LockManager {
   readonly #deps: LockDeps
   readonly #held = new Set<HeldLock>()
   readonly #requests = new Set<LockRequest>()
-  /** Why there are no more of them, if so. */
   #closeReason: Failure | undefined
 
   constructor(context: CallContext) {
@@ -35,9 +33,8 @@ export class LockManager {
   }
 
   /**
-   * Gets a lock, in line with those who want it. `done` is called once, possibly before this
-   * returns; the result gives it up, and `done` hears of that at once. What is granted is not kept
-   * alive unless it is held.
+   * `done` is called once, possibly synchronously, and immediately on cancellation. The grant is
+   * not renewed until it is passed to `hold`.
    */
   acquire(spec: LockSpec, options: RequestOptions, done: (outcome: LockOutcome) => void): Cancel {
     if (this.#closeReason !== undefined) {
@@ -55,7 +52,7 @@ export class LockManager {
     }
   }
 
-  /** From now on the lock is kept alive until it is released or lost. */
+  /** Renews the lock until it is released or lost. */
   hold(grant: Grant, options: RequestOptions): HeldLock {
     const { context, renewals } = this.#deps
     const lock = new HeldLock(context, grant, {
@@ -69,13 +66,13 @@ export class LockManager {
     return lock
   }
 
-  /** Nobody gets a lock any more: who waits for one hears `why`. */
+  /** Fails all pending and future acquires with `reason`. */
   rejectRequests(reason: Failure): void {
     this.#closeReason = reason
     for (const request of [...this.#requests]) request.cancel(reason)
   }
 
-  /** Gives back all that is held or waited for, of which nobody hears but `why`; then `done`. */
+  /** Fails all acquires and releases all locks; their signals abort with `reason`. */
   end(reason: Failure, done: () => void): void {
     this.rejectRequests(reason)
     const { cleanups } = this.#deps
@@ -87,17 +84,16 @@ export class LockManager {
   }
 }
 
-/** `left`: a release had no answer; it is not renewed, and may be released again. */
+/** `left`: the release failed. The lock is no longer renewed; the release can be retried. */
 type LockState = 'held' | 'releasing' | 'left' | 'released' | 'lost'
 
 interface HeldLockDeps {
   readonly options: RequestOptions
   readonly startRenewal: (listener: RenewalListener) => Renewal
-  /** It is held no more. */
   readonly onEnd: () => void
 }
 
-/** A lock that is held, by one handle or several. */
+/** A held lock, which several handles can share. */
 export class HeldLock implements RenewalListener {
   readonly grant: Grant
   readonly #context: CallContext
@@ -106,9 +102,7 @@ export class HeldLock implements RenewalListener {
   #controller: AbortController | undefined
   #handles = 0
   #state: LockState = 'held'
-  /** Why nobody may go by the lock any more; undefined: nothing keeps them from it. */
   #abortReason: Failure | undefined
-  /** Who waits for the answer to a release. */
   #onReleased: OnReleased[] = []
 
   constructor(context: CallContext, grant: Grant, deps: HeldLockDeps) {
@@ -118,7 +112,6 @@ export class HeldLock implements RenewalListener {
     this.#renewal = deps.startRenewal(this)
   }
 
-  /** One more has to release it. */
   addHandle(): void {
     this.#handles++
   }
@@ -129,8 +122,8 @@ export class HeldLock implements RenewalListener {
   }
 
   /**
-   * Aborted with `lock_lost` before the lease can have run out, or with `closed` before its client
-   * gives the lock back; not by a release.
+   * Aborts with `lock_lost` before the lease can expire on the server, or with `closed` before a
+   * closing client releases the lock. A normal release does not abort the signal.
    */
   get signal(): AbortSignal {
     this.#controller ??= new AbortController()
@@ -139,21 +132,21 @@ export class HeldLock implements RenewalListener {
     return this.#controller.signal
   }
 
-  /** What was done under it has ended it, as is known from elsewhere. */
+  /** Records that a commit has released the lock on the server. */
   markReleased(): void {
     if (this.#state !== 'held') return
     this.#renewal.stop()
     this.#end('released')
   }
 
-  /** Its client closes: who works under the lock hears of that, and then it is released. */
+  /** Aborts the signal, then releases the lock. Called when the client closes. */
   end(reason: Failure, done: OnReleased): void {
     this.#checkExpiry()
     if (this.#state === 'held') this.#abort(reason)
     this.release(done)
   }
 
-  /** A handle is done with it. With the last one it is released. */
+  /** The last handle releases the lock. */
   releaseHandle(done: OnReleased): void {
     if (--this.#handles > 0) done(this.isHeld ? undefined : LOCK_LOST)
     else this.release(done)
@@ -179,7 +172,7 @@ export class HeldLock implements RenewalListener {
     releaseGrant(this.#context, this.grant, this.#deps.options)
   }
 
-  /** After a pause of the process nobody may see a lock as held before its alarm has gone off. */
+  /** Reads the clock, because after a process pause the expiry timer may not have fired yet. */
   #checkExpiry(): void {
     if (this.#state !== 'held' || this.#context.clock.monotonic() < this.#renewal.expiresAt) return
     this.#renewal.stop()

@@ -8,29 +8,26 @@ import { type TimerEntry, TimerQueue } from '../routing/timer-queue.ts'
 import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
 import type { CallContext } from './retry-loop.ts'
 
-/** Who is told what becomes of a place. */
 export interface RenewalListener {
   onVerdict(verdict: RenewalStatus, info: ReplyInfo): void
-  /** A lock that is held was not renewed in time: it must be taken for lost. */
+  /** A held lock was not renewed in time and must be treated as lost. */
   onExpired(): void
 }
 
-/** A place at a lock, held or in the queue, that is kept alive. */
+/** A holder or waiter of a lock. */
 export interface LeasedEntry extends LockEntryId, Lease {
   readonly group: GroupId
-  /** Held: it ends by itself, on this side, when its lease does. */
+  /** Holders also expire on the client; waiters expire only on the server. */
   readonly isHeld: boolean
 }
 
-/** A place while it is kept alive. */
 export interface Renewal {
-  /** When it must be taken for lost, on the monotonic clock, if nothing more is heard. */
+  /** On the monotonic clock; each successful renewal extends it. */
   readonly expiresAt: number
-  /** It is not kept any more. May be called again. */
+  /** Idempotent. */
   stop(): void
 }
 
-/** Changed by its Renewals alone. */
 class RenewedEntry implements LeasedEntry, Renewal, TimerEntry {
   readonly key: Uint8Array
   readonly guard: boolean
@@ -65,35 +62,25 @@ class RenewedEntry implements LeasedEntry, Renewal, TimerEntry {
   }
 }
 
-/** No answer to a renewal: how long until the next, as a share of the shortest ttl. */
+/** Retry delay and timeout of a renewal, as shares of the shortest TTL in its batch. */
 const RETRY_SHARE = 1 / 20
 const RETRY_MS_MIN = 20
-/** How long an answer is waited for, as a share of the shortest ttl. */
 const TIMEOUT_SHARE = 1 / 3
-/**
- * While places are kept the clock is looked at so often: timers stand still while the machine is
- * suspended, and whoever wakes must not take a lock for held that ran out meanwhile.
- */
+/** Timers stop while the host is suspended, so the clock is checked at this interval. */
 const CLOCK_CHECK_MS = 200
-/**
- * A wall clock that goes forward by so much may be all that shows that a virtual machine stood
- * still.
- */
+/** A forward jump of the wall clock may be the only sign that a virtual machine was paused. */
 const CLOCK_JUMP_MS = 500
 
-/**
- * Keeps the places of one carrier alive: those of one group by one command, again and again.
- * Nothing is sent for a place that is given up before its first renewal is due.
- */
+/** Renews the lock entries of one client, batched into one command per group. */
 export class Renewals {
   readonly #context: CallContext
   readonly #timerQueue = new TimerQueue<RenewedEntry>()
   readonly #byGroup = new Map<GroupId, Set<RenewedEntry>>()
-  /** Groups that owe an answer. */
+  /** Groups with a renewal in flight. */
   readonly #renewing = new Set<GroupId>()
   #timerAt = Number.POSITIVE_INFINITY
   #stopTimer: Cancel = () => {}
-  /** The wall clock less the monotonic one, at the last look. */
+  /** Wall clock minus monotonic clock at the last check. */
   #wallOffset: number
 
   constructor(context: CallContext) {
@@ -101,14 +88,12 @@ export class Renewals {
     this.#wallOffset = context.clock.wall() - context.clock.monotonic()
   }
 
-  /** Places that are kept. */
   get size(): number {
     let size = 0
     for (const entries of this.#byGroup.values()) size += entries.size
     return size
   }
 
-  /** From now on `place` is kept alive, until it is lost or stopped. */
   add(leased: LeasedEntry, listener: RenewalListener): Renewal {
     const entry = new RenewedEntry(leased, listener, (stopped) => this.#drop(stopped))
     const entries = this.#byGroup.get(entry.group)
@@ -125,12 +110,12 @@ export class Renewals {
     if (entries?.delete(entry) !== true || entries.size > 0) return
     this.#byGroup.delete(entry.group)
     if (this.#byGroup.size > 0) return
-    // Nobody is left: nothing of ours may keep a process from its end.
+    // An idle timer would keep the process from exiting.
     this.#stopTimer()
     this.#timerAt = Number.POSITIVE_INFINITY
   }
 
-  /** An alarm that comes too early is left: most locks do not live until their first renewal. */
+  /** Keeps a timer that fires too early: most locks are released before their first renewal. */
   #armTimer(): void {
     if (this.#byGroup.size === 0 || this.#timerQueue.next >= this.#timerAt) return
     const now = this.#context.clock.monotonic()
@@ -164,17 +149,16 @@ export class Renewals {
     const step = wall - this.#wallOffset
     this.#wallOffset = wall
     if (step <= CLOCK_JUMP_MS) return false
-    probe('client: renews locks at once as the clock went forward')
+    probe('operations: locks are renewed after a clock jump')
     return true
   }
 
   #expire(entry: RenewedEntry): void {
-    probe('client: a lock is not renewed in time')
+    probe('operations: a lock is not renewed in time')
     this.#drop(entry)
     entry.listener.onExpired()
   }
 
-  /** Those that are due soon, or all of them. */
   #renew(group: GroupId, now: number, all = false): void {
     const due = [...(this.#byGroup.get(group) ?? [])].filter(
       (entry) => all || canJoinBatch(entry, now)
@@ -183,7 +167,7 @@ export class Renewals {
       this.#scheduleRetry(due, now)
       return
     }
-    // Those who waited longest first: the others go with the next command.
+    // Oldest leases first; the rest go into the next command.
     due.sort((a, b) => a.since - b.since)
     const entries = due.slice(0, LOCK_BATCH_MAX)
     this.#scheduleRetry(due, now)
@@ -191,7 +175,7 @@ export class Renewals {
     this.#renewing.add(group)
     const operation = { type: 'renew', entries: entries.map(nameAndNumber) } as const
     const timeoutMs = Math.max(1, shortestTtl(entries) * TIMEOUT_SHARE)
-    // Shedding renewals would take locks from those who hold them.
+    // Renewals bypass the throttle: otherwise overload would make holders lose their locks.
     const call = { timeoutMs, admitted: true }
     this.#context.call({ kind: 'lock', operation }, call, (outcome) => {
       this.#renewing.delete(group)
@@ -199,7 +183,7 @@ export class Renewals {
     })
   }
 
-  /** There may be more of them than one command takes. */
+  /** Sends the entries that did not fit into the last command. */
   #renewMore(group: GroupId): void {
     const now = this.#context.clock.monotonic()
     for (const entry of this.#byGroup.get(group) ?? []) {
@@ -209,7 +193,6 @@ export class Renewals {
     }
   }
 
-  /** Looks at them again a little later, or at their end. */
   #scheduleRetry(all: readonly RenewedEntry[], now: number): void {
     if (all.length === 0) return
     const bound = Math.max(RETRY_MS_MIN, shortestTtl(all) * RETRY_SHARE)
@@ -221,18 +204,18 @@ export class Renewals {
     this.#armTimer()
   }
 
-  /** Whether there was an answer. */
+  /** Returns false if the renewal failed. */
   #onOutcome(entries: readonly RenewedEntry[], outcome: CallOutcome, since: number): boolean {
     const now = this.#context.clock.monotonic()
     const reply = verdictsOf(outcome, entries.length)
     if (reply === undefined) {
-      probe('client: places at locks are not renewed')
+      probe('operations: a lock renewal fails')
       this.#scheduleRetry(entries, now)
       return false
     }
     for (const [i, entry] of entries.entries()) {
       const verdict = reply.verdicts[i]
-      // It was given up, or ran out, while the answer was on its way.
+      // The entry was stopped or has expired while the request was in flight.
       if (verdict === undefined || !this.#has(entry)) continue
       if (verdict.type === 'lost' || verdict.type === 'granted') this.#drop(entry)
       else {
@@ -258,7 +241,6 @@ function shortestTtl(all: readonly RenewedEntry[]): number {
   return all.reduce((ms, { ttlMs }) => Math.min(ms, ttlMs), Number.POSITIVE_INFINITY)
 }
 
-/** Undefined: nobody knows what became of them. */
 function verdictsOf(
   outcome: CallOutcome,
   count: number
@@ -268,88 +250,73 @@ function verdictsOf(
   return statuses.length === count ? { verdicts: statuses, applied: outcome.applied } : undefined
 }
 
-/** A place at a lock is renewed after this share of its ttl, so that two renewals may fail. */
+/** An entry is renewed after this share of its TTL, which leaves time for retries. */
 const RENEW_SHARE = 1 / 3
-/** Others go along with the one that is due if they would be due soon. */
+/** After this share of its TTL, an entry joins any renewal sent to its group. */
 const BATCH_SHARE = 1 / 6
-/**
- * So much of the ttl is left over: for clocks that do not run alike, and for what still has to be
- * told of the end.
- */
+/** The client ends a lease this much early, to allow for clock drift and to notify the holder. */
 const MARGIN_SHARE = 1 / 10
 const MARGIN_MS_MAX = 500
 
 export interface Lease {
   readonly ttlMs: number
-  /** When the latest request left that was answered as good; see Grant. */
+  /** When the last successful request was sent, on the monotonic clock. */
   readonly since: number
 }
 
-/** When it is to be renewed, on the monotonic clock. */
 export function renewalTime({ since, ttlMs }: Lease): number {
   return since + ttlMs * RENEW_SHARE
 }
 
-/** Whether it is renewed at `now` if others of its group are. */
 export function canJoinBatch({ since, ttlMs }: Lease, now: number): boolean {
   return now >= since + ttlMs * BATCH_SHARE
 }
 
-/** When its holder must take it for lost: before anybody else can be granted it. */
+/** When the holder must treat the lock as lost: before the server can grant it again. */
 export function expiryTime({ since, ttlMs }: Lease): number {
   return since + ttlMs - Math.min(MARGIN_MS_MAX, ttlMs * MARGIN_SHARE)
 }
 
-/** Somebody else may hold it by now. */
 export const LOCK_LOST = failure(
   'lock_lost',
-  `the lock is not held any more. ${CODES.lock_lost.advice}`
+  `the lock is no longer held. ${CODES.lock_lost.advice}`
 )
 
-/** The same of one whose renewals had no answer. */
 export const NOT_RENEWED = failure(
   'lock_lost',
   `the lock could not be renewed in time. ${CODES.lock_lost.advice}`
 )
 
-/** A lock as somebody asks for it. */
 export interface LockSpec extends LockName {
-  /** Beside others who share it. */
   readonly shared: boolean
   readonly ttlMs: number
-  /** How long to stand in line while others hold it; 0: not at all; Infinity is allowed. */
+  /** How long to wait in the queue; may be 0 or Infinity. */
   readonly waitMs: number
-  /** Tells others who holds it; may be empty. */
+  /** Shown to other clients; may be empty. */
   readonly owner: string
 }
 
-/** A lock that is held. */
 export interface Grant extends LockName {
   readonly token: number
   readonly group: GroupId
   readonly ttlMs: number
-  /**
-   * When the request left whose answer this rests on, on the monotonic clock: whoever granted the
-   * lease began to count it later.
-   */
+  /** When the request was sent, on the monotonic clock. The server's lease began later. */
   readonly since: number
 }
 
-/** `groups`: that of the lock, if it said anything. */
+/** `groups` contains the lock's group if that group replied. */
 export type LockOutcome =
   | {
       readonly ok: true
       readonly grant: Grant
-      /** In line, for others. */
+      /** Whether the request was queued behind another holder. */
       readonly waited: boolean
       readonly groups: readonly ObservedGroup[]
     }
   | { readonly ok: false; readonly failure: Failure; readonly groups?: readonly ObservedGroup[] }
 
-/** An answer about a lock. */
 export interface ReplyInfo {
-  /** When its question left, on the monotonic clock. */
+  /** When the request was sent, on the monotonic clock. */
   readonly since: number
-  /** By the group of the lock, when it answered. */
   readonly applied: number
 }

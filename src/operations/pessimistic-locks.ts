@@ -7,7 +7,7 @@ import type { HeldLock, LockManager } from './lock-manager.ts'
 import type { CallContext } from './retry-loop.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
-/** For so long a client that vanishes keeps others from the keys it guards. */
+/** How long a crashed client blocks the keys that it has locked. */
 const TTL_MS = 2_000
 
 interface PessimisticLock {
@@ -16,12 +16,11 @@ interface PessimisticLock {
 }
 
 /**
- * The store's own locks on the keys of one transaction, see docs/locks.md: while it has them nobody
- * else changes these keys, or relies on what it changes. All who do so take them in byte order, and
- * wait for nothing else meanwhile: so nobody waits in a circle.
- *
- * Each costs a log sync, and most who meet do so at all of their keys: the first one often keeps
- * them apart. So more are taken only where that was not enough.
+ * Locks the keys of a transaction that keeps being aborted, so that it cannot starve. Isolation
+ * does not depend on these locks. Every transaction acquires them in byte order and waits for
+ * nothing else meanwhile, so there are no deadlocks.
+ * Each lock costs a log sync, and conflicting transactions usually share all their keys. So one key
+ * is locked first, and more only after another abort.
  */
 export class PessimisticLocks {
   readonly #context: CallContext
@@ -38,12 +37,11 @@ export class PessimisticLocks {
     this.#modes = lockableKeys(modes)
   }
 
-  /** Whether it stands in line for one of them. */
   get isWaiting(): boolean {
     return this.#isWaiting
   }
 
-  /** Whether those that were taken are still held, and as good for `uses`. */
+  /** Whether these locks match `modes`, and none has been lost. */
   cover(modes: KeyModes): boolean {
     const needed = lockableKeys(modes)
     const isSame = [...needed].every(([name, mode]) => this.#modes.get(name) === mode)
@@ -51,9 +49,8 @@ export class PessimisticLocks {
   }
 
   /**
-   * Takes twice as many as before. `then` hears whether there are more now: once, possibly before
-   * this returns, unless they are given back before. One that cannot be had ends it: nothing rests
-   * on guards.
+   * Doubles the number of held locks, stopping at the first failure. `done` may be called
+   * synchronously, and is not called after `release`.
    */
   acquireMore(options: RequestOptions, done: (hasMore: boolean) => void): void {
     const before = this.#held.size
@@ -67,7 +64,7 @@ export class PessimisticLocks {
     acquireNext(true)
   }
 
-  /** Those of the keys of `work`, for the groups to see. */
+  /** The checks that prove to the groups that this transaction holds the locks. */
   checksFor({ checks, writes }: Work): readonly LockCheck[] {
     const names = new Set([...checks, ...writes].map(({ key }) => nameOfKey(key)))
     return [...this.#held].flatMap(([name, { lock }]) => {
@@ -76,7 +73,7 @@ export class PessimisticLocks {
     })
   }
 
-  /** `shown` were seen by groups that committed: they ended those that nobody shares. */
+  /** A commit releases the exclusive locks among its `checks` on the server. */
   markReleased(checks: readonly LockCheck[]): void {
     for (const { key } of checks) {
       const held = this.#held.get(nameOfKey(key))
@@ -88,7 +85,7 @@ export class PessimisticLocks {
     if (this.#isDone) return
     this.#isDone = true
     this.#cancel()
-    // Whoever gets no answer has lost them after their ttl.
+    // If a release fails, the lock expires after its TTL.
     for (const { lock } of this.#held.values()) if (lock.isHeld) lock.release(() => {})
   }
 
@@ -112,7 +109,7 @@ export class PessimisticLocks {
   }
 }
 
-/** In byte order: names have one character for each byte. */
+/** The first keys in byte order; key names sort like their bytes. */
 function lockableKeys(modes: KeyModes): KeyModes {
   const names = [...modes.keys()].sort().slice(0, PESSIMISTIC_LOCKS_MAX)
   return new Map(names.map((name) => [name, modes.get(name) ?? 'sole']))

@@ -5,24 +5,22 @@ import type { CallOperation, CallOutcome, RequestOptions } from '../routing/type
 import type { Slot } from './key-queues.ts'
 import type { CallContext } from './retry-loop.ts'
 
-/** What is added to the wait that a refusal asks for: anything below twice as much each time. */
+/** Random back-off, added to the retry time that the node requests. */
 const FIRST_WAIT_MS = 20
 const WAIT_MS_MAX = 500
 
-/** Whose calls they are. */
 export interface Caller {
   readonly context: CallContext
   readonly options: RequestOptions
-  /** Milliseconds to the deadline; below 0 after it. */
+  /** Negative after the deadline. */
   readonly remainingMs: number
-  /** Nobody needs what it still asks for. */
+  /** The result is no longer needed, so the call is not retried. */
   readonly isDone: boolean
 }
 
 /**
- * One call that waits in line until it may be made, and comes back as long as it is refused for
- * load alone: others rest on what it brings. `done` is called once, possibly before `start`
- * returns.
+ * A call that waits for a slot of the client's limiter, and is retried after `overloaded`: failing
+ * would waste the other calls of its transaction. `done` may be called synchronously.
  */
 export class QueuedCall {
   readonly #caller: Caller
@@ -41,7 +39,6 @@ export class QueuedCall {
     this.#done = done
   }
 
-  /** Whether it has left, and has no answer yet. */
   get isInFlight(): boolean {
     return this.#isInFlight
   }
@@ -56,18 +53,17 @@ export class QueuedCall {
     if (slot === undefined) this.#onOverloaded(this.#limitFailure())
     else if (slot.isGranted) this.#send()
     else {
-      probe('client: a call of a transaction waits in line')
+      probe('operations: a call of a transaction waits for a slot')
       this.#stopTimer = context.timers.after(Math.max(0, remainingMs), () =>
         this.#end(this.#limitFailure())
       )
     }
   }
 
-  /** `done` hears what is certain about it. */
   cancel(): void {
     this.#isCancelled = true
     if (this.#isInFlight) this.#cancel()
-    else this.#end(failure('timeout', 'its caller stopped waiting'))
+    else this.#end(failure('timeout', 'the call was cancelled'))
   }
 
   #send(): void {
@@ -90,7 +86,6 @@ export class QueuedCall {
     )
   }
 
-  /** Surely it did nothing. */
   #onOverloaded(rejection: Failure): void {
     const { context, isDone, remainingMs } = this.#caller
     const bound = Math.min(WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** Math.min(this.#rejections++, 10))
@@ -99,7 +94,7 @@ export class QueuedCall {
       this.#end(rejection)
       return
     }
-    probe('client: a call of a transaction comes back after a refusal')
+    probe('operations: a call of a transaction is retried after overloaded')
     this.#stopTimer = context.timers.after(waitMs, () => {
       if (this.#caller.isDone) this.#end(rejection)
       else this.start()
@@ -119,8 +114,10 @@ export class QueuedCall {
   }
 
   #limitFailure(): Failure {
-    const { waiting } = this.#caller.context.turns.limiter
-    const message = `it got no turn among transactions of this client, ${waiting} calls wait`
+    const { capacity, waiting } = this.#caller.context.turns.limiter
+    const message =
+      `this client has ${capacity} transaction requests in flight, the maximum, and ${waiting} ` +
+      'more are queued'
     return failure('overloaded', `${message}. ${CODES.overloaded.advice}`)
   }
 }

@@ -11,7 +11,6 @@ import { PessimisticLocks } from './pessimistic-locks.ts'
 import { QueuedCall } from './queued-call.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
-/** What carries the calls of a transaction, and what it waits by. A ClientDriver is one. */
 export interface CallContext {
   call(
     operation: CallOperation,
@@ -21,38 +20,48 @@ export interface CallContext {
   readonly clock: Clock
   readonly timers: Timers
   readonly random: Random
-  /** Of all transactions over it. */
   readonly turns: Turns
 }
 
-/** Hears that it is its turn, or why it will not be. */
+/** Called without an error when the transaction may proceed. */
 export type OnReady = (error: Failure | undefined) => void
 
-/** The wait before another attempt: at most twice as long each time, and anything below it. */
+/** Random back-off between attempts. */
 const FIRST_WAIT_MS = 5
 const WAIT_MS_MAX = 500
 /**
- * From this attempt on the groups are prepared one after the other: slower, and of any that meet
- * again and again one gets through.
+ * From this attempt on, groups are prepared sequentially. That is slower, but one of several
+ * conflicting transactions always commits.
  */
 const IN_ORDER_FROM = 3
-/** After so many attempts that others stopped it takes the guards of its keys. */
+/** After this many conflicts, a transaction locks its keys. */
 const PESSIMISTIC_AFTER = 3
-/** With less time left another attempt to commit would most likely end without an answer. */
+/** A commit sent with less time left would probably end with an unknown outcome. */
 const COMMIT_MS_MIN = 50
 /**
- * Who is at the gates for so long, or has its guards, lets the others pass: a callback may be slow,
- * or wait for another transaction on the same keys.
+ * A transaction releases its keys after this time, because its callback may be slow, or may be
+ * waiting for another transaction on the same keys.
  */
 const HOLD_MS_MAX = 2_000
 
-/** What the groups would say: nothing has to be sent for that. */
+/** The predictable outcome of a commit on contended keys without their locks. */
 const ABORTED_BY_LOCK: CallOutcome = {
   ok: true,
   kind: 'transact',
   id: { session: '0'.repeat(32), seq: 0, anchor: 0 },
   decision: { type: 'aborted', why: 'guarded' },
   groups: []
+}
+
+const ABORT_TEXTS: Readonly<Record<AbortReason, string>> = {
+  moved: 'its keys were changed concurrently',
+  blocked: 'another transaction was using its keys',
+  guarded: 'another transaction had locked its keys',
+  ended: 'the commit took too long or lost its coordinator',
+  overloaded: 'a partition was overloaded',
+  fenced: 'a required lock was not held',
+  not_a_number: 'an incremented value was not a number',
+  absent: 'a required key did not exist'
 }
 
 interface Pause {
@@ -65,28 +74,24 @@ interface QueueEntry {
   readonly slot: QueueSlot
 }
 
-/** All calls and waits of one transaction up to its deadline, given up together. */
+/** The deadline, back-off and queueing shared by all attempts of one transaction. */
 export class RetryLoop {
   readonly context: CallContext
   readonly options: RequestOptions
   readonly #deadline: number
   readonly #calls = new Set<QueuedCall>()
   #pause: Pause | undefined
-  /** Its place at the gates. */
   #queueEntry: QueueEntry | undefined
   #locks: PessimisticLocks | undefined
   #stopHoldTimer: Cancel = () => {}
   #isCancelled = false
   #isDone = false
-  /** Attempts to commit that were sent. */
   #commitsSent = 0
-  /** Attempts of any kind that came to nothing. */
   #aborts = 0
-  /** Of them, those that others stopped. */
+  /** Aborts caused by other transactions or writes. */
   #conflicts = 0
-  /** Since there was last a reason to hope for better. */
+  /** The back-off exponent; reset when another pessimistic lock is acquired. */
   #backOffs = 0
-  /** Why the last of them did, or there was none. */
   #lastAbort: AbortReason | undefined
 
   constructor(context: CallContext, options: RequestOptions) {
@@ -95,7 +100,7 @@ export class RetryLoop {
     this.#deadline = context.clock.monotonic() + options.timeoutMs
   }
 
-  /** Milliseconds to the deadline; below 0 after it. */
+  /** Negative after the deadline. */
   get remainingMs(): number {
     return this.#deadline - this.context.clock.monotonic()
   }
@@ -104,7 +109,7 @@ export class RetryLoop {
     return this.#isDone
   }
 
-  /** As Shell.call with all the time that is left; what is refused for load comes back. */
+  /** Makes a `QueuedCall` with the remaining time as its timeout. */
   call(operation: CallOperation, done: (outcome: CallOutcome) => void): Cancel {
     const error = this.#stopReason()
     if (error !== undefined) {
@@ -122,16 +127,15 @@ export class RetryLoop {
     }
   }
 
-  /** Why nothing more can be done, if so. */
   #stopReason(): Failure | undefined {
-    if (this.#isCancelled) return failure('timeout', 'its caller stopped waiting')
+    if (this.#isCancelled) return failure('timeout', 'the call was cancelled')
     if (this.remainingMs > 0) return undefined
     return this.#lastAbort === undefined
-      ? failure('timeout', this.#late)
+      ? failure('timeout', this.#timeoutText)
       : this.#contention(this.#lastAbort)
   }
 
-  /** A read that had no time left, because of what went before it. */
+  /** A timeout after an abort is reported as contention, which is what used up the time. */
   #explainTimeout(outcome: CallOutcome): CallOutcome {
     const why = this.#lastAbort
     if (outcome.ok || why === undefined || this.#isCancelled) return outcome
@@ -139,10 +143,7 @@ export class RetryLoop {
     return { ok: false, failure: this.#contention(why) }
   }
 
-  /**
-   * One attempt to commit. Whoever waited for it till the last moment is told what is certain
-   * instead.
-   */
+  /** Makes one attempt to commit. */
   transact(
     {
       checks,
@@ -160,14 +161,14 @@ export class RetryLoop {
       return
     }
     const inOrder = ++this.#commitsSent >= IN_ORDER_FROM
-    if (inOrder) probe('client: a transaction prepares its groups in order')
+    if (inOrder) probe('operations: a transaction prepares its groups in order')
     const idempotency = idempotent === undefined ? {} : { idempotent }
     const lockChecks = this.#locks?.checksFor({ checks, writes }) ?? []
     const all = lockChecks.length === 0 ? checks : [...lockChecks, ...checks]
     this.call({ kind: 'transact', checks: all, writes, inOrder, ...idempotency }, (outcome) => {
       const isDecided = outcome.ok && outcome.kind === 'transact'
       if (isDecided && outcome.decision.type === 'committed') this.#locks?.markReleased(lockChecks)
-      // What writes nothing changed nothing, whatever became of it.
+      // A transaction without writes changes nothing, so its outcome is never unknown.
       const isUnknown = !outcome.ok && outcome.failure.outcome === 'unknown'
       const isReadOnly = isUnknown && writes.length === 0 && idempotent === undefined
       if (isReadOnly) done({ ok: false, failure: failure('timeout', outcome.failure.message) })
@@ -181,7 +182,7 @@ export class RetryLoop {
     return turns.contendedKeys.hasAny(names, clock.monotonic())
   }
 
-  /** Calls `then` in its turn, after a wait, because an attempt came to nothing. */
+  /** Backs off after an abort, queues for the keys, then calls `onReady`. */
   retry(why: AbortReason, modes: KeyModes, onReady: OnReady): void {
     const bound = Math.min(WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** Math.min(this.#backOffs++, 10))
     const resumeAt = this.context.clock.monotonic() + 1 + this.context.random.below(bound)
@@ -204,23 +205,20 @@ export class RetryLoop {
       if (error === undefined && needsLocks) this.#lockKeys(modes, { onReady, afterBackOff })
       else afterBackOff(error)
     }
-    // Who has guards keeps them: at the gates others might be waited for who wait for these guards.
+    // Queueing while holding locks could deadlock with a transaction that waits for those locks.
     if (this.#locks?.cover(modes)) next(undefined)
-    // In line at once: who failed first is first, whatever its wait.
+    // Queue before backing off, so that transactions retry in the order of their aborts.
     else this.acquireKeys(modes, next)
   }
 
-  /**
-   * Where others guard their keys one can only stand in line with them. With more guards than
-   * before it is time to try again, and without, to `rest`.
-   */
+  /** Retries immediately if more locks were acquired, otherwise after the back-off. */
   #lockKeys(
     modes: KeyModes,
     { onReady, afterBackOff }: { readonly onReady: OnReady; readonly afterBackOff: OnReady }
   ): void {
     const { remainingMs, context } = this
     if (this.#locks?.cover(modes) !== true) {
-      probe('client: a transaction guards its keys')
+      probe('operations: a transaction locks its keys')
       this.#locks?.release()
       this.#locks = new PessimisticLocks(context, modes)
     }
@@ -240,15 +238,14 @@ export class RetryLoop {
     })
   }
 
-  /** Whether others are at the gates who would have to be waited for. */
   mustQueue(getModes: () => KeyModes): boolean {
     const { keyQueues } = this.context.turns
     return keyQueues.size > 0 && !keyQueues.areFree(getModes())
   }
 
   /**
-   * Calls `then` when nobody else of this client is about to use these keys, and keeps them until
-   * the end, `leave`, or another `enter` that wants more.
+   * Waits until no other transaction of this client conflicts on these keys. They are held until
+   * `end`, `releaseKeys`, or an `acquireKeys` that needs more.
    */
   acquireKeys(modes: KeyModes, onReady: OnReady): void {
     const error = this.#stopReason()
@@ -267,12 +264,11 @@ export class RetryLoop {
       onReady(undefined)
       return
     }
-    probe('client: a transaction waits for others of its client')
+    probe('operations: a transaction waits for others of the same client')
     this.#lastAbort ??= 'blocked'
     this.#wait(this.remainingMs, () => this.#contention('blocked'), onReady)
   }
 
-  /** Lets others at the keys. */
   releaseKeys(): void {
     this.#locks?.release()
     this.#locks = undefined
@@ -287,13 +283,13 @@ export class RetryLoop {
     held?.slot.release()
   }
 
-  /** Nothing more is asked for. Calls that are out go on. */
+  /** Releases the keys. Calls in flight continue, but are not retried. */
   end(): void {
     this.#isDone = true
     this.releaseKeys()
   }
 
-  /** Ends all of it: whoever waits for a call or a turn hears of it at once. */
+  /** Fails all pending calls and waits immediately. */
   cancel(): void {
     this.#isCancelled = true
     for (const call of [...this.#calls]) if (this.#calls.has(call)) call.cancel()
@@ -304,14 +300,13 @@ export class RetryLoop {
   #startHoldTimer(): void {
     this.#stopHoldTimer()
     this.#stopHoldTimer = this.context.timers.after(HOLD_MS_MAX, () => {
-      probe('client: a slow transaction lets others pass')
-      // Who waits for guards keeps its place in that line.
+      probe('operations: a slow transaction releases its keys')
+      // A transaction that waits for a pessimistic lock stays in that lock's queue.
       if (this.#locks?.isWaiting) this.#releaseQueueSlot()
       else this.releaseKeys()
     })
   }
 
-  /** Whether it has a place inside that is good for these uses. */
   #holds(modes: KeyModes): boolean {
     if (this.#queueEntry === undefined || !this.#queueEntry.slot.isGranted) return false
     for (const [key, mode] of modes) {
@@ -334,19 +329,18 @@ export class RetryLoop {
   }
 
   #contention(why: AbortReason): Failure {
-    probe('client: a transaction does not get through')
-    const tried = `${this.#aborts} ${this.#aborts === 1 ? 'attempt' : 'attempts'}`
-    const vain = this.#aborts === 0 ? 'others came first' : `${tried} came to nothing`
-    const message = `${vain} (last: ${why}), and ${this.#late}`
+    probe('operations: a transaction fails with contention')
+    const times = this.#aborts === 1 ? 'once' : `${this.#aborts} times`
+    const history = this.#aborts === 0 ? 'could not start' : `was aborted ${times}`
+    const message = `the transaction ${history} (${ABORT_TEXTS[why]}), and ${this.#timeoutText}`
     return failure('contention', `${message}. ${CODES.contention.advice}`)
   }
 
-  get #late(): string {
-    return `no time is left of ${this.options.timeoutMs} ms`
+  get #timeoutText(): string {
+    return `the timeout of ${Math.round(this.options.timeoutMs)} ms is used up`
   }
 }
 
-/** Whether it was stopped by others who want the same keys. */
 function isConflict(why: AbortReason): boolean {
   return why === 'moved' || why === 'blocked' || why === 'guarded'
 }

@@ -9,28 +9,26 @@ import { type KeySpan, keyAfter, type ScanEntry } from '../protocol/scan.ts'
 import type { CallOperation, CallOutcome, MinApplied, ObservedGroup } from '../routing/types.ts'
 import type { CallContext } from './retry-loop.ts'
 
-/** Which keys, of which groups, and how. */
 export interface ScanQuery {
   readonly groups: readonly GroupId[]
   readonly span: KeySpan
   readonly reverse: boolean
   readonly keysOnly: boolean
-  /** So many entries at most; undefined: all. */
+  /** The maximum number of entries; undefined for no limit. */
   readonly limit: number | undefined
   readonly consistency: Consistency
-  /** See CallOperation. */
   readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
 }
 
 export interface StreamOptions {
-  /** Of each page. */
+  /** Applies to each page. */
   readonly timeoutMs: number
-  /** Of the whole scan, on the monotonic clock; absent: it has none. */
+  /** The deadline of the whole scan, on the monotonic clock. */
   readonly deadline?: number
   readonly trace?: string
 }
 
-/** `entries` empty: the scan is over. */
+/** An empty batch marks the end of the scan. */
 export type ScanBatch =
   | { readonly ok: true; readonly entries: readonly ScanEntry[] }
   | { readonly ok: false; readonly failure: Failure }
@@ -39,29 +37,27 @@ interface StreamSource {
   readonly group: GroupId
   entries: readonly ScanEntry[]
   rest: KeySpan | undefined
-  /** Gives up what it waits for; undefined: nothing. */
+  /** Set while a page request is in flight. */
   cancel: Cancel | undefined
-  /** Of its next page. */
   entriesMax: number
 }
 
-/** What is kept ahead of the reader, of all groups, twice over while pages are on their way. */
+/** The buffer for all groups together; pages in flight can add as much again. */
 const PREFETCH_BYTES = 4 * 1024 * 1024
 const PAGE_BYTES_MIN = 8 * 1024
 const PAGE_BYTES_MAX = 256 * 1024
-/** The first pages are small: many scans end with them. */
+/** The first pages are small, because many scans stop early. */
 const FIRST_PAGE_ENTRIES = 64
 const PAGE_GROWTH = 4
 
-/** The size of pages, so that those of so many groups together take a bounded memory. */
 export function pageBytesOf(groups: number): number {
   const share = Math.floor(PREFETCH_BYTES / Math.max(1, groups))
   return Math.min(PAGE_BYTES_MAX, Math.max(PAGE_BYTES_MIN, share))
 }
 
 /**
- * How many entries to ask each group for so that all together have the first `limit` of them, most
- * likely: keys are spread by a hash, so what one group has of them varies by the root of its share.
+ * How many entries to request per group to get the first `limit` entries overall with high
+ * probability. Keys are hashed, so a group's count varies by the square root of its share.
  */
 export function entriesFor(limit: number, groups: number): number {
   const share = limit / Math.max(1, groups)
@@ -70,8 +66,8 @@ export function entriesFor(limit: number, groups: number): number {
 }
 
 /**
- * The keys of a span over all groups, merged in order. Reads ahead of who takes them: of each group
- * a page that came and one that is on its way, never more.
+ * Merges the keys of all groups in order. Prefetches at most one page per group beyond the buffered
+ * one.
  */
 export class ScanStream {
   readonly #context: ScanContext
@@ -82,7 +78,7 @@ export class ScanStream {
   #remaining: number
   #inFlight = 0
   #failure: Failure | undefined
-  /** Of each group that was read, how far it was then. */
+  /** The highest applied index read from each group. */
   readonly observed = new Map<GroupId, number>()
   #onBatch: ((batch: ScanBatch) => void) | undefined
   #isDone = false
@@ -100,13 +96,13 @@ export class ScanStream {
     })
   }
 
-  /** The next entries. Requires: the call before it was answered. */
+  /** Requires that the previous call has completed. */
   next(done: (batch: ScanBatch) => void): void {
     this.#onBatch = done
     this.#advance()
   }
 
-  /** Asks for nothing more, and gives up what is on its way. Idempotent. */
+  /** Cancels the requests in flight. Idempotent. */
   stop(): void {
     this.#isDone = true
     for (const source of this.#sources) {
@@ -132,7 +128,7 @@ export class ScanStream {
     done?.(batch)
   }
 
-  /** What has come from all groups; nothing while nobody waits for it. */
+  /** Removes and merges the entries before the frontier, if the consumer is waiting. */
   #take(): readonly ScanEntry[] {
     if (this.#onBatch === undefined) return []
     const { reverse } = this.#query
@@ -162,7 +158,7 @@ export class ScanStream {
     for (const source of this.#sources) {
       if (this.#isDone || this.#inFlight >= PAGES_IN_FLIGHT_MAX) return
       if (source.rest === undefined || source.cancel !== undefined) continue
-      // With enough at hand only those are asked that hold the others up.
+      // Once the buffers cover the limit, fetch only from the groups at the frontier.
       const isNeeded = isEnough
         ? isAt(boundOf(source.rest, reverse), frontier)
         : bytesOf(source.entries) < this.#pageBytes
@@ -198,7 +194,7 @@ export class ScanStream {
   #onOutcome(source: StreamSource, rest: KeySpan, outcome: CallOutcome): void {
     if (!outcome.ok) this.#fail(outcome.failure)
     else if (outcome.kind !== 'scan') {
-      this.#fail(failure('internal', `a scan answered as ${outcome.kind}`))
+      this.#fail(failure('internal', `unexpected reply to a scan: ${outcome.kind}`))
     } else {
       const { entries, next } = outcome.page
       const { group, applied } = outcome
@@ -227,27 +223,25 @@ function bytesOf(entries: readonly ScanEntry[]): number {
   return bytes
 }
 
-/** What came of one group, and what is still to come. */
 export interface MergeSource {
-  /** In the order of the scan; all before `rest`. */
+  /** In scan order, all before `rest`. */
   readonly entries: readonly ScanEntry[]
-  /** What was not looked at yet; undefined: nothing. */
+  /** The span that remains to be read; undefined at the end. */
   readonly rest: KeySpan | undefined
 }
 
-/** Where `rest` begins, in the order of the scan; undefined: at no key that could be named. */
+/** Where `rest` begins in scan order; undefined for the open end of a reverse scan. */
 export function boundOf(rest: KeySpan, reverse: boolean): Uint8Array | undefined {
   return reverse ? rest.end : rest.start
 }
 
-/** Whether `key` comes before `bound` in the order of the scan. */
 export function isBefore(key: Uint8Array, bound: Uint8Array, reverse: boolean): boolean {
   return reverse ? compareBytes(key, bound) >= 0 : compareBytes(key, bound) < 0
 }
 
 /**
- * How far all groups have come. `at`: what lies before the bound has come from all of them. `end`:
- * everything has. `stuck`: of some group nothing has, and its span has no end to name.
+ * How far all groups have been read. `at`: up to `bound`. `end`: completely. `stuck`: some group
+ * has not returned the first page of an open-ended reverse scan.
  */
 export type Frontier =
   | { readonly type: 'end' | 'stuck' }
@@ -264,13 +258,12 @@ export function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Fr
   return least === undefined ? { type: 'end' } : { type: 'at', bound: least }
 }
 
-/** Whether `one` is further in the order of the scan than `other`. */
 function isFurther(one: Uint8Array, other: Uint8Array, reverse: boolean): boolean {
   const order = compareBytes(one, other)
   return reverse ? order < 0 : order > 0
 }
 
-/** How many of `entries` come before `bound`; undefined: all do. */
+/** An undefined `bound` lies after all entries. */
 export function countBefore(
   entries: readonly ScanEntry[],
   bound: Uint8Array | undefined,
@@ -287,13 +280,11 @@ export function countBefore(
   return low
 }
 
-/** Runs of several groups as one. */
 export function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
   const sign = reverse ? -1 : 1
   return entries.sort((a, b) => sign * compareBytes(a.key, b.key))
 }
 
-/** What is left of `span` for the next page. */
 export function restAfter(
   span: KeySpan,
   next: Uint8Array | undefined,
@@ -303,17 +294,16 @@ export function restAfter(
   return reverse ? { start: span.start, end: next } : { start: next, end: span.end }
 }
 
-/** A moment of a group that a page shows. */
 export interface ScannedGroup extends ObservedGroup {
   readonly observedExpiry?: ObservedExpiry | undefined
 }
 
-/** One page over all groups: what it shows of each stood there at one moment. */
+/** One page across all groups. The entries of each group come from one point in time. */
 export type MergedPage =
   | {
       readonly ok: true
       readonly entries: readonly ScanEntry[]
-      /** What was not looked at; undefined: nothing. */
+      /** The span that remains to be read; undefined at the end. */
       readonly rest: KeySpan | undefined
       readonly groups: readonly ScannedGroup[]
       readonly stalenessMs: number
@@ -327,16 +317,15 @@ interface PageSource {
   entriesMax: number
   observed: ScannedGroup | undefined
   stalenessMs: number
-  /** Gives up what it waits for. */
   cancel: Cancel
 }
 
-/** Where keys are spread unevenly, those groups that hold a page up are asked for more. */
+/** Rounds to fill a short page when keys are spread unevenly over the groups. */
 const ROUNDS_MAX = 4
-/** A page without any key is read on, for as many keys as that. */
+/** Rounds without any key before an empty page is returned. */
 const EMPTY_ROUNDS_MAX = 1_000
 
-/** Reads the first `limit` keys of a span, or fewer. `done` is called once. */
+/** Reads up to `limit` keys from the start of a span. */
 export function scanPage(
   context: ScanContext,
   query: ScanQuery & { readonly limit: number },
@@ -345,7 +334,7 @@ export function scanPage(
 ): Cancel {
   const reader = new PageReader(context, query, { options, done })
   reader.start()
-  return () => reader.fail(failure('timeout', 'its caller stopped waiting'))
+  return () => reader.fail(failure('timeout', 'the call was cancelled'))
 }
 
 class PageReader {
@@ -356,7 +345,7 @@ class PageReader {
   readonly #deadline: number
   readonly #sources: readonly PageSource[]
   #span: KeySpan
-  /** Parts whose page is still to be called for, the next one last. */
+  /** The sources that remain to be fetched, in reverse order. */
   #queue: PageSource[] = []
   #inFlight = 0
   #isCalling = false
@@ -393,15 +382,15 @@ class PageReader {
     this.#done({ ok: false, failure: failed })
   }
 
-  /** Each anew from the beginning of the span: its part of the page is one page of its group. */
+  /** Refetches from the start of the span, so that each group contributes one consistent page. */
   #fetchPages(sources: readonly PageSource[]): void {
     this.#queue = [...sources].reverse()
     this.#advance()
   }
 
-  /** All at once would be more pages than a node takes, where there are thousands of groups. */
+  /** Limits concurrency: one request each for thousands of groups would overload the nodes. */
   #advance(): void {
-    // A page that comes at once leaves the next one to the loop that called for it.
+    // Avoids recursion when a page arrives synchronously.
     if (this.#isCalling) return
     this.#isCalling = true
     while (!this.#isDone && this.#inFlight < PAGES_IN_FLIGHT_MAX) {
@@ -438,7 +427,7 @@ class PageReader {
       return
     }
     if (outcome.kind !== 'scan') {
-      this.fail(failure('internal', `a scan answered as ${outcome.kind}`))
+      this.fail(failure('internal', `unexpected reply to a scan: ${outcome.kind}`))
       return
     }
     const { page, group, applied, observedExpiry, stalenessMs } = outcome
@@ -475,11 +464,11 @@ class PageReader {
     return restAfter(this.#span, bound, this.#query.reverse) ?? this.#span
   }
 
-  /** Has those asked again that hold the others up; false: it is not worth it. */
+  /** Starts another round; returns false if that would not help. */
   #fetchMore(bound: Uint8Array | undefined, count: number): boolean {
     const { reverse, limit } = this.#query
     if (count === 0) {
-      // Nothing to show before the bound, nor will there be: it goes on from there.
+      // No group has a key before the bound, so the span can start there.
       if (++this.#emptyRounds > EMPTY_ROUNDS_MAX) return false
       this.#span = this.#restFrom(bound) ?? this.#span
       this.#fetchPages(this.#sources)
@@ -490,7 +479,7 @@ class PageReader {
     const lagging = this.#sources.filter((source) => {
       const at = source.rest === undefined ? undefined : boundOf(source.rest, reverse)
       const isLast = at !== undefined && bound !== undefined && equalBytes(at, bound)
-      // Else its page ended for another reason than its size.
+      // A larger request helps only if the page was limited by `entriesMax`.
       return isLast && source.entries.length >= source.entriesMax && source.entriesMax < maximum
     })
     if (lagging.length === 0) return false
@@ -500,7 +489,7 @@ class PageReader {
   }
 }
 
-/** What begins with the key of `entry`. */
+/** The part of `span` from `entry` on. */
 function restAt(
   entry: ScanEntry | undefined,
   span: KeySpan,
@@ -510,9 +499,8 @@ function restAt(
   return restAfter(span, reverse ? keyAfter(entry.key) : entry.key, reverse)
 }
 
-/** Pages that one scan waits for at the same time, however many groups it reads. */
 export const PAGES_IN_FLIGHT_MAX = 128
-/** An overloaded node is called again after this, if it does not say when. */
+/** Used when an overloaded node gives no retry time. */
 const OVERLOADED_RETRY_MS = 100
 
 export type ScanContext = Pick<CallContext, 'call' | 'clock' | 'timers'>
@@ -524,8 +512,8 @@ export interface PageOptions {
 }
 
 /**
- * Calls for one page of one group, and again for as long as its node is overloaded and there is
- * time. `done` is called once, unless the result gives the page up before.
+ * Fetches one page of one group, retrying after `overloaded` until the deadline. `done` is not
+ * called after cancellation.
  */
 export function fetchPage(
   context: ScanContext,
@@ -560,7 +548,6 @@ export function fetchPage(
   }
 }
 
-/** Undefined: it is not to be called for again. */
 function retryAfter(outcome: CallOutcome): number | undefined {
   if (outcome.ok || outcome.failure.code !== 'overloaded') return undefined
   return outcome.failure.retryAfterMs ?? OVERLOADED_RETRY_MS

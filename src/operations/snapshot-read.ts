@@ -17,7 +17,7 @@ import {
   sharedModes
 } from './transaction-steps.ts'
 
-/** What stood at all keys at one moment, in their order. */
+/** The records at one point in time, in the order of the keys. */
 export type SnapshotOutcome =
   | {
       readonly ok: true
@@ -26,21 +26,23 @@ export type SnapshotOutcome =
     }
   | { readonly ok: false; readonly failure: Failure }
 
-/** What was found at one moment. */
 export type Validation =
   | {
       readonly ok: true
       readonly reads: ReadSet
       readonly groups: readonly ObservedGroup[]
-      /** Of the transaction that made sure, if one was needed. */
+      /** The transaction that validated the reads, if one was needed. */
       readonly id: TransactionRef | undefined
     }
   | { readonly ok: false; readonly failure: Failure }
 
-/** How often everything is read once more before a transaction makes it stand still. */
+/** After this many failed comparisons, a read-only transaction validates the reads. */
 const REREADS_MAX = 5
 
-/** Reads keys as they were at one moment. `done` is called once; the result gives it up. */
+/**
+ * Reads keys at one point in time. The store keeps no old versions and read locks would cost log
+ * syncs, so the keys are read twice and their revisions compared.
+ */
 export function readSnapshot(
   context: CallContext,
   keys: readonly Uint8Array[],
@@ -49,7 +51,8 @@ export function readSnapshot(
 ): Cancel {
   const distinctKeys = distinct(keys)
   if (distinctKeys.length > TRANSACTION_OPERATIONS_MAX) {
-    const message = `${distinctKeys.length} keys; ${TRANSACTION_OPERATIONS_MAX} may be read at once`
+    const count = distinctKeys.length
+const message = `the read has ${count} keys; the maximum is ${TRANSACTION_OPERATIONS_MAX}`
     done({ ok: false, failure: failure('too_large', message) })
     return () => {}
   }
@@ -70,16 +73,15 @@ export function readSnapshot(
 }
 
 /**
- * Goes on from what strong reads found to what stood there at one moment: if everything is read
- * once more and nothing moved, all of it stood between the last answer of the one round and the
- * first question of the next.
+ * Turns strong reads into a snapshot. If a second round of reads finds no change, all values were
+ * current between the last reply of the first round and the first request of the second.
  */
 export function validateReads(
   loop: RetryLoop,
   reads: ReadSet,
   done: (validation: Validation) => void
 ): void {
-  // One key alone was read at one moment.
+  // A single read is already atomic.
   if (reads.size <= 1) done({ ok: true, reads, groups: groupsOf(reads), id: undefined })
   else new ReadValidator(loop, done).reread(reads)
 }
@@ -97,7 +99,7 @@ class ReadValidator {
   reread(first: ReadSet): void {
     this.#readAll(first, (second) => {
       if (isUnchanged(first, second)) this.#succeed(second, [], undefined)
-      // A wait in between would only give them more time to move.
+      // No back-off: it would only give the keys more time to change.
       else if (++this.#rereads < REREADS_MAX) this.reread(second)
       else
         this.#validateQueued(second, (proceed) =>
@@ -106,7 +108,7 @@ class ReadValidator {
     })
   }
 
-  /** While those of this client who would move it wait. */
+  /** Validates while this client's own transactions on the keys are held back. */
   #validateQueued(reads: ReadSet, acquire: (proceed: OnReady) => void): void {
     acquire((error) => {
       if (error !== undefined) this.#done({ ok: false, failure: error })
@@ -114,7 +116,7 @@ class ReadValidator {
     })
   }
 
-  /** Where other clients always write, the keys are rarely free, but stand still now and then. */
+  /** Under constant writes, keys are rarely free of intents, but are sometimes unchanged. */
   #rereadOrTransact(first: ReadSet): void {
     this.#readAll(first, (second) => {
       if (isUnchanged(first, second)) this.#succeed(second, [], undefined)
@@ -122,9 +124,8 @@ class ReadValidator {
     })
   }
 
-  /** The groups themselves say whether all of it stands at one moment. */
   #transact(reads: ReadSet): void {
-    probe('client: a snapshot is read by a transaction')
+    probe('operations: a transaction validates a snapshot')
     const keys = [...reads.values()].map(({ key }) => key)
     const work = { checks: revisionChecks(keys, reads), writes: [] }
     this.#loop.transact(work, (outcome) => this.#onOutcome(reads, outcome))
@@ -136,7 +137,10 @@ class ReadValidator {
       return
     }
     if (outcome.kind !== 'transact') {
-      this.#done({ ok: false, failure: failure('internal', `answered as ${outcome.kind}`) })
+      this.#done({
+        ok: false,
+        failure: failure('internal', `unexpected reply to a snapshot read: ${outcome.kind}`)
+      })
       return
     }
     const { decision, groups, id } = outcome
@@ -169,7 +173,7 @@ export function toReadSet(keysRead: readonly ReadKey[]): ReadSet {
   return new Map(keysRead.map((read) => [nameOfKey(read.key), read]))
 }
 
-/** The highest index of each group, groups ascending. */
+/** The highest applied index of each group, sorted by group. */
 export function groupsOf(
   reads: ReadSet,
   more: readonly ObservedGroup[] = []
@@ -182,8 +186,8 @@ export function groupsOf(
 }
 
 /**
- * Whether every key stood still from the one round of reads to the other. A revision never comes
- * back, but a key can be made and deleted in between.
+ * Revisions never repeat, so equal revisions prove that a key is unchanged. A key that is absent in
+ * both rounds may have existed in between; `absentSince` rules that out.
  */
 export function isUnchanged(first: ReadSet, second: ReadSet): boolean {
   for (const [name, { record, applied }] of first) {
@@ -193,7 +197,7 @@ export function isUnchanged(first: ReadSet, second: ReadSet): boolean {
   return hasSameRevisions(first, second)
 }
 
-/** The same but for what happened in between to keys that are absent both times. */
+/** Unlike `isUnchanged`, misses a key that was created and deleted in between. */
 export function hasSameRevisions(first: ReadSet, second: ReadSet): boolean {
   return [...first].every(([name, { record }]) => {
     const now = second.get(name)
@@ -201,12 +205,12 @@ export function hasSameRevisions(first: ReadSet, second: ReadSet): boolean {
   })
 }
 
-/** What wrote nothing changed nothing, whatever became of it. */
+/** A read changes nothing, so its outcome is never unknown. */
 export function asReadFailure(failed: Failure): Failure {
   return failed.outcome === 'unknown' ? failure('timeout', failed.message) : failed
 }
 
-/** One for each key, in their order. */
+/** `keysRead` is in the order of the requested keys. */
 export type ReadAllOutcome =
   | { readonly ok: true; readonly keysRead: readonly ReadKey[] }
   | { readonly ok: false; readonly failure: Failure }
@@ -216,10 +220,9 @@ export interface ReadQuery {
   readonly consistency: Consistency
 }
 
-/** Reads of one call that are without an answer. */
 const READS_IN_FLIGHT_MAX = 64
 
-/** Reads each key once, many at a time, in no order. The first failure ends all of it. */
+/** Reads the keys concurrently. The first failure cancels the remaining reads. */
 export function readAll(
   loop: RetryLoop,
   query: ReadQuery,
@@ -247,7 +250,7 @@ class ParallelReader {
   }
 
   advance(): void {
-    // An answer may come before the call returns: no recursion for each.
+    // Avoids recursion when a read completes synchronously.
     if (this.#isAdvancing) return
     this.#isAdvancing = true
     const { keys } = this.#query
@@ -283,13 +286,15 @@ class ParallelReader {
       return
     }
     if (outcome.kind !== 'get') {
-      this.#fail(failure('internal', `a read answered as ${outcome.kind}`))
+      this.#fail(failure('internal', `unexpected reply to a read: ${outcome.kind}`))
       return
     }
     const { record, group, applied, absentSince } = outcome
     this.#bytes += record?.value.length ?? 0
     if (this.#bytes > TRANSACTION_BYTES_MAX) {
-      const message = `more than ${TRANSACTION_BYTES_MAX} bytes of values are asked for at once`
+      const message =
+        `the values have at least ${this.#bytes} bytes; the maximum for one read is ` +
+        `${TRANSACTION_BYTES_MAX}. Read fewer keys at a time`
       this.#fail(failure('too_large', message))
       return
     }
@@ -310,7 +315,7 @@ export type ReadManyOutcome =
   | { readonly ok: true; readonly records: readonly (ReadRecord | undefined)[] }
   | { readonly ok: false; readonly failure: Failure }
 
-/** Reads what stands at each of `keys`, in their order; at one moment, if the reads are strong. */
+/** Returns the records in the order of `keys`. Strong reads form a snapshot. */
 export function readMany(
   context: CallContext,
   {

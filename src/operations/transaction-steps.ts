@@ -11,7 +11,7 @@ import type { Check, KeyCheck, TransactionRef } from '../protocol/transaction.ts
 import type { ObservedGroup } from '../routing/types.ts'
 import type { KeyModes, LockMode } from './key-queues.ts'
 
-/** One step of a transaction. Steps run in their order, later ones see earlier ones. */
+/** Steps run in order, and each sees the writes of the earlier ones. */
 export type TransactionStep =
   | {
       readonly type: 'put'
@@ -25,20 +25,19 @@ export type TransactionStep =
   | { readonly type: 'get'; readonly key: Uint8Array }
 
 export type Condition = Check & {
-  /** Of a `value`: whether other stored bytes are the same value. Absent: they never are. */
+  /** For a `value` condition: whether a record with different bytes decodes to an equal value. */
   readonly accepts?: (record: ReadRecord) => boolean
 }
 
-/** If all conditions hold `steps` run, else `otherwise`; all of it at one moment. */
+/** Atomically runs `steps` if all conditions hold, and `otherwise` if not. */
 export interface TransactionRequest {
   readonly if: readonly Condition[]
   readonly steps: readonly TransactionStep[]
   readonly otherwise: readonly TransactionStep[]
-  /** All requests that bear the same are one, which happens once. */
+  /** Requests with the same idempotency key are applied at most once. */
   readonly idempotency?: IdempotentRequest
 }
 
-/** Of a `get`: what stood there after the steps before it. Undefined: nothing. */
 export interface GetResult {
   readonly type: 'got'
   readonly record: ReadRecord | undefined
@@ -49,38 +48,38 @@ export type StepResult = KeyResult | GetResult
 export type TransactionOutcome =
   | {
       readonly ok: true
-      /** Of the attempt that counts; undefined: it wrote nothing and left no record. */
+      /** The committed attempt; undefined if a read-only transaction left no record. */
       readonly id: TransactionRef | undefined
       /** Whether the conditions held, and `steps` were run. */
       readonly committed: boolean
       /** Indexes of the conditions that did not hold. */
       readonly failed: readonly number[]
-      /** Of the steps that were run, in their order. */
+      /** One result per executed step. */
       readonly results: readonly StepResult[]
       readonly groups: readonly ObservedGroup[]
     }
   | {
       readonly ok: false
       readonly failure: Failure
-      /** With an unknown outcome it names the attempt that may have been committed. */
+      /** If the outcome is unknown: the attempt that may have been committed. */
       readonly id: TransactionRef | undefined
-      /** Of those whose keys refused it: its caller has seen them. */
+      /** The groups whose keys caused the rejection, for the caller's session. */
       readonly groups?: readonly ObservedGroup[]
     }
 
-/** What a reader found, by name of the key; see nameOfKey. */
+/** Indexed by `nameOfKey`. */
 export type ReadSet = ReadonlyMap<string, ReadKey>
 
 /**
- * Equal for equal bytes: one character a byte, made in one step. Text that grows byte by byte takes
- * a hundred times as long, and as many bytes as a tree.
+ * A string with one character per byte, for use as a map key. It is built in one call, because
+ * appending byte by byte is a hundred times slower.
  */
 export function nameOfKey(key: Uint8Array): string {
-  // As many arguments as a key has bytes at most. It takes whatever has numbers and a length.
+  // `apply` accepts any array-like, and keys are far shorter than the argument limit.
   return String.fromCharCode.apply(null, key as unknown as number[])
 }
 
-/** Each key once, where it stands first. */
+/** Removes duplicates, preserving the order. */
 export function distinct(keys: readonly Uint8Array[]): readonly Uint8Array[] {
   const byName = new Map<string, Uint8Array>()
   for (const key of keys) {
@@ -90,12 +89,10 @@ export function distinct(keys: readonly Uint8Array[]): readonly Uint8Array[] {
   return [...byName.values()]
 }
 
-/** For those who only read them. */
 export function sharedModes(keys: readonly Uint8Array[]): KeyModes {
   return new Map(keys.map((key) => [nameOfKey(key), 'shared']))
 }
 
-/** For those who write some of what they depend on. */
 export function keyModesOf(keys: readonly Uint8Array[], written: readonly Uint8Array[]): KeyModes {
   const modes = new Map<string, LockMode>(sharedModes(keys))
   for (const key of written) modes.set(nameOfKey(key), 'sole')
@@ -106,7 +103,7 @@ export function writesOf(steps: readonly TransactionStep[]): readonly DataOperat
   return steps.filter((step) => step.type !== 'get')
 }
 
-/** The keys of those gets that no earlier step writes: what they show stands in the store. */
+/** The keys that must be read from the store: those of gets that follow no write of the key. */
 export function readsOf(steps: readonly TransactionStep[]): readonly Uint8Array[] {
   const written = new Set<string>()
   const keys: Uint8Array[] = []
@@ -118,7 +115,6 @@ export function readsOf(steps: readonly TransactionStep[]): readonly Uint8Array[
   return keys
 }
 
-/** Of each step, from those of the writes and what was found before them. */
 export function resultsOfSteps(
   steps: readonly TransactionStep[],
   writeResults: readonly KeyResult[],
@@ -138,7 +134,6 @@ export function resultsOfSteps(
   })
 }
 
-/** The key after a step that was carried out. */
 function recordAfter(step: TransactionStep, result: KeyResult): ReadRecord | undefined {
   if (step.type === 'put' && result.type === 'written') {
     const expiry = step.ttlMs === undefined ? {} : { expiresInMs: step.ttlMs }
@@ -167,7 +162,7 @@ export function holds(
   }
 }
 
-/** That each key still has the revision it was found at. */
+/** Checks that each key still has the revision that was read. */
 export function revisionChecks(keys: readonly Uint8Array[], reads: ReadSet): readonly KeyCheck[] {
   return distinct(keys).map((key) => {
     const revision = reads.get(nameOfKey(key))?.record?.revision ?? 0
@@ -175,13 +170,12 @@ export function revisionChecks(keys: readonly Uint8Array[], reads: ReadSet): rea
   })
 }
 
-/** Why a transaction is refused before anything is sent, if it is. */
 export function checkRequestSize(request: TransactionRequest): Failure | undefined {
   const { if: conditions, steps, otherwise } = request
   const count = Math.max(steps.length, otherwise.length)
   if (Math.max(count, conditions.length) > TRANSACTION_OPERATIONS_MAX) {
-    const what = `${count} operations and ${conditions.length} conditions`
-    const most = `${TRANSACTION_OPERATIONS_MAX} of each may be in one transaction`
+    const what = `the transaction has ${count} operations and ${conditions.length} conditions`
+    const most = `the maximum is ${TRANSACTION_OPERATIONS_MAX} of each. Split it`
     return failure('too_large', `${what}; ${most}`)
   }
   let bytes = 0
@@ -192,13 +186,13 @@ export function checkRequestSize(request: TransactionRequest): Failure | undefin
     bytes += step.key.length + (step.type === 'put' ? step.value.length : 0)
   }
   if (bytes <= TRANSACTION_BYTES_MAX) return undefined
-  const message = `keys and values of ${bytes} bytes; ${TRANSACTION_BYTES_MAX} may be`
-  return failure('too_large', `${message} in one transaction`)
+  const message = `the transaction has ${bytes} bytes of keys and values`
+  return failure('too_large', `${message}; the maximum is ${TRANSACTION_BYTES_MAX}. Split it`)
 }
 
 /**
- * Why there would be too much to show, if there is: one value may be asked for a thousand times.
- * Requires: `found` has what `readsOf(steps)` names.
+ * Results can be larger than the reads, because many steps can get the same key. Requires that
+ * `reads` contains `readsOf(steps)`.
  */
 export function checkResultSize(
   steps: readonly TransactionStep[],
@@ -212,11 +206,13 @@ export function checkResultSize(
     else own.set(name, step.type === 'put' ? step.value.length : 0)
   }
   if (bytes <= TRANSACTION_BYTES_MAX) return undefined
-  const message = `${bytes} bytes of values to show; ${TRANSACTION_BYTES_MAX} may be`
-  return failure('too_large', `${message} in one transaction`)
+  const message = `the transaction would return ${bytes} bytes of values`
+  return failure(
+    'too_large',
+    `${message}; the maximum is ${TRANSACTION_BYTES_MAX}. Read fewer keys`
+  )
 }
 
-/** What a read showed of a key. */
 export interface ReadKey {
   readonly key: Uint8Array
   readonly record: ReadRecord | undefined

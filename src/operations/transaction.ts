@@ -51,14 +51,13 @@ interface CommitResult {
 }
 
 const NO_READS: ReadSet = new Map()
-/** Conditions on locks that hold. */
+/** The lock conditions that are satisfied. */
 type HeldLocks = ReadonlySet<Check>
 const NONE_HELD: HeldLocks = new Set()
 
 /**
- * Runs a transaction to its end: attempts until one is committed, the conditions are seen not to
- * hold, or no time is left. `done` is called once, possibly before this returns; the result gives
- * it up, and `done` then hears what is certain about it.
+ * Runs a transaction, retrying aborted attempts until the deadline. `done` is called exactly once,
+ * possibly synchronously, and also after cancellation.
  */
 export function runTransaction(
   context: CallContext,
@@ -80,17 +79,14 @@ export function runTransaction(
   return () => loop.cancel()
 }
 
-/**
- * An attempt that was aborted changed nothing and never will, so that another may follow. One whose
- * outcome is unknown is the last.
- */
+/** An aborted attempt never takes effect, so it can be retried. An unknown outcome is final. */
 class TransactionRunner {
   readonly #loop: RetryLoop
   readonly #request: TransactionRequest
   readonly #done: Done
-  /** What it may have to know before it writes. */
+  /** The keys of the conditions and of the gets in both branches. */
   readonly #keys: readonly Uint8Array[]
-  /** Its idempotency key was seen to have no answer yet. */
+  /** The idempotency key is known to have no stored result. */
   #isClaimed = false
 
   constructor(loop: RetryLoop, request: TransactionRequest, done: Done) {
@@ -101,7 +97,7 @@ class TransactionRunner {
     this.#keys = distinct([...keysOf(conditions), ...readsOf(steps), ...readsOf(otherwise)])
   }
 
-  /** Its first attempt is in nobody's way before it is known to be. */
+  /** The first attempt queues only behind conflicting transactions, and in shared mode. */
   start(): void {
     const { steps } = this.#request
     const isBlind = writesOf(steps).length > 0 && readsOf(steps).length === 0
@@ -123,7 +119,7 @@ class TransactionRunner {
     }
   }
 
-  /** Nothing needs to be read first: the groups check the conditions themselves. */
+  /** Commits without reading first; the groups evaluate the conditions. */
   #commitBlind(): void {
     const { if: checks, steps } = this.#request
     if (this.#failIfTooLarge(steps, NO_READS)) return
@@ -133,19 +129,18 @@ class TransactionRunner {
         this.#onCommitted(steps, NO_READS, committed)
       )
       if (aborted === undefined) return
-      // The groups are asked side by side: an increment may have been refused where another group
-      // would have told that a condition does not hold.
+      // Groups are prepared in parallel, so a rejected increment in one group may hide a failed
+      // condition in another.
       const mayBeCondition =
         aborted === 'moved' || aborted === 'fenced' || aborted === 'not_a_number'
       if (mayBeCondition && checks.length > 0) {
-        // Most likely one does not hold: then nothing is written, and nobody has to wait for it.
+        // A condition probably failed, so do not block other transactions while reading.
         this.#loop.releaseKeys()
         this.#readKeys()
       } else this.#retry(aborted, () => this.#commitBlind())
     })
   }
 
-  /** One attempt. `shown`: what repeats of it are to see beside the results of its writes. */
   #transact(work: Work, stored: StoredReads, done: (outcome: CallOutcome) => void): void {
     const { idempotency } = this.#request
     if (idempotency === undefined) {
@@ -159,8 +154,8 @@ class TransactionRunner {
   }
 
   /**
-   * It ends without a write. Under an idempotency key that is kept before it is told: repeats may
-   * be on their way, and all must hear the same.
+   * With an idempotency key, the result is stored before it is returned, so that concurrent
+   * duplicates get the same result.
    */
   #finishWithoutWrites(stored: StoredReads, end: () => void): void {
     if (this.#request.idempotency === undefined) {
@@ -175,7 +170,7 @@ class TransactionRunner {
     })
   }
 
-  /** A repeat is answered before anything is read, which may not even be possible any more. */
+  /** Looks for a stored result first, because the keys may no longer be readable. */
   #claim(idempotency: IdempotentRequest): void {
     this.#loop.call({ kind: 'mutate', operation: { type: 'claim', idempotency } }, (outcome) => {
       if (outcome.ok && outcome.kind === 'told') this.#done(replayOutcome(this.#request, outcome))
@@ -192,7 +187,6 @@ class TransactionRunner {
     })
   }
 
-  /** Reads everything it depends on. */
   #readKeys(): void {
     const { idempotency } = this.#request
     if (idempotency !== undefined && !this.#isClaimed) {
@@ -209,8 +203,8 @@ class TransactionRunner {
   }
 
   /**
-   * Only its group knows whether a lock is held with a token. One that is not never will be: so it
-   * need not stand still for what follows.
+   * Checks each lock condition with a transaction of its own. An invalid token never becomes valid
+   * again, so a failed condition needs no validation at commit.
    */
   #checkLocks(
     [lock, ...others]: readonly LockCheck[],
@@ -230,7 +224,7 @@ class TransactionRunner {
     })
   }
 
-  /** By reads of different moments; what they lead to holds only if nothing moved. */
+  /** The reads are not a snapshot, so the commit checks that their revisions are unchanged. */
   #decide(reads: ReadSet, held: HeldLocks): void {
     const { failed, steps } = this.#chooseBranch(reads, held)
     if (this.#failIfTooLarge(steps, reads)) return
@@ -243,14 +237,14 @@ class TransactionRunner {
     const checks = [...held, ...revisionChecks(keys, reads)]
     this.#transact({ checks, writes }, { failed, reads }, (outcome) => {
       const aborted = this.#handleOutcome(outcome, (committed) => {
-        if (failed.length > 0) probe('client: a transaction writes what is otherwise')
+        if (failed.length > 0) probe('operations: a transaction writes in its else branch')
         this.#onCommitted(steps, reads, committed, failed)
       })
       if (aborted !== undefined) this.#retry(aborted, () => this.#readKeys())
     })
   }
 
-  /** Nothing is to be written if `found` stood at one moment. */
+  /** Validates the reads; if they have changed, the other branch may have to run. */
   #finishReadOnly(reads: ReadSet): void {
     validateReads(this.#loop, reads, (validation) => {
       if (!validation.ok) {
@@ -265,7 +259,7 @@ class TransactionRunner {
       if (this.#failIfTooLarge(steps, validation.reads)) return
       const results = resultsOfSteps(steps, [], validation.reads)
       const { groups } = validation
-      // What is kept for repeats has no name of its own.
+      // A stored result without writes has no id, and duplicates must get the same result.
       const id = this.#request.idempotency === undefined ? validation.id : undefined
       this.#finishWithoutWrites({ failed, reads: validation.reads }, () => {
         this.#done({ ok: true, id, committed: failed.length === 0, failed, results, groups })
@@ -273,14 +267,12 @@ class TransactionRunner {
     })
   }
 
-  /** Fails if `steps` would show too much: before anything is written. */
   #failIfTooLarge(steps: readonly TransactionStep[], reads: ReadSet): boolean {
     const tooLarge = checkResultSize(steps, reads)
     if (tooLarge !== undefined) this.#fail(tooLarge)
     return tooLarge !== undefined
   }
 
-  /** Which conditions do not hold, and what is to be done then. */
   #chooseBranch(
     reads: ReadSet,
     held: HeldLocks
@@ -295,12 +287,11 @@ class TransactionRunner {
     return { failed, steps: this.#stepsOf(failed) }
   }
 
-  /** What is to be done if these conditions do not hold. */
   #stepsOf(failed: readonly number[]): readonly TransactionStep[] {
     return failed.length === 0 ? this.#request.steps : this.#request.otherwise
   }
 
-  /** Tells why the attempt was aborted, if it was; every other end is the end of all. */
+  /** Returns the reason if the attempt was aborted; handles every other outcome itself. */
   #handleOutcome(
     outcome: CallOutcome,
     commit: (commit: CommitResult) => void
@@ -314,7 +305,9 @@ class TransactionRunner {
       return undefined
     }
     if (outcome.kind !== 'transact') {
-      this.#fail(failure('internal', `a transaction answered as ${outcome.kind}`, 'unknown'))
+      this.#fail(
+        failure('internal', `unexpected reply to a transaction: ${outcome.kind}`, 'unknown')
+      )
       return undefined
     }
     const { decision, groups, id } = outcome
@@ -339,11 +332,10 @@ class TransactionRunner {
     if (rejection !== undefined) {
       const stored = { rejection, failed: [], reads: NO_READS }
       this.#finishWithoutWrites(stored, () => this.#reject(rejectionFailure(rejection)))
-      // Of a condition on a lock, the next attempt is told.
     } else this.#loop.retry(why, keyModesOf(this.#keys, this.#writtenKeys), this.#orFail(run))
   }
 
-  /** Some key is not what it would have to be: later reads of its caller may show nothing older. */
+  /** A rejection reveals the state of a key, so it must advance the caller's session. */
   #reject(failed: Failure): void {
     const { steps, otherwise } = this.#request
     const updates = [...writesOf(steps), ...writesOf(otherwise)].filter(({ type }) => {
@@ -357,14 +349,14 @@ class TransactionRunner {
   #fail(failed: Failure, id?: TransactionRef): void {
     const { steps, otherwise } = this.#request
     const isReadOnly = writesOf(steps).length + writesOf(otherwise).length === 0
-    // `timeout` is for reads: of a write it would leave open what happened.
+    // Only reads fail with `timeout`: that code does not say whether a write was applied.
     const isTimeout = failed.code === 'timeout' && !isReadOnly
     const reported = isTimeout ? failure('unavailable', failed.message) : failed
     this.#done({ ok: false, failure: reported, id })
   }
 }
 
-/** How a transaction ends that was aborted for what no repetition helps. */
+/** Returns undefined if a retry can succeed. */
 export function permanentFailureOf(why: AbortReason): Failure | undefined {
   const code = why === 'fenced' ? why : rejectionCodeOf(why)
   return code === undefined ? undefined : failure(code, CODES[code].advice)
@@ -375,13 +367,11 @@ function rejectionCodeOf(why: AbortReason): RejectionCode | undefined {
   return why === 'absent' ? 'not_found' : why
 }
 
-/** Of an idempotency key: nothing that anybody can see was tried. */
 function idempotencyUnavailable(): Failure {
-  const message = 'no sure answer came from the partition of the Idempotency-Key'
-  return failure('unavailable', `${message}, so nothing was written`)
+  const message = 'the partition that stores the Idempotency-Key did not confirm the request'
+  return failure('unavailable', `${message}. Nothing was written; retry with the same key`)
 }
 
-/** Of those that are about keys. */
 function keysOf(checks: readonly Check[]): readonly Uint8Array[] {
   return checks.flatMap(({ type, key }) => (type === 'lock' ? [] : [key]))
 }
@@ -390,13 +380,12 @@ function locksOf(checks: readonly Check[]): readonly LockCheck[] {
   return checks.filter((check) => check.type === 'lock')
 }
 
-/** What an answer under an idempotency key shows that no vote says. */
+/** The part of an idempotent transaction's result that the votes do not contain. */
 export interface StoredReads {
-  /** It ended so, whatever the conditions. */
+  /** The transaction failed with this code. */
   readonly rejection?: RejectionCode | undefined
   /** Indexes of the conditions that did not hold. */
   readonly failed: readonly number[]
-  /** What stood at the keys that the steps which ran read. */
   readonly reads: ReadSet
 }
 
@@ -408,10 +397,9 @@ const REJECTION_CODES = ['not_a_number', 'not_found'] as const
 const VERSION = 1
 const PRESENT = 1
 const EXPIRING = 2
-/** Stored only where records have some: in a cluster whose nodes can all read it. */
+/** Set only for records with attributes, which exist only once all nodes can decode them. */
 const HAS_ATTRIBUTES = 4
 
-/** What the attempt bears whose answer would be of these steps, and show this. */
 export function idempotencyOf(
   idempotency: IdempotentRequest,
   steps: readonly TransactionStep[],
@@ -420,7 +408,7 @@ export function idempotencyOf(
   return { idempotency, responseData: encodeStoredReads(steps, stored) }
 }
 
-/** Why an attempt is too large to be remembered, if it is: command and answer travel together. */
+/** The stored reads are part of the command, so they count towards its size limit. */
 export function checkIdempotentSize(
   { checks, writes }: Work,
   { responseData }: IdempotentTransaction
@@ -433,11 +421,14 @@ export function checkIdempotentSize(
     bytes += write.key.length + (write.type === 'put' ? write.value.length : 0)
   }
   if (bytes <= TRANSACTION_BYTES_MAX) return undefined
-  const message = `${bytes} bytes to write and to show; ${TRANSACTION_BYTES_MAX} may be together`
-  return failure('too_large', `${message} in one transaction with an Idempotency-Key`)
+  const message = `the transaction reads and writes ${bytes} bytes`
+  return failure(
+    'too_large',
+    `${message}; with an Idempotency-Key the maximum is ${TRANSACTION_BYTES_MAX}. Split it`
+  )
 }
 
-/** The answer that the idempotency key of `request` stands for. */
+/** Rebuilds the outcome from the result stored under the idempotency key. */
 export function replayOutcome(
   request: TransactionRequest,
   outcome: StoredOutcome
@@ -448,7 +439,9 @@ export function replayOutcome(
     return decodeOutcome(request, outcome, result)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
-    return failedOutcome(failure('internal', `what is kept of it cannot be read: ${error.message}`))
+    return failedOutcome(
+      failure('internal', `the stored result of the transaction is malformed: ${error.message}`)
+    )
   }
 }
 
@@ -462,13 +455,15 @@ function decodeOutcome(
   if (stored.rejection !== undefined) return failedOutcome(rejectionFailure(stored.rejection))
   const steps = stored.failed.length === 0 ? request.steps : request.otherwise
   const keys = distinct(readsOf(steps))
-  if (keys.length !== stored.records.length) throw new Malformed('reads of other keys')
+  if (keys.length !== stored.records.length)
+    throw new Malformed('the number of stored reads does not match the request')
   const reads = new Map(keys.map((key, i) => [nameOfKey(key), { record: stored.records[i] }]))
   const writes = writesOf(steps)
   const remaining = new Map(votes.map((vote) => [vote.group, vote.results.values()]))
   const writeResults = writes.map(({ key }): KeyResult => {
     const next = remaining.get(groupOf(key, partitions))?.next()
-    if (next === undefined || next.done) throw new Malformed('votes of other writes')
+    if (next === undefined || next.done)
+      throw new Malformed('the stored votes do not match the writes')
     return next.value
   })
   return {
@@ -481,7 +476,6 @@ function decodeOutcome(
   }
 }
 
-/** How a transaction ends that no repetition helps. */
 export function rejectionFailure(code: RejectionCode): Failure {
   return failure(code, CODES[code].advice)
 }
@@ -491,9 +485,12 @@ function failedOutcome(why: Failure): TransactionOutcome {
 }
 
 /**
- * Layout: version u8 · refusal u8, 0: none · count, indexes of conditions varints · count, groups
- * and their indexes varints · of each key read: 0 u8, or 1 or 2 u8, 4 more with attributes ·
- * revision · of 2: ms left, varints · attributes, if it has some · value with its length.
+ * Layout, in varints unless noted:
+ * - version u8, rejection u8 (0 for none)
+ * - count, indexes of the failed conditions
+ * - count, pairs of group and applied index
+ * - count, records: kind u8 (0 for an absent key, which has no further fields), revision, remaining
+ *   ms if EXPIRING, attributes if HAS_ATTRIBUTES, length and value
  */
 function encodeStoredReads(
   steps: readonly TransactionStep[],
@@ -536,7 +533,7 @@ function decodeStoredReads(bytes: Uint8Array): DecodedReads {
   if (reader.u8() !== VERSION) throw new Malformed('unknown version')
   const code = reader.u8()
   const rejection = code === 0 ? undefined : REJECTION_CODES[code - 1]
-  if (code !== 0 && rejection === undefined) throw new Malformed('unknown refusal')
+  if (code !== 0 && rejection === undefined) throw new Malformed(`unknown rejection code ${code}`)
   const indexes = readList(reader, TRANSACTION_OPERATIONS_MAX, () => reader.varint())
   const groups = readList(reader, TRANSACTION_GROUPS_MAX, () => {
     return { group: reader.varint(), applied: reader.varint() }
@@ -550,7 +547,7 @@ function readRecord(reader: ByteReader): ReadRecord | undefined {
   const kind = reader.u8()
   if (kind === 0) return undefined
   const expiry = kind & ~HAS_ATTRIBUTES
-  if (expiry !== PRESENT && expiry !== EXPIRING) throw new Malformed('unknown kind of record')
+  if (expiry !== PRESENT && expiry !== EXPIRING) throw new Malformed(`unknown record kind ${kind}`)
   const revision = reader.varint()
   const remaining = expiry === EXPIRING ? { expiresInMs: reader.varint() } : {}
   const more = kind & HAS_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}
@@ -559,16 +556,15 @@ function readRecord(reader: ByteReader): ReadRecord | undefined {
 
 function readList<T>(reader: ByteReader, max: number, read: () => T): readonly T[] {
   const count = reader.varint()
-  if (count > max) throw new Malformed(`${count} of what may be ${max}`)
+  if (count > max) throw new Malformed(`a list has ${count} items; the maximum is ${max}`)
   return Array.from({ length: count }, read)
 }
 
-/** Nobody waits longer for what is only to tell how far a group was. */
 const OBSERVE_TIMEOUT_MS = 1_000
 
 /**
- * How far the groups of `keys` are, for the session of who was refused by what stands there. Groups
- * that do not answer in time are left out: a refusal is certain, and must not wait for them.
+ * Reads the applied indexes of the groups of `keys`. Slow groups are omitted, so that they do not
+ * delay a rejection that is already certain.
  */
 export function observeGroups(
   loop: RetryLoop,
@@ -596,25 +592,31 @@ export function observeGroups(
   }
 }
 
-/** The memory is kept for minutes: to come back at once is of no use. */
+/** Idempotency keys are stored for minutes, so an early retry would fail again. */
 const FULL_RETRY_MS = 10_000
 
-/** What a caller hears of a request with an idempotency key that surely did not run. */
 export function notRunFailure(why: NotRunReason): Failure {
   switch (why) {
     case 'reused':
       return failure('idempotency_reused', CODES.idempotency_reused.advice)
     case 'full':
       return {
-        ...failure('overloaded', 'the memory for idempotency keys is full'),
+        ...failure(
+          'overloaded',
+          'the partition cannot store more idempotency keys, so the request was not run. Retry ' +
+            `in ${FULL_RETRY_MS / 1_000} s`
+        ),
         retryAfterMs: FULL_RETRY_MS
       }
     case 'late':
       return failure(
         'unavailable',
-        `it could not be run within ${IDEMPOTENT_REQUEST_TTL_MS / 1_000} s`
+        `the request could not be run within ${IDEMPOTENT_REQUEST_TTL_MS / 1_000} s; retry it`
       )
     case 'early':
-      return failure('unavailable', 'the clocks of the nodes differ by minutes; set them right')
+      return failure(
+        'unavailable',
+        'the clocks of the nodes differ by minutes; synchronize them, then retry'
+      )
   }
 }

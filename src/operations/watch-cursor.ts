@@ -6,19 +6,19 @@ import {
 } from '../protocol/ids.ts'
 import { LOG_NUMBER_MAX } from '../protocol/limits.ts'
 
-// Where a watch stands, as text:
+// The text format of a watch cursor:
 //
-//   1-CLUSTER-P-PLACE.PLACE.…     of all P partitions, in their order
-//   1-CLUSTER-P-i_PLACE           of partition i alone
+//   1-CLUSTER-P-POS.POS.…     all P partitions, in order
+//   1-CLUSTER-P-i_POS         partition i only
 //
-// 1 is the version, CLUSTER the first 8 digits of the cluster's id, numbers are in base 36. A place
-// is the position up to which all was told; or POSITION~COUNT: of the changes of that position, and
-// of nothing behind it, so many were told, counted over all keys.
+// 1 is the version, CLUSTER the first 8 digits of the cluster id; numbers are in base 36. POS is
+// the last fully delivered position, or POSITION~COUNT if delivery stopped after the first COUNT
+// changes of POSITION. COUNT includes changes of keys outside the watched span.
 
-/** Up to which of the changes of one group all was told. */
+/** How far the changes of one group have been delivered. */
 export interface WatchPosition {
   readonly position: number
-  /** Of the changes at `position`; undefined: all of them. */
+  /** The number of changes delivered at `position`; undefined if all were. */
   readonly count?: number
 }
 
@@ -28,21 +28,18 @@ const BASE = 36
 const CURSOR_PATTERN = /^1-([0-9a-f]{8})-([0-9a-z]{1,6})-([0-9a-z._~]+)$/
 const POSITION_PATTERN = /^([0-9a-z]{1,11})(?:~([0-9a-z]{1,6}))?$/
 
-/** What is watched: one partition, or all. */
 export interface WatchScope {
   readonly clusterId: ClusterId
   readonly partitions: number
-  /** In ascending order: one group, or those of all partitions. */
+  /** One group, or the groups of all partitions in ascending order. */
   readonly groups: readonly GroupId[]
 }
 
-/** What stands in a cursor for one group. */
 export function formatPosition({ position, count }: WatchPosition): string {
   const whole = position.toString(BASE)
   return count === undefined ? whole : `${whole}~${count.toString(BASE)}`
 }
 
-/** `places`: the text of each group, in their order. */
 export function formatCursor(scope: WatchScope, positions: readonly string[]): string {
   const { clusterId, partitions, groups } = scope
   const head = `${VERSION}-${clusterId.slice(0, CLUSTER_DIGITS)}-${partitions.toString(BASE)}-`
@@ -51,20 +48,21 @@ export function formatCursor(scope: WatchScope, positions: readonly string[]): s
   return `${head}${partitionOfGroup(first).toString(BASE)}_${positions[0]}`
 }
 
-/** Where `cursor` says that a watch of `watched` stands; else what is wrong with it, in words. */
+/** Returns an error message if the cursor is not valid for `scope`. */
 export function parseCursor(
   cursor: string,
   scope: WatchScope
 ): ReadonlyMap<GroupId, WatchPosition> | string {
   const [, cluster, count = '', rest = ''] = CURSOR_PATTERN.exec(cursor) ?? []
-  if (cluster === undefined) return 'it is no cursor as a watch gives them'
+  if (cluster === undefined) return 'the cursor is malformed; pass a cursor returned by a watch'
   const { clusterId, partitions, groups } = scope
   if (!clusterId.startsWith(cluster) || Number.parseInt(count, BASE) !== partitions) {
-    return 'it is of another cluster'
+    return 'the cursor belongs to another cluster'
   }
   const positions = parsePositions(rest, partitions)
-  if (positions === undefined) return 'it is no cursor as a watch gives them'
-  if (groups.some((group) => !positions.has(group))) return 'it is of a watch of other keys'
+  if (positions === undefined) return 'the cursor is malformed; pass a cursor returned by a watch'
+  if (groups.some((group) => !positions.has(group)))
+    return 'the cursor belongs to a watch of other keys'
   return positions
 }
 

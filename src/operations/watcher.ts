@@ -21,41 +21,34 @@ import {
   type WatchScope
 } from './watch-cursor.ts'
 
-/** What a watch rests on. A ClientDriver is one. */
 export interface WatchContext extends Pick<CallContext, 'call' | 'clock' | 'timers' | 'random'> {
-  /** What is known of the cluster. */
   readonly view: ClusterView | undefined
 }
 
 export interface WatchSpec {
   readonly span: KeySpan
-  /** Those that hold keys of the span, in ascending order, of so many partitions: one, or all. */
+  /** The groups that store the span: one, or all in ascending order. */
   readonly groupsOf: (partitions: number) => readonly GroupId[]
-  /** Absent: from now on. */
+  /** The cursor to resume from. By default the watch starts now. */
   readonly from?: string | undefined
-  /** For the beginning. */
+  /** Applies only to starting the watch. */
   readonly timeoutMs: number
-  /** Asked before others. */
   readonly preferredNode?: NodeId | undefined
 }
 
-/** What a watch tells, and where it stands after that. */
+/** `cursor` resumes the watch after this item. */
 export type WatchItem =
   | { readonly type: 'change'; readonly change: WatchedChange; readonly cursor: string }
   | { readonly type: 'progress'; readonly cursor: string }
 
-/** A watch as whoever reads it has it. */
 export type OpenWatch = Pick<Watcher, 'start' | 'take' | 'failure' | 'close'>
 
-/**
- * The node may keep a question for so long when nothing happens; and beyond that: one that is
- * silent for longer is taken for dead.
- */
+/** A node may hold an idle poll for `holdMs`; the poll times out `graceMs` later. */
 const POLL_TIMES = { holdMs: 2_000, graceMs: 3_000 }
-/** Of the time to begin, what one node may take. */
+/** The share of the start timeout that one node may use up. */
 const START_SHARE = 1 / 4
 const START_MS_MIN = 250
-/** No other node would answer anything else. */
+/** Errors that every other node would return too. */
 const FINAL_CODES: readonly string[] = [
   'closed',
   'invalid_argument',
@@ -64,26 +57,24 @@ const FINAL_CODES: readonly string[] = [
 ]
 const COMPACTED = failure('compacted', CODES.compacted.advice)
 const PAGE_BYTES = 256 * 1024
-/** With more that was not read nothing is asked for. */
+/** Polling pauses while this many bytes are buffered. */
 const BUFFER_BYTES = 256 * 1024
-/** Half of what is promised. */
+/** Half of the documented maximum interval between progress items. */
 const PROGRESS_MS = 5_000
-/** While nobody can tell how a group goes on, it is looked at again so often. */
+/** The retry interval while no replica of a group can be polled. */
 const IDLE_RETRY_MS = 100
 const POSITIONS_IN_FLIGHT_MAX = 64
 
-/** A change that was not told yet. */
 interface BufferedChange {
   readonly feed: GroupFeed
   readonly change: WatchedChange
   readonly bytes: number
-  /** What the cursor of its lane says after it. */
   readonly positionAfter: WatchPosition
 }
 
 /**
- * One watch, over all groups it concerns (docs/watch.md): asks one node after the other, keeps what
- * came until it is taken, and goes on where that ends. Synchronous.
+ * Long-polls one replica of each watched group, buffers the changes until they are taken, and fails
+ * over to other replicas.
  */
 export class Watcher {
   readonly #context: WatchContext
@@ -95,7 +86,7 @@ export class Watcher {
   #buffer: BufferedChange[] = []
   #taken = 0
   #bufferedBytes = 0
-  /** Lanes of which an answer is awaited. */
+  /** The number of feeds with a poll in flight. */
   #inFlight = 0
   #pageCount = 0
   readonly #calls = new Set<Cancel>()
@@ -107,10 +98,10 @@ export class Watcher {
   #stopRetry: Cancel = () => {}
   #isRetryScheduled = false
   #startDeadline = 0
-  /** Whoever takes looks at what is left by itself. */
+  /** Suppresses `onReadable` during `take`. */
   #isTaking = false
 
-  /** `onNews`: there may be something to take, or it has failed; called at any time. */
+  /** `onReadable` signals that an item or a failure may be available. */
   constructor(context: WatchContext, spec: WatchSpec, onReadable: () => void) {
     this.#context = context
     this.#spec = spec
@@ -118,12 +109,12 @@ export class Watcher {
     this.#picker = new NodePicker(spec.preferredNode, context.random)
   }
 
-  /** Why there is no more; once all that came before was taken. */
+  /** Undefined until all changes before the failure have been taken. */
   get failure(): Failure | undefined {
     return this.#taken < this.#buffer.length ? undefined : this.#failure
   }
 
-  /** Where all stands that was taken. Requires: something was. */
+  /** The position after the last item taken. Requires that an item was taken. */
   get cursor(): string {
     const scope = this.#scope
     if (scope === undefined) return ''
@@ -137,7 +128,7 @@ export class Watcher {
     this.#startDeadline = this.#context.clock.monotonic() + this.#spec.timeoutMs
     const { map } = this.#context.view ?? {}
     if (map === undefined) {
-      this.#fail(failure('unavailable', 'no cluster map yet'))
+      this.#fail(failure('unavailable', 'the cluster map is not known yet; retry shortly'))
       return
     }
     const { partitions } = map.settings
@@ -158,7 +149,7 @@ export class Watcher {
     this.#pollAll()
   }
 
-  /** The next item; undefined: there is none yet, and news will come, or a failure. */
+  /** Returns undefined if no item is available yet. */
   take(): WatchItem | undefined {
     if (this.#isProgressDue) return this.#progress()
     const next = this.#buffer[this.#taken]
@@ -181,7 +172,7 @@ export class Watcher {
     return item
   }
 
-  /** Asks for nothing more. Nothing is called afterwards. */
+  /** Cancels all polls; `onReadable` is not called afterwards. */
   close(): void {
     this.#isDone = true
     this.#stopProgress()
@@ -201,7 +192,7 @@ export class Watcher {
     return { type: 'progress', cursor: this.cursor }
   }
 
-  /** Where each group stands now, as strong reads tell. */
+  /** Reads the current position of each group from its leader. */
   #fetchPositions(groups: readonly GroupId[]): void {
     const positions = new Map<GroupId, number>()
     let next = 0
@@ -235,14 +226,14 @@ export class Watcher {
     this.#notify()
   }
 
-  /** One node that is silent must leave time to ask the others. */
+  /** Shortened, so that an unresponsive node leaves time to try the others. */
   get #startPollTimes(): typeof POLL_TIMES {
     const shareMs = (this.#spec.timeoutMs * START_SHARE) / 2
     const graceMs = Math.ceil(Math.min(Math.max(shareMs, START_MS_MIN), POLL_TIMES.graceMs))
     return { holdMs: Math.floor(Math.min(shareMs, POLL_TIMES.holdMs)), graceMs }
   }
 
-  /** Asks for all groups that nobody is asked for, as far as there is room. */
+  /** Polls every idle feed, unless the buffer is full. */
   #pollAll(): void {
     if (this.#isDone || this.#failure !== undefined || this.#bufferedBytes >= BUFFER_BYTES) return
     const now = this.#context.clock.monotonic()
@@ -255,7 +246,7 @@ export class Watcher {
     for (const { node } of this.#feeds) if (node !== undefined) serving.add(node)
     let isIdle = false
     for (const feed of this.#feeds) {
-      // A beginning is answered at once: whoever is known has to wait for the others.
+      // Polls return immediately during the start, so polling a confirmed feed would spin.
       if (feed.isInFlight || (feed.isConfirmed && !this.#isStarted)) continue
       feed.node ??= this.#choose(feed, serving, now)
       const { node } = feed
@@ -272,7 +263,6 @@ export class Watcher {
     if (isIdle) this.#scheduleRetry()
   }
 
-  /** Why it did not begin in time. */
   #startFailure(now: number): Failure {
     const unavailableMs = this.#spec.timeoutMs * START_SHARE
     const isAnyCompacted = this.#feeds.some((feed) => {
@@ -281,13 +271,16 @@ export class Watcher {
       )
     })
     if (isAnyCompacted) return COMPACTED
-    return failure('unavailable', 'a partition of the watch has no replica that can tell')
+    return failure(
+      'unavailable',
+      'no replica of a watched partition is reachable and up to date; retry from the last cursor'
+    )
   }
 
   #choose(feed: GroupFeed, serving: ReadonlySet<NodeId>, now: number): NodeId | undefined {
     const members = this.#membersOf(feed.group)
     if (isCompacted(feed, members, { now })) {
-      probe('client: nobody remembers how a watch goes on')
+      probe('operations: all replicas have compacted the position of a watch')
       this.#fail(COMPACTED)
       return undefined
     }
@@ -299,7 +292,6 @@ export class Watcher {
     return placement?.members.map(({ node }) => node) ?? []
   }
 
-  /** Somebody may know more by then. */
   #scheduleRetry(): void {
     if (this.#isRetryScheduled || this.#isDone) return
     this.#isRetryScheduled = true
@@ -310,14 +302,14 @@ export class Watcher {
   }
 
   #poll(node: NodeId, planned: readonly GroupFeed[]): void {
-    // An answer to the one before may have come at once, and planned anew.
+    // A previous poll may have completed synchronously and polled these feeds already.
     const feeds = planned.filter((feed) => !feed.isInFlight && feed.node === node)
-    // Who was told least lately comes first: an answer may be full before all have their turn.
+    // Least recently served first, because the reply may fill up before it covers all feeds.
     feeds.sort((a, b) => a.lastPage - b.lastPage)
     const [first] = feeds
     if (first === undefined || this.#failure !== undefined) return
     const { span } = this.#spec
-    // Whether a cursor can be gone on from has to be known of all groups, before the first change.
+    // No change is fetched until every group has confirmed that it can resume from the cursor.
     const bytesMax = this.#isStarted ? PAGE_BYTES : 0
     const { holdMs, graceMs } = this.#isStarted ? POLL_TIMES : this.#startPollTimes
     const positions = feeds.map(({ group, after }) => ({ group, after }))
@@ -341,7 +333,7 @@ export class Watcher {
       this.#fail(outcome.failure)
       return
     }
-    probe('client: a watch turns to another node')
+    probe('operations: a watch fails over to another node')
     const now = this.#context.clock.monotonic()
     for (const feed of feeds) recordMiss(feed, node, 'silent', now)
   }
@@ -354,7 +346,9 @@ export class Watcher {
       if (feed === undefined) continue
       if (page.verdict === 'ok') this.#bufferPage(feed, page)
       else if (page.verdict === 'ahead') {
-        const message = 'from: it is ahead of the cluster: of another one, or of one put back'
+        const message =
+          'from: the cursor is ahead of the cluster, which may have been restored or replaced. ' +
+          'Start a new watch'
         this.#fail(failure('invalid_argument', message))
       } else recordMiss(feed, node, page.verdict, now)
     }
@@ -367,7 +361,7 @@ export class Watcher {
     if (changes.length > 0) feed.lastPage = ++this.#pageCount
     for (const [i, change] of changes.entries()) {
       const { position, ordinal, key, value } = change
-      // Told by an earlier watch that ended in the middle of a transaction.
+      // Already delivered by an earlier watch that stopped in the middle of a transaction.
       if (position === feed.after + 1 && ordinal < feed.skip) continue
       const next = changes[i + 1]
       const isLastOfPosition = next?.position !== position
@@ -418,40 +412,36 @@ export class Watcher {
   }
 }
 
-/** One group of a watch. */
+/** The state of a watch for one group. */
 export interface GroupFeed {
   readonly group: GroupId
-  /** All behind this is asked for. */
+  /** The next poll requests the changes after this position. */
   after: number
-  /** Of the changes at `asked + 1`, so many were told before, by an earlier watch. */
+  /** The number of changes at `after + 1` that an earlier watch has delivered. */
   skip: number
-  /** What its cursor says. */
   cursorPart: string
-  /** Changes of it that were not told yet. */
   buffered: number
-  /** Who is asked for it; undefined: nobody yet. */
   node: NodeId | undefined
-  /** An answer is awaited. */
   isInFlight: boolean
-  /** When changes of it came last, in turns. */
+  /** The sequence number of the last page with changes. */
   lastPage: number
-  /** Some replica told how it goes on from where it was. */
+  /** A replica has confirmed that it can resume from the starting position. */
   isConfirmed: boolean
-  /** Who could not tell since somebody could. */
+  /** The replicas that failed to serve this feed since the last successful poll. */
   readonly misses: Map<NodeId, Miss>
 }
 
 interface Miss {
   readonly verdict: Exclude<WatchVerdict, 'ok' | 'ahead'> | 'silent'
-  /** It is asked again from then on. */
+  /** The replica is not polled before this time. */
   readonly until: number
   readonly since: number
 }
 
 const MISS_RETRY_MS = 400
 /**
- * Who was of no use for so long, while others of a group that has a leader forgot, is waited for no
- * more: a replica that only had to hear of that leader would have.
+ * How long to wait for unavailable replicas once another has reported `compacted`. That report
+ * implies a leader, and this is enough time for a healthy replica to find it.
  */
 const UNAVAILABLE_MS = 3_000
 
@@ -471,7 +461,6 @@ export function newFeed(group: GroupId, start: WatchPosition): GroupFeed {
   }
 }
 
-/** `node` cannot tell how `lane` goes on, for now. */
 export function recordMiss(
   feed: GroupFeed,
   node: NodeId,
@@ -479,14 +468,14 @@ export function recordMiss(
   now: number
 ): void {
   const before = feed.misses.get(node)
-  // Who forgot says so when it has a leader: until then others waited for one as well.
+  // Only a replica with a leader reports `compacted`, so the wait for the others starts now.
   const isNewlyCompacted = verdict === 'compacted' && before?.verdict !== verdict
   const since = isNewlyCompacted ? now : (before?.since ?? now)
   feed.misses.set(node, { verdict, until: now + MISS_RETRY_MS, since })
   feed.node = undefined
 }
 
-/** Nobody of `members` remembers how it goes on, or will tell in time: see AWAY_MS. */
+/** Whether some replica has compacted the position, and all others have too or are unavailable. */
 export function isCompacted(
   { misses }: GroupFeed,
   members: readonly NodeId[],
@@ -507,7 +496,7 @@ export function isCompacted(
   )
 }
 
-/** Who is to be asked for what; each watch begins with another node. */
+/** Chooses the replica to poll. A random offset spreads watches over the nodes. */
 export class NodePicker {
   readonly #preferredNode: NodeId | undefined
   readonly #offset: number
@@ -517,10 +506,7 @@ export class NodePicker {
     this.#offset = random.below(0x1_0000)
   }
 
-  /**
-   * One of `members`, of whom `serving` tell something else already; undefined: all of them were
-   * asked of late.
-   */
+  /** Prefers nodes that are `serving` other feeds. Returns undefined if all failed recently. */
   choose(
     { misses }: GroupFeed,
     members: readonly NodeId[],
@@ -529,7 +515,6 @@ export class NodePicker {
   ): NodeId | undefined {
     const eligible = members.filter((node) => (misses.get(node)?.until ?? 0) <= now)
     if (eligible.length < 2) return eligible[0]
-    // Who was not asked yet knows no less than who could not tell a moment ago.
     const untried = eligible.filter((node) => !misses.has(node))
     const from = untried.length > 0 ? untried : eligible
     if (this.#preferredNode !== undefined && from.includes(this.#preferredNode))

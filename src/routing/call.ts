@@ -13,24 +13,24 @@ import type { TimerEntry } from './timer-queue.ts'
 import type { Plan } from './transaction-plan.ts'
 import type { CallOperation, ClientInput, MinApplied } from './types.ts'
 
-/** A request sent on a link that stands, and not answered. */
+/** A request that is waiting for its reply. */
 export interface SentRequest {
   readonly id: number
   readonly node: NodeId
-  /** The linked node that it was sent to: `node`, or one that sends it on. */
+  /** The next hop: `node` itself, or a relay. */
   readonly link: NodeId
   readonly owner: Call | Fetch
   readonly sentAt: number
 }
 
 /**
- * - `waiting`: would be sent if there were a way: a map, a basis, a link, a leader.
- * - `sent`: at least one copy is on its way.
- * - `resting`: refused; sent again at `resumeAt`.
+ * - `waiting`: needs a map, an applied index, a link or a leader.
+ * - `sent`: at least one copy is in flight.
+ * - `backoff`: will be retried at `resumeAt`.
  */
-export type CallState = 'waiting' | 'sent' | 'resting'
+export type CallState = 'waiting' | 'sent' | 'backoff'
 
-/** A call without an answer. */
+/** An operation in progress. Each request sent for it, first or retry, is called a copy. */
 export interface Call extends TimerEntry {
   readonly type: 'call'
   readonly id: number
@@ -39,75 +39,71 @@ export interface Call extends TimerEntry {
   readonly deadline: number
   readonly trace: string
   readonly principal: string
-  /** It is not refused on this side any more. */
   readonly admitted: boolean
   readonly queues: boolean
   state: CallState
-  /** Undefined until there is a map. Of a transaction: that of its anchor. */
+  /** Undefined until the map is known. For a transaction, the route of its anchor. */
   route: GroupRoute | undefined
-  /** Of a transaction, once there is a map. */
   plan: Plan | undefined
-  /** What every copy carries; made with the first one, never changed by a retry. */
+  /** Encoded once, so that all copies are identical. */
   body: Uint8Array | undefined
-  /** Of a mutation, from its first copy on. */
+  /** Set when a mutation is first sent. */
   ticket: Ticket | undefined
   copies: SentRequest[]
-  /** A copy was handed over whose fate nobody tells us: only an answer can say what happened. */
+  /** A copy was lost or its outcome is unknown, so the mutation may have been applied. */
   inDoubt: boolean
-  /** Refusals so far. */
   attempt: number
   rejection: Reply | undefined
   resumeAt: number
-  /** No answer by then: try another way. */
+  /** After this time without a reply, a copy is also sent to another node. */
   hedgeMs: number
   hedgeAt: number
-  /** Tells a read of any replica apart from others that could go to the same nodes. */
+  /** Spreads follower reads over replicas with equal latency. */
   readonly randomOffset: number
-  /** Replicas that would not answer this read, since it last rested. */
+  /** The replicas that have rejected this read since its last back-off. */
   rejectedBy: readonly NodeId[]
 }
 
-/** What is known of the way to one group. */
+/** The leader cache entry of one group. */
 export interface GroupRoute extends TimerEntry {
   readonly type: 'route'
   readonly group: GroupId
-  /** A belief. */
+  /** May be out of date. */
   leader: NodeId | undefined
-  /** The leader owes an answer for long: other opinions are welcome. */
+  /** The leader is unresponsive, so hints from other nodes may replace it. */
   isSuspect: boolean
-  /** While no leader is known only this copy asks for one; the others wait for what it learns. */
+  /** While the leader is unknown, only this request is sent; other calls wait for its reply. */
   probe: SentRequest | undefined
-  /** Failed attempts to find the leader, in a row. */
+  /** Consecutive failures to find the leader. */
   redirects: number
-  /** Nothing is sent to the leader before. */
+  /** No request is sent to the leader before this time. */
   notBefore: number
-  /** Which member is asked next. */
+  /** Selects the member to probe next. */
   cursor: number
-  /** The highest applied index heard of: the basis of what is sent next. */
+  /** The highest applied index seen. It must be known before a mutation is encoded. */
   knownApplied: number | undefined
   appliedFetch: Fetch | undefined
-  /** What this machine's callers have seen: the floor of its session reads. */
+  /** The highest applied index behind any result returned; session reads require at least this. */
   minApplied: number
-  /** See Floor; of this machine's callers, too. */
   observedExpiry: ObservedExpiry | undefined
-  /** Who answered with that index: it is as far for sure. */
+  /** A node known to have applied `minApplied`. */
   minAppliedNode: NodeId | undefined
-  /** When links to the members were last seen to, for reads of the nearest one. */
+  /** When all members were last dialled for follower reads. */
   dialledAt: number
   readonly waiting: Set<Call>
-  /** Transactions that have a part here, and cannot be encoded before the basis is known. */
+  /** Transactions that involve this group and are waiting for its `knownApplied`. */
   readonly unencoded: Set<Call>
 }
 
-/** Fetches what calls need: the cluster map, or the basis of a group. */
+/** A background fetch of the applied index of `route`, or of the cluster map if there is none. */
 export interface Fetch extends TimerEntry {
-  readonly type: 'errand'
+  readonly type: 'fetch'
   readonly route: GroupRoute | undefined
   request: SentRequest | undefined
   attempt: number
 }
 
-/** What a call costs a node. */
+/** Each class is throttled separately. */
 export type LoadClass = 'get' | 'mutate' | 'scan'
 
 export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
@@ -134,17 +130,14 @@ export function isMutation({ operation }: Call): boolean {
 const EMPTY = new Uint8Array(0)
 const NO_MINIMUM: MinApplied = { applied: 0 }
 
-/** What a read of keys promises; whatever else there is, the strongest. */
 export function consistencyOf(operation: CallOperation): Consistency {
   return operation.kind === 'get' || operation.kind === 'scan' ? operation.consistency : 'strong'
 }
 
-/** Whether only the leader can answer. */
 export function needsLeader({ operation }: Pick<Call, 'operation'>): boolean {
   return operation.kind !== 'watch' && consistencyOf(operation) === 'strong'
 }
 
-/** What no answer to a `session` read of this group may be older than. */
 export function minAppliedOf(
   operation: CallOperation,
   { group, minApplied, observedExpiry }: GroupRoute
@@ -155,7 +148,7 @@ export function minAppliedOf(
     : (byGroup.get(group) ?? NO_MINIMUM)
 }
 
-/** The key that places an operation; undefined for those that name their group. */
+/** The routing key; undefined if the operation has none. */
 export function keyOf(operation: Operation): Uint8Array | undefined {
   switch (operation.type) {
     case 'tick':
@@ -175,14 +168,14 @@ export function keyOf(operation: Operation): Uint8Array | undefined {
       return operation.key
     case 'renew':
     case 'expire':
-      // All places are of one group.
+      // All entries belong to the same group.
       return operation.entries[0]?.key
     default:
       return undefined
   }
 }
 
-/** Whether its answer may take as long as it likes: nobody is suspect for that. */
+/** A long poll may stay unanswered for any time, even on a healthy node. */
 export function isLongPoll({ operation }: Call): boolean {
   return operation.kind === 'await-grant'
 }
@@ -192,31 +185,37 @@ export function mayApply(call: Call): boolean {
   return isMutation(call) && (call.inDoubt || call.copies.length > 0)
 }
 
-/** The end of a call whose deadline passed. `situation`: what stood in the way, if known. */
+/** `problem` describes the state of the connections, and may be empty. */
 export function deadlineFailure(call: Call, problem: string): Failure {
-  // What is left for a call of a transaction is no whole number.
+  // The remaining time of a transaction is fractional.
   const within = `within ${Math.round(call.timeoutMs)} ms`
   const last = describeLastError(call, problem)
-  if (mayApply(call)) return unknownOutcome(`no answer ${within}${last}`)
+  if (mayApply(call)) return unknownOutcome(`no reply arrived ${within}${last}`)
   if (call.rejection?.code === 'overloaded') {
-    return { ...failure('overloaded', `refused ${within}${last}`), ...retryAfter(call.rejection) }
+    return {
+      ...failure('overloaded', `the request was not accepted ${within}${last}`),
+      ...retryAfter(call.rejection)
+    }
   }
   const isUnanswered = call.copies.length > 0 && call.rejection === undefined
-  if (isUnanswered) return withAdvice('timeout', `no answer ${within}`)
-  return withAdvice('unavailable', `no node could serve it ${within}${last}`)
+  if (isUnanswered) return withAdvice('timeout', `no reply arrived ${within}`)
+  return withAdvice('unavailable', `no node could serve the request ${within}${last}`)
 }
 
-/** The end of a call that no repetition can help, by the refusal of one copy. */
 export function rejectionFailure(call: Call, reply: Reply): Failure {
   const code =
     reply.code !== '' && reply.code in CODES ? (reply.code as Failure['code']) : 'internal'
-  if (mayApply(call)) return unknownOutcome(`one copy was refused (${code}), another not answered`)
-  const message = code === reply.code ? CODES[code].advice : `refused: ${reply.code}`
+  if (mayApply(call))
+    return unknownOutcome(
+      `the write was sent more than once: one attempt was rejected (${code}), another got no reply`
+    )
+  const message =
+    code === reply.code ? CODES[code].advice : `the node rejected the request: ${reply.code}`
   const failed = failure(code, reply.message === '' ? message : reply.message)
   return code === 'overloaded' ? { ...failed, ...retryAfter(reply) } : failed
 }
 
-/** A request that did not leave this client. */
+/** A synthetic reply to a request that was not sent. */
 export function localOverload(message: string, waitMs: number): Reply {
   return {
     id: 0,
@@ -231,15 +230,14 @@ export function localOverload(message: string, waitMs: number): Reply {
   }
 }
 
-/** The refusal of a call that was not even sent: its node refused others like it a moment ago. */
 export function throttledReply(waitMs: number): Reply {
-  const message = `the node that serves this has too much to do. ${CODES.overloaded.advice}`
+  const message = `the node for this request is overloaded. ${CODES.overloaded.advice}`
   return localOverload(message, waitMs)
 }
 
-/** The end of a call whose caller left. Of writes, `timeout` would leave open what happened. */
+/** Only reads fail with `timeout`: that code does not say whether a write was applied. */
 export function cancelFailure(call: Call): Failure {
-  const reason = 'its caller stopped waiting'
+  const reason = 'the call was cancelled'
   if (mayApply(call)) return unknownOutcome(reason)
   return failure(isMutation(call) ? 'unavailable' : 'timeout', reason)
 }
@@ -255,22 +253,20 @@ function withAdvice(code: 'timeout' | 'unavailable', reason: string): Failure {
 function describeLastError(call: Call, problem: string): string {
   const { rejection } = call
   if (rejection === undefined) return problem === '' ? '' : ` (${problem})`
-  return ` (last: ${rejection.code}${rejection.message === '' ? '' : `, ${rejection.message}`})`
+  const { code, message } = rejection
+return ` (last error: ${code}${message === '' ? '' : `, ${message}`})`
 }
 
 function retryAfter(reply: Reply): { retryAfterMs?: number } {
   return reply.waitMs > 0 ? { retryAfterMs: reply.waitMs } : {}
 }
 
-/** An answer owed for so long makes us ask elsewhere, too. */
+/** The initial `Call.hedgeMs` of leader requests and of follower reads. */
 const HEDGE_MS = 1_000
-/** For a read that any replica answers: another one may be well. */
 const READ_HEDGE_MS = 200
-/** What waits for others is not answered sooner for being asked elsewhere. */
 const NEVER = Number.POSITIVE_INFINITY
 const NO_NODES: readonly NodeId[] = []
 
-/** A call as it begins, before anybody looked for its way. */
 export function newCall(
   input: ClientInput & { readonly type: 'call' },
   now: number,
@@ -308,13 +304,13 @@ export function newCall(
 }
 
 function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
-  // Nobody else is asked the same.
+  // Long polls are never hedged.
   if (operation.kind === 'watch') return timeoutMs
   if (operation.kind === 'await-grant') return NEVER
   return needsLeader({ operation }) ? HEDGE_MS : READ_HEDGE_MS
 }
 
-/** Undefined: it gets a number first. */
+/** Returns undefined for mutations, which need a sequence number before they are encoded. */
 function bodyOf(operation: CallOperation): Uint8Array | undefined {
   switch (operation.kind) {
     case 'get':

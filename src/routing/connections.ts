@@ -5,62 +5,57 @@ import { Relays } from './forwarding.ts'
 import { backOff } from './retry.ts'
 import type { ClientInput } from './types.ts'
 
-/** A dial without an answer for so long is taken for failed: longer than any transport tries. */
+/** Longer than the dial timeout of any transport. */
 const DIAL_TIMEOUT_MS = 10_000
 const SEED_DIALS_MAX = 3
-/** A seed that is silent for longer does not keep others from being dialled. */
+/** After this time, a pending dial no longer counts towards SEED_DIALS_MAX. */
 const SEED_WAIT_MS = 500
-/** A link that goes down sooner did not last. */
+/** A link that closes within this time is flapping. */
 const FLAP_MS = 1_000
 
 interface Dial {
-  /** Undefined: a seed, whose name we learn from the link. */
+  /** Undefined for a seed, whose node id is unknown until the link is up. */
   readonly node: NodeId | undefined
   failures: number
-  /** While it is being dialled: when to stop believing in it. Else: not again before. */
+  /** While dialling: the timeout. Otherwise: the end of the back-off. */
   until: number
   dialling: boolean
-  /** Why the last one came to nothing, for messages. */
+  /** Why the last dial failed, for error messages. */
   reason: string
   failure: DialInput['failure']
 }
 
 type DialInput = ClientInput & { readonly type: 'dial-failed' }
 
-/** What a node answers to a client that it will never serve. */
+/** Dial failures that no retry can fix. */
 export type Rejection = 'wrong-key' | 'wrong-cluster'
 
-/** Addresses named in a message. */
 const LISTED_ADDRESSES_MAX = 3
 
 interface LinkHistory {
   readonly upAt: number
-  /** Links in a row that did not last. */
+  /** The number of consecutive short-lived links. */
   flaps: number
-  /** Not dialled before. */
+  /** The node is not dialled before this time. */
   until: number
 }
 
-/**
- * How near a node is: `relayed` takes requests through another one, `dialling` will be followed by
- * news, `lost` by none before a while.
- */
+/** `relayed`: reachable through another node. `lost`: unreachable and not being dialled. */
 export type Reachability = 'linked' | 'relayed' | 'dialling' | 'lost'
 
-/** Which nodes have a link, and who is being called to get one. */
+/** Tracks the links to nodes, and dials with back-off. */
 export class Connections {
   readonly #links = new Set<NodeId>()
-  /** Of the last link to each node. */
   readonly #histories = new Map<NodeId, LinkHistory>()
   readonly #dials = new Map<string, Dial>()
   readonly relays: Relays
-  /** Some node rejected this client since it had a link. */
+  /** A node has rejected this client since a link last came up. */
   #isRejected = false
-  /** When it had a link last, or began to look for one. */
+  /** When a link last went down, or when the first dial began. */
   #linkedAt = Number.POSITIVE_INFINITY
   readonly #seeds: readonly string[]
   readonly #random: Random
-  /** Undefined: the links are kept by somebody else. */
+  /** Undefined inside a node, which manages the links itself. */
   readonly #dial: ((address: string) => void) | undefined
 
   constructor(
@@ -82,19 +77,18 @@ export class Connections {
     return this.#links.has(node)
   }
 
-  /** Whose link carries what is for `node`: its own, or that of the node that sends it on. */
+  /** The next hop for `node`: the node itself, or a relay. */
   linkTo(node: NodeId, now: number): NodeId {
     return this.#links.has(node) ? node : (this.relays.relayFor(node, now) ?? node)
   }
 
-  /** Those of `nodes` with a link; without any, those that are reached through another node. */
+  /** The linked nodes among `nodes`; if there are none, those reachable through a relay. */
   reachable(nodes: readonly NodeId[], now: number): readonly NodeId[] {
     const linked = nodes.filter((node) => this.#links.has(node))
     if (linked.length > 0 || this.#dial === undefined) return linked
     return nodes.filter((node) => this.relays.relayFor(node, now) !== undefined)
   }
 
-  /** `relays`: it sends on requests for nodes that are out of reach. */
   onLinkUp(node: NodeId, canRelay: boolean, now: number): void {
     this.#links.add(node)
     this.#isRejected = false
@@ -105,7 +99,7 @@ export class Connections {
     }
   }
 
-  /** A link that did not last is dialled again ever more slowly; one that did, at once. */
+  /** A flapping link is redialled with back-off, a stable one immediately. */
   onLinkDown(node: NodeId, now: number): void {
     this.#links.delete(node)
     this.#linkedAt = now
@@ -115,15 +109,15 @@ export class Connections {
       history.flaps = now - history.upAt < FLAP_MS ? history.flaps + 1 : 0
       history.until = history.flaps < 2 ? now : now + backOff(history.flaps, this.#random)
     }
-    // What was dialled while the link stood was passed over by the transport, and no news of it
-    // will come; a seed may be this node under another name.
+    // The transport silently ignores a dial to a linked node, so such dials must be failed here.
+    // Any seed may be that node.
     for (const dial of this.#dials.values()) {
       if (!dial.dialling || (dial.node !== node && dial.node !== undefined)) continue
       this.#fail(dial, now, 'link lost')
     }
   }
 
-  /** For messages: whom it tried to reach, and what came of it. */
+  /** The dialled addresses and their errors, as a suffix for error messages. */
   get dialErrors(): string {
     const dials = [...this.#dials].slice(0, LISTED_ADDRESSES_MAX)
     return dials
@@ -133,7 +127,7 @@ export class Connections {
       .join('')
   }
 
-  /** Addresses of nodes without a link, with what came of the last dial; not of nodes in `down`. */
+  /** The addresses that could not be dialled, each with its error. */
   unreachableAddresses(downNodes: readonly NodeId[]): readonly string[] {
     const addresses: string[] = []
     if (this.#links.size === 0) return addresses
@@ -151,27 +145,26 @@ export class Connections {
     this.#fail(dial, now, reason)
     dial.failure = failure
     this.#isRejected ||= failure === 'wrong-key' || failure === 'wrong-cluster'
-    // A node that lost its disk, or another cluster: whoever is there says which.
+    // The node lost its disk or belongs to another cluster. Dial without the id to find out.
     const [bare = address] = address.split('/p2p/')
     if (failure === 'wrong-peer' && dial.node !== undefined && this.#canDial(bare, now)) {
       this.#start([bare], undefined, now)
     }
   }
 
-  /** Whether every seed was dialled since the last link, and none of them answers. */
   get haveAllSeedsFailed(): boolean {
     if (this.#links.size > 0) return false
     return this.#seeds.every((seed) => this.#dials.get(seed)?.dialling === false)
   }
 
-  /** Whether `rejection` may have something to say. */
+  /** A cheap precondition of `rejection`. */
   get isRejected(): boolean {
     return this.#isRejected && this.#links.size === 0
   }
 
   /**
-   * Why no node will serve this client: every address where somebody answers says so. Addresses
-   * that are out of reach have `graceMs` since the last link to come back.
+   * Returns a rejection once every responding address has rejected this client. Unreachable
+   * addresses get `graceMs` after the last link to recover.
    */
   rejection(now: number, graceMs: number): Rejection | undefined {
     if (!this.#isRejected || this.#links.size > 0) return undefined
@@ -187,10 +180,7 @@ export class Connections {
     return isUndecided && now < this.#linkedAt + graceMs ? undefined : rejection
   }
 
-  /**
-   * Makes sure that somebody tries to reach `node`, at one of its addresses at a time. The way
-   * through another node is used for as long as there is no direct one.
-   */
+  /** Dials `node` if necessary, one address at a time. Uses a relay until there is a link. */
   connect(node: NodeId, addresses: readonly string[], now: number): Reachability {
     if (this.#links.has(node)) return 'linked'
     const isRelayed = this.relays.relayFor(node, now) !== undefined
@@ -207,15 +197,15 @@ export class Connections {
     if (fullAddresses.some((address) => this.#isDialling(address, now))) return 'dialling'
     const free = fullAddresses.filter((address) => this.#canDial(address, now))
     if (this.#start(free.slice(0, 1), node, now)) return 'dialling'
-    // With nobody linked the addresses of the map may all be old ones.
+    // Without any link, all addresses in the map may be out of date.
     if (this.#links.size === 0) {
-      probe('client: goes back to its seeds')
+      probe('routing: the client falls back to its seeds')
       this.dialSeeds(now)
     }
     return 'lost'
   }
 
-  /** Calls the next seeds, beginning anywhere: not all clients should lean on the first one. */
+  /** Starts at a random seed, to spread clients over the nodes. */
   dialSeeds(now: number): void {
     const free = this.#seeds.filter((seed) => this.#canDial(seed, now))
     const dialling = this.#seeds.filter((seed) => {

@@ -26,7 +26,6 @@ import { backOff, retryActionOf } from './retry.ts'
 import { Session } from './session.ts'
 import type { CallOperation, CallOutcome } from './types.ts'
 
-/** As what a call travels. */
 const REQUEST_KINDS = {
   get: 'get',
   scan: 'scan',
@@ -43,32 +42,29 @@ const REQUEST_KINDS = {
 } as const
 
 /**
- * A session that is left behind keeps its last results in the groups it was used in, for a million
- * entries and ten minutes: not many may be.
+ * Limits how often a session is abandoned, because its groups keep its last results for a million
+ * entries and ten minutes.
  */
 const RETIRE_EVERY_MS = 60_000
 
-/** With less of its time left a call is not sent any more: what became of it would be unknown. */
+/** A queued call with less of its timeout left is not sent: its outcome might stay unknown. */
 const REMAINING_SHARE_MIN = 1 / 4
 const QUEUED_TOO_LONG = failure(
   'overloaded',
-  `it waited too long for others to end. ${CODES.overloaded.advice}`
+  `the call waited too long behind other calls of this client. ${CODES.overloaded.advice}`
 )
 
-/** Moves calls from waiting to sent to resting to their end, and numbers the mutations. */
+/** Numbers, sends and completes calls; see `CallState`. */
 export class Dispatcher {
-  /** Those without an answer, by id. */
   readonly calls = new Map<number, Call>()
-  /** Of them, those that wait until others have ended, in the order they came. */
   readonly #line = new Set<Call>()
-  /** Of those that queue, how many were let in and have no answer. */
   #inside = 0
   readonly #deps: RouterDeps
   readonly #fetcher: Fetcher
   readonly #selector: ReplicaSelector
   readonly #unrouted = new Set<Call>()
   #session: Session
-  /** When a session may be left behind again. */
+  /** The session is not abandoned before this time. */
   #retireFrom = Number.NEGATIVE_INFINITY
 
   constructor(deps: RouterDeps, fetcher: Fetcher, selector: ReplicaSelector) {
@@ -78,19 +74,14 @@ export class Dispatcher {
     this.#session = new Session(deps.random)
   }
 
-  /** Of mutations first sent now. */
   get session(): SessionId {
     return this.#session.id
   }
 
-  /**
-   * Begins a call, at once if fewer than `insideMax` are under way: more would only wait at the
-   * nodes. Steps of transactions and locks do not queue: whoever is under way may wait for them.
-   */
   enter(call: Call, insideMax: number, now: number): void {
     this.calls.set(call.id, call)
     if (call.queues && this.#inside >= insideMax) {
-      probe('client: a call waits until others have ended')
+      probe('routing: a call waits for a slot')
       this.#line.add(call)
       this.#deps.timerQueue.set(call, call.deadline)
       return
@@ -98,19 +89,15 @@ export class Dispatcher {
     this.#letIn(call, now)
   }
 
-  /** Calls without an answer that did not queue. */
   get unqueued(): number {
     return this.calls.size - this.#line.size - this.#inside
   }
 
-  /** Whether some wait in line. */
   get hasLine(): boolean {
     return this.#line.size > 0
   }
 
-  /** Those who wait in line, as far as there is room. */
   enterMore(insideMax: number, now: number): void {
-    // Asked at each step: to begin with a set costs as much as was taken from its front.
     if (this.#inside >= insideMax || this.#line.size === 0) return
     for (const call of this.#line) {
       if (call.deadline - now < call.timeoutMs * REMAINING_SHARE_MIN) {
@@ -128,7 +115,7 @@ export class Dispatcher {
     this.route(call, now)
   }
 
-  /** Finds the group of a call; without a map it waits for one. */
+  /** Finds the group of a call and sends it. Waits for the cluster map if there is none. */
   route(call: Call, now: number): void {
     const { map } = this.#deps.leaders
     if (map === undefined) {
@@ -141,7 +128,7 @@ export class Dispatcher {
     this.send(call, call.route, now)
   }
 
-  /** Sends the call as soon as there is a way. */
+  /** Sends the call now, or as soon as the route allows. */
   send(call: Call, route: GroupRoute, now: number): void {
     call.state = 'waiting'
     call.hedgeAt = now + call.hedgeMs
@@ -150,17 +137,16 @@ export class Dispatcher {
     this.#trySend(call, route, now)
   }
 
-  /** Sends the call again after a wait. */
   retryLater(call: Call, now: number, waitMs = 0): void {
-    call.state = 'resting'
+    call.state = 'backoff'
     call.route?.waiting.delete(call)
     call.resumeAt = now + Math.max(waitMs, backOff(call.attempt++, this.#deps.random))
     this.schedule(call)
   }
 
-  /** Sets the alarm of a call by its state. */
+  /** Sets the timer for the call's next retry, hedge or deadline. */
   schedule(call: Call): void {
-    const at = call.state === 'resting' ? call.resumeAt : call.hedgeAt
+    const at = call.state === 'backoff' ? call.resumeAt : call.hedgeAt
     this.#deps.timerQueue.set(call, Math.min(call.deadline, at))
   }
 
@@ -168,7 +154,6 @@ export class Dispatcher {
     for (const route of this.#deps.leaders.all()) this.sendWaiting(route, now)
   }
 
-  /** Something changed on the way to this group: whoever waits may go. */
   sendWaiting(route: GroupRoute, now: number): void {
     for (const call of route.waiting) this.#trySend(call, route, now)
     if (route.knownApplied === undefined) return
@@ -178,7 +163,7 @@ export class Dispatcher {
     }
   }
 
-  /** Whether a basis is known of each group that a mutation is for; asks for those that lack. */
+  /** Returns false and starts fetches if a group of the mutation has no known applied index. */
   #ensureKnownApplied(call: Call, route: GroupRoute, now: number): boolean {
     if (call.plan === undefined) {
       if (route.knownApplied === undefined) this.#fetcher.fetchApplied(route, now)
@@ -200,9 +185,9 @@ export class Dispatcher {
     const target = this.#selector.select(call, route, now)
     if (target === undefined) return
     if (target === 'lost') {
-      // Its end says why, as soon as that is certain.
+      // The router fails the call with the rejection once that is confirmed.
       if (this.#deps.connections.isRejected) return
-      this.fail(call, failure('unavailable', 'there is no link to the node that was asked'), now)
+      this.fail(call, failure('unavailable', 'the requested node is not reachable'), now)
       return
     }
     const waitMs = this.#shedMs(call, target.node, now)
@@ -215,21 +200,19 @@ export class Dispatcher {
     else this.fail(call, rejectionFailure(call, call.rejection), now)
   }
 
-  /** See ClientMachine.shedMs. */
   shedMs(kind: CallOperation['kind'], key: Uint8Array, now: number): number {
     const { leaders, throttle } = this.#deps
     const leader = leaders.leaderFor(key)
     return leader === undefined ? 0 : throttle.waitMs(leader, loadClassOf({ kind }), now)
   }
 
-  /** What may have happened already has to be found out, and a node must always get its place. */
+  /** Mutations in doubt must be resolved and nodes must register, so neither is throttled. */
   #shedMs(call: Call, node: NodeId, now: number): number {
     if (call.admitted || call.inDoubt || call.copies.length > 0) return 0
     if (call.route?.group === SYSTEM_GROUP) return 0
     return this.#deps.throttle.waitMs(node, loadClassOf(call.operation), now)
   }
 
-  /** Sends one copy. */
   sendCopy(call: Call, target: Target, now: number): void {
     const { requests, connections, leaders } = this.#deps
     const route = call.route as GroupRoute
@@ -259,7 +242,7 @@ export class Dispatcher {
     this.schedule(call)
   }
 
-  /** The one encoding of a mutation: all its copies are these bytes. */
+  /** Assigns the sequence number of a mutation and encodes its command. */
   #encode(call: Call, route: GroupRoute): Uint8Array {
     const { operation, plan } = call
     const ticket = this.#session.begin(plan?.map(({ group }) => group) ?? [route.group])
@@ -274,7 +257,10 @@ export class Dispatcher {
         operation: operation.operation
       })
     }
-    assert(operation.kind === 'transact' && plan !== undefined, `${operation.kind} has no number`)
+    assert(
+      operation.kind === 'transact' && plan !== undefined,
+      `a ${operation.kind} call needs no sequence number`
+    )
     const parts = plan.map(({ group, checks, writes }) => {
       return { group, knownApplied: knownAppliedOf(this.#deps.leaders.of(group)), checks, writes }
     })
@@ -285,7 +271,6 @@ export class Dispatcher {
     return encodeCommand({ ...numbers, knownApplied, operation: transact })
   }
 
-  /** Calls without a group get one, and every way is looked at again. */
   onMap(now: number): void {
     for (const call of this.#unrouted) {
       this.#unrouted.delete(call)
@@ -294,25 +279,24 @@ export class Dispatcher {
     this.sendAllWaiting(now)
   }
 
-  /** `copy` was answered, or never will be. */
   dropCopy(call: Call, route: GroupRoute, copy: SentRequest): void {
     call.copies = call.copies.filter((other) => other !== copy)
     if (route.probe === copy) route.probe = undefined
   }
 
   /**
-   * The group does not know the session and the basis is too old to open it. If surely no copy was
-   * applied, the call starts over under another number; the old one is never sent again.
+   * Handles `session_expired`. If no copy can have been applied, the call restarts in a new
+   * session, and its old sequence number is never sent again.
    */
   renumber(call: Call, now: number): void {
-    // Groups not used for as long would refuse next: their bases are as old.
+    // The indexes known for the other groups are probably too old as well.
     for (const route of this.#deps.leaders.all()) route.knownApplied = undefined
     if (call.copies.length > 0) {
       this.schedule(call)
       return
     }
     if (mayApply(call)) {
-      this.fail(call, unknownOutcome('the session ended before an answer came'), now)
+      this.fail(call, unknownOutcome('the client session expired before a reply arrived'), now)
       return
     }
     const { ticket } = call
@@ -328,7 +312,7 @@ export class Dispatcher {
     this.complete(call, { ok: false, failure: failed, ...(id === undefined ? {} : { id }) }, now)
   }
 
-  /** The one end of every call. */
+  /** Every call ends here, exactly once. */
   complete(call: Call, outcome: CallOutcome, now: number): void {
     const { timerQueue, requests } = this.#deps
     const { route } = call
@@ -349,9 +333,9 @@ export class Dispatcher {
   }
 
   /**
-   * Nobody waits for the number of `call` any more. Of a transaction whose outcome nobody knows it
-   * stays open, and with it what the anchor remembers: it can be asked for until the session, which
-   * gets no more numbers, is forgotten for want of use.
+   * Lets later commands acknowledge the call's sequence number. For a transaction with an unknown
+   * outcome, the session is abandoned instead, so that the anchor keeps the result for outcome
+   * queries until the session expires.
    */
   #releaseTicket({ operation, ticket }: Call, outcome: CallOutcome, now: number): void {
     if (ticket === undefined) return
@@ -371,7 +355,6 @@ export class Dispatcher {
 
 const NO_NODES: readonly NodeId[] = []
 
-/** To one copy of a call. */
 export interface ReplyContext {
   readonly call: Call
   readonly route: GroupRoute
@@ -379,7 +362,7 @@ export interface ReplyContext {
   readonly reply: Reply
 }
 
-/** What becomes of a call one copy of which surely did nothing. */
+/** Retries or fails a call after one of its copies was rejected without being applied. */
 export class RejectionHandler {
   readonly #deps: RouterDeps
   readonly #fetcher: Fetcher
@@ -398,23 +381,22 @@ export class RejectionHandler {
     this.#dispatcher = dispatcher
   }
 
-  /** `answer` is a refusal. */
   handle(context: ReplyContext, now: number): void {
     const { call, reply } = context
     call.rejection = reply
     if (call.operation.kind === 'watch' && reply.code !== 'wrong_epoch') {
-      // Its caller knows who else may tell.
+      // The watcher chooses another replica itself.
       const { code, message } = reply
       const failed = code === 'invalid_argument' ? rejectionFailure(call, reply) : undefined
       this.#dispatcher.fail(call, failed ?? failure('unavailable', `${code}: ${message}`), now)
       return
     }
     switch (retryActionOf(reply.code)) {
-      case 'elsewhere':
+      case 'redirect':
         this.#redirect(context, now)
         return
       case 'refresh':
-        probe('client: its map is too old')
+        probe('routing: the cluster map is out of date')
         this.#fetcher.refreshMap(now)
         this.#dispatcher.retryLater(call, now)
         return
@@ -424,19 +406,19 @@ export class RejectionHandler {
       case 'shed':
         this.#onOverloaded(context, now)
         return
-      case 'told':
-        // A copy in doubt may have been applied: only an answer can say so.
+      case 'fail':
+        // Another copy may have been applied, so retry until a reply gives the result.
         if (mayApply(call) || call.copies.length > 0)
           this.#dispatcher.retryLater(call, now, reply.waitMs)
         else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
         return
       case 'renumber':
-        // Its number is somebody else's, who alone may draw another.
+        // A forwarded command belongs to another client's session and cannot be renumbered.
         if (call.operation.kind === 'forward') {
           this.#stop(call, reply, now)
           return
         }
-        probe('client: a command needs another number')
+        probe('routing: a command is renumbered')
         this.#dispatcher.renumber(call, now)
         return
       default:
@@ -444,10 +426,10 @@ export class RejectionHandler {
     }
   }
 
-  /** Another copy may still be answered, and only that answer tells what happened. */
+  /** Fails the call, unless another copy of a mutation may still get a reply. */
   #stop(call: Call, reply: Reply, now: number): void {
     if (isMutation(call) && call.copies.length > 0) {
-      probe('client: one copy is refused and another is out')
+      probe('routing: one copy is rejected while another is in flight')
       this.#dispatcher.schedule(call)
     } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
   }
@@ -462,7 +444,7 @@ export class RejectionHandler {
     if (!needsLeader(call)) {
       call.rejectedBy = [...call.rejectedBy, node]
       if (call.copies.length === 0 && !this.#selector.hasReplica(call, route, now)) {
-        probe('client: no replica is as far as its session')
+        probe('routing: no replica has caught up with the session')
         call.rejectedBy = NO_NODES
         this.#dispatcher.retryLater(call, now)
         return
@@ -473,11 +455,11 @@ export class RejectionHandler {
   }
 
   /**
-   * A call that queues is sent again after a wait, until its deadline. Of others more tries would
-   * only be more load: the caller gets the refusal at once, and decides.
+   * Calls with `queues` are retried until their deadline. Other calls fail immediately, because
+   * retries would add load.
    */
   #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
-    // A replica that was asked tells its index, and speaks for its group alone.
+    // A rejection with an applied index comes from one group; the node itself is not overloaded.
     const load = loadClassOf(call.operation)
     if (reply.applied === 0) this.#deps.throttle.onRejected(node, load, reply.waitMs, now)
     if (mayApply(call) || call.copies.length > 0) {
@@ -491,11 +473,11 @@ export class RejectionHandler {
         return
       }
     }
-    // Whether that one leads was not even looked at: the next call asks another.
+    // The node did not say whether it is the leader, so probe another member next.
     if (route.leader === undefined) this.#deps.leaders.invalidate(route, node)
     if (call.queues) {
       call.rejectedBy = NO_NODES
-      probe('client: a call that queues comes back after a refusal')
+      probe('routing: a call is retried after overloaded')
       this.#dispatcher.retryLater(call, now, reply.waitMs)
     } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
   }

@@ -1,39 +1,35 @@
 import type { Random } from '../platform/random.ts'
 import type { NodeId } from '../protocol/ids.ts'
 
-/** With no answer to a dial after so long, requests for that node take another way meanwhile. */
+/** Requests use a relay once a dial has been pending for this time. */
 const DIRECT_WAIT_MS = 250
-/** A node that is served through others is dialled again after this, and then ever more slowly. */
+/** Back-off for redialling a node that is reached through a relay. */
 const REDIAL_MS_MIN = 1_000
 const REDIAL_MS_MAX = 10_000
-/** No linked node has a link to it: for so long nobody is asked for one. */
+/** Relaying to a node pauses for this time after all relays have failed to reach it. */
 const PAUSE_MS = 200
 
-/** A node without a link to this client. */
 interface UnlinkedNode {
   /** When the first dial since the last link began. */
   readonly since: number
-  /** A dial has failed. */
   hasDialFailed: boolean
   redialAt: number
   redialMs: number
-  /** Which of the relays is used. */
   relayIndex: number
-  /** So many in a row had no link to it. */
+  /** The number of consecutive relays without a link to the node. */
   misses: number
-  /** It was answered through a relay since the last miss. */
+  /** A relayed request has succeeded since the last miss. */
   isRelayed: boolean
-  /** No relay is used before. */
   pausedUntil: number
 }
 
 /**
- * Which linked node sends on requests for a node that this client cannot reach: behind a firewall,
- * a tunnel or a container's published port only some nodes can be dialled.
+ * Chooses the linked node that forwards requests to a node that this client cannot dial, for
+ * example because of a firewall, a tunnel or an unpublished container port.
  */
 export class Relays {
   readonly #random: Random
-  /** Linked nodes that send requests on. */
+  /** The linked nodes that support relaying. */
   #linked: readonly NodeId[] = []
   readonly #unlinked = new Map<NodeId, UnlinkedNode>()
 
@@ -50,7 +46,6 @@ export class Relays {
     this.#linked = this.#linked.filter((other) => other !== node)
   }
 
-  /** `node` is being dialled. */
   onDial(node: NodeId, now: number): void {
     const state = this.#unlinked.get(node)
     if (state === undefined) {
@@ -74,12 +69,10 @@ export class Relays {
     if (state !== undefined) state.hasDialFailed = true
   }
 
-  /** Whether a direct way to `node` is looked for again: not at each request that is relayed. */
   isRedialDue(node: NodeId, now: number): boolean {
     return now >= (this.#unlinked.get(node)?.redialAt ?? 0)
   }
 
-  /** The linked node that sends requests on to `node`; undefined: none does, at least for now. */
   relayFor(node: NodeId, now: number): NodeId | undefined {
     const state = this.#unlinked.get(node)
     if (state === undefined || this.#linked.length === 0 || now < state.pausedUntil)
@@ -88,7 +81,7 @@ export class Relays {
     return this.#linked[state.relayIndex % this.#linked.length]
   }
 
-  /** When `node` may be reached through others, if no dial ends before; undefined: not by time. */
+  /** The future time at which `relayFor` starts to return a relay, if there is one. */
   availableAt(node: NodeId, now: number): number | undefined {
     const state = this.#unlinked.get(node)
     if (state === undefined || this.#linked.length === 0) return undefined
@@ -96,7 +89,7 @@ export class Relays {
     return at > now ? at : undefined
   }
 
-  /** A relay had a link to `node`, which may be back: a direct way is looked for at once. */
+  /** A relay reached `node`. The node may just have restarted, so it is redialled immediately. */
   onReply(node: NodeId, now: number): void {
     const state = this.#unlinked.get(node)
     if (state === undefined || state.isRelayed) return
@@ -106,7 +99,7 @@ export class Relays {
     state.redialMs = REDIAL_MS_MIN
   }
 
-  /** The relay has no link to `node` either: the next one may. */
+  /** The relay has no link to `node` either; the next request uses another relay. */
   onMiss(node: NodeId, now: number): void {
     const state = this.#unlinked.get(node)
     if (state === undefined) return

@@ -1,51 +1,43 @@
 import type { NodeId } from '../protocol/ids.ts'
 
 interface Latency {
-  /** What an answer takes when nothing is in its way; Infinity: none came yet. */
+  /** The round-trip time without queueing, in ms; Infinity before the first reply. */
   readonly base: number
-  /** What the last ones took, smoothed. */
+  /** The moving average of the round-trip time, in ms. */
   readonly recent: number
-  /** Of the last answer, or of the last attempt to get one. */
+  /** When the node was last measured or probed. */
   readonly at: number
 }
 
-/** What one read is to choose by. */
 export interface PickOptions {
-  /** Tells reads apart that could go to the same nodes. */
   readonly randomOffset: number
-  /** Who is taken if it is among the nearest. */
+  /** Chosen if it is among the nearest nodes. */
   readonly preferred: NodeId | undefined
-  /** Requests that a node has not answered. */
   readonly inFlightTo: (node: NodeId) => number
 }
 
-/** A node that answers later than the others do by no more than this is as near. */
+/** Latencies that differ by at most this much count as equal. */
 const TOLERANCE_MS = 1
 const UNKNOWN: Latency = {
   base: Number.POSITIVE_INFINITY,
   recent: Number.POSITIVE_INFINITY,
   at: Number.NEGATIVE_INFINITY
 }
-/**
- * So many requests more may a node owe to whom the last read went: what leaves together is cheap.
- */
+/** The last node picked may have this many more requests in flight, because batches save CPU. */
 const STICKINESS = 16
-/** After so long one call finds out anew. */
+/** An older measurement is refreshed by sending one read to the node. */
 const STALE_MS = 10_000
-/**
- * Of what an answer took longer than known, so much is taken for distance, and the rest for load.
- */
+/** The share of a slower reply that is attributed to distance rather than load. */
 const BASE_DRIFT = 1 / 64
 
-/** Which nodes answer soonest, by the time it took to answer what needs no other node. */
+/** Measures the latency of follower reads, to send them to the nearest replica. */
 export class LatencyTracker {
   readonly #latencies = new Map<NodeId, Latency>()
-  /** Who was picked last. */
   #last: NodeId | undefined
 
   /**
-   * An answer of `node` took `ms`. The quickest ones tell how far it is; others waited behind what
-   * the node had to do, most of it ours. One that stays slow gets farther little by little.
+   * The fastest replies show the distance; slower ones mostly queued behind this client's own
+   * requests. The base of a node that stays slow rises gradually.
    */
   record(node: NodeId, ms: number, now: number): void {
     const latency = this.#latencies.get(node)
@@ -58,7 +50,7 @@ export class LatencyTracker {
     })
   }
 
-  /** `node` owes an answer for `ms`. */
+  /** Records that a request has had no reply for `ms`. */
   recordSilence(node: NodeId, ms: number, now: number): void {
     const { base } = this.#latencies.get(node) ?? UNKNOWN
     const latencyMs = base === Number.POSITIVE_INFINITY ? ms : Math.max(base, ms)
@@ -66,22 +58,21 @@ export class LatencyTracker {
   }
 
   /**
-   * One of `nodes`: the first that nobody knows enough of, else the favourite if it is among the
-   * nearest, else whoever was picked last, unless another of those owes less by TOGETHER. Undefined
-   * only if there are none.
+   * Picks a node without a recent measurement first. Among the nearest nodes, picks the preferred
+   * one, or else the least loaded one, with a bias towards the previous pick.
    */
   pick(nodes: readonly NodeId[], now: number, options: PickOptions): NodeId | undefined {
     let bestRecent = Number.POSITIVE_INFINITY
     for (const node of nodes) {
       const latency = this.#latencies.get(node)
       if (latency === undefined || now - latency.at > STALE_MS) {
-        // Only this call finds out: until its answer comes, the others go where they went.
+        // Updating `at` ensures that only this one read probes the node.
         this.#latencies.set(node, { ...(latency ?? UNKNOWN), at: now })
         return node
       }
       bestRecent = Math.min(bestRecent, latency.recent)
     }
-    // As others answer now: one that was asked once, when all were busy, is not far for that.
+    // Compare with recent latencies, so that a node measured once under load is not excluded.
     const nearest = nodes.filter((node) => this.#baseOf(node) <= bestRecent + TOLERANCE_MS)
     const { preferred, randomOffset, inFlightTo } = options
     if (preferred !== undefined && nearest.includes(preferred)) return preferred

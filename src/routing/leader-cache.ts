@@ -8,10 +8,10 @@ import { type Call, type GroupRoute, keyOf } from './call.ts'
 import { backOff } from './retry.ts'
 import { planOf } from './transaction-plan.ts'
 
-/** Hints followed at once before the group is left alone for a moment. */
+/** The number of leader hints followed before backing off. */
 const IMMEDIATE_REDIRECTS = 2
 
-/** The way to every group: the cluster map, and what was learned since about who leads. */
+/** The cluster map and the last known leader of each group. */
 export class LeaderCache {
   readonly #random: Random
   readonly #routes = new Map<GroupId, GroupRoute>()
@@ -36,8 +36,8 @@ export class LeaderCache {
   }
 
   /**
-   * Takes over a map that is no older. Leaders are believed where we know none; all of them if the
-   * source is `near`, which hears the leaders themselves. False: it was of no use.
+   * Returns false for an older map or one of another cluster. The view replaces only unknown or
+   * suspect leaders, unless it comes from the local node, to which the leaders report directly.
    */
   adopt(view: ClusterView, isLocal: boolean): boolean {
     const current = this.#view?.map
@@ -66,7 +66,6 @@ export class LeaderCache {
     return this.#routes.values()
   }
 
-  /** Requires: a map. */
   routeOf(call: Call, map: ClusterMap): GroupRoute {
     const { operation } = call
     const { partitions } = map.settings
@@ -106,7 +105,7 @@ export class LeaderCache {
     return this.of(groupOfPartition(partitionOf(key, partitions)))
   }
 
-  /** An answer came from the state of `group` at `applied`; `node`: who has it for sure. */
+  /** Advances the session after a reply. `node` is known to have applied the index. */
   observeApplied(group: GroupId, applied: number, node: NodeId | undefined): void {
     if (applied === 0) return
     const route = this.of(group)
@@ -116,7 +115,6 @@ export class LeaderCache {
     route.minAppliedNode = node
   }
 
-  /** The node believed to lead the group of `key`, if any is known. */
   leaderFor(key: Uint8Array): NodeId | undefined {
     const { map } = this
     if (map === undefined) return undefined
@@ -141,7 +139,7 @@ export class LeaderCache {
     route.leader = node
   }
 
-  /** The leader itself answered as one, or says that it is. */
+  /** Records first-hand evidence that `node` is the leader. */
   confirmLeader(route: GroupRoute, node: NodeId): void {
     route.leader = node
     route.isSuspect = false
@@ -150,8 +148,8 @@ export class LeaderCache {
   }
 
   /**
-   * `node` does not lead; `hint` may. Says nothing about a leader we learned of meanwhile: of many
-   * copies refused together only the first counts.
+   * Follows the leader hint in a rejection. Ignores the hint if the cached leader has changed
+   * meanwhile, so that a burst of rejections counts as one redirect.
    */
   onNotLeader(route: GroupRoute, reply: Reply, node: NodeId, now: number): void {
     const hint = reply.leader === node ? '' : reply.leader
@@ -165,7 +163,7 @@ export class LeaderCache {
     if (excess >= 0) route.notBefore = now + backOff(excess, this.#random)
   }
 
-  /** Nobody there; next time somebody else is asked. */
+  /** Forgets `node` as the leader, and moves the probe on to the next member. */
   invalidate(route: GroupRoute, node: NodeId): void {
     if (route.leader === node) route.leader = undefined
     route.cursor++

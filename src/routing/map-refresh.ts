@@ -12,16 +12,14 @@ import { backOff } from './retry.ts'
 import type { Throttle } from './throttle.ts'
 import type { TimerQueue } from './timer-queue.ts'
 
-/** No answer by then: another node is asked. */
 const FETCH_TIMEOUT_MS = 1_000
-/** Between two fetches of the map, however many calls ask for one. */
+/** The minimum time between two fetches of the map. */
 const FETCH_INTERVAL_MS = 100
-/** A map older than this is fetched again when somebody calls. */
+/** The next call refreshes an older map. */
 const MAP_AGE_MS_MAX = 30_000
 const DIALS_MAX = 3
 const EMPTY = new Uint8Array(0)
 
-/** What the halves of the machine share. */
 export interface RouterDeps {
   readonly random: Random
   readonly requests: InFlightRequests
@@ -32,26 +30,25 @@ export interface RouterDeps {
   readonly timerQueue: TimerQueue<Call | GroupRoute | Fetch>
 }
 
-/** Fetches the map and the bases: one request each at a time, from one node after another. */
+/** Fetches the cluster map and applied indexes, trying one node at a time. */
 export class Fetcher {
   readonly #deps: RouterDeps
   readonly #mapFetch = newFetch(undefined)
   readonly #active = new Set<Fetch>()
   #fetchedAt = Number.NEGATIVE_INFINITY
-  /** The highest epoch heard of: a map below it would only be refused again. */
+  /** The highest epoch in any reply. Requests based on an older map would be rejected. */
   #newestEpoch = 0
-  /** Who told of it, until it was asked for its map. */
+  /** The node that reported `#newestEpoch`, until it is queried. */
   #newestNode: NodeId | undefined
-  /** A linked node had no map, or no use for the request. */
+  /** A node has replied without a usable map. */
   hasMapFetchFailed = false
-  /** Who was asked for the map, the latest last. */
+  /** The nodes queried for the map, least recent first. */
   readonly #queried = new Set<NodeId>()
 
   constructor(deps: RouterDeps) {
     this.#deps = deps
   }
 
-  /** Gets a newer map, soon. */
   refreshMap(now: number): void {
     if (this.#active.has(this.#mapFetch)) return
     this.#active.add(this.#mapFetch)
@@ -60,7 +57,6 @@ export class Fetcher {
     else this.run(this.#mapFetch, now)
   }
 
-  /** `node` of our cluster has the map of `epoch`. */
   onEpoch(epoch: number, node: NodeId, now: number): void {
     if (epoch <= this.#deps.leaders.epoch) return
     if (epoch > this.#newestEpoch) {
@@ -70,7 +66,7 @@ export class Fetcher {
     this.refreshMap(now)
   }
 
-  /** A map came, from here or elsewhere; if a newer one is known of, the search goes on. */
+  /** Ends the map fetch, unless a newer epoch is known to exist. */
   onMap(now: number): void {
     this.#fetchedAt = now
     if (this.#deps.leaders.epoch >= this.#newestEpoch) this.#finish(this.#mapFetch)
@@ -88,7 +84,7 @@ export class Fetcher {
     this.run(fetch, now)
   }
 
-  /** Asks the next node. Whoever was asked before has had its time. */
+  /** Abandons the request in flight, if any, and queries the next node. */
   run(fetch: Fetch, now: number): void {
     if (fetch.request !== undefined) {
       this.#deps.requests.forget(fetch.request)
@@ -106,26 +102,24 @@ export class Fetcher {
     }
   }
 
-  /** A link came up: who found nobody to ask may ask it at once. */
   onLinkUp(now: number): void {
     for (const fetch of this.#active) if (fetch.request === undefined) this.run(fetch, now)
   }
 
-  /** True: what was asked for has come, and calls that waited for it can go on. */
+  /** Returns true if the fetch succeeded. */
   onReply(fetch: Fetch, reply: Reply, now: number): boolean {
     fetch.request = undefined
     try {
       if (reply.outcome === 'ok' && this.#apply(fetch, reply, now)) return true
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
-      // That node does not speak our language; the next one may.
+      // A malformed reply counts as a failed attempt.
     }
     this.hasMapFetchFailed ||= fetch === this.#mapFetch
     this.retryLater(fetch, now)
     return false
   }
 
-  /** The question or its answer was lost, or no use. */
   retryLater(fetch: Fetch, now: number): void {
     fetch.request = undefined
     this.#deps.timerQueue.set(fetch, now + backOff(fetch.attempt++, this.#deps.random))
@@ -143,9 +137,8 @@ export class Fetcher {
   }
 
   /**
-   * A node that is cut off from the others gives what it has, for ever the same: it must not stand
-   * in for those who refuse that very epoch. Once as many were asked as there are links, nobody has
-   * better; then it is taken, and whoever speaks of the newer one again is asked anew.
+   * A node behind a network partition keeps returning its old map. So a map older than the newest
+   * known epoch is accepted only after as many attempts as there are links.
    */
   #applyView(view: ClusterView, now: number): boolean {
     const { connections, leaders } = this.#deps
@@ -165,10 +158,7 @@ export class Fetcher {
     fetch.attempt = 0
   }
 
-  /**
-   * Any member knows the map; when the first ones asked are silent or have nothing new, more are
-   * called. Beyond the witness those linked take turns, over all fetches: none is leant on.
-   */
+  /** Rotates over the linked nodes, and dials more nodes after repeated failures. */
   #pickMapSource(now: number): NodeId | undefined {
     const { connections, leaders } = this.#deps
     const { links } = connections
@@ -197,7 +187,7 @@ export class Fetcher {
     return undefined
   }
 
-  /** The leader's index is the newest: a replica far behind would give a basis too old to use. */
+  /** Prefers the leader: the index of a lagging replica could be too old to open a session. */
   #pickReplica(route: GroupRoute, now: number): NodeId | undefined {
     const { connections, leaders } = this.#deps
     const members = leaders.members(route)
@@ -238,5 +228,5 @@ export class Fetcher {
 }
 
 function newFetch(route: GroupRoute | undefined): Fetch {
-  return { type: 'errand', at: 0, slot: -1, route, request: undefined, attempt: 0 }
+  return { type: 'fetch', at: 0, slot: -1, route, request: undefined, attempt: 0 }
 }

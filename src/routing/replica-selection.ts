@@ -11,14 +11,14 @@ import {
 import type { Reachability } from './connections.ts'
 import type { RouterDeps } from './map-refresh.ts'
 
-/** How long a group without any reachable member is left alone, when nobody dials for us. */
+/** The retry delay when no member of a group is linked or being dialled. */
 const UNREACHABLE_MS = 100
-/** So often reads of the nearest replica have members without a link called. */
+/** How often follower reads dial the unlinked members of a group. */
 const DIAL_INTERVAL_MS = 1_000
 
 export interface Target {
   readonly node: NodeId
-  /** It is not known to lead: one copy asks, the others wait for what it learns. */
+  /** The node is not known to be the leader; see `GroupRoute.probe`. */
   readonly isProbe: boolean
 }
 
@@ -33,8 +33,8 @@ export class ReplicaSelector {
   }
 
   /**
-   * Undefined: nowhere now; a link, an answer or the route's own alarm will change that. `lost`:
-   * the one node that is asked cannot be reached.
+   * Returns undefined if the call must wait for a link, a reply or the route's timer, and `lost` if
+   * the call names a node that is unreachable.
    */
   select(call: Call, route: GroupRoute, now: number): Target | 'lost' | undefined {
     if (call.operation.kind === 'watch') return this.#selectNamed(call.operation.node, route, now)
@@ -51,13 +51,13 @@ export class ReplicaSelector {
     return undefined
   }
 
-  /** Somebody who was not asked yet and can be at once: what a silent node leaves us. */
+  /** A reachable member that has no copy of the call yet. */
   selectHedge(call: Call, route: GroupRoute, now: number): NodeId | undefined {
     if (!needsLeader(call)) return this.#selectReplica(call, route, now)
     return this.#reachableWithoutCopy(call, this.#rotatedMembers(route), now)[0]
   }
 
-  /** Whether a read that any replica answers has one left to ask at once. */
+  /** Whether a follower read has a reachable replica left to try. */
   hasReplica(call: Call, route: GroupRoute, now: number): boolean {
     return this.#candidates(call, route, now).length > 0
   }
@@ -79,16 +79,13 @@ export class ReplicaSelector {
       }
       this.#deps.leaders.invalidate(route, leader)
     }
-    // The others would wait as long as it does for what it learns.
+    // A long poll cannot be the probe, because all other calls would wait for its reply.
     if (route.probe !== undefined || isLongPoll(call)) return undefined
     const node = this.#selectProbe(call, route, now)
     return node === undefined ? undefined : { node, isProbe: true }
   }
 
-  /**
-   * The next member that can be asked at once, best without another node in between; on the way to
-   * it, those without link are called.
-   */
+  /** The next reachable member, preferably a linked one. Dials the members that it skips. */
   #selectProbe(call: Call, route: GroupRoute, now: number): NodeId | undefined {
     let dialling = false
     let relayed: NodeId | undefined
@@ -109,8 +106,8 @@ export class ReplicaSelector {
   }
 
   /**
-   * For reads that any replica answers: our own node first, then the nearest. To a `session` read
-   * that one has refused the leader is the best there is: nobody is further.
+   * Prefers the local node, then the nearest one. After a rejection, a `session` read goes to the
+   * leader, which is the most up-to-date replica.
    */
   #selectReplica(call: Call, route: GroupRoute, now: number): NodeId | undefined {
     const { latencies, requests } = this.#deps
@@ -145,14 +142,14 @@ export class ReplicaSelector {
     return this.#reachableWithoutCopy(call, untried, now)
   }
 
-  /** Those that do not refuse reads just now; all of them if there are none. */
+  /** Returns all nodes if all are overloaded. */
   #withoutOverloaded(nodes: readonly NodeId[], load: LoadClass, now: number): readonly NodeId[] {
     const { throttle } = this.#deps
     const accepting = nodes.filter((node) => !throttle.isShedding(node, load, now))
     return accepting.length > 0 ? accepting : nodes
   }
 
-  /** The nearest one is known only when there are links to all. */
+  /** Finding the nearest replica requires links to all of them. */
   #connectAll(route: GroupRoute, now: number): void {
     if (now - route.dialledAt < DIAL_INTERVAL_MS) return
     route.dialledAt = now
@@ -172,7 +169,7 @@ export class ReplicaSelector {
     return connections.reachable(free, now)
   }
 
-  /** Whoever waits for a dial to `node` gets another way before the dial has timed out. */
+  /** Wakes the route when a relay becomes usable, so that calls need not wait for the dial. */
   #awaitRelay(node: NodeId, route: GroupRoute, now: number): void {
     const { timerQueue, connections } = this.#deps
     const at = connections.relays.availableAt(node, now)
@@ -185,7 +182,7 @@ export class ReplicaSelector {
   }
 }
 
-/** A second copy to the same node would only add to its load: the link is alive. */
+/** A second copy on the same live link would only add load. */
 function holdsCopy(call: Call, node: NodeId): boolean {
   return call.copies.some((copy) => copy.node === node)
 }

@@ -19,7 +19,7 @@ import { type Call, consistencyOf, type GroupRoute, minAppliedOf } from './call.
 import { resultsOf } from './transaction-plan.ts'
 import type { CallOutcome, ObservedGroup } from './types.ts'
 
-/** What an `ok` reply says to the caller, in a cluster of so many partitions. Throws Malformed. */
+/** Decodes an `ok` reply. Throws Malformed. */
 export function decodeOutcome(
   call: Call,
   route: GroupRoute,
@@ -72,7 +72,8 @@ export function decodeOutcome(
 
 function readLock(result: Result, group: number, applied: number): CallOutcome {
   if (isLockResult(result)) return { ok: true, kind: 'lock', result, group, applied }
-  if (result.type !== 'refused') throw new Malformed(`a lock answered with ${result.type}`)
+  if (result.type !== 'refused')
+    throw new Malformed(`unexpected result of a lock operation: ${result.type}`)
   return { ok: false, failure: failure('invalid_argument', result.reason) }
 }
 
@@ -82,7 +83,7 @@ function isLockResult(result: Result): result is LockResult {
 
 function asWaitEnd(result: Result): Granted | Lost {
   if (result.type === 'granted' || result.type === 'lost') return result
-  throw new Malformed(`the wait for a lock ended with ${result.type}`)
+  throw new Malformed(`unexpected result of a lock wait: ${result.type}`)
 }
 
 function readGet(call: Call, route: GroupRoute, { applied, body, waitMs }: Reply): CallOutcome {
@@ -127,14 +128,13 @@ function readScan(call: Call, route: GroupRoute, { applied, body, waitMs }: Repl
   }
 }
 
-/** Keys that a session has seen the end of, though the state it reads may not know it. */
+/** A session must not see a key again that it has seen expire, even on a lagging replica. */
 function observedExpiryOf({ operation }: Call, route: GroupRoute): ObservedExpiry | undefined {
   return consistencyOf(operation) === 'session'
     ? minAppliedOf(operation, route).observedExpiry
     : undefined
 }
 
-/** Whoever cannot say what became of it is taken for one who does not know: it is asked again. */
 function readTransaction(
   call: Call,
   route: GroupRoute,
@@ -143,12 +143,13 @@ function readTransaction(
 ): CallOutcome {
   const id = transactionOf(call)
   const result: Result = decodeWhole(body, readResult)
-  if (id === undefined || call.plan === undefined) throw new Malformed('an answer to no question')
+  if (id === undefined || call.plan === undefined)
+    throw new Malformed('a reply arrived for a transaction that was not sent')
   const anchor = { group: route.group, applied }
   switch (result.type) {
     case 'transacted': {
       const results: readonly KeyResult[] | undefined = resultsOf(call.plan, result.votes)
-      if (results === undefined) throw new Malformed('votes of another transaction')
+      if (results === undefined) throw new Malformed('the votes do not match the transaction')
       const decision = { type: 'committed', results } as const
       const groups = result.votes.map((vote): ObservedGroup => {
         const index = vote.group === anchor.group ? Math.max(vote.applied, applied) : vote.applied
@@ -164,11 +165,11 @@ function readTransaction(
     case 'refused':
       return { ok: false, failure: failure('invalid_argument', result.reason) }
     default:
-      throw new Malformed(`a transaction answered with ${result.type}`)
+      throw new Malformed(`unexpected result of a transaction: ${result.type}`)
   }
 }
 
-/** Under which name a transaction was sent last, if it was. */
+/** The id of the transaction; undefined if the call is not one or has not been sent. */
 export function transactionOf({ operation, ticket, route }: Call): TransactionRef | undefined {
   if (operation.kind !== 'transact' || ticket === undefined || route === undefined) return undefined
   return { session: ticket.session.id, seq: ticket.seq, anchor: route.group }

@@ -246,7 +246,7 @@ export class ClientMachine {
     const { timerQueue } = this.#deps
     for (let due = timerQueue.take(now); due !== undefined; due = timerQueue.take(now)) {
       if (due.type === 'call') this.#attend(due, now)
-      else if (due.type === 'errand') this.#fetcher.run(due, now)
+      else if (due.type === 'fetch') this.#fetcher.run(due, now)
       else this.#dispatch.sendWaiting(due, now)
     }
   }
@@ -270,7 +270,7 @@ export class ClientMachine {
     const { route } = call
     if (now >= call.deadline) this.#dispatch.fail(call, deadlineFailure(call, this.problem), now)
     else if (route === undefined) this.#dispatch.route(call, now)
-    else if (call.state === 'resting') this.#dispatch.send(call, route, now)
+    else if (call.state === 'backoff') this.#dispatch.send(call, route, now)
     else this.#lose(call, route, now)
   }
 
@@ -306,7 +306,7 @@ export class ClientMachine {
     // Epochs of other clusters mean nothing here, and a map tells its cluster and epoch itself.
     const ours = reply.code !== 'wrong_cluster' && !isForMap(pending.owner)
     if (ours) this.#fetcher.onEpoch(reply.epoch, node, now)
-    if (pending.owner.type === 'errand') {
+    if (pending.owner.type === 'fetch') {
       this.#errandAnswered(pending.owner, reply, now)
       return
     }
@@ -334,7 +334,7 @@ export class ClientMachine {
   #unsent(link: NodeId, request: number, now: number): void {
     const pending = this.#deps.requests.take(link, request)
     if (pending === undefined) return
-    if (pending.owner.type === 'errand') {
+    if (pending.owner.type === 'fetch') {
       this.#fetcher.retryLater(pending.owner, now)
       return
     }
@@ -407,7 +407,7 @@ export class ClientMachine {
     connections.onLinkDown(node, now)
     for (const route of leaders.all()) if (route.leader === node) leaders.invalidate(route, node)
     for (const pending of requests.takeAll(node)) {
-      if (pending.owner.type === 'errand') this.#fetcher.retryLater(pending.owner, now)
+      if (pending.owner.type === 'fetch') this.#fetcher.retryLater(pending.owner, now)
       else this.#copyLost(pending.owner, pending, now)
     }
     this.#dispatch.sendAllWaiting(now)
@@ -432,5 +432,5 @@ export class ClientMachine {
 }
 
 function isForMap(purpose: Call | Fetch): boolean {
-  return purpose.type === 'errand' && purpose.route === undefined
+  return purpose.type === 'fetch' && purpose.route === undefined
 }

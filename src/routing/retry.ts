@@ -14,23 +14,23 @@ export function backOff(attempt: number, random: Random): number {
 }
 
 /**
- * What a refusal asks of the sender:
- * - `elsewhere`: this node is not the one.
- * - `refresh`: fetch the map, then again.
- * - `later`: the same again, after a wait.
- * - `shed`: nothing more of that kind to this node for a while; its caller hears at once.
- * - `told`: it does not change soon; its caller hears at once.
- * - `renumber`: only in a new session.
- * - `stop`: no repetition helps.
+ * The reaction to a rejection:
+ * - `redirect`: try another node.
+ * - `refresh`: fetch the cluster map, then retry.
+ * - `later`: retry after a back-off.
+ * - `shed`: throttle requests to this node.
+ * - `fail`: fail, unless retries are needed to resolve a mutation in doubt.
+ * - `renumber`: retry in a new session.
+ * - `stop`: never retry.
  */
-export type RetryAction = 'elsewhere' | 'refresh' | 'later' | 'shed' | 'told' | 'renumber' | 'stop'
+export type RetryAction = 'redirect' | 'refresh' | 'later' | 'shed' | 'fail' | 'renumber' | 'stop'
 
 const RETRY_ACTIONS: Partial<Record<Code | RoutingCode, RetryAction>> = {
-  not_leader: 'elsewhere',
-  wrong_cluster: 'elsewhere',
-  unavailable: 'told',
-  // A node that shuts down refuses with it.
-  closed: 'elsewhere',
+  not_leader: 'redirect',
+  wrong_cluster: 'redirect',
+  unavailable: 'fail',
+  // Returned by a node that is shutting down.
+  closed: 'redirect',
   wrong_epoch: 'refresh',
   overloaded: 'shed',
   timeout: 'later',

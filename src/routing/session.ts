@@ -1,37 +1,40 @@
 import type { Random } from '../platform/random.ts'
 import { type GroupId, hex, type SessionId } from '../protocol/ids.ts'
 
-/** The number of one mutation: equal in all its copies. */
+/** The sequence number of one mutation. It is live from `Session.begin` to `Session.end`. */
 export interface Ticket {
   readonly session: Session
   readonly seq: number
-  /** Where it is used. */
   readonly groups: readonly GroupId[]
-  /** Every seq up to this one that was used there has its answer or was given up. */
+  /** In `groups`, no sequence number up to this one is live. */
   readonly ackedUpTo: number
 }
 
-/** Of a group in which a ticket is used. */
 interface LastCommand {
   readonly seq: number
-  /** See Command. */
   readonly knownApplied: number
 }
 
 /**
- * Numbers the mutations of one session, over all groups. What is acknowledged is counted for each
- * group: else one that is lost would have all others keep every result, until they take no more.
- * Invariant: in each of its groups `ackedUpTo` of a ticket is below every seq that is live when it
- * is drawn, so that no server forgets a result that somebody still waits for.
- * Invariant: in one group, the basis of a ticket is no higher than that of any earlier ticket that
- * is live there, or was drawn after one that is: see docs/decisions/0040.
+ * Numbers mutations, so that groups can detect duplicates. Acknowledgements are tracked per group;
+ * otherwise one unavailable group would make all others retain their results.
+ *
+ * Invariant 1: `ackedUpTo` is below every sequence number that is live in the ticket's groups, so
+ * no group discards a result that a call still needs.
+ *
+ * Invariant 2: in each group, a command's `knownApplied` is at most that of every earlier command
+ * from the first live one on. So a forgotten session cannot be reopened and apply a command twice.
+ * Proof: let b reopen the session, and let c, applied at index i, be unacknowledged by b. If c is
+ * older than b, then b.knownApplied <= c.knownApplied < i. If c is newer, b.knownApplied was
+ * applied before c was sent, so it is below i too. A session is forgotten only a full index window
+ * after i, so b is outside the window and is rejected with `session_expired`.
  */
 export class Session {
   readonly id: SessionId
   #next = 1
-  /** By group, ascending, because a set keeps the order of insertion. */
+  /** The live sequence numbers of each group, in ascending (insertion) order. */
   readonly #live = new Map<GroupId, Set<number>>()
-  /** Of each group. Each is bound by the one before, so the last one holds the lowest basis. */
+  /** Each command is capped by its predecessor, so the last has the lowest `knownApplied`. */
   readonly #last = new Map<GroupId, LastCommand>()
 
   constructor(random: Random) {
@@ -51,9 +54,8 @@ export class Session {
   }
 
   /**
-   * The basis of the command `ticket` in `group`, of which `known` is the highest applied index
-   * heard of. Requires: `ticket` is live, `group` one of its groups, and no ticket drawn after it
-   * has a basis there.
+   * Caps `latest` according to invariant 2. Requires a live ticket that includes `group`; tickets
+   * must be passed in order.
    */
   knownApplied({ seq }: Ticket, group: GroupId, latest: number): number {
     const last = this.#last.get(group)
@@ -63,12 +65,11 @@ export class Session {
     return knownApplied
   }
 
-  /** The answer is known, or nobody asks for it any more: no copy of it will be sent again. */
+  /** No copy of the mutation may be sent afterwards. */
   end({ seq, groups }: Ticket): void {
     for (const group of groups) this.#live.get(group)?.delete(seq)
   }
 
-  /** Below the first that is live there. */
   #ackedIn(group: GroupId): number {
     for (const seq of this.#live.get(group) ?? []) return seq - 1
     return this.#next - 1

@@ -2,24 +2,24 @@ import type { Random } from '../platform/random.ts'
 import type { NodeId } from '../protocol/ids.ts'
 import type { LoadClass } from './call.ts'
 
-/** Whatever a node asks for: it may be well again sooner, and only a request finds out. */
+/** Caps the wait that a node requests, because the node may recover sooner. */
 const WAIT_MS_MAX = 1_000
 const WAIT_MS_MIN = 25
-/** So much more is sent than a node takes: it is never idle for us, and takes more when it can. */
+/** A node is sent this multiple of what it accepts, so that it stays busy and can speed up. */
 const SURPLUS = 1.1
 /**
- * After the wait it is sent more and more: all at once would fill it again before its first refusal
- * is heard of.
+ * After the wait, the rate doubles at this interval. A burst would overload the node again before
+ * its first rejection arrives.
  */
 const DOUBLING_MS = 200
-/** By then it is sent 70 times what it took. */
+/** Throttling ends this long after the wait, when the rate has grown about 70-fold. */
 const RAMP_UP_MS = 1_200
-/** After the wait so many are sent whatever it took before. */
+/** Lets the rate grow even if the node has accepted nothing. */
 const RAMP_UP_BASE = 4
-const HALF_LIFE_MS = 500
+const HALVING_MS = 500
 const RANDOM_RANGE = 1_024
 
-/** What became of calls for one node since it began to refuse them. */
+/** Decaying counts of calls since the node began to reject them. */
 interface OverloadState {
   until: number
   halvedAt: number
@@ -28,9 +28,8 @@ interface OverloadState {
 }
 
 /**
- * Nodes that have too much inside. As long as they refuse, they are sent little more than they
- * answer, and for a moment after that not everything at once; the rest is refused here, where it
- * costs a map look-up, and not a frame each way.
+ * Adaptive client-side throttling. An overloaded node is sent little more than it accepts; the
+ * other calls are rejected locally, which costs the node nothing.
  */
 export class Throttle {
   readonly #random: Random
@@ -40,19 +39,19 @@ export class Throttle {
     scan: new Map()
   }
 
-  /** Of all nodes. */
+  /** The latest `until` of any node. */
   #until = Number.NEGATIVE_INFINITY
 
   constructor(random: Random) {
     this.#random = random
   }
 
-  /** Whether any node refused calls a moment ago. */
+  /** Whether any node is being throttled. */
   isActive(now: number): boolean {
     return now < this.#until + RAMP_UP_MS
   }
 
-  /** `node` refused a call, and asks for a wait of `waitMs`: half of it is left to chance. */
+  /** Waits a random 50 to 100% of the requested `waitMs`. */
   onRejected(node: NodeId, load: LoadClass, waitMs: number, now: number): void {
     const cappedMs = Math.min(WAIT_MS_MAX, waitMs)
     const until = now + cappedMs / 2 + this.#random.below(Math.floor(cappedMs / 2) + 1)
@@ -66,7 +65,6 @@ export class Throttle {
     state.calls++
   }
 
-  /** `node` did what a call asked for. */
   onAccepted(node: NodeId, load: LoadClass): void {
     const shedding = this.#shedding[load]
     if (shedding.size === 0) return
@@ -76,7 +74,7 @@ export class Throttle {
     state.accepts++
   }
 
-  /** Whether a new call may be sent to `node`; 0: yes, else when to come back, in milliseconds. */
+  /** Returns 0 if a call may be sent now, otherwise the retry delay. */
   waitMs(node: NodeId, load: LoadClass, now: number): number {
     if (this.#shedding[load].size === 0) return 0
     const state = this.#stateOf(node, load, now)
@@ -85,14 +83,13 @@ export class Throttle {
     const rampMs = Math.max(0, now - until)
     const allowance =
       rampMs === 0 ? accepts : (accepts + RAMP_UP_BASE) * 2 ** (rampMs / DOUBLING_MS)
-    // The share of calls above what the node takes ("Site Reliability Engineering", chapter 21).
+    // The rejection probability from "Site Reliability Engineering", chapter 21.
     const excess = (calls - SURPLUS * allowance) / calls
     if (this.#random.below(RANDOM_RANGE) >= excess * RANDOM_RANGE) return 0
     state.calls++
     return Math.max(WAIT_MS_MIN, until - now)
   }
 
-  /** Whether `node` refuses calls of this kind just now. */
   isShedding(node: NodeId, load: LoadClass, now: number): boolean {
     const state = this.#stateOf(node, load, now)
     return state !== undefined && now < state.until
@@ -106,7 +103,7 @@ export class Throttle {
       shedding.delete(node)
       return undefined
     }
-    if (now - state.halvedAt >= HALF_LIFE_MS) {
+    if (now - state.halvedAt >= HALVING_MS) {
       state.halvedAt = now
       state.calls /= 2
       state.accepts /= 2

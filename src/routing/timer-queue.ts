@@ -1,20 +1,20 @@
-/** Something that wants attention at a time of its own. Only the agenda writes these two. */
+/** Only `TimerQueue` writes these fields. */
 export interface TimerEntry {
   at: number
-  /** Its place in the agenda; -1: it has none. */
+  /** The index in the heap; -1 if not queued. */
   slot: number
 }
 
-/** A binary heap by time whose items can be moved and removed: no item outlives its cause. */
+/** A binary min-heap by time, whose entries can be rescheduled and removed. */
 export class TimerQueue<T extends TimerEntry> {
   readonly #heap: T[] = []
 
-  /** When the first item is due; Infinity when there is none. */
+  /** The earliest time; Infinity if the queue is empty. */
   get next(): number {
     return this.#heap[0]?.at ?? Number.POSITIVE_INFINITY
   }
 
-  /** Puts `item` at time `at`, wherever it stood before. */
+  /** Inserts or reschedules `item`. */
   set(item: T, at: number): void {
     item.at = at
     if (item.slot < 0) {
@@ -36,7 +36,7 @@ export class TimerQueue<T extends TimerEntry> {
     this.#siftDown(last)
   }
 
-  /** Takes out the first item if it is due. */
+  /** Removes and returns the earliest item if it is due. */
   take(now: number): T | undefined {
     const first = this.#heap[0]
     if (first === undefined || first.at > now) return undefined
@@ -63,7 +63,6 @@ export class TimerQueue<T extends TimerEntry> {
     }
   }
 
-  /** `lower` goes up to the place of its parent `upper`, or the reverse. */
   #swap(upper: T, lower: T): void {
     const { slot } = upper
     this.#store(upper, lower.slot)

@@ -4,14 +4,14 @@ import { partitionOf } from '../protocol/partitioning.ts'
 import type { KeyResult, Vote } from '../protocol/result.ts'
 import type { Check, Work } from '../protocol/transaction.ts'
 
-/** What a transaction does in one group. */
+/** The checks and writes of a transaction in one group. */
 export interface PlannedPart extends Work {
   readonly group: GroupId
-  /** Of each write, its index among all writes of the transaction. */
+  /** The index of each write within the whole transaction. */
   readonly writeIndexes: readonly number[]
 }
 
-/** Parts by group, ascending, but that the anchor's is the first one. */
+/** The anchor's part, then the others in ascending group order. */
 export type Plan = readonly PlannedPart[]
 
 interface PartBuilder {
@@ -21,8 +21,8 @@ interface PartBuilder {
 }
 
 /**
- * Sorts work by the groups of its keys. `home`, if given: the key in whose group the anchor is,
- * whether it has work or not. Requires: some work, or a home.
+ * Splits work by group. The anchor is the group of `anchorKey`, even if it has no work, or else the
+ * lowest group. Requires work or an `anchorKey`.
  */
 export function planOf({ checks, writes }: Work, partitions: number, anchorKey?: Uint8Array): Plan {
   const byGroup = new Map<GroupId, PartBuilder>()
@@ -51,10 +51,7 @@ export function groupOf(key: Uint8Array, partitions: number): GroupId {
   return groupOfPartition(partitionOf(key, partitions))
 }
 
-/**
- * The results of all writes in their order, as the votes of the parts of `plan` have them.
- * Undefined: these are not votes of that plan.
- */
+/** The write results in transaction order; undefined if the votes do not match the plan. */
 export function resultsOf(plan: Plan, votes: readonly Vote[]): readonly KeyResult[] | undefined {
   if (votes.length !== plan.length) return undefined
   const results: KeyResult[] = []

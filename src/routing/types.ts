@@ -29,24 +29,20 @@ import type { Check, TransactionRef } from '../protocol/transaction.ts'
 import type { WatchPage } from '../protocol/watch.ts'
 import type { DialFailure } from '../transport/transport.ts'
 
-/** What a reader has seen of one group: no `session` read of it may show anything older. */
+/** The state of one group that a session has seen. Its reads must not return older data. */
 export interface MinApplied {
-  /** The highest applied index that an answer came from. */
   readonly applied: number
-  /** Keys that `eventual` reads found over by a clock alone. */
+  /** The expiries that `eventual` reads have inferred from a replica's clock. */
   readonly observedExpiry?: ObservedExpiry | undefined
 }
 
-/** What a call asks for. Keys and values must not change until its `complete`. */
+/** Keys and values must not be modified until the call completes. */
 export type CallOperation =
   | {
       readonly kind: 'get'
       readonly key: Uint8Array
       readonly consistency: Consistency
-      /**
-       * With `session`: what the reader has seen, by group; none: nothing. Absent: whatever this
-       * machine was ever answered with.
-       */
+      /** The caller's own state for `session` reads. Defaults to the router's session. */
       readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
     }
   /** One page of one group. */
@@ -55,67 +51,58 @@ export type CallOperation =
       readonly group: GroupId
       readonly scan: ScanRequest
       readonly consistency: Consistency
-      /** As with `get`. */
       readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
     }
   | {
       readonly kind: 'mutate'
       readonly operation: Operation
-      /** Where to, for operations without a key. Absent: the partition of the key. */
+      /** Defaults to the group of the key, or to the system group if there is no key. */
       readonly group?: GroupId
     }
-  /**
-   * One attempt at a transaction over any keys; whose anchor is the lowest of their groups, or that
-   * of the idempotency key.
-   */
+  /** One attempt to commit a transaction. */
   | {
       readonly kind: 'transact'
       readonly checks: readonly Check[]
-      /** In this order; later ones see earlier ones. */
       readonly writes: readonly DataOperation[]
-      /** See the operation of that name. */
+      /** Prepares the groups sequentially instead of in parallel. */
       readonly inOrder: boolean
       readonly idempotent?: IdempotentTransaction
     }
-  /** A command made by somebody else, with its numbers: only between the parts of a transaction. */
+  /** A two-phase commit command, already encoded under the client's session. */
   | { readonly kind: 'forward'; readonly group: GroupId; readonly command: Uint8Array }
-  /** What became of a transaction. */
+  /** Queries the outcome of a transaction. */
   | { readonly kind: 'outcome'; readonly of: TransactionRef }
-  /** Takes, keeps or gives up places at locks, all of them of one group. */
+  /** All lock entries of the operation must belong to one group. */
   | { readonly kind: 'lock'; readonly operation: LockOperation }
-  /** Who holds a lock. */
+  /** Queries the holders of a lock. */
   | ({ readonly kind: 'lock-view' } & LockName)
-  /** Ends when the place in the queue does: with a grant most often, and as late as that is. */
+  /** Long-polls until the queue entry is granted or lost. */
   | ({ readonly kind: 'await-grant' } & LockEntryId)
-  /**
-   * Asked of this very node, once: what it cannot tell, the caller asks another. `group` is one of
-   * those in the question.
-   */
+  /** Sent only to `node`; the caller handles failover. `group` is any group in the query. */
   | {
       readonly kind: 'watch'
       readonly node: NodeId
       readonly group: GroupId
       readonly query: Uint8Array
     }
-  /** How far a group has come. */
+  /** Queries the current watch position of a group. */
   | { readonly kind: 'position'; readonly group: GroupId }
-  /** The cluster, and what is to come of it. */
+  /** Queries the placement status. */
   | { readonly kind: 'prospect' }
 
-/** `group`, `applied` and `lapse` are for a Floor: who shows it elsewhere reads no older state. */
+/** `group`, `applied` and `observedExpiry` let the caller maintain its own `MinApplied`. */
 export type CallOutcome =
   | {
       readonly ok: true
       readonly kind: 'get'
-      /** Undefined: there is no such key. */
+      /** Undefined if the key does not exist. */
       readonly record: ReadRecord | undefined
       readonly group: GroupId
       readonly applied: number
-      /** The key is absent by this alone; only of `eventual` reads. */
+      /** Set if an `eventual` read treated the key as expired by the replica's clock. */
       readonly observedExpiry?: ObservedExpiry | undefined
-      /** How old an `eventual` answer may be; 0 for the others. */
+      /** The staleness bound of an `eventual` read; otherwise 0. */
       readonly stalenessMs: number
-      /** See ReadAnswer. */
       readonly absentSince?: number
     }
   | {
@@ -124,7 +111,7 @@ export type CallOutcome =
       readonly page: ScanPage
       readonly group: GroupId
       readonly applied: number
-      /** Of keys that the page passed over by the clock alone, if any. */
+      /** Set if the page omits keys that have expired by the replica's clock. */
       readonly observedExpiry?: ObservedExpiry | undefined
       readonly stalenessMs: number
     }
@@ -142,14 +129,14 @@ export type CallOutcome =
       readonly decision: Decision
       readonly groups: readonly ObservedGroup[]
     }
-  /** What an idempotency key says in the place of what was asked for: nothing was run now. */
+  /** The request was not run: its idempotency key has a stored result or was rejected. */
   | {
       readonly ok: true
       readonly kind: 'told'
       readonly result: StoredTransactionResult | NotRunResult
       readonly group: GroupId
       readonly applied: number
-      /** Of the cluster: tells whose results the votes are. */
+      /** Needed to match the stored votes to the writes. */
       readonly partitions: number
     }
   | {
@@ -198,20 +185,20 @@ export type CallOutcome =
   | {
       readonly ok: false
       readonly failure: Failure
-      /** Of a transaction whose outcome is unknown: what to ask for. */
+      /** Identifies a transaction whose outcome is unknown. */
       readonly id?: TransactionRef
     }
 
-/** `aborted`: it changed nothing, and under this number never will. */
+/** An aborted attempt has changed nothing and never will. */
 export type Decision =
   | {
       readonly type: 'committed'
-      /** Of each write, in their order. */
+      /** One result per write, in order. */
       readonly results: readonly KeyResult[]
     }
   | { readonly type: 'aborted'; readonly why: AbortReason }
 
-/** Who shows this to a session reads nothing older of that group. */
+/** Advances a session: later reads of the group must reflect at least `applied`. */
 export interface ObservedGroup {
   readonly group: GroupId
   readonly applied: number
@@ -274,25 +261,17 @@ export type ClientEffect =
   | { readonly type: 'wake-at'; readonly at: number }
 
 export interface ClientOptions {
-  /**
-   * Session ids and back-off jitter are drawn from it. Two machines must never draw the same
-   * session: it must be unpredictable outside a simulation.
-   */
+  /** Generates session ids, which must be unique: use a secure source outside simulations. */
   readonly random: Random
-  /** Addresses to find the cluster through. Empty for a machine that lives in a node. */
+  /** The addresses used to find the cluster. Empty inside a node. */
   readonly seeds: readonly string[]
-  /**
-   * The node this machine lives in: its replicas are the nearest, and the node keeps the links, so
-   * the machine dials nobody. Absent: a client of its own.
-   */
+  /** The node in which the router runs, if any. Such a router never dials. */
   readonly self?: NodeId
-  /** Calls without an answer; more are refused with `overloaded`. Default 100,000. */
+  /** The limit of unfinished calls; further calls fail with `overloaded`. Default 100,000. */
   readonly inFlightMax?: number
-  /** Of those that queue: so many are under way at once. Default 1,024. */
+  /** How many calls with `queues` run concurrently. Default 1,024. */
   readonly concurrencyMax?: number
-  /**
-   * Of those that do not queue; more are refused with `overloaded`. Default: no bound of its own.
-   */
+  /** The limit of unfinished calls without `queues`. Unlimited by default. */
   readonly unqueuedMax?: number
 }
 
@@ -300,8 +279,11 @@ export interface RequestOptions {
   readonly timeoutMs: number
   readonly trace?: string
   readonly principal?: string
-  /** `shedMs` let it pass already. */
+  /** Bypasses the throttle, for example because the caller has checked `shedMs` already. */
   readonly admitted?: boolean
-  /** It waits for its turn where many are under way. Nothing else may wait for it. */
+  /**
+   * Waits for a concurrency slot, and retries after `overloaded`. Not for steps of transactions or
+   * locks: the calls that hold the slots may be waiting for those steps.
+   */
   readonly queues?: boolean
 }

@@ -4,8 +4,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { ModelStore } from '../client/model-store.ts'
 import { open } from '../client/open-model.ts'
 
-// Goal: transactions of one client that want the same keys go one after another, all of them get
-// through, and none of them can keep the others out.
+// Conflicting transactions of one client run one at a time, and none of them starves.
 
 const put = (key: string, value: string) =>
   ({ type: 'put', key: utf8(key), value: utf8(value) }) as const
@@ -32,7 +31,7 @@ interface SlowTransaction {
   readonly resume: () => void
 }
 
-/** A transaction over `x` that was moved once and is at the gates until `go`. */
+/** Starts a transaction on `x` that is aborted once, then holds the key until `resume`. */
 async function startSlowTransaction({
   store,
   kv,
@@ -60,7 +59,7 @@ async function startSlowTransaction({
   return { done, resume }
 }
 
-test('a thousand at once all commit, without a vain commit, and leave nothing', async () => {
+test('1,000 concurrent transactions commit without an aborted commit', async () => {
   const { store, kv, settle } = open()
   let waitingMax = 0
   let keysMax = 0
@@ -78,14 +77,14 @@ test('a thousand at once all commit, without a vain commit, and leave nothing', 
   expectQueuesEmpty(store)
 })
 
-test('a transaction alone sends what it always did', async () => {
+test('an uncontended transaction sends no extra requests', async () => {
   const { store, kv, settle } = open()
   expect(await settle(transfer(kv))).toBe(1)
   expect(store.operations.map(({ kind }) => kind)).toEqual(['get', 'get', 'transact'])
   expectQueuesEmpty(store)
 })
 
-test('those on the same keys wait; those on others, and reads, do not', async () => {
+test('only transactions that write the same keys wait', async () => {
   const model = open()
   const { store, kv, settle } = model
   const slow = await startSlowTransaction(model)
@@ -99,13 +98,13 @@ test('those on the same keys wait; those on others, and reads, do not', async ()
   slow.resume()
   expect(await settle(slow.done)).toBe(2)
   await settle(Promise.all([writing, counting]))
-  // Neither was in the way of the other: one attempt each.
+  // The two did not conflict, so each took one attempt.
   expect(store.transactions).toHaveLength(sent + 4)
   expect(store.text('x')).toBe('1')
   expectQueuesEmpty(store)
 })
 
-test('a callback that fails lets the others go on', async () => {
+test('a callback that throws releases its keys', async () => {
   const model = open()
   const { store, kv, settle } = model
   const fault = new Error('mine')
@@ -122,7 +121,7 @@ test('a callback that fails lets the others go on', async () => {
   expectQueuesEmpty(store)
 })
 
-test('given up while it waits it rejects at once, and is in nobody’s way', async () => {
+test('a transaction cancelled while queued rejects and leaves the queue', async () => {
   const model = open()
   const { store, kv, settle } = model
   const slow = await startSlowTransaction(model)
@@ -143,7 +142,7 @@ test('given up while it waits it rejects at once, and is in nobody’s way', asy
   expectQueuesEmpty(store)
 })
 
-test('a wait that takes all of its time ends as contention', async () => {
+test('a transaction that times out in the queue fails with contention', async () => {
   const model = open()
   const { store, kv, settle } = model
   const slow = await startSlowTransaction(model)
@@ -160,7 +159,7 @@ test('a wait that takes all of its time ends as contention', async () => {
   expectQueuesEmpty(store)
 })
 
-test('one whose turn comes with the end of its time is not sent: it would be unknown', async () => {
+test('no commit is sent just before the deadline', async () => {
   const model = open()
   const { store, kv, settle } = model
   const slow = await startSlowTransaction(model)
@@ -176,7 +175,7 @@ test('one whose turn comes with the end of its time is not sent: it would be unk
   expectQueuesEmpty(store)
 })
 
-test('one that waits for another on its own keys inside its callback stops nobody', async () => {
+test('a nested transaction on the same keys does not deadlock', async () => {
   const model = open()
   const { store, kv, settle } = model
   const outer = kv.transaction(async (tx) => {
@@ -191,7 +190,7 @@ test('one that waits for another on its own keys inside its callback stops nobod
   expectQueuesEmpty(store)
 })
 
-test('a snapshot that never finds its keys at rest has its turn like everyone', async () => {
+test('a snapshot of constantly changing keys queues and completes', async () => {
   const { store, kv, settle } = open()
   store.latencyMs = 20
   const moving = Promise.all(Array.from({ length: 60 }, () => transfer(kv)))

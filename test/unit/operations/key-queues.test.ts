@@ -7,9 +7,6 @@ import {
   type QueueSlot
 } from '../../../src/operations/key-queues.ts'
 
-// Goal: those who would meet at a key go one after another in the order they came, all others at
-// once; somebody always goes on, and nothing is left of who is gone.
-
 interface Waiter {
   readonly modes: KeyModes
   slot: QueueSlot
@@ -29,7 +26,7 @@ function acquire(
     isReleased: false
   }
   waiter.slot = queues.acquire(waiter.modes, () => {
-    // Told once, when it is so, and never after it left.
+    // Called once, after the grant, and never after the release.
     expect(waiter).toMatchObject({ isGranted: false, isReleased: false, slot: { isGranted: true } })
     waiter.isGranted = true
     onGranted(waiter)
@@ -49,7 +46,7 @@ const conflict = (a: Waiter, b: Waiter): boolean =>
     return other !== undefined && (mode === 'sole' || other === 'sole')
   })
 
-test('sole ones go one after another, shared ones together, and nobody overtakes', () => {
+test('grants are FIFO: exclusive waiters alone, shared waiters together', () => {
   const queues = new KeyQueues()
   const first = acquire(queues, { a: 'shared' })
   const second = acquire(queues, { a: 'shared', b: 'sole' })
@@ -77,7 +74,7 @@ test('sole ones go one after another, shared ones together, and nobody overtakes
   expect(queues.size).toBe(0)
 })
 
-test('who gives up while it waits lets those behind it follow', () => {
+test('a cancelled waiter unblocks the waiters behind it', () => {
   const queues = new KeyQueues()
   const reader = acquire(queues, { a: 'shared' })
   const writer = acquire(queues, { a: 'sole', b: 'sole' })
@@ -90,7 +87,7 @@ test('who gives up while it waits lets those behind it follow', () => {
   expect(queues.size).toBe(0)
 })
 
-test('ten thousand that leave as soon as they are in need no stack', () => {
+test('10,000 synchronous releases do not overflow the stack', () => {
   const queues = new KeyQueues()
   const order: number[] = []
   const first = acquire(queues, { a: 'sole' })
@@ -105,7 +102,7 @@ test('ten thousand that leave as soon as they are in need no stack', () => {
   expect(queues.size).toBe(0)
 })
 
-test('who would be one too many to wait goes on without a place', () => {
+test('a waiter beyond the limit proceeds without queueing', () => {
   const queues = new KeyQueues(1)
   const first = acquire(queues, { a: 'sole' })
   const waiting = acquire(queues, { a: 'sole' })
@@ -128,15 +125,13 @@ const events = fc.array(fc.oneof(fc.record({ enter: modes }), fc.record({ leave:
 function check(queues: KeyQueues, waiters: readonly Waiter[]): void {
   const active = waiters.filter(({ isReleased }) => !isReleased)
   for (const [i, waiter] of active.entries()) {
-    // Exactly those are in whom nobody earlier stands in the way of: no two that meet are in, none
-    // is overtaken, nobody waits for nothing, and the first is always in.
     const earlier = active.slice(0, i).filter((other) => conflict(other, waiter))
     expect(waiter.isGranted).toBe(earlier.length === 0)
   }
   expect(queues.size).toBe(new Set(active.flatMap((waiter) => [...waiter.modes.keys()])).size)
 }
 
-test('whatever comes and goes, exactly those are in whom nobody earlier is in the way of', () => {
+test('a waiter is granted exactly when no earlier waiter conflicts with it', () => {
   const property = fc.property(events, (list) => {
     const queues = new KeyQueues()
     const waiters: Waiter[] = []

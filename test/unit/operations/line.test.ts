@@ -1,9 +1,7 @@
 import { expect, test } from 'vitest'
 import { Semaphore, type Slot } from '../../../src/operations/key-queues.ts'
 
-// Goal: never more inside than there is room for, the others in the order they came.
-
-test('who finds no room waits for it in line; who gives up leaves no gap', () => {
+test('slots are granted in FIFO order, skipping cancelled waiters', () => {
   const semaphore = new Semaphore(2, 3)
   const grants: number[] = []
   const acquire = (i: number): Slot => semaphore.acquire(() => void grants.push(i)) as Slot
@@ -22,7 +20,7 @@ test('who finds no room waits for it in line; who gives up leaves no gap', () =>
   expect(() => slots[3]?.release()).toThrow('once')
 })
 
-test('ten thousand that leave as soon as they are in need no stack', () => {
+test('10,000 synchronous releases do not overflow the stack', () => {
   const semaphore = new Semaphore(1, 10_000)
   const first = semaphore.acquire(() => {})
   let grants = 0

@@ -6,22 +6,19 @@ import { type Failure, failure } from '../../../src/protocol/errors.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import { ModelStore } from '../client/model-store.ts'
 
-// Goal: the calls of a transaction wait in line, and what was refused for load alone comes back
-// until there is no time left.
-
 const GET: CallOperation = { kind: 'get', key: utf8('a'), consistency: 'strong' }
 const OVERLOADED: Failure = { ...failure('overloaded', 'full'), retryAfterMs: 100 }
 
 interface Fixture {
   readonly store: ModelStore
   readonly loop: RetryLoop
-  /** Times at which it was called. */
+  /** The time of each call. */
   readonly calls: number[]
   readonly outcomes: CallOutcome[]
   readonly send: () => () => void
 }
 
-/** What `answer` has for the calls, one after another; undefined: what the store says. */
+/** `respond` returns the failure of the nth call, or undefined to pass it to the store. */
 function setUp(respond: (call: number) => Failure | undefined, timeoutMs = 1_000): Fixture {
   const store = new ModelStore('desk')
   const { clock, timers, random, turns } = store
@@ -39,7 +36,7 @@ function setUp(respond: (call: number) => Failure | undefined, timeoutMs = 1_000
   return { store, loop, calls, outcomes, send }
 }
 
-test('what is refused for load comes back, no sooner than it was told, until it is served', () => {
+test('an overloaded call is retried after the requested time', () => {
   const { store, calls, outcomes, send } = setUp((call) => (call < 3 ? OVERLOADED : undefined))
   send()
   store.run(1_000)
@@ -49,14 +46,14 @@ test('what is refused for load comes back, no sooner than it was told, until it 
   for (const wait of waits) expect(wait).toBeGreaterThan(100)
 })
 
-test('without time for another try it ends as refused; what may be applied is not repeated', () => {
+test('retries stop at the deadline, and never follow an unknown outcome', () => {
   const { store, calls, outcomes, send } = setUp(() => OVERLOADED)
   send()
   store.run(2_000)
   expect(outcomes).toEqual([{ ok: false, failure: OVERLOADED }])
   expect(calls.length).toBeGreaterThan(2)
   expect(store.sim.now).toBeGreaterThan(0)
-  const unknown = failure('overloaded', 'one of its copies', 'unknown')
+  const unknown = failure('overloaded', 'one copy got no reply', 'unknown')
   const inDoubt = setUp(() => unknown)
   inDoubt.send()
   inDoubt.store.run(2_000)
@@ -64,7 +61,7 @@ test('without time for another try it ends as refused; what may be applied is no
   expect(inDoubt.calls).toHaveLength(1)
 })
 
-test('given up or over it comes back no more', () => {
+test('a call is not retried after cancellation or the end of its loop', () => {
   const cancelled = setUp(() => OVERLOADED)
   const cancel = cancelled.send()
   cancel()
@@ -79,7 +76,7 @@ test('given up or over it comes back no more', () => {
   expect([cancelled.calls, ended.calls].map(({ length }) => length)).toEqual([1, 1])
 })
 
-test('who finds the line full waits, and is told so when its time is over', () => {
+test('a call waits for a slot, and fails as overloaded at its deadline', () => {
   const store = new ModelStore('line')
   const { clock, timers, random, call } = store
   const turns = new Turns(2)

@@ -7,10 +7,7 @@ import type { ScanEntry } from '../../../src/protocol/scan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import { World } from '../../../src/simulation/world.ts'
 
-// Goal: one page over any allowed number of groups comes from nodes that refuse more pages at once
-// than they can read, and calls for no more of them than it has to.
-
-/** What a node takes before it has measured how fast it is (server/admission-control.ts). */
+/** The initial admission limit of a node (server/admission-control.ts). */
 const PAGES_MAX = 256
 const GROUPS = 4_096
 
@@ -18,7 +15,7 @@ const GROUPS = 4_096
 class Node {
   readonly sim = new World('pages')
   readonly process = this.sim.life('client')
-  /** Pages of others that it reads for all the time. */
+  /** Page requests of other clients that occupy the node. */
   others = 0
   inFlight = 0
   max = 0
@@ -82,7 +79,7 @@ class Node {
 const keysOf = (page: MergedPage | undefined): readonly string[] =>
   page?.ok ? page.entries.map(({ key }) => utf8Text(key) ?? '') : []
 
-test('a page over 4,096 groups comes from a node that takes 256 pages at a time', () => {
+test('a page over 4,096 groups stays below the admission limit of a node', () => {
   const node = new Node()
   const scan = node.scan(100)
   node.run(5_000)
@@ -92,7 +89,7 @@ test('a page over 4,096 groups comes from a node that takes 256 pages at a time'
   expect(node.max).toBeLessThanOrEqual(PAGES_MAX / 2)
 })
 
-test('a node that refuses pages is called again, until the time of the scan is over', () => {
+test('rejected pages are retried until the deadline', () => {
   const node = new Node()
   node.others = PAGES_MAX
   const scan = node.scan(100)
@@ -108,7 +105,7 @@ test('a node that refuses pages is called again, until the time of the scan is o
   expect(expired.page).toMatchObject({ ok: false, failure: { code: 'overloaded' } })
 })
 
-test('a scan that is given up calls for nothing more', () => {
+test('a cancelled scan sends no more requests', () => {
   for (const others of [0, PAGES_MAX]) {
     const node = new Node()
     node.others = others

@@ -12,19 +12,16 @@ import type { ScanEntry, ScanPage, ScanRequest } from '../../../src/protocol/sca
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import { type Life, World } from '../../../src/simulation/world.ts'
 
-// Goal: over any number of groups, and whatever pages they answer with, a scan shows each key once
-// and in order, asks for no more than it may hold, and leaves nothing behind when it ends.
-// Method: groups in memory that answer late, in any order, with pages cut anywhere.
+// The model groups reply after random delays, with pages of random length.
 
 class Groups {
   readonly sim: World
   readonly process: Life
   readonly keys: readonly (readonly string[])[]
-  /** Pages on their way, by group. */
   readonly inFlight = new Map<number, number>()
   calls = 0
   cancelled = 0
-  /** Calls to be refused as too many, from now on. */
+  /** The number of upcoming calls to reject as overloaded. */
   rejections = 0
   failed = false
   readonly #random: World['random']
@@ -63,7 +60,7 @@ class Groups {
       isDone = true
       this.cancelled++
       this.inFlight.set(group, 0)
-      done({ ok: false, failure: failure('timeout', 'given up') })
+      done({ ok: false, failure: failure('timeout', 'cancelled') })
     }
   }
 
@@ -72,12 +69,12 @@ class Groups {
       this.rejections--
       return { ok: false, failure: { ...failure('overloaded', 'full'), retryAfterMs: 3 } }
     }
-    if (this.failed) return { ok: false, failure: failure('unavailable', 'nobody there') }
+    if (this.failed) return { ok: false, failure: failure('unavailable', 'no leader') }
     const page = this.#page(this.keys[group - 1] ?? [], scan)
     return { ok: true, kind: 'scan', page, group, applied: 1, stalenessMs: 0 }
   }
 
-  /** Ends anywhere, also before anything was found. */
+  /** Returns a page of random length, possibly empty. */
   #page(keys: readonly string[], { start, end, reverse, entriesMax }: ScanRequest): ScanPage {
     const from = utf8Text(start) ?? ''
     const to = end === undefined ? '~' : (utf8Text(end) ?? '')
@@ -105,7 +102,7 @@ function query(groups: number, more: Partial<ScanQuery> = {}): ScanQuery {
   }
 }
 
-/** Takes batches until the end or `most` entries. */
+/** Reads batches until the end, or until it has `max` entries. */
 function consume(groups: Groups, expected: ScanQuery, max = Number.POSITIVE_INFINITY) {
   const { call, process } = groups
   const context = { call, clock: process.clock, timers: process.timers }
@@ -126,7 +123,7 @@ function consume(groups: Groups, expected: ScanQuery, max = Number.POSITIVE_INFI
   return { keys, last }
 }
 
-test('every key once, in order, from any number of groups', () => {
+test('a scan returns every key once and in order, for any number of groups', () => {
   for (let seed = 0; seed < 200; seed++) {
     const count = 1 + (seed % 9)
     const groups = new Groups(`all ${seed}`, count)
@@ -145,7 +142,7 @@ test('every key once, in order, from any number of groups', () => {
   }
 })
 
-test('whoever leaves early leaves nothing on its way', () => {
+test('stopping a scan cancels its requests', () => {
   for (let seed = 0; seed < 40; seed++) {
     const groups = new Groups(`early ${seed}`, 5)
     consume(groups, query(5), 3)
@@ -156,7 +153,7 @@ test('whoever leaves early leaves nothing on its way', () => {
   }
 })
 
-test('a node that has too much to do is asked again; any other failure ends the scan', () => {
+test('overloaded is retried; any other failure ends the scan', () => {
   const busy = new Groups('busy', 4)
   busy.rejections = 9
   expect(consume(busy, query(4)).keys).toEqual(busy.keys.flat().sort())
@@ -167,13 +164,13 @@ test('a node that has too much to do is asked again; any other failure ends the 
   expect([...failing.inFlight.values()].every((inFlight) => inFlight === 0)).toBe(true)
 })
 
-test('an empty span asks nobody', () => {
+test('an empty span sends no requests', () => {
   const groups = new Groups('none', 3)
   expect(consume(groups, query(0)).last).toEqual({ ok: true, entries: [] })
   expect(groups.calls).toBe(0)
 })
 
-test('pages shrink as groups grow in number, and a limit asks for little more', () => {
+test('page sizes shrink with more groups and with a limit', () => {
   for (const groups of [1, 3, 64, 1_024, 4_096]) {
     expect(2 * groups * pageBytesOf(groups)).toBeLessThanOrEqual(
       Math.max(16 * 1024 * 1024, groups * 16 * 1024)

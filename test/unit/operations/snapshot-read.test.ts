@@ -4,8 +4,6 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { ModelStore } from '../client/model-store.ts'
 
-// Goal: what a snapshot shows stood there at one moment, and it comes although others write.
-
 const put = (key: string, value: string) =>
   ({ type: 'put', key: utf8(key), value: utf8(value) }) as const
 const remove = (key: string) => ({ type: 'delete', key: utf8(key) }) as const
@@ -29,7 +27,7 @@ function textsOf({ outcome }: PendingRead): readonly (string | undefined)[] {
   return outcome.records.map((record) => record && new TextDecoder().decode(record.value))
 }
 
-test('one key takes one read, more take two of each; equal keys are read once', () => {
+test('a single key is read once, several keys twice; duplicates are merged', () => {
   const store = new ModelStore('counts')
   store.write(put('a', '1'), put('b', '2'))
   const one = read(store, ['a', 'a'])
@@ -44,7 +42,7 @@ test('one key takes one read, more take two of each; equal keys are read once', 
   expect(none.outcome).toEqual({ ok: true, records: [], groups: [] })
 })
 
-test('a key that was made and deleted between two reads of it was not absent all the time', () => {
+test('a snapshot is consistent when a key is created and deleted meanwhile', () => {
   const store = new ModelStore('absent')
   store.write(put('b', 'old'))
   // Between the reads of `a`, and before `b` is read for the first time.
@@ -62,7 +60,7 @@ test('a key that was made and deleted between two reads of it was not absent all
   expect(textsOf(pending)).toEqual(['new', undefined])
 })
 
-test('a key that is made and deleted again is noticed, though it is absent in both rounds', () => {
+test('a key created and deleted between two rounds causes a third round', () => {
   const store = new ModelStore('made and deleted')
   let reads = 0
   store.onEffect = () => {
@@ -76,7 +74,7 @@ test('a key that is made and deleted again is noticed, though it is absent in bo
   expect(store.operations).toHaveLength(6)
 })
 
-test('a store that does not tell of absent keys is asked by a transaction', () => {
+test('without absentSince, a transaction validates absent keys', () => {
   const store = new ModelStore('untold')
   store.reportsQuietSince = false
   const pending = read(store, ['a', 'b'])
@@ -87,7 +85,7 @@ test('a store that does not tell of absent keys is asked by a transaction', () =
   expect(transaction).toMatchObject({ writes: [], checks: [{ revision: 0 }, { revision: 0 }] })
 })
 
-test('keys that never stand still are held by a transaction; without time it is contention', () => {
+test('changing keys are validated by a transaction, or end in contention', () => {
   const store = new ModelStore('restless')
   store.write(put('a', '0'), put('b', '0'))
   let writes = 0
@@ -111,7 +109,7 @@ test('keys that never stand still are held by a transaction; without time it is 
   expect(store.transactions.at(-1)).toMatchObject({ inOrder: true })
 })
 
-test('keys that others always hold are read in a moment in which none of them moves', () => {
+test('rereading succeeds even if every validating transaction aborts', () => {
   const store = new ModelStore('always held')
   store.write(put('a', '0'), put('b', '0'))
   store.faultRates = { abort: 100, unknown: 0, fail: 0 }
@@ -127,7 +125,7 @@ test('keys that others always hold are read in a moment in which none of them mo
   expect(store.transactions).toHaveLength(2)
 })
 
-test('what only reads is never of unknown outcome', () => {
+test('a snapshot never has an unknown outcome', () => {
   const store = new ModelStore('unknown')
   store.reportsQuietSince = false
   store.faultRates = { abort: 0, unknown: 100, fail: 0 }
@@ -136,7 +134,7 @@ test('what only reads is never of unknown outcome', () => {
   expect(pending.outcome).toMatchObject({ failure: { code: 'timeout', outcome: 'not_applied' } })
 })
 
-test('too many keys are refused before anything is sent, too many bytes as they come', () => {
+test('too many keys fail before sending, too many bytes while reading', () => {
   const store = new ModelStore('large')
   const many = Array.from({ length: 1_025 }, (_, i) => `k${i}`)
   const refused = { ok: false, failure: { code: 'too_large', outcome: 'not_applied' } }
@@ -154,7 +152,7 @@ test('too many keys are refused before anything is sent, too many bytes as they 
   expect(read(store, keys.slice(1)).outcome).toBeUndefined()
 })
 
-test('at most 64 reads are without an answer', () => {
+test('at most 64 reads are in flight', () => {
   const store = new ModelStore('window')
   store.silent = true
   const pending = read(
@@ -169,7 +167,7 @@ test('at most 64 reads are without an answer', () => {
   expect(store.operations).toHaveLength(64)
 })
 
-test('the first failure ends it, and what is out is given up', () => {
+test('the first failure cancels the reads in flight', () => {
   const store = new ModelStore('failing')
   const cancelled: number[] = []
   const call: ModelStore['call'] = (operation, options, done) => {
@@ -182,7 +180,7 @@ test('the first failure ends it, and what is out is given up', () => {
     }
   }
   const outcomes: SnapshotOutcome[] = []
-  // Answered before the call returns: those before it are given up, and no other is begun.
+  // The third read fails synchronously: the first two are cancelled, the fourth never starts.
   const { clock, timers, random, turns } = store
   readSnapshot(
     { call, clock, timers, random, turns },

@@ -3,9 +3,7 @@ import { expect, test } from 'vitest'
 import { nameOfKey } from '../../../src/operations/transaction-steps.ts'
 import { KEY_BYTES_MAX } from '../../../src/protocol/limits.ts'
 
-// Goal: a name is as good as the key, and as cheap.
-
-test('names are equal if and only if the keys are', () => {
+test('key names are equal if and only if the keys are equal', () => {
   const key = fc.uint8Array({ minLength: 1, maxLength: 3 })
   const property = fc.property(key, key, (a, b) => {
     expect(nameOfKey(a) === nameOfKey(b)).toBe(a.join() === b.join())
@@ -15,7 +13,7 @@ test('names are equal if and only if the keys are', () => {
   expect(new Set(all).size).toBe(256)
 })
 
-test('the longest key has a name of as many characters', () => {
+test('the name of the longest key has one character per byte', () => {
   const key = new Uint8Array(KEY_BYTES_MAX).fill(0xff)
   expect(nameOfKey(key)).toHaveLength(KEY_BYTES_MAX)
 })

@@ -6,8 +6,7 @@ import { partitionOf } from '../../../src/protocol/partitioning.ts'
 import type { Request } from '../../../src/protocol/request.ts'
 import { ModelCluster, NO_FAULTS, NODES } from '../routing/model-cluster.ts'
 
-// Goal: one call over many groups is one command under one number, with all that is promised of
-// mutations.
+// A transaction is one command with one sequence number, like any other mutation.
 
 /** Keys in group 1 and in group 2 of the model. */
 const inGroup = (group: number): string[] =>
@@ -31,7 +30,7 @@ const transactions = (cluster: ModelCluster): Request[] =>
       ({ kind, body }) => kind === 'mutate' && decodeCommand(body).operation.type === 'transact'
     )
 
-test('it goes to the leader of the lowest group, with a basis of each, fetched once', () => {
+test('a transaction fetches each applied index once and goes to its anchor', () => {
   const cluster = startCluster()
   cluster.putAll(1, [B, A, A2])
   cluster.run(50)
@@ -47,7 +46,7 @@ test('it goes to the leader of the lowest group, with a basis of each, fetched o
   )
 })
 
-test('results come in the order of the writes, with what was seen of every group', () => {
+test('results are in write order, with the applied index of every group', () => {
   const cluster = startCluster()
   cluster.put(1, B)
   cluster.run(50)
@@ -70,7 +69,7 @@ test('results come in the order of the writes, with what was seen of every group
   })
 })
 
-test('what it saw of other groups binds session reads and later commands', () => {
+test('a commit advances the session in all its groups', () => {
   const cluster = startCluster()
   cluster.putAll(1, [A, B])
   cluster.run(50)
@@ -85,7 +84,7 @@ test('what it saw of other groups binds session reads and later commands', () =>
   expect(cluster.outcome(2)).toMatchObject({ ok: true, record: { revision: 1 } })
 })
 
-test('all copies are the same bytes, also when a lost answer makes it go again', () => {
+test('a transaction is retried with the same bytes after a lost reply', () => {
   const cluster = startCluster()
   for (const [call, key] of [A, B].entries()) cluster.put(8 + call, key)
   cluster.run(50)
@@ -102,7 +101,7 @@ test('all copies are the same bytes, also when a lost answer makes it go again',
   expect(cluster.applications(1)).toBe(2)
 })
 
-test('an outcome that is unknown names the attempt; one that is known does not need to', () => {
+test('only a failure with an unknown outcome has a transaction id', () => {
   const cluster = startCluster()
   cluster.put(2, A)
   cluster.put(3, B)
@@ -124,7 +123,7 @@ test('an outcome that is unknown names the attempt; one that is known does not n
   expect(cluster.outcome(5)).not.toHaveProperty('id')
 })
 
-test('in a group that forgot the session it goes on in a new one, with new bases', () => {
+test('a transaction is retried in a new session after its session expires', () => {
   const cluster = startCluster()
   cluster.putAll(1, [A, B])
   cluster.run(50)
@@ -137,7 +136,7 @@ test('in a group that forgot the session it goes on in a new one, with new bases
   expect(cluster.applications(2)).toBe(2)
 })
 
-test('if only a part is refused for its basis, the next attempt brings a newer one', () => {
+test('an applied index that is too old for a participant is fetched again', () => {
   const cluster = startCluster()
   cluster.putAll(1, [A, B])
   cluster.run(50)
@@ -150,7 +149,7 @@ test('if only a part is refused for its basis, the next attempt brings a newer o
   expect(cluster.outcome(3)).toMatchObject({ decision: { type: 'committed' } })
 })
 
-test('checks go with the parts of their keys, and what moved aborts all of it', () => {
+test('a failed check in one group aborts the writes in all groups', () => {
   const cluster = startCluster()
   const operation = {
     kind: 'transact',
@@ -172,7 +171,7 @@ test('checks go with the parts of their keys, and what moved aborts all of it', 
   ).toMatchObject({ inOrder: true })
 })
 
-test('one that waits for a basis and is given up leaves nothing behind', () => {
+test('a transaction cancelled while fetching an applied index is never sent', () => {
   const cluster = startCluster()
   for (const node of NODES) cluster.frozen.add(node)
   cluster.putAll(1, [A, B], 200)
@@ -184,7 +183,7 @@ test('one that waits for a basis and is given up leaves nothing behind', () => {
   expect(transactions(cluster)).toEqual([])
 })
 
-test('a forwarded command keeps its bytes and its number, whatever becomes of sessions', () => {
+test('a forwarded command is never renumbered', () => {
   const cluster = startCluster()
   cluster.put(1, A)
   cluster.run(50)
@@ -199,7 +198,10 @@ test('a forwarded command keeps its bytes and its number, whatever becomes of se
   cluster.groups[1]?.age()
   cluster.step({ type: 'call', call: 3, operation: forward, timeoutMs: 500 })
   cluster.run(50)
-  const refused = { outcome: 'not_applied', message: 'refused: session_expired' }
+  const refused = {
+    outcome: 'not_applied',
+    message: 'the node rejected the request: session_expired'
+  }
   expect(cluster.outcome(3)).toMatchObject({ ok: false, failure: refused })
   expect(cluster.machine.session).toBe(session)
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
@@ -208,7 +210,7 @@ test('a forwarded command keeps its bytes and its number, whatever becomes of se
   expect(cluster.outcome(4)).toMatchObject({ failure: { outcome: 'unknown' } })
 })
 
-test('an outcome is asked of the leader of the anchor, and asking is no mutation', () => {
+test('an outcome query is a read at the leader of the anchor', () => {
   const cluster = startCluster()
   const of = { session: 'a'.repeat(32), seq: 3, anchor: 2 }
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }

@@ -19,10 +19,9 @@ import {
   type Version
 } from '../client/model-store.ts'
 
-// Goal: whatever transactions run side by side, and whatever happens to their calls, each of those
-// that end well did what it would have done alone at one moment between its beginning and its end.
-// Method: the store keeps all its states; a reading of the rules written for this test runs the
-// request against the state before its own (or, if it wrote nothing, any state of its time).
+// Checks strict serializability. The model store keeps every version. Each result is compared with
+// a serial run on the version before its commit, or, if it wrote nothing, on any version that was
+// current while it ran.
 
 const KEYS = ['a', 'b', 'c', 'd'].map(utf8)
 const key = fc.constantFrom(...KEYS)
@@ -64,14 +63,14 @@ interface Expected {
   readonly results: readonly StepResult[]
 }
 
-/** What a request does alone, if it may take `revisions` for its writes; undefined: it fails. */
+/** Assigns `revisions` to the writes. Returns undefined if the request fails. */
 function runSerially(
   before: Table,
   { if: checks, ...request }: TransactionRequest,
   revisions: readonly number[]
 ): Expected | undefined {
   const failed = checks.flatMap((check, i) => {
-    if (check.type === 'lock') throw new Error('nobody requires locks here')
+    if (check.type === 'lock') throw new Error('this test generates no lock conditions')
     return holds(check, before.get(nameOfKey(check.key))) ? [] : [i]
   })
   const steps = failed.length === 0 ? request.steps : request.otherwise
@@ -94,7 +93,7 @@ function runSerially(
 const revisionsIn = (results: readonly StepResult[]): readonly number[] =>
   results.flatMap((result) => ('revision' in result ? [result.revision] : []))
 
-/** The states that a run that left no state of its own may have seen. */
+/** The versions that a read-only run may have seen. */
 function statesOf({ began, ended }: Run, versions: readonly Version[]): readonly Table[] {
   return versions
     .filter((version, i) => {
@@ -106,7 +105,7 @@ function statesOf({ began, ended }: Run, versions: readonly Version[]): readonly
 
 function verify(run: Run, { versions }: ModelStore): void {
   const { outcome } = run
-  if (outcome === undefined) throw new Error('it did not end')
+  if (outcome === undefined) throw new Error('the transaction did not complete')
   const { id } = outcome
   const own = versions.findIndex((version) => {
     return id !== undefined && version.id?.seq === id.seq
@@ -140,20 +139,20 @@ function play(store: ModelStore, events: readonly (readonly [number, Transaction
   return runs
 }
 
-test('goal: what is answered is what a serial execution answers', () => {
+test('concurrent transactions return the results of a serial execution', () => {
   const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const store = new ModelStore(`${seed}`)
     store.faultRates = mix
     const runs = play(store, events)
     for (const run of runs) verify(run, store)
-    // Nobody tries again what may have been done.
+    // Every committed attempt was reported, so none was retried.
     const reported = runs.map(({ outcome }) => outcome?.id?.seq)
     for (const { id } of store.versions.slice(1)) expect(reported).toContain(id?.seq)
   })
   fc.assert(property, { numRuns: 400 })
 })
 
-test('goal: without trouble nothing fails but what counts what is no number', () => {
+test('without faults, the only failures are not_a_number and contention', () => {
   const property = fc.property(fc.nat(), schedule, (seed, events) => {
     const store = new ModelStore(`${seed}`)
     for (const { outcome } of play(store, events)) {

@@ -42,11 +42,11 @@ function start(
 function run(store: ModelStore, request: Partial<TransactionRequest>, timeoutMs = 1_000) {
   const running = start(store, request, { timeoutMs })
   store.run(timeoutMs + 100)
-  if (running.outcome === undefined) throw new Error('it did not end')
+  if (running.outcome === undefined) throw new Error('the transaction did not complete')
   return running.outcome
 }
 
-test('goal: conditions and writes go in one round trip, with gets of what it writes', () => {
+test('conditions, writes and gets of written keys take one round trip', () => {
   const store = new ModelStore('one')
   const outcome = run(store, {
     if: [exists('a', false)],
@@ -70,7 +70,7 @@ test('goal: conditions and writes go in one round trip, with gets of what it wri
   })
 })
 
-test('goal: a condition that does not hold is named, with all others that do not', () => {
+test('all failed conditions are reported, and the else branch runs', () => {
   const store = new ModelStore('otherwise')
   store.write(put('a', '1'))
   const outcome = run(store, {
@@ -89,14 +89,14 @@ test('goal: a condition that does not hold is named, with all others that do not
   })
   expect(store.text('b')).toBeUndefined()
   expect(store.text('c')).toBe('y')
-  // Everything that the choice rests on must stand still for it.
+  // The commit validates every read that chose the branch.
   expect(store.transactions.at(-1)?.checks).toMatchObject([
     { type: 'revision', revision: 1 },
     { type: 'revision', revision: 0 }
   ])
 })
 
-test('goal: what writes nothing leaves no record', () => {
+test('a read-only transaction leaves no record', () => {
   const store = new ModelStore('reads')
   store.write(put('a', '1'))
   expect(run(store, { if: [exists('a', true)], steps: [get('a'), get('b')] })).toMatchObject({
@@ -110,7 +110,7 @@ test('goal: what writes nothing leaves no record', () => {
   expect(store.transactions).toEqual([])
 })
 
-test('goal: after an abort comes another attempt, ever later, from the third in order', () => {
+test('aborts are retried with back-off, from the third attempt in order', () => {
   const store = new ModelStore('aborted')
   store.faultRates = { abort: 100, unknown: 0, fail: 0 }
   const at: number[] = []
@@ -134,7 +134,7 @@ test('goal: after an abort comes another attempt, ever later, from the third in 
   expect(store.timeouts.every((timeout) => timeout > 0 && timeout <= 3_000)).toBe(true)
 })
 
-test('goal: an outcome that is unknown ends it, names the attempt, and nothing follows', () => {
+test('an unknown outcome is reported with its id and is not retried', () => {
   const store = new ModelStore('unknown')
   store.faultRates = { abort: 0, unknown: 100, fail: 0 }
   const outcome = run(store, { steps: [add('n', 1)] })
@@ -146,7 +146,7 @@ test('goal: an outcome that is unknown ends it, names the attempt, and nothing f
   expect(store.operations).toHaveLength(1)
 })
 
-test('goal: giving up ends it at once, wherever it is, with what is certain', () => {
+test('cancellation ends a transaction immediately in every phase', () => {
   const store = new ModelStore('given up')
   store.latencyMs = 20
   const request = { if: [exists('a', false)], steps: [put('a', '1')] }
@@ -174,7 +174,7 @@ test('goal: giving up ends it at once, wherever it is, with what is certain', ()
   expect(store.operations).toHaveLength(sentBefore)
 })
 
-test('goal: what counts what is no number fails so, unless its conditions do not hold', () => {
+test('incrementing text fails with not_a_number, unless a condition fails', () => {
   const store = new ModelStore('number')
   store.write(put('t', 'text'))
   const failed = { ok: false, failure: { code: 'not_a_number', outcome: 'not_applied' } }
@@ -185,7 +185,7 @@ test('goal: what counts what is no number fails so, unless its conditions do not
   expect(run(store, { ...both, if: [exists('t', false)] })).toMatchObject({ committed: false })
 })
 
-test('goal: what is too large is refused before anything is sent', () => {
+test('an oversized transaction fails before anything is sent', () => {
   const store = new ModelStore('large')
   const refused = { ok: false, failure: { code: 'too_large', outcome: 'not_applied' } }
   const many = (count: number) => Array.from({ length: count }, (_, i) => add(`k${i}`, 1))
@@ -200,7 +200,7 @@ test('goal: what is too large is refused before anything is sent', () => {
   expect(run(store, { steps: new Array(8).fill(whole) })).toMatchObject({ committed: true })
 })
 
-test('goal: definite failures of calls are passed on as they are', () => {
+test('definite failures are passed to the caller', () => {
   const store = new ModelStore('down')
   store.faultRates = { abort: 0, unknown: 0, fail: 100 }
   const failed = { ok: false, failure: { code: 'unavailable', message: 'no leader' } }
@@ -213,7 +213,7 @@ test('goal: definite failures of calls are passed on as they are', () => {
   expect(run(store, { steps: [get('a')] }, 100)).toMatchObject({ failure: { code: 'timeout' } })
 })
 
-test('goal: many that change the same keys all get through, one after another', () => {
+test('concurrent transactions on the same keys all commit', () => {
   const store = new ModelStore('many')
   const request = { steps: [get('m'), add('n', 1), add('m', 1)] }
   const all = Array.from({ length: 12 }, () => start(store, request, { timeoutMs: 20_000 }))

@@ -4,7 +4,7 @@ import { decodeCommand } from '../../../src/protocol/command.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import { OneNode } from '../client/one-node.ts'
 
-// Goal: what became of a transaction can be asked for after its client gave up on it.
+// The outcome of a transaction must remain available after its client has timed out.
 
 const KEY = utf8('a')
 const TRANSACT: CallOperation = {
@@ -21,11 +21,11 @@ function call(node: OneNode, operation: CallOperation, timeoutMs: number): CallO
     result = outcome
   })
   node.run(timeoutMs + 50)
-  if (result === undefined) throw new Error('a call without an end')
+  if (result === undefined) throw new Error('the call did not complete')
   return result
 }
 
-/** What the last change that `node` heard of says of itself. */
+/** The session fields of the last mutation that `node` received. */
 function lastTicket(node: OneNode): { session: string; seq: number; ackedUpTo: number } {
   const request = node.requests.findLast(({ kind }) => kind === 'mutate')
   const { session, seq, ackedUpTo } = decodeCommand(request?.body ?? new Uint8Array(0))
@@ -40,7 +40,7 @@ function startNode(): OneNode {
   return node
 }
 
-test('no later command acknowledges a transaction that may have happened', () => {
+test('no later command acknowledges a transaction with an unknown outcome', () => {
   const node = startNode()
   node.silent = true
   const unknown = call(node, TRANSACT, 500)
@@ -57,7 +57,7 @@ test('no later command acknowledges a transaction that may have happened', () =>
   expect(next).toMatchObject({ seq: 1, ackedUpTo: 0 })
 })
 
-test('of many in a row the first is kept, and the rest as before: sessions are few', () => {
+test('at most one session per minute is abandoned', () => {
   const node = startNode()
   node.silent = true
   call(node, TRANSACT, 500)
@@ -74,7 +74,7 @@ test('of many in a row the first is kept, and the rest as before: sessions are f
   expect(lastTicket(node).session).not.toBe(second.session)
 })
 
-test('a change whose outcome is unknown has no name, so its session goes on', () => {
+test('a plain write with an unknown outcome keeps the session', () => {
   const node = startNode()
   const { session, seq } = lastTicket(node)
   node.silent = true

@@ -5,15 +5,13 @@ import type { WatchContext, WatchItem, WatchSpec } from '../../../src/operations
 import { utf8Text } from '../../../src/protocol/bytes.ts'
 import { cursorAt, EVERYTHING, pageOf, putAt, watchContext } from './watch-shell.ts'
 
-// Goal: how a watch begins and ends for its reader, beside what the simulation shows of it.
-
 const format = (item: WatchItem): string =>
   item.type === 'change' ? (utf8Text(item.change.key) ?? '') : item.type
 
 const read = (context: WatchContext, request: WatchSpec): WatchIterator<string> =>
   new WatchIterator(context, request, { decode: format, signal: undefined, onEnd: () => {} })
 
-test('changes that came with the end of a watch are all told before it', async () => {
+test('changes that arrive with a failure are delivered before it', async () => {
   const changes = [putAt(11, 'a'), putAt(12, 'b'), putAt(13, 'c')]
   const compacted = { group: 2, verdict: 'compacted', upTo: 0, applied: 0, changes: [] } as const
   const context = watchContext((_, number) => {
@@ -27,7 +25,7 @@ test('changes that came with the end of a watch are all told before it', async (
   expect(items).toEqual(['progress', 'a', 'b', 'c'])
 })
 
-test('a cursor of no position is refused', async () => {
+test('a cursor with an impossible position is rejected', async () => {
   const context = watchContext(({ positions }) =>
     positions.map(({ group, after }) => pageOf(group, after))
   )
@@ -35,7 +33,7 @@ test('a cursor of no position is refused', async () => {
   await expect(watch.next()).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 
-test('a watch from a cursor may be read first whenever its program likes', async () => {
+test('the start timeout does not expire before the watch is first read', async () => {
   const context = watchContext(({ positions }) =>
     positions.map(({ group, after }) => pageOf(group, after))
   )

@@ -17,12 +17,12 @@ export const EVERYTHING: WatchSpec = {
   timeoutMs: 5_000
 }
 
-/** A cursor of that cluster, where partition 2 stands at position 10. */
+/** A cursor with partition 0 at `first` and partition 1 at position 10. */
 export const cursorAt = (first: string): string => `1-abcdef01-2-${first}.a`
 
 /**
- * Two partitions, each with one replica: on one node, or on two. `answer` says what a question
- * hears, by its number; undefined: nothing.
+ * Two partitions with one replica each. `answer` returns the pages for the nth poll, or undefined
+ * to leave the poll pending.
  */
 export function watchContext(
   answer: (query: WatchQuery, number: number) => readonly WatchPage[] | undefined,

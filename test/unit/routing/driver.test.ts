@@ -19,7 +19,7 @@ function startNode(): OneNode {
   return node
 }
 
-test('goal: calls made inside the end of another call are served, alarms included', () => {
+test('calls made from a done callback complete or time out normally', () => {
   const node = startNode()
   const outcomes: CallOutcome[] = []
   const next = (left: number): void => {
@@ -35,7 +35,7 @@ test('goal: calls made inside the end of another call are served, alarms include
   expect(node.driver.inFlight).toBe(0)
 })
 
-test('goal: a full queue is waited for; the call is not sent twice at once', () => {
+test('a call is retried while the send queue is full', () => {
   const node = startNode()
   const outcomes: CallOutcome[] = []
   node.driver.call(mutate, { timeoutMs: 1_000 }, (outcome) => outcomes.push(outcome))
@@ -49,7 +49,7 @@ test('goal: a full queue is waited for; the call is not sent twice at once', () 
   expect(outcomes[1]).toMatchObject({ ok: true })
 })
 
-test('goal: a full queue to the end is a definite refusal', () => {
+test('a send queue that is full until the deadline fails with overloaded', () => {
   const node = startNode()
   const outcomes: CallOutcome[] = []
   node.driver.call(mutate, { timeoutMs: 1_000 }, (outcome) => outcomes.push(outcome))
@@ -60,7 +60,7 @@ test('goal: a full queue to the end is a definite refusal', () => {
   expect(outcomes[1]).toMatchObject({ failure: { code: 'overloaded', outcome: 'not_applied' } })
 })
 
-test('goal: garbage ends the link with a reason, and a new one serves the call', () => {
+test('a malformed frame closes the link, and the next call reconnects', () => {
   const node = startNode()
   node.deliver(Uint8Array.of(1, 2, 3))
   expect(node.closed).toEqual([expect.stringContaining('malformed frame')])
@@ -70,13 +70,13 @@ test('goal: garbage ends the link with a reason, and a new one serves the call',
   expect(outcomes[0]).toMatchObject({ ok: true })
 })
 
-test('goal: frames of kinds we do not know are passed over', () => {
+test('unknown frame kinds are ignored', () => {
   const node = startNode()
   node.deliver(concatBytes(encodeFrame([200, 'new'])))
   expect(node.closed).toEqual([])
 })
 
-test('goal: a node of another version is not talked to', () => {
+test('a node with an incompatible version gets no requests', () => {
   const node = new OneNode()
   node.hello = { ...node.hello, version: 9 }
   node.driver.start(() => {})
@@ -85,7 +85,7 @@ test('goal: a node of another version is not talked to', () => {
   expect(node.requests).toEqual([])
 })
 
-test('goal: what a node is too old for is refused by name, and its link stands', () => {
+test('a request too new for a node fails without closing the link', () => {
   const node = new OneNode()
   node.hello = { ...node.hello, version: 1 }
   node.driver.start(() => {})
@@ -105,7 +105,7 @@ test('goal: what a node is too old for is refused by name, and its link stands',
   expect(node.closed).toEqual([])
 })
 
-test('goal: close gives up what does not end within its grace', () => {
+test('close cancels the calls that outlast the grace period', () => {
   const node = startNode()
   node.silent = true
   const outcomes: CallOutcome[] = []
@@ -123,14 +123,14 @@ test('goal: close gives up what does not end within its grace', () => {
   expect(outcomes[1]).toMatchObject({ failure: { code: 'closed' } })
 })
 
-test('goal: a client that does nothing asks for nothing', () => {
+test('an idle router sets no timers and sends nothing', () => {
   const node = startNode()
   const { events } = node.sim
   node.run(3_600_000)
   expect(node.sim.events - events).toBe(0)
 })
 
-test('goal: a node that owes answers and says nothing is called anew', () => {
+test('the link to an unresponsive node is closed', () => {
   const node = startNode()
   node.silent = true
   node.driver.call(mutate, { timeoutMs: 10_000 }, () => {})
@@ -140,7 +140,7 @@ test('goal: a node that owes answers and says nothing is called anew', () => {
   expect(node.closed[0]).toBe('silent')
 })
 
-test('goal: closing ends a write that never left as unavailable, a read as timeout', () => {
+test('close fails an unsent write with unavailable, a read with timeout', () => {
   const node = startNode()
   node.silent = true
   const outcomes: CallOutcome[] = []

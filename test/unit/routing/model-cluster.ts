@@ -23,7 +23,7 @@ const PARTITIONS = 2
 const EMPTY = new Uint8Array(0)
 const STEPS_MAX = 100_000
 
-/** Chances in percent. All zero: a perfect network of perfect nodes. */
+/** Probabilities in percent. */
 export interface Faults {
   readonly loseRequest: number
   readonly loseReply: number
@@ -48,7 +48,7 @@ export const NO_FAULTS: Faults = {
   wrongHint: 0
 }
 
-/** A client machine against model nodes in virtual time. */
+/** Runs a router against model nodes in virtual time. */
 export class ModelCluster {
   readonly sim: World
   readonly machine: ClientMachine
@@ -58,27 +58,25 @@ export class ModelCluster {
   readonly dialled: string[] = []
   readonly outcomes = new Map<number, CallOutcome[]>()
   readonly endedAt = new Map<number, number>()
-  /** Nodes whose process is there. */
   readonly alive = new Set(NODES)
-  /** Alive, linked, and silent. */
+  /** Nodes that stay linked but never reply. */
   readonly frozen = new Set<NodeId>()
-  /** The epoch at which a node was cut off from the others, though not from the client. */
+  /** Nodes that are stuck at an old epoch but still reachable by the client. */
   readonly behind = new Map<NodeId, number>()
-  /** What a node's links add each way, in ms. */
+  /** Added in each direction. */
   readonly extraDelayMs = new Map<NodeId, number>()
   /** Entries that a node's replicas have not applied yet. */
   readonly lag = new Map<NodeId, number>()
-  /** Members of no cluster yet. */
   readonly unjoined = new Set<NodeId>()
   faults: Faults = NO_FAULTS
-  /** Whether calls wait for their turn, as those of `connect` do. */
+  /** The `queues` option of puts and gets. */
   queues = true
   onSend: (request: Request) => void = () => {}
   epoch = 1
   wakes = 0
   readonly #process: Life
   readonly #random: Random
-  /** Number of the present link to each node; absent: none. */
+  /** The id of the current link to each node. */
   readonly #links = new Map<NodeId, number>()
   #lastLink = 0
   #steps = 0
@@ -101,7 +99,7 @@ export class ModelCluster {
   }
 
   step(input: ClientInput): void {
-    // A machine that never rests would hang the test in place of failing it.
+    // A busy loop must fail the test instead of hanging it.
     if (++this.#steps > STEPS_MAX) throw new Error(`a hot loop at ${this.now} ms: ${input.type}`)
     this.#act(this.machine.step(input, this.now))
   }
@@ -116,7 +114,7 @@ export class ModelCluster {
     this.step({ type: 'call', call, operation: mutation, timeoutMs, queues: this.queues })
   }
 
-  /** Puts a value of its own at each key, in one transaction. */
+  /** Writes the call's value to all keys in one transaction. */
   putAll(call: number, keys: readonly string[], timeoutMs = 3_000): void {
     const value = utf8(`value ${call}`)
     const writes = keys.map((key) => ({ type: 'put', key: utf8(key), value }) as const)
@@ -133,7 +131,7 @@ export class ModelCluster {
     this.sim.runUntil(this.now + ms)
   }
 
-  /** The outcome of a call that must have one by now, and only one. */
+  /** Throws unless the call has completed exactly once. */
   outcome(call: number): CallOutcome {
     const all = this.outcomes.get(call) ?? []
     if (all.length !== 1) throw new Error(`call ${call} ended ${all.length} times`)
@@ -146,7 +144,6 @@ export class ModelCluster {
     return count
   }
 
-  /** Mutations sent, decoded. */
   commands(): Command[] {
     return this.sent
       .filter(({ request }) => request.kind === 'mutate')
@@ -305,7 +302,7 @@ export class ModelCluster {
     const rejection = group.rejection(command)
     if (rejection !== undefined) return { ...reply, outcome: 'rejected', code: rejection }
     if (this.#happens(this.faults.replyUnknown)) {
-      // A leader that steps down: the entry may survive it, and be applied much later.
+      // The leader steps down; its entry may still be applied much later.
       if (this.#happens(50)) this.later(this.#random.below(6_000), () => group.apply(command))
       return { ...reply, outcome: 'unknown', code: 'unknown_outcome' }
     }

@@ -16,8 +16,8 @@ interface SessionState {
 }
 
 /**
- * One group as if Raft were perfect: commands apply one after another, each session's once; and
- * transactions as if two phases were one moment.
+ * A model of one group: applies commands serially, deduplicates them by session, and commits
+ * transactions in one step.
  */
 export class ModelGroup {
   applied = 1
@@ -29,13 +29,12 @@ export class ModelGroup {
   readonly applications = new Map<string, number>()
   readonly #groups: readonly ModelGroup[]
 
-  /** `groups`: all of them, this one at its number. */
+  /** `groups` is indexed by group id and includes this group. */
   constructor(leader: NodeId, groups: readonly ModelGroup[]) {
     this.leader = leader
     this.#groups = groups
   }
 
-  /** What the session table says before a command may run. */
   rejection(command: Numbers): Rejection | undefined {
     const session = this.sessions.get(command.session)
     if (session === undefined) {
@@ -50,7 +49,7 @@ export class ModelGroup {
     return this.#deduplicate(command, () => this.#transact(command, operation.parts))
   }
 
-  /** All sessions unused for long are gone, and old bases with them. */
+  /** Advances beyond the index window, which expires all sessions. */
   age(): void {
     this.applied += 2 * WINDOW
     this.sessions.clear()
@@ -103,11 +102,11 @@ export class ModelGroup {
     const revision = this.records.get(utf8Text(check.key) ?? '')?.revision ?? 0
     if (check.type === 'revision') return revision === check.revision
     if (check.type === 'exists') return revision > 0 === check.exists
-    throw new Error('the model compares no values')
+    throw new Error('the model does not support value checks')
   }
 
   #run(operation: DataOperation | Command['operation']): KeyResult {
-    if (operation.type !== 'put') return { type: 'refused', reason: 'the model only puts' }
+    if (operation.type !== 'put') return { type: 'refused', reason: 'the model supports only put' }
     const text = utf8Text(operation.value) ?? ''
     this.applications.set(text, (this.applications.get(text) ?? 0) + 1)
     const revision = ++this.counter

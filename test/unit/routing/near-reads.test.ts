@@ -8,7 +8,7 @@ import { groupOf, others, warmCluster } from './warm.ts'
 
 const key = utf8('key')
 
-/** Reads one after another, each answered before the next; where they were sent. */
+/** Reads sequentially and returns the nodes that received the requests. */
 function reads(cluster: ModelCluster, kind: 'session' | 'eventual', count: number): string[] {
   const before = cluster.sent.length
   for (let i = 0; i < count; i++) {
@@ -21,7 +21,7 @@ function reads(cluster: ModelCluster, kind: 'session' | 'eventual', count: numbe
   return gets.map(({ node }) => node)
 }
 
-test('goal: eventual reads have all members called and then stay with the nearest', () => {
+test('eventual reads probe all members, then stay with the nearest', () => {
   const cluster = warmCluster()
   const [near = '', ...extraDelayMs] = others(groupOf(cluster).leader)
   for (const node of [...extraDelayMs, groupOf(cluster).leader]) cluster.extraDelayMs.set(node, 30)
@@ -31,7 +31,7 @@ test('goal: eventual reads have all members called and then stay with the neares
 
 const IDLE = { randomOffset: 0, preferred: undefined, inFlightTo: () => 0 }
 
-test('goal: where all are as near, clients begin anywhere, and reads go on where they went', () => {
+test('with equal latencies, a client picks a random node and stays there', () => {
   const began = new Set<string | undefined>()
   for (let randomOffset = 0; randomOffset < 30; randomOffset++) {
     const latencies = new LatencyTracker()
@@ -44,14 +44,14 @@ test('goal: where all are as near, clients begin anywhere, and reads go on where
   expect(began).toEqual(new Set(NODES))
 })
 
-test('goal: of nodes that are as near none owes much more than the others', () => {
+test('requests in flight are balanced over nodes with equal latency', () => {
   const random = new World('spread').random
   const latencies = new LatencyTracker()
   for (const node of NODES) latencies.record(node, 1, 0)
   const inFlight = new Map<string | undefined, number>()
   const inFlightTo = (node: string | undefined): number => inFlight.get(node) ?? 0
   for (let i = 0; i < 2_000; i++) {
-    // Answers come, of any of them, as long as they are in debt.
+    // A random node completes one request.
     const answering = NODES[random.below(3)]
     if (i > 100 && inFlightTo(answering) > 0) inFlight.set(answering, inFlightTo(answering) - 1)
     const picked = latencies.pick(NODES, 1, {
@@ -65,7 +65,7 @@ test('goal: of nodes that are as near none owes much more than the others', () =
   }
 })
 
-test('goal: a node that was measured when all were busy gets its share', () => {
+test('a node that was measured under load still gets its share', () => {
   const latencies = new LatencyTracker()
   latencies.record('a', 1, 0)
   latencies.record('b', 7, 0)
@@ -73,16 +73,16 @@ test('goal: a node that was measured when all were busy gets its share', () => {
   expect(latencies.pick(['a', 'b'], 1, { ...IDLE, inFlightTo })).toBe('a')
   for (let i = 0; i < 6; i++) latencies.record('a', 7, 2)
   expect(latencies.pick(['a', 'b'], 3, { ...IDLE, inFlightTo })).toBe('b')
-  // It is near: once nothing is in the way, its answers say so, and those of the other, too.
+  // Without load, both nodes reply equally fast.
   latencies.record('b', 1, 4)
   for (let i = 0; i < 6; i++) latencies.record('a', 1, 5)
   expect(latencies.pick(['a', 'b'], 6, { ...IDLE, inFlightTo })).toBe('b')
-  // One that stays slow is far in the end.
+  // A node that stays slow eventually counts as distant.
   for (let i = 0; i < 300; i++) latencies.record('b', 7, 7)
   expect(latencies.pick(['a', 'b'], 8, { ...IDLE, inFlightTo })).toBe('a')
 })
 
-test('goal: 64 reads in flight are shared by all members of the group', () => {
+test('64 concurrent reads are spread over all members of the group', () => {
   const cluster = warmCluster()
   reads(cluster, 'eventual', 10)
   const before = cluster.sent.length
@@ -95,7 +95,7 @@ test('goal: 64 reads in flight are shared by all members of the group', () => {
   }
 })
 
-test('goal: one call finds out about a node that nobody knows, the others do not wait', () => {
+test('only one read probes an unmeasured node', () => {
   const latencies = new LatencyTracker()
   const pick = (now: number): string | undefined => latencies.pick(['a', 'b'], now, IDLE)
   latencies.record('a', 2, 0)
@@ -103,11 +103,11 @@ test('goal: one call finds out about a node that nobody knows, the others do not
   latencies.record('b', 1, 2)
   latencies.recordSilence('a', 500, 3)
   expect(pick(4)).toBe('b')
-  // What was measured long ago is measured anew, one node at a time.
+  // Stale measurements are refreshed with one read per node.
   expect([pick(10_500), pick(10_500), pick(10_500)]).toEqual(['a', 'b', 'b'])
 })
 
-test('goal: eventual reads go on while any one member answers, whoever it is', () => {
+test('eventual reads succeed while any member is alive', () => {
   for (const survivor of NODES) {
     const cluster = warmCluster()
     reads(cluster, 'eventual', 3)
@@ -117,7 +117,7 @@ test('goal: eventual reads go on while any one member answers, whoever it is', (
   }
 })
 
-test('goal: a read at a silent node goes on elsewhere soon, the next ones do not go there', () => {
+test('reads fail over from an unresponsive node and then avoid it', () => {
   const cluster = warmCluster()
   reads(cluster, 'eventual', 6)
   const silent = reads(cluster, 'eventual', 1)[0] ?? ''
@@ -134,7 +134,7 @@ test('goal: a read at a silent node goes on elsewhere soon, the next ones do not
   expect(reads(cluster, 'eventual', 5)).not.toContain(silent)
 })
 
-test('goal: a session read carries the highest index this client was answered with', () => {
+test('a session read carries the highest applied index seen', () => {
   const cluster = warmCluster()
   reads(cluster, 'eventual', 3)
   cluster.put(2, 'key')
@@ -142,7 +142,7 @@ test('goal: a session read carries the highest index this client was answered wi
   cluster.get(3, 'key', 'session')
   cluster.run(50)
   expect(cluster.sent.at(-1)?.request.minApplied).toBe(groupOf(cluster).applied)
-  // An older answer, of a replica that is behind, does not lower it.
+  // A reply from a lagging replica does not lower the index.
   for (const node of NODES) cluster.lag.set(node, 1)
   cluster.get(4, 'key', 'eventual')
   cluster.run(50)
@@ -152,7 +152,7 @@ test('goal: a session read carries the highest index this client was answered wi
   expect(cluster.sent.at(-1)?.request.minApplied).toBe(groupOf(cluster).applied)
 })
 
-test('goal: a replica that is behind sends the reader to the leader, in two steps at most', () => {
+test('a session read rejected by a lagging replica goes to the leader', () => {
   const cluster = warmCluster()
   reads(cluster, 'eventual', 6)
   const { leader } = groupOf(cluster)
@@ -164,7 +164,7 @@ test('goal: a replica that is behind sends the reader to the leader, in two step
   expect(steps.length).toBeLessThanOrEqual(2)
 })
 
-test('goal: a session that no replica has reached is unavailable in time, seldom asked', () => {
+test('a session read ahead of all replicas backs off and fails as unavailable', () => {
   const cluster = warmCluster()
   reads(cluster, 'eventual', 6)
   const minApplied = new Map([1, 2].map((group) => [group, { applied: 1_000_000 }] as const))
@@ -176,7 +176,7 @@ test('goal: a session that no replica has reached is unavailable in time, seldom
   expect(cluster.sent.length - sent).toBeLessThan(60)
 })
 
-test("goal: a floor of the caller's own takes the place of what the machine has seen", () => {
+test("the caller's minApplied replaces the session of the router", () => {
   const cluster = warmCluster()
   reads(cluster, 'eventual', 3)
   const minApplied = new Map()
@@ -185,7 +185,7 @@ test("goal: a floor of the caller's own takes the place of what the machine has 
   expect(cluster.sent.at(-1)?.request.minApplied).toBe(0)
 })
 
-test('goal: a machine that lives in a node asks that node, and another once it refused', () => {
+test('a router inside a node reads locally first, then from another node', () => {
   const sim = new World('inside')
   const machine = new ClientMachine({ random: sim.random, seeds: [], self: 'nodeB' })
   const { view } = warmCluster().machine

@@ -3,7 +3,7 @@ import type { Reply } from '../../../src/protocol/request.ts'
 import { ModelCluster, NO_FAULTS, NODES } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 
-test.each(NODES)('goal: %s, behind the others, cannot keep the client from their map', (behind) => {
+test.each(NODES)('a stale map on %s does not hide the newer map', (behind) => {
   const cluster = warmCluster()
   for (const group of cluster.groups) group.leader = others(behind)[0] as string
   cluster.behind.set(behind, 1)
@@ -18,7 +18,7 @@ test.each(NODES)('goal: %s, behind the others, cannot keep the client from their
   expect(fetches.length).toBeLessThan(4)
 })
 
-test.each(NODES)('goal: %s, who refuses, is asked for its map first, then the others', (newest) => {
+test.each(NODES)('the map is fetched first from %s, which reported the new epoch', (newest) => {
   const cluster = warmCluster()
   for (const group of cluster.groups) group.leader = newest
   cluster.put(2, 'key')
@@ -36,7 +36,7 @@ test.each(NODES)('goal: %s, who refuses, is asked for its map first, then the ot
   expect(cluster.machine.view?.map.epoch).toBe(2)
 })
 
-test('goal: a newer map that nobody can show is not sought for ever', () => {
+test('the router stops fetching an epoch that no reachable node has', () => {
   const cluster = warmCluster()
   const { leader } = groupOf(cluster)
   for (const node of others(leader)) cluster.behind.set(node, 1)
@@ -57,7 +57,7 @@ test('goal: a newer map that nobody can show is not sought for ever', () => {
   expect(cluster.outcome(3)).toMatchObject({ ok: true })
 })
 
-test('goal: the epoch of another cluster sends nobody after a map', () => {
+test('the epoch of another cluster causes no map fetch', () => {
   const cluster = warmCluster()
   cluster.faults = { ...NO_FAULTS, loseRequest: 100 }
   cluster.put(2, 'key')
@@ -80,28 +80,25 @@ test('goal: the epoch of another cluster sends nobody after a map', () => {
   expect(cluster.sent.filter(({ request }) => request.kind === 'map')).toHaveLength(1)
 })
 
-test.each(NODES)(
-  'goal: %s, of no cluster yet, is passed over for one that has a map',
-  (unjoined) => {
-    const cluster = new ModelCluster('stranger')
-    cluster.unjoined.add(unjoined)
-    cluster.link(unjoined)
-    cluster.start()
-    for (const group of cluster.groups) group.leader = others(unjoined)[0] as string
-    for (let call = 1; call < 10; call++) {
-      cluster.put(call, 'key', 1_000)
-      cluster.run(1_000)
-      expect(cluster.outcome(call)).toMatchObject({ ok: true })
-    }
-    // Nor does it hold up a newer map later.
-    cluster.epoch = 2
-    cluster.put(10, 'key', 1_000)
+test.each(NODES)('%s, which has not joined yet, is skipped for a node with a map', (unjoined) => {
+  const cluster = new ModelCluster('stranger')
+  cluster.unjoined.add(unjoined)
+  cluster.link(unjoined)
+  cluster.start()
+  for (const group of cluster.groups) group.leader = others(unjoined)[0] as string
+  for (let call = 1; call < 10; call++) {
+    cluster.put(call, 'key', 1_000)
     cluster.run(1_000)
-    expect(cluster.outcome(10)).toMatchObject({ ok: true })
-    const targets = cluster.sent.filter(({ request }) => request.kind === 'map')
-    const other = targets.findIndex(({ node }) => node !== unjoined)
-    // It is asked again only while it has the one link, which is until the seeds are called.
-    expect(other).toBeLessThan(4)
-    expect(targets.slice(other).some(({ node }) => node === unjoined)).toBe(false)
+    expect(cluster.outcome(call)).toMatchObject({ ok: true })
   }
-)
+  // The unjoined node does not delay a later refresh either.
+  cluster.epoch = 2
+  cluster.put(10, 'key', 1_000)
+  cluster.run(1_000)
+  expect(cluster.outcome(10)).toMatchObject({ ok: true })
+  const targets = cluster.sent.filter(({ request }) => request.kind === 'map')
+  const other = targets.findIndex(({ node }) => node !== unjoined)
+  // The unjoined node is queried only until the seeds are linked.
+  expect(other).toBeLessThan(4)
+  expect(targets.slice(other).some(({ node }) => node === unjoined)).toBe(false)
+})

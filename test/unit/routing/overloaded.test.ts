@@ -20,7 +20,7 @@ const REJECTION: Omit<Reply, 'id'> = {
 }
 const OVERLOADED = { ok: false, failure: { code: 'overloaded', outcome: 'not_applied' } }
 
-/** A client whose requests are answered only by the test; its calls do not queue. */
+/** Drops all requests, so that the test supplies the replies. Calls do not queue. */
 function unanswered(): { cluster: ModelCluster; leader: NodeId } {
   const cluster = warmCluster()
   cluster.queues = false
@@ -28,13 +28,13 @@ function unanswered(): { cluster: ModelCluster; leader: NodeId } {
   return { cluster, leader: groupOf(cluster).leader }
 }
 
-/** `node` refuses the request sent last. */
+/** Rejects the most recent request. */
 function reject(cluster: ModelCluster, node: NodeId, more: Partial<Reply> = {}): void {
   const id = cluster.sent.at(-1)?.request.id ?? 0
   cluster.step({ type: 'reply', node, reply: { ...REJECTION, id, ...more } })
 }
 
-test('goal: a call that is surely not applied ends with the refusal, and is not sent again', () => {
+test('a call that does not queue fails with overloaded and is not retried', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key', 1_000)
   const sent = cluster.sent.length
@@ -45,7 +45,7 @@ test('goal: a call that is surely not applied ends with the refusal, and is not 
   expect(cluster.sent.length).toBe(sent)
 })
 
-test('goal: while a node has too much, its callers hear it without a frame, and no longer', () => {
+test('calls to an overloaded node are rejected locally until the wait ends', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
   reject(cluster, leader)
@@ -60,7 +60,7 @@ test('goal: while a node has too much, its callers hear it without a frame, and 
   expect(cluster.outcomes.has(4)).toBe(false)
 })
 
-test('goal: refused writes say nothing about reads, nor one node about another', () => {
+test('throttling is separate for each node and load class', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
   reject(cluster, leader)
@@ -73,7 +73,7 @@ test('goal: refused writes say nothing about reads, nor one node about another',
   expect(cluster.sent.at(-1)).toMatchObject({ node: others(leader)[0] })
 })
 
-test('goal: what a group refuses is not held against its node', () => {
+test('a rejection by one group does not throttle its node', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
   reject(cluster, leader, { applied: 7, waitMs: 100 })
@@ -82,7 +82,7 @@ test('goal: what a group refuses is not held against its node', () => {
   expect(cluster.outcomes.has(3)).toBe(false)
 })
 
-test('goal: who hears that disks are full has the answer; a write in doubt asks on', () => {
+test('unavailable fails a write immediately, unless the write is in doubt', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
   reject(cluster, leader, { code: 'unavailable', message: 'disks are full', waitMs: 0 })
@@ -99,7 +99,7 @@ test('goal: who hears that disks are full has the answer; a write in doubt asks 
   expect(cluster.outcome(3)).toMatchObject({ ok: false, failure: { code: 'unknown_outcome' } })
 })
 
-test('goal: a write in doubt goes on, until an answer says what became of it', () => {
+test('a write in doubt is retried despite overload', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
   const sent = cluster.sent.length
@@ -114,7 +114,7 @@ test('goal: a write in doubt goes on, until an answer says what became of it', (
   expect(cluster.applications(2)).toBe(1)
 })
 
-test('goal: an eventual read goes on at another replica, and ends when all refuse', () => {
+test('an eventual read tries every replica before it fails as overloaded', () => {
   const { cluster } = unanswered()
   cluster.get(2, 'key', 'eventual')
   const targets: NodeId[] = []
@@ -128,7 +128,7 @@ test('goal: an eventual read goes on at another replica, and ends when all refus
   expect(cluster.outcome(2)).toMatchObject(OVERLOADED)
 })
 
-test('goal: eventual reads pass by a node that refuses them just now', () => {
+test('eventual reads avoid an overloaded node', () => {
   const { cluster } = unanswered()
   cluster.get(2, 'key', 'eventual')
   const { node } = cluster.sent.at(-1) ?? { node: '' }
@@ -139,7 +139,7 @@ test('goal: eventual reads pass by a node that refuses them just now', () => {
   }
 })
 
-test('goal: a call that queues is sent again until its deadline, at the pace of the node', () => {
+test('a call that queues is retried with back-off until its deadline', () => {
   const { cluster, leader } = unanswered()
   cluster.queues = true
   cluster.put(2, 'key', 2_000)
@@ -171,11 +171,11 @@ test('goal: a call that queues is sent again until its deadline, at the pace of 
   expect(cluster.outcome(3)).toMatchObject({ ok: true })
 })
 
-test('goal: who refuses before it is known whether it leads does not hide the leader', () => {
+test('after an overloaded probe, the next probe goes to another member', () => {
   const { cluster, leader } = unanswered()
   const [first = '', second = ''] = others(leader)
   cluster.get(2, 'key')
-  // A refusal that names nobody: the next member is asked whether it leads.
+  // Without a leader hint, the router probes the next member.
   reject(cluster, leader, { code: 'not_leader' })
   const targets = cluster.sent.at(-1)?.node ?? ''
   expect([first, second]).toContain(targets)
@@ -184,7 +184,7 @@ test('goal: who refuses before it is known whether it leads does not hide the le
   expect(cluster.sent.at(-1)?.node).not.toBe(targets)
 })
 
-test('goal: the map and bases are fetched from a node that refuses everything else', () => {
+test('fetches of the map and of applied indexes are not throttled', () => {
   const { cluster, leader } = unanswered()
   cluster.put(2, 'key')
   reject(cluster, leader)
@@ -196,7 +196,7 @@ test('goal: the map and bases are fetched from a node that refuses everything el
   expect(cluster.outcome(3)).toMatchObject({ ok: true })
 })
 
-test('goal: whoever asks before calling hears what the call would, and then may call', () => {
+test('shedMs predicts throttling, and admitted calls bypass it', () => {
   const { cluster, leader } = unanswered()
   const { machine } = cluster
   const shedMs = (kind: 'get' | 'mutate'): number => machine.shedMs(kind, utf8('key'), cluster.now)
@@ -217,12 +217,12 @@ test('goal: whoever asks before calling hears what the call would, and then may 
   expect(shedMs('mutate')).toBe(0)
 })
 
-test('goal: before there is a map nobody is refused', () => {
+test('nothing is throttled before the map is known', () => {
   const machine = new ClientMachine({ random: new World('mapless').random, seeds: [] })
   expect(machine.shedMs('get', utf8('key'), 0)).toBe(0)
 })
 
-test('goal: the wait is at least half of what the node asked for, and never more', () => {
+test('the wait is 50 to 100% of the time that the node requested', () => {
   const throttle = new Throttle(new World('throttle').random)
   const waits = Array.from({ length: 200 }, (_, i) => {
     throttle.onRejected(`node ${i}`, 'get', 50, 1_000)
@@ -237,12 +237,12 @@ test('goal: the wait is at least half of what the node asked for, and never more
   expect(throttle.waitMs('node 1', 'get', 2_000)).toBeLessThanOrEqual(1_000)
 })
 
-test('goal: a node that refuses is sent little more than it answers', () => {
+test('an overloaded node is sent little more than it accepts', () => {
   const throttle = new Throttle(new World('surplus').random)
   throttle.onRejected('node', 'mutate', 100, 0)
   let sent = 0
   let answered = 0
-  // It answers 3 of the calls of each millisecond, of which there are 50.
+  // The node accepts 3 of the 50 calls per millisecond.
   for (let now = 1; now <= 2_000; now++) {
     const before = sent
     for (let i = 0; i < 50; i++) if (throttle.waitMs('node', 'mutate', now) === 0) sent++
@@ -258,7 +258,7 @@ test('goal: a node that refuses is sent little more than it answers', () => {
   for (let i = 0; i < 1_000; i++) expect(throttle.waitMs('node', 'mutate', 3_301)).toBe(0)
 })
 
-test('goal: after the wait a few are sent at once, and all in little more than a second', () => {
+test('after the wait, the rate ramps up fully in just over a second', () => {
   const throttle = new Throttle(new World('opening').random)
   const sentIn = (from: number, calls: number): number => {
     let sent = 0
@@ -269,7 +269,7 @@ test('goal: after the wait a few are sent at once, and all in little more than a
     return sent
   }
   throttle.onRejected('node', 'mutate', 100, 0)
-  // Five come every millisecond, and none was answered.
+  // Five calls per millisecond, none of them accepted.
   expect(sentIn(0, 500)).toBeLessThan(50)
   const sent = Array.from({ length: 13 }, (_, i) => sentIn(100 + 100 * i, 500))
   expect(sent[0]).toBeGreaterThan(0)

@@ -5,9 +5,6 @@ import { OneNode } from '../client/one-node.ts'
 import type { ModelCluster } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 
-// Goal: a question that waits for others, as that for a grant, may have no answer for long: nobody
-// is suspected for that, and nobody else waits for it.
-
 const KEY = utf8('key')
 const GRANT = { kind: 'await-grant', key: KEY, guard: false, number: 7 } as const
 
@@ -17,7 +14,7 @@ function pollTargets(cluster: ModelCluster): readonly NodeId[] {
     .map(({ node }) => node)
 }
 
-test('one node is asked, and no other while it says nothing', () => {
+test('a long poll is not hedged', () => {
   const cluster = warmCluster()
   const { leader } = groupOf(cluster)
   cluster.frozen.add(leader)
@@ -29,7 +26,7 @@ test('one node is asked, and no other while it says nothing', () => {
   expect(cluster.outcome(2)).toMatchObject({ failure: { code: 'timeout' } })
 })
 
-test('when its link ends it goes to the next leader, once somebody else has found it', () => {
+test('after a lost link, a long poll waits for another call to find the leader', () => {
   const cluster = warmCluster()
   const group = groupOf(cluster)
   const old = group.leader
@@ -41,7 +38,7 @@ test('when its link ends it goes to the next leader, once somebody else has foun
   cluster.kill(old)
   cluster.frozen.add(next)
   cluster.run(3_000)
-  // It would keep everybody waiting who does not know the leader either.
+  // As the probe, the long poll would block all other calls to the group.
   expect(pollTargets(cluster)).toEqual([old])
   cluster.frozen.delete(next)
   cluster.put(3, 'key')
@@ -50,7 +47,7 @@ test('when its link ends it goes to the next leader, once somebody else has foun
   expect(pollTargets(cluster).slice(0, 2)).toEqual([old, next])
 })
 
-test('a node is not taken for dead because it does not answer it', () => {
+test('a pending long poll does not close the link', () => {
   const node = new OneNode()
   node.driver.start(() => {})
   node.run(50)

@@ -5,11 +5,9 @@ import type { ClientEffect, ClientInput } from '../../../src/routing/types.ts'
 import { World } from '../../../src/simulation/world.ts'
 import { ModelCluster, NODES } from './model-cluster.ts'
 
-// Goal: a client that no node will ever serve says so and why; one that may be served goes on.
-
 type Failure = (ClientInput & { type: 'dial-failed' })['failure']
 
-/** A client whose dials end as `answers` says, by address; others stay without an answer. */
+/** A router whose dials fail as listed in `answers`; other dials stay pending. */
 class Dialler {
   readonly machine: ClientMachine
   readonly outcomes: unknown[] = []
@@ -54,13 +52,13 @@ class Dialler {
 
 const failed = (code: string): object => ({ failure: { code, outcome: 'not_applied' } })
 
-test('a wrong cluster key is final at once, where all seeds say so', () => {
+test('a cluster key that all seeds reject fails immediately', () => {
   const client = new Dialler(['a', 'b'], { a: 'wrong-key', b: 'wrong-key' })
   client.start()
   expect(client.machine.rejection(client.now)).toMatchObject({ code: 'unauthenticated' })
 })
 
-test('a seed that is down does not hide a wrong key for a second; alone it is waited for', () => {
+test('an unreachable seed delays a rejection by under 1 s, and causes none', () => {
   const mixed = new Dialler(['a', 'b'], { a: 'wrong-key', b: 'refused' })
   mixed.start()
   mixed.run(300)
@@ -73,7 +71,7 @@ test('a seed that is down does not hide a wrong key for a second; alone it is wa
   expect(down.machine.rejection(down.now)).toBeUndefined()
 })
 
-/** Its cluster of three nodes is gone: it had a link, and knows the map. */
+/** A client that knows the map of three nodes and has just lost its only link. */
 function disconnectedClient(answers: Readonly<Record<string, Failure>>, seeds = ['seed']): Dialler {
   const client = new Dialler(seeds, answers)
   const view = new ModelCluster('orphan').view()
@@ -91,7 +89,7 @@ const wrongPeers = {
   ...Object.fromEntries(NODES.map((node) => [`at-${node}`, 'wrong-cluster']))
 }
 
-test('another cluster at the same addresses ends calls at once, and later ones too', () => {
+test('calls fail with wrong_cluster if another cluster has the addresses', () => {
   const client = disconnectedClient({ seed: 'wrong-cluster', ...wrongPeers } as never)
   for (const call of [1, 2]) {
     client.get(call)
@@ -101,7 +99,7 @@ test('another cluster at the same addresses ends calls at once, and later ones t
   }
 })
 
-test('one wrong seed ends nothing while the nodes of the cluster restart', () => {
+test('one foreign seed does not fail calls while the cluster restarts', () => {
   const refused = Object.fromEntries(NODES.map((node) => [`at-${node}/p2p/${node}`, 'refused']))
   const client = disconnectedClient({ seed: 'wrong-cluster', ...refused } as never)
   client.get(1)
@@ -116,7 +114,7 @@ test('one wrong seed ends nothing while the nodes of the cluster restart', () =>
   expect(dead.outcomes).toMatchObject([failed('wrong_cluster')])
 })
 
-test('a watch, which names its node, ends with the same reason', () => {
+test('a watch poll also fails with wrong_cluster', () => {
   const client = disconnectedClient({ seed: 'wrong-cluster', ...wrongPeers } as never)
   const node = NODES[0] as string
   const operation = { kind: 'watch', node, group: 1, query: utf8('') } as const
@@ -125,6 +123,6 @@ test('a watch, which names its node, ends with the same reason', () => {
     client.run(1_000)
     expect(client.outcomes).toHaveLength(call)
   }
-  // The first may end before every address has answered: its watch asks another node.
+  // The first poll may fail as unavailable, before all dials have completed.
   expect(client.outcomes.at(-1)).toMatchObject(failed('wrong_cluster'))
 })

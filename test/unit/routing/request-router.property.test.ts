@@ -6,7 +6,7 @@ import type { Request } from '../../../src/protocol/request.ts'
 import type { Decision } from '../../../src/routing/types.ts'
 import { type Faults, ModelCluster, NO_FAULTS, NODES } from './model-cluster.ts'
 
-/** Swarm: each run has its own mix of faults, so that rare ones also meet alone. */
+/** Swarm testing: each run has its own mix of faults, so that faults also occur in isolation. */
 const percent = fc.constantFrom(0, 0, 0, 5, 20, 50)
 const faults: fc.Arbitrary<Faults> = fc.record({
   loseRequest: percent,
@@ -53,10 +53,10 @@ const event: fc.Arbitrary<Event> = fc.oneof(
 )
 const schedule = fc.array(fc.tuple(fc.nat(300), event), { minLength: 1, maxLength: 60 })
 
-/** Three keys, of both groups as a rule. */
+/** Three keys, usually from both groups. */
 const keysFrom = (first: number): string[] => [0, 1, 2].map((i) => `key ${(first + i) % 6}`)
 
-/** Runs the schedule, then lets everything late happen. Returns how much each write is to apply. */
+/** Runs the schedule and all delayed events. Returns the number of keys of each write. */
 function run(
   cluster: ModelCluster,
   events: readonly (readonly [number, Event])[]
@@ -106,7 +106,7 @@ function disturb(cluster: ModelCluster, event: Event): void {
 
 const isAbort = ({ type }: Decision): boolean => type === 'aborted'
 
-test('goal: under any faults each call ends once, and what it is told is the truth', () => {
+test('under any faults, each call completes once with a truthful outcome', () => {
   const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const cluster = new ModelCluster(`${seed}`)
     cluster.faults = mix
@@ -123,7 +123,7 @@ test('goal: under any faults each call ends once, and what it is told is the tru
   fc.assert(property, { numRuns: 400 })
 })
 
-test('goal: all copies of a mutation are the same bytes, and none acknowledges a live one', () => {
+test('retries are byte-identical and never acknowledge a live mutation', () => {
   const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const cluster = new ModelCluster(`${seed}`)
     cluster.faults = mix
@@ -147,7 +147,7 @@ test('goal: all copies of a mutation are the same bytes, and none acknowledges a
         const over = cluster.outcomes.has(call)
         if (otherSession !== session || over) continue
         if (!groups.some((group) => groupsOf.get(other)?.includes(group))) continue
-        // A call that was renumbered has left its old number for good.
+        // A renumbered call never uses its old sequence number again.
         if (latest(callOf, call) !== other) continue
         expect(Number(otherSeq)).toBeGreaterThan(ackedUpTo)
       }
@@ -166,7 +166,7 @@ function latest(callOf: ReadonlyMap<string, number>, call: number): string {
   return last
 }
 
-test('goal: when the faults end every call succeeds, and an idle client does nothing', () => {
+test('after the faults end, every call succeeds and the router goes idle', () => {
   const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const cluster = new ModelCluster(`${seed}`)
     cluster.faults = mix
@@ -192,14 +192,14 @@ test('goal: when the faults end every call succeeds, and an idle client does not
   fc.assert(property, { numRuns: 150 })
 })
 
-test('goal: no fault makes a hot loop', () => {
+test('no fault causes a busy loop', () => {
   const property = fc.property(fc.nat(), faults, schedule, (seed, mix, events) => {
     const cluster = new ModelCluster(`${seed}`)
     cluster.faults = mix
     run(cluster, events)
     const seconds = cluster.now / 1_000
     const calls = cluster.outcomes.size
-    // Bounded by the back-off of a call alone, and of the errands, at most all the time.
+    // The bounds follow from the back-off of calls and of background fetches.
     expect(cluster.sent.length).toBeLessThan(calls * 60 + seconds * 30 + 20)
     expect(cluster.dialled.length).toBeLessThan(seconds * 40 + 20)
   })

@@ -3,7 +3,7 @@ import type { Reply } from '../../../src/protocol/request.ts'
 import { ModelCluster, NO_FAULTS, NODES } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 
-test('goal: a cold client dials a seed, fetches map and basis once, and finds the leader', () => {
+test('a new client fetches the map and the applied index only once', () => {
   const cluster = warmCluster()
   for (let call = 2; call < 10; call++) cluster.put(call, 'key')
   cluster.run(100)
@@ -14,7 +14,7 @@ test('goal: a cold client dials a seed, fetches map and basis once, and finds th
   expect(cluster.commands().map(({ seq }) => seq)).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9])
 })
 
-test('goal: a basis grows with the answers; what is answered is acknowledged by the next', () => {
+test('a command acknowledges earlier replies and uses their applied index', () => {
   const cluster = warmCluster()
   cluster.put(2, 'key')
   cluster.run(50)
@@ -23,7 +23,7 @@ test('goal: a basis grows with the answers; what is answered is acknowledged by 
   expect(second?.ackedUpTo).toBe(1)
 })
 
-test('goal: a refusal that names the leader is followed at once', () => {
+test('a leader hint is followed immediately', () => {
   const cluster = warmCluster()
   groupOf(cluster).leader = others(groupOf(cluster).leader)[0] as string
   cluster.put(2, 'key')
@@ -31,7 +31,7 @@ test('goal: a refusal that names the leader is followed at once', () => {
   expect(cluster.outcome(2)).toMatchObject({ ok: true })
 })
 
-test('goal: nodes that send us to each other make us wait longer and longer', () => {
+test('circular leader hints cause back-off', () => {
   const cluster = warmCluster()
   const group = groupOf(cluster)
   const sent = cluster.sent.length
@@ -46,20 +46,20 @@ test('goal: nodes that send us to each other make us wait longer and longer', ()
   expect(cluster.sent.length - sent).toBeLessThan(60)
 })
 
-test('goal: while a group has no leader one copy asks around, not every call', () => {
+test('a group without a leader gets one probe at a time', () => {
   const cluster = warmCluster()
   const sent = cluster.sent.length
   groupOf(cluster).leader = 'nobody'
   for (let call = 2; call < 202; call++) cluster.put(call, 'key', 2_000)
   cluster.run(1_000)
-  // The first copies go to the old leader; what follows is one probe at a time.
+  // All 200 calls go to the old leader first; only probes follow.
   expect(cluster.sent.length - sent).toBeLessThan(200 + 40)
   groupOf(cluster).leader = NODES[0] as string
   cluster.run(900)
   for (let call = 2; call < 202; call++) expect(cluster.outcome(call)).toMatchObject({ ok: true })
 })
 
-test('goal: a leader that is silent on a standing link is given up for the next one', () => {
+test('a call fails over from an unresponsive leader whose link stays up', () => {
   const cluster = warmCluster()
   const group = groupOf(cluster)
   const old = group.leader
@@ -74,7 +74,7 @@ test('goal: a leader that is silent on a standing link is given up for the next 
   expect(copies.filter(({ node }) => node === old)).toHaveLength(1)
 })
 
-test('goal: a silent probe does not hold up the other calls of its group', () => {
+test('an unanswered probe does not block the other calls of its group', () => {
   const cluster = warmCluster()
   const group = groupOf(cluster)
   const [frozen, next] = [group.leader, others(group.leader)[0] as string]
@@ -87,7 +87,7 @@ test('goal: a silent probe does not hold up the other calls of its group', () =>
   for (let call = 2; call < 20; call++) expect(cluster.outcome(call)).toMatchObject({ ok: true })
 })
 
-test('goal: a lost link makes the same bytes go elsewhere, and the answer is the first one', () => {
+test('a write retried after a lost link returns its original result', () => {
   const cluster = warmCluster()
   const group = groupOf(cluster)
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
@@ -100,7 +100,7 @@ test('goal: a lost link makes the same bytes go elsewhere, and the answer is the
   expect(cluster.applications(2)).toBe(1)
 })
 
-test('goal: nobody there: a read and a write are unavailable, surely not applied', () => {
+test('without any node, calls fail as unavailable and not applied', () => {
   const cluster = new ModelCluster('nobody')
   for (const node of NODES) cluster.alive.delete(node)
   cluster.start()
@@ -114,7 +114,7 @@ test('goal: nobody there: a read and a write are unavailable, surely not applied
   expect(cluster.endedAt.get(1)).toBe(500)
 })
 
-test('goal: silence is unknown for a write and a timeout for a read', () => {
+test('without a reply, a write has an unknown outcome and a read times out', () => {
   const cluster = warmCluster()
   for (const node of NODES) cluster.frozen.add(node)
   cluster.put(2, 'key', 800)
@@ -126,7 +126,7 @@ test('goal: silence is unknown for a write and a timeout for a read', () => {
   expect(cluster.endedAt.get(2)).toBe(900)
 })
 
-test('goal: calls over the bound are refused at once and cost nothing', () => {
+test('calls beyond inFlightMax fail immediately', () => {
   const cluster = warmCluster({ inFlightMax: 3 })
   for (let call = 2; call < 7; call++) cluster.put(call, 'key')
   for (const call of [5, 6]) {
@@ -138,7 +138,7 @@ test('goal: calls over the bound are refused at once and cost nothing', () => {
   expect(cluster.machine.inFlight).toBe(0)
 })
 
-test('goal: calls that queue do not take the places of those that do not', () => {
+test('queued calls do not count towards unqueuedMax', () => {
   const cluster = warmCluster({ concurrencyMax: 2, unqueuedMax: 1 })
   for (const node of NODES) cluster.frozen.add(node)
   for (let call = 2; call < 12; call++) cluster.put(call, 'key')
@@ -152,7 +152,7 @@ test('goal: calls that queue do not take the places of those that do not', () =>
   expect(cluster.machine.inFlight).toBe(12)
 })
 
-test('goal: calls that wait for others are sent in their order, and end in time', () => {
+test('queued calls are sent as slots become free, or time out', () => {
   const cluster = warmCluster({ concurrencyMax: 3 })
   const before = cluster.commands().length
   for (let call = 2; call < 12; call++) cluster.put(call, 'key')
@@ -167,7 +167,7 @@ test('goal: calls that wait for others are sent in their order, and end in time'
   expect(cluster.machine.inFlight).toBe(4)
 })
 
-test('goal: whoever is given up with others is not sent in their place', () => {
+test('queued calls cancelled in the same turn are never sent', () => {
   const cluster = warmCluster({ concurrencyMax: 3 })
   for (const node of NODES) cluster.frozen.add(node)
   const before = cluster.commands().length
@@ -181,7 +181,7 @@ test('goal: whoever is given up with others is not sent in their place', () => {
   expect(cluster.commands().length - before).toBe(4)
 })
 
-test('goal: who had to wait for nearly all of his time is refused, not sent', () => {
+test('a call that was queued for most of its timeout is not sent', () => {
   const cluster = warmCluster({ concurrencyMax: 1 })
   for (const node of NODES) cluster.frozen.add(node)
   const before = cluster.commands().length
@@ -192,7 +192,7 @@ test('goal: who had to wait for nearly all of his time is refused, not sent', ()
   expect(cluster.commands().length - before).toBe(1)
 })
 
-test('goal: an expired session is followed by a new one, with a new basis, for one call', () => {
+test('a call is retried in a new session after its session expires', () => {
   const cluster = warmCluster()
   const before = cluster.machine.session
   for (const group of cluster.groups) group.age()
@@ -206,7 +206,7 @@ test('goal: an expired session is followed by a new one, with a new basis, for o
   expect(again?.knownApplied).toBeGreaterThan(2_000_000)
 })
 
-test('goal: a session that expires while a copy is unanswered leaves the outcome unknown', () => {
+test('the outcome is unknown if the session expires after a lost reply', () => {
   const cluster = warmCluster()
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
   cluster.put(2, 'key')
@@ -219,7 +219,7 @@ test('goal: a session that expires while a copy is unanswered leaves the outcome
   expect(cluster.applications(2)).toBe(1)
 })
 
-test('goal: giving up tells the node, and the truth: unknown once sent, else not applied', () => {
+test('cancellation notifies the node; a sent write has an unknown outcome', () => {
   const cluster = new ModelCluster('cancel')
   cluster.put(1, 'key')
   cluster.step({ type: 'cancel', call: 1 })
@@ -236,7 +236,7 @@ test('goal: giving up tells the node, and the truth: unknown once sent, else not
   warmed.outcome(2)
 })
 
-test('goal: a stale map is refused, fetched anew, and the call goes on', () => {
+test('a call rejected for a stale map is retried with the new map', () => {
   const cluster = warmCluster()
   cluster.epoch = 7
   cluster.put(2, 'key')
@@ -245,7 +245,7 @@ test('goal: a stale map is refused, fetched anew, and the call goes on', () => {
   expect(cluster.machine.view?.map.epoch).toBe(7)
 })
 
-test('goal: a map of another cluster or an older one is never taken over', () => {
+test('an older map and a map of another cluster are ignored', () => {
   const cluster = warmCluster()
   const { map, ...hints } = cluster.view()
   const foreign = { ...map, clusterId: 'f'.repeat(32), epoch: 99 }
@@ -254,7 +254,7 @@ test('goal: a map of another cluster or an older one is never taken over', () =>
   expect(cluster.machine.view?.map).toMatchObject({ clusterId: map.clusterId, epoch: 1 })
 })
 
-test('goal: an answer of a node not asked, or to nothing we asked, changes nothing', () => {
+test('a reply from the wrong node or with an unknown id is ignored', () => {
   const cluster = warmCluster()
   cluster.put(2, 'key')
   const { node, request } = cluster.sent.at(-1) as (typeof cluster.sent)[number]
@@ -275,7 +275,7 @@ test('goal: an answer of a node not asked, or to nothing we asked, changes nothi
   expect(cluster.outcome(2)).toMatchObject({ ok: true })
 })
 
-test('goal: a late copy never runs again in a session that its group forgot and reopened', () => {
+test('a late retry is not applied twice after the group forgot the session', () => {
   const cluster = warmCluster()
   const group = groupOf(cluster)
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
@@ -284,7 +284,7 @@ test('goal: a late copy never runs again in a session that its group forgot and 
   expect(cluster.applications(2)).toBe(1)
   cluster.faults = NO_FAULTS
   group.age()
-  // The read teaches a fresh basis, with which the third put alone could open the session again.
+  // The read returns a recent applied index; uncapped, it would let put 4 reopen the session.
   cluster.get(3, 'key')
   cluster.run(50)
   cluster.put(4, 'key')
@@ -296,13 +296,13 @@ test('goal: a late copy never runs again in a session that its group forgot and 
   expect(cluster.outcome(4)).toMatchObject({ ok: true })
 })
 
-test('goal: a dial swallowed by a standing link does not hinder a later one', () => {
+test('a dial ignored because of an existing link does not block later dials', () => {
   const cluster = warmCluster()
   const { leader } = groupOf(cluster)
   cluster.frozen.add(leader)
   for (const node of others(leader)) cluster.dropLink(node)
   for (const node of others(leader)) cluster.alive.delete(node)
-  // Silence makes the client call the seeds, the linked node among them: nothing comes of that.
+  // Without replies, the client dials its seeds. The dial to the linked node is ignored.
   cluster.put(2, 'key', 4_000)
   cluster.run(5_000)
   cluster.dropLink(leader)
@@ -312,7 +312,7 @@ test('goal: a dial swallowed by a standing link does not hinder a later one', ()
   expect(cluster.outcome(3)).toMatchObject({ ok: true })
 })
 
-test('goal: a node that takes every link and drops it at once is dialled ever more slowly', () => {
+test('a flapping node is redialled with back-off', () => {
   const cluster = warmCluster()
   const dialled = cluster.dialled.length
   const sent = cluster.sent.length

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
 import { Session, type Ticket } from '../../../src/routing/session.ts'
 
-test('goal: whatever is drawn and ended, both invariants of the numbering hold', () => {
+test('both session invariants hold for any order of begin and end', () => {
   const groups = fc.uniqueArray(fc.nat(3), { minLength: 1 })
   const step = fc.tuple(fc.boolean(), groups, fc.nat(9))
   const property = fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
@@ -46,7 +46,7 @@ test('goal: whatever is drawn and ended, both invariants of the numbering hold',
   fc.assert(property)
 })
 
-test('goal: with everything answered the basis is the newest known', () => {
+test('without live tickets, knownApplied is the latest index', () => {
   const session = new Session(seededRandom('two'))
   const begin = (group: number, known: number): readonly [Ticket, basis: number] => {
     const ticket = session.begin([group])
@@ -62,7 +62,7 @@ test('goal: with everything answered the basis is the newest known', () => {
   expect(session.id).toMatch(/^[0-9a-f]{32}$/)
 })
 
-test('goal: who waits for one group has no other one keep its results', () => {
+test('a live ticket in one group does not block acknowledgements in others', () => {
   const session = new Session(seededRandom('three'))
   session.begin([1])
   for (let i = 0; i < 5; i++) session.end(session.begin([2]))

@@ -4,7 +4,7 @@ import { type TimerEntry, TimerQueue } from '../../../src/routing/timer-queue.ts
 
 const SIZE = 20
 
-test('goal: whatever is set, moved and removed, items come out by time, each once', () => {
+test('items are taken once and in time order after any sets and removals', () => {
   const step = fc.tuple(fc.constantFrom('set', 'remove', 'take'), fc.nat(SIZE - 1), fc.nat(50))
   const property = fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
     const items: TimerEntry[] = Array.from({ length: SIZE }, () => ({ at: 0, slot: -1 }))

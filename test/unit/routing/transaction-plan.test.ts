@@ -15,7 +15,7 @@ function workOn(checked: readonly number[], written: readonly number[]) {
   }
 }
 
-test('goal: each check and write is in the part of its group, in its order', () => {
+test('checks and writes are split by group and keep their order', () => {
   const property = fc.property(keys, keys, (checked, written) => {
     fc.pre(checked.length + written.length > 0)
     const work = workOn(checked, written)
@@ -33,7 +33,7 @@ test('goal: each check and write is in the part of its group, in its order', () 
   fc.assert(property)
 })
 
-test('goal: votes give the results in the order of the writes; others are seen to be none', () => {
+test('votes map to results in write order; mismatched votes are detected', () => {
   const property = fc.property(keys, keys, (checked, written) => {
     fc.pre(checked.length + written.length > 0)
     const plan = planOf(workOn(checked, written), PARTITIONS)

@@ -2,7 +2,7 @@ import { expect } from 'vitest'
 import type { ClientOptions } from '../../../src/routing/types.ts'
 import { ModelCluster, NODES } from './model-cluster.ts'
 
-/** A client with a map, a basis for the group of `key`, and its answer to one put. */
+/** A cluster whose router has completed one put of `key`. */
 export function warmCluster(options: Partial<ClientOptions> = {}): ModelCluster {
   const cluster = new ModelCluster('scenario', options)
   cluster.start()
@@ -12,12 +12,11 @@ export function warmCluster(options: Partial<ClientOptions> = {}): ModelCluster 
   return cluster
 }
 
-/** Where the group of `key` is, seen from the model. */
+/** The model group that stores `key`. */
 export function groupOf(cluster: ModelCluster): ModelCluster['groups'][number] {
   const group = cluster.groups.find((one) => one.records.has('key'))
   if (group === undefined) throw new Error('no group has the key')
   return group
 }
 
-/** The other nodes. */
 export const others = (node: string): string[] => NODES.filter((other) => other !== node)
