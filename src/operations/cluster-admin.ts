@@ -5,6 +5,17 @@ import { SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { RequestRouter } from '../routing/driver.ts'
 import type { RequestOptions } from '../routing/types.ts'
 
+const STATUS_UNKNOWN = markRepeatable(
+  failure(
+    'unknown_outcome',
+    'the change was applied, but the cluster status could not be read afterwards',
+    'unknown'
+  )
+)
+
+/** Rejection codes of the system group that are also public error codes. */
+const PUBLIC_CODES: readonly Code[] = ['unknown_node', 'too_few_nodes']
+
 export type PlacementStatusOutcome =
   | { readonly ok: true; readonly placement: PlacementStatus }
   | { readonly ok: false; readonly failure: Failure }
@@ -65,20 +76,9 @@ export function fetchPlacementStatus(
   })
 }
 
-const STATUS_UNKNOWN = markRepeatable(
-  failure(
-    'unknown_outcome',
-    'the change was applied, but the cluster status could not be read afterwards',
-    'unknown'
-  )
-)
-
 function markRepeatable(failed: Failure): Failure {
   return failed.outcome === 'unknown' ? { ...failed, repeatable: true } : failed
 }
-
-/** Rejection codes of the system group that are also public error codes. */
-const PUBLIC_CODES: readonly Code[] = ['unknown_node', 'too_few_nodes']
 
 /** Parses a rejection by the system group, which has the form `code: message`. */
 export function parseRejection(reason: string): Failure {

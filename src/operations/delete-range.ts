@@ -5,15 +5,17 @@ import type { KeySpan } from '../protocol/scan.ts'
 import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
 import { type ScanBatch, type ScanContext, ScanStream, type StreamOptions } from './scan.ts'
 
+const DELETES_IN_FLIGHT_MAX = 64
+/** Used when an overloaded node gives no retry time. */
+const OVERLOADED_RETRY_MS = 100
+
+const RETRY_ADVICE = 'Repeat the call to delete the remaining keys.'
+
 /** `deleted` counts confirmed deletes; after a failure, more keys may be gone. */
 export type DeleteRangeOutcome = {
   readonly deleted: number
   readonly groups: readonly ObservedGroup[]
 } & ({ readonly ok: true } | { readonly ok: false; readonly failure: Failure })
-
-const DELETES_IN_FLIGHT_MAX = 64
-/** Used when an overloaded node gives no retry time. */
-const OVERLOADED_RETRY_MS = 100
 
 /**
  * Deletes, one by one, every key that exists in the span from the start of the call to its end. Not
@@ -169,8 +171,6 @@ class Deletion {
     this.#cancels.add(cancel)
   }
 }
-
-const RETRY_ADVICE = 'Repeat the call to delete the remaining keys.'
 
 function nothingDeleted(failed: Failure): Failure {
   if (failed.code !== 'timeout') return failed

@@ -2,6 +2,18 @@ import { assert } from '../platform/assert.ts'
 import { LockManager } from './lock-manager.ts'
 import type { CallContext } from './retry-loop.ts'
 
+/** Further transactions run without queueing; the queues only avoid aborts. */
+const WAITING_MAX = 16_384
+
+const UNQUEUED: QueueSlot = { isGranted: true, release: () => {} }
+
+/** How long a key counts as contended after a wait for its pessimistic lock. */
+const CONTENDED_MS = 500
+const KEYS_MAX = 1_000
+
+export const CALLS_IN_FLIGHT_MAX = 512
+const CALLS_WAITING_MAX = 65_536
+
 export type LockMode = 'sole' | 'shared'
 
 /** The keys of a transaction, by `nameOfKey`. */
@@ -13,17 +25,17 @@ export interface QueueSlot {
   release(): void
 }
 
-/** Further transactions run without queueing; the queues only avoid aborts. */
-const WAITING_MAX = 16_384
-
-const UNQUEUED: QueueSlot = { isGranted: true, release: () => {} }
-
 /** The waiters of one key in arrival order; the first `holders` of them hold the key. */
 interface KeyQueue {
   readonly waiters: Set<KeyWaiter>
   holders: number
   /** The mode of the holders. */
   mode: LockMode
+}
+
+export interface Slot {
+  readonly isGranted: boolean
+  release(): void
 }
 
 class KeyWaiter implements QueueSlot {
@@ -152,10 +164,6 @@ function grant(queue: KeyQueue, mode: LockMode): void {
   queue.mode = mode
 }
 
-/** How long a key counts as contended after a wait for its pessimistic lock. */
-const CONTENDED_MS = 500
-const KEYS_MAX = 1_000
-
 /**
  * Keys whose pessimistic lock this client recently had to wait for. A commit without the lock would
  * be aborted, and would delay the lock holders.
@@ -181,11 +189,6 @@ export class ContendedKeys {
     }
     return false
   }
-}
-
-export interface Slot {
-  readonly isGranted: boolean
-  release(): void
 }
 
 class QueuedSlot implements Slot {
@@ -257,9 +260,6 @@ export class Semaphore {
     this.#isNotifying = false
   }
 }
-
-export const CALLS_IN_FLIGHT_MAX = 512
-const CALLS_WAITING_MAX = 65_536
 
 export class Turns {
   readonly keyQueues = new KeyQueues()

@@ -3,7 +3,8 @@ import { WaitGroup } from '../platform/wait-group.ts'
 import { errorOf, type Failure, failure } from '../protocol/errors.ts'
 import type { RenewalStatus } from '../protocol/lock.ts'
 import type { RequestOptions } from '../routing/types.ts'
-import { GrantWatch, type LockDeps, LockRequest, releaseGrant } from './lock-acquire.ts'
+import { GrantWatch } from './grant-watch.ts'
+import { type LockDeps, LockRequest, releaseGrant } from './lock-acquire.ts'
 import {
   type Grant,
   LOCK_LOST,
@@ -16,9 +17,18 @@ import {
 } from './lock-renewal.ts'
 import type { CallContext } from './retry-loop.ts'
 
+const CANCELLED = failure('unavailable', 'the call was cancelled')
+
 export type OnReleased = (failed: Failure | undefined) => void
 
-const CANCELLED = failure('unavailable', 'the call was cancelled')
+/** `left`: the release failed. The lock is no longer renewed; the release can be retried. */
+type LockState = 'held' | 'releasing' | 'left' | 'released' | 'lost'
+
+interface HeldLockDeps {
+  readonly options: RequestOptions
+  readonly startRenewal: (listener: RenewalListener) => Renewal
+  readonly onEnd: () => void
+}
 
 /** The locks that one client holds or waits for. */
 export class LockManager {
@@ -82,15 +92,6 @@ export class LockManager {
     }
     cleanups.wait(done)
   }
-}
-
-/** `left`: the release failed. The lock is no longer renewed; the release can be retried. */
-type LockState = 'held' | 'releasing' | 'left' | 'released' | 'lost'
-
-interface HeldLockDeps {
-  readonly options: RequestOptions
-  readonly startRenewal: (listener: RenewalListener) => Renewal
-  readonly onEnd: () => void
 }
 
 /** A held lock, which several handles can share. */

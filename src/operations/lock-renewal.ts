@@ -8,6 +8,33 @@ import { type TimerEntry, TimerQueue } from '../routing/timer-queue.ts'
 import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
 import type { CallContext } from './retry-loop.ts'
 
+/** Retry delay and timeout of a renewal, as shares of the shortest TTL in its batch. */
+const RETRY_SHARE = 1 / 20
+const RETRY_MS_MIN = 20
+const TIMEOUT_SHARE = 1 / 3
+/** Timers stop while the host is suspended, so the clock is checked at this interval. */
+const CLOCK_CHECK_MS = 200
+/** A forward jump of the wall clock may be the only sign that a virtual machine was paused. */
+const CLOCK_JUMP_MS = 500
+
+/** An entry is renewed after this share of its TTL, which leaves time for retries. */
+const RENEW_SHARE = 1 / 3
+/** After this share of its TTL, an entry joins any renewal sent to its group. */
+const BATCH_SHARE = 1 / 6
+/** The client ends a lease this much early, to allow for clock drift and to notify the holder. */
+const MARGIN_SHARE = 1 / 10
+const MARGIN_MS_MAX = 500
+
+export const LOCK_LOST = failure(
+  'lock_lost',
+  `the lock is no longer held. ${CODES.lock_lost.advice}`
+)
+
+export const NOT_RENEWED = failure(
+  'lock_lost',
+  `the lock could not be renewed in time. ${CODES.lock_lost.advice}`
+)
+
 export interface RenewalListener {
   onVerdict(verdict: RenewalStatus, info: ReplyInfo): void
   /** A held lock was not renewed in time and must be treated as lost. */
@@ -26,6 +53,46 @@ export interface Renewal {
   readonly expiresAt: number
   /** Idempotent. */
   stop(): void
+}
+
+export interface Lease {
+  readonly ttlMs: number
+  /** When the last successful request was sent, on the monotonic clock. */
+  readonly since: number
+}
+
+export interface LockSpec extends LockName {
+  readonly shared: boolean
+  readonly ttlMs: number
+  /** How long to wait in the queue; may be 0 or Infinity. */
+  readonly waitMs: number
+  /** Shown to other clients; may be empty. */
+  readonly owner: string
+}
+
+export interface Grant extends LockName {
+  readonly token: number
+  readonly group: GroupId
+  readonly ttlMs: number
+  /** When the request was sent, on the monotonic clock. The server's lease began later. */
+  readonly since: number
+}
+
+/** `groups` contains the lock's group if that group replied. */
+export type LockOutcome =
+  | {
+      readonly ok: true
+      readonly grant: Grant
+      /** Whether the request was queued behind another holder. */
+      readonly waited: boolean
+      readonly groups: readonly ObservedGroup[]
+    }
+  | { readonly ok: false; readonly failure: Failure; readonly groups?: readonly ObservedGroup[] }
+
+export interface ReplyInfo {
+  /** When the request was sent, on the monotonic clock. */
+  readonly since: number
+  readonly applied: number
 }
 
 class RenewedEntry implements LeasedEntry, Renewal, TimerEntry {
@@ -61,15 +128,6 @@ class RenewedEntry implements LeasedEntry, Renewal, TimerEntry {
     this.#drop(this)
   }
 }
-
-/** Retry delay and timeout of a renewal, as shares of the shortest TTL in its batch. */
-const RETRY_SHARE = 1 / 20
-const RETRY_MS_MIN = 20
-const TIMEOUT_SHARE = 1 / 3
-/** Timers stop while the host is suspended, so the clock is checked at this interval. */
-const CLOCK_CHECK_MS = 200
-/** A forward jump of the wall clock may be the only sign that a virtual machine was paused. */
-const CLOCK_JUMP_MS = 500
 
 /** Renews the lock entries of one client, batched into one command per group. */
 export class Renewals {
@@ -250,20 +308,6 @@ function verdictsOf(
   return statuses.length === count ? { verdicts: statuses, applied: outcome.applied } : undefined
 }
 
-/** An entry is renewed after this share of its TTL, which leaves time for retries. */
-const RENEW_SHARE = 1 / 3
-/** After this share of its TTL, an entry joins any renewal sent to its group. */
-const BATCH_SHARE = 1 / 6
-/** The client ends a lease this much early, to allow for clock drift and to notify the holder. */
-const MARGIN_SHARE = 1 / 10
-const MARGIN_MS_MAX = 500
-
-export interface Lease {
-  readonly ttlMs: number
-  /** When the last successful request was sent, on the monotonic clock. */
-  readonly since: number
-}
-
 export function renewalTime({ since, ttlMs }: Lease): number {
   return since + ttlMs * RENEW_SHARE
 }
@@ -275,48 +319,4 @@ export function canJoinBatch({ since, ttlMs }: Lease, now: number): boolean {
 /** When the holder must treat the lock as lost: before the server can grant it again. */
 export function expiryTime({ since, ttlMs }: Lease): number {
   return since + ttlMs - Math.min(MARGIN_MS_MAX, ttlMs * MARGIN_SHARE)
-}
-
-export const LOCK_LOST = failure(
-  'lock_lost',
-  `the lock is no longer held. ${CODES.lock_lost.advice}`
-)
-
-export const NOT_RENEWED = failure(
-  'lock_lost',
-  `the lock could not be renewed in time. ${CODES.lock_lost.advice}`
-)
-
-export interface LockSpec extends LockName {
-  readonly shared: boolean
-  readonly ttlMs: number
-  /** How long to wait in the queue; may be 0 or Infinity. */
-  readonly waitMs: number
-  /** Shown to other clients; may be empty. */
-  readonly owner: string
-}
-
-export interface Grant extends LockName {
-  readonly token: number
-  readonly group: GroupId
-  readonly ttlMs: number
-  /** When the request was sent, on the monotonic clock. The server's lease began later. */
-  readonly since: number
-}
-
-/** `groups` contains the lock's group if that group replied. */
-export type LockOutcome =
-  | {
-      readonly ok: true
-      readonly grant: Grant
-      /** Whether the request was queued behind another holder. */
-      readonly waited: boolean
-      readonly groups: readonly ObservedGroup[]
-    }
-  | { readonly ok: false; readonly failure: Failure; readonly groups?: readonly ObservedGroup[] }
-
-export interface ReplyInfo {
-  /** When the request was sent, on the monotonic clock. */
-  readonly since: number
-  readonly applied: number
 }

@@ -9,6 +9,23 @@ import { type KeySpan, keyAfter, type ScanEntry } from '../protocol/scan.ts'
 import type { CallOperation, CallOutcome, MinApplied, ObservedGroup } from '../routing/types.ts'
 import type { CallContext } from './retry-loop.ts'
 
+/** The buffer for all groups together; pages in flight can add as much again. */
+const PREFETCH_BYTES = 4 * 1024 * 1024
+const PAGE_BYTES_MIN = 8 * 1024
+const PAGE_BYTES_MAX = 256 * 1024
+/** The first pages are small, because many scans stop early. */
+const FIRST_PAGE_ENTRIES = 64
+const PAGE_GROWTH = 4
+
+/** Rounds to fill a short page when keys are spread unevenly over the groups. */
+const ROUNDS_MAX = 4
+/** Rounds without any key before an empty page is returned. */
+const EMPTY_ROUNDS_MAX = 1_000
+
+export const PAGES_IN_FLIGHT_MAX = 128
+/** Used when an overloaded node gives no retry time. */
+const OVERLOADED_RETRY_MS = 100
+
 export interface ScanQuery {
   readonly groups: readonly GroupId[]
   readonly span: KeySpan
@@ -42,13 +59,54 @@ interface StreamSource {
   entriesMax: number
 }
 
-/** The buffer for all groups together; pages in flight can add as much again. */
-const PREFETCH_BYTES = 4 * 1024 * 1024
-const PAGE_BYTES_MIN = 8 * 1024
-const PAGE_BYTES_MAX = 256 * 1024
-/** The first pages are small, because many scans stop early. */
-const FIRST_PAGE_ENTRIES = 64
-const PAGE_GROWTH = 4
+export interface MergeSource {
+  /** In scan order, all before `rest`. */
+  readonly entries: readonly ScanEntry[]
+  /** The span that remains to be read; undefined at the end. */
+  readonly rest: KeySpan | undefined
+}
+
+/**
+ * How far all groups have been read. `at`: up to `bound`. `end`: completely. `stuck`: some group
+ * has not returned the first page of an open-ended reverse scan.
+ */
+export type Frontier =
+  | { readonly type: 'end' | 'stuck' }
+  | { readonly type: 'at'; readonly bound: Uint8Array }
+
+export interface ScannedGroup extends ObservedGroup {
+  readonly observedExpiry?: ObservedExpiry | undefined
+}
+
+/** One page across all groups. The entries of each group come from one point in time. */
+export type MergedPage =
+  | {
+      readonly ok: true
+      readonly entries: readonly ScanEntry[]
+      /** The span that remains to be read; undefined at the end. */
+      readonly rest: KeySpan | undefined
+      readonly groups: readonly ScannedGroup[]
+      readonly stalenessMs: number
+    }
+  | { readonly ok: false; readonly failure: Failure }
+
+interface PageSource {
+  readonly group: GroupId
+  entries: readonly ScanEntry[]
+  rest: KeySpan | undefined
+  entriesMax: number
+  observed: ScannedGroup | undefined
+  stalenessMs: number
+  cancel: Cancel
+}
+
+export type ScanContext = Pick<CallContext, 'call' | 'clock' | 'timers'>
+
+export interface PageOptions {
+  /** On the monotonic clock. */
+  readonly deadline: number
+  readonly trace?: string | undefined
+}
 
 export function pageBytesOf(groups: number): number {
   const share = Math.floor(PREFETCH_BYTES / Math.max(1, groups))
@@ -223,13 +281,6 @@ function bytesOf(entries: readonly ScanEntry[]): number {
   return bytes
 }
 
-export interface MergeSource {
-  /** In scan order, all before `rest`. */
-  readonly entries: readonly ScanEntry[]
-  /** The span that remains to be read; undefined at the end. */
-  readonly rest: KeySpan | undefined
-}
-
 /** Where `rest` begins in scan order; undefined for the open end of a reverse scan. */
 export function boundOf(rest: KeySpan, reverse: boolean): Uint8Array | undefined {
   return reverse ? rest.end : rest.start
@@ -238,14 +289,6 @@ export function boundOf(rest: KeySpan, reverse: boolean): Uint8Array | undefined
 export function isBefore(key: Uint8Array, bound: Uint8Array, reverse: boolean): boolean {
   return reverse ? compareBytes(key, bound) >= 0 : compareBytes(key, bound) < 0
 }
-
-/**
- * How far all groups have been read. `at`: up to `bound`. `end`: completely. `stuck`: some group
- * has not returned the first page of an open-ended reverse scan.
- */
-export type Frontier =
-  | { readonly type: 'end' | 'stuck' }
-  | { readonly type: 'at'; readonly bound: Uint8Array }
 
 export function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Frontier {
   let least: Uint8Array | undefined
@@ -293,37 +336,6 @@ export function restAfter(
   if (next === undefined) return undefined
   return reverse ? { start: span.start, end: next } : { start: next, end: span.end }
 }
-
-export interface ScannedGroup extends ObservedGroup {
-  readonly observedExpiry?: ObservedExpiry | undefined
-}
-
-/** One page across all groups. The entries of each group come from one point in time. */
-export type MergedPage =
-  | {
-      readonly ok: true
-      readonly entries: readonly ScanEntry[]
-      /** The span that remains to be read; undefined at the end. */
-      readonly rest: KeySpan | undefined
-      readonly groups: readonly ScannedGroup[]
-      readonly stalenessMs: number
-    }
-  | { readonly ok: false; readonly failure: Failure }
-
-interface PageSource {
-  readonly group: GroupId
-  entries: readonly ScanEntry[]
-  rest: KeySpan | undefined
-  entriesMax: number
-  observed: ScannedGroup | undefined
-  stalenessMs: number
-  cancel: Cancel
-}
-
-/** Rounds to fill a short page when keys are spread unevenly over the groups. */
-const ROUNDS_MAX = 4
-/** Rounds without any key before an empty page is returned. */
-const EMPTY_ROUNDS_MAX = 1_000
 
 /** Reads up to `limit` keys from the start of a span. */
 export function scanPage(
@@ -497,18 +509,6 @@ function restAt(
 ): KeySpan | undefined {
   if (entry === undefined) return undefined
   return restAfter(span, reverse ? keyAfter(entry.key) : entry.key, reverse)
-}
-
-export const PAGES_IN_FLIGHT_MAX = 128
-/** Used when an overloaded node gives no retry time. */
-const OVERLOADED_RETRY_MS = 100
-
-export type ScanContext = Pick<CallContext, 'call' | 'clock' | 'timers'>
-
-export interface PageOptions {
-  /** On the monotonic clock. */
-  readonly deadline: number
-  readonly trace?: string | undefined
 }
 
 /**

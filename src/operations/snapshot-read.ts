@@ -17,6 +17,11 @@ import {
   sharedModes
 } from './transaction-steps.ts'
 
+/** After this many failed comparisons, a read-only transaction validates the reads. */
+const REREADS_MAX = 5
+
+const READS_IN_FLIGHT_MAX = 64
+
 /** The records at one point in time, in the order of the keys. */
 export type SnapshotOutcome =
   | {
@@ -36,8 +41,19 @@ export type Validation =
     }
   | { readonly ok: false; readonly failure: Failure }
 
-/** After this many failed comparisons, a read-only transaction validates the reads. */
-const REREADS_MAX = 5
+/** `keysRead` is in the order of the requested keys. */
+export type ReadAllOutcome =
+  | { readonly ok: true; readonly keysRead: readonly ReadKey[] }
+  | { readonly ok: false; readonly failure: Failure }
+
+export interface ReadQuery {
+  readonly keys: readonly Uint8Array[]
+  readonly consistency: Consistency
+}
+
+export type ReadManyOutcome =
+  | { readonly ok: true; readonly records: readonly (ReadRecord | undefined)[] }
+  | { readonly ok: false; readonly failure: Failure }
 
 /**
  * Reads keys at one point in time. The store keeps no old versions and read locks would cost log
@@ -52,7 +68,7 @@ export function readSnapshot(
   const distinctKeys = distinct(keys)
   if (distinctKeys.length > TRANSACTION_OPERATIONS_MAX) {
     const count = distinctKeys.length
-const message = `the read has ${count} keys; the maximum is ${TRANSACTION_OPERATIONS_MAX}`
+    const message = `the read has ${count} keys; the maximum is ${TRANSACTION_OPERATIONS_MAX}`
     done({ ok: false, failure: failure('too_large', message) })
     return () => {}
   }
@@ -210,18 +226,6 @@ export function asReadFailure(failed: Failure): Failure {
   return failed.outcome === 'unknown' ? failure('timeout', failed.message) : failed
 }
 
-/** `keysRead` is in the order of the requested keys. */
-export type ReadAllOutcome =
-  | { readonly ok: true; readonly keysRead: readonly ReadKey[] }
-  | { readonly ok: false; readonly failure: Failure }
-
-export interface ReadQuery {
-  readonly keys: readonly Uint8Array[]
-  readonly consistency: Consistency
-}
-
-const READS_IN_FLIGHT_MAX = 64
-
 /** Reads the keys concurrently. The first failure cancels the remaining reads. */
 export function readAll(
   loop: RetryLoop,
@@ -310,10 +314,6 @@ class ParallelReader {
     this.#done({ ok: false, failure: failed })
   }
 }
-
-export type ReadManyOutcome =
-  | { readonly ok: true; readonly records: readonly (ReadRecord | undefined)[] }
-  | { readonly ok: false; readonly failure: Failure }
 
 /** Returns the records in the order of `keys`. Strong reads form a snapshot. */
 export function readMany(

@@ -70,6 +70,14 @@ export type TransactionOutcome =
 /** Indexed by `nameOfKey`. */
 export type ReadSet = ReadonlyMap<string, ReadKey>
 
+export interface ReadKey {
+  readonly key: Uint8Array
+  readonly record: ReadRecord | undefined
+  readonly group: GroupId
+  readonly applied: number
+  readonly absentSince?: number
+}
+
 /**
  * A string with one character per byte, for use as a map key. It is built in one call, because
  * appending byte by byte is a hundred times slower.
@@ -211,12 +219,4 @@ export function checkResultSize(
     'too_large',
     `${message}; the maximum is ${TRANSACTION_BYTES_MAX}. Read fewer keys`
   )
-}
-
-export interface ReadKey {
-  readonly key: Uint8Array
-  readonly record: ReadRecord | undefined
-  readonly group: GroupId
-  readonly applied: number
-  readonly absentSince?: number
 }

@@ -21,28 +21,6 @@ import {
   type WatchScope
 } from './watch-cursor.ts'
 
-export interface WatchContext extends Pick<CallContext, 'call' | 'clock' | 'timers' | 'random'> {
-  readonly view: ClusterView | undefined
-}
-
-export interface WatchSpec {
-  readonly span: KeySpan
-  /** The groups that store the span: one, or all in ascending order. */
-  readonly groupsOf: (partitions: number) => readonly GroupId[]
-  /** The cursor to resume from. By default the watch starts now. */
-  readonly from?: string | undefined
-  /** Applies only to starting the watch. */
-  readonly timeoutMs: number
-  readonly preferredNode?: NodeId | undefined
-}
-
-/** `cursor` resumes the watch after this item. */
-export type WatchItem =
-  | { readonly type: 'change'; readonly change: WatchedChange; readonly cursor: string }
-  | { readonly type: 'progress'; readonly cursor: string }
-
-export type OpenWatch = Pick<Watcher, 'start' | 'take' | 'failure' | 'close'>
-
 /** A node may hold an idle poll for `holdMs`; the poll times out `graceMs` later. */
 const POLL_TIMES = { holdMs: 2_000, graceMs: 3_000 }
 /** The share of the start timeout that one node may use up. */
@@ -65,11 +43,66 @@ const PROGRESS_MS = 5_000
 const IDLE_RETRY_MS = 100
 const POSITIONS_IN_FLIGHT_MAX = 64
 
+const MISS_RETRY_MS = 400
+/**
+ * How long to wait for unavailable replicas once another has reported `compacted`. That report
+ * implies a leader, and this is enough time for a healthy replica to find it.
+ */
+const UNAVAILABLE_MS = 3_000
+
+export interface WatchContext extends Pick<CallContext, 'call' | 'clock' | 'timers' | 'random'> {
+  readonly view: ClusterView | undefined
+}
+
+export interface WatchSpec {
+  readonly span: KeySpan
+  /** The groups that store the span: one, or all in ascending order. */
+  readonly groupsOf: (partitions: number) => readonly GroupId[]
+  /** The cursor to resume from. By default the watch starts now. */
+  readonly from?: string | undefined
+  /** Applies only to starting the watch. */
+  readonly timeoutMs: number
+  readonly preferredNode?: NodeId | undefined
+}
+
+/** `cursor` resumes the watch after this item. */
+export type WatchItem =
+  | { readonly type: 'change'; readonly change: WatchedChange; readonly cursor: string }
+  | { readonly type: 'progress'; readonly cursor: string }
+
+export type OpenWatch = Pick<Watcher, 'start' | 'take' | 'failure' | 'close'>
+
 interface BufferedChange {
   readonly feed: GroupFeed
   readonly change: WatchedChange
   readonly bytes: number
   readonly positionAfter: WatchPosition
+}
+
+/** The state of a watch for one group. */
+export interface GroupFeed {
+  readonly group: GroupId
+  /** The next poll requests the changes after this position. */
+  after: number
+  /** The number of changes at `after + 1` that an earlier watch has delivered. */
+  skip: number
+  cursorPart: string
+  buffered: number
+  node: NodeId | undefined
+  isInFlight: boolean
+  /** The sequence number of the last page with changes. */
+  lastPage: number
+  /** A replica has confirmed that it can resume from the starting position. */
+  isConfirmed: boolean
+  /** The replicas that failed to serve this feed since the last successful poll. */
+  readonly misses: Map<NodeId, Miss>
+}
+
+interface Miss {
+  readonly verdict: Exclude<WatchVerdict, 'ok' | 'ahead'> | 'silent'
+  /** The replica is not polled before this time. */
+  readonly until: number
+  readonly since: number
 }
 
 /**
@@ -411,39 +444,6 @@ export class Watcher {
     if (!this.#isDone && !this.#isTaking) this.#onReadable()
   }
 }
-
-/** The state of a watch for one group. */
-export interface GroupFeed {
-  readonly group: GroupId
-  /** The next poll requests the changes after this position. */
-  after: number
-  /** The number of changes at `after + 1` that an earlier watch has delivered. */
-  skip: number
-  cursorPart: string
-  buffered: number
-  node: NodeId | undefined
-  isInFlight: boolean
-  /** The sequence number of the last page with changes. */
-  lastPage: number
-  /** A replica has confirmed that it can resume from the starting position. */
-  isConfirmed: boolean
-  /** The replicas that failed to serve this feed since the last successful poll. */
-  readonly misses: Map<NodeId, Miss>
-}
-
-interface Miss {
-  readonly verdict: Exclude<WatchVerdict, 'ok' | 'ahead'> | 'silent'
-  /** The replica is not polled before this time. */
-  readonly until: number
-  readonly since: number
-}
-
-const MISS_RETRY_MS = 400
-/**
- * How long to wait for unavailable replicas once another has reported `compacted`. That report
- * implies a leader, and this is enough time for a healthy replica to find it.
- */
-const UNAVAILABLE_MS = 3_000
 
 export function newFeed(group: GroupId, start: WatchPosition): GroupFeed {
   const { position, count } = start

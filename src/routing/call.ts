@@ -13,6 +13,15 @@ import type { TimerEntry } from './timer-queue.ts'
 import type { Plan } from './transaction-plan.ts'
 import type { CallOperation, ClientInput, MinApplied } from './types.ts'
 
+const EMPTY = new Uint8Array(0)
+const NO_MINIMUM: MinApplied = { applied: 0 }
+
+/** The initial `Call.hedgeMs` of leader requests and of follower reads. */
+const HEDGE_MS = 1_000
+const READ_HEDGE_MS = 200
+const NEVER = Number.POSITIVE_INFINITY
+const NO_NODES: readonly NodeId[] = []
+
 /** A request that is waiting for its reply. */
 export interface SentRequest {
   readonly id: number
@@ -126,9 +135,6 @@ export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
 export function isMutation({ operation }: Call): boolean {
   return loadClassOf(operation) === 'mutate'
 }
-
-const EMPTY = new Uint8Array(0)
-const NO_MINIMUM: MinApplied = { applied: 0 }
 
 export function consistencyOf(operation: CallOperation): Consistency {
   return operation.kind === 'get' || operation.kind === 'scan' ? operation.consistency : 'strong'
@@ -254,18 +260,12 @@ function describeLastError(call: Call, problem: string): string {
   const { rejection } = call
   if (rejection === undefined) return problem === '' ? '' : ` (${problem})`
   const { code, message } = rejection
-return ` (last error: ${code}${message === '' ? '' : `, ${message}`})`
+  return ` (last error: ${code}${message === '' ? '' : `, ${message}`})`
 }
 
 function retryAfter(reply: Reply): { retryAfterMs?: number } {
   return reply.waitMs > 0 ? { retryAfterMs: reply.waitMs } : {}
 }
-
-/** The initial `Call.hedgeMs` of leader requests and of follower reads. */
-const HEDGE_MS = 1_000
-const READ_HEDGE_MS = 200
-const NEVER = Number.POSITIVE_INFINITY
-const NO_NODES: readonly NodeId[] = []
 
 export function newCall(
   input: ClientInput & { readonly type: 'call' },

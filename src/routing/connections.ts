@@ -13,6 +13,8 @@ const SEED_WAIT_MS = 500
 /** A link that closes within this time is flapping. */
 const FLAP_MS = 1_000
 
+const LISTED_ADDRESSES_MAX = 3
+
 interface Dial {
   /** Undefined for a seed, whose node id is unknown until the link is up. */
   readonly node: NodeId | undefined
@@ -29,8 +31,6 @@ type DialInput = ClientInput & { readonly type: 'dial-failed' }
 
 /** Dial failures that no retry can fix. */
 export type Rejection = 'wrong-key' | 'wrong-cluster'
-
-const LISTED_ADDRESSES_MAX = 3
 
 interface LinkHistory {
   readonly upAt: number

@@ -1,5 +1,19 @@
 import type { NodeId } from '../protocol/ids.ts'
 
+/** Latencies that differ by at most this much count as equal. */
+const TOLERANCE_MS = 1
+const UNKNOWN: Latency = {
+  base: Number.POSITIVE_INFINITY,
+  recent: Number.POSITIVE_INFINITY,
+  at: Number.NEGATIVE_INFINITY
+}
+/** The last node picked may have this many more requests in flight, because batches save CPU. */
+const STICKINESS = 16
+/** An older measurement is refreshed by sending one read to the node. */
+const STALE_MS = 10_000
+/** The share of a slower reply that is attributed to distance rather than load. */
+const BASE_DRIFT = 1 / 64
+
 interface Latency {
   /** The round-trip time without queueing, in ms; Infinity before the first reply. */
   readonly base: number
@@ -15,20 +29,6 @@ export interface PickOptions {
   readonly preferred: NodeId | undefined
   readonly inFlightTo: (node: NodeId) => number
 }
-
-/** Latencies that differ by at most this much count as equal. */
-const TOLERANCE_MS = 1
-const UNKNOWN: Latency = {
-  base: Number.POSITIVE_INFINITY,
-  recent: Number.POSITIVE_INFINITY,
-  at: Number.NEGATIVE_INFINITY
-}
-/** The last node picked may have this many more requests in flight, because batches save CPU. */
-const STICKINESS = 16
-/** An older measurement is refreshed by sending one read to the node. */
-const STALE_MS = 10_000
-/** The share of a slower reply that is attributed to distance rather than load. */
-const BASE_DRIFT = 1 / 64
 
 /** Measures the latency of follower reads, to send them to the nearest replica. */
 export class LatencyTracker {

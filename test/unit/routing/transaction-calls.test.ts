@@ -4,7 +4,7 @@ import { decodeCommand } from '../../../src/protocol/command.ts'
 import { hex } from '../../../src/protocol/ids.ts'
 import { partitionOf } from '../../../src/protocol/partitioning.ts'
 import type { Request } from '../../../src/protocol/request.ts'
-import { ModelCluster, NO_FAULTS, NODES } from '../routing/model-cluster.ts'
+import { ModelCluster, NO_FAULTS, NODES } from './model-cluster.ts'
 
 // A transaction is one command with one sequence number, like any other mutation.
 

@@ -1,0 +1,122 @@
+import type { Cancel } from '../platform/clock.ts'
+import { TIMEOUT_MS_MAX } from '../protocol/limits.ts'
+import type { Granted, LockEntryId, Lost } from '../protocol/lock.ts'
+import type { CallOutcome } from '../routing/types.ts'
+import type { CallContext } from './retry-loop.ts'
+import { nameOfKey } from './transaction-steps.ts'
+
+/** Shared waiters polled per lock. The others learn of their grant at their next renewal. */
+const WATCHED_MAX = 64
+/** Long polls in flight per client, so that capacity remains for other calls. */
+const POLLS_MAX = 256
+const POLL_RETRY_MS = 200
+
+export interface QueuedEntry extends LockEntryId {
+  readonly shared: boolean
+}
+
+/** `applied` is the applied index of the lock's group at the time of the reply. */
+export type OnWaitEnd = (end: Granted | Lost, applied: number) => void
+
+class WatchedEntry {
+  readonly entry: QueuedEntry
+  readonly onEnd: OnWaitEnd
+  /** Cancels the poll in flight, or the retry timer. */
+  stop: Cancel | undefined
+
+  constructor(entry: QueuedEntry, onEnd: OnWaitEnd) {
+    this.entry = entry
+    this.onEnd = onEnd
+  }
+}
+
+/**
+ * Long-polls for grants. Only this client's first waiter for each lock polls, because grants follow
+ * the queue order. Polls only reduce latency: renewals report grants too.
+ */
+export class GrantWatch {
+  readonly #context: CallContext
+  /** The waiters of each lock, in ticket order. */
+  readonly #queues = new Map<string, WatchedEntry[]>()
+  #polls = 0
+
+  constructor(context: CallContext) {
+    this.#context = context
+  }
+
+  get size(): number {
+    return this.#queues.size
+  }
+
+  watch(entry: QueuedEntry, onEnd: OnWaitEnd): Cancel {
+    const name = nameOf(entry)
+    const queue = this.#queues.get(name) ?? []
+    const watched = new WatchedEntry(entry, onEnd)
+    // Tickets arrive almost in order, so search from the end.
+    let index = queue.length
+    while (index > 0 && (queue[index - 1]?.entry.number ?? 0) > entry.number) index--
+    queue.splice(index, 0, watched)
+    this.#queues.set(name, queue)
+    this.#pollHead(queue)
+    return () => this.#remove(name, watched)
+  }
+
+  #remove(name: string, watched: WatchedEntry): void {
+    const queue = this.#queues.get(name)
+    const index = queue?.indexOf(watched) ?? -1
+    if (queue === undefined || index < 0) return
+    queue.splice(index, 1)
+    watched.stop?.()
+    if (queue.length === 0) this.#queues.delete(name)
+    else this.#pollHead(queue)
+  }
+
+  /** Consecutive shared waiters at the head are granted together, so each of them polls. */
+  #pollHead(queue: readonly WatchedEntry[]): void {
+    for (let i = 0; i < Math.min(queue.length, WATCHED_MAX); i++) {
+      const watched = queue[i] as WatchedEntry
+      if (i > 0 && !watched.entry.shared) return
+      if (watched.stop === undefined) this.#poll(watched)
+      if (!watched.entry.shared) return
+    }
+  }
+
+  #poll(watched: WatchedEntry): void {
+    if (this.#polls >= POLLS_MAX) {
+      watched.stop = this.#context.timers.after(POLL_RETRY_MS, () => this.#poll(watched))
+      return
+    }
+    const { key, guard, number } = watched.entry
+    let isDone = false
+    this.#polls++
+    const options = { timeoutMs: TIMEOUT_MS_MAX, admitted: true }
+    const operation = { kind: 'await-grant', key, guard, number } as const
+    const cancel = this.#context.call(operation, options, (outcome) => {
+      if (isDone) return
+      isDone = true
+      this.#polls--
+      this.#onOutcome(watched, outcome)
+    })
+    if (isDone) return
+    watched.stop = () => {
+      if (isDone) return
+      isDone = true
+      this.#polls--
+      cancel()
+    }
+  }
+
+  #onOutcome(watched: WatchedEntry, outcome: CallOutcome): void {
+    if (outcome.ok && outcome.kind === 'await-grant') {
+      watched.stop = undefined
+      this.#remove(nameOf(watched.entry), watched)
+      watched.onEnd(outcome.result, outcome.applied)
+      return
+    }
+    watched.stop = this.#context.timers.after(POLL_RETRY_MS, () => this.#poll(watched))
+  }
+}
+
+function nameOf({ key, guard }: LockEntryId): string {
+  return (guard ? 'g' : 'l') + nameOfKey(key)
+}
