@@ -40,6 +40,11 @@ const FORMED_AT_MS_MAX = 4_102_444_800_000
 export const groupOfPartition = (partition: number): GroupId => partition + 1
 export const partitionOfGroup = (group: GroupId): number => group - 1
 
+/** Names a group in messages, where users know partitions rather than groups. */
+export function groupName(group: GroupId): string {
+  return group === SYSTEM_GROUP ? 'the system group' : `partition ${partitionOfGroup(group)}`
+}
+
 export function hex(bytes: Uint8Array): string {
   let text = ''
   for (const byte of bytes) text += HEX[byte]
