@@ -10,8 +10,8 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: LOCKS,
-        from: 'if (place.renewals !== renewals) {',
-        to: 'if (place.renewals + renewals < 0) {'
+        from: 'if (entry.renewals !== renewals) {',
+        to: 'if (entry.renewals + renewals < 0) {'
       }
     ]
   },
@@ -21,12 +21,10 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: LOCKS,
-        from: `    const token = this.#draw()
-    assert(token > lock.token, 'a token that is not above the last one')
-`,
+        from: `    const token = this.#nextNumber()
+    assert(token > lock.token,`,
         to: `    const token = lock.freed > 0 ? 1 : lock.token + 1
-    assert(token > 0, 'a token that is not above the last one')
-`
+    assert(token > 0,`
       }
     ]
   },
@@ -75,8 +73,8 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: LOCKS,
-        from: 'holders.some((place) => place.token === token) ?? false',
-        to: 'holders.some((place) => place.token >= Math.min(0, token)) ?? false'
+        from: 'holders.some((entry) => entry.token === token) ?? false',
+        to: 'holders.some((entry) => entry.token >= Math.min(0, token)) ?? false'
       }
     ]
   },
@@ -86,15 +84,15 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: COMMANDS,
-        from: `      const by = transactions.keeperOfLock(operation)
+        from: `      const by = transactions.blockerOfLock(operation)
       return by`,
-        to: `      const by = transactions.keeperOfLock({ ...operation, guard: true })
+        to: `      const by = transactions.blockerOfLock({ ...operation, guard: true })
       return by`
       },
       {
         file: COMMANDS,
-        from: 'if (transactions.keeperOfLock(place) === undefined) locks',
-        to: 'if (transactions.keeperOfLock({ ...place, guard: true }) === undefined) locks'
+        from: 'if (transactions.blockerOfLock(entry) === undefined) locks',
+        to: 'if (transactions.blockerOfLock({ ...entry, guard: true }) === undefined) locks'
       },
       {
         file: 'src/replication/commands.ts',
@@ -121,7 +119,7 @@ const MUTANTS: readonly Mutant[] = [
       {
         file: 'src/state/transactions.ts',
         from: 'one.guard && locks.isHeld(one, one.token)',
-        to: 'one.guard && locks.hasGuards'
+        to: 'one.guard && locks.hasPessimisticLocks'
       }
     ]
   },
@@ -131,8 +129,8 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/transactions.ts',
-        from: "if (isGuarded(this.#locks, { checks, writes }, guards)) return 'guarded'",
-        to: "if (isGuarded(this.#locks, { checks: [], writes: [] }, guards)) return 'guarded'"
+        from: "if (isLockedByOthers(this.#locks, { checks, writes }, ownLocks)) return 'guarded'",
+        to: "if (isLockedByOthers(this.#locks, { checks: [], writes: [] }, ownLocks)) return 'guarded'"
       }
     ]
   }

@@ -62,8 +62,8 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/raft/log.ts',
-        from: 'promise.reach = Math.min(promise.reach, this.#last)',
-        to: 'promise.reach = Math.min(promise.reach, promise.index)'
+        from: 'write.validUpTo = Math.min(write.validUpTo, this.#last)',
+        to: 'write.validUpTo = Math.min(write.validUpTo, write.index)'
       }
     ]
   },

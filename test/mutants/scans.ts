@@ -68,8 +68,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/keys.ts',
-        from: '    if (current !== undefined) {\n      // Whoever',
-        to: '    if (current !== undefined && now.time < 0) {\n      // Whoever'
+        from: '    if (current !== undefined) {\n      // The sweeper',
+        to: '    if (current !== undefined && context.time < 0) {\n      // The sweeper'
       },
       {
         file: 'src/replication/ttl-sweeper.ts',
@@ -84,8 +84,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/state-machine.ts',
-        from: 'if (transactions.holderOf(key) === undefined) keys.end(key, use)',
-        to: 'if (transactions !== undefined) keys.end(key, use)'
+        from: 'if (transactions.holderOf(key) === undefined) keys.expire(key, context)',
+        to: 'if (transactions !== undefined) keys.expire(key, context)'
       },
       {
         file: 'src/replication/ttl-sweeper.ts',
@@ -100,8 +100,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/keys.ts',
-        from: '    this.#table.set(at, NOTHING)\n    this.expect(after)\n',
-        to: '    this.#table.set(at, NOTHING)\n'
+        from: '    this.#table.set(rowKey, NO_BYTES)\n    this.schedule(after)\n',
+        to: '    this.#table.set(rowKey, NO_BYTES)\n'
       },
       {
         file: 'src/replication/ttl-sweeper.ts',

@@ -7,10 +7,10 @@ export const STATE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/sessions.ts',
-        from: `      if (index - session.used.index <= this.#limits.basisWindow) return
+        from: `      if (index - session.lastUsed.index <= this.#limits.indexWindow) return
       if (!this.#isUnused(session, time)) return
 `,
-        to: '      if (time - session.used.time <= 300) return\n'
+        to: '      if (time - session.lastUsed.time <= 300) return\n'
       }
     ]
   },
@@ -25,8 +25,8 @@ export const STATE_MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/state/state-machine.ts',
-        from: 'apply(index: Index, term: Term, body: Uint8Array): readonly Answer[] {',
-        to: 'apply(index: Index, term: Term, body: Uint8Array, now: number): readonly Answer[] {'
+        from: 'apply(index: Index, term: Term, body: Uint8Array): readonly ApplyResult[] {',
+        to: 'apply(index: Index, term: Term, body: Uint8Array, now: number): readonly ApplyResult[] {'
       },
       {
         file: 'src/state/state-machine.ts',
@@ -52,7 +52,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/sessions.ts',
-        from: '      if (session.holds > 0) continue\n',
+        from: '      if (session.pins > 0) continue\n',
         to: ''
       }
     ]

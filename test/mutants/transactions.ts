@@ -10,8 +10,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: STATE,
-        from: `    // Without room nobody can prepare under an unknown session either.
-    this.#sessions.remember(id, decision, use)
+        from: `    this.#sessions.storeDecision(id, decision, context)
 `,
         to: ''
       }
@@ -23,7 +22,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: STATE,
-        from: `    this.#sessions.remember(id, result, use)
+        from: `    this.#sessions.storeDecision(id, result, context)
     return result
 `,
         to: '    return result\n'
@@ -74,8 +73,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
       },
       {
         file: STATE,
-        from: '    this.#end(part, true, use)\n',
-        to: '    if (part !== undefined) this.#end(part, true, use)\n'
+        from: '    this.#resolvePart(part, true, context)\n',
+        to: '    if (part !== undefined) this.#resolvePart(part, true, context)\n'
       },
       {
         file: STATE,
@@ -133,11 +132,11 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/keys.ts',
-        from: `  { number, time, flagsCounters }: Running
-): Change {
+        from: `  { number, time, flagsCounters }: CommandContext
+): WriteEffect {
 `,
-        to: `  { time, flagsCounters }: Running
-): Change {
+        to: `  { time, flagsCounters }: CommandContext
+): WriteEffect {
   const number = (current?.revision ?? 0) + 1
 `
       }
@@ -165,14 +164,14 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
       {
         file: STATE,
         from: `    const part = this.#prepared.get(id)
-    if (part !== undefined) this.#end(part, committed, use)
-    else sometimes`,
+    if (part !== undefined) this.#resolvePart(part, committed, context)
+    else probe`,
         to: `    let part = this.#prepared.get(id)
     for (const other of this.#prepared.all()) {
       if (other.ref.session === id.session) part ??= other
     }
-    if (part !== undefined) this.#end(part, committed, use)
-    else sometimes`
+    if (part !== undefined) this.#resolvePart(part, committed, context)
+    else probe`
       }
     ]
   },
@@ -182,8 +181,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: STATE,
-        from: "remember(id, { type: 'aborted', why }, use) ? ABORTED : NO_ROOM",
-        to: 'isForgotten(id, { basis, index: why.length * 0 }) ? NO_ROOM : ABORTED'
+        from: "storeDecision(id, { type: 'aborted', why }, context)\n      ? ABORTED",
+        to: 'mayBeEvicted(id, { knownApplied, index: 0 }) === false\n      ? ABORTED'
       }
     ]
   },
@@ -259,8 +258,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: STATE,
-        from: "(this.#blocker(relied, 'read') ?? this.#blocker(writes, 'write'))?.ref",
-        to: "(relied.length < 0 ? undefined : this.#blocker(writes, 'write'))?.ref"
+        from: "(this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref",
+        to: "(keyChecks.length < 0 ? undefined : this.#blocker(writes, 'write'))?.ref"
       }
     ]
   },

@@ -7,9 +7,9 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/keys.ts',
-        from: 'listener?.({ position, at, record, revision: next.revision, expired: false })',
+        from: 'listener?.({ position, rowKey, record, revision: next.revision, expired: false })',
         to: `const { revision: own } = next
-    listener?.({ position: own, at, record, revision: own, expired: false })`
+    listener?.({ position: own, rowKey, record, revision: own, expired: false })`
       }
     ]
   },

@@ -77,7 +77,7 @@ test('a condition that does not hold is 1, and nothing is written', async () => 
   expect(JSON.parse(refused.stdout)).toEqual({
     error: {
       code: 'conflict',
-      message: expect.stringContaining('it was to be absent'),
+      message: expect.stringContaining('it was expected not to exist'),
       outcome: 'not_applied',
       retryable: false,
       revision: expect.any(Number)
@@ -87,7 +87,7 @@ test('a condition that does not hold is 1, and nothing is written', async () => 
     code: 1,
     stdout: '',
     stderr: expect.stringMatching(
-      /^keymesh: the key has revision \d+, revision 99 .*\(conflict\)\n$/
+      /^keymesh: the key is at revision \d+, but revision 99 .*\(conflict\)\n$/
     )
   })
   expect(await keymesh(['get', 'cas'])).toEqual(answer(0, 'mine'))
