@@ -1,12 +1,12 @@
 import { assert } from '../platform/assert.ts'
 import type { HashRing } from './hash-ring.ts'
 
-/** How far along the ring a partition looks for a node before it asks all of them. */
+/** Nearest nodes on the ring that are considered for a partition before all others. */
 const RING_WALK_MAX = 32
-/** Chains looked for in vain before a plan gives up on spreading: then hardly any exist. */
+/** `spreadOverZones` stops after this many failed searches: more would hardly succeed. */
 const FAILED_SEARCHES_MAX = 16
 
-/** The ring as partitions see it: their nearest nodes, nearest first. */
+/** Caches the nodes nearest to each partition on the ring, nearest first. */
 export class RingNeighbours {
   readonly #ring: HashRing
   readonly #walks = new Map<number, readonly number[]>()
@@ -23,14 +23,14 @@ export class RingNeighbours {
     return walk
   }
 
-  /** How many stand between them; far away all are equal. */
+  /** The rank of `node` among the nearest nodes, or RING_WALK_MAX if it is further away. */
   distance(partition: number, node: number): number {
     const index = this.nearest(partition).indexOf(node)
     return index < 0 ? RING_WALK_MAX : index
   }
 }
 
-/** Takes away replicas above the number: from crowded zones first, then from crowded nodes. */
+/** Removes surplus replicas, each from the most loaded node of the fullest zones. */
 export function removeSurplus(assignment: Assignment, replicas: number): void {
   for (const [partition, nodes] of assignment.replicas.entries()) {
     while (nodes.length > replicas) {
@@ -40,7 +40,7 @@ export function removeSurplus(assignment: Assignment, replicas: number): void {
   }
 }
 
-/** Gives partitions what they lack, those with the fewest replicas first. */
+/** Adds missing replicas, starting with the partitions that have the fewest. */
 export function fillMissing(
   assignment: Assignment,
   neighbours: RingNeighbours,
@@ -54,7 +54,7 @@ export function fillMissing(
   }
 }
 
-/** Brings every node to its bound: its surplus goes to the `starved`, else to the emptiest. */
+/** Moves replicas off nodes above their bound: to underloaded nodes, else to the emptiest. */
 export function relieveOverloaded(
   assignment: Assignment,
   neighbours: RingNeighbours,
@@ -62,7 +62,7 @@ export function relieveOverloaded(
 ): void {
   const rankAsTarget = (node: number): number | undefined => {
     if (!assignment.hasCapacity(node)) return undefined
-    // Below any excess: no node lacks more than all partitions.
+    // Outweighs any excess, since a node cannot lack more than all partitions.
     const priority = underloaded.has(node) ? assignment.replicas.length : 0
     return priority - assignment.excess(node)
   }
@@ -75,7 +75,7 @@ export function relieveOverloaded(
   }
 }
 
-/** Brings the `starved` to their share with what others have above theirs. */
+/** Fills underloaded nodes up to their share with replicas from nodes above theirs. */
 export function fillUnderloaded(
   assignment: Assignment,
   neighbours: RingNeighbours,
@@ -92,7 +92,7 @@ export function fillUnderloaded(
   }
 }
 
-/** Moves replicas out of zones that hold more of their partition than another zone might. */
+/** Moves replicas to zones that hold at least two fewer replicas of the same partition. */
 export function spreadOverZones(assignment: Assignment, neighbours: RingNeighbours): void {
   let failedSearches = 0
   for (const partition of assignment.replicas.keys()) {
@@ -127,15 +127,15 @@ function chooseNewNode(
   const others = [...assignment.shares.keys()].filter((node) => !assignment.holds(node, partition))
   const freedNode = freeCapacity(assignment, others, partition)
   if (freedNode !== undefined) return freedNode
-  // No chain leads to room: a replica too many on a node is better than one too few of a partition.
+  // No capacity can be freed. Overloading a node is better than missing a replica.
   const emptiest = others.reduce((a, b) => (assignment.excess(b) < assignment.excess(a) ? b : a))
-  assert(emptiest !== undefined, 'more replicas than nodes')
+  assert(emptiest !== undefined, 'the plan has more replicas than nodes')
   return emptiest
 }
 
 /**
- * The node with room (of `among`, if given) that suits `partition` best: in the least crowded zone,
- * then below its share, then nearest on the ring.
+ * Chooses a node with free capacity. Prefers the zone with the fewest replicas of `partition`, then
+ * a node below its share, then the nearest node on the ring.
  */
 function chooseBestNode(
   assignment: Assignment,
@@ -158,14 +158,14 @@ function chooseBestNode(
   }
   for (const node of neighbours.nearest(partition)) if (consider(node)) return node
   const count = assignment.shares.length
-  // From a node of its own on, lest the far ones always be the first by name.
+  // Each partition starts at a different node, so that low node ids are not favoured.
   for (let i = 0; i < count; i++) if (consider((partition + i) % count)) break
   return found
 }
 
 /**
- * Hands one partition from node to node: the one that is best for zones, then the nearest on the
- * ring to where it goes. False: there is none that both allow.
+ * Moves the replica that improves the zone spread most; the ring distance to `to` breaks ties.
+ * Returns false if no replica can move without making the spread worse.
  */
 function moveOneReplica(
   assignment: Assignment,
@@ -191,8 +191,8 @@ function moveOneReplica(
 }
 
 /**
- * Tries nodes, the highest rank first (undefined: not at all), until one does. Where one failed the
- * others of its zone, which mostly would too, come last.
+ * Tries nodes by descending rank until an attempt succeeds, skipping nodes without a rank. After a
+ * failure, the other nodes of that zone come last, because they usually fail too.
  */
 function tryNodesByRank(
   assignment: Assignment,
@@ -221,7 +221,6 @@ function tryNodesByRank(
   }
 }
 
-/** The replicas of `partition` in its most crowded zones. */
 function replicasInFullestZones(assignment: Assignment, partition: number): readonly number[] {
   const nodes = assignment.nodesOf(partition)
   const counts = nodes.map((node) => assignment.zoneCount(partition, node))
@@ -229,17 +228,16 @@ function replicasInFullestZones(assignment: Assignment, partition: number): read
   return nodes.filter((_, i) => counts[i] === max)
 }
 
-/** The last of those furthest above their share: the preferred leader stays. */
+/** Ties go to the last node, so that the preferred leader stays. */
 function mostLoaded(assignment: Assignment, nodes: readonly number[]): number {
   return nodes.reduce((a, b) => (assignment.excess(b) >= assignment.excess(a) ? b : a))
 }
 
-/** Which nodes hold which partitions while a plan is made; both by their place. */
+/** The working state of a plan. Nodes and partitions are identified by array index. */
 export class Assignment {
   readonly shares: readonly Share[]
-  /** Per partition, in order of preference. */
+  /** The nodes of each partition, in order of preference. */
   readonly replicas: number[][]
-  /** Per node. */
   readonly partitionsByNode: readonly Set<number>[]
 
   constructor(shares: readonly Share[], replicas: number[][]) {
@@ -255,14 +253,13 @@ export class Assignment {
     return this.#partitionsOn(node).size
   }
 
-  /** How far above (or below: negative) its ideal share the node is. */
   excess(node: number): number {
     return this.load(node) - this.share(node).ideal
   }
 
   share(node: number): Share {
     const share = this.shares[node]
-    assert(share !== undefined, `no node ${node}`)
+    assert(share !== undefined, `node ${node} is not in the plan`)
     return share
   }
 
@@ -280,7 +277,7 @@ export class Assignment {
 
   nodesOf(partition: number): number[] {
     const nodes = this.replicas[partition]
-    assert(nodes !== undefined, `no partition ${partition}`)
+    assert(nodes !== undefined, `partition ${partition} is not in the plan`)
     return nodes
   }
 
@@ -294,10 +291,7 @@ export class Assignment {
     return count
   }
 
-  /**
-   * Change in how many replicas share a zone if `partition` moved: negative is better spread,
-   * positive worse.
-   */
+  /** The effect of a move on the zone spread: negative is better, positive is worse. */
   zoneCost(partition: number, from: number, to: number): number {
     return this.zoneCount(partition, to, from) - this.zoneCount(partition, from, from)
   }
@@ -314,30 +308,30 @@ export class Assignment {
   }
 
   move(partition: number, from: number, to: number): void {
-    assert(this.holds(from, partition) && !this.holds(to, partition), 'an impossible move')
+    assert(this.holds(from, partition) && !this.holds(to, partition), 'the move is invalid')
     this.remove(partition, from)
     this.add(partition, to)
   }
 
   #partitionsOn(node: number): Set<number> {
     const partitionsByNode = this.partitionsByNode[node]
-    assert(partitionsByNode !== undefined, `no node ${node}`)
+    assert(partitionsByNode !== undefined, `node ${node} is not in the plan`)
     return partitionsByNode
   }
 }
 
 interface Hop {
-  /** Undefined: one of the nodes asked for. */
+  /** Undefined at the start of a chain. */
   readonly previous: Hop | undefined
   readonly node: number
-  /** What `before.node` hands to `node`. */
+  /** The partition that moves from `previous.node` to `node`. */
   readonly partition: number
 }
 
 /**
- * Makes room for one more replica on one of `wanted`, all of them at their bounds, by handing
- * others on, node to node, to one that has room: the shortest chain, no zone worse for it. Returns
- * which; undefined if there is no such chain. Leaves `fixed` where it is.
+ * Frees capacity for one replica on one of `candidates` by the shortest chain of moves that ends at
+ * a node with capacity. No move makes the zone spread worse or involves `pinnedPartition`. Returns
+ * the freed node, or undefined if there is no such chain.
  */
 export function freeCapacity(
   assignment: Assignment,
@@ -362,7 +356,7 @@ export function freeCapacity(
   return undefined
 }
 
-/** A partition that moved twice in one chain would be judged by where it no longer is. */
+/** A partition may move only once per chain, since costs are computed before any move. */
 function isInChain(hop: Hop, partition: number): boolean {
   for (let at: Hop | undefined = hop; at !== undefined; at = at.previous) {
     if (at.partition === partition) return true
@@ -379,40 +373,38 @@ function applyChain(assignment: Assignment, last: Hop): number {
   return hop.node
 }
 
-/** A node as the planner sees it; NodeRecord is one. */
 export interface PlannedNode {
   readonly id: string
-  /** Failure domain; empty: a domain of its own. */
+  /** The failure domain. If empty, the node is a domain of its own. */
   readonly zone: string
   /** Capacity relative to the others. Default 1. */
   readonly weight?: number
 }
 
 export interface Share {
-  /** Place of the node's failure domain. */
+  /** Index of the node's failure domain. */
   readonly zone: number
-  /** Replicas it would hold if they could be cut: the average, as far as zones allow. */
+  /** The fractional number of replicas that the node should hold. */
   readonly ideal: number
   readonly low: number
-  /** Never more than this: the ideal and a tenth. */
+  /** The maximum: `ideal` times LOAD_FACTOR_MAX, rounded up. */
   readonly bound: number
 }
 
 const LOAD_FACTOR_MAX = 1.1
-/** Against 1.1 * 10 being a hair more than 11. */
+/** Absorbs floating-point error before rounding. */
 const EPSILON = 1e-9
 
 /**
- * What each node should hold of `partitions` times `replicas`. The replicas of a partition are
- * dealt to zones in turn, so that with enough zones no two share one. A zone too small for its part
- * by weight therefore holds what it must, and the others share the rest: zones go before evenness.
+ * Computes each node's share of the replicas. Spreading a partition over as many zones as possible
+ * takes priority over even load, so a small zone may get more than its weight suggests.
  */
 export function sharesOf(
   nodes: readonly PlannedNode[],
   partitions: number,
   replicas: number
 ): readonly Share[] {
-  assert(replicas <= nodes.length, `${replicas} replicas on ${nodes.length} nodes`)
+  assert(replicas <= nodes.length, `${replicas} replicas do not fit on ${nodes.length} nodes`)
   const weightOf = (node: number): number => nodes[node]?.weight ?? 1
   const zones = zonesOf(nodes)
   const perZone = replicasPerZoneMax(zones, replicas)
@@ -448,7 +440,7 @@ function zonesOf(nodes: readonly PlannedNode[]): readonly number[][] {
   return [...zones.values()]
 }
 
-/** How often zones are dealt to until a partition has its replicas: once, if there are enough. */
+/** The most replicas of one partition that a zone must take: 1 if there are enough zones. */
 function replicasPerZoneMax(zones: readonly number[][], replicas: number): number {
   for (let perZone = 1; ; perZone++) {
     if (sum(zones.map((members) => Math.min(members.length, perZone))) >= replicas) return perZone
@@ -461,10 +453,10 @@ interface Bucket {
   readonly max: number
 }
 
-/** Enough halvings to tell neighbouring numbers apart. */
+/** Enough to reach full floating-point precision. */
 const BISECTION_STEPS = 100
 
-/** Shares `total` out by weight, each within its bounds. Requires: the bounds allow it. */
+/** Distributes `total` by weight within each bucket's bounds, which must allow a solution. */
 function distribute(total: number, buckets: readonly Bucket[]): readonly number[] {
   const at = (level: number): readonly number[] =>
     buckets.map(({ weight, min, max }) => Math.min(max, Math.max(min, level * weight)))

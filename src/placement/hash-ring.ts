@@ -3,19 +3,19 @@ import { utf8 } from '../protocol/bytes.ts'
 import { hash64 } from '../protocol/partitioning.ts'
 
 const POINTS_PER_WEIGHT = 128
-/** A point is one number: 39 bits of where, then 14 bits of whose, so that it sorts by itself. */
+/** A point packs a 39-bit position above a 14-bit node index, so points sort numerically. */
 const OWNERS_MAX = 2 ** 14
 
 /**
- * Nodes on a circle, each at `weight` times 128 points that its name alone determines: a node that
- * comes or goes changes the order of the others nowhere.
+ * A consistent-hashing ring. A node's points depend only on its id and weight, so adding or
+ * removing a node never changes the order of the others.
  */
 export class HashRing {
   readonly #points: Float64Array
 
-  /** Requires: at most 16,384 nodes, weights above 0. */
+  /** Weights must be positive. */
   constructor(nodes: readonly { readonly id: string; readonly weight?: number }[]) {
-    assert(nodes.length <= OWNERS_MAX, `${nodes.length} nodes on one ring`)
+    assert(nodes.length <= OWNERS_MAX, `${nodes.length} nodes are too many for the ring`)
     const points: number[] = []
     for (const [owner, { id, weight = 1 }] of nodes.entries()) {
       const [high, low] = hashHalves(id)
@@ -25,9 +25,7 @@ export class HashRing {
     this.#points = Float64Array.from(points).sort()
   }
 
-  /**
-   * Up to `limit` distinct nodes by their place in the constructor's list, clockwise from `name`.
-   */
+  /** Returns the indexes of up to `limit` distinct nodes, clockwise from the hash of `name`. */
   walk(name: string, limit: number): readonly number[] {
     const points = this.#points
     const found: number[] = []
@@ -58,10 +56,7 @@ function hashHalves(name: string): readonly [number, number] {
   return [Number(hash >> 32n) | 0, Number(hash & 0xffff_ffffn) | 0]
 }
 
-/**
- * The i-th place of a name: 39 bits. Mixed from one hash, which is ten times as fast as hashing
- * each.
- */
+/** The i-th 39-bit position of a name. Mixing one hash is ten times faster than rehashing. */
 function position(high: number, low: number, i: number): number {
   const first = mix(high ^ Math.imul(i + 1, 0x9e3779b1))
   const second = mix(low ^ first)

@@ -9,8 +9,8 @@ import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 
 /**
- * Brings the groups that are led here to the members that the cluster map wants, one step after the
- * other. Whatever it does is safe at any time and by any map: Raft sees to that.
+ * Changes the members of the groups that this node leads, one step at a time, until they match the
+ * cluster map. Each step is a Raft configuration change, so an outdated map is still safe.
  */
 export class MembershipChanger {
   readonly #host: ReplicaHost
@@ -21,7 +21,6 @@ export class MembershipChanger {
     this.#isDamaged = isDamaged
   }
 
-  /** Call it a few times a second. */
   tick(): void {
     for (const replica of this.moving) {
       const { raft } = replica
@@ -30,7 +29,7 @@ export class MembershipChanger {
     }
   }
 
-  /** Leaders here whose groups have not the members yet that they should have. */
+  /** The local leaders whose groups do not have their desired members yet. */
   get moving(): readonly Replica[] {
     const moving: Replica[] = []
     for (const replica of this.#host.replicas()) {
@@ -53,7 +52,7 @@ export class MembershipChanger {
     const step = nextStep(status, locations.placement.members)
     if (step === undefined) return
     if (step.type === 'transfer') {
-      probe('control: a leader makes way for who should have the group')
+      probe('placement: a leader transfers leadership before its removal')
       replica.transfer(step.to)
       return
     }
@@ -62,36 +61,33 @@ export class MembershipChanger {
   }
 }
 
-/** What the leader of a group sees of it. */
+/** A leader's view of its group. */
 export interface GroupStatus {
   readonly self: ReplicaId
-  /** Committed. */
+  /** The latest configuration, which must be committed. */
   readonly configuration: Configuration
-  /** See Raft. */
   readonly configurationIndex: Index
-  /** Its last entry. */
   readonly lastIndex: Index
-  /** Undefined of itself. */
+  /** Returns undefined for the leader itself. */
   readonly progress: (replica: ReplicaId) => ProgressView | undefined
   readonly isDamaged: IsDamaged
 }
 
-/** Whether the replica of the group there has a state that cannot be trusted. */
+/** Whether the group's replica on `node` has a damaged state. */
 export type IsDamaged = (node: NodeId) => boolean
 
 export type MembershipStep =
   | { readonly type: 'change'; readonly configuration: Configuration }
-  /** The leader has to go, and everything else is done. */
+  /** The leader is the only member left to remove. */
   | { readonly type: 'transfer'; readonly to: ReplicaId }
 
-/** A learner that is behind by no more entries may vote: it has the rest within a moment. */
+/** A learner that lags by at most this many entries counts as caught up. */
 const LAG_ENTRIES_MAX = 256
 
 /**
- * The next step of a group from the members that it has to those that the map wants (design §4):
- * newcomers learn first, and vote once they have caught up and the dead are gone; there is one
- * voter too many at most; whoever leads goes last. Undefined: nothing is to be done, or it has to
- * wait for somebody.
+ * The next step towards the members in `placement`, or undefined if the group is done or must wait.
+ * New replicas join as learners and are promoted once they have caught up. A move adds at most one
+ * surplus voter, and the leader is removed last.
  */
 export function nextStep(
   status: GroupStatus,
@@ -119,20 +115,20 @@ export function nextStep(
   }
   const ready = members.find((member) => !member.voter && hasCaughtUp(status, member.replica))
   const inactive = surplus.filter(({ replica }) => !isActive(status, replica))
-  // With the dead still among the voters a majority would need the newcomer: should that die, too,
-  // before they are gone, nobody could change anything any more.
+  // Remove dead voters before promoting. Otherwise the majority would depend on the new voter, and
+  // its failure would leave the group unable to change its configuration.
   if (ready !== undefined && inactive.length > 0) return removeVoter(status, inactive, desired)
   if (ready !== undefined) {
     const voting = members.map((one) => (one === ready ? { ...one, voter: true } : one))
     return changeTo(voting, desired)
   }
-  // Who takes the place of a damaged replica comes only when that has left the node.
+  // The replacement for a damaged replica can start only after that replica has left the node.
   const blocking = surplus.filter(({ node }) => desired.some((one) => one.node === node))
   if (voters.length < desired.length || blocking.length === 0) return undefined
   return removeVoter(status, blocking, desired)
 }
 
-/** Whether the group has just the members that it should have. */
+/** Whether the group has exactly its desired members, all of them voters. */
 export function isSettled(
   configuration: Configuration,
   placement: readonly Member[],
@@ -145,8 +141,8 @@ export function isSettled(
 }
 
 /**
- * Ids are for new replicas. Where a map takes a node out and the next one puts it back, the voter
- * that is still there need not go: to copy it anew would leave the group with one less meanwhile.
+ * If one map removes a node and the next adds it back with a new replica id, the existing voter
+ * stays: copying the state again would leave the group one replica short in the meantime.
  */
 function desiredMembers(
   placement: readonly Member[],
@@ -162,7 +158,7 @@ function desiredMembers(
 const isAmong = (members: readonly Member[], { replica }: Member): boolean =>
   members.some((member) => member.replica === replica)
 
-/** Lets go of one of `leaving`, first of those who are silent. */
+/** Removes one of `candidates`, preferably an inactive one, unless that is unsafe now. */
 function removeVoter(
   status: GroupStatus,
   candidates: readonly Member[],
@@ -172,10 +168,10 @@ function removeVoter(
   const first = candidates.find(({ replica }) => !isActive(status, replica)) ?? candidates[0]
   const remaining = members.filter((member) => member !== first)
   const voters = remaining.filter(({ voter }) => voter).map(({ replica }) => replica)
-  // Who stays must be able to go on without the one who leaves.
+  // The remaining voters must have an active majority.
   if (!isMajority(voters, (one) => isActive(status, one))) return undefined
-  // On the way from five to three, four of which one is silent bear no loss, as the five still do:
-  // the silent one is back soon, or somebody takes its place.
+  // With one voter inactive, five voters tolerate another failure but four do not. So a shrinking
+  // group waits until the inactive voter returns or is replaced.
   const areAllActive = voters.every((one) => isActive(status, one))
   const isWorse =
     failureTolerance(status, remaining) < Math.min(1, failureTolerance(status, members))
@@ -183,7 +179,7 @@ function removeVoter(
   return changeTo(remaining, desired)
 }
 
-/** How many more voters may fall silent before a majority is lost. */
+/** How many more voters may fail before the majority is lost. */
 function failureTolerance(status: GroupStatus, members: readonly Member[]): number {
   const voters = members.filter(({ voter }) => voter)
   const active = voters.filter(({ replica }) => isActive(status, replica))
@@ -197,24 +193,21 @@ function transferLeadership(
   status: GroupStatus,
   voters: readonly Member[]
 ): MembershipStep | undefined {
-  // Who is damaged never takes over: the group would serve nobody for as long as that is tried.
+  // A damaged replica refuses the transfer, and the group serves nothing during the attempt.
   const successor = voters.find(({ replica, node }) => {
     return !status.isDamaged(node) && hasCaughtUp(status, replica)
   })
   return successor === undefined ? undefined : { type: 'transfer', to: successor.replica }
 }
 
-/**
- * Whoever votes has the entry that made it a member: else it could be told that it may go, by one
- * who has not heard of that either.
- */
+/** A voter must have the entry that added it; `mayRemoveReplica` relies on that. */
 function hasCaughtUp(status: GroupStatus, replica: ReplicaId): boolean {
   const view = status.progress(replica)
   if (view === undefined || !view.recentActive || view.state !== 'replicate') return false
   return view.match >= status.configurationIndex && view.match + LAG_ENTRIES_MAX >= status.lastIndex
 }
 
-/** In the order of preference, which the group follows when its leader is lost. */
+/** Sorts members by preference, the order in which they campaign when the leader is lost. */
 function changeTo(members: readonly Member[], desired: readonly Member[]): MembershipStep {
   const rank = ({ replica }: Member): number => {
     const found = desired.findIndex((one) => one.replica === replica)
@@ -224,7 +217,6 @@ function changeTo(members: readonly Member[], desired: readonly Member[]): Membe
   return { type: 'change', configuration: { members: sorted } }
 }
 
-/** A place in the log of a group. */
 export interface LogPosition {
   readonly term: Term
   readonly index: Index
@@ -236,9 +228,9 @@ export interface KnownConfiguration extends LogPosition {
 }
 
 /**
- * Whether a replica may leave its node, having heard that `self` is in no configuration that was in
- * force at `told`. A later one may have taken it in since, and whoever votes has the entry that did
- * (next-step.ts). One of an earlier term that is not below `told` was never committed.
+ * Whether replica `self` may be deleted, given that the configuration at `excludedAt` does not
+ * contain it. A later configuration may have added it, and a voter always has that entry (see
+ * `hasCaughtUp`). An entry with an earlier term but a higher index was never committed.
  */
 export function mayRemoveReplica(
   self: ReplicaId,

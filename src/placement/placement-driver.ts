@@ -5,47 +5,44 @@ import { type GroupId, groupOfPartition, type NodeId, SYSTEM_GROUP } from '../pr
 import { candidateNodes } from '../state/cluster.ts'
 import { type PlannedNode, plan, planSystem } from './planner.ts'
 
-/** What the node that leads the system group knows of the others. Hints: nothing rests on them. */
+/** The system leader's view of the cluster. These are hints; safety does not depend on them. */
 export interface ClusterHealth {
   readonly map: ClusterMap
-  /** On the monotonic clock. */
+  /** Monotonic time in ms. */
   readonly now: number
   readonly isLinked: (node: NodeId) => boolean
-  /** It has just the members that `map` wants; undefined: nobody leads it, as far as known. */
+  /** Whether the group has the members in `map`; undefined if it has no known leader. */
   readonly isSettled: (group: GroupId) => boolean | undefined
-  /** Its replica there is damaged, as the node says itself. */
+  /** Whether the node reports its replica of the group as damaged. */
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
-  /** Its disk has room for more. */
   readonly hasDiskSpace: (node: NodeId) => boolean
 }
 
-/** Whoever did not listen for so long cannot say who was silent. */
+/** After a longer gap between observations, the recorded downtimes are discarded. */
 const OBSERVATION_GAP_MS_MAX = 2_000
 
-/** Per group, who should keep it in the end. */
+/** The planned nodes of each group. */
 type Target = ReadonlyMap<GroupId, readonly NodeId[]>
 
 /**
- * Decides for the whole cluster where replicas go, as long as this node leads the system group:
- * notices who is gone for good, plans, and begins a few moves at a time (design §4). Each change it
- * asks for is checked again where it is applied.
+ * Runs on the leader of the system group. Detects dead nodes, plans the placement and starts a few
+ * moves at a time. The state machine validates each proposed change again.
  */
 export class PlacementDriver {
-  /** Since when each node is silent; of those who are not linked. */
   readonly #unreachableSince = new Map<NodeId, number>()
   #observedAt = 0
   #target: { readonly cacheKey: string; readonly groups: Target } | undefined
-  /** Of each group that was moved from here last, to whom it is new. */
+  /** The nodes that the latest move of each group added. */
   readonly #addedNodes = new Map<GroupId, readonly NodeId[]>()
 
-  /** This node leads the system group no more: what it saw may be long ago when it does again. */
+  /** Called on loss of leadership, because the observations will be outdated by the next term. */
   reset(): void {
     this.#unreachableSince.clear()
     this.#addedNodes.clear()
     this.#target = undefined
   }
 
-  /** The next change to ask for, if any. Call it about once a second. */
+  /** Returns the next change to propose, if any. Call about once a second. */
   decide(health: ClusterHealth): PlacementChange | undefined {
     return (
       this.#declareDead(health) ??
@@ -55,7 +52,7 @@ export class PlacementDriver {
     )
   }
 
-  /** Call it a few times a second. */
+  /** Call a few times a second. */
   observeLinks({ map, now, isLinked }: Pick<ClusterHealth, 'map' | 'now' | 'isLinked'>): void {
     if (now - this.#observedAt > OBSERVATION_GAP_MS_MAX) this.#unreachableSince.clear()
     this.#observedAt = now
@@ -65,9 +62,7 @@ export class PlacementDriver {
     }
   }
 
-  /**
-   * Only where somebody else can take its replicas: with fewer nodes than that it may come back.
-   */
+  /** A node is declared dead only if enough other nodes remain to take over its replicas. */
   #declareDead({ map, now }: ClusterHealth): PlacementChange | undefined {
     const { replaceAfterMs, replicas } = map.settings
     const candidates = candidateNodes(map.nodes)
@@ -76,11 +71,11 @@ export class PlacementDriver {
       return now - (this.#unreachableSince.get(id) ?? now) >= replaceAfterMs
     })
     if (dead === undefined) return undefined
-    probe('control: a node is gone for too long')
+    probe('placement: a node is declared dead')
     return { type: 'mark-down', epoch: map.epoch, node: dead.id }
   }
 
-  /** Groups whose turn to move has not come, and who should keep them then. */
+  /** The planned moves that have not started yet. */
   pendingMoves(map: ClusterMap): readonly PlacementTarget[] {
     const target = this.#targetOf(map)
     return map.placements.flatMap(({ group, members }) => {
@@ -100,7 +95,7 @@ export class PlacementDriver {
     const candidates = new Set(candidateNodes(map.nodes).map(({ id }) => id))
     let freeSlots = map.settings.movesMax
     for (const { group, members } of map.placements) {
-      // One that waits for somebody who is silent, or for room, takes nothing from others.
+      // A move that waits for an unreachable node or for disk space does not use a slot.
       const haveDiskSpace = this.#addedNodes.get(group)?.every(hasDiskSpace) ?? true
       const canProgress = haveDiskSpace && members.every(({ node }) => isLinked(node))
       if (isSettled(group) === false && canProgress) freeSlots--
@@ -109,13 +104,13 @@ export class PlacementDriver {
       const nodes = target.get(group)
       if (freeSlots <= 0) break
       const settled = isSettled(group)
-      // A group without a leader may not even have begun: its first members must not go.
+      // A leaderless group may not have formed yet, so its initial members must stay.
       if (nodes === undefined || settled === undefined) continue
-      // A move ends before the next one begins, unless it leads to a node that is given up.
+      // A move finishes before the next starts, unless one of its nodes is no longer a candidate.
       if (!settled && members.every(({ node }) => candidates.has(node))) continue
       if (hasSameNodes(members, nodes)) continue
       const isNew = (id: NodeId): boolean => !members.some(({ node }) => node === id)
-      // Who is silent now would keep the group waiting: he is back soon, or given up.
+      // A move to a node that is unreachable or low on disk space would stall.
       if (!nodes.every((id) => !isNew(id) || (hasDiskSpace(id) && isLinked(id)))) continue
       moves.push({ group, nodes })
       this.#addedNodes.set(group, nodes.filter(isNew))
@@ -124,7 +119,7 @@ export class PlacementDriver {
     return moves.length === 0 ? undefined : { type: 'place', epoch: map.epoch, targets: moves }
   }
 
-  /** Planned anew when nodes or settings change: half-way a plan must not become another. */
+  /** Replans only when nodes or settings change, so that a plan is stable while it is executed. */
   #targetOf(map: ClusterMap): Target {
     const candidates = candidateNodes(map.nodes)
     const cacheKey = JSON.stringify([
@@ -138,12 +133,12 @@ export class PlacementDriver {
   }
 }
 
-/** Whether these nodes are named already, in this order. */
+/** The order of the nodes counts. */
 function hasSameNodes(members: readonly Member[], nodes: readonly NodeId[]): boolean {
   return nodes.length === members.length && nodes.every((id, i) => id === members[i]?.node)
 }
 
-/** Where everything should be if `homes` were the nodes that keep replicas. */
+/** Plans the placement of all groups on `candidates`. */
 export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): Target {
   const { settings, placements } = map
   const now = new Map(placements.map(({ group, members }) => [group, members.map((m) => m.node)]))
@@ -156,20 +151,20 @@ export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): T
   return target
 }
 
-/** Where somebody leads there is a state to copy; a damaged replica never does. */
+/** A settled group has a leader, and therefore an intact state to copy. */
 function replaceDamaged({ map, isSettled, isDamaged }: ClusterHealth): PlacementChange | undefined {
   for (const { group, members } of map.placements) {
     const damaged = members.find(({ node }) => isDamaged(node, group))
     if (damaged === undefined || isSettled(group) !== true) continue
-    probe('control: a damaged replica is made anew')
+    probe('placement: a damaged replica is replaced')
     return { type: 'renew', epoch: map.epoch, node: damaged.node, group }
   }
   return undefined
 }
 
 /**
- * Nobody talks to a node that was removed: so each group must have said that it does without, as
- * one that moves, or that nobody leads, may have it as a voter yet.
+ * A removed node receives no more messages. So all groups must be settled first: a moving or
+ * leaderless group may still have the node as a voter.
  */
 function finishRemoval({ map, isSettled }: ClusterHealth): PlacementChange | undefined {
   const { epoch, nodes, placements } = map

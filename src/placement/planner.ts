@@ -17,19 +17,17 @@ import { HashRing } from './hash-ring.ts'
 export type { PlannedNode }
 
 export interface PlanInput {
-  /** Those that may hold replicas, in any order: neither draining nor given up. */
+  /** The nodes that may hold replicas (neither draining nor dead), in any order. */
   readonly nodes: readonly PlannedNode[]
   readonly settings: Pick<ClusterSettings, 'partitions' | 'replicas'>
-  /** Per partition its replicas, the preferred leader first; empty: there are none yet. */
+  /** The nodes of each partition, preferred leader first. Empty for a new cluster. */
   readonly current: readonly (readonly NodeId[])[]
 }
 
 export interface Plan {
-  /** As `current`. */
+  /** Has the same layout as `PlanInput.current`. */
   readonly desired: readonly (readonly NodeId[])[]
-  /**
-   * Partitions whose replicas change, in order; one whose leader alone changes is not among them.
-   */
+  /** The partitions whose set of nodes changes. A new preferred leader is not a move. */
   readonly moves: readonly Move[]
 }
 
@@ -40,24 +38,21 @@ export interface Move {
 }
 
 /**
- * Where the replicas should be: as now, changed as little as these allow, the first first.
- *
- * 1. Each partition has its number of replicas (or all nodes, if they are fewer).
- * 2. They stand in different zones as far as there are zones.
- * 3. No node holds more than its share (see sharesOf) and a tenth, rounded up.
+ * Changes the current placement as little as these rules allow, in order of priority:
+ * 1. Each partition has the configured number of replicas, at most one per node.
+ * 2. The replicas of a partition are in as many zones as possible.
+ * 3. No node holds more than 1.1 times its share (see `sharesOf`), rounded up.
  * 4. A node that holds less than three quarters of its share is filled up.
  * 5. Leaders are spread as evenly as replicas.
- *
- * The order of the ring breaks ties. The same input gives the same plan, whatever the order of its
- * nodes. It only plans: what is, stands in the cluster map and in each group's own configuration.
+ * The hash ring breaks ties. The result does not depend on the order of `nodes`.
  */
 export function plan({ nodes, settings, current }: PlanInput): Plan {
-  assert(nodes.length > 0, 'a plan without nodes')
+  assert(nodes.length > 0, 'a plan needs at least one node')
   const { partitions } = settings
   const replicas = Math.min(settings.replicas, nodes.length)
   const sorted = [...nodes].sort((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0))
   const indexes = new Map(sorted.map((node, index) => [node.id, index]))
-  assert(indexes.size === nodes.length, 'a node twice in a plan')
+  assert(indexes.size === nodes.length, 'the plan contains a node twice')
   const lists = Array.from({ length: partitions }, (_, p) => indexesOf(indexes, current[p] ?? []))
   const before = lists.map((list) => list[0])
 
@@ -79,11 +74,7 @@ export function plan({ nodes, settings, current }: PlanInput): Plan {
   return { desired, moves: movesBetween(current, desired) }
 }
 
-/**
- * The first placement of a cluster: the system group on five nodes, three or one, as there are, and
- * every partition. Replica ids are given out from `firstReplicaId` on; `nextReplica` is the next
- * free.
- */
+/** Places all groups of a new cluster. `nextReplica` is the first unused replica id. */
 export function initialPlacement(
   nodes: readonly PlannedNode[],
   settings: Pick<ClusterSettings, 'partitions' | 'replicas'>,
@@ -100,15 +91,12 @@ export function initialPlacement(
   return { placements, nextReplica }
 }
 
-/**
- * How many of so many nodes should keep the system group: five, three or one. An even member more
- * would tolerate no more losses, and cost one more copy of every entry.
- */
+/** Always odd: one more member would cost another copy and tolerate no more failures. */
 export function systemReplicas(nodes: number): number {
   return nodes >= 5 ? 5 : nodes >= 3 ? 3 : 1
 }
 
-/** Who should keep the system group. */
+/** Chooses the nodes of the system group. */
 export function planSystem(
   nodes: readonly PlannedNode[],
   current: readonly NodeId[]
@@ -117,7 +105,7 @@ export function planSystem(
   return plan({ nodes, settings, current: [current] }).desired[0] ?? []
 }
 
-/** Nodes that may hold replicas no more are left out. */
+/** Skips nodes that may no longer hold replicas. */
 function indexesOf(indexes: ReadonlyMap<NodeId, number>, ids: readonly NodeId[]): number[] {
   const found = new Set<number>()
   for (const id of ids) {
@@ -149,7 +137,7 @@ function movesBetween(
   return moves
 }
 
-/** A way to a node that can lead one more: `node` leads `partition`, and frees what `via` wants. */
+/** An augmenting path: `node` takes over `partition`, which frees capacity on `via.node`. */
 interface LeaderPath {
   readonly node: number
   readonly partition: number
@@ -157,10 +145,9 @@ interface LeaderPath {
 }
 
 /**
- * Chooses who of each partition's replicas leads it: none more than its load divided by the number
- * of replicas, rounded up. Such a choice always exists (let every replica lead its fraction; where
- * a fractional solution within whole bounds exists, a whole one does). Who leads now (`before`)
- * goes on where that allows.
+ * Chooses a leader for each partition so that no node leads more than its load divided by
+ * `replicas`, rounded up. A solution always exists, by the integrality theorem for flows. Current
+ * leaders (`before`) stay where possible.
  */
 export function chooseLeaders(
   assignment: Assignment,
@@ -183,7 +170,7 @@ export function chooseLeaders(
 }
 
 class LeaderAssignment {
-  /** Per partition; -1: none yet. */
+  /** The leader of each partition, or -1 if it has none yet. */
   readonly leaders: number[]
   readonly #assignment: Assignment
   readonly #led: readonly Set<number>[]
@@ -205,7 +192,7 @@ class LeaderAssignment {
     this.partitionsLedBy(node).add(partition)
   }
 
-  /** The shortest exchange of leaders that gives `partition` one, if any does. */
+  /** Gives `partition` a leader along the shortest augmenting path, if there is one. */
   augment(partition: number, bound: (node: number) => number): void {
     const seen = new Set<number>()
     const steps = this.#replicasOf(partition, undefined, seen)

@@ -14,16 +14,16 @@ import {
 import type { FinalResult, StateMachine } from '../state/state-machine.ts'
 import { type Blocker, isLockCheck } from '../state/transactions.ts'
 
-/** A reply before the door adds the id of its request and the epoch of the map. */
+/** A reply before the request handler adds the request id and the map epoch. */
 export type ReplyContent = Omit<Reply, 'id' | 'epoch'>
 
-/** Who asked, for as long as it waits. */
+/** Sends the reply to one request. */
 export interface Responder {
-  /** The first answer counts; any later one is passed over, as is one for who gave up. */
+  /** Only the first reply is sent, and none after the caller has cancelled. */
   respond(answer: ReplyContent): void
   /**
-   * Whether nobody waits any more: it was answered, it gave up, or its deadline passed, which it is
-   * told here as a definite refusal. Requires: nothing that can be seen was done for it yet.
+   * Whether the request is answered, cancelled or past its deadline. A passed deadline sends a
+   * definite rejection, so call this only while the request has had no visible effect.
    */
   isExpired(now: number): boolean
 }
@@ -34,7 +34,7 @@ export function ok(applied: number, body: Uint8Array): ReplyContent {
   return { outcome: 'ok', code: '', message: '', applied, leader: '', waitMs: 0, body }
 }
 
-/** This copy surely did nothing and never will. */
+/** The reply for an attempt that had no effect and never will. */
 export function rejected(
   code: Code | RoutingCode,
   message: string,
@@ -44,13 +44,13 @@ export function rejected(
   return { outcome: 'rejected', code, message, applied, leader, waitMs, body: NO_BODY }
 }
 
-/** This copy is in a log and may yet be applied. */
+/** The reply for an attempt that is in a log and may still be applied. */
 export function unknown(message: string): ReplyContent {
   const code = 'unknown_outcome'
   return { outcome: 'unknown', code, message, applied: 0, leader: '', waitMs: 0, body: NO_BODY }
 }
 
-/** The command in a request; undefined: it is garbled, and the asker was told. */
+/** Rejects a malformed request and returns undefined. */
 export function readCommand(bytes: Uint8Array, responder: Responder): Command | undefined {
   try {
     return decodeCommand(bytes)
@@ -62,12 +62,11 @@ export function readCommand(bytes: Uint8Array, responder: Responder): Command | 
 }
 
 const REJECTION_MESSAGES = {
-  session_expired: 'the session is not known here and its basis is too old to open it',
-  stale_request: 'this request was acknowledged before',
-  overloaded: 'the table of sessions or results is full'
+  session_expired: 'the partition no longer knows this session; the client must start a new one',
+  stale_request: 'the client has already acknowledged this request, so its result is gone',
+  overloaded: 'the partition cannot store more sessions or unacknowledged results'
 } as const
 
-/** What applying a command answered, as of `applied`. */
 export function commandReply(applied: number, answer: FinalResult): ReplyContent {
   if (answer.type === 'rejected') {
     return rejected(answer.code, REJECTION_MESSAGES[answer.code], {
@@ -80,7 +79,7 @@ export function commandReply(applied: number, answer: FinalResult): ReplyContent
   return ok(applied, writer.finish())
 }
 
-/** What a `scan` request asks for; undefined: it is garbled, and the asker was told. */
+/** Rejects a malformed request and returns undefined. */
 export function readScan(bytes: Uint8Array, responder: Responder): ScanRequest | undefined {
   try {
     return decodeScan(bytes)
@@ -91,7 +90,7 @@ export function readScan(bytes: Uint8Array, responder: Responder): ScanRequest |
   }
 }
 
-/** The transaction that an `outcome` request asks for; undefined: it is garbled. */
+/** Returns undefined if the request is malformed. */
 export function readOutcomeRequest(bytes: Uint8Array): TransactionId | undefined {
   try {
     const reader = new ByteReader(bytes)
@@ -113,7 +112,7 @@ export function outcomeReply(
   return ok(applied.index, writer.finish())
 }
 
-/** A command that its leader coordinates, see `transact`. */
+/** A transaction command as the client sends it. */
 export type Transact = Command & {
   readonly operation: Extract<TransactionOperation, { readonly type: 'transact' }>
 }
@@ -122,7 +121,7 @@ export function isMultiGroup(command: Command): command is Transact {
   return command.operation.type === 'transact' && command.operation.parts.length > 1
 }
 
-/** The answer `command` has already: of decisions none, they must reach the state again. */
+/** The stored result of a retried command. Transaction decisions are always applied again. */
 export function lookupResult(
   state: StateMachine,
   { session, seq, operation }: Command
@@ -130,7 +129,7 @@ export function lookupResult(
   return isDecisionType(operation.type) ? undefined : state.lookup(session, seq)
 }
 
-/** Keys that somebody guards until `command` is applied: it gives the guard up, or spends it. */
+/** The keys whose pessimistic locks `command` releases when it is applied. */
 export function keysUnlockedBy(
   { transactions }: StateMachine,
   command: Command
@@ -158,8 +157,8 @@ function pessimisticKeys(locks: readonly LockName[]): readonly Uint8Array[] {
 }
 
 /**
- * What must be over before `operation` can run, as far as the state shows. A part
- * that others wait for is not kept waiting itself: it is refused, see Transactions.
+ * The transaction or pessimistic lock that `operation` must wait for. Parts of a multi-group
+ * transaction never wait, to avoid deadlocks: the state machine rejects them instead.
  */
 export function blockerOf(state: StateMachine, operation: Operation): Blocker | undefined {
   const { transactions } = state

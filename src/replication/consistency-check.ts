@@ -1,4 +1,5 @@
 import type { GroupId, NodeId } from '../protocol/ids.ts'
+import { groupName } from '../protocol/ids.ts'
 import type { DigestClaim } from '../protocol/node-messages.ts'
 import type { Index } from '../raft/types.ts'
 import type { Replica } from './replica.ts'
@@ -7,25 +8,24 @@ import type { ReplicaHost } from './replica-host.ts'
 export interface ConsistencyCheckOptions {
   readonly self: NodeId
   readonly broadcast: (claims: readonly DigestClaim[]) => void
-  /** A replica here does not hold what the others hold; it has stopped serving. */
+  /** Called when a local replica has diverged and must stop serving. */
   readonly onDamage: (replica: Replica, reason: string) => void
 }
 
 type Claims = Map<NodeId, string>
 
-/** Indexes per group for which claims are kept until they can be compared. */
+/** The number of indexes per group for which reported digests are kept. */
 const INDEXES_MAX = 8
 
 /**
- * Replicas that applied the same entries hold the same state: this compares their digests, at the
- * same applied index, while they run. Nobody ran etcd's check when its replicas had drifted apart
- * for weeks (etcd 3.5.0); so this is always on. A replica that a majority contradicts stops; if no
- * digest can have a majority any more, all that see it stop, because nobody knows who is right.
+ * Continuously compares the digests of replicas at equal applied indexes. The check is always on,
+ * because etcd's optional one let replicas diverge unnoticed (etcd 3.5.0). A replica stops if a
+ * majority contradicts it, or if no digest can reach a majority.
  */
 export class ConsistencyCheck {
   readonly #host: ReplicaHost
   readonly #options: ConsistencyCheckOptions
-  /** Per group and index: who claims which digest. */
+  /** The digest that each node reported, by group and index. */
   readonly #claims = new Map<GroupId, Map<Index, Claims>>()
 
   constructor(host: ReplicaHost, options: ConsistencyCheckOptions) {
@@ -33,7 +33,7 @@ export class ConsistencyCheck {
     this.#options = options
   }
 
-  /** Tells the others what this node's replicas hold. Call it every few seconds. */
+  /** Broadcasts the digests of the local replicas. Call every few seconds. */
   tick(): void {
     const own: DigestClaim[] = []
     for (const replica of this.#host.replicas()) {
@@ -87,10 +87,13 @@ export class ConsistencyCheck {
     const largestCount = Math.max(...count.values())
     const isOutvoted = largestCount >= majority && (count.get(own) ?? 0) < majority
     if (!isOutvoted && largestCount + missing >= majority) return
-    const others = isOutvoted ? 'a majority of its replicas' : 'all of its replicas'
+    const others = isOutvoted
+      ? 'a majority of the replicas'
+      : 'the other replicas, and no majority agrees'
     this.#options.onDamage(
       replica,
-      `group ${replica.group} at index ${index}: the state here differs from that of ${others}`
+      `the state of ${groupName(replica.group)} at index ${index} differs from that of ` +
+        `${others}`
     )
   }
 }

@@ -5,24 +5,21 @@ import type { Message } from '../raft/types.ts'
 import { type ReplyContent, rejected } from './commands.ts'
 import type { Replica } from './replica.ts'
 
-/** How the disks of the nodes are, as far as is known here. */
+/** The last known disk levels of this node and its peers. */
 export interface DiskSpace {
-  /** Of this node. */
+  /** The level of this node's disk. */
   readonly level: DiskLevel
-  /** Whether any disk is not `ok`: else nothing needs to be asked. */
+  /** Whether any node's level is not `ok`. */
   readonly isLow: boolean
   levelOf(node: NodeId): DiskLevel
-  /** What a full disk may still take, of the reserve. */
+  /** The bytes that a full disk can still take from its reserve. */
   readonly spareBytes: number
-  /** Whether the store can take a batch of `bytes` now; what is not written can wait in the log. */
+  /** Whether the store has space for a batch of this size. */
   fits(bytes: number): boolean
-  /**
-   * So much waits in memory for a slow store that entries of other leaders are not taken either.
-   */
+  /** Whether so much unflushed state is in memory that followers must drop appends too. */
   readonly isBacklogged: boolean
 }
 
-/** For replicas of a node whose disk has no end. */
 export const ENDLESS_ROOM: DiskSpace = {
   level: 'ok',
   isLow: false,
@@ -32,14 +29,13 @@ export const ENDLESS_ROOM: DiskSpace = {
   isBacklogged: false
 }
 
-/** A full disk takes entries of this size: what a new leader, or the time, commits with. */
+/** A full disk still accepts entries this small: a new leader's empty entry and time updates. */
 const SMALL_ENTRY_BYTES_MAX = 16
 
 /**
- * Why `replica`, which leads, takes no mutation of this type now; undefined: it does. A write needs
- * room at a majority, the leader included: where a follower could lead, the asker is sent on.
- * Deletes give room back, so they are taken until the disk is full. The cluster's own changes are
- * few and small, and what decides transactions or gives up locks gives room back.
+ * Rejects a write unless the leader and a majority have disk space. If only the leader lacks it,
+ * the caller is redirected. Deletes free space, so they are accepted until the disk is full.
+ * Cluster changes, transaction decisions and lock releases are always accepted.
  */
 export function diskSpaceRejection(
   replica: Replica,
@@ -58,16 +54,19 @@ export function diskSpaceRejection(
   const ownNode = replica.nodeOf(replica.id)
   if (isMajority && ownNode !== undefined && hasSpace(ownNode)) return undefined
   if (isMajority) return rejected('not_leader', 'the disk of this node is almost full')
-  const disks = `${voters.length - withSpace.length} of the ${voters.length} disks of this partition`
+  const lacking = voters.length - withSpace.length
+  const disks = `${lacking} of the ${voters.length} disks of this partition`
   const advice =
-    type === 'delete' ? 'are full: free space' : 'are almost full: free space, or delete keys'
-  return rejected('unavailable', `${disks} ${advice}, then try again`)
+    type === 'delete'
+      ? 'are full: free disk space'
+      : 'are almost full: free disk space or delete keys'
+  return rejected('unavailable', `${disks} ${advice}, then retry`)
 }
 
 /**
- * Whether a full disk, or a store that is far behind, must not take what `message` brings. From a
- * leader without room, which takes nothing new, it has what it lacks as long as the reserve lasts:
- * else nobody could lead the group.
+ * Whether a follower must drop an append because its disk is full or its store is backlogged. If
+ * the leader's disk is full too, the follower catches up from its reserve: that leader accepts no
+ * new writes, and otherwise no replica could lead the group.
  */
 export function mustDropAppend(replica: Replica, message: Message, diskSpace: DiskSpace): boolean {
   const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged

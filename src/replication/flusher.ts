@@ -11,11 +11,11 @@ import { LogTruncator, type TruncationOptions } from './log-truncation.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-/** What the node as a whole has to remember: it goes along with flushes. */
+/** Node-wide records that are written together with a flush. */
 export interface NodeRecordSource {
-  /** Whether it should go without a flush, if there is none soon. */
+  /** Whether the records should be written even if no group has changes. */
   readonly due: boolean
-  /** What is new since the last call. */
+  /** Returns the records that changed since the last call. */
   take(): readonly StateWrite[]
 }
 
@@ -32,24 +32,22 @@ interface AppliedPosition {
 }
 
 /**
- * Carries the state of all replicas to the store, one synced batch at a time, and drops the log
- * below what is durable (design §6: never above it, pitfall R22).
+ * Writes the state of all replicas to the store, one synced batch at a time. The log is truncated
+ * only up to the flushed index, because a restart replays the entries after it.
  */
 export class Flusher {
-  /** From gathering the changes to their being durable, in ms. */
+  /** Flush durations in ms. */
   readonly latency = new Histogram()
-  /** The last of these. */
   readonly spans = new RecentSpans()
-  /** What the overlay held at each flush, added up. */
+  /** Total bytes flushed. */
   bytes = 0
   readonly truncator: LogTruncator
   readonly #host: ReplicaHost
   readonly #cache: WriteBackCache
   readonly #options: FlushOptions
-  /** Per group, where the store stands: what a snapshot of it will show. */
+  /** The applied position of each group in the store. */
   readonly #durable = new Map<GroupId, AppliedPosition>()
   #busy = false
-  /** Of the flush under way. */
   #writingBytes = 0
   #waiters: (() => void)[] = []
   #lastFlushAt = 0
@@ -61,12 +59,12 @@ export class Flusher {
     this.truncator = new LogTruncator(host, (group) => this.durableIndex(group), options)
   }
 
-  /** The applied index that the durable state of `group` stands at; 0: none yet. */
+  /** The applied index of the flushed state, or 0 if the group was never flushed. */
   durableIndex(group: GroupId): Index {
     return this.#durable.get(group)?.index ?? 0
   }
 
-  /** Where a snapshot of the durable state stands. Requires: durableIndex > 0. */
+  /** Describes a snapshot of the flushed state. Requires `durableIndex(group) > 0`. */
   durableMetadata({ group, raft }: Replica): SnapshotMetadata {
     const durable = this.#durable.get(group)
     assert(durable !== undefined, `group ${group} has no durable state`)
@@ -74,17 +72,16 @@ export class Flusher {
     return metadata ?? { ...durable, configuration: raft.status.configuration }
   }
 
-  /** The durable state of `group` is known to stand here: at start, or after a snapshot. */
+  /** Called at startup and after a snapshot is installed. */
   setDurable(group: GroupId, applied: AppliedPosition): void {
     this.#durable.set(group, applied)
   }
 
-  /** The state of `group` is dropped. */
   forget(group: GroupId): void {
     this.#durable.delete(group)
   }
 
-  /** What is applied and not in the store yet, about; it takes as much memory. */
+  /** The approximate memory used by changes that are not in the store yet. */
   get unflushedBytes(): number {
     return this.#cache.dirtyBytes + this.#writingBytes
   }
@@ -93,7 +90,6 @@ export class Flusher {
     return this.#busy
   }
 
-  /** Flushes, and trims the log, if it is time to. */
   tick(): void {
     this.truncator.tick()
     if (this.#busy) return
@@ -104,22 +100,21 @@ export class Flusher {
   }
 
   /**
-   * Flushes what is applied now; `done` when it is durable, or when it has to wait because the disk
-   * has no room for it: the log keeps it as long. Waits for a flush under way. On a node that has
-   * ended nothing is written, and who stops it goes on.
+   * Flushes everything applied so far, after any flush in progress. Also calls `done`, without
+   * writing, if the node has stopped or the disk has no space; the log then keeps the entries.
    */
   flush(done: () => void): void {
     this.#flush(done, true)
   }
 
   #flush(done: () => void, withNodeRecords: boolean): void {
-    // The log may have failed in this very turn, as entries were moved: the node is over.
+    // Moving log entries earlier in this turn may have failed and stopped the node.
     if (this.#host.isStopped) {
       done()
       return
     }
     if (this.#busy) {
-      probe('partition: a flush waits for a flush')
+      probe('replication: a flush waits for the previous flush')
       this.#waiters.push(done)
       return
     }
@@ -131,8 +126,8 @@ export class Flusher {
     }
     this.#busy = true
     this.#touchApplied()
-    // What is applied is durable in the log, but a group that was just made may not be in it yet: a
-    // state without a log looks like a lost log at the next start.
+    // A new group may not be durable in the log yet. Sync the log first, because at startup a state
+    // without a log looks like a lost log.
     const hasNewGroup = this.#cache.dirtyGroups.some((group) => this.durableIndex(group) === 0)
     if (!hasNewGroup) {
       this.#write(done, withNodeRecords)
@@ -140,7 +135,7 @@ export class Flusher {
     }
     this.#host.log.commit((fault) => {
       if (fault !== undefined) this.#options.fatal(fault)
-      // Whoever heard of the same sync first may have ended the node.
+      // An earlier callback of the same sync may have stopped the node.
       else if (!this.#host.isStopped) this.#write(done, withNodeRecords)
     })
   }
@@ -154,7 +149,7 @@ export class Flusher {
     this.bytes += this.#writingBytes
     const prepare = (group: GroupId): void => {
       const replica = this.#host.getIncludingRetired(group)
-      assert(replica !== undefined, `group ${group} has changes and no replica`)
+      assert(replica !== undefined, `group ${group} has changes but no replica`)
       replica.state.prepareFlush()
       flushed.set(replica, replica.state.applied)
     }
@@ -183,12 +178,12 @@ export class Flusher {
   }
 
   /**
-   * An empty entry or a configuration changes no key, so nothing else makes its index durable: a
-   * group without writes would hold the log's oldest segment for ever.
+   * Forces a flush of groups that applied only empty or configuration entries. Otherwise an idle
+   * group would pin the oldest log segment forever.
    */
   #touchApplied(): void {
     for (const { group, state, raft, installing } of this.#host.replicas()) {
-      // While a snapshot takes the state's place, the old one must not reach the new table.
+      // During a snapshot install, the old state must not be written to the new table.
       if (installing || state.applied.index <= this.durableIndex(group)) continue
       if (state.applied.index >= raft.status.firstIndex) this.#cache.table(group).touch()
     }

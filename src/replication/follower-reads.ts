@@ -1,5 +1,6 @@
 import type { Clock, Timers } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
+import { groupName } from '../protocol/ids.ts'
 import { encodeRead } from '../protocol/read.ts'
 import type { Index } from '../raft/types.ts'
 import { ok, type ReplyContent, type Responder, rejected } from './commands.ts'
@@ -11,16 +12,14 @@ export interface FollowerReadsOptions {
   readonly clock: Clock
   readonly trusted: TrustedClock
   readonly timers: Timers
-  /** As `ReplicaHost.read`. */
   readonly confirm: (replica: Replica, read: PendingRead) => void
 }
 
-/** A `session` read at a replica that has not applied what its reader has seen. */
+/** A `session` read, which requires that `index` is applied. */
 interface SessionRead {
   readonly replica: Replica
   readonly index: Index
   readonly responder: Responder
-  /** It has, now. */
   readonly serve: () => void
 }
 
@@ -28,21 +27,17 @@ interface Wait extends SessionRead {
   readonly until: number
 }
 
-/**
- * A follower hears of a commit with the next message of its leader, most often within a
- * millisecond; one that lags by more should not keep a reader whom the leader can answer.
- */
+/** A follower usually learns of a commit within 1 ms. After this wait it redirects the read. */
 const WAIT_MS_MAX = 20
 const WAITS_MAX = 1_000
-/** What the times of nodes may be apart: see ClusterClock. */
+/** The maximum clock skew between nodes; see ClusterClock. */
 const SKEW_MS = 5_000
-/** Said of a state of which nothing is known. */
 const UNKNOWN_AGE_MS = Number.MAX_SAFE_INTEGER
 
-/** Reads that any replica answers by the state it has (docs/decisions/0060). */
+/** Serves `eventual` and `session` reads from the local state of any replica. */
 export class FollowerReads {
   readonly #options: FollowerReadsOptions
-  /** In the order they came, which is that of `until`. */
+  /** Ordered by `until`. */
   #waits: Wait[] = []
   #timerSet = false
 
@@ -50,7 +45,7 @@ export class FollowerReads {
     this.#options = options
   }
 
-  /** The state as it is, at once, with how many ms ago it was surely current. */
+  /** Replies immediately. The reply's `waitMs` carries the staleness. */
   readEventual(replica: Replica, key: Uint8Array, responder: Responder): void {
     if (!replica.isReadable) {
       responder.respond(redirectToLeader(replica))
@@ -65,20 +60,19 @@ export class FollowerReads {
     })
   }
 
-  /** A transaction may have changed the key since its intent was placed; then it was current. */
+  /** The transaction may have committed at any time since it wrote the intent. */
   #intentAgeMs({ state }: Replica, key: Uint8Array): number {
     const intent = state.transactions.intentOn(key)
     if (intent === undefined) return 0
-    probe('partition: an eventual read passes by an intent')
+    probe('replication: an eventual read ignores an intent')
     return this.msSince(intent.part.time)
   }
 
-  /** How long ago it was `time` for a group, at most. */
+  /** An upper bound for the time elapsed since the group time `time`. */
   msSince(time: number): number {
     return Math.max(0, this.#options.trusted.now() - time) + SKEW_MS
   }
 
-  /** The state once everything up to `index` is applied here, which may have to come first. */
   readSession(
     replica: Replica,
     { key, index }: { readonly key: Uint8Array; readonly index: Index },
@@ -88,7 +82,7 @@ export class FollowerReads {
     this.whenApplied({ replica, index, responder, serve: answer })
   }
 
-  /** Calls `answer` once the replica is as far, or has the asker told to go elsewhere. */
+  /** Serves the read once its index is applied, or redirects it to the leader. */
   whenApplied(read: SessionRead): void {
     const { replica, index, responder, serve } = read
     if (!replica.isReadable) responder.respond(redirectToLeader(replica))
@@ -101,7 +95,6 @@ export class FollowerReads {
     }
   }
 
-  /** `replica` applied more: whoever waited for it goes on. */
   onApplied(replica: Replica): void {
     if (this.#waits.length === 0) return
     const { index } = replica.state.applied
@@ -109,11 +102,11 @@ export class FollowerReads {
     const done = this.#waits.filter(isDone)
     if (done.length === 0) return
     this.#waits = this.#waits.filter((wait) => !isDone(wait))
-    probe('partition: a session waited for a replica')
+    probe('replication: a session read waits for a follower to catch up')
     for (const { serve } of done) serve()
   }
 
-  /** What a leader has not when a majority follows it still, nobody was ever truly told of. */
+  /** If a confirmed leader has not applied the index, it belongs to another cluster history. */
   #confirmLeadership({ replica, index, responder, serve }: SessionRead): void {
     this.#options.confirm(replica, {
       run: () => {
@@ -140,27 +133,27 @@ export class FollowerReads {
   #expireWaits(now: number): void {
     let count = 0
     while (count < this.#waits.length && (this.#waits[count]?.until ?? 0) <= now) count++
-    if (count > 0) probe('partition: a session waits for a replica in vain')
+    if (count > 0) probe('replication: a session read times out on a follower')
     for (const { replica, responder } of this.#waits.splice(0, count))
       responder.respond(redirectToLeader(replica))
   }
 
-  /** How many ms ago the state of `replica` was surely current. */
+  /** The time since the state of `replica` was last known to be current. */
   stalenessMs(replica: Replica): number {
     const { staleness, state, raft } = replica
     staleness.needsRefresh = true
     const { status } = raft
-    // Nobody else could have committed anything.
+    // A sole voter is always current.
     if (status.committedInTerm && raft.isQuorum(() => false)) return 0
     const currentAt = staleness.currentAt(state.applied.index)
     if (currentAt > Number.NEGATIVE_INFINITY) {
       return Math.ceil(this.#options.clock.monotonic() - currentAt)
     }
-    probe('partition: tells an age by the clock alone')
-    // In this life nobody told us. What we hold was written no earlier than its last entry says.
+    probe('replication: staleness is estimated from the wall clock')
+    // No leader has reported since startup, but the state was current at its last entry's time.
     const { trusted } = this.#options
     const elapsed = trusted.now() - state.time
-    // The clocks went back since, who knows how far.
+    // If the clock was set back, the elapsed time is unknown.
     return trusted.isGuess === true || elapsed < -SKEW_MS
       ? UNKNOWN_AGE_MS
       : Math.max(0, elapsed) + SKEW_MS
@@ -168,8 +161,8 @@ export class FollowerReads {
 }
 
 /**
- * By the time of the state alone: once a reader saw a key expire, every state it may see later has
- * that time. Where only the clock says so, the leader writes the time down first (design §7).
+ * A session that saw a key expire must never see it again. So if a key has expired by the clock but
+ * not by the time in the state, the leader first commits the current time.
  */
 function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responder): void {
   if (!replica.isReadable) {
@@ -178,7 +171,7 @@ function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responde
   }
   const { state } = replica
   if (state.transactions.intentOn(key) !== undefined) {
-    // Only the record tells which value it is, and only the leader asks for it.
+    // The value depends on the transaction record, which only the leader queries.
     if (replica.isLeader) replica.readStrong(key, responder)
     else responder.respond(redirectToLeader(replica))
     return
@@ -193,14 +186,14 @@ function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responde
 
 function sessionAheadRejection({ group, state }: Replica, index: Index): ReplyContent {
   const message =
-    `the session has seen change ${index} of group ${group}, which has only come to ` +
-    `${state.applied.index}: it is of another state of this cluster, maybe before a backup was ` +
-    'put back. Begin a new one: over HTTP without keymesh-session, in a client by connecting anew'
+    `the session has seen index ${index} of ${groupName(group)}, which is only at index ` +
+    `${state.applied.index}; the cluster may have been restored from a backup. Start a new ` +
+    'session: reconnect the client, or omit the keymesh-session header'
   return rejected('invalid_argument', message)
 }
 
 export function redirectToLeader(replica: Replica): ReplyContent {
   const leader = replica.isLeader ? '' : (replica.leaderNode ?? '')
-  const message = `the replica of group ${replica.group} here is not as far`
+  const message = `this node's replica of ${groupName(replica.group)} is not up to date`
   return rejected('not_leader', message, { leader })
 }

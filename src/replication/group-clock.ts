@@ -1,38 +1,34 @@
 import type { Clock } from '../platform/clock.ts'
 import type { Index } from '../raft/types.ts'
 
-/** The wall clock as far as this node may trust it; see ClusterClock. */
+/** The wall clock, checked against the other nodes; see ClusterClock. */
 export interface TrustedClock {
-  /** Unix time, whole ms. It may go back. */
+  /** Unix time in whole ms. Not monotonic. */
   now(): number
-  /** Whether `now` may be followed wherever it leads. */
+  /** Whether `now` can be trusted, even after a jump. */
   readonly isReliable: boolean
-  /** `now` if it is fit, else what the other nodes agree on; undefined: nobody knows. */
+  /** `now` if it is reliable, otherwise the time that the other nodes agree on, if any. */
   agreed(): number | undefined
-  /** The best guess there is at Unix time, fit or not: for what has no time to go on from. */
+  /** The best available estimate of Unix time, even if the clock is unreliable. */
   estimate(): number
-  /** Nobody knows how much time passed before this process started: the clock had gone back. */
+  /** Whether the downtime before this start is unknown because the clock was set back. */
   readonly isGuess?: boolean
 }
 
-/** A group ahead of the clock goes on so fast: it falls back in line, and keys still expire. */
+/** A group ahead of the wall clock runs at this rate, so it converges while keys still expire. */
 const AHEAD_RATE = 0.9
 
 /**
- * What time it is in one group (design §7 *Time*). It never stands still and never goes back: from
- * the latest time an entry brought it runs with the monotonic clock, and it leaps forward only to a
- * time that nodes agree on: a replica that was down and leads at once goes by that, too. So a wall
- * clock that fails, on whichever side, stretches or shortens no ttl, and an entry time far in the
- * future harms nothing that is written after it.
- *
- * A group that was never written to has no time. It begins with the likeliest one, also beside a
- * clock that is not fit: with elapsed time alone it would be 1970 there, and all that has a ttl
- * would be gone with the first leader whose clock is right.
+ * The time of one group, which never stops or goes back. It advances with the monotonic clock from
+ * the latest entry time, and jumps forward only to a time that the nodes agree on. So a faulty wall
+ * clock neither stretches nor shortens a TTL.
+ * A new group starts from the best estimate even if the clock is unreliable. If it started from 0,
+ * every TTL would expire under the first leader with a correct clock.
  */
 export class GroupClock {
   readonly #clock: Clock
   readonly #trusted: TrustedClock
-  /** The group's time, fractional, when the monotonic clock showed `#at`; 0: it has none yet. */
+  /** The group time at the monotonic time `#updatedAt`, or 0 if the group has none yet. */
   #time: number
   #updatedAt: number
 
@@ -43,20 +39,20 @@ export class GroupClock {
     this.#updatedAt = clock.monotonic()
   }
 
-  /** An applied entry brought the group's state to `time`. */
+  /** Takes the time of an applied entry into account. */
   observe(time: number): void {
     this.#advance()
     if (time > this.#time) this.#time = time
   }
 
-  /** The time to propose now, whole ms: never less than any before it. */
+  /** The time for a new entry, in whole ms. Never decreases. */
   now(): number {
     this.#advance()
     this.#time = this.#latest()
     return Math.floor(this.#time)
   }
 
-  /** What `now` would say, for a look at what expired: no later time is bound by it. */
+  /** Like `now`, but later calls may return an earlier time. */
   peek(): number {
     this.#advance()
     return Math.floor(this.#latest())
@@ -80,24 +76,21 @@ export class GroupClock {
   }
 }
 
-/** What a leader told: everything committed before `askedAt` is at or below `index`. */
+/** Every entry committed before `requestedAt` is at or below `index`. */
 interface LeaderProgress {
   readonly requestedAt: number
   readonly index: Index
 }
 
-/**
- * When the state of one replica was last known to be its group's, on the monotonic clock of this
- * node (docs/decisions/0060). Nothing is known of the lives before this one.
- */
+/** Tracks the monotonic time at which a replica's state was last known to be current. */
 export class StalenessTracker {
-  /** A read asked how old the state is since its leader was last asked. */
+  /** Set by reads, so that the leader is queried at the next tick. */
   needsRefresh = false
   #currentAt = Number.NEGATIVE_INFINITY
-  /** Not applied so far yet. One is enough: what is told meanwhile is told again. */
+  /** A report whose index is not applied yet. One is enough, since reports keep coming. */
   #pending: LeaderProgress | undefined
 
-  /** A confirmed leader, asked at `askedAt`, was at `index`; the state here is at `applied`. */
+  /** Records that a confirmed leader, queried at `requestedAt`, had applied `index`. */
   record(requestedAt: number, index: Index, applied: Index): void {
     this.#applyPending(applied)
     if (requestedAt <= this.#currentAt) return
@@ -105,7 +98,7 @@ export class StalenessTracker {
     else this.#pending ??= { requestedAt, index }
   }
 
-  /** Nothing was committed before then that the state at `applied` has not; -Infinity: unknown. */
+  /** The state at `applied` has every entry committed before this time. -Infinity if unknown. */
   currentAt(applied: Index): number {
     this.#applyPending(applied)
     return this.#currentAt

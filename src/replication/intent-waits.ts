@@ -1,5 +1,6 @@
 import { probe } from '../platform/code-probe.ts'
 import type { GroupId } from '../protocol/ids.ts'
+import { groupName } from '../protocol/ids.ts'
 import type { AnchoredTransaction } from '../protocol/transaction.ts'
 import type { Intent } from '../state/intents.ts'
 import type { KeyRecord } from '../state/keys.ts'
@@ -7,20 +8,20 @@ import { transactionName } from '../state/row-keys.ts'
 import { type ReplyContent, type Responder, rejected } from './commands.ts'
 import type { Replica } from './replica.ts'
 
-/** What a record says of a transaction. `unknown`: nothing, or nobody answers. */
+/** `unknown` means that the anchor has no record or did not reply. */
 export type TransactionStatus = 'pending' | 'committed' | 'aborted' | 'unknown'
 
-/** How a replica finds out what became of a transaction that it holds a part of. */
+/** Determines the status of transactions that have intents on a local replica. */
 export interface IntentResolver {
-  /** So long a transaction is waited for before it is ended, if it is still undecided. */
+  /** How long requests wait for a transaction before it is pushed. */
   readonly pushAfterMs: number
-  /** As of a moment after this call. */
+  /** Reports the status as of some moment after this call. */
   queryStatus(ref: AnchoredTransaction, onStatus: (status: TransactionStatus) => void): void
-  /** Has it ended, whatever it takes: it was waited for long enough. */
+  /** Aborts the transaction if it is undecided, and resolves its intents in `group`. */
   push(ref: AnchoredTransaction, group: GroupId): void
 }
 
-/** What a read saw when it met an intent. */
+/** The intent that a read found, and the value that the intent would replace. */
 export interface IntentConflict {
   readonly intent: Intent
   readonly old: KeyRecord | undefined
@@ -28,7 +29,6 @@ export interface IntentConflict {
 
 interface BlockedRequest {
   readonly responder: Responder
-  /** The part is gone. */
   resume(): void
 }
 
@@ -38,13 +38,13 @@ interface BlockingTransaction {
   waiting: BlockedRequest[]
 }
 
-/** Requests of one group that wait for transactions at once. */
+/** The limit applies per group. */
 const WAITING_MAX = 10_000
 const RETRY_LATER = { waitMs: 100 } as const
 
 /**
- * Reads and writes of one group that met a transaction which is not decided here. A write waits
- * until it is; a read asks its record, and waits only if nothing is known there.
+ * Requests of one group that are blocked by an intent. A write waits until the intent is resolved.
+ * A read first queries the transaction's status, which usually determines the value.
  */
 export class IntentWaits {
   readonly #replica: Pick<Replica, 'group' | 'isLeader' | 'state'>
@@ -63,15 +63,16 @@ export class IntentWaits {
     this.#now = now
   }
 
-  /** Requests that wait. */
   get count(): number {
     return this.#count
   }
 
-  /** `resume` is called when the part of `ref` is gone; never, if `asker` is over or was told. */
+  /** Calls `resume` once the transaction is resolved, unless the request has ended by then. */
   wait(ref: AnchoredTransaction, responder: Responder, resume: () => void): void {
     if (this.#count >= WAITING_MAX) {
-      const message = `too many wait for transactions in group ${this.#replica.group}`
+      const message =
+        `${WAITING_MAX} requests already wait for transactions in ` +
+        `${groupName(this.#replica.group)}, which is the maximum`
       responder.respond(rejected('overloaded', message, RETRY_LATER))
       return
     }
@@ -85,7 +86,7 @@ export class IntentWaits {
     this.#count++
   }
 
-  /** `answer` is called with what the key is, unless the read has to begin anew by `again`. */
+  /** Calls `answer` with the key's record, or `retry` if the read must start over. */
   read(
     conflict: IntentConflict,
     responder: Responder,
@@ -99,38 +100,35 @@ export class IntentWaits {
     this.#resolver.queryStatus(ref, (status) => {
       if (responder.isExpired(this.#now())) return
       if (status === 'pending' || status === 'aborted') {
-        probe('partition: a read passes by an intent')
+        probe('replication: a read returns the value before an intent')
         callbacks.answer(conflict.old)
       } else if (status === 'committed' && intent.next?.expiresAt === undefined) {
-        probe('partition: a read takes an intent for its value')
+        probe('replication: a read returns the value of a committed intent')
         callbacks.answer(intent.next)
       } else if (this.#canWaitFor(ref)) this.wait(ref, responder, callbacks.retry)
       else callbacks.retry()
     })
   }
 
-  /**
-   * Whether it can be waited for here: who led when he asked may have lost the group since, or the
-   * node its replica.
-   */
+  /** The replica may have lost leadership or been removed during the status query. */
   #canWaitFor(ref: AnchoredTransaction): boolean {
     const { isLeader, state } = this.#replica
     return isLeader && state.transactions.part(ref) !== undefined
   }
 
-  /** Entries were applied: whoever waits for a part that is gone goes on. */
+  /** Resumes the requests whose transactions are resolved. */
   onApplied(): void {
     if (this.#blocking.size === 0) return
     for (const [name, blocking] of this.#blocking) {
       if (this.#replica.state.transactions.part(blocking.ref) !== undefined) continue
       this.#blocking.delete(name)
       this.#count -= blocking.waiting.length
-      probe('partition: a request waited for a transaction')
+      probe('replication: a request resumes after a transaction')
       for (const { resume } of blocking.waiting) resume()
     }
   }
 
-  /** Ends what was waited for too long, and lets go of who waits no more. */
+  /** Drops expired requests and pushes transactions that have blocked others for too long. */
   tick(): void {
     const now = this.#now()
     for (const [name, blocking] of this.#blocking) {
@@ -139,13 +137,12 @@ export class IntentWaits {
       this.#count -= before - blocking.waiting.length
       if (blocking.waiting.length === 0) this.#blocking.delete(name)
       else if (now - blocking.since >= this.#resolver.pushAfterMs) {
-        probe('partition: a transaction is waited for too long')
+        probe('replication: a blocking transaction is pushed')
         this.#resolver.push(blocking.ref, this.#replica.group)
       }
     }
   }
 
-  /** We lead no more: others will be asked. */
   rejectAll(answer: ReplyContent): void {
     const all = [...this.#blocking.values()]
     this.#blocking.clear()

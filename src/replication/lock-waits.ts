@@ -1,6 +1,7 @@
 import { probe } from '../platform/code-probe.ts'
 import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import { type Command, encodeCommand } from '../protocol/command.ts'
+import { groupName } from '../protocol/ids.ts'
 import { LOCK_BATCH_MAX } from '../protocol/limits.ts'
 import {
   encodeLockView,
@@ -20,16 +21,15 @@ import type { HostCounts } from './ports.ts'
 import type { PendingCommand } from './proposals.ts'
 import type { Replica } from './replica.ts'
 
-/** Requests of one group that wait for a grant at once. */
+/** The limit applies per group. */
 const WAITING_MAX = 10_000
 const RETRY_LATER = { waitMs: 100 } as const
 const LOST: LockResult = { type: 'lost' }
-/** What a leader proposes itself has no session: it may come any number of times. */
 const NO_SESSION = { session: '0'.repeat(32), seq: 0, ackedUpTo: 0, knownApplied: 0 } as const
-/** Of what a leader proposes itself: whatever becomes of it, timers go on. */
+/** Expiry commands need no reply: the timers fire again if a command is lost. */
 const NO_RESPONDER: Responder = { respond: () => {}, isExpired: () => false }
 
-/** Writes that wait until nobody keeps them from a key. */
+/** Writes that wait for the pessimistic lock on `key`. */
 interface BlockedWrites {
   readonly key: Uint8Array
   waiting: PendingCommand[]
@@ -37,14 +37,13 @@ interface BlockedWrites {
 
 const NO_WRITES: readonly PendingCommand[] = []
 
-/** What it needs of its replica. */
 type LockReplica = Pick<Replica, 'group' | 'state' | 'clock' | 'isLeader' | 'notLeader' | 'mutate'>
 
 type LockCounts = Pick<HostCounts, 'lockGrants' | 'lockExpirations'>
 
 /**
- * What the leader of a group does for its locks beside applying commands: it lets places expire
- * that nobody renews, and tells those who wait for a grant as soon as they have it.
+ * The leader's side of a group's locks: expires queue entries that are not renewed, and holds
+ * requests that wait for a grant or for the release of a pessimistic lock.
  */
 export class LockWaits implements LockListener {
   readonly #replica: LockReplica
@@ -52,22 +51,19 @@ export class LockWaits implements LockListener {
   readonly #now: () => number
   readonly #timers = new LockTimers()
   readonly #grantWaiters = new Map<LockEntry, Responder[]>()
-  /** Writes of guarded keys, by key. */
   readonly #blockedWrites = new Map<string, BlockedWrites>()
   #count = 0
   #isLeader = false
-  /** Granted or ended since the last look, and somebody waits for it. */
+  /** Entries with waiters that were granted or removed since the last `onApplied`. */
   #changedEntries: LockEntry[] = []
   readonly #removedEntries = new WeakSet<LockEntry>()
 
-  /** `counts`: of the node. */
   constructor(replica: LockReplica, now: () => number, counts: LockCounts) {
     this.#replica = replica
     this.#now = now
     this.#counts = counts
   }
 
-  /** Requests that wait. */
   get count(): number {
     return this.#count
   }
@@ -93,13 +89,13 @@ export class LockWaits implements LockListener {
     this.#changedEntries.push(entry)
   }
 
-  /** The state was opened, or another took its place. */
+  /** Called when the state is opened or replaced by a snapshot. */
   attach({ locks }: Pick<StateMachine, 'locks'>): void {
     this.#timers.reset(this.#now())
     locks.listen(this)
   }
 
-  /** Every place gets its full ttl from a new leader: it does not know when they were renewed. */
+  /** A new leader does not know when entries were renewed, so it gives each its full TTL. */
   onLeadershipChanged(): void {
     this.#isLeader = this.#replica.isLeader
     const now = this.#now()
@@ -111,7 +107,7 @@ export class LockWaits implements LockListener {
     }
   }
 
-  /** Has expire what nobody renewed, and lets go of who waits no more. */
+  /** Drops expired requests and proposes the expiry of entries that were not renewed. */
   tick(): void {
     const now = this.#now()
     if (this.#count > 0) this.#dropExpired(now)
@@ -123,7 +119,7 @@ export class LockWaits implements LockListener {
     }
   }
 
-  /** A write of `key` that is made again when nobody guards it, or between two who do. */
+  /** Holds `write` until the current pessimistic lock on `key` is released. */
   waitForUnlock(key: Uint8Array, write: PendingCommand): void {
     if (this.#rejectIfCannotWait(write.responder)) return
     const name = keyText(key)
@@ -134,23 +130,23 @@ export class LockWaits implements LockListener {
   }
 
   /**
-   * Writes that wait for a guard which `command` ends. Right behind it, in the same entry, they
-   * come before whoever is granted it next; see Locks. Else those who guard a key one after the
-   * other would keep them out for ever.
+   * Takes the writes that wait for a pessimistic lock which `command` releases. Proposed right
+   * after it, they run before the next holder; otherwise a series of holders could starve them.
    */
   takeUnblocked(command: Command): readonly PendingCommand[] {
     if (this.#blockedWrites.size === 0) return NO_WRITES
     const ended = keysUnlockedBy(this.#replica.state, command)
     const writes = ended.flatMap((key) => this.#take(keyText(key)))
-    if (writes.length > 0) probe('partition: writes come between two who guard their key')
+    if (writes.length > 0)
+      probe('replication: writes run between two holders of a pessimistic lock')
     return writes
   }
 
-  /** Entries were applied: who was granted its lock, or lost its place, hears of it. */
+  /** Retries unblocked writes and replies to waiters whose entries were granted or removed. */
   onApplied(): void {
     for (const [name, { key }] of this.#blockedWrites) {
       if (this.#replica.state.locks.pessimisticLockOn(key) !== undefined) continue
-      probe('partition: a write waited for a guard')
+      probe('replication: a write resumes after a pessimistic lock')
       for (const { bytes, responder } of this.#take(name)) this.#replica.mutate(bytes, responder)
     }
     if (this.#changedEntries.length === 0) return
@@ -159,14 +155,14 @@ export class LockWaits implements LockListener {
     for (const entry of changedEntries) {
       const responders = this.#grantWaiters.get(entry)
       if (responders === undefined) continue
-      probe('partition: a request waited for a grant')
+      probe('replication: a request waits for a lock grant')
       this.#grantWaiters.delete(entry)
       this.#count -= responders.length
       for (const responder of responders) responder.respond(this.#replyWith(this.#resultOf(entry)))
     }
   }
 
-  /** A request `lock`: requires that the state may be read. */
+  /** Serves a `lock` request. Leadership must have been confirmed. */
   view(body: Uint8Array, responder: Responder): void {
     const name = parse(body, readLockName, responder)
     if (name === undefined) return
@@ -177,7 +173,7 @@ export class LockWaits implements LockListener {
     responder.respond(ok(applied.index, encodeLockView(view)))
   }
 
-  /** A request `await-grant`: requires that the state may be read. */
+  /** Serves an `await-grant` request. Leadership must have been confirmed. */
   awaitGrant(body: Uint8Array, responder: Responder): void {
     const request = parse<LockEntryId>(body, readLockEntryId, responder)
     if (request === undefined) return
@@ -193,16 +189,18 @@ export class LockWaits implements LockListener {
     this.#count++
   }
 
-  /** Whether nobody may wait here now, or not one more; then it was told. */
+  /** Returns true if the request was rejected. */
   #rejectIfCannotWait(responder: Responder): boolean {
-    // What it had to wait for before came when another leads: here it would wait in vain.
+    // Leadership may have changed while the request waited for something else.
     if (!this.#isLeader) {
-      probe('partition: a request comes to wait where nobody leads any more')
+      probe('replication: a lock wait reaches a former leader')
       responder.respond(this.#replica.notLeader())
       return true
     }
     if (this.#count < WAITING_MAX) return false
-    const message = `too many wait for locks of group ${this.#replica.group}`
+    const message =
+      `${WAITING_MAX} requests already wait for locks in ${groupName(this.#replica.group)}, ` +
+      'which is the maximum'
     responder.respond(rejected('overloaded', message, RETRY_LATER))
     return true
   }
@@ -253,7 +251,6 @@ export class LockWaits implements LockListener {
   }
 }
 
-/** Undefined: it is garbled, and the asker was told. */
 function parse<T>(
   body: Uint8Array,
   read: (reader: ByteReader) => T,
@@ -277,23 +274,19 @@ interface Timer {
   dueAt: number
 }
 
-/** A place that was proposed to expire and is still there is proposed again so much later. */
+/** An expiry that has not taken effect is proposed again after this delay. */
 const RETRY_MS = 500
 /**
- * Ticks that come so much later than they should: this process stood still, and heard no renewal
- * that came meanwhile. That time counts for nobody, but for what a tick should have taken: else a
- * leader that is always late would let nothing expire.
+ * A longer gap between ticks means that the process was paused and could not receive renewals. The
+ * gap counts as one TICK_MS, not as zero, so that locks still expire on a slow leader.
  */
 const GAP_MS_MIN = 300
 const TICK_MS = 100
 
-/**
- * A leader's timers, one for each place at a lock of its group, by the monotonic clock: it runs for
- * the place's ttl from the moment the leader saw it taken, renewed or granted.
- */
+/** One timer per lock queue entry. It restarts when the entry is created, renewed or granted. */
 export class LockTimers {
   readonly #timers = new Map<LockEntry, Timer>()
-  /** No timer is due before. */
+  /** No timer is due before this time. */
   #earliest = Number.POSITIVE_INFINITY
   #tickedAt = Number.POSITIVE_INFINITY
 
@@ -313,7 +306,6 @@ export class LockTimers {
     this.#timers.delete(entry)
   }
 
-  /** From now on `due` is called again: what was before it is no gap. */
   reset(now: number): void {
     this.#timers.clear()
     this.#earliest = Number.POSITIVE_INFINITY
@@ -325,7 +317,7 @@ export class LockTimers {
     return Math.max(0, Math.ceil(dueAt - now))
   }
 
-  /** Places whose time is over, as many as one command may be about. Call it at each tick. */
+  /** Returns as many expired entries as fit into one command. Call at every tick. */
   takeDue(now: number): readonly LockExpiry[] {
     this.#skipGap(now)
     if (now < this.#earliest) return []
@@ -347,7 +339,7 @@ export class LockTimers {
     const gap = now - this.#tickedAt
     this.#tickedAt = now
     if (gap < GAP_MS_MIN || this.#timers.size === 0) return
-    probe('partition: timers of locks stood still with their leader')
+    probe('replication: lock timers are extended after a pause')
     for (const timer of this.#timers.values()) timer.dueAt += gap - TICK_MS
     this.#earliest += gap - TICK_MS
   }

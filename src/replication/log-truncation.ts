@@ -7,45 +7,40 @@ import type { ReplicaHost } from './replica-host.ts'
 
 export interface TruncationOptions {
   readonly fatal: (fault: Error) => void
-  /** Whether there is a link to `node`: a follower that is away does not hold the log back. */
+  /** A disconnected follower does not hold back truncation. */
   readonly isLinked: (node: NodeId) => boolean
   readonly logEntriesKept: number
   readonly logBytesMax: number
 }
 
-/** So many times its bound the log may get for the sake of states that travel. */
+/** Snapshot transfers may pin the log until it reaches this multiple of its size limit. */
 const PINNED_FACTOR_MAX = 2
-/** The newest segments with this share of the bound keep what followers may still ask for. */
+/** Entries for lagging followers are kept in the newest segments, up to this part of the limit. */
 const RETAINED_RATIO = 0.5
 /**
- * Bytes of old entries that one tick moves to the end of the log: twice what came in since the one
- * before, so that the log shrinks whatever comes, and no more than a turn can bear.
+ * Within these bounds a tick moves twice the bytes written since the last tick, so that the log
+ * shrinks under any load without blocking the event loop.
  */
 const MOVED_BYTES_MIN = 256 * 1024
 const MOVED_BYTES_MAX = 2 * 1024 * 1024
-/** On a full disk, where what was moved has to give back its room before more is. */
+/** A full disk must regain the space of moved entries before more are moved. */
 const MOVED_BYTES_FULL = 64 * 1024
 
 /**
- * Keeps the log within its bound, whatever single groups do: drops what is durable in the state,
- * and moves on what stands in the way and cannot be dropped (docs/decisions/0032, 0071).
+ * Keeps the log within `logBytesMax` by dropping flushed entries. All groups share the segments, so
+ * one group without a majority could pin them all with entries that it cannot apply. Such entries
+ * are moved to the end of the log, a few at a time.
  */
 export class LogTruncator {
-  /** Bytes of entries that were written once more. */
   movedBytes = 0
   readonly #host: ReplicaHost
   readonly #durableIndex: (group: GroupId) => Index
   readonly #options: TruncationOptions
-  /**
-   * States that travel to other nodes, by transfer: who gets them needs what follows their marks.
-   */
+  /** The snapshot indexes of outgoing transfers, by transfer id. */
   readonly #pins = new Map<number, { readonly group: GroupId; readonly index: Index }>()
-  /** The last drop left the log over its bound. */
   #isOverLimit = false
-  /** What the log had written at the last tick, and what of it was moved. */
   #bytesAtLastTick = 0
 
-  /** `durableIndex` is what the state on the disk stands at. */
   constructor(
     host: ReplicaHost,
     durableIndex: (group: GroupId) => Index,
@@ -56,10 +51,7 @@ export class LogTruncator {
     this.#options = options
   }
 
-  /**
-   * What follows `index` stays until `release`: a state that travels for longer than the log keeps
-   * would else never arrive.
-   */
+  /** Keeps the entries after `index`, or a slow snapshot would be outdated when it arrives. */
   pin(transfer: number, group: GroupId, index: Index): void {
     this.#pins.set(transfer, { group, index })
   }
@@ -68,21 +60,21 @@ export class LogTruncator {
     this.#pins.delete(transfer)
   }
 
-  /** Drops what may be dropped. Call it when more became durable. */
+  /** Call after each flush. */
   truncate(): void {
     const { log } = this.#host
     this.#isOverLimit = log.bytes >= this.#bytesMax
-    if (this.#isOverLimit) probe('partition: the log is over its bound')
+    if (this.#isOverLimit) probe('replication: the log exceeds its size limit')
     const old = log.oldEntries(this.#retainedBytes)
     let dropped = false
     for (const replica of this.#host.replicas()) {
       if (this.#compact(replica, old.get(replica.group) ?? 0)) dropped = true
     }
-    // Segments go once the marks are durable; on a calm node nothing else would make them so.
+    // Segments are deleted only after a sync, which might never come on an idle node.
     if (dropped) this.#commit(log)
   }
 
-  /** Moves some of what could not be dropped. Call it a few times a second. */
+  /** Moves some of the entries that could not be dropped. Call a few times a second. */
   tick(): void {
     const { log } = this.#host
     const incomingBytes = log.bytesWritten - this.#bytesAtLastTick
@@ -94,14 +86,14 @@ export class LogTruncator {
       : Math.min(MOVED_BYTES_MAX, Math.max(MOVED_BYTES_MIN, 2 * incomingBytes))
     const moved = log.moveOldest(this.#retainedBytes, budget)
     if (moved === 0) return
-    probe('partition: moves entries that hold the log')
+    probe('replication: entries are moved out of an old segment')
     this.movedBytes += moved
-    // Or it would count as what came in.
+    // Moved bytes must not count as incoming at the next tick.
     this.#bytesAtLastTick += moved
     this.#commit(log)
   }
 
-  /** A disk that has little room keeps nothing for followers that lag. */
+  /** A node that is low on disk space keeps no entries for lagging followers. */
   get #bytesMax(): number {
     return this.#host.diskSpace.level === 'ok' ? this.#options.logBytesMax : 0
   }
@@ -111,8 +103,9 @@ export class LogTruncator {
   }
 
   /**
-   * Keeps some entries for followers that lag a little, unless they are in `old` segments, and all
-   * that a linked follower still needs, unless the log is over its bound too.
+   * Keeps the last `logEntriesKept` entries, so that a short outage needs no snapshot, but not
+   * those in old segments (up to index `old`). Entries that a connected follower lacks are kept
+   * even there, unless the log is over its limit.
    */
   #compact(replica: Replica, old: Index): boolean {
     const { raft, group } = replica
@@ -140,7 +133,7 @@ export class LogTruncator {
     return from
   }
 
-  /** The first index that a linked follower of ours does not have yet. */
+  /** The lowest index that a connected follower still needs. */
   #firstNeededIndex(replica: Replica): Index {
     if (!replica.isLeader) return Number.POSITIVE_INFINITY
     let from = Number.POSITIVE_INFINITY

@@ -13,7 +13,7 @@ import type { IntentResolver } from './intent-waits.ts'
 import type { PendingRead } from './read-index.ts'
 import type { Replica } from './replica.ts'
 
-/** What a replica needs of the node around it. */
+/** What a replica needs from its host. */
 export interface ReplicaDeps {
   readonly clock: Clock
   readonly trusted: TrustedClock
@@ -23,31 +23,26 @@ export interface ReplicaDeps {
   readonly counts: HostCounts
   /** Queues a message for the end of this turn. */
   send(node: NodeId, group: GroupId, message: Message): void
-  /** `replica` has work for the end of this turn. */
+  /** Schedules `replica.advance` for the end of this turn. */
   markDirty(replica: Replica): void
-  /**
-   * Entries, hard state or a reset went to the log: call `replica.persisted` once they are synced.
-   */
+  /** Syncs the log at the end of this turn, then calls `replica.onPersisted`. */
   persist(replica: Replica, batch: PersistBatch): void
   snapshotsNeeded(replica: Replica, to: readonly ReplicaId[]): void
-  /** These entries were applied, in this order: for whoever watches from outside. */
   onApplied(replica: Replica, entries: readonly Entry[]): void
-  /** Why the cluster is too old for `operation`, or not ready for it; undefined: it may run. */
+  /** Returns the reason if the cluster's version or nodes do not allow `operation` yet. */
   checkOperation(operation: Operation): string | undefined
-  /** The newest formats that all nodes know. */
+  /** The newest format version that all nodes support. */
   clusterVersion(): number
-  /** An entry with so many commands was proposed. */
   onProposed(commands: number): void
   readonly resolver: IntentResolver
-  /** A transaction whose anchor `replica` leads: `asker` is told what becomes of it. */
+  /** Starts the two-phase commit of a transaction whose anchor `replica` leads. */
   coordinate(replica: Replica, command: Transact, responder: Responder): void
-  /** A strong read of `key`, from its beginning. */
   readStrong(replica: Replica, key: Uint8Array, responder: Responder): void
-  /** We lead this group in a new term, or lead it no longer. */
+  /** Called when `replica` becomes leader in a new term or stops leading. */
   onLeadershipChanged(replica: Replica): void
 }
 
-/** What one Ready still owes when its records are durable. */
+/** What one Ready wrote to the log, and the messages to send once that is durable. */
 export interface PersistBatch {
   readonly hardState: Ready['hardState']
   readonly index: Index
@@ -55,63 +50,44 @@ export interface PersistBatch {
   readonly messages: Message[]
 }
 
-/** How a replica comes to its node or leaves it, besides being opened there. */
-export type ReplicaEvent =
-  /** The first part of a state arrives. */
-  | 'receive'
-  /** All of it is here, and takes the place of what was there. */
-  | 'install'
-  | 'leave'
+/** A snapshot starts to arrive, a snapshot is installed, or the replica leaves the node. */
+export type ReplicaEvent = 'receive' | 'install' | 'leave'
 
-/**
- * Somebody who is shown what the replicas of a host do, as they do it, and changes nothing: the
- * oracles of the simulation.
- */
+/** Hooks for the simulator's invariant checks. An observer must not change anything. */
 export interface ReplicaObserver {
-  /** `replica` was opened, from the disk or new. */
   onOpened(replica: Replica): void
-  /** `replica` is about to take that step. */
+  /** Called before the event takes effect. */
   onEvent(replica: Replica, event: ReplicaEvent): void
-  /** `replica` is about to obey `ready`: nothing of it has happened yet. */
+  /** Called before any part of `ready` is handled. */
   onReady(replica: Replica, ready: Ready): void
-  /** A strong read of `replica` came; what is returned takes its place. */
+  /** Called when a strong read arrives. */
   wrapRead(replica: Replica, read: PendingRead): PendingRead
-  /** How replicas ask what became of transactions; what is returned takes its place. */
   wrapResolver(resolver: IntentResolver): IntentResolver
-  /** `replica` tells the leader that `asked` names that it still follows it. */
+  /** Called when `replica` confirms that it still follows the leader in `request`. */
   onConfirm(replica: Replica, request: ConfirmGroup): void
-  /** `message` leaves for another node. */
   onSend(group: GroupId, message: Message): void
-  /** `replica` ran `entry` just now, and its commands were answered so, in their order. */
+  /** Called after each command entry, with one result per command. */
   onExecuted(replica: Replica, entry: Entry, results: readonly ApplyResult[]): void
-  /** These entries were applied, in this order. */
+  /** Called after each batch of applied entries. */
   onApplied(replica: Replica, entries: readonly Entry[]): void
 }
 
-/**
- * What happened at the replicas of a node since it started; for whoever watches. Replicas come and
- * go, and snapshots replace their states: what only grows is counted here, never in them.
- */
+/** Counters since the node started. They live here because replicas and states get replaced. */
 export class HostCounts {
-  /** Votes a replica here gave itself: each is an election it called. */
+  /** Elections that local replicas started. */
   elections = 0
-  /** Times a replica here began to lead, or led no longer. */
   leadershipsWon = 0
   leadershipsLost = 0
-  /** Entries that leaders here proposed, by the commands each carried. */
+  /** Commands per proposed entry. */
   readonly entryCommands = new Histogram(BATCH_SIZES)
   entriesApplied = 0
-  /** Keys that replicas here removed because their ttl was over. */
   keysExpired = 0
-  /** Locks that leaders here granted. */
+  /** Only leaders count lock grants and expirations. */
   lockGrants = 0
-  /** Holders and waiters of locks that leaders here saw expire. */
   lockExpirations = 0
-  /** From handing records to the log to their being durable, in ms. */
+  /** The time from a log commit to the end of its sync, in ms. */
   readonly persist = new Histogram()
-  /** The last of these. */
   readonly persistSpans = new RecentSpans()
-  /** When each group that is led here was taken over. */
   readonly leaderSince = new Map<GroupId, number>()
 
   onPersisted(startedAt: number, now: number): void {
@@ -120,7 +96,7 @@ export class HostCounts {
   }
 
   onLeadershipChanged(group: GroupId, isLeader: boolean, now: number): void {
-    // A new term of our own ends the one before.
+    // Re-election in a new term also ends the previous leadership.
     if (this.leaderSince.delete(group)) this.leadershipsLost++
     if (!isLeader) return
     this.leadershipsWon++

@@ -12,14 +12,14 @@ export interface ReadIndexDeps {
 interface IndexedRead {
   readonly index: Index
   readonly read: PendingRead
-  /** That were asked for it in vain. */
+  /** The number of rounds that have timed out for this read. */
   rounds: number
 }
 
 interface GroupRound {
   readonly replica: Replica
   readonly term: Term
-  /** At which node which replica was asked: members may change before they answer. */
+  /** The replica queried on each node. Membership may change before the replies arrive. */
   readonly requested: Map<NodeId, ReplicaId>
   readonly acks: Set<ReplicaId>
   waits: IndexedRead[]
@@ -30,26 +30,24 @@ interface Round {
   readonly groups: Map<GroupId, GroupRound>
 }
 
-/** A round whose answers are this late is asked anew: its frames may be lost. */
+/** An older round is repeated, since its frames may have been lost. */
 const ROUND_AGE_MS_MAX = 300
-/** After so many in vain a majority may be lost: who asked should hear that in his time. */
+/** A read fails after this many rounds, so that the caller has time to try another node. */
 const ROUNDS_MAX = 2
 
 /**
- * ReadIndex (Raft thesis §6.4) for all groups of a node at once: all strong reads of a turn, of
- * whichever groups, share one numbered round, and each peer gets one question. A peer answers which
- * of the groups it cannot confirm; those do not count. Round numbers are never reused within a life
- * and travel with the boot nonce, so a late answer confirms nothing it was not asked (etcd#20418).
+ * ReadIndex (Raft thesis, section 6.4) for all groups of a node. The strong reads of a turn share
+ * one round with one frame per peer; a round per group would make reads as costly as writes. Round
+ * numbers are unique per process and are sent with the boot nonce, so a late reply cannot confirm
+ * another round (etcd#20418).
  */
 export class ReadIndex {
   readonly #deps: ReadIndexDeps
-  /** From asking to the last group's quorum, in ms: one for each round that nothing was lost of. */
+  /** The duration of each completed round, in ms. */
   readonly latency = new Histogram()
-  /** The last of these, each up to every answer. */
+  /** Recent intervals from the start of a round to a reply. */
   readonly spans = new RecentSpans()
-  /** Rounds asked. */
   rounds = 0
-  /** Rounds whose answers were late, so that it was asked again. */
   retried = 0
   #nextRound = new Map<GroupId, GroupRound>()
   readonly #inFlight = new Map<number, Round>()
@@ -59,10 +57,6 @@ export class ReadIndex {
     this.#deps = deps
   }
 
-  /**
-   * Runs `read` when it is certain that `replica` led its group at some moment after this call and
-   * everything committed before the call is applied; fails it if it stops leading first.
-   */
   request(replica: Replica, read: PendingRead): void {
     const { raft } = replica
     const { group } = replica
@@ -82,7 +76,7 @@ export class ReadIndex {
     return this.#nextRound.size > 0
   }
 
-  /** Ends a turn: starts a round for the reads that came in it. */
+  /** Starts one round for the reads that arrived in this turn. */
   endTurn(now: number): void {
     if (this.#nextRound.size === 0) return
     const groups = this.#nextRound
@@ -102,11 +96,11 @@ export class ReadIndex {
     for (const [node, parts] of requested) this.#deps.sendConfirm(node, round, parts)
   }
 
-  /** `failed`: the groups of the round that `node` did not confirm. */
+  /** `failed` lists the groups that `node` did not confirm. */
   onReply(node: NodeId, round: number, failed: ReadonlySet<GroupId>, now: number): void {
     const open = this.#inFlight.get(round)
     if (open === undefined) return
-    // Before anybody is answered who would ask for it.
+    // Recorded before the reads are answered, because the request log looks the span up then.
     this.spans.record(open.startedAt, now)
     for (const [group, part] of open.groups) {
       if (failed.has(group)) continue
@@ -119,10 +113,7 @@ export class ReadIndex {
     this.latency.observe(now - open.startedAt)
   }
 
-  /**
-   * Lets go of reads nobody waits for, and asks again for what was asked too long ago. Call it a
-   * few times a second.
-   */
+  /** Drops expired reads and repeats rounds that timed out. Call a few times a second. */
   tick(now: number): void {
     dropExpired(this.#nextRound, now)
     for (const [round, { groups }] of this.#inFlight) {
@@ -133,12 +124,12 @@ export class ReadIndex {
       if (now - open.startedAt < ROUND_AGE_MS_MAX) break
       this.#inFlight.delete(round)
       this.retried++
-      probe('partition: a round of reads is asked anew')
+      probe('replication: a ReadIndex round is repeated')
       for (const part of open.groups.values()) this.#requeue(part)
     }
   }
 
-  /** `replica` leads in another term now, or not at all: its reads fail here. */
+  /** Fails the reads of a term in which `replica` no longer leads. */
   onLeadershipChanged(replica: Replica): void {
     const { group } = replica
     const { role, term } = replica.raft.status
@@ -154,7 +145,7 @@ export class ReadIndex {
       if (!isStale(part)) continue
       open.groups.delete(group)
       if (open.groups.size === 0) this.#inFlight.delete(round)
-      probe('partition: a leader falls while its reads are confirmed')
+      probe('replication: a leader steps down during a ReadIndex round')
       failAll(part)
     }
   }
@@ -175,7 +166,7 @@ export class ReadIndex {
     const queued = this.#nextRound.get(group)
     part.waits = part.waits.filter((wait) => {
       if (++wait.rounds < ROUNDS_MAX) return true
-      probe('partition: a read is given back, for nobody confirms it')
+      probe('replication: a read fails because no majority confirms it')
       wait.read.fail()
       return false
     })
@@ -215,20 +206,17 @@ function dropExpired(groups: Map<GroupId, GroupRound>, now: number): void {
   }
 }
 
-/**
- * Whether `replica`, asked by a leader of `asked.term`, still follows that term (or none newer).
- */
+/** Whether the replica is the addressee and is still in the leader's term. */
 export function followsLeader({ id, raft }: Replica, requested: ConfirmGroup): boolean {
   return id === requested.to && raft.currentTerm === requested.term
 }
 
-/** A read that waits for a moment when it may look at the state. */
+/** A read that waits until the state is known to be current. */
 export interface PendingRead {
-  /** That moment is now. */
   run(): void
-  /** It will not come here. */
+  /** Called instead of `run` if this replica cannot serve the read. */
   fail(): void
-  /** See Asker: neither of the two needs to be called then. */
+  /** See `Responder.isExpired`. An expired read may be dropped without `run` or `fail`. */
   isExpired(now: number): boolean
 }
 
@@ -237,14 +225,13 @@ interface ApplyWait {
   readonly read: PendingRead
 }
 
-/** What waits at a replica for its state to come as far as was promised. */
+/** The reads of one replica that wait for an entry to be committed or applied. */
 export class ApplyWaits {
   /** In ascending order of index. */
   #awaitingApply: ApplyWait[] = []
-  /** Strong reads that came before the leader committed an entry of its own term. */
   #awaitingCommit: PendingRead[] = []
 
-  /** Runs `read` once everything up to `index` is applied. Requires: it is not yet. */
+  /** Runs `read` once `index` is applied. The index must not be applied yet. */
   untilApplied(index: Index, read: PendingRead): void {
     let at = this.#awaitingApply.length
     while (at > 0 && (this.#awaitingApply[at - 1]?.index ?? 0) > index) at--
@@ -252,15 +239,13 @@ export class ApplyWaits {
   }
 
   /**
-   * Runs `read` once this leader has committed an entry of its own term, so that its commit index
-   * is the group's (design §5 rule 4), or fails it when it stops leading before. Requires: it has
-   * not yet.
+   * Holds `read` until the leader commits an entry of its own term. Before that, its commit index
+   * may be lower than the group's.
    */
   untilCommitted(read: PendingRead): void {
     this.#awaitingCommit.push(read)
   }
 
-  /** Lets go of those nobody waits for any more. Call it a few times a second. */
   dropExpired(now: number): void {
     if (this.#awaitingApply.length > 0) {
       this.#awaitingApply = this.#awaitingApply.filter(({ read }) => !read.isExpired(now))
@@ -269,7 +254,6 @@ export class ApplyWaits {
       this.#awaitingCommit = this.#awaitingCommit.filter((read) => !read.isExpired(now))
   }
 
-  /** Everything up to `index` is applied. */
   onApplied(index: Index): void {
     let count = 0
     while (count < this.#awaitingApply.length && (this.#awaitingApply[count]?.index ?? 0) <= index)
@@ -277,18 +261,17 @@ export class ApplyWaits {
     if (count > 0) for (const { read } of this.#awaitingApply.splice(0, count)) read.run()
   }
 
-  /** Nothing more will be applied here. */
   failAll(): void {
     this.releaseCommitWaiters(false)
     for (const { read } of this.#awaitingApply.splice(0)) read.fail()
   }
 
-  /** The leader committed in its term, or stopped leading before. */
+  /** Runs the reads if the leader has committed in its term, and fails them otherwise. */
   releaseCommitWaiters(inTerm: boolean): void {
     if (this.#awaitingCommit.length === 0) return
     const reads = this.#awaitingCommit
     this.#awaitingCommit = []
-    probe('partition: reads waited for the first commit of a term')
+    probe('replication: reads wait for the first commit of a term')
     for (const read of reads) {
       if (inTerm) read.run()
       else read.fail()

@@ -15,15 +15,15 @@ import { followsLeader, type PendingRead, ReadIndex } from './read-index.ts'
 import type { Replica } from './replica.ts'
 import { type HistoryLimits, Watches } from './watches.ts'
 
-/** Where a host's frames go; the node gathers them per peer. */
+/** Batches outgoing messages per peer. */
 export interface Outbox {
   raft(node: NodeId, group: GroupId, message: Message): void
   confirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void
-  /** The turn is over: everything queued may leave. */
+  /** Sends everything queued. Called at the end of each turn. */
   flush(): void
 }
 
-/** What is done for transactions beyond one group. */
+/** The node's two-phase commit service. */
 export interface TransactionDeps extends IntentResolver {
   coordinate(replica: Replica, command: Transact, responder: Responder): void
   onLeadershipChanged(replica: Replica): void
@@ -38,27 +38,21 @@ export interface HostOptions {
   readonly diskSpace: DiskSpace
   readonly outbox: Outbox
   readonly snapshotsNeeded: (replica: Replica, to: readonly ReplicaId[]) => void
-  /** The disk refused a write or sync: the process must end (design §6). */
+  /** Stops the node: after a failed write or sync, the contents of the disk are unknown. */
   readonly fatal: (fault: Error) => void
   readonly observer?: ReplicaObserver | undefined
   readonly transactions: TransactionDeps
-  /** See ReplicaShell. */
   readonly checkOperation: ReplicaDeps['checkOperation']
   readonly clusterVersion: ReplicaDeps['clusterVersion']
-  /** Since now the replica of `group` here leads. */
   readonly onElected: (group: GroupId) => void
-  /** Asked in each turn once answers have left: lets in who waited; false: nobody. */
+  /** Admits queued requests after a turn's replies. Returns whether it admitted any. */
   readonly admitQueued: () => boolean
-  /** What watches may look back to. */
   readonly limits: HistoryLimits
-  /** A sync that takes longer ends this node's leaderships; one election timeout. */
+  /** Leaders step down if a sync takes longer than this (one election timeout). */
   readonly syncStallMs: number
 }
 
-/**
- * All replicas of a node: gathers their work in turns, so that one sync and one write serve them
- * all.
- */
+/** All replicas of a node. Batches their work per event-loop turn into one log write and sync. */
 export class ReplicaHost implements ReplicaDeps {
   readonly clock: Clock
   readonly trusted: TrustedClock
@@ -74,11 +68,11 @@ export class ReplicaHost implements ReplicaDeps {
   readonly clusterVersion: ReplicaDeps['clusterVersion']
   readonly #options: HostOptions
   readonly #replicas = new Map<GroupId, Replica>()
-  /** Those that are members no more, until their state is dropped. */
+  /** Removed replicas whose state is still in the store. */
   readonly #retired = new Map<GroupId, Replica>()
   readonly #dirty = new Set<Replica>()
   #batches: { readonly replica: Replica; readonly batch: PersistBatch }[] = []
-  /** When each commit handed to the log and not yet synced was started, oldest first. */
+  /** One element per unfinished log commit, oldest first. */
   readonly #syncStartTimes: number[] = []
   #turnDue = false
   #stopped = false
@@ -118,13 +112,10 @@ export class ReplicaHost implements ReplicaDeps {
     this.markDirty(replica)
   }
 
-  /**
-   * `replica` is no member of its group any more: it does, answers and hears nothing from now on.
-   * Its state stays until `left`. Requires: no snapshot is being put in its place.
-   */
+  /** Stops a replica that was removed from its group. It must not be installing a snapshot. */
   retire(replica: Replica): void {
     this.observer?.onEvent(replica, 'leave')
-    replica.markDamaged('it is no member of its group any more')
+    replica.markDamaged('the replica was removed from its partition')
     replica.advance()
     replica.waits.failAll()
     this.#dirty.delete(replica)
@@ -133,17 +124,16 @@ export class ReplicaHost implements ReplicaDeps {
     this.watches.onClosed(replica)
   }
 
-  /** The state of a retired replica is about to be dropped. */
+  /** Call before the state of a retired replica is dropped. */
   forgetRetired(group: GroupId): void {
     this.#retired.delete(group)
   }
 
-  /** The replica whose state the store has: one that leaves, too. */
   getIncludingRetired(group: GroupId): Replica | undefined {
     return this.#replicas.get(group) ?? this.#retired.get(group)
   }
 
-  /** How long the oldest outstanding sync has taken, in ms; 0: none is. */
+  /** The age of the oldest unfinished sync, or 0 if there is none. */
   get syncAgeMs(): number {
     const oldest = this.#syncStartTimes[0]
     return oldest === undefined ? 0 : this.clock.monotonic() - oldest
@@ -157,11 +147,11 @@ export class ReplicaHost implements ReplicaDeps {
       replica.waits.dropExpired(now)
       replica.intentWaits.tick()
       replica.lockWaits.tick()
-      // A leader on a hung disk would keep its followers waiting (hashicorp/raft#503); a follower
-      // on one must not campaign, for it cannot keep the vote it would give itself.
+      // A leader on a hung disk would block its group (hashicorp/raft#503). A follower on a hung
+      // disk must not campaign, because it cannot persist its own vote.
       if (!stalled) replica.tick()
       else if (replica.isLeader) {
-        probe('partition: a leader steps down from a disk that hangs')
+        probe('replication: a leader steps down because its disk hangs')
         replica.stepDown()
       }
     }
@@ -170,7 +160,6 @@ export class ReplicaHost implements ReplicaDeps {
     this.#scheduleTurn()
   }
 
-  /** A strong read of `replica`: run at a moment when its state may be read, else failed. */
   read(replica: Replica, request: PendingRead): void {
     const read = this.observer?.wrapRead(replica, request) ?? request
     const { isLeader, transferring, committedInTerm } = replica.raft
@@ -190,7 +179,7 @@ export class ReplicaHost implements ReplicaDeps {
     this.#scheduleTurn()
   }
 
-  /** Whether the replica that is asked still follows who asks. */
+  /** The follower's side of ReadIndex: whether the local replica still follows the sender. */
   confirmLeader(request: ConfirmGroup): boolean {
     const replica = this.#replicas.get(request.group)
     if (replica === undefined || !followsLeader(replica, request)) return false
@@ -203,14 +192,14 @@ export class ReplicaHost implements ReplicaDeps {
     this.#scheduleTurn()
   }
 
-  /** The process of `node` is gone for sure: what it led needs a leader at once (design §5). */
+  /** The process of `node` has exited, so its groups need not wait for the election timeout. */
   leaderGone(node: NodeId): void {
     for (const replica of this.#replicas.values()) {
       if (replica.leaderNode === node) replica.leaderGone()
     }
   }
 
-  /** Whether the node has ended: nothing may be begun any more. */
+  /** No new work may start once the node has stopped. */
   get isStopped(): boolean {
     return this.#stopped
   }
@@ -219,7 +208,7 @@ export class ReplicaHost implements ReplicaDeps {
     this.#stopped = true
   }
 
-  // What replicas ask of their host.
+  // The following methods implement ReplicaDeps.
 
   send(node: NodeId, group: GroupId, message: Message): void {
     this.observer?.onSend(group, message)
@@ -262,7 +251,6 @@ export class ReplicaHost implements ReplicaDeps {
     this.#options.transactions.coordinate(replica, command, responder)
   }
 
-  /** A strong read of `key`, from its beginning. */
   readStrong(replica: Replica, key: Uint8Array, responder: Responder): void {
     this.read(replica, {
       run: () => replica.answerRead(key, responder),
@@ -308,7 +296,7 @@ export class ReplicaHost implements ReplicaDeps {
       for (const { replica, batch } of batches) {
         if (this.#replicas.get(replica.group) === replica) replica.onPersisted(batch)
       }
-      // What waited for the disk leaves with the turn, also where nobody has more to do.
+      // The outbox must be flushed even if no replica has more work.
       this.#scheduleTurn()
     })
   }

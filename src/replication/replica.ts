@@ -2,6 +2,7 @@ import { assert } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { Placement } from '../protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
+import { groupName } from '../protocol/ids.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, Term } from '../raft/types.ts'
 import { encodeBody } from '../state/log-entry.ts'
@@ -27,12 +28,12 @@ import type { PersistBatch, ReplicaDeps } from './ports.ts'
 import { Gathering, Pending } from './proposals.ts'
 import { ApplyWaits, type PendingRead } from './read-index.ts'
 
-/** An entry carries at most this much, unless one command alone is larger. */
+/** A proposal is submitted before the end of the turn once it reaches this size. */
 const ENTRY_BYTES_MAX = 512 * 1024
 
 /**
- * One replica of one group: obeys its Raft in the order Ready demands, applies what is committed,
- * and answers those who wait. Synchronous; the host ends its turns.
+ * One replica of one group: proposes commands, handles Raft's Ready, applies committed entries and
+ * sends the replies. All methods are synchronous; the host calls `advance` to end a turn.
  */
 export class Replica {
   readonly group: GroupId
@@ -54,7 +55,7 @@ export class Replica {
   #lastLeaderTerm: Term = 0
   #hasSeenLeader = false
   #damage: string | undefined
-  /** While a received snapshot takes the state's place, committed entries wait here. */
+  /** Committed entries wait here while a snapshot is being installed. */
   #installing: Entry[] | undefined
 
   constructor(
@@ -77,25 +78,21 @@ export class Replica {
     this.lockWaits.attach(state)
   }
 
-  /**
-   * Whether there is a state to read: one that is damaged, not there yet or about to go is none.
-   */
   get isReadable(): boolean {
     const { damage, installing, state } = this
     return damage === undefined && !installing && state.applied.index > 0
   }
 
-  /** Whether this group has had a leader that we know of since start. */
   get hasSeenLeader(): boolean {
     return this.#hasSeenLeader
   }
 
-  /** Why this replica no longer serves: its state cannot be trusted. */
+  /** The reason why this replica has stopped serving, if it has. */
   get damage(): string | undefined {
     return this.#damage
   }
 
-  /** Serves and leads no more in this life; goes on to vote and to keep the log for the others. */
+  /** Stops serving and leading until restart. The replica still votes and stores entries. */
   markDamaged(reason: string): void {
     this.#damage ??= reason
     this.stepDown()
@@ -111,7 +108,6 @@ export class Replica {
     return this.raft.isLeader
   }
 
-  /** The node that leads, as far as known here. */
   get leaderNode(): NodeId | undefined {
     const { leader } = this.raft
     return leader === 0 ? undefined : this.nodeOf(leader)
@@ -123,7 +119,7 @@ export class Replica {
 
   tick(): void {
     if (this.#damage !== undefined) {
-      // Without ticks it never campaigns; a transfer can still make it leader for a moment.
+      // Without ticks the replica never campaigns, but a transfer can briefly make it leader.
       if (this.isLeader) this.stepDown()
       return
     }
@@ -131,7 +127,6 @@ export class Replica {
     this.#afterStep()
   }
 
-  /** The leader's process is gone: see Raft's 'leader-gone'. */
   leaderGone(): void {
     this.raft.step({ type: 'leader-gone' })
     this.#deps.markDirty(this)
@@ -149,9 +144,9 @@ export class Replica {
 
   receive(from: NodeId, message: Message): void {
     if (message.to !== this.id) return
-    // A replica whose state is wrong must not be made leader by a transfer.
+    // A damaged replica must not accept a leadership transfer.
     if (this.#damage !== undefined && message.type === 'timeout-now') return
-    // As if it was lost: the leader goes on without us, as long as a majority has room.
+    // To the leader this looks like a lost message; it continues if a majority has space.
     if (mustDropAppend(this, message, this.#deps.diskSpace)) return
     this.locations.record(message.from, from)
     this.raft.step({ type: 'receive', message })
@@ -167,8 +162,8 @@ export class Replica {
   }
 
   /**
-   * A mutation from a router. Answers when its fate is known or can no longer be learnt; one whose
-   * asker is over by the end of the turn is not proposed.
+   * Adds a command to this turn's proposal. The reply is sent when the command is applied or
+   * rejected, or when a leader change makes its outcome unknown.
    */
   mutate(bytes: Uint8Array, responder: Responder): void {
     if (!this.#mayServe()) {
@@ -179,7 +174,7 @@ export class Replica {
     if (command === undefined) return
     const storedResult = lookupResult(this.state, command)
     if (storedResult !== undefined) {
-      probe('partition: answers a copy from the session')
+      probe('replication: a retry is answered from the session')
       responder.respond(commandReply(this.state.applied.index, storedResult))
       return
     }
@@ -213,30 +208,27 @@ export class Replica {
     this.#deps.markDirty(this)
   }
 
-  /** Again once that is over which stands in the way. */
+  /** Retries the command once `blocker` is gone. */
   #waitFor(blocker: Blocker, bytes: Uint8Array, responder: Responder): void {
     if ('lockedKey' in blocker)
       this.lockWaits.waitForUnlock(blocker.lockedKey, { bytes, responder })
     else this.intentWaits.wait(blocker, responder, () => this.mutate(bytes, responder))
   }
 
-  /** Runs `read` once everything up to `index` is applied. */
   whenApplied(index: Index, read: PendingRead): void {
     if (this.state.applied.index >= index) read.run()
     else this.waits.untilApplied(index, read)
   }
 
-  /** See StrongReads. */
   answerRead(key: Uint8Array, responder: Responder): void {
     this.#leaderReads.answer(key, responder)
   }
 
-  /** A strong read, from its beginning. */
   readStrong(key: Uint8Array, responder: Responder): void {
     this.#deps.readStrong(this, key, responder)
   }
 
-  /** Ends a turn: proposes what was gathered and obeys Raft until it has nothing more to say. */
+  /** Ends a turn: submits the turn's proposal and handles every Ready. */
   advance(): void {
     this.#proposeGathered()
     this.#proposeTick()
@@ -253,13 +245,13 @@ export class Replica {
     return this.#installing !== undefined
   }
 
-  /** Committed entries are held back until `finishInstall`; reads go on with the old state. */
+  /** Committed entries are deferred until `finishInstall`. */
   beginInstall(): void {
-    assert(this.#installing === undefined, 'two snapshots at once')
+    assert(this.#installing === undefined, 'a snapshot is already being installed')
     this.#installing = []
   }
 
-  /** The state is now `state`, from the snapshot that Raft hears of by `received`. */
+  /** Switches to the state of the received snapshot and applies the deferred entries. */
   finishInstall(
     state: StateMachine,
     received: Extract<Input, { readonly type: 'snapshot-received' }>
@@ -279,16 +271,15 @@ export class Replica {
     this.#deps.markDirty(this)
   }
 
-  /** Whether strong requests may be served by this replica now. */
   #mayServe(): boolean {
     const { isLeader, transferring } = this.raft
     return isLeader && !transferring && this.#damage === undefined
   }
 
-  /** That we do not lead, and who may. */
+  /** A `not_leader` rejection that names the leader, if known. */
   notLeader(): ReplyContent {
     const leader = this.isLeader ? '' : (this.leaderNode ?? '')
-    return rejected('not_leader', `this node does not lead group ${this.group}`, { leader })
+    return rejected('not_leader', `this node does not lead ${groupName(this.group)}`, { leader })
   }
 
   #proposeGathered(): void {
@@ -300,7 +291,9 @@ export class Replica {
           this.#waitFor(blocker, command, responder)
         ),
       lost: () =>
-        taken.answerAll(unknown(`the leader of group ${this.group} stepped down before it knew`))
+        taken.answerAll(
+          unknown(`${groupName(this.group)} changed its leader before the write was confirmed`)
+        )
     }
     this.#propose(taken.commands, waiting, (answer) => taken.answerAll(answer))
   }
@@ -322,7 +315,7 @@ export class Replica {
     const clusterVersion = this.#deps.clusterVersion()
     const proposed = this.raft.propose(encodeBody(this.clock.now(), commands, clusterVersion))
     if (!proposed.accepted) {
-      const full = `group ${this.group} has too much uncommitted`
+      const full = `${groupName(this.group)} has too many uncommitted writes`
       const overloaded = proposed.reason === 'overloaded'
       const more = { waitMs: 100, applied: this.state.applied.index }
       refused(overloaded ? rejected('overloaded', full, more) : this.notLeader())
@@ -353,7 +346,7 @@ export class Replica {
 
   #apply(entries: readonly Entry[]): void {
     if (this.#installing !== undefined) {
-      probe('partition: entries are committed while a snapshot is put in')
+      probe('replication: entries are committed during a snapshot install')
       this.#installing.push(...entries)
       return
     }
@@ -379,12 +372,12 @@ export class Replica {
     this.waits.onApplied(this.state.applied.index)
   }
 
-  /** The term we lead in; 0: we do not. */
+  /** The current term if this replica leads, otherwise 0. */
   get #leaderTerm(): Term {
     return this.raft.isLeader ? this.raft.currentTerm : 0
   }
 
-  /** Raft took an input: the end of the turn is for those to whom it meant something. */
+  /** Schedules `advance` only if the last Raft input left work to do. */
   #afterStep(): void {
     const hasChanged =
       this.#leaderTerm !== this.#lastLeaderTerm || (!this.#hasSeenLeader && this.raft.leader !== 0)
@@ -396,7 +389,7 @@ export class Replica {
     const term = this.#leaderTerm
     if (term === this.#lastLeaderTerm) return
     this.#lastLeaderTerm = term
-    // Whatever an earlier term of ours appended, its fate is decided by another leader now.
+    // A later leader may still commit the appended entries: their outcome is unknown, not failed.
     this.#pending.loseAll()
     this.waits.releaseCommitWaiters(false)
     this.intentWaits.rejectAll(this.notLeader())
@@ -412,13 +405,11 @@ export class Replica {
 
 const NONE: readonly Message[] = []
 
-/** What one replica handed to the log and is not durable yet, oldest first. */
+/** The batches that one replica wrote to the log and that are not durable yet, oldest first. */
 export class UnsyncedBatches {
   readonly #batches: PersistBatch[] = []
 
-  /**
-   * What `ready` has to be made durable, with the messages that wait for it; undefined: nothing.
-   */
+  /** Returns undefined if `ready` has nothing to persist. */
   add({ reset, entries, hardState, messagesAfterPersist }: Ready): PersistBatch | undefined {
     if (reset === undefined && entries.length === 0 && hardState === undefined) return undefined
     const last = entries[entries.length - 1] ?? reset
@@ -433,8 +424,8 @@ export class UnsyncedBatches {
   }
 
   /**
-   * Those of `messages` that may leave now. They may promise what an earlier batch still carries:
-   * then they leave after the last of those.
+   * Attaches `messages` to the newest unsynced batch, because they may acknowledge its contents. If
+   * every batch is synced, returns them for immediate sending.
    */
   deferUntilSynced(messages: readonly Message[]): readonly Message[] {
     const last = this.#batches[this.#batches.length - 1]
@@ -443,18 +434,17 @@ export class UnsyncedBatches {
     return NONE
   }
 
-  /** Batches become durable in the order they were made. */
   onSynced(batch: PersistBatch): void {
     const first = this.#batches.shift()
     assert(first === batch, 'a batch was synced before an earlier one')
   }
 }
 
-/** Digests are kept at every such index, so that replicas under load can be compared, too. */
+/** Digests are kept at fixed indexes, because busy replicas are rarely at the same index. */
 const CHECKPOINT_ENTRIES = 1_000
 const CHECKPOINTS_MAX = 4
 
-/** What a state was at the last few multiples of CHECKPOINT_ENTRIES. */
+/** The state digests at the last few multiples of CHECKPOINT_ENTRIES. */
 export class Checkpoints {
   /** Oldest first. */
   readonly #digests: { readonly index: Index; readonly digest: string }[] = []
@@ -467,7 +457,6 @@ export class Checkpoints {
     return this.#digests.find((checkpoint) => checkpoint.index === index)?.digest
   }
 
-  /** `state` has come to `index`. */
   record(index: Index, state: StateMachine): void {
     if (index % CHECKPOINT_ENTRIES !== 0) return
     this.#digests.push({ index, digest: state.digest() })
@@ -475,7 +464,7 @@ export class Checkpoints {
   }
 }
 
-/** On which nodes the replicas of one group are. */
+/** Maps the replicas of one group to their nodes. */
 export class ReplicaLocations {
   readonly #raft: Raft
   readonly #nodes = new Map<ReplicaId, NodeId>()
@@ -487,19 +476,18 @@ export class ReplicaLocations {
     this.#recordMembers(placement)
   }
 
-  /** Where the group should be, the preferred leader first. */
+  /** The group's desired members according to the cluster map, preferred leader first. */
   get placement(): Placement {
     return this.#placement
   }
 
-  /** The map changed. `self`: the replica here. */
   setPlacement(placement: Placement, self: ReplicaId): void {
     this.#placement = placement
     this.#raft.preferred = isPreferred(placement, self)
     this.#recordMembers(placement)
   }
 
-  /** `replica` wrote from there. */
+  /** Records the sender of a message, which the local configuration may not contain yet. */
   record(replica: ReplicaId, node: NodeId): void {
     if (this.#nodes.get(replica) !== node) this.#nodes.set(replica, node)
   }
@@ -516,7 +504,7 @@ export class ReplicaLocations {
   }
 }
 
-/** The first and those next in line: they should win when the leader is lost. */
+/** The first half of the members should win the election when the leader is lost. */
 export function isPreferred({ members }: Placement, id: ReplicaId): boolean {
   const rank = members.findIndex((member) => member.replica === id)
   return rank >= 0 && rank < Math.ceil(members.length / 2)

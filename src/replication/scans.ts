@@ -21,32 +21,29 @@ import { redirectToLeader } from './follower-reads.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-/** A page that somebody asked for. */
+/** A request for one page. */
 export interface Scan {
   readonly replica: Replica
   readonly request: ScanRequest
   readonly consistency: Consistency
-  /** With `session`: the index that must be applied. */
+  /** The minimum applied index of a `session` scan. */
   readonly index: Index
   readonly responder: Responder
 }
 
-/**
- * Pages that are read from the store at once take up to 1 MiB of memory each, and keep others from
- * its threads: four large ones, or sixteen of which each is over before a thread has changed.
- */
+/** Allows 4 large or 16 small concurrent reads. Each uses a store thread and up to 1 MiB. */
 const READ_COST_MAX = 16
 const LARGE_PAGE_COST = 4
-/** Entries of a small page: where there are many groups, each is called for a few. */
+/** Small pages are common: a scan over many partitions requests a few entries from each. */
 const SMALL_ENTRIES_MAX = 64
 const NO_KEYS: RangePage = { entries: [], next: undefined }
-/** Transactions that one page asks about. */
+/** The limit applies per page. */
 const STATUS_QUERIES_MAX = 64
 
 /**
- * Answers scans of the replicas of a node, a page at a time. All of a page stood in its group at
- * one moment; where that cannot be told of a key, a page ends before it, and the next one, which
- * begins with it, is a read of that key alone.
+ * Serves scans page by page. A page shows its group at a single moment, so it ends before any key
+ * whose value at that moment is uncertain; the next page reads that key alone. A short or empty
+ * page is therefore not the end of a scan: only a missing `next` is.
  */
 export class Scans {
   readonly #host: ReplicaHost
@@ -61,7 +58,6 @@ export class Scans {
     this.#fatal = fatal
   }
 
-  /** Pages that wait to be read. */
   get waiting(): number {
     return this.#waiting.length
   }
@@ -84,13 +80,13 @@ export class Scans {
     } else this.#admit(scan)
   }
 
-  /** From here on any state of the replica is as good, and later ones better. */
+  /** The consistency level is already satisfied, so any later state may be read. */
   #admit(scan: Scan): void {
     if (this.#readCost < READ_COST_MAX || isEmpty(scan)) {
       this.#read(scan)
       return
     }
-    probe('partition: a scan waits for others')
+    probe('replication: a scan is queued')
     this.#waiting.push(scan)
   }
 
@@ -131,8 +127,8 @@ export class Scans {
         return
       }
       if (this.#host.get(replica.group) !== replica) {
-        // Its state may have been dropped while it was read.
-        probe('partition: a replica goes while it is scanned')
+        // The replica was removed, so its state may have been dropped during the read.
+        probe('replication: a replica is removed during a scan')
         responder.respond(redirectToLeader(replica))
         this.#release(cost)
         return
@@ -163,7 +159,7 @@ export class Scans {
     return Math.max(followerReads.stalenessMs(replica), ...passed)
   }
 
-  /** What keys are that transactions will change if they commit, the state does not tell. */
+  /** Ends the page before the first intent whose transaction may have committed. */
   #checkIntents(scan: Scan, point: ReadPoint, page: VisiblePage): void {
     const { request, consistency } = scan
     const span = spanUpTo(page.next, request)
@@ -178,7 +174,7 @@ export class Scans {
       this.#findUncertain(conflicts, (uncertain) => {
         if (uncertain === undefined) this.#respond(scan, point, page)
         else {
-          probe('partition: a scan stops before an intent')
+          probe('replication: a page ends before an intent')
           this.#respond(scan, point, truncateBefore(page, uncertain.key, request))
         }
       })
@@ -186,9 +182,9 @@ export class Scans {
   }
 
   /**
-   * Calls `hear` with the first of `met` whose transaction was not sure to be undecided, or
-   * aborted, after this call; undefined: none. Those were undecided, too, when the page was read:
-   * without them it shows that moment. One that is committed now may have been by then, or not.
+   * Finds the first key whose transaction is not known to be pending or aborted. A pending or
+   * aborted transaction was also uncommitted when the page was read, whereas a committed one may
+   * have committed before or after that moment.
    */
   #findUncertain(
     conflicts: readonly HeldKey[],
@@ -221,15 +217,15 @@ export class Scans {
     else responder.respond(pageReply(point, page))
   }
 
-  /** The first key of the span by itself, which may have to wait for what is said of it. */
+  /** Reads the first key of the span like a strong `get`, which may wait for a transaction. */
   #readOne({ replica, request, responder }: Scan): void {
     if (!replica.isLeader) {
       responder.respond(redirectToLeader(replica))
       return
     }
-    probe('partition: a scan reads one key alone')
+    probe('replication: a scan reads a single key')
     const { reverse, start, end } = request
-    // In reverse the span ends right behind the key.
+    // In a reverse scan, `end` is the key followed by a zero byte.
     const key = reverse ? (end?.subarray(0, -1) ?? start) : start
     this.#host.readStrong(replica, key, {
       respond: (answer) => responder.respond(singleKeyPage(answer, key, request)),
@@ -238,7 +234,7 @@ export class Scans {
   }
 }
 
-/** Its group holds no key: the store has nothing to say. With many partitions most may be so. */
+/** Empty groups need no store read. They are common in a cluster with many partitions. */
 function isEmpty({ replica }: Scan): boolean {
   return replica.state.keyCount === 0
 }
@@ -255,7 +251,6 @@ function pageReply({ applied }: ReadPoint, page: VisiblePage): ReplyContent {
   return ok(applied, encodeScanPage(page))
 }
 
-/** The answer to a read of `key` alone, as a page. */
 function singleKeyPage(answer: ReplyContent, key: Uint8Array, request: ScanRequest): ReplyContent {
   if (answer.outcome !== 'ok') return answer
   const { record, observedExpiry } = decodeRead(answer.body)
@@ -265,29 +260,29 @@ function singleKeyPage(answer: ReplyContent, key: Uint8Array, request: ScanReque
   return { ...answer, body: encodeScanPage(page) }
 }
 
-/** A page as far as one moment of the state alone tells. */
+/** A page before its intents are checked. */
 export interface VisiblePage {
   readonly entries: readonly ScanEntry[]
   readonly next: Uint8Array | undefined
   readonly observedExpiry: ObservedExpiry | undefined
 }
 
-/** What was true of the group when its keys were read. */
+/** The group's state at the moment when a page was read. */
 export interface ReadPoint {
   readonly applied: Index
-  /** Of the state. */
+  /** The time of the last applied entry. */
   readonly time: number
-  /** By the clock of the replica. */
+  /** The group clock, which may be ahead of `time`. */
   readonly now: number
   readonly heldKeys: readonly HeldKey[]
 }
 
-/** Beside keys and values, about what an entry takes. */
+/** The approximate size of an entry without its key and value. */
 const ENTRY_BYTES = 16
 
 /**
- * What of `cut` is shown at `moment`. It ends before a key whose time is over by the clock alone:
- * until an entry says so, only a read of that key alone can tell. An `eventual` one passes it over.
+ * Filters out expired keys and applies the page limits. If a key has expired by the clock but no
+ * entry has recorded that time yet, an `eventual` scan skips it and other scans end before it.
  */
 export function visiblePage(
   rows: RangePage,
@@ -331,17 +326,17 @@ export function visiblePage(
 
 const NO_VALUE = new Uint8Array(0)
 
-/** Where to go on if `key` was not looked at. */
+/** The continuation bound for a next page that starts with `key`. */
 export function boundAt(key: Uint8Array, { reverse }: ScanRequest): Uint8Array {
   return reverse ? keyAfter(key) : key
 }
 
-/** Where to go on if `key` was the last that was looked at. */
+/** The continuation bound for a next page that starts after `key`. */
 export function boundAfter(key: Uint8Array, request: ScanRequest): Uint8Array | undefined {
   return restFrom(request.reverse ? key : keyAfter(key), request)
 }
 
-/** Undefined: nothing of the span is left there. */
+/** Returns undefined if `next` is at the end of the span. */
 function restFrom(
   next: Uint8Array | undefined,
   { start, end, reverse }: ScanRequest
@@ -353,7 +348,7 @@ function restFrom(
   return isRest ? next : undefined
 }
 
-/** What of the span of `request` was looked at by a page that goes on at `next`. */
+/** The span covered by a page whose continuation bound is `next`. */
 export function spanUpTo(
   next: Uint8Array | undefined,
   { start, end, reverse }: ScanRequest
@@ -366,13 +361,11 @@ export function isWithin(key: Uint8Array, { start, end }: KeySpan): boolean {
   return compareBytes(key, start) >= 0 && (end === undefined || compareBytes(key, end) < 0)
 }
 
-/** Whether a page that goes on at `next` has looked at nothing at all. */
 export function madeNoProgress(next: Uint8Array | undefined, request: ScanRequest): boolean {
   const bound = request.reverse ? request.end : request.start
   return next !== undefined && bound !== undefined && equalBytes(next, bound)
 }
 
-/** `page` without `key` and all after it. */
 export function truncateBefore(
   page: VisiblePage,
   key: Uint8Array,

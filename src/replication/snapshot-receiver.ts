@@ -8,38 +8,34 @@ import { IntegrityCheck } from '../state/integrity-check.ts'
 import type { SnapshotWriter } from '../storage/write-back-cache.ts'
 
 export interface ReceiverDeps {
-  /** Every chunk below `next` is kept. */
+  /** Reports that every chunk below `next` is durable. */
   readonly acknowledge: (next: number) => void
-  /** All chunks are kept: the state may take the old one's place. */
+  /** Called when all chunks are durable and the snapshot can be installed. */
   readonly onComplete: () => void
-  /**
-   * The records are not those of one flush: none of them may be used. Nothing is called after it.
-   */
+  /** Called when the snapshot fails verification. No other callback follows. */
   readonly onDamaged: () => void
   readonly onFault: (onFault: Error) => void
 }
 
-/** Collects one snapshot into a generation of its own beside the state in use. */
+/** Writes an incoming snapshot to a new generation, next to the state in use. */
 export class SnapshotReceiver {
   readonly first: SnapshotChunk
   readonly metadata: SnapshotMetadata
-  /** When its sender last said something, on the monotonic clock. */
+  /** Monotonic ms. */
   lastChunkAt = 0
   readonly #writer: SnapshotWriter
   readonly #deps: ReceiverDeps
   #receivedChunks = 0
   #durableChunks = 0
-  /** Of chunks that were taken while others are being written: they go together, in one sync. */
+  /** Entries that arrived during a write. They share the next sync. */
   #buffered: StateEntry[] = []
   #writing = false
   #hasLastChunk = false
   #complete = false
   #ended = false
   readonly #check = new IntegrityCheck()
-  /** Of the entry that came last. */
   #previousKey: Uint8Array | undefined
 
-  /** `mark` is what the first chunk says it stands at. */
   constructor(
     first: SnapshotChunk,
     metadata: SnapshotMetadata,
@@ -56,31 +52,28 @@ export class SnapshotReceiver {
     return this.#complete
   }
 
-  /** Bound to group, replica, term, index and transfer (design §5 rule 6). */
+  /** Whether `chunk` is part of this transfer. Chunks of different transfers must never mix. */
   matches(chunk: SnapshotChunk): boolean {
     const { from, to, term, transfer, metadata } = this.first
     const same = chunk.from === from && chunk.to === to && chunk.term === term
     return same && chunk.transfer === transfer && equalBytes(chunk.metadata, metadata)
   }
 
-  /** Gives up what was collected. Nothing of the shell is called any more. */
+  /** Discards the chunks received so far. */
   abort(): void {
     this.#ended = true
     this.#writer.abort()
   }
 
-  /** Puts what was collected in the place of the state. Requires: complete. */
+  /** Replaces the state with the snapshot, which must be complete. */
   finish(done: Parameters<SnapshotWriter['finish']>[1]): void {
     this.#writer.finish([], done)
   }
 
-  /**
-   * A chunk that is not the next one is asked for again by the acknowledgement. Throws Malformed at
-   * a page that cannot be read.
-   */
+  /** An out-of-order chunk repeats the last acknowledgement. Throws Malformed for a bad page. */
   receive(chunk: SnapshotChunk & { readonly page: Uint8Array }): void {
     if (chunk.sequence !== this.#receivedChunks || this.#complete) {
-      probe('partition: a chunk is not the next one')
+      probe('replication: a snapshot chunk arrives out of order')
       if (!this.#complete) this.#deps.acknowledge(this.#durableChunks)
       return
     }
@@ -121,10 +114,7 @@ export class SnapshotReceiver {
     })
   }
 
-  /**
-   * A sender whose disk rots must not pass it on: what does not add up to its hashes is refused, as
-   * is what stands elsewhere than it was announced for, or cannot be read by this version.
-   */
+  /** Checks key order, hashes and log position, so that a sender's disk damage cannot spread. */
   #verify(entries: readonly StateEntry[], last: boolean): boolean {
     try {
       for (const [key, value] of entries) {

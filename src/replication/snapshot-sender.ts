@@ -2,6 +2,7 @@ import type { Clock, Timers } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import { type DiskFault, diskDamage } from '../platform/disk.ts'
 import type { NodeId, ReplicaId } from '../protocol/ids.ts'
+import { groupName } from '../protocol/ids.ts'
 import {
   encodeSnapshotChunk,
   encodeStatePage,
@@ -15,29 +16,27 @@ import { REPLACE_NODE } from '../storage/errors.ts'
 import type { GroupView } from '../storage/write-back-cache.ts'
 import type { Replica } from './replica.ts'
 
-/** All soft: a node takes what another sends. */
+/** These limits apply only to the sender, so nodes may use different values. */
 export interface SnapshotLimits {
-  /** Sent to one follower and not acknowledged. */
+  /** The maximum of unacknowledged bytes per transfer. */
   readonly snapshotWindowBytes: number
-  /** A chunk takes entries until they are this much. */
+  /** A chunk is closed once it reaches this size. */
   readonly snapshotChunkBytes: number
   /** Entries read from the store at once. */
   readonly snapshotPageEntries: number
 }
 
 export interface SenderDeps {
-  /** False: not sent; the chunk is sent again later. */
+  /** Returns false if the chunk was not sent; it is then resent after a timeout. */
   readonly send: (node: NodeId, parts: readonly Uint8Array[]) => boolean
-  /** Whether there is a link to that node now. */
   readonly isLinked: (node: NodeId) => boolean
   readonly limiter: RateLimiter
   readonly now: () => number
   readonly limits: SnapshotLimits
-  /** The node has ended: nothing may be read any more. */
   readonly isStopped: () => boolean
-  /** The state cannot be read. Nothing is called after it. */
+  /** Called if the state cannot be read. No other callback follows. */
   readonly onFault: (onFault: Error) => void
-  /** Called once: whether the follower has the whole snapshot. */
+  /** Called once. `ok` is true if the follower has the whole snapshot. */
   readonly onEnd: (sender: SnapshotSender, ok: boolean) => void
 }
 
@@ -58,20 +57,16 @@ interface Chunk {
 
 const NOTHING = new Uint8Array(0)
 
-/** Without an acknowledgement for so long, what is not acknowledged is sent again. */
 const RESEND_MS = 1_000
-/** And after so long the transfer is given up; Raft asks for another if it is still wanted. */
+/** A transfer fails after this long without a reply. Raft requests another if necessary. */
 const SILENCE_MS_MAX = 10_000
 /**
- * Without a link for so long the follower will need another state. Until then it keeps what it has,
- * and the transfer goes on behind that: a state that takes longer than links last arrives, too.
+ * A transfer resumes if its link returns within this time. Otherwise a large snapshot would never
+ * complete over an unstable link.
  */
 export const DISCONNECTED_MS_MAX = 60_000
 
-/**
- * Streams one group's durable state to one follower, a bounded number of bytes ahead of its
- * answers.
- */
+/** Streams one group's flushed state to one follower, using a sliding window. */
 export class SnapshotSender {
   readonly options: SenderOptions
   readonly #deps: SenderDeps
@@ -80,7 +75,7 @@ export class SnapshotSender {
   #unacknowledged: Chunk[] = []
   #unacknowledgedBytes = 0
   #sequence = 0
-  /** Read and not sent. */
+  /** Entries read from the store but not sent yet. */
   #waiting: StateEntry[] = []
   #waitingBytes = 0
   #isQueued = false
@@ -88,12 +83,11 @@ export class SnapshotSender {
   #readAll = false
   #reading = false
   #lastSent = false
-  /** When it answered, or had nothing left to answer to. */
+  /** Also reset when a chunk is sent into an empty window. */
   #lastReplyAt: number
   #sentAt: number
   #disconnectedAt: number | undefined
   #ended = false
-  /** Of the state, that the follower has. */
   acknowledgedBytes = 0
 
   constructor(options: SenderOptions, deps: SenderDeps) {
@@ -106,7 +100,7 @@ export class SnapshotSender {
     this.#fill()
   }
 
-  /** There is a link, and nobody answers. */
+  /** Whether the follower is connected but does not reply. */
   get isStuck(): boolean {
     if (this.#unacknowledged.length === 0 || this.#disconnectedAt !== undefined) return false
     return this.#deps.now() - this.#lastReplyAt > RESEND_MS
@@ -116,7 +110,7 @@ export class SnapshotSender {
     if (this.#ended) return
     this.#lastReplyAt = this.#deps.now()
     if (outcome !== 'more') {
-      if (outcome === 'refused') probe('partition: a snapshot is refused')
+      if (outcome === 'refused') probe('replication: a follower refuses a snapshot')
       this.#end(outcome === 'done')
       return
     }
@@ -133,11 +127,11 @@ export class SnapshotSender {
     const { status } = this.options.replica.raft
     const now = this.#deps.now()
     if (status.role !== 'leader' || status.term !== this.#term) {
-      probe('partition: a leader falls while it sends a snapshot')
+      probe('replication: a leader steps down while it sends a snapshot')
       this.#end(false)
     } else if (this.options.metadata.index + 1 < status.firstIndex) {
-      // The entries that follow it are gone: it would lead to another snapshot.
-      probe('partition: the log goes on without a snapshot')
+      // The entries after the snapshot are gone, so the follower would need another one.
+      probe('replication: the log is truncated past a snapshot in transfer')
       this.#end(false)
     } else if (!this.#deps.isLinked(this.options.node)) {
       this.#disconnectedAt ??= now
@@ -146,21 +140,19 @@ export class SnapshotSender {
     else if (this.#unacknowledged.length > 0) this.#checkTimeout(now)
   }
 
-  /** The link is back. */
   #resume(now: number): void {
     this.#disconnectedAt = undefined
     this.#lastReplyAt = now
-    probe('partition: a snapshot goes on over another link')
+    probe('replication: a snapshot transfer resumes on a new link')
     this.#resend(now)
   }
 
-  /** Somebody owes an answer. */
   #checkTimeout(now: number): void {
     if (now - this.#lastReplyAt > SILENCE_MS_MAX) {
-      probe('partition: nobody answers to a snapshot')
+      probe('replication: a snapshot transfer times out')
       this.#end(false)
     } else if (now - Math.max(this.#lastReplyAt, this.#sentAt) > RESEND_MS) {
-      probe('partition: sends chunks once more')
+      probe('replication: snapshot chunks are resent')
       this.#resend(now)
     }
   }
@@ -177,7 +169,7 @@ export class SnapshotSender {
     return this.#ended || this.#deps.isStopped()
   }
 
-  /** Reads until there is a whole chunk, and gets in line with it. */
+  /** Reads a full chunk from the store and queues it at the rate limiter. */
   #fill(): void {
     const { snapshotWindowBytes, snapshotChunkBytes } = this.#deps.limits
     const isFull = this.#unacknowledgedBytes >= snapshotWindowBytes
@@ -249,11 +241,11 @@ export class SnapshotSender {
     )
   }
 
-  /** The follower would refuse it, and ask again: who has it must not go on. */
+  /** Damage stops this node; otherwise the follower would refuse the same snapshot forever. */
   #findDamage(entries: readonly StateEntry[]): DiskFault | undefined {
     if (entries.every(([key, record]) => isIntactRow(key, record))) return undefined
     const { group } = this.options.replica
-    return diskDamage(`the state of group ${group} is damaged on disk. ${REPLACE_NODE}`)
+    return diskDamage(`the state of ${groupName(group)} is damaged on disk. ${REPLACE_NODE}`)
   }
 
   #end(ok: boolean): void {
@@ -268,23 +260,19 @@ const entryBytes = ([key, value]: StateEntry): number => key.length + value.leng
 export interface RateLimiterOptions {
   readonly clock: Clock
   readonly timers: Timers
-  /** Asked anew each time. */
   readonly bytesPerSecond: () => number
 }
 
-/** What was not sent is saved up for so long only: after a rest nothing leaves in a rush. */
+/** Unused rate accumulates for at most this long. */
 const BURST_MS = 50
-/** So soon another rate holds, however long the wait by the old one would be. */
+/** A changed rate takes effect within this time. */
 const WAIT_MS_MAX = 100
 
-/**
- * Shares a number of bytes a second among those who send: each sends one piece when its turn comes,
- * and the next waits until that is paid for.
- */
+/** A token bucket shared by all transfers of a node, so that the rate holds for their sum. */
 export class RateLimiter {
   readonly #options: RateLimiterOptions
   readonly #waiting: (() => number)[] = []
-  /** Bytes that may leave now; below 0: what is not paid for yet. */
+  /** The bytes that may be sent now. Negative after a chunk that exceeded the balance. */
   #balance = 0
   #refilledAt = Number.NEGATIVE_INFINITY
   #isRunning = false
@@ -293,13 +281,13 @@ export class RateLimiter {
     this.#options = options
   }
 
-  /** Calls `send` in its turn, perhaps before this returns; it tells how many bytes it sent. */
+  /** Calls `send` when the rate allows, possibly at once. `send` returns the bytes sent. */
   enqueue(send: () => number): void {
     this.#waiting.push(send)
     if (!this.#isRunning) this.#run()
   }
 
-  /** Counts bytes that left without a turn. */
+  /** Counts bytes that bypassed the queue. */
   spend(bytes: number): void {
     this.#balance -= bytes
   }

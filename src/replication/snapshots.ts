@@ -24,11 +24,11 @@ import {
 export interface SnapshotOptions {
   readonly clock: Clock
   readonly timers: Timers
-  /** What this node may send, of all its transfers; asked anew each time. */
+  /** The current rate limit for all outgoing transfers together. */
   readonly bytesPerSecond: () => number
-  /** On the bulk channel. */
+  /** Uses the bulk channel. */
   readonly send: (node: NodeId, parts: readonly Uint8Array[]) => boolean
-  /** On the main channel. */
+  /** Uses the main channel. */
   readonly sendReply: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   readonly openState: (group: GroupId, done: (state: StateMachine) => void) => void
   readonly isLinked: (node: NodeId) => boolean
@@ -36,11 +36,11 @@ export interface SnapshotOptions {
   readonly limits: SnapshotLimits
 }
 
-/** One that was silent for so long has given up, or is dead. */
+/** A sender that is silent for this long has given up or crashed. */
 const SILENT_MS_MAX = DISCONNECTED_MS_MAX + 30_000
-/** Transfers a node sends at once; the others wait. */
+/** Concurrent outgoing transfers per node. */
 const SENDING_MAX = 2
-/** A follower that lacks no more entries has them within a moment. */
+/** A follower that lags by at most this many entries counts as caught up. */
 const LAG_ENTRIES_MAX = 256
 
 interface Follower {
@@ -50,8 +50,8 @@ interface Follower {
 }
 
 /**
- * Brings followers whose next entry is no longer in the log up to the leader's durable state, and
- * takes such a state in: a generation beside the old one, switched in by one synced batch.
+ * Sends snapshots to followers whose next entry is no longer in the log, and receives and installs
+ * snapshots from other leaders.
  */
 export class Snapshots {
   readonly #host: ReplicaHost
@@ -60,12 +60,12 @@ export class Snapshots {
   readonly #options: SnapshotOptions
   readonly #limiter: RateLimiter
   readonly #sending = new Map<number, SnapshotSender>()
-  /** Who has got a state, by transfer, until it has what came meanwhile. */
+  /** Followers that have their snapshot but still need the pinned entries, by transfer id. */
   readonly #catchingUp = new Map<number, Follower>()
   #queue: { readonly replica: Replica; readonly to: ReplicaId }[] = []
   readonly #receiving = new Map<GroupId, SnapshotReceiver>()
   #transfer = 0
-  /** Transfers that ended: whole at the follower, given up, and taken in here; and their bytes. */
+  /** `sent`, `failed` and `received` count finished transfers. */
   readonly counts = { sent: 0, failed: 0, received: 0, sentBytes: 0, receivedBytes: 0 }
 
   constructor(
@@ -81,13 +81,13 @@ export class Snapshots {
     this.#limiter = new RateLimiter(options)
   }
 
-  /** `to` are followers of `replica` that need its state. */
+  /** Queues a snapshot for each follower in `to`. */
   request(replica: Replica, to: readonly ReplicaId[]): void {
     for (const follower of to) this.#queue.push({ replica, to: follower })
     this.#sendMore()
   }
 
-  /** What followers of `group` have of transfers that go on. */
+  /** The acknowledged bytes of the group's transfers in progress. */
   sentBytes(group: GroupId): number {
     let bytes = 0
     for (const { options, acknowledgedBytes } of this.#sending.values()) {
@@ -96,7 +96,6 @@ export class Snapshots {
     return bytes
   }
 
-  /** Transfers under way. */
   get inProgress(): { readonly sending: number; readonly receiving: number } {
     return { sending: this.#sending.size, receiving: this.#receiving.size }
   }
@@ -113,7 +112,6 @@ export class Snapshots {
     for (const [group, receiver] of this.#receiving) this.#abortIfObsolete(group, receiver)
   }
 
-  /** It has the state, and needs more of the log behind it than is sent in a moment. */
   #isBehind({ replica, to, node }: Follower): boolean {
     const { raft, group } = replica
     const match = raft.progress(to)?.match
@@ -121,7 +119,7 @@ export class Snapshots {
     return this.#options.isLinked(node) && match + LAG_ENTRIES_MAX < raft.status.lastIndex
   }
 
-  /** A state takes as much room as the one it replaces: what has begun is given up. */
+  /** A snapshot needs space next to the state that it replaces. Returns true if space is low. */
   #abortIfDiskLow(receiver: SnapshotReceiver | undefined): boolean {
     if (this.#host.diskSpace.level === 'ok' || receiver?.isComplete) return false
     if (receiver !== undefined) {
@@ -131,7 +129,7 @@ export class Snapshots {
     return true
   }
 
-  /** `group` leaves this node. False: a state is just being put in its place. */
+  /** Aborts the incoming snapshot of a removed group. Returns false if it is being installed. */
   forget(group: GroupId): boolean {
     const receiver = this.#receiving.get(group)
     if (receiver?.isComplete) return false
@@ -139,13 +137,13 @@ export class Snapshots {
     return this.#receiving.delete(group) || receiver === undefined
   }
 
-  /** Its sender may be dead, and the log may have brought what it was to bring. */
+  /** The sender may have crashed, or the replica may have caught up from the log. */
   #abortIfObsolete(group: GroupId, receiver: SnapshotReceiver): void {
     if (receiver.isComplete) return
     const applied = this.#host.get(group)?.state.applied.index ?? 0
     const silentMs = this.#options.clock.monotonic() - receiver.lastChunkAt
     if (applied < receiver.metadata.index && silentMs < SILENT_MS_MAX) return
-    probe('partition: gives up a snapshot that comes in')
+    probe('replication: an obsolete incoming snapshot is aborted')
     receiver.abort()
     this.#receiving.delete(group)
   }
@@ -163,22 +161,22 @@ export class Snapshots {
     if (replica === undefined || chunk.to !== replica.id) return
     let receiver = this.#receiving.get(chunk.group)
     if (this.#abortIfDiskLow(receiver)) {
-      probe('partition: refuses a snapshot for lack of room')
+      probe('replication: a snapshot is refused for lack of disk space')
       this.#reply(node, chunk, { next: 0, outcome: 'refused' })
       return
     }
     if (chunk.term < replica.raft.status.term) {
-      probe('partition: refuses a snapshot of an earlier term')
+      probe('replication: a snapshot of an earlier term is refused')
       this.#reply(node, chunk, { next: 0, outcome: 'refused' })
       return
     }
     if (receiver !== undefined && !receiver.matches(chunk)) {
-      // A complete one is being switched in; a newer transfer then finds its place taken by state.
+      // Only the first chunk of a new transfer replaces a snapshot, and never during its install.
       if (receiver.isComplete || chunk.sequence !== 0 || chunk.term < receiver.first.term) {
-        probe('partition: a chunk is of a transfer that is over')
+        probe('replication: a chunk of another transfer is ignored')
         return
       }
-      probe('partition: a snapshot takes the place of another')
+      probe('replication: a new snapshot replaces an unfinished one')
       receiver.abort()
       this.#receiving.delete(chunk.group)
       receiver = undefined
@@ -190,7 +188,7 @@ export class Snapshots {
   }
 
   #sendMore(): void {
-    // While a flush is under way nobody can tell which side of it a view would show.
+    // During a flush it is unknown whether a view would show the state before or after it.
     while (this.#queue.length > 0 && !this.#flusher.busy) {
       const next = this.#next()
       if (next === undefined) return
@@ -199,8 +197,8 @@ export class Snapshots {
   }
 
   /**
-   * Transfers that wait for their nodes keep nobody else waiting: whether a node is away (seed
-   * 1074), or does not answer, as one whose disk hangs (seed 390043). That one is sent no more.
+   * Transfers to disconnected or unresponsive nodes do not count towards SENDING_MAX, so they
+   * cannot block the others. An unresponsive node gets no further transfer.
    */
   #next(): { readonly replica: Replica; readonly to: ReplicaId } | undefined {
     const stuck = new Set<NodeId | undefined>()
@@ -226,7 +224,7 @@ export class Snapshots {
       this.#options.isLinked(node) &&
       this.#host.diskSpace.levelOf(node) === 'ok'
     if (!replica.isLeader || !canReceive || index === 0) {
-      probe('partition: a snapshot is wanted that cannot be sent now')
+      probe('replication: a requested snapshot cannot be sent')
       report(false, 0)
       return
     }
@@ -263,14 +261,14 @@ export class Snapshots {
   #receive(node: NodeId, replica: Replica, chunk: SnapshotChunk): SnapshotReceiver | undefined {
     const metadata = decodeSnapshotMetadata(chunk.metadata.slice())
     if (metadata.term > chunk.term)
-      throw new Malformed('a snapshot later than the term of its message')
+      throw new Malformed('the snapshot has a higher term than its message')
     if (metadata.index <= replica.state.applied.index) {
-      probe('partition: is sent a snapshot of what it has')
+      probe('replication: a snapshot arrives whose index is already applied')
       this.#reply(node, chunk, { next: 0, outcome: 'done' })
       return undefined
     }
     if (chunk.sequence !== 0) {
-      probe('partition: a snapshot comes without its beginning')
+      probe('replication: a snapshot arrives without its first chunk')
       this.#reply(node, chunk, { next: 0, outcome: 'refused' })
       return undefined
     }
@@ -293,7 +291,7 @@ export class Snapshots {
     const { first, metadata } = receiver
     const { group } = replica
     if (metadata.index <= replica.state.applied.index) {
-      probe('partition: the log overtook a snapshot')
+      probe('replication: the log overtakes an incoming snapshot')
       receiver.abort()
       this.#receiving.delete(group)
       this.#reply(node, first, { next: 0, outcome: 'done' })
@@ -301,7 +299,7 @@ export class Snapshots {
     }
     this.#host.observer?.onEvent(replica, 'install')
     replica.beginInstall()
-    // The log may not know of the replica yet: a state alone looks like a lost log at a start.
+    // Sync the log first, because at startup a state without a log looks like a lost log.
     this.#host.log.commit((failed) => {
       if (failed !== undefined) this.#options.fatal(failed)
       else if (!this.#host.isStopped) this.#switchState(node, replica, receiver)

@@ -7,32 +7,31 @@ import type { ReplicaHost } from './replica-host.ts'
 export interface StalenessDeps {
   readonly host: ReplicaHost
   readonly timers: Timers
-  /** Asks `node`, which leads these groups as far as known here. */
+  /** `node` is the presumed leader of `groups`. */
   sendQuery(node: NodeId, round: number, groups: readonly GroupId[]): void
-  /** Answers round `round` of `node`, which it asked in its life `nonce`. */
+  /** `nonce` is the boot nonce from the query. */
   sendReport(node: NodeId, nonce: number, report: ProgressReport): void
 }
 
 export interface ProgressReport {
   readonly round: number
-  /** Each with the applied index of its leader, at or after everything committed by then. */
+  /** The leader's applied index per group. It covers everything committed before the query. */
   readonly indexes: readonly (readonly [GroupId, Index])[]
 }
 
-/** Without reads that want to know, a leader is asked so often. */
+/** The query interval for groups that are not being read. */
 const IDLE_MS = 1_000
-/** An answer that comes later is of no use any more. */
+/** Later reports are ignored. */
 const ROUND_AGE_MS_MAX = 10_000
 
 /**
- * Lets each replica know how old its state is: asks the leader of its group, which answers only
- * after a majority confirmed it (see ReadRounds), and counts the age from the moment of asking. So
- * neither a slow network nor a leader that was replaced unawares makes a state look newer than it
- * is. Groups of one leader share a frame; those that are being read are asked at every tick.
+ * Measures the staleness of local replicas by querying their leaders. A leader reports only after a
+ * ReadIndex round, and staleness counts from the time of the query. So neither a slow network nor a
+ * deposed leader can make a state look newer than it is.
  */
 export class StalenessRounds {
   readonly #deps: StalenessDeps
-  /** Rounds asked, oldest first, and when. */
+  /** The start time of each round, oldest first. */
   readonly #inFlight = new Map<number, number>()
   #round = 0
   #nextFullRoundAt = 0
@@ -41,13 +40,13 @@ export class StalenessRounds {
     this.#deps = deps
   }
 
-  /** Call it at each tick of the node; `now` is monotonic. */
+  /** Groups that are being read are queried at every tick. `now` is monotonic. */
   tick(now: number): void {
     for (const [round, requestedAt] of this.#inFlight) {
       if (now - requestedAt < ROUND_AGE_MS_MAX) break
       this.#inFlight.delete(round)
     }
-    // All at the same time: a frame and a round cost more than what is in them.
+    // Idle groups are queried together, since the cost is mostly per frame and round.
     const isFullRound = now >= this.#nextFullRoundAt
     if (isFullRound) this.#nextFullRoundAt = now + IDLE_MS
     const groupsByLeader = new Map<NodeId, GroupId[]>()
@@ -64,7 +63,7 @@ export class StalenessRounds {
     }
   }
 
-  /** `node` asks how far the groups that we lead are. Groups of one answer were ready together. */
+  /** The leader's side. Groups that are confirmed in the same turn share one report. */
   onQuery(
     node: NodeId,
     query: {
@@ -108,7 +107,7 @@ export class StalenessRounds {
     this.#confirm(replica, onConfirmed)
   }
 
-  /** Whoever asked in vain learns nothing, and asks again. */
+  /** A failed confirmation needs no reply, since queries are repeated. */
   #confirm(replica: Replica, run: () => void): void {
     const { host } = this.#deps
     const until = host.clock.monotonic() + ROUND_AGE_MS_MAX
@@ -116,7 +115,7 @@ export class StalenessRounds {
   }
 }
 
-/** False: nobody is known who could be asked. */
+/** Returns false if the leader is unknown. */
 function addToQuery(replica: Replica, groupsByLeader: Map<NodeId, GroupId[]>): boolean {
   const leader = replica.leaderNode
   if (leader === undefined) return false

@@ -9,29 +9,26 @@ import type { ReplyContent } from './commands.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-/** Keys that one command ends, and what they may be together. */
+/** The limits of one sweep command. */
 const KEYS_MAX = 256
 const KEY_BYTES_MAX = 64 * 1024
-/** After a sweep that left something behind, because it was held or could not be proposed. */
+/** The pause after a sweep that failed or skipped keys held by transactions. */
 const BACKOFF_MS = 500
-/** What a leader proposes itself has no session: it may come any number of times. */
 const NO_SESSION = { session: '0'.repeat(32), seq: 0, ackedUpTo: 0, knownApplied: 0 } as const
 
-/** What a look at the rows of a group found. */
 interface ExpiredKeys {
   readonly keys: readonly Uint8Array[]
-  /** When the next look is worth it, by the time of the group. */
+  /** The group time at which the next sweep is due. */
   readonly next: number
-  /** Keys that are over and stay for now. */
+  /** Whether expired keys were skipped because transactions hold them. */
   readonly hasHeldKeys: boolean
-  /** The first row that was not looked at and may be due as well. */
+  /** The first row that was not examined and may have expired too. */
   readonly resumeFrom: Uint8Array | undefined
 }
 
 /**
- * Ends keys whose ttl is over, in the groups that this node leads: a bounded number with each
- * command, one command of a group at a time. It only makes room: for reads a key is over when its
- * time is, swept or not.
+ * Deletes expired keys in the groups that this node leads, one command per group at a time. This
+ * only frees space: reads treat an expired key as absent whether or not it was swept.
  */
 export class TtlSweeper {
   readonly #host: ReplicaHost
@@ -39,7 +36,7 @@ export class TtlSweeper {
   readonly #fatal: (fault: Error) => void
   readonly #busy = new Set<Replica>()
   readonly #backoffUntil = new WeakMap<Replica, number>()
-  /** Behind rows whose keys are held, maybe for as long as another group is lost. */
+  /** Lets a sweep get past held keys, which stay as long as their anchor is unavailable. */
   readonly #resumeFrom = new WeakMap<Replica, Uint8Array>()
 
   constructor(host: ReplicaHost, cache: WriteBackCache, fatal: (fault: Error) => void) {
@@ -48,7 +45,7 @@ export class TtlSweeper {
     this.#fatal = fatal
   }
 
-  /** Call it a few times a second; `now` is monotonic. */
+  /** Call a few times a second. `now` is monotonic. */
   tick(now: number): void {
     for (const replica of this.#host.replicas()) {
       const { group, state, raft, damage } = replica
@@ -62,7 +59,7 @@ export class TtlSweeper {
   #sweep(replica: Replica): void {
     const { state } = replica
     this.#busy.add(replica)
-    // Whatever gets a ttl while the rows are read says so itself.
+    // A key that gets a TTL during the read lowers `soonest` again.
     state.expiries.soonest = Number.POSITIVE_INFINITY
     const from = this.#resumeFrom.get(replica)
     const range = { ...EXPIRY_SPAN, gte: from ?? EXPIRY_SPAN.gte }
@@ -88,7 +85,7 @@ export class TtlSweeper {
     const isExpired = (): boolean => !this.#busy.has(replica)
     const respond = ({ outcome }: ReplyContent): void => {
       if (!this.#busy.delete(replica) || outcome === 'ok') return
-      probe('partition: expired keys are swept in vain')
+      probe('replication: a TTL sweep fails')
       state.expiries.schedule(0)
       this.#backOff(replica)
     }

@@ -23,13 +23,12 @@ export interface WatchesOptions {
   readonly get: (group: GroupId) => Replica | undefined
 }
 
-/** What is known of one group of a question that waits. */
 interface WatchedGroup extends GroupPosition {
-  /** Nothing in the range changed behind `after`, up to here. */
+  /** The range has no changes between `after` and this position. */
   upTo: number
 }
 
-/** A question without an answer: nothing changed in its range so far. */
+/** A long poll whose range has not changed yet. */
 interface PendingWatch {
   readonly request: WatchQuery
   readonly responder: Responder
@@ -40,63 +39,62 @@ interface PendingWatch {
 
 interface ReplicaHistory {
   readonly history: History
-  /** Whose changes they are. */
   readonly state: StateMachine
-  /** Its bytes, as they are part of the sum. */
+  /** This history's contribution to `Watches.#bytes`. */
   countedBytes: number
 }
 
 const WAITING_MAX = 10_000
-/** Groups that those who wait ask for. */
+/** The limit applies to the sum over all pending watches. */
 const WATCHED_GROUPS_MAX = 200_000
 const HOLD_MS_MAX = 10_000
-/** An answer ends where it is this large, even if more was asked for. */
+/** Caps the page size that a client may request. */
 const PAGE_BYTES_MAX = 256 * 1024
-/** Changes that one question looks through at once: some milliseconds. */
+/** Limits the work per request to a few milliseconds. */
 const SCANNED_CHANGES_MAX = 20_000
-/** A replica that heard from no leader for so long may be the last to know. */
+/** A replica with a higher staleness may be missing changes and does not serve watches. */
 const STALE_MS = 5_000
-/** When a node remembers too much, the group that has most gives this share of it. */
+/** The part of a history that is evicted at a time when the node exceeds its limit. */
 const EVICTED_RATIO = 1 / 8
 const NONE: readonly WatchedChange[] = []
 const RETRY_MS = 500
 
-/** How much of an answer there is. */
+/** How many more bytes a reply may contain, and how many more changes it may scan. */
 interface Budget {
   bytes: number
   changes: number
 }
 
-/** Tells those who ask what changed in the replicas of a node (docs/watch.md). */
+/**
+ * Serves watches as long polls. Each request carries the client's positions, so the node keeps no
+ * state between requests, and a lost or repeated reply does no harm.
+ */
 export class Watches {
-  /** Changes told, and questions refused because too little is remembered. */
+  /** Changes delivered, and positions rejected because they are no longer in the history. */
   readonly counts = { delivered: 0, compacted: 0 }
   readonly #options: WatchesOptions
   readonly #histories = new Map<Replica, ReplicaHistory>()
-  /** In the order of `until`, as far as all hold for as long. */
   readonly #waiting = new Set<PendingWatch>()
   readonly #byGroup = new Map<GroupId, Set<PendingWatch>>()
   #watchedGroups = 0
-  /** Of all histories. */
+  /** The size of all histories. */
   #bytes = 0
 
   constructor(options: WatchesOptions) {
     this.#options = options
   }
 
-  /** Questions that wait. */
   get waiting(): number {
     return this.#waiting.size
   }
 
-  /** What all histories of the node hold. */
   get historySize(): { readonly changes: number; readonly bytes: number } {
     let changes = 0
     for (const { history } of this.#histories.values()) changes += history.count
     return { changes, bytes: this.#bytes }
   }
 
-  /** From here on what `replica` applies is remembered. */
+  /** Starts recording the changes that `replica` applies. */
   onOpened(replica: Replica): void {
     const { state } = replica
     const history = new History(state.counter)
@@ -105,7 +103,7 @@ export class Watches {
     this.#histories.set(replica, { history, state, countedBytes: 0 })
   }
 
-  /** `replica` is here no more: who waits for it asks somebody else. */
+  /** Redirects the pending watches of a removed replica. */
   onClosed(replica: Replica): void {
     const tracked = this.#histories.get(replica)
     if (tracked === undefined) return
@@ -117,12 +115,12 @@ export class Watches {
     }
   }
 
-  /** `replica` applied more, or has got another state. */
+  /** Also called after a snapshot has replaced the state. */
   onApplied(replica: Replica): void {
     const tracked = this.#histories.get(replica)
     if (tracked === undefined) return
     if (tracked.state !== replica.state) {
-      probe('partition: a history ends where a snapshot was put in')
+      probe('replication: a snapshot resets a watch history')
       tracked.state.listener = undefined
       this.onOpened(replica)
     }
@@ -132,7 +130,6 @@ export class Watches {
     if (now !== undefined) this.#shrink(now)
   }
 
-  /** An encoded question. */
   handle(body: Uint8Array, responder: Responder): void {
     let request: WatchQuery
     try {
@@ -145,7 +142,7 @@ export class Watches {
     this.poll(request, responder)
   }
 
-  /** Answers at once if there is anything to tell, and else when there is, or its time is over. */
+  /** Replies as soon as there is something to report, or after `holdMs`. */
   poll(request: WatchQuery, responder: Responder): void {
     const pages = this.#pages(request)
     if (request.holdMs === 0 || pages.some(isReportable) || this.#isSatisfiedProbe(request)) {
@@ -154,14 +151,16 @@ export class Watches {
     }
     const { length } = request.positions
     if (this.#waiting.size >= WAITING_MAX || this.#watchedGroups + length > WATCHED_GROUPS_MAX) {
-      const message = 'too many watches wait at this node. Ask another one, or later'
+      const message =
+        `too many watches wait on this node; the maximum is ${WAITING_MAX} requests or ` +
+        `${WATCHED_GROUPS_MAX} watched partitions`
       responder.respond(rejected('overloaded', message, { waitMs: RETRY_MS }))
       return
     }
     this.#wait(request, responder, pages)
   }
 
-  /** Lets go of those whose time is over. Call it a few times a second; `now` is monotonic. */
+  /** Ends the polls that have timed out. Call a few times a second; `now` is monotonic. */
   tick(now: number): void {
     for (const waiting of this.#waiting) {
       if (waiting.responder.isExpired(now)) this.#remove(waiting)
@@ -170,8 +169,8 @@ export class Watches {
   }
 
   /**
-   * It is only asked whether it can be told how each group goes on. Where a replica has not come as
-   * far yet as somebody says that he was told, it may be behind, or he was told of something else.
+   * A probe (`bytesMax` 0) only validates its positions. It must wait while a position is ahead of
+   * the replica, because either the replica lags or the position is invalid.
    */
   #isSatisfiedProbe({ bytesMax, positions }: WatchQuery): boolean {
     if (bytesMax > 0) return false
@@ -212,7 +211,6 @@ export class Watches {
     }
   }
 
-  /** Whether what `replica` applied since is of interest to who waits. */
   #checkForChanges(waiting: PendingWatch, replica: Replica): void {
     const watched = waiting.groups.get(replica.group)
     if (watched === undefined) return
@@ -229,7 +227,6 @@ export class Watches {
     this.#complete(waiting, [page, ...others])
   }
 
-  /** Of those in whose range nothing has happened. */
   #emptyPages({ groups, requestedAt }: PendingWatch): readonly WatchPage[] {
     const pages: WatchPage[] = []
     for (const { group, after, upTo } of groups.values()) {
@@ -239,7 +236,7 @@ export class Watches {
     return pages
   }
 
-  /** The state has all that was committed when `after` was shown here: it can be of none of it. */
+  /** A position is invalid if a state that was current after the request has not reached it. */
   #isAhead(group: GroupId, after: number, requestedAt: number): boolean {
     const replica = this.#options.get(group)
     if (replica === undefined || after <= replica.state.counter) return false
@@ -261,7 +258,7 @@ export class Watches {
     responder.respond(ok(0, encodeWatchResponse(pages, bytes)))
   }
 
-  /** Of each place, in their order; fewer if the answer is full before. */
+  /** Returns one page per group in request order, or fewer if the budget runs out. */
   #pages({ span, bytesMax, positions }: WatchQuery): readonly WatchPage[] {
     const budget = { bytes: Math.min(bytesMax, PAGE_BYTES_MAX), changes: SCANNED_CHANGES_MAX }
     const pages: WatchPage[] = []
@@ -282,13 +279,13 @@ export class Watches {
     if (replica === undefined || tracked === undefined) return emptyPage('elsewhere')
     if (!replica.isReadable) return emptyPage('elsewhere')
     const { history, state } = tracked
-    // Also where it forgot: another may remember, and only wait for the same leader.
+    // Checked before `compacted`, which is final: another replica may still have the changes.
     if (this.#isStale(replica)) return emptyPage('stale')
     if (after < history.compactedUpTo) {
       this.counts.compacted++
       return emptyPage('compacted')
     }
-    // It is only asked whether it can be told.
+    // A probe has no budget and returns no changes.
     if (isSpent(budget)) return emptyPage('ok')
     const upTo = Math.max(after, state.counter)
     const result = changesIn(history.after(after), { span, upTo, budget })
@@ -302,7 +299,7 @@ export class Watches {
     if (now - currentAt <= STALE_MS) return false
     staleness.needsRefresh = true
     const { status } = raft
-    // Nobody else could have committed anything.
+    // A sole voter is always current.
     return !(status.committedInTerm && raft.isQuorum(() => false))
   }
 
@@ -310,11 +307,11 @@ export class Watches {
     const { historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
     this.#evict(tracked, historyBytesMax)
     if (this.#bytes <= nodeHistoryBytesMax) return
-    // More than is needed, so that it is seldom.
+    // Evict more than necessary, so that this runs rarely.
     const targetBytes = nodeHistoryBytesMax * (1 - EVICTED_RATIO)
     for (let before = 0; this.#bytes > targetBytes && before !== this.#bytes; ) {
       before = this.#bytes
-      // One that holds its last command and no more gives nothing.
+      // A history always keeps its last command, so a pass may free nothing.
       for (const one of [...this.#histories.values()].sort(
         (a, b) => b.countedBytes - a.countedBytes
       )) {
@@ -336,12 +333,11 @@ function isSpent({ bytes, changes }: Budget): boolean {
   return bytes <= 0 || changes <= 0
 }
 
-/** Something to tell at once. */
 function isReportable({ verdict, changes }: WatchPage): boolean {
   return verdict !== 'ok' || changes.length > 0
 }
 
-/** Whole commands, until `budget` is spent. */
+/** Collects changes until `budget` is spent, but never splits the changes of one command. */
 function changesIn(
   entries: Iterable<HistoryEntry>,
   { span, upTo, budget }: { readonly span: KeySpan; readonly upTo: number; readonly budget: Budget }
@@ -371,37 +367,32 @@ function toWatchedChange(change: KeyChange, key: Uint8Array, ordinal: number): W
 }
 
 export interface HistoryLimits {
-  /** Of one group. */
+  /** The first two limits apply per group. */
   readonly historyChangesMax: number
   readonly historyBytesMax: number
-  /** Of all groups of a node. */
   readonly nodeHistoryBytesMax: number
 }
 
-/** One change, and where it stands among those of its command. */
+/** `ordinal` is the index of the change within its command. */
 export interface HistoryEntry {
   readonly change: KeyChange
   readonly ordinal: number
 }
 
-/** What an entry takes beside the bytes of its key and record: four objects, by a heap snapshot. */
+/** The memory of an entry without its key and record, measured with a heap snapshot. */
 const ENTRY_BYTES = 290
-/** The array is made anew once so many entries at its beginning are gone. */
+/** The array is compacted only after this many evictions. */
 const EVICTED_ENTRIES_MIN = 1_024
 
-/**
- * The last changes of one group as they were applied here, in memory: what watches are told. Those
- * of one command go together.
- */
+/** The recent changes of one group, in memory. The changes of a command are evicted together. */
 export class History {
-  /** Positions rise. Those before `#first` are gone. */
+  /** Ordered by position. The elements before `#first` are evicted. */
   #entries: (HistoryEntry | undefined)[] = []
   #first = 0
   #bytes = 0
-  /** All that changed behind it is here. */
+  /** Every change after this position is in the history. */
   #compactedUpTo: number
 
-  /** `floor`: the position the state stands at. */
   constructor(compactedUpTo: number) {
     this.#compactedUpTo = compactedUpTo
   }
@@ -410,7 +401,6 @@ export class History {
     return this.#compactedUpTo
   }
 
-  /** Changes held. */
   get count(): number {
     return this.#entries.length - this.#first
   }
@@ -419,7 +409,7 @@ export class History {
     return this.#bytes
   }
 
-  /** Requires: no position above that of `change` was added. */
+  /** Positions must not decrease. */
   add(change: KeyChange): void {
     const last = this.#entries.at(-1)
     const ordinal = last?.change.position === change.position ? last.ordinal + 1 : 0
@@ -427,19 +417,19 @@ export class History {
     this.#bytes += bytesOf(change)
   }
 
-  /** The latest change; 0: there is none. */
+  /** The position of the latest change, or 0 if there is none. */
   get latest(): number {
     return this.#entries.at(-1)?.change.position ?? 0
   }
 
-  /** Those behind `position`, oldest first. Requires: `position` >= `floor`. */
+  /** Yields the changes after `position`, which must be at least `compactedUpTo`. */
   *after(position: number): Iterable<HistoryEntry> {
     for (let i = this.#find(position); i < this.#entries.length; i++) {
       yield this.#entries[i] as HistoryEntry
     }
   }
 
-  /** Forgets the oldest commands until no more than this is left, or only the last one is. */
+  /** Evicts the oldest commands until both limits hold. The last command always stays. */
   shrink(changesMax: number, bytesMax: number): void {
     while (this.count > changesMax || this.#bytes > bytesMax) {
       if (this.#entries[this.#first]?.change.position === this.latest) break
@@ -450,7 +440,6 @@ export class History {
     this.#first = 0
   }
 
-  /** The oldest command with all its changes. */
   #evictOldest(): void {
     const { position } = (this.#entries[this.#first] as HistoryEntry).change
     this.#compactedUpTo = position
@@ -462,7 +451,7 @@ export class History {
     }
   }
 
-  /** The first entry behind `position`. */
+  /** The index of the first entry after `position`. */
   #find(position: number): number {
     let low = this.#first
     let high = this.#entries.length

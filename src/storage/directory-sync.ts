@@ -2,9 +2,8 @@ import fs from 'node:fs'
 import path from 'node:path'
 
 /**
- * What systems answer that cannot sync a directory: Windows to the sync (EPERM), older ones to
- * opening it, and some shared folders, FUSE and network file systems. Others report an I/O error as
- * EIO, which is none of these.
+ * Error codes of systems that cannot sync a directory: Windows, some shared folders, FUSE and
+ * network file systems. A real I/O error is EIO, which is not listed.
  */
 const UNSUPPORTED: ReadonlySet<unknown> = new Set([
   'EBADF',
@@ -17,9 +16,8 @@ const UNSUPPORTED: ReadonlySet<unknown> = new Set([
 ])
 
 /**
- * Makes creations, renames and removals in `directory` durable before it returns. Returns false
- * where the system has no such call: there the file system alone decides when they are. Throws what
- * the system reports otherwise.
+ * Makes creations, renames and removals in `directory` durable. Returns false if the file system
+ * does not support that, and throws any other error.
  */
 export function syncDirectoryNow(directory: string): boolean {
   let fd: number | undefined
@@ -35,10 +33,7 @@ export function syncDirectoryNow(directory: string): boolean {
   }
 }
 
-/**
- * The same for the directory above `directory`, which makes a new `directory` durable. Whoever may
- * create one there may still not read there, and then cannot sync it.
- */
+/** Makes a new `directory` durable. Ignores EACCES: a writable parent need not be readable. */
 export function syncParentNow(directory: string): void {
   try {
     syncDirectoryNow(path.dirname(path.resolve(directory)))
@@ -47,7 +42,7 @@ export function syncParentNow(directory: string): void {
   }
 }
 
-/** `syncDirectoryNow` without waiting. `done` gets what the system reported. */
+/** The asynchronous form of `syncDirectoryNow`. */
 export function syncDirectory(directory: string, done: (error: Error | undefined) => void): void {
   const end = (error: Error | null): void => {
     done(error === null || isUnsupported(error) ? undefined : error)

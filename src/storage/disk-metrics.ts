@@ -2,13 +2,12 @@ import type { Clock } from '../platform/clock.ts'
 import type { AppendFile, Disk } from '../platform/disk.ts'
 import { Histogram } from '../platform/metrics.ts'
 
-/** What a disk was asked for since it was opened. */
 export class DiskCounts {
-  /** From asking for a sync to its end, in ms. */
+  /** Sync durations in ms. */
   readonly sync = new Histogram()
 }
 
-/** `disk`, counted. */
+/** Wraps `disk` so that its file syncs are measured. */
 export function meteredDisk(disk: Disk, clock: Clock, counts: DiskCounts): Disk {
   return {
     open: (name) => meteredFile(disk.open(name), clock, counts),

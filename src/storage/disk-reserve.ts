@@ -2,25 +2,23 @@ import { type Disk, isOutOfSpace } from '../platform/disk.ts'
 import { utf8, utf8Text } from '../protocol/bytes.ts'
 
 export interface ReserveOptions {
-  /** What it takes up when it is whole; 0: there is none. */
+  /** The full size of the reserve; 0 disables it. */
   readonly bytesMax: number
-  /** Bytes that no file system makes smaller. */
+  /** Returns incompressible bytes. */
   readonly randomBytes: (length: number) => Uint8Array
 }
 
 const NAME = /^reserve-\d\d$/
 const PIECES = 32
-/** Holds `missingBytes` for the next process, as decimal text. */
+/** Passes `missingBytes` to the next process, as decimal text. */
 const MISSING_SPACE_FILE = 'missing-space'
 
 /**
- * Files that take up space while there is some, and give it back when others have taken the rest:
- * for what a node must write on a full disk to keep its promises and to free space. They go one by
- * one, right before a write that needs it: whoever fills the disk may take what is given back, too.
- * What is in them means nothing, so they are never synced, and whoever deletes them may.
+ * Ballast files that are deleted when the disk fills up, so that essential writes still succeed.
+ * They are released one by one, just before a write, because another process may take the freed
+ * space. Their contents are meaningless: they are never synced and are safe to delete.
  */
 export class DiskReserve {
-  /** Called when some of it was given back. */
   onRelease: () => void = () => {}
   readonly bytesMax: number
   readonly #disk: Disk
@@ -29,10 +27,9 @@ export class DiskReserve {
   readonly #pieces = new Map<string, number>()
   #reservedBytes = 0
   #missingBytes = 0
-  /** An earlier process ended of it: whoever writes more may end again. */
+  /** Whether the previous process exited for lack of disk space. */
   ranOutOfSpace = false
 
-  /** Finds what an earlier life made. */
   constructor(disk: Disk, { bytesMax, randomBytes }: ReserveOptions) {
     this.#disk = disk
     this.bytesMax = bytesMax
@@ -48,23 +45,16 @@ export class DiskReserve {
     if (missing > 0) this.#missingBytes = Math.min(missing, disk.space().freeBytes)
   }
 
-  /** Bytes that it takes up. */
   get reservedBytes(): number {
     return this.#reservedBytes
   }
 
-  /**
-   * What the disk reports as free beside what it has, as a write found out that it refused: a quota
-   * for example, or blocks of another size. 0: nothing is known of that.
-   */
+  /** Space that is reported as free but proved unusable, for example because of a quota. */
   get missingBytes(): number {
     return this.#missingBytes
   }
 
-  /**
-   * Adds a piece, or finds that there is no space for it. Requires: it is not whole. Throws
-   * DiskFault.
-   */
+  /** Adds one piece if there is space. The reserve must not be full. Throws DiskFault. */
   fill(): void {
     const length = Math.min(this.#pieceBytes, this.bytesMax - this.#reservedBytes)
     let number = 0
@@ -82,13 +72,13 @@ export class DiskReserve {
     }
     file.close()
     this.#addPiece(name, length)
-    // As much as the reserve holds was there after all: the quota may have been raised.
+    // The whole reserve fits again, so the quota may have been raised.
     if (this.#reservedBytes >= this.bytesMax) this.#clearMissing()
   }
 
   /**
-   * Somebody who cannot try again found no space, and the process ends: the next one gets all of
-   * the reserve, and knows that the disk is full. Throws DiskFault.
+   * Called before the process exits for lack of space. Releases the whole reserve and records for
+   * the next process that the disk is full. Throws DiskFault.
    */
   releaseForRestart(): void {
     this.#missingBytes = this.#disk.space().freeBytes
@@ -102,7 +92,7 @@ export class DiskReserve {
     if (this.#disk.size(MISSING_SPACE_FILE) >= 0) this.#disk.remove(MISSING_SPACE_FILE)
   }
 
-  /** Gives as much back as it takes for `bytes` and a little more to be free, if it has as much. */
+  /** Releases pieces until `bytes` plus one piece are free or the reserve is empty. */
   ensureFree(bytes: number): void {
     const needed = bytes + this.#pieceBytes
     if (this.#reservedBytes === 0 || this.#freeBytes() >= needed) return
@@ -115,7 +105,7 @@ export class DiskReserve {
     return Math.max(0, this.#disk.space().freeBytes - this.#missingBytes)
   }
 
-  /** `write` leaves nothing behind when it finds no space; then it gets some of the reserve. */
+  /** `write` must have no effect when it fails for lack of space. */
   #retryWithReserve(write: () => void): void {
     for (;;) {
       try {
@@ -130,7 +120,7 @@ export class DiskReserve {
     }
   }
 
-  /** The disk, where whatever is written has the reserve behind it. */
+  /** Returns a disk whose writes draw on the reserve when necessary. */
   wrapDisk(): Disk {
     const disk = this.#disk
     return {
@@ -177,15 +167,12 @@ export class DiskReserve {
 
 const nameOf = (number: number): string => `reserve-${String(number).padStart(2, '0')}`
 
-/**
- * Before anything else is opened: on a disk that others filled while no node ran, opening the store
- * and the log needs room.
- */
+/** Frees space for opening the store and the log, in case the disk filled up during downtime. */
 export function releaseToStart(disk: Disk, bytesMax: number): void {
   new DiskReserve(disk, { bytesMax, randomBytes: () => new Uint8Array(0) }).ensureFree(bytesMax)
 }
 
-/** The same where a write found no space although some was reported. Returns whether it helps. */
+/** For a start that failed despite reported free space. Returns whether anything was released. */
 export function releaseAll(disk: Disk): boolean {
   const pieces = disk.list().filter((name) => NAME.test(name))
   for (const name of pieces) disk.remove(name)

@@ -1,24 +1,21 @@
-/** The log at hand cannot be trusted or read. The process must not start on it. */
+/** The log is damaged or unreadable. The node must not start. */
 export class LogCorrupt extends Error {
   override readonly name = 'LogCorrupt'
 }
 
-/** What an operator does while the cluster lives. */
 export const DATA_LOST =
-  'Data this node promised to keep is lost, so it will not start. ' +
-  'Remove the node from the cluster, and start it again with an empty data directory: ' +
-  'it rejoins as a new node and copies its data from the others.'
+  'This node has lost acknowledged data, so it will not start. Remove the node from the ' +
+  'cluster, and start it again with an empty data directory: it rejoins as a new node and ' +
+  'copies its data from the others.'
 
-/** What an operator reads when `what` was found in `file` at byte `offset`. */
 export function segmentDamaged(file: string, offset: number, reason: string): LogCorrupt {
   return new LogCorrupt(`log segment ${file} is damaged at byte ${offset}: ${reason}. ${DATA_LOST}`)
 }
 
-/** The log is whole as far as it goes, and once went further. */
 export function logTruncated(last: number, durable: number): LogCorrupt {
   return new LogCorrupt(
-    `the log ends at record ${last}, and record ${durable} had been durable: a part of it was ` +
-      `lost, or put back from an older copy. ${DATA_LOST}`
+    `the log ends at record ${last}, but record ${durable} was durable: part of the log was ` +
+      `lost or restored from an older copy. ${DATA_LOST}`
   )
 }
 
@@ -29,7 +26,7 @@ export function segmentTooNew(file: string, version: number): LogCorrupt {
   )
 }
 
-/** Another process, or another node of this one, has this store open. */
+/** Another process, or another node in this process, has the store open. */
 export class StoreLocked extends Error {
   override readonly name = 'StoreLocked'
 }
@@ -39,12 +36,12 @@ export class StoreNewer extends Error {
   override readonly name = 'StoreNewer'
 }
 
-/** The file system cannot do what the store needs. */
+/** The file system lacks a feature that the store needs. */
 export class StoreUnsupported extends Error {
   override readonly name = 'StoreUnsupported'
 }
 
-/** What an operator does about damage that a node cannot mend by itself. */
+/** The advice for damage that a node cannot repair. */
 export const REPLACE_NODE =
-  'This node will not go on with it. Remove it from the cluster and start it with an empty data ' +
+  'This node cannot continue. Remove it from the cluster and start it with an empty data ' +
   'directory: it rejoins as a new node and copies its data from the others.'

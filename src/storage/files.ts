@@ -6,12 +6,12 @@ import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../platfo
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
 
 const NAME = /^[a-z0-9.-]+$/
-/** A file that `replace` has not finished; not a name, so `list` never shows it. */
+/** Marks the temporary file of `replace`. It does not match NAME, so `list` hides the file. */
 const TEMPORARY_SUFFIX = '~'
-/** Open files for reading: the log reads the same few segments again and again. */
+/** Cached read descriptors. The log reads the same few segments repeatedly. */
 const READERS_MAX = 8
 
-/** The directory `directory` of the real file system, created if need be, as a Disk. */
+/** Opens a directory of the real file system as a Disk, creating it if necessary. */
 export function openFiles(directory: string): Disk {
   attempt(`create ${directory}`, () => fs.mkdirSync(directory, { recursive: true }))
   const at = (name: string): string => {
@@ -37,7 +37,7 @@ export function openFiles(directory: string): Disk {
       })
     },
     settle: (name, from) => {
-      attempt(`settle ${name}`, () => {
+      attempt(`rewrite and sync ${name}`, () => {
         rewrite(at(name), from)
         syncDirectoryNow(directory)
       })
@@ -62,7 +62,7 @@ export function openFiles(directory: string): Disk {
   }
 }
 
-/** Whatever the file system refuses becomes a DiskFault that says what was tried. */
+/** Converts any error into a DiskFault that names `action`. */
 function attempt<T>(action: string, run: () => T): T {
   try {
     return run()
@@ -101,7 +101,7 @@ function readFully(fd: number, offset: number, length: number): Uint8Array {
   return bytes
 }
 
-/** The same bytes at the same place: whatever of it reaches the disk when, nothing changes. */
+/** Rewrites the same bytes in place, so a partial write changes nothing. */
 function rewrite(file: string, from: number): void {
   const fd = fs.openSync(file, 'r+')
   try {
@@ -128,13 +128,13 @@ function openAppend(file: string): AppendFile {
             written += fs.writeSync(fd, bytes, written, bytes.length - written)
           }
         } catch (error) {
-          // A full disk may have taken a part.
+          // Undo a partial write, which a full disk can cause.
           if (written > 0) fs.ftruncateSync(fd, fs.fstatSync(fd).size - written)
           throw error
         }
       }),
     sync: (done) => {
-      assert(!syncing, `two syncs of ${file} at once`)
+      assert(!syncing, `${file} is already being synced`)
       syncing = true
       fs.fdatasync(fd, (error) => {
         syncing = false
@@ -142,13 +142,12 @@ function openAppend(file: string): AppendFile {
       })
     },
     close: () => {
-      assert(!syncing, `${file} closed while it is synced`)
+      assert(!syncing, `${file} was closed during a sync`)
       attempt(`close ${file}`, () => fs.closeSync(fd))
     }
   }
 }
 
-/** The files read last, kept open. */
 class Readers {
   readonly #fds = new Map<string, number>()
 
@@ -169,10 +168,7 @@ class Readers {
   }
 }
 
-/**
- * The file system under `directory`, as far as this process may fill it. Throws DiskFault. One that
- * does not tell its size has none that is known.
- */
+/** The space available to this process; infinite if no size is reported. Throws DiskFault. */
 export function spaceUnder(directory: string): DiskSpace {
   try {
     const { bsize, bavail, blocks } = fs.statfsSync(directory)
@@ -181,7 +177,7 @@ export function spaceUnder(directory: string): DiskSpace {
     return { freeBytes: bavail * blockBytes, totalBytes: blocks * blockBytes }
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause)
-    throw new DiskFault(`cannot tell the free space of ${directory}: ${reason}`, { cause })
+    throw new DiskFault(`cannot determine the free space of ${directory}: ${reason}`, { cause })
   }
 }
 
@@ -190,21 +186,20 @@ const UNKNOWN: DiskSpace = {
   totalBytes: Number.POSITIVE_INFINITY
 }
 
-/** A `stat` that takes longer waits for a file system that does not answer. */
+/** Protects against a file system that hangs. */
 const STAT_MS_MAX = 5_000
-/** By directory, and the `bsize` they were found with: another one is another file system. */
+/** Block sizes by directory. A changed `bsize` indicates a different file system. */
 const known = new Map<string, { readonly bsize: number; readonly blockBytes: number }>()
 
 /**
- * What `blocks` of statfs are counted in. On Linux that is `f_frsize`, which Node.js leaves out,
- * and `bsize` is only the size that transfers should have: on folders that Docker Desktop shares it
- * is 256 times as much. Elsewhere Node.js reports the right one as `bsize`.
+ * The unit of the block counts from statfs. On Linux this is `f_frsize`, which Node.js omits;
+ * `bsize` is only the preferred transfer size, 256 times larger on Docker Desktop shares.
  */
 function blockBytesOf(directory: string, bsize: number): number {
   if (process.platform !== 'linux') return bsize
   const cached = known.get(directory)
   if (cached?.bsize === bsize) return cached.blockBytes
-  // Of GNU and of BusyBox alike. An image without any `stat` leaves what Node.js reports.
+  // Works with GNU and BusyBox. If there is no `stat`, `bsize` is used.
   const { status, stdout } = spawnSync('stat', ['-f', '-c', '%S', '--', directory], {
     encoding: 'utf8',
     timeout: STAT_MS_MAX

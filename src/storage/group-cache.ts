@@ -3,6 +3,7 @@ import { type DiskFault, diskDamage } from '../platform/disk.ts'
 import type { StateStore, StateWrite } from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
+import { groupName } from '../protocol/ids.ts'
 import type { Table } from '../state/rows.ts'
 import { REPLACE_NODE } from './errors.ts'
 import { type RecordCache, RecordMap, type Slot, slotBytes } from './record-cache.ts'
@@ -16,7 +17,7 @@ import {
   statePrefix
 } from './store-keys.ts'
 
-/** A sub-key and what was set there; undefined: nothing. */
+/** A sub-key and its new value, which is undefined for a delete. */
 export type Change = readonly [key: Uint8Array, value: Uint8Array | undefined]
 
 const NONE: readonly Slot[] = []
@@ -24,12 +25,11 @@ const NONE: readonly Slot[] = []
 export interface GroupCacheDeps {
   readonly store: StateStore
   readonly cache: RecordCache
-  /** Whether a record read from the store can be one that was written under this sub-key. */
   readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
   readonly onDirty: () => void
 }
 
-/** One group's part of the overlay: changes not yet written, over its generation in the store. */
+/** One group's unflushed changes and cached records, on top of its generation in the store. */
 export class GroupCache implements Table {
   readonly group: GroupId
   readonly #store: StateStore
@@ -38,18 +38,17 @@ export class GroupCache implements Table {
   readonly #onDirty: () => void
   #generation: Generation
   #prefix: Uint8Array
-  /** The largest generation number handed out in this life. */
   #highestGeneration: Generation
-  /** Whether the store says that the group is here. */
+  /** Whether the group's pointer in the store is live. */
   #live: boolean
-  /** Changes for the flush to come, which bears this number. */
+  /** The changes for the next flush, whose number is `#flushNumber`. */
   #dirty: Slot[] = []
   #dirtyBytes = 0
   #flushNumber = 1
-  /** What the flush under way writes. */
+  /** The changes of the flush in progress. */
   #flushing: readonly Slot[] | undefined
   #touched = false
-  /** Another generation is on its way in: what stands here ends with it. */
+  /** Whether this generation is being replaced. */
   #switching = false
   receiving = false
 
@@ -94,7 +93,7 @@ export class GroupCache implements Table {
   }
 
   set(key: Uint8Array, value: Uint8Array | undefined): void {
-    assert(!this.#switching, `group ${this.group} changes while its state is replaced`)
+    assert(!this.#switching, `group ${this.group} was changed while its state is being replaced`)
     if (this.#dirty.length === 0) this.#onDirty()
     const before = this.#records.find(key)?.value?.length ?? 0
     const added = this.#records.set(key, value, this.#flushNumber)
@@ -105,15 +104,12 @@ export class GroupCache implements Table {
     }
   }
 
-  /**
-   * What was set and may not be in the store yet, of the sub-keys gte <= k < lt, in no order. The
-   * arrays do not change any more.
-   */
+  /** The unflushed changes with gte <= sub-key < lt, unordered. Later writes do not alter them. */
   changesIn(gte: Uint8Array, lt: Uint8Array): readonly Change[] {
     const found: Change[] = []
     const collect = (slots: readonly Slot[], isOlder: boolean): void => {
       for (const { key, value, flush } of slots) {
-        // It was set again since, so it stands among the younger ones, too.
+        // The slot was set again, so it is also in `#dirty`.
         if (isOlder && flush === this.#flushNumber) continue
         if (compareBytes(key, gte) >= 0 && compareBytes(key, lt) < 0) found.push([key, value])
       }
@@ -123,15 +119,14 @@ export class GroupCache implements Table {
     return found
   }
 
-  /** Has the next flush ask for this group, though nothing was set. */
   touch(): void {
     this.#touched = true
     this.#onDirty()
   }
 
-  /** Freezes what was set and appends it to `batch`. */
+  /** Starts a flush by appending the changes to `batch`. */
   freeze(batch: StateWrite[]): void {
-    assert(this.#flushing === undefined, 'two flushes at once')
+    assert(this.#flushing === undefined, 'a flush is already in progress')
     const slots = this.#dirty
     this.#flushing = slots
     this.#dirty = []
@@ -152,16 +147,15 @@ export class GroupCache implements Table {
     this.#flushing = undefined
   }
 
-  /** Whether a record read from the store can be one that was written under this sub-key. */
   isIntact(key: Uint8Array, record: Uint8Array): boolean {
     return this.#isIntact(key, record)
   }
 
   damageFault(): DiskFault {
-    return diskDamage(`the state of group ${this.group} is damaged on disk. ${REPLACE_NODE}`)
+    return diskDamage(`the state of ${groupName(this.group)} is damaged on disk. ${REPLACE_NODE}`)
   }
 
-  /** A generation number that no record in the store bears. */
+  /** Returns a generation that no record in the store uses. */
   nextGeneration(): Generation {
     let generation = this.#highestGeneration + 1
     while (this.#store.get(staleMarkerKey(this.group, generation)) !== undefined) generation++
@@ -169,9 +163,9 @@ export class GroupCache implements Table {
     return generation
   }
 
-  /** Until `switched` nothing may be set, and nothing of this generation is flushed. */
+  /** Until `finishSwitch`, writes are forbidden and this generation is not flushed. */
   beginSwitch(): void {
-    assert(!this.#switching, `two states replace that of group ${this.group}`)
+    assert(!this.#switching, `the state of group ${this.group} is already being replaced`)
     this.#switching = true
   }
 

@@ -13,33 +13,29 @@ import { REPLACE_NODE, StoreLocked, StoreUnsupported } from './errors.ts'
 import { spaceUnder } from './files.ts'
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>
-/** What it lets through while the store is open. */
+/** Wraps a callback so that it is not called after the store is closed. */
 type CallbackFilter = <Args extends unknown[]>(
   done: (...args: Args) => void
 ) => (...args: Args) => void
 
-/** Writes of a batch that are handed over in one turn, 1 us each: requests do not wait for more. */
+/** Adding a write to a batch takes about 1 µs; large batches yield to the event loop. */
 const WRITES_PER_TURN = 500
 /**
- * What the system answers where a file that names another wrongly, or that ends too soon, sends
- * LevelDB to where nothing is. The last is what comes of a name of zeros.
+ * I/O errors that indicate damage: a truncated file, or a corrupt reference to another file. A
+ * message that ends with a slash comes from a file name of zero bytes.
  */
 const DAMAGE_IO_ERROR =
   /^IO error: .*(: (No such file or directory|Invalid argument|Is a directory|Not a directory)|\/)$/
 const WRITE_BUFFER_BYTES = 16 * 1024 * 1024
 
 export interface LevelOptions {
-  /**
-   * LevelDB gathers so much in a log and in memory, and then writes it out as a file. Default 16
-   * MiB: a flush is 2 MiB, more when the disk is slow, and few should make LevelDB turn its log.
-   */
+  /** LevelDB's memtable size. Default 16 MiB, which holds several flushes of 2 MiB. */
   readonly writeBufferBytes?: number
 }
 
 /**
- * The state store in `directory`, created if need be. Throws StoreLocked when another process has
- * it open, StoreUnsupported when its file system cannot hold it, DiskFault when it cannot be opened
- * otherwise, its files damaged for example.
+ * Opens or creates the state store. Throws StoreLocked if it is already open, StoreUnsupported if
+ * the file system is unsuitable, and DiskFault for any other failure.
  */
 export async function openLevel(
   directory: string,
@@ -86,13 +82,12 @@ export async function openLevel(
   }
 }
 
-/** Why LevelDB did not open `directory`. */
 function toOpenError(directory: string, error: unknown): Error {
   const cause = error instanceof Error ? error.cause : undefined
   if (cause instanceof Error && 'code' in cause && cause.code === 'LEVEL_LOCKED') {
     return new StoreLocked(`${directory} is in use by ${lockHolder(cause)}`, { cause })
   }
-  // LevelDB syncs its directory on every system but Windows, and takes no refusal.
+  // Except on Windows, LevelDB fails if it cannot sync its directory.
   if (process.platform !== 'win32' && fs.existsSync(directory) && !syncDirectoryNow(directory)) {
     const reason = 'its file system cannot sync directories, which LevelDB needs'
     return new StoreUnsupported(`cannot open ${directory}: ${reason}`, { cause })
@@ -100,13 +95,13 @@ function toOpenError(directory: string, error: unknown): Error {
   return toDiskFault(`open ${directory}`, cause ?? error)
 }
 
-/** LevelDB notes the directories that this process has open, whichever thread opened them. */
+/** LevelDB tracks the directories that this process has open, across all threads. */
 function lockHolder({ message }: Error): string {
   const isOwn = message.includes('already held by process')
   return isOwn ? 'another node of this process' : 'another process'
 }
 
-/** LevelDB hands out Buffers, whose `slice` does not copy as that of any Uint8Array does. */
+/** LevelDB returns Buffers, and `Buffer.slice`, unlike `Uint8Array.slice`, does not copy. */
 function toUint8Array(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 }
@@ -118,13 +113,12 @@ function toDiskFault(action: string, cause: unknown): DiskFault {
   return diskDamage(`${message}. ${REPLACE_NODE}`, { cause })
 }
 
-/** LevelDB found a file of its own missing, or not as it wrote it. */
 function isDamage(cause: unknown): boolean {
   if (!(cause instanceof Error && 'code' in cause)) return false
   return cause.code === 'LEVEL_CORRUPTION' || DAMAGE_IO_ERROR.test(cause.message)
 }
 
-/** What `done` throws is not the disk's fault: an unhandled rejection, which is fatal. */
+/** An exception from `done` is not a disk fault; it becomes a fatal unhandled rejection. */
 function settle(
   work: Promise<void>,
   action: string,
@@ -137,8 +131,8 @@ function settle(
 }
 
 /**
- * A chained batch costs a fifth of an array batch on the main thread (docs/decisions/0003). `sync`
- * on every write: an unsynced LevelDB is not even a prefix of what was written after a power cut.
+ * A chained batch uses less main-thread time than an array batch. Every write is synced, because
+ * after a power failure an unsynced LevelDB may not even hold a prefix of its writes.
  */
 function write(
   level: Level,
@@ -184,7 +178,7 @@ function openView(level: Level, unlessClosed: CallbackFilter): StateView {
       settle(read(), 'read the state store', (failed) => report(failed, entries))
     },
     release: () => {
-      // It waits for pages under way; a second call changes nothing.
+      // `close` waits for reads in progress and is idempotent.
       settle(snapshot.close(), 'release a view of the state store', (failed) => {
         if (failed !== undefined) throw failed
       })

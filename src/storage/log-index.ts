@@ -12,14 +12,13 @@ import type {
 import { type Creation, type GroupSummary, NO_HARD_STATE, NO_SNAPSHOT } from './log-records.ts'
 import type { SegmentUsage } from './log-segments.ts'
 
-/** Where a record stands. */
 export interface RecordPosition {
   readonly segment: number
   readonly offset: number
   readonly length: number
 }
 
-/** A record that holds the entries [first, end) of a group, and maybe others that are elsewhere. */
+/** A record whose entries [first, end) are current. Its other entries are superseded. */
 export interface RecordRun extends RecordPosition {
   readonly first: Index
   readonly end: Index
@@ -31,12 +30,12 @@ export interface IndexRange {
   readonly to: Index
 }
 
-/** Pops this many dead records before the arrays are cut. */
+/** The arrays are compacted only after more than this many records are dead. */
 const DEAD_MAX = 1024
 
 /**
- * What the log knows of one group in memory: where its entries are, a few numbers per record, and
- * all that a start needs. Replaying records and appending new ones change it by the same methods.
+ * The in-memory index of one group's log: the positions of its entries and the state that Raft
+ * needs to start. Recovery and appends update it through the same methods.
  */
 export class GroupIndex {
   readonly group: GroupId
@@ -48,8 +47,8 @@ export class GroupIndex {
   configurations: (readonly [Index, Configuration])[] = []
   readonly #usage: SegmentUsage
   /**
-   * Parallel, one element a record, ascending by first index and not overlapping; those before
-   * #head are dead. From the end of what was moved on, segments ascend too.
+   * Parallel arrays with one element per record, ordered by index and without overlap. Elements
+   * before `#head` are dead. From `#movedEnd` on, the segment numbers ascend too.
    */
   #first: Index[] = []
   #end: Index[] = []
@@ -58,7 +57,7 @@ export class GroupIndex {
   #length: number[] = []
   #head = 0
   #terms: [Index, Term][] = []
-  /** Behind the last entry that was ever moved. */
+  /** The index after the highest moved entry. */
   #movedEnd: Index = 0
 
   constructor(group: GroupId, usage: SegmentUsage) {
@@ -71,8 +70,8 @@ export class GroupIndex {
   }
 
   create({ replica, hardState, snapshot }: Creation): void {
-    assert(!this.alive, `group ${this.group} has a replica already`)
-    assert(replica >= this.minReplica && replica > 0, `replica ${replica} was buried`)
+    assert(!this.alive, `group ${this.group} already has a replica`)
+    assert(replica >= this.minReplica && replica > 0, `replica ${replica} was removed`)
     this.replica = replica
     this.minReplica = replica
     this.hardState = hardState
@@ -80,8 +79,8 @@ export class GroupIndex {
   }
 
   /**
-   * Takes over a checkpoint. Where it is the oldest one left, entries up to `last` may be missing:
-   * a later compaction mark must cover them, or they were moved (see `complete`).
+   * Loads the oldest checkpoint. Its entries up to `last` are in deleted segments, so later records
+   * must compact or move them; `isComplete` checks that.
    */
   restore(summary: GroupSummary): void {
     this.replica = summary.replica
@@ -102,25 +101,22 @@ export class GroupIndex {
     this.#movedEnd = 0
   }
 
-  /** Begins a record of the entries [first, end): what stood from `first` on is gone. */
+  /** Registers a record with the entries [first, end), truncating the log from `first` on. */
   addRecord(first: Index, end: Index, addRecord: RecordPosition): void {
     assert(this.alive, `group ${this.group} has no replica`)
-    assert(end > first, 'a record without entries')
-    assert(
-      first > this.snapshot.index && first <= this.last + 1,
-      `entries from ${first} leave a hole`
-    )
+    assert(end > first, 'the record has no entries')
+    assert(first > this.snapshot.index && first <= this.last + 1, `entry ${first} leaves a gap`)
     if (first <= this.last) this.#truncate(first)
     this.#insert(this.#first.length, 0, [{ first, end, ...addRecord }])
   }
 
-  /** The entries [first, end) stand at `place` now, wherever they stood. Nothing else changes. */
+  /** Changes only the position of the entries [first, end). */
   move(first: Index, end: Index, position: RecordPosition): void {
     assert(this.alive, `group ${this.group} has no replica`)
-    assert(end > first, 'a record without entries')
+    assert(end > first, 'the record has no entries')
     assert(
       first > this.snapshot.index && end <= this.last + 1,
-      `${first}..${end} is not in the log`
+      `entries ${first}..${end} are not in the log`
     )
     const from = this.#search(first)
     let to = from
@@ -129,7 +125,7 @@ export class GroupIndex {
     if (from < to) {
       const left = this.#run(from)
       const right = this.#run(to - 1)
-      // What is left before the mark is dead.
+      // Entries up to the snapshot index are dead.
       const isLive = first > this.snapshot.index + 1
       if (left.first < first && isLive) runs.unshift({ ...left, end: first })
       if (right.end > end) runs.push({ ...right, first: end })
@@ -138,15 +134,12 @@ export class GroupIndex {
     this.#movedEnd = Math.max(this.#movedEnd, end)
   }
 
-  /** Whether entries were moved that are still here, as far as that is known cheaply. */
+  /** Whether any live entry may have been moved. */
   get hasMoved(): boolean {
     return this.#movedEnd > this.snapshot.index + 1
   }
 
-  /**
-   * Terms and configurations, anew from all entries above the mark, in order: a log read from its
-   * oldest checkpoint on meets entries that were moved later than some that follow them.
-   */
+  /** Rebuilds terms and configurations, because recovery sees moved entries out of order. */
   rebuildTerms(entries: Iterable<Entry>): void {
     const { last } = this
     this.last = this.snapshot.index
@@ -156,11 +149,11 @@ export class GroupIndex {
     assert(this.last === last, `entries end at ${this.last}, not at ${last}`)
   }
 
-  /** Counts the next entry of the record placed last. */
+  /** Indexes the next entry of the record from `addRecord`. */
   add(entry: Entry): void {
-    assert(entry.index === this.last + 1, `entry ${entry.index} after ${this.last}`)
+    assert(entry.index === this.last + 1, `entry ${entry.index} follows entry ${this.last}`)
     const run = this.#terms.at(-1)
-    assert(run === undefined || run[1] <= entry.term, `term ${entry.term} in the log after ${run}`)
+    assert(run === undefined || run[1] <= entry.term, `term ${entry.term} follows a higher term`)
     this.last = entry.index
     if (run?.[1] !== entry.term) this.#terms.push([entry.index, entry.term])
     if (entry.kind !== 'configuration') return
@@ -170,9 +163,12 @@ export class GroupIndex {
   compact(snapshot: SnapshotMetadata): void {
     assert(
       snapshot.index <= this.last,
-      `compaction to ${snapshot.index} above the last entry ${this.last}`
+      `cannot compact to ${snapshot.index}; the last entry is ${this.last}`
     )
-    assert(snapshot.index >= this.snapshot.index, `compaction back to ${snapshot.index}`)
+    assert(
+      snapshot.index >= this.snapshot.index,
+      `the log is already compacted past ${snapshot.index}`
+    )
     this.snapshot = snapshot
     const live = snapshot.index + 1
     while (this.#head < this.#first.length && (this.#end[this.#head] as Index) <= live) {
@@ -194,7 +190,7 @@ export class GroupIndex {
     this.minReplica = Math.max(this.minReplica, minReplica)
   }
 
-  /** Whether every entry above the mark is here. */
+  /** Whether every entry after the snapshot index has a record. */
   isComplete(): boolean {
     let next = this.snapshot.index + 1
     for (let run = this.#head; run < this.#first.length; run++) {
@@ -204,7 +200,7 @@ export class GroupIndex {
     return next === this.last + 1
   }
 
-  /** The last entry that stands in a segment before `segment`; undefined: none does. */
+  /** The last entry stored in a segment older than `segment`, if any. */
   lastBefore(segment: number): Index | undefined {
     const ascending = Math.max(this.#head, this.#search(this.#movedEnd))
     let low = ascending
@@ -220,7 +216,7 @@ export class GroupIndex {
     return run < this.#head ? undefined : (this.#end[run] as Index) - 1
   }
 
-  /** The first live entries in a row that stand in `segment`; undefined: none does. */
+  /** The first range of consecutive live entries in `segment`, if any. */
   firstRangeIn(segment: number): IndexRange | undefined {
     let run = this.#head
     while (this.#segment[run] !== segment) {
@@ -244,14 +240,14 @@ export class GroupIndex {
     return this.#terms.at(-1)?.[1] ?? this.snapshot.term
   }
 
-  /** The record that holds entry `index`. Requires: mark.index < index <= last. */
+  /** The record that holds entry `index`. Requires snapshot.index < index <= last. */
   locate(index: Index): RecordRun {
     const run = this.#run(this.#search(index))
-    assert(run.first <= index, `entry ${index} is in no record`)
+    assert(run.first <= index, `no record holds entry ${index}`)
     return run
   }
 
-  /** The records that hold any of [first, end), as far as they are here. */
+  /** The known records that overlap [first, end). */
   runsOf(first: Index, end: Index): RecordRun[] {
     const runs: RecordRun[] = []
     for (let run = this.#search(first); (this.#first[run] ?? end) < end; run++) {
@@ -265,7 +261,7 @@ export class GroupIndex {
     return { group, minReplica, replica, hardState, last, snapshot }
   }
 
-  /** The first live record that ends behind `index`. */
+  /** Finds the first live record that ends after `index`. */
   #search(index: Index): number {
     let low = this.#head
     let high = this.#first.length
@@ -290,7 +286,7 @@ export class GroupIndex {
   #truncate(from: Index): void {
     let length = this.#first.length
     while (length > this.#head && (this.#first[length - 1] as Index) >= from) length--
-    // Nothing lives any more, though the first record may begin before the mark.
+    // No live entry remains, even if the first record starts before the snapshot index.
     if (from === this.snapshot.index + 1) length = this.#head
     this.#dropFrom(length)
     if (length > this.#head) {
@@ -302,7 +298,7 @@ export class GroupIndex {
     this.last = from - 1
   }
 
-  /** Puts `runs` in the place of `count` records from `at` on. */
+  /** Replaces `count` records, starting at `at`, with `runs`. */
   #insert(at: number, count: number, runs: readonly RecordRun[]): void {
     for (const run of runs) this.#usage.retain(run.segment, run.length)
     for (let run = at; run < at + count; run++) this.#release(run)
@@ -326,7 +322,6 @@ export class GroupIndex {
     this.#usage.release(this.#segment[run] as number, this.#length[run] as number)
   }
 
-  /** Drops live records from `length` on. */
   #dropFrom(length: number): void {
     for (let run = Math.max(length, this.#head); run < this.#first.length; run++) {
       this.#release(run)

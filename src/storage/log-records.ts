@@ -12,20 +12,20 @@ import type { Entry, EntryKind, HardState, Index, SnapshotMetadata, Term } from 
  *   | length | crc    | previous | version | kind | 0  | sequence | batch | group | payload ... |
  *
  *   length    of the whole record, header included
- *   crc       of everything behind it, bytes 8 .. length
+ *   crc       of everything after it, bytes 8 .. length
  *   previous  crc of the record before this one in the log; 0 in the very first
- *   version   RECORD_VERSION; `length`, `crc` and `version` keep their places in every version
- *   sequence  1, 2, 3 ... over the whole life of the log
- *   batch     sequence of the first record of the batch: records of one batch became durable by one
- *             sync, and none of the next batch was written before that
+ *   version   RECORD_VERSION; `length`, `crc` and `version` keep their offsets in every version
+ *   sequence  1, 2, 3 ... across all segments
+ *   batch     sequence of the first record of the batch: records of one batch become durable in one
+ *             sync, and the next batch is written only after that sync
  *   group     the Raft group; 0 in checkpoints
  */
 export const HEADER_BYTES = 36
 export const RECORD_VERSION = 1
 
-/** What a record says. The numbers are on disk. */
+/** These numbers are part of the on-disk format. */
 export const RecordKind = {
-  /** First in every segment: all there is to know of all groups but their entries. */
+  /** Starts every segment and holds the state of all groups except their entries. */
   checkpoint: 1,
   create: 2,
   entries: 3,
@@ -33,7 +33,7 @@ export const RecordKind = {
   reset: 5,
   compact: 6,
   tombstone: 7,
-  /** Entries that stand further up, once more: nothing of the group changes. */
+  /** A copy of earlier entries. Only their position changes. */
   moved: 8
 } as const
 
@@ -56,7 +56,7 @@ function readU64(view: DataView, at: number): number {
   return view.getUint32(at + 4, true) * HIGH + view.getUint32(at, true)
 }
 
-/** Reads records from one piece of a segment. Trusts nothing. */
+/** Reads records from untrusted segment bytes. */
 export class RecordReader {
   readonly bytes: Uint8Array
   readonly #view: DataView
@@ -66,7 +66,7 @@ export class RecordReader {
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   }
 
-  /** The record at `offset`, or undefined when there is none whose checksum holds. */
+  /** Returns undefined unless a record with a valid checksum starts at `offset`. */
   at(offset: number): RecordHeader | undefined {
     const rest = this.bytes.length - offset
     if (rest < HEADER_BYTES) return undefined
@@ -88,8 +88,8 @@ export class RecordReader {
   }
 
   /**
-   * Whether the bytes at `offset` look like a record numbered in (after, upTo], so that its
-   * checksum is worth computing. Cheap: a search for records calls it for every byte.
+   * Whether `offset` could start a record with a sequence in (after, upTo]. Recovery calls this for
+   * every byte, to avoid computing checksums.
    */
   isPlausible(offset: number, after: number, upTo: number): boolean {
     const view = this.#view
@@ -101,13 +101,10 @@ export class RecordReader {
   }
 }
 
-/** A buffer this much larger than its use is given back after a burst. */
+/** The buffer shrinks to this size after a larger batch. */
 const RETAINED_BYTES_MAX = 4 * 1024 * 1024
 
-/**
- * Records of one batch, encoded straight into one growing buffer that is used over and over.
- * Numbers and chains them as it goes.
- */
+/** Encodes the records of one batch into a reused buffer, numbering and chaining them. */
 export class RecordBuffer {
   #bytes = new Uint8Array(64 * 1024)
   #view = new DataView(this.#bytes.buffer)
@@ -117,13 +114,13 @@ export class RecordBuffer {
   #sequence: number
   #crc: number
 
-  /** Goes on behind the record numbered `sequence` with checksum `crc` (0, 0: a new log). */
+  /** Continues after the record with this sequence and checksum. Both are 0 for a new log. */
   constructor(sequence: number, crc: number) {
     this.#sequence = sequence
     this.#crc = crc
   }
 
-  /** Number of the last record that was ended. */
+  /** The sequence of the last finished record. */
   get sequence(): number {
     return this.#sequence
   }
@@ -133,7 +130,7 @@ export class RecordBuffer {
   }
 
   begin(kind: RecordKind, group: GroupId): void {
-    assert(this.#start < 0, 'a record in a record')
+    assert(this.#start < 0, 'the previous record is not finished')
     if (this.#length === 0) this.#batch = this.#sequence + 1
     this.#start = this.#length
     this.#reserve(HEADER_BYTES)
@@ -182,7 +179,7 @@ export class RecordBuffer {
     return length
   }
 
-  /** What was gathered. A view: it holds until the next call that changes the buffer. */
+  /** The result is valid only until the buffer changes. */
   view(): Uint8Array {
     return this.#bytes.subarray(0, this.#length)
   }
@@ -209,7 +206,7 @@ export class RecordBuffer {
 }
 
 /*
- * Payloads. `entries` is the hot one: fixed fields, little-endian. `moved` is the same.
+ * Payloads. `entries` and `moved` use fixed little-endian fields, for speed:
  *
  *   0             8       12
  *   | first index | count | count times: | term u64 | kind u8 | length u32 | data ... |
@@ -217,15 +214,18 @@ export class RecordBuffer {
  * The others are varints (`protocol/bytes.ts`):
  *
  *   checkpoint  count, count times: group, minReplica, replica,
- *               and unless replica is 0: term, vote, last index, mark (length-prefixed)
- *   create      replica, term, vote, mark      hard state  term, vote
- *   reset       mark      compact  mark        bury        minReplica
+ *               and unless replica is 0: term, vote, last index, snapshot metadata
+ *               (length-prefixed)
+ *   create      replica, term, vote, snapshot metadata
+ *   hardState   term, vote
+ *   tombstone   minReplica
+ *   reset and compact: snapshot metadata
  */
 const ENTRY_BYTES = 13
 const KINDS: readonly EntryKind[] = ['command', 'configuration', 'empty']
 const EMPTY = new Uint8Array(0)
 
-/** One group in a checkpoint; `replica` 0 when only its tombstone is left. */
+/** One group in a checkpoint. `replica` is 0 if only a tombstone is left. */
 export interface GroupSummary {
   readonly group: GroupId
   readonly minReplica: ReplicaId
@@ -252,7 +252,7 @@ export class EntryCursor {
   #next: Index
 
   constructor(payload: Uint8Array) {
-    if (payload.length < 12) throw new Malformed('entries end early')
+    if (payload.length < 12) throw new Malformed('the entries are truncated')
     this.#bytes = payload
     this.#view = new DataView(payload.buffer, payload.byteOffset, payload.byteLength)
     this.first = this.#u64(0)
@@ -260,24 +260,24 @@ export class EntryCursor {
     this.#next = this.first
   }
 
-  /** The next entry, its data a view into the payload; undefined after the last. */
+  /** Returns undefined after the last entry. The entry's data is a view into the payload. */
   next(): Entry | undefined {
     if (this.#next === this.first + this.count) {
-      if (this.#at !== this.#bytes.length) throw new Malformed('bytes behind the last entry')
+      if (this.#at !== this.#bytes.length) throw new Malformed('extra bytes follow the last entry')
       return undefined
     }
     const at = this.#at
-    if (at + ENTRY_BYTES > this.#bytes.length) throw new Malformed('entries end early')
+    if (at + ENTRY_BYTES > this.#bytes.length) throw new Malformed('the entries are truncated')
     const term: Term = this.#u64(at)
     const kind = KINDS[this.#bytes[at + 8] as number]
     const end = at + ENTRY_BYTES + this.#view.getUint32(at + 9, true)
-    if (kind === undefined || end > this.#bytes.length) throw new Malformed('not an entry')
+    if (kind === undefined || end > this.#bytes.length)
+      throw new Malformed('an entry has an invalid kind or length')
     this.#at = end
     const data = end === at + ENTRY_BYTES ? EMPTY : this.#bytes.subarray(at + ENTRY_BYTES, end)
     return { index: this.#next++, term, kind, data }
   }
 
-  /** All that are left. */
   *[Symbol.iterator](): Generator<Entry, void> {
     for (let entry = this.next(); entry !== undefined; entry = this.next()) yield entry
   }
@@ -380,8 +380,5 @@ export function decodeTombstone(payload: Uint8Array): ReplicaId {
   return minReplica
 }
 
-/**
- * CRC-32 (zlib's polynomial) of `bytes`, unsigned. Node's own native code: 0.3 us for a record of
- * 260 bytes, 3 GB/s for long ones (docs/decisions/0002-crc32.md).
- */
+/** CRC-32 rather than the usual CRC-32C, because Node.js implements it natively (3 GB/s). */
 export const checksum: (bytes: Uint8Array) => number = crc32

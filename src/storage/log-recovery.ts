@@ -3,6 +3,7 @@ import { probe } from '../platform/code-probe.ts'
 import type { Disk } from '../platform/disk.ts'
 import { equalBytes, Malformed } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
+import { groupName } from '../protocol/ids.ts'
 import { decodeSnapshotMetadata } from '../raft/codec.ts'
 import type { Entry, Index } from '../raft/types.ts'
 import { segmentDamaged, segmentTooNew } from './errors.ts'
@@ -25,7 +26,7 @@ import { type Segment, Segments } from './log-segments.ts'
 export interface RecoveredLog {
   readonly groups: Map<GroupId, GroupIndex>
   readonly segments: Segments
-  /** Number and checksum of the last record; 0, 0 when there is none. */
+  /** The sequence and checksum of the last record. Both are 0 for an empty log. */
   readonly sequence: number
   readonly crc: number
 }
@@ -36,9 +37,8 @@ export const segmentName = (number: number): string =>
   `log-${String(number).padStart(12, '0')}.segment`
 
 /**
- * Reads all segments of `disk`, oldest first, and cuts what a crash left of the last batch
- * (durably) before it returns. Throws LogCorrupt when anything is damaged that a crash cannot have
- * damaged.
+ * Replays all segments and durably truncates a torn last batch. Throws LogCorrupt for any damage
+ * that a crash cannot explain.
  */
 export function recover(disk: Disk): RecoveredLog {
   const segments = new Segments(findSegments(disk))
@@ -46,8 +46,8 @@ export function recover(disk: Disk): RecoveredLog {
   const replay = new Replay(disk, segments)
   for (const segment of segments.all) replay.segment(segment, segment === newest)
   replay.finish()
-  // What a dead process wrote and never synced is in the cache only; from here on it counts as
-  // durable.
+  // Raft treats the recovered log as durable, but the newest batch may be only in the page cache.
+  // It is rewritten before the sync, because Linux marks pages clean after a failed sync.
   if (newest !== undefined) disk.settle(segmentName(newest.number), replay.newestBatchAt)
   return { groups: replay.groups, segments, sequence: replay.sequence, crc: replay.crc }
 }
@@ -67,15 +67,14 @@ function findSegments(disk: Disk): Segment[] {
   return segments
 }
 
-/** The state of one pass over the segments. */
 class Replay {
   readonly groups = new Map<GroupId, GroupIndex>()
   sequence = 0
   crc = 0
-  /** Where the newest batch begins in the segment read last. */
+  /** The offset of the newest batch in the segment read last. */
   newestBatchAt = 0
   #batch = 0
-  /** Nothing was read yet: the first record's number and chain are taken as they are. */
+  /** The first record has no predecessor to check its sequence and chain against. */
   #isFirstRecord = true
   readonly #disk: Disk
   readonly #segments: Segments
@@ -86,14 +85,13 @@ class Replay {
     this.#segments = segments
   }
 
-  /** Replays one segment; `newest` says that a crash may have torn its end. */
+  /** Replays one segment. Only the newest can have a torn end. */
   segment(segment: Segment, newest: boolean): void {
     this.#file = segmentName(segment.number)
     const bytes = this.#disk.read(this.#file, 0, segment.bytes)
-    // Older segments go only once this one's checkpoint is durable, and a newer one comes only
-    // then.
+    // Older segments are deleted, and newer ones created, only after this checkpoint is durable.
     const mayBeginTorn = newest && (!this.#isFirstRecord || segment.number === 1)
-    if (bytes.length === 0 && !mayBeginTorn) throw this.#damaged(0, 'it is empty')
+    if (bytes.length === 0 && !mayBeginTorn) throw this.#damaged(0, 'the file is empty')
     const reader = new RecordReader(bytes)
     let offset = 0
     this.newestBatchAt = 0
@@ -101,8 +99,8 @@ class Replay {
       const header = reader.at(offset)
       if (header === undefined || (newest && this.#isStale(header))) {
         this.#checkTorn(reader, offset, offset > 0 ? newest : mayBeginTorn)
-        probe('storage: cuts a torn batch')
-        if (offset === 0) probe('storage: begins a torn segment anew')
+        probe('storage: a torn batch is truncated')
+        if (offset === 0) probe('storage: a torn segment is truncated to nothing')
         this.#disk.truncate(this.#file, offset)
         break
       }
@@ -114,28 +112,26 @@ class Replay {
     segment.bytes = offset
   }
 
-  /** Checks what holds only once all was read. */
+  /** Runs the checks that need the whole log. */
   finish(): void {
     for (const index of this.groups.values()) {
       if (!index.isComplete()) {
-        throw segmentDamaged(this.#file, 0, `entries of group ${index.group} are in no segment`)
+        throw segmentDamaged(this.#file, 0, `entries of ${groupName(index.group)} are missing`)
       }
       if (index.hasMoved) this.#rebuildTerms(index)
-      // The torn part of a batch may have held the hard state that went with entries or a mark that
-      // survived. A term seen is a term entered: that never breaks a promise, for no vote of that
-      // term can have been sent before its record was durable.
+      // A torn batch may keep entries or a snapshot but lose their hard state. Advancing to their
+      // term without a vote is safe, because a vote is sent only after its record is durable.
       const term = Math.max(index.lastTerm, index.snapshot.term)
       if (index.alive && term > index.hardState.term) {
-        probe('storage: a term outlived the vote in it')
+        probe('storage: a term is recovered without its hard state')
         index.hardState = { term, vote: 0 }
       }
     }
   }
 
   /**
-   * A bad record at `offset` is what a crash left only if it belongs to the newest batch. The batch
-   * after it is written only when it is synced, so any record of a later batch proves that this one
-   * was durable once.
+   * A crash can tear only the newest batch. A batch is written after the previous one is synced, so
+   * any record of a later batch proves that the bad record was durable and is now damaged.
    */
   #checkTorn(reader: RecordReader, offset: number, mayBeTorn: boolean): void {
     const bad = this.sequence + 1
@@ -147,33 +143,33 @@ class Replay {
     while (at + HEADER_BYTES <= size) {
       const header = reader.isPlausible(at, bad, upTo) ? reader.at(at) : undefined
       if (header !== undefined && header.batch > bad) {
-        const proof = `yet record ${header.sequence} of a later batch follows`
+        const proof = `but record ${header.sequence} of a later batch follows`
         throw this.#damaged(offset, `record ${bad} does not match its checksum, ${proof}`)
       }
       at += header?.length ?? 1
     }
   }
 
-  /**
-   * A sector that a crash kept from the disk shows what stood there before: an older part of the
-   * log may, by its place, begin with a whole record.
-   */
+  /** After a crash, an unwritten sector can show old contents, including a valid older record. */
   #isStale({ sequence }: RecordHeader): boolean {
     return !this.#isFirstRecord && sequence <= this.sequence
   }
 
-  /** Numbers, batches and checksums must chain; every segment begins a batch with a checkpoint. */
+  /** Sequences, batches and checksums must chain, and a segment must start with a checkpoint. */
   #checkChain(header: RecordHeader, offset: number): void {
     const { sequence, batch, previous, kind, version, crc } = header
     if (version !== RECORD_VERSION) throw segmentTooNew(this.#file, version)
     const follows = sequence === this.sequence + 1 && previous === this.crc
     if (!follows && !this.#isFirstRecord)
-      throw this.#damaged(offset, `record ${sequence} breaks the chain`)
+      throw this.#damaged(offset, `record ${sequence} does not follow the previous record`)
     if (batch !== sequence && batch !== this.#batch) {
-      throw this.#damaged(offset, `record ${sequence} is of batch ${batch}, after ${this.#batch}`)
+      throw this.#damaged(
+        offset,
+        `record ${sequence} belongs to batch ${batch}, not ${this.#batch}`
+      )
     }
     const checkpoint = kind === RecordKind.checkpoint && batch === sequence
-    if (offset === 0 && !checkpoint) throw this.#damaged(0, 'it does not begin with a checkpoint')
+    if (offset === 0 && !checkpoint) throw this.#damaged(0, 'the checkpoint is missing')
     if (batch === sequence) this.newestBatchAt = offset
     this.#batch = batch
     this.sequence = sequence
@@ -188,9 +184,9 @@ class Replay {
       } else this.#replayChange(header, payload)
       this.#isFirstRecord = false
     } catch (error) {
-      // An assertion of the index is not our mistake here: the input is a file.
+      // The input is a file, so a failed assertion in the index means damage, not a bug.
       if (!(error instanceof Malformed || error instanceof AssertionError)) throw error
-      throw this.#damaged(offset, `record ${header.sequence} makes no sense (${error.message})`)
+      throw this.#damaged(offset, `record ${header.sequence} is invalid (${error.message})`)
     }
   }
 
@@ -199,7 +195,7 @@ class Replay {
       for (const summary of summaries) this.#index(summary.group).restore(summary)
       return
     }
-    assert(summaries.length === this.groups.size, 'the checkpoint has other groups')
+    assert(summaries.length === this.groups.size, 'the checkpoint lists different groups')
     for (const summary of summaries) {
       const index = this.groups.get(summary.group)
       const same = index?.replica === summary.replica && index.minReplica === summary.minReplica
@@ -209,7 +205,7 @@ class Replay {
       )
       assert(
         index.snapshot.index === summary.snapshot.index,
-        `the mark differs in group ${summary.group}`
+        `the snapshot index differs in group ${summary.group}`
       )
       index.hardState = summary.hardState
     }
@@ -229,7 +225,7 @@ class Replay {
     index.move(first, first + count, position)
   }
 
-  /** Where both copies of an entry are still here they must be one entry. */
+  /** A moved entry must equal its original if that still exists. */
   #compare(run: RecordRun, moved: readonly Entry[]): void {
     const first = (moved[0] as Entry).index
     for (const original of this.#cursorAt(run)) {
@@ -238,12 +234,12 @@ class Replay {
       const same = original.term === copy.term && original.kind === copy.kind
       assert(
         same && equalBytes(original.data, copy.data),
-        `entry ${copy.index} is here in two forms`
+        `the two copies of entry ${copy.index} differ`
       )
     }
   }
 
-  /** A record that was replayed before, so that its checksum is known to hold. */
+  /** Skips the checksum, which was verified when the record was replayed. */
   #cursorAt({ segment, offset, length }: RecordPosition): EntryCursor {
     const bytes = this.#disk.read(segmentName(segment), offset, length)
     return new EntryCursor(bytes.subarray(HEADER_BYTES))
@@ -256,7 +252,7 @@ class Replay {
       index.rebuildTerms(this.#entriesOf(runs, snapshot))
     } catch (error) {
       if (!(error instanceof AssertionError)) throw error
-      throw this.#damaged(0, `entries of group ${index.group} make no sense (${error.message})`)
+      throw this.#damaged(0, `entries of ${groupName(index.group)} are invalid (${error.message})`)
     }
   }
 
@@ -273,7 +269,7 @@ class Replay {
     const index = this.#index(header.group)
     assert(
       index.alive || header.kind === RecordKind.create || header.kind === RecordKind.tombstone,
-      'dead'
+      'the group has no replica'
     )
     switch (header.kind) {
       case RecordKind.create:
@@ -292,7 +288,7 @@ class Replay {
         index.tombstone(decodeTombstone(payload))
         break
       default:
-        throw new Malformed(`unknown kind ${header.kind}`)
+        throw new Malformed(`record kind ${header.kind} is unknown`)
     }
   }
 
@@ -310,7 +306,7 @@ class Replay {
   }
 }
 
-/** The entries of the record at `place`, as `bytes` show it now. Throws LogCorrupt. */
+/** Verifies a record that was read back and returns its entries. Throws LogCorrupt. */
 export function cursorOf(bytes: Uint8Array, position: RecordPosition): EntryCursor {
   const header = new RecordReader(bytes).at(0)
   const hasEntries = header?.kind === RecordKind.entries || header?.kind === RecordKind.moved
@@ -328,10 +324,7 @@ export function cursorOf(bytes: Uint8Array, position: RecordPosition): EntryCurs
 const damagedAt = ({ segment, offset }: RecordPosition, reason: string): Error =>
   segmentDamaged(segmentName(segment), offset, reason)
 
-/**
- * `disk` for whoever only reads its log: what opening a log repairs is repaired in memory, and the
- * files stay as they are.
- */
+/** Wraps `disk` so that opening a log repairs it only in memory and leaves the files unchanged. */
 export function readOnlyDisk(disk: Disk): Disk {
   const truncated = new Map<string, number>()
   const size = (name: string): number => truncated.get(name) ?? disk.size(name)
@@ -353,5 +346,5 @@ export function readOnlyDisk(disk: Disk): Disk {
 }
 
 function assertUnchanged(): never {
-  assert(false, 'a disk that is only read is written to')
+  assert(false, 'cannot write to a read-only disk')
 }

@@ -1,19 +1,16 @@
 /** One file of the log. */
 export interface Segment {
   readonly number: number
-  /** Written so far. */
   bytes: number
 }
 
-/** Whoever keeps track of where records stand tells which of them are still needed. */
+/** Counts the live records of each segment. */
 export interface SegmentUsage {
-  /** A record of `length` bytes in `segment` is needed. */
   retain(segment: number, length: number): void
-  /** It no longer is. */
   release(segment: number, length: number): void
 }
 
-/** At most this share of what stands in old segments may be needed for emptying them to pay. */
+/** Up to this ratio of live bytes, emptying old segments frees at least as much as it writes. */
 const LIVE_RATIO_MAX = 0.5
 
 interface LiveRecords {
@@ -21,7 +18,7 @@ interface LiveRecords {
   bytes: number
 }
 
-/** The files of a log, oldest first, numbered without gaps, and what of each is still needed. */
+/** The files of a log, oldest first and numbered without gaps. */
 export class Segments implements SegmentUsage {
   readonly #list: Segment[]
   readonly #needed = new Map<number, LiveRecords>()
@@ -44,12 +41,10 @@ export class Segments implements SegmentUsage {
     return bytes
   }
 
-  /** Begins the next one. */
   begin(): void {
     this.#list.push({ number: (this.newest?.number ?? 0) + 1, bytes: 0 })
   }
 
-  /** The oldest is gone. */
   shift(): void {
     const removed = this.#list.shift()
     if (removed !== undefined) this.#needed.delete(removed.number)
@@ -71,7 +66,7 @@ export class Segments implements SegmentUsage {
     needed.bytes -= length
   }
 
-  /** The oldest segment that has a record anybody needs; else the newest. */
+  /** The oldest segment with a live record, or the newest segment if there is none. */
   get oldestNeeded(): number {
     for (const { number } of this.#list) {
       if ((this.#needed.get(number)?.records ?? 0) > 0) return number
@@ -79,7 +74,7 @@ export class Segments implements SegmentUsage {
     return this.newest?.number ?? 0
   }
 
-  /** The newest segments hold `bytes` or more from this one on: those before it are old. */
+  /** The first of the newest segments that together hold at least `bytes`. */
   firstOfNewest(bytes: number): number {
     let at = this.#list.length - 1
     for (let newer = 0; at > 0; at--) {
@@ -89,11 +84,7 @@ export class Segments implements SegmentUsage {
     return this.#list[at]?.number ?? 0
   }
 
-  /**
-   * The oldest segment with records that are needed, if it is older than `first` and if at most
-   * half of what stands in segments before `first` is needed: what is written to empty them is then
-   * no more than what that gives back.
-   */
+  /** The oldest live segment before `first`, unless those segments exceed LIVE_RATIO_MAX. */
   segmentToEmpty(first: number): number | undefined {
     let bytes = 0
     let needed = 0

@@ -24,7 +24,6 @@ import {
 import { cursorOf, type RecoveredLog, recover, segmentName } from './log-recovery.ts'
 import type { Segment, Segments } from './log-segments.ts'
 
-/** What the log remembers of one group at open. */
 export interface RecoveredGroup {
   readonly group: GroupId
   /** 0 when only a tombstone is left. */
@@ -34,46 +33,41 @@ export interface RecoveredGroup {
   readonly start: Omit<RaftStart, 'applied'>
 }
 
-/** The one log of a node. All calls are synchronous; durability is told through `commit`. */
+/** The Raft log of all groups of a node. Changes become durable only through `commit`. */
 export interface NodeLog {
-  /** Number of the last record that is durable: what a hello tells (never goes back). */
+  /** The sequence of the last durable record. It never decreases and is sent in the hello. */
   readonly durableSequence: number
-  /** Bytes of all segments, for metrics. */
+  /** The size of all segments. */
   readonly bytes: number
-  /** Bytes it wrote since it was opened. */
+  /** Counted since the log was opened. */
   readonly bytesWritten: number
-  /** Files of it. */
   readonly segmentCount: number
   groups(): readonly RecoveredGroup[]
-  /** Starts a group's log at `mark` (an initial configuration, or a received snapshot). */
+  /** Starts a group's log at an initial configuration or a received snapshot. */
   create(group: GroupId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void
-  /** Consecutive entries; the first may overwrite, and what stood from its index on is gone. */
+  /** Appends consecutive entries, replacing any existing entries from the first index on. */
   append(group: GroupId, entries: readonly Entry[]): void
   setHardState(group: GroupId, hardState: HardState): void
-  /** A snapshot replaces everything of the group. */
+  /** Discards all entries of the group and continues after `snapshot`. */
   reset(group: GroupId, snapshot: SnapshotMetadata): void
-  /** The state below is durable: entries up to mark.index are no longer needed here. */
+  /** Drops the entries up to `snapshot.index`. The state at that index must be durable. */
   compact(group: GroupId, snapshot: SnapshotMetadata): void
   /**
-   * Of each group with entries in old segments the last one there. A segment is old when newer ones
-   * hold `bytes` or more; the newest never is.
+   * Returns each group's last entry in an old segment. A segment is old if the newer ones hold at
+   * least `bytes`; the newest segment is never old.
    */
   oldEntries(bytes: number): ReadonlyMap<GroupId, Index>
   /**
-   * Writes entries that hold the oldest of the old segments (see `oldEntries`) once more, at the
-   * end, so that it can go: about `bytesMax` of them, and more with the next call. None where more
-   * than half of what stands in old segments is needed: that would cost more than it gives.
-   * Returns the bytes of the records that were replaced.
+   * Copies about `bytesMax` of live entries from the oldest old segment (see `oldEntries`) to the
+   * end of the log, so that the segment can be deleted. Does nothing if the old segments are more
+   * than half live. Returns the size of the superseded records.
    */
   moveOldest(bytes: number, bytesMax: number): number
-  /** Removes the group for good; replica ids below `minReplica` may not come back. */
+  /** Removes the group permanently. Replica ids below `minReplica` may not return. */
   tombstone(group: GroupId, minReplica: ReplicaId): void
-  /**
-   * Everything handed over before this call goes to the medium, behind at most one sync in flight;
-   * then `done`. A fault is final: the log takes nothing more.
-   */
+  /** Calls `done` when all earlier changes are durable. After a fault, every commit fails. */
   commit(done: (fault: DiskFault | undefined) => void): void
-  /** Reads back; what is not durable yet is served too. */
+  /** Also returns entries that are not durable yet. */
   entries(group: GroupId, from: Index, to: Index, bytesMax: number): readonly Entry[]
   close(done: () => void): void
 }
@@ -81,44 +75,44 @@ export interface NodeLog {
 export type { Configuration }
 
 export interface LogOptions {
-  /** A new segment begins once one holds this much. Default 64 MiB. */
+  /** A new segment starts once the current one reaches this size. Default 64 MiB. */
   readonly segmentBytes?: number
 }
 
 const SEGMENT_BYTES = 64 * 1024 * 1024
-/** A record takes entries until their data is this much: what reading one of them back costs. */
+/** A record is closed at this size, because reading one entry reads its whole record. */
 const RECORD_DATA_BYTES = 64 * 1024
 
 type Done = (fault: DiskFault | undefined) => void
 
 /**
- * Opens the log in `disk`, which may hold other files too. Reads all of it, and repairs what a
- * crash left of the last batch. Throws LogCorrupt when the log is damaged or of a newer version,
- * DiskFault when the disk refuses.
+ * Opens and recovers the log in `disk`, which may hold other files too. Throws LogCorrupt if the
+ * log is damaged or has a newer format, and DiskFault for I/O errors.
  */
 export function openLog(disk: Disk, options: LogOptions = {}): NodeLog {
   return new SegmentedLog(disk, recover(disk), options.segmentBytes ?? SEGMENT_BYTES)
 }
 
 /**
- * One log for all groups of the node (docs/storage-format.md). Records gather in one buffer; a
- * batch leaves it in one append, and only when the batch before it is durable.
+ * All groups share one log, so one sync serves them all (docs/storage-format.md). LevelDB is not
+ * used, because it drops damaged records without an error, which could undo a vote. A batch is
+ * written only after the previous one is durable, so recovery can tell a torn write from damage.
  */
 class SegmentedLog implements NodeLog {
   readonly #disk: Disk
   readonly #segmentBytes: number
   readonly #groups: Map<GroupId, GroupIndex>
-  /** The newest is the one that the gathering batch goes to. */
+  /** The buffered batch belongs to the newest segment. */
   readonly #segments: Segments
   readonly #buffer: RecordBuffer
-  /** The segment that `#file` is; behind the last of #segments when a batch begins a new one. */
+  /** The segment of `#file`. It is not the newest while a buffered batch starts a new segment. */
   #openSegment: Segment | undefined
   #file: AppendFile | undefined
   #durable: number
   #written = 0
-  /** Who waits for the batch at the disk; undefined when there is none. */
+  /** The callbacks of the batch that is being synced, if there is one. */
   #inFlight: Done[] | undefined
-  /** Who waits for the gathering batch. */
+  /** The callbacks of the buffered batch. */
   #waiting: Done[] = []
   #removing = false
   #fault: DiskFault | undefined
@@ -246,7 +240,7 @@ class SegmentedLog implements NodeLog {
     const index = this.#live(group)
     assert(
       from > index.snapshot.index && to <= index.last + 1,
-      `entries ${from}..${to} are not here`
+      `entries ${from}..${to} are not in the log`
     )
     const out: Entry[] = []
     let bytes = 0
@@ -267,7 +261,7 @@ class SegmentedLog implements NodeLog {
   }
 
   close(done: () => void): void {
-    assert(!this.#closed, 'the log is closed twice')
+    assert(!this.#closed, 'the log is already closed')
     this.#closed = true
     this.#onClosed = done
     if (this.#inFlight === undefined && !this.#removing) this.#closeFile()
@@ -288,7 +282,7 @@ class SegmentedLog implements NodeLog {
     return index
   }
 
-  /** Encodes entries from `next` on into one record; returns where the following one begins. */
+  /** Encodes one record, starting at `entries[next]`. Returns where the next record starts. */
   #appendRecord(index: GroupIndex, entries: readonly Entry[], next: number): number {
     let count = 0
     for (let bytes = 0; next + count < entries.length && bytes < RECORD_DATA_BYTES; count++) {
@@ -305,7 +299,7 @@ class SegmentedLog implements NodeLog {
     return next + count
   }
 
-  /** Moves the first entries of `stretch`, one record of them; returns what they took up. */
+  /** Moves one record's worth of entries. Returns the size of the superseded records. */
   #moveSome(index: GroupIndex, { from, to }: IndexRange): number {
     const batch = this.entries(index.group, from, to, RECORD_DATA_BYTES)
     const end = from + batch.length
@@ -315,7 +309,7 @@ class SegmentedLog implements NodeLog {
     return bytes
   }
 
-  /** One record. Requires: there is an entry. */
+  /** Writes one record. `entries` must not be empty. */
   #writeEntries(kind: RecordKind, group: GroupId, entries: readonly Entry[]): RecordPosition {
     const buffer = this.#buffer
     const at = this.#begin(kind, group)
@@ -332,7 +326,7 @@ class SegmentedLog implements NodeLog {
     this.#buffer.end()
   }
 
-  /** Begins a record; returns its place in the buffer. The first of a batch may turn the page. */
+  /** Starts a record and returns its offset in the buffer. */
   #begin(kind: RecordKind, group: GroupId): number {
     assert(!this.#closed, 'the log is closed')
     if (this.#buffer.length === 0) this.#rotateIfFull()
@@ -341,7 +335,7 @@ class SegmentedLog implements NodeLog {
     return at
   }
 
-  /** Gives the gathering batch a new segment, begun by a checkpoint, when the last one is full. */
+  /** Starts a new segment, with a checkpoint, if the current one is full. */
   #rotateIfFull(): void {
     const last = this.#segments.newest
     const full = last === undefined || last.bytes >= this.#segmentBytes
@@ -384,14 +378,13 @@ class SegmentedLog implements NodeLog {
     this.#written += batch.length
     this.#buffer.clear()
     const last = this.#buffer.sequence
-    // Once this batch is durable, so are the checkpoint that begins the newest segment and all
-    // compaction marks and moved entries that count here.
+    // Captured now: only compactions and moves up to this batch become durable with its sync.
     const { oldestNeeded } = this.#segments
     const onSynced: Done = (fault) => {
       if (fault !== undefined) this.#fail(fault)
       else this.#onSynced(last, oldestNeeded)
     }
-    // A file opened for the first time in this life may not be in its directory for good yet.
+    // The directory entry of a newly opened file may not be durable yet.
     file.sync((fault) => {
       if (fault === undefined && opened) this.#disk.syncDirectory(onSynced)
       else onSynced(fault)
@@ -402,16 +395,16 @@ class SegmentedLog implements NodeLog {
     const inFlight = this.#inFlight ?? []
     this.#inFlight = undefined
     this.#durable = last
-    // The disk works on the next batch while the CPU works on what this one allows.
+    // Start the next write first, so that the disk works while the callbacks run.
     if (this.#waiting.length > 0) this.#writeBatch()
-    // If that failed, the node has ended: what is durable now must not set anything going.
+    // If that write failed, the node has stopped, and the callbacks must not start new work.
     for (const done of inFlight) done(this.#fault)
     this.#removeBelow(oldestNeeded)
     if (this.#inFlight === undefined && !this.#removing && this.#onClosed !== undefined)
       this.#closeFile()
   }
 
-  /** One at a time, oldest first, each for good before the next: a crash never leaves a gap. */
+  /** Deletes segments oldest first and syncs after each, so that a crash never leaves a gap. */
   #removeBelow(oldestNeeded: number): void {
     const [oldest] = this.#segments.all
     if (this.#removing || this.#fault !== undefined) return
@@ -435,7 +428,7 @@ class SegmentedLog implements NodeLog {
     })
   }
 
-  /** Reads a record back, from the gathering batch when it is still there. */
+  /** Reads a record from the disk, or from the buffer if it is not written yet. */
   #read(run: RecordRun): EntryCursor {
     const target = this.#target()
     const pending = run.segment === target.number && run.offset >= target.bytes
@@ -446,7 +439,7 @@ class SegmentedLog implements NodeLog {
     return cursorOf(bytes, run)
   }
 
-  /** Final: what the disk holds is no longer known (fsyncgate), so nothing more is written. */
+  /** After a failed write or sync the disk contents are unknown (fsyncgate), so writing stops. */
   #fail(fault: DiskFault): void {
     if (this.#fault !== undefined) return
     this.#fault = fault

@@ -4,13 +4,10 @@ import { compareBytes } from '../protocol/bytes.ts'
 import type { Change, GroupCache } from './group-cache.ts'
 import { rangeAfter, stateKey, subKeyOf } from './store-keys.ts'
 
-/** Some of what a group held at one moment, in the order of the range. */
+/** Part of a range at one moment, in the direction of the range. */
 export interface RangePage {
   readonly entries: readonly (readonly [key: Uint8Array, value: Uint8Array])[]
-  /**
-   * What of the range was not looked at: from this sub-key on; in reverse, up to it, without it.
-   * Undefined: nothing.
-   */
+  /** Where the range continues (inclusive; exclusive in reverse), or undefined at its end. */
   readonly next: Uint8Array | undefined
 }
 
@@ -18,23 +15,20 @@ export type RangeCallback = (fault: DiskFault | undefined, page: RangePage) => v
 
 const EMPTY_PAGE: RangePage = { entries: [], next: undefined }
 
-/** What of a group is wanted. */
 export interface RangeOptions {
-  /** Of sub-keys. */
+  /** A range of sub-keys. */
   readonly range: KeyRange
   readonly limit: number
-  /** What is needed of each value, as bytes of their own; absent: all. */
+  /** Copies the needed part of a stored value, so that the rest can be freed. */
   readonly project?: (value: Uint8Array) => Uint8Array
 }
 
-/** Of values that are not shown so many pages are read for one of what is. */
+/** The most store pages that a read with `project` consumes. */
 const PAGES_MAX = 16
 
 /**
- * Reads the first entries of `range` (its prefix is the group's) as the group holds them at this
- * very moment, whatever is set before `done`: what is not in the store yet is taken now, and the
- * store is pinned. At most `limit` are read of the store, about PAGE_BYTES; with `brief` up to
- * PAGES_MAX times as much.
+ * Reads the start of `range` as of this call, by capturing the unflushed changes and a store view.
+ * Reads at most `limit` entries from the store, and about PAGE_BYTES per store page.
  */
 export function readRange(
   store: StateStore,
@@ -81,7 +75,7 @@ export function readRange(
 const ascending = (a: Uint8Array, b: Uint8Array): number => compareBytes(a, b)
 const descending = (a: Uint8Array, b: Uint8Array): number => compareBytes(b, a)
 
-/** Whether the store held no more than these: see StateView.page. */
+/** A page below both limits is the last one; see `StateView.page`. */
 function isLastPage(entries: RangePage['entries'], limit: number): boolean {
   if (entries.length >= limit) return false
   let bytes = 0
@@ -89,7 +83,7 @@ function isLastPage(entries: RangePage['entries'], limit: number): boolean {
   return bytes < PAGE_BYTES
 }
 
-/** `last`: nothing of the store is known behind it; undefined: all is. */
+/** Merges unflushed changes into the stored entries, up to the key `last` if it is given. */
 function merge(
   entries: RangePage['entries'],
   changes: readonly Change[],

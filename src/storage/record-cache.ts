@@ -3,41 +3,38 @@ import { stateSlab } from '../protocol/slab.ts'
 /** A record of one group in memory. */
 export interface Slot {
   readonly key: Uint8Array
-  /** Undefined: the group has no such key. */
+  /** Undefined if the key was deleted. */
   value: Uint8Array | undefined
-  /** Number of the flush that writes `value`; 0: it came from the store. */
+  /** The number of the flush that writes `value`, or 0 if it was read from the store. */
   flush: number
 }
 
-/** What a slot costs beside key (which stands in the map as text as well) and value, about. */
+/** The approximate memory of a slot without its key (stored twice) and value. */
 const SLOT_BYTES = 96
-/** A larger record is worth a read of the store, and would push out many others. */
+/** Larger records are not cached, because they would evict many others. */
 const RECORD_BYTES_MAX = 4 * 1024
 
-/** The text with one character a byte: what a Map finds a key by (0.1 us for 28 bytes). */
+/** Converts a key to a Map key with one character per byte (0.1 µs for 28 bytes). */
 export function keyText(key: Uint8Array): string {
   return Buffer.prototype.latin1Slice.call(key, 0, key.length)
 }
 
-/** About what `slot` holds in memory. */
 export function slotBytes({ key, value }: Slot): number {
   return SLOT_BYTES + 2 * key.length + (value?.length ?? 0)
 }
 
 /**
- * The records of one group that are in memory: those not yet in the store, which must stay, and
- * some that are, in two generations. A record that is found moves to the young one; now and then
- * the old one is dropped and the young one grows old.
+ * One group's records in memory. Dirty records always stay. Clean records are evicted by an
+ * approximate LRU: a hit moves a record to the young map, and `rotate` drops the old map.
  */
 export class RecordMap {
   readonly #cache: RecordCache
   #young = new Map<string, Slot>()
   #old = new Map<string, Slot>()
-  /** Of slots that are in the store as well. */
   #cleanBytes = 0
-  /** The last flush that is durable: slots up to it may go. */
+  /** The last durable flush. Slots up to this number are clean. */
   #durable = 0
-  /** Most keys are read and then set, by the same array: what the last lookup found. */
+  /** Memoizes the last lookup, since most keys are read and then set with the same array. */
   #lastKey: Uint8Array | undefined
   #lastText = ''
   #lastSlot: Slot | undefined
@@ -47,7 +44,7 @@ export class RecordMap {
     cache.register(this)
   }
 
-  /** Undefined: not known here. A slot without a value: the group has no such key. */
+  /** Returns undefined on a cache miss. */
   find(key: Uint8Array): Slot | undefined {
     if (key === this.#lastKey) return this.#lastSlot
     const text = keyText(key)
@@ -58,10 +55,10 @@ export class RecordMap {
     return slot
   }
 
-  /** The store has `value` under `key`, which `find` just did not find. Copies both. */
+  /** Caches a record from the store. Must directly follow the `find` that missed `key`. */
   addClean(key: Uint8Array, value: Uint8Array): void {
     if (value.length > RECORD_BYTES_MAX) return
-    // What LevelDB gives lives outside of the heap, and the key may be a view of a frame.
+    // Copy both: LevelDB's buffers are off-heap, and the key may be a view into a frame.
     const slot = { key: stateSlab.copy(key), value: stateSlab.copy(value), flush: 0 }
     this.#young.set(this.#lastText, slot)
     this.#lastKey = undefined
@@ -69,10 +66,7 @@ export class RecordMap {
     this.#cache.trim()
   }
 
-  /**
-   * `value` is to be written by `flush`. Takes both arrays. Returns the slot if this flush does not
-   * know it yet.
-   */
+  /** Takes ownership of both arrays. Returns the slot unless it is already part of `flush`. */
   set(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot | undefined {
     const slot = this.find(key)
     if (slot === undefined) {
@@ -88,7 +82,6 @@ export class RecordMap {
     return slot
   }
 
-  /** `flush` is durable; `slots` are those it wrote. */
   onFlushed(slots: readonly Slot[], flush: number): void {
     this.#durable = flush
     let bytes = 0
@@ -101,7 +94,7 @@ export class RecordMap {
     this.#cache.trim()
   }
 
-  /** Drops the old generation but for what the store does not have. */
+  /** Evicts the clean records of the old map and makes the young map the old one. */
   rotate(): void {
     const dropped = this.#old
     this.#old = this.#young
@@ -126,7 +119,7 @@ export class RecordMap {
     const slot = this.#old.get(text)
     if (slot === undefined) return undefined
     this.#old.delete(text)
-    // A copy: where it stands now, it may be the last of a block that could go.
+    // Copy the record, so that it does not keep an otherwise unused slab alive.
     const { key, value, flush } = slot
     const isClean = flush <= this.#durable && value !== undefined
     const moved = isClean ? { key: stateSlab.copy(key), value: stateSlab.copy(value), flush } : slot
@@ -148,9 +141,8 @@ export class RecordMap {
 }
 
 /**
- * Bounds the records of all groups of a node that are kept in memory although they are in the
- * store: a hit costs 0.3 us, a read of LevelDB 4 to 6 and a buffer outside of the heap. Groups take
- * turns at dropping what they used least.
+ * Limits the clean records of all groups of a node, evicting from the groups in rotation. A hit
+ * costs 0.3 µs, compared with 4 to 6 µs for a LevelDB read.
  */
 export class RecordCache {
   readonly #bytesMax: number
@@ -158,7 +150,6 @@ export class RecordCache {
   #bytes = 0
   #next = 0
 
-  /** Holds about `bytesMax`. */
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
   }
@@ -167,7 +158,7 @@ export class RecordCache {
     return this.#bytes
   }
 
-  // For record maps alone.
+  // Only RecordMap calls the following methods.
 
   register(map: RecordMap): void {
     this.#maps.push(map)
@@ -178,7 +169,7 @@ export class RecordCache {
   }
 
   trim(): void {
-    // Twice around, everything that may go is gone.
+    // Two rotations of every map evict all clean records.
     for (let steps = 2 * this.#maps.length; this.#bytes > this.#bytesMax && steps > 0; steps--) {
       this.#maps[this.#next]?.rotate()
       this.#next = (this.#next + 1) % this.#maps.length

@@ -3,6 +3,7 @@ import { type DiskFault, diskDamage } from '../platform/disk.ts'
 import type { KeyRange, StateStore, StateView, StateWrite } from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
+import { groupName } from '../protocol/ids.ts'
 import type { DiskLevel } from '../protocol/limits.ts'
 import { REPLACE_NODE } from './errors.ts'
 import {
@@ -21,13 +22,12 @@ import {
 } from './store-keys.ts'
 import type { WriteQueue } from './write-queue.ts'
 
-/** Keys deleted by one synced batch: small, so that a flush never waits long behind it. */
+/** Delete batches are small, so that they do not delay a flush for long. */
 const BATCH_KEYS = 512
 
 /**
- * Deletes generations that are marked as garbage, in the background: one after the other, in
- * bounded synced batches, the mark last, so that a crash in between only leaves work for the next
- * life.
+ * Deletes stale generations in the background. A generation's marker is deleted last, so that the
+ * work resumes after a crash.
  */
 export class StaleDataCleaner {
   readonly #store: StateStore
@@ -37,7 +37,6 @@ export class StaleDataCleaner {
   #busy = false
   #stopped = false
   #paused = false
-  /** What goes on when the pause ends. */
   #resume: (() => void) | undefined
 
   constructor(store: StateStore, queue: WriteQueue, onFault: (fault: DiskFault) => void) {
@@ -46,13 +45,13 @@ export class StaleDataCleaner {
     this.#onFault = onFault
   }
 
-  /** Finds what earlier lives left. Requires: nothing was marked in this life yet. */
+  /** Finds the markers left by earlier processes. Call before any new marker is written. */
   start(): void {
     const view = this.#store.view()
     const find = (range: KeyRange): void => {
       view.page(range, BATCH_KEYS, (fault, entries) => {
         const last = entries.at(-1)
-        if (last !== undefined) probe('storage: a life left garbage to the next one')
+        if (last !== undefined) probe('storage: stale data is found at startup')
         for (const [key] of entries) this.#waiting.push(readStaleMarkerKey(key))
         if (fault === undefined && last !== undefined && !this.#stopped) {
           find(rangeAfter(range, last[0]))
@@ -66,13 +65,13 @@ export class StaleDataCleaner {
     find(STALE_MARKERS)
   }
 
-  /** Requires: its mark is durable, and no write to it is under way or waiting. */
+  /** The marker must be durable, and no write to the generation may be pending. */
   add(group: GroupId, generation: Generation): void {
     this.#waiting.push([group, generation])
     this.#next()
   }
 
-  /** Nothing is written while it is paused, but for a batch under way. */
+  /** A batch in progress still completes. */
   pause(paused: boolean): void {
     this.#paused = paused
     if (paused) return
@@ -81,7 +80,6 @@ export class StaleDataCleaner {
     resume?.()
   }
 
-  /** Begins nothing more. What is under way ends after at most one batch. */
   stop(): void {
     this.#stopped = true
   }
@@ -93,7 +91,7 @@ export class StaleDataCleaner {
     this.#busy = true
     const [group, generation] = next
     if (this.#isInUse(group, generation)) {
-      const problem = `the state of group ${group} is marked as garbage, and is in use`
+      const problem = `the current state of ${groupName(group)} is marked for deletion`
       this.#onFault(diskDamage(`${problem}: the store is damaged. ${REPLACE_NODE}`))
       return
     }
@@ -106,7 +104,7 @@ export class StaleDataCleaner {
     })
   }
 
-  /** A mark or a pointer that rotted must not cost the state that is in use. */
+  /** A corrupt marker or pointer must not cause the current state to be deleted. */
   #isInUse(group: GroupId, generation: Generation): boolean {
     const stored = this.#store.get(pointerKey(group))
     return (stored === undefined ? 0 : decodePointer(stored).generation) === generation
@@ -145,7 +143,7 @@ export class StaleDataCleaner {
   }
 }
 
-/** After the last delete for so long: many deletes come in a row. */
+/** Compaction waits this long after the last delete, since deletes come in bursts. */
 const QUIET_MS = 1_000
 
 interface Range {
@@ -154,20 +152,18 @@ interface Range {
 }
 
 /**
- * LevelDB gives the room of deleted records back when it next rewrites the files they are in, which
- * can be never. While the disk is low, this has it do so: once the deletes have stopped, for the
- * keys from the first to the last deleted, one group after the other. Whenever they were deleted: a
- * disk that gets low later, or once more, needs their room as much.
+ * LevelDB frees deleted records only when it rewrites their files, which may never happen. While
+ * disk space is low, this class compacts the ranges with deletes, one group at a time.
  */
 export class CompactionScheduler {
   readonly #store: StateStore
   readonly #onFault: (fault: DiskFault) => void
-  /** Where something was deleted since the store was asked for its room. */
+  /** Each group's range of keys deleted since its last compaction. */
   readonly #deleted = new Map<GroupId, Range>()
-  /** Nobody knows any more what earlier lives deleted. */
+  /** Deletes before the restart are unknown, so the whole store is compacted once. */
   #initialRange: Range | undefined = { first: STATE_BEGIN, last: STATE_END }
   #busy = false
-  /** When the last delete was seen; undefined: since the last tick. */
+  /** The time of the first tick after the last delete. */
   #quietSince: number | undefined
 
   constructor(store: StateStore, onFault: (fault: DiskFault) => void) {
@@ -175,21 +171,20 @@ export class CompactionScheduler {
     this.#onFault = onFault
   }
 
-  /** `batch` was written. */
   recordDeletes(batch: readonly StateWrite[]): void {
     for (const { key, value } of batch) {
       const group = value === undefined ? groupOfStateKey(key) : undefined
       if (group === undefined) continue
       this.#quietSince = undefined
       const range = this.#deleted.get(group)
-      // A copy: a key that is kept for long would keep the whole block that it was cut from.
+      // Copy the keys, because a long-lived view would keep its whole slab alive.
       if (range === undefined) this.#deleted.set(group, { first: key.slice(), last: key.slice() })
       else if (compareBytes(key, range.first) < 0) range.first = key.slice()
       else if (compareBytes(key, range.last) > 0) range.last = key.slice()
     }
   }
 
-  /** `now` is monotonic. A disk with room needs none of this, a full one has none to work in. */
+  /** Compacts only at level `low`: a full disk has no space for the rewrite. */
   tick(now: number, level: DiskLevel): void {
     this.#quietSince ??= now
     const isQuiet = now - this.#quietSince >= QUIET_MS

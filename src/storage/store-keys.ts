@@ -4,19 +4,19 @@ import type { GroupId } from '../protocol/ids.ts'
 import { transientSlab } from '../protocol/slab.ts'
 
 /*
- * Keys of the state store. Integers are big-endian, so that byte order is their order.
+ * Keys of the state store. Integers are big-endian, so that they sort numerically.
  *
- *   00 'v'                       version of the cluster, whose formats are in use here
- *   00 'p' group                 pointer: generation u32, 01 if the group is here or 00 if dropped
- *   00 'g' group generation      that generation is garbage: unfinished, replaced or dropped
- *   01 group generation sub-key  what the state machine of the group keeps
+ *   00 'v'                       the cluster version, which determines the formats in use
+ *   00 'p' group                 pointer: generation u32, then 01 if live or 00 if dropped
+ *   00 'g' group generation      marks a generation as stale: unfinished, replaced or dropped
+ *   01 group generation sub-key  a record of the group's state machine
  */
 export type Generation = number
 
 export const VERSION_KEY: Uint8Array = Uint8Array.of(0x00, 0x76)
 const POINTER = 0x70
 const STALE = 0x67
-/** Bytes in front of a sub-key. */
+/** The length of the prefix before a sub-key. */
 export const PREFIX_BYTES = 9
 
 export interface Pointer {
@@ -54,14 +54,14 @@ export function decodePointer(bytes: Uint8Array): Pointer {
 export const statePrefix = (group: GroupId, generation: Generation): Uint8Array =>
   new ByteWriter(PREFIX_BYTES).u8(1).u32(group).u32(generation).finish()
 
-/** Whose state `key` belongs to; undefined: nobody's. */
+/** Returns undefined for keys that are not part of a group's state. */
 export function groupOfStateKey(key: Uint8Array): GroupId | undefined {
   if (key[0] !== 1 || key.length < PREFIX_BYTES) return undefined
   const [, a = 0, b = 0, c = 0, d = 0] = key
   return ((a << 24) | (b << 16) | (c << 8) | d) >>> 0
 }
 
-/** The state of all groups stands between these. */
+/** The bounds of the state keys of all groups. */
 export const STATE_BEGIN: Uint8Array = Uint8Array.of(1)
 export const STATE_END: Uint8Array = Uint8Array.of(2)
 
@@ -74,7 +74,7 @@ export function stateKey(prefix: Uint8Array, subKey: Uint8Array): Uint8Array {
 
 export const subKeyOf = (key: Uint8Array): Uint8Array => key.subarray(PREFIX_BYTES)
 
-/** All keys that begin with `prefix`. Requires: one of its bytes is below 0xff. */
+/** All keys that start with `prefix`, which must contain a byte below 0xff. */
 export function prefixRange(prefix: Uint8Array): KeyRange {
   let last = prefix.length - 1
   while (prefix[last] === 0xff) last--
@@ -83,7 +83,7 @@ export function prefixRange(prefix: Uint8Array): KeyRange {
   return { gte: prefix, lt }
 }
 
-/** What is left of `range` behind `key`. */
+/** The rest of a range after `key`, in the direction of the range. */
 export function rangeAfter(
   { gte: first, lt, reverse = false }: KeyRange,
   key: Uint8Array

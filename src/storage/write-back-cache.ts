@@ -30,50 +30,44 @@ export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 type Done = (fault: DiskFault | undefined) => void
 
 export interface WriteBackCacheOptions {
-  /** A background write or read failed: the process must end. */
+  /** Called when a background read or write fails. The node must stop. */
   readonly onFault: (fault: DiskFault) => void
-  /** Records of the store kept in memory as well. Default 16 MiB. */
+  /** The memory for clean records. Default 16 MiB. */
   readonly cacheBytes?: number
-  /**
-   * Whether a record read from the store can be one that was written under this sub-key: a lookup
-   * that finds another one throws a DiskFault of damage. Default: all can.
-   */
+  /** Verifies each record read from the store; a failure throws DiskFault. Default: no check. */
   readonly isIntact?: GroupCacheDeps['isIntact']
-  /** The newest formats that can be read. Default: all of this program. */
+  /** The newest readable format version. Default PROTOCOL_VERSION. */
   readonly version?: number
 }
 
-/** A group's window on the overlay. It stays the table when a snapshot replaces the state. */
+/** A group's access to the cache. It stays valid when a snapshot replaces the state. */
 export interface GroupTable extends Table {
-  /** Has the next flush ask for the group, though nothing was set (its applied index moved). */
+  /** Includes the group in the next flush even without writes, to persist its applied index. */
   touch(): void
 }
 
-/** What was durable of a group at one moment; later flushes do not show. */
+/** A group's durable state at one moment. Later flushes are not visible. */
 export interface GroupView {
-  /**
-   * The first entries behind sub-key `after` (undefined: of all), in byte order: at most `limit`,
-   * about 1 MiB. None: the end.
-   */
+  /** Reads up to `limit` entries (about 1 MiB) after a sub-key. An empty page is the end. */
   page(
     after: Uint8Array | undefined,
     limit: number,
     done: (fault: DiskFault | undefined, entries: readonly StateEntry[]) => void
   ): void
-  /** Frees what it pins. Idempotent; required. */
+  /** Must be called. Idempotent. */
   release(): void
 }
 
-/** Takes a snapshot in, beside the state that it will replace. */
+/** Writes a snapshot next to the state that it will replace. */
 export interface SnapshotWriter {
-  /** Any number at once; each is durable at its `done`. */
+  /** Calls may overlap. The entries are durable when `done` is called. */
   put(entries: readonly StateEntry[], done: Done): void
   /**
-   * Replaces the group's state by what was put and `extra`, in one synced batch. From the call on
-   * nothing may be set in the group's table; from `done` on the table is the new state.
+   * Atomically replaces the group's state with the written entries and `extra`. The group's table
+   * must not be changed until `done` is called.
    */
   finish(extra: readonly StateEntry[], done: Done): void
-  /** Gives up: what was put is deleted in the background. */
+  /** The written entries are deleted in the background. */
   abort(): void
 }
 
@@ -81,9 +75,9 @@ const SCAN_ENTRIES = 1024
 const CACHE_BYTES = 16 * 1024 * 1024
 
 /**
- * The changes of all groups that are not in the store yet, over the store. Reads see them; a flush
- * writes those of all groups, with their applied indexes, as one synced batch (rule: state and
- * applied index are never in two batches).
+ * Holds the unflushed changes of all groups in front of one LevelDB. A flush writes them, with
+ * their applied indexes, as a single atomic batch: all groups share one sync, and a crash cannot
+ * separate a state from its applied index.
  */
 export class WriteBackCache {
   readonly #store: StateStore
@@ -96,11 +90,10 @@ export class WriteBackCache {
   readonly #groups = new Map<GroupId, GroupCache>()
   readonly #dirty = new Set<GroupId>()
   #flushing = false
-  /** See `setVersion`. */
   #version: number
   #versionWritten: number
 
-  /** Throws StoreNewer. Begins at once to delete what earlier lives left unfinished. */
+  /** Throws StoreNewer. Starts deleting stale data in the background. */
   constructor(store: StateStore, options: WriteBackCacheOptions) {
     this.#store = store
     this.#onFault = options.onFault
@@ -111,7 +104,8 @@ export class WriteBackCache {
     if (version > supported) {
       throw new StoreNewer(
         `the state has format version ${version}, written by a newer version of KeyMesh; ` +
-          `this one knows ${supported}. Start the version that wrote it, or a newer one.`
+          `this one knows ${supported}. Start the version that wrote it, or a newer ` +
+          'one.'
       )
     }
     this.#versionWritten = version
@@ -122,9 +116,7 @@ export class WriteBackCache {
     this.#cleaner.start()
   }
 
-  /**
-   * The cluster runs `version` from now on: programs that do not know it refuse to open the store.
-   */
+  /** Records the cluster version, so that older builds refuse to open the store. */
   setVersion(version: number): void {
     if (version <= this.#version) return
     this.#version = version
@@ -133,14 +125,13 @@ export class WriteBackCache {
     })
   }
 
-  /** About what the changes since the last flush hold in memory. */
+  /** The approximate memory used by the changes since the last flush. */
   get dirtyBytes(): number {
     let bytes = 0
     for (const group of this.#dirty) bytes += this.#group(group).dirtyBytes
     return bytes
   }
 
-  /** Groups that the next flush will ask for. */
   get dirtyGroups(): readonly GroupId[] {
     return [...this.#dirty].filter((group) => this.#group(group).dirty)
   }
@@ -149,7 +140,6 @@ export class WriteBackCache {
     return this.#group(group)
   }
 
-  /** Whose state the store holds. */
   storedGroups(done: (fault: DiskFault | undefined, groups: readonly GroupId[]) => void): void {
     readAll(this.#store.view(), POINTERS, (fault, entries) => {
       const live = entries.filter(([, value]) => decodePointer(value).live)
@@ -171,16 +161,16 @@ export class WriteBackCache {
   }
 
   /**
-   * Writes the changes of all groups as one synced batch. Calls `prepare` for each group that has
-   * any, before it returns: what that sets goes along, and so do `notes` of the node. One at a
-   * time: Requires the `done` of the one before. Without any of these it is done before it returns.
+   * Writes all changes and `nodeRecords` as one synced batch. First calls `prepare` for each dirty
+   * group, whose writes join the batch. Flushes must not overlap. If there is nothing to write,
+   * `done` is called synchronously.
    */
   flush(
     prepare: (group: GroupId) => void,
     done: Done,
     nodeRecords: readonly StateWrite[] = []
   ): void {
-    assert(!this.#flushing, 'two flushes at once')
+    assert(!this.#flushing, 'a flush is already in progress')
     const frozen: GroupCache[] = []
     for (const group of this.dirtyGroups) {
       prepare(group)
@@ -202,10 +192,7 @@ export class WriteBackCache {
     })
   }
 
-  /**
-   * Pins what is durable of `group`. While a flush is under way that may be the state before it or
-   * after it, never a mixture: the applied index in the view itself says which.
-   */
+  /** During a flush, the view shows the state either before or after it, never a mixture. */
   snapshot(group: GroupId): GroupView {
     const view = this.#store.view()
     const { prefix } = this.#group(group)
@@ -219,15 +206,15 @@ export class WriteBackCache {
     }
   }
 
-  /** Reads sub-keys of `group` as they are at this moment; see readCut. */
+  /** Reads a range as of this call, including unflushed changes. */
   readRange(group: GroupId, options: RangeOptions, done: RangeCallback): void {
     readRange(this.#store, this.#group(group), options, done)
   }
 
-  /** Requires: no other receiver of `group` is unfinished. */
+  /** A group can receive only one snapshot at a time. */
   receive(group: GroupId): SnapshotWriter {
     const target = this.#group(group)
-    assert(!target.receiving, `two snapshots of group ${group} at once`)
+    assert(!target.receiving, `group ${group} is already receiving a snapshot`)
     target.receiving = true
     const generation = target.nextGeneration()
     const prefix = statePrefix(group, generation)
@@ -237,11 +224,11 @@ export class WriteBackCache {
     let ended = false
     return {
       put: (entries, done) => {
-        assert(!ended, 'the receiver has ended')
+        assert(!ended, 'the snapshot writer is closed')
         this.#write([marker, ...writes(entries)], done)
       },
       finish: (extra, done) => {
-        assert(!ended, 'the receiver has ended')
+        assert(!ended, 'the snapshot writer is closed')
         ended = true
         this.#switch(target, { generation, live: true }, writes(extra), (fault) => {
           target.receiving = false
@@ -252,8 +239,8 @@ export class WriteBackCache {
         if (ended) return
         ended = true
         target.receiving = false
-        probe('storage: throws half a snapshot away')
-        // Through the queue: no put of this receiver can still be waiting when it is done.
+        probe('storage: a partial snapshot is discarded')
+        // This write is queued after all puts, so cleanup starts only when they are done.
         this.#write([marker], (fault) => {
           if (fault === undefined) this.#cleaner.add(group, generation)
           else this.#onFault(fault)
@@ -262,23 +249,23 @@ export class WriteBackCache {
     }
   }
 
-  /** Forgets `group`: durable at `done`, deleted in the background. Its table is empty then. */
+  /** Durably empties `group`. Its records are deleted in the background. */
   drop(group: GroupId, done: Done): void {
     const from = this.#group(group)
-    assert(!from.receiving, `group ${group} receives a snapshot`)
+    assert(!from.receiving, `group ${group} is receiving a snapshot`)
     this.#switch(from, { generation: from.nextGeneration(), live: false }, [], done)
   }
 
   /**
-   * Deleting takes room before it gives any: on a full disk the background work waits, on a low one
-   * what was deleted is given back. Call it a few times a second; `now` is monotonic.
+   * Drives the background work; call a few times a second with the monotonic time. Cleanup pauses
+   * on a full disk, because deletes use space before they free any.
    */
   tick(now: number, level: DiskLevel): void {
     this.#cleaner.pause(level === 'full')
     this.#compactions.tick(now, level)
   }
 
-  /** Waits for what is being written, ends the background work and closes the store. */
+  /** Stops the background work, waits for pending writes and closes the store. */
   close(done: () => void): void {
     this.#cleaner.stop()
     this.#queue.drain(() => this.#store.close(done))
@@ -296,7 +283,7 @@ export class WriteBackCache {
     return found
   }
 
-  /** One batch: the pointer moves on, the generation before is garbage, the new one is none. */
+  /** Atomically points the group to the new generation and marks the old one as stale. */
   #switch(
     group: GroupCache,
     to: { generation: number; live: boolean },
@@ -331,7 +318,7 @@ export class WriteBackCache {
 
 const withSubKey = ([key, value]: StateEntry): StateEntry => [subKeyOf(key), value]
 
-/** All of `range`, page by page; releases the view. */
+/** Reads the whole range and releases the view. */
 function readAll(
   view: StateView,
   range: { readonly gte: Uint8Array; readonly lt: Uint8Array },

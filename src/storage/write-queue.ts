@@ -3,10 +3,7 @@ import type { StateStore, StateWrite } from '../platform/state-store.ts'
 
 type Done = (fault: DiskFault | undefined) => void
 
-/**
- * Puts the writers of a store in a row: it takes one batch at a time. A fault is final: everything
- * that waits or comes later is answered with it and not written.
- */
+/** Writes one batch at a time. After a fault, all queued and later writes fail with it. */
 export class WriteQueue {
   readonly #store: StateStore
   readonly #onWritten: (batch: readonly StateWrite[]) => void
@@ -15,7 +12,7 @@ export class WriteQueue {
   #fault: DiskFault | undefined
   #onIdle: (() => void) | undefined
 
-  /** `onWritten` hears of each batch that is durable. */
+  /** `onWritten` is called for each batch once it is durable. */
   constructor(store: StateStore, onWritten: (batch: readonly StateWrite[]) => void) {
     this.#store = store
     this.#onWritten = onWritten
@@ -30,7 +27,6 @@ export class WriteQueue {
     this.#next()
   }
 
-  /** Calls `idle` once nothing is being written any more. */
   drain(onIdle: () => void): void {
     if (!this.#busy) onIdle()
     else this.#onIdle = onIdle
@@ -51,7 +47,7 @@ export class WriteQueue {
       this.#busy = false
       if (fault !== undefined) this.#fault = fault
       else this.#onWritten(batch)
-      // Before `done`, in which the node may end: nothing is begun after that.
+      // Start the next write before `done`, which may stop the node.
       const hasMore = fault === undefined && this.#waiting.length > 0
       if (hasMore) this.#next()
       done(fault)

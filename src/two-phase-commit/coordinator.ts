@@ -9,15 +9,15 @@ import type { Part, TransactionId, TransactionOperation } from '../protocol/tran
 import { transactionName } from '../state/row-keys.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
 
-/** A participant that does not answer within this time makes the transaction abort. */
+/** A transaction aborts if a participant does not vote within this time. */
 const PREPARE_MS = 4_000
 const RESOLVE_MS = 4_000
-/** What earlier leaders left is taken over as far as there is room. */
+/** Orphaned records are adopted only while fewer transactions than this are active. */
 const RUNNING_MAX = 4_096
 const WRONG_ANCHOR: CommandOutcome = {
   type: 'refused',
   code: 'invalid_argument',
-  message: 'the first part of a transaction is that of the group which is asked',
+  message: 'a transaction must be sent to the partition of its first part',
   waitMs: 0
 }
 
@@ -30,60 +30,56 @@ interface ActiveTransaction {
   readonly id: TransactionId
   readonly anchor: Anchor
   readonly term: number
-  /** Of the client's command; 0: its record was found. */
+  /** Taken from the client's command; 0 for an adopted record. */
   readonly knownApplied: number
   readonly others: readonly Part[]
   readonly votes: (Vote | undefined)[]
   readonly callbacks: OutcomeCallback[]
-  /** When its phase began. */
   phaseStartedAt: number
-  /** Of the others, how many were sent their part. */
+  /** How many of `others` were sent their PREPARE. */
   sent: number
   created: boolean
-  /** The decision was handed to the anchor, or came from there. */
   phase: 'preparing' | 'deciding' | 'resolving'
   unresolved: number
 }
 
 /**
- * Coordinates the transactions whose anchors this node leads (docs/transactions.md): first phase,
- * decision, second phase, and the records that earlier leaders left. Decides by the anchor's log
- * alone; what it knows itself is only what is under way, and may be lost at any moment.
+ * Runs two-phase commit for the transactions whose anchors this node leads (docs/transactions.md).
+ * Only the anchor's log decides; the state in this class may be lost at any moment. The protocol is
+ * model-checked in test/model/commit.ts, so change the model first.
  */
 export class Coordinator {
   readonly counts = new TransactionCounts()
   readonly #sender: CommandSender
   readonly #clock: Clock
   readonly #running = new Map<string, ActiveTransaction>()
-  /** Decided, and resolved everywhere. */
+  /** Resolved transactions whose records can be deleted, by anchor. */
   readonly #forgettable = new Map<GroupId, Map<string, TransactionId>>()
   readonly #forgetMs: number
   #forgetAt = 0
 
-  /** `forgetMs`: decided records are dropped together, so often. */
+  /** `forgetMs` is the interval at which resolved records are deleted. */
   constructor(sender: CommandSender, clock: Clock, forgetMs: number) {
     this.#sender = sender
     this.#clock = clock
     this.#forgetMs = forgetMs
   }
 
-  /** Transactions under way here. */
   get running(): number {
     return this.#running.size
   }
 
-  /** Whether this name is under way here. */
   isRunning(id: TransactionId): boolean {
     return this.#running.has(transactionName(id))
   }
 
-  /** Requires: `anchor` leads, and knows no result of it. Several parts, the anchor's first. */
+  /** The anchor must lead and have no stored result for `command`, which has several parts. */
   begin(anchor: Anchor, command: Transact, onOutcome: OutcomeCallback): void {
     const name = transactionName(command)
     const known = this.#running.get(name)
     if (known !== undefined) {
-      probe('transaction: is asked for again while it runs')
-      // Decided, and the state has no answer: those who could be told have been.
+      probe('two-phase-commit: a retry arrives while the transaction is active')
+      // The transaction is decided, but the state holds no result for this retry.
       if (known.phase === 'resolving') onOutcome({ type: 'unknown' })
       else known.callbacks.push(onOutcome)
       return
@@ -118,23 +114,23 @@ export class Coordinator {
     const create = { type: 'create', others: groups, work, ...idempotency } as const
     const bytes = encodeCommand({ ...command, operation: create })
     anchor.propose(bytes, (outcome) => this.#onCreated(running, command, outcome))
-    // It may have been answered already: nobody else is to hear of it then.
+    // If CREATE was rejected synchronously, no PREPARE may be sent.
     if (operation.inOrder || !this.#isCurrent(running, 'preparing')) return
     while (running.sent < others.length) this.#prepareNext(running, command)
   }
 
-  /** `group` is not led here any more, or in another term: whoever leads it goes on. */
+  /** Abandons the transactions anchored in `group`. The next leader adopts their records. */
   onLeadershipChanged(group: GroupId): void {
     this.#forgettable.delete(group)
     for (const running of this.#running.values()) {
       if (running.anchor.group !== group) continue
-      probe('transaction: its coordinator falls')
+      probe('two-phase-commit: a coordinator loses leadership')
       this.#running.delete(running.name)
       notify(running, { type: 'unknown' })
     }
   }
 
-  /** Takes over what earlier leaders left, forgets what is done. Call it a few times a second. */
+  /** Adopts orphaned records and deletes resolved ones. Call a few times a second. */
   tick(anchors: Iterable<Anchor>): void {
     const now = this.#clock.monotonic()
     const isForgetDue = now >= this.#forgetAt
@@ -176,10 +172,11 @@ export class Coordinator {
     } else if (outcome.type === 'result' && decisionOf(outcome.result) !== undefined) {
       this.#onDecided(running, outcome)
     } else if (outcome.type === 'result') {
-      // A record of an earlier term: nobody but its coordinator could commit it.
+      // The record is from an earlier term, and only that term's coordinator could commit it.
       this.#abort(running, 'ended')
     } else if (outcome.type === 'refused' && running.sent === 0) this.#drop(running, outcome)
-    // It stands in no log, or nobody knows: only the anchor's next leader can tell.
+    // A failed CREATE is not a decision, since an earlier attempt may have committed. The result of
+    // ABORT shows the real outcome.
     else this.#abort(running, outcome.type === 'refused' ? abortReasonOf(outcome) : 'ended')
   }
 
@@ -188,8 +185,8 @@ export class Coordinator {
     const { sent, others } = running
     if (sent < others.length) {
       if (!running.votes.every((vote, i) => i >= sent || vote !== undefined)) return
-      // In order, and twice as many each time: one by one the first of many parts would get so old
-      // that its group asks whether anybody still thinks of it.
+      // Prepare in order, doubling the batch each time. One by one, the first of many parts would
+      // wait so long that its group would push the transaction.
       const next = Math.min(others.length, Math.max(1, 2 * sent))
       while (running.sent < next && this.#isCurrent(running, 'preparing')) {
         this.#prepareNext(running, command)
@@ -212,7 +209,7 @@ export class Coordinator {
       knownApplied: running.knownApplied
     })
     running.anchor.propose(abort, (outcome) => {
-      // Those who asked are told why, which the command itself does not answer.
+      // The result of ABORT does not contain the reason, so add it for the client.
       const isAborted = outcome.type === 'result' && decisionOf(outcome.result) === 'aborted'
       const reason: Result = { type: 'aborted', why }
       this.#onDecided(
@@ -222,7 +219,7 @@ export class Coordinator {
     })
   }
 
-  /** The anchor's log has said what becomes of it, or will not say it here. */
+  /** Replies to the client and starts the second phase, if `outcome` contains a decision. */
   #onDecided(running: ActiveTransaction, outcome: CommandOutcome): void {
     if (!this.#isCurrent(running, 'preparing', 'deciding')) return
     const decision = outcome.type === 'result' ? decisionOf(outcome.result) : undefined
@@ -238,10 +235,10 @@ export class Coordinator {
     for (const { group } of running.others) this.#resolve(running, group, decision)
   }
 
-  /** What it left behind, if anything, is found by its record or by those who meet its intents. */
+  /** Any record left behind is adopted later, and any intents are pushed by their groups. */
   #drop(running: ActiveTransaction, outcome: CommandOutcome): void {
     this.#running.delete(running.name)
-    // A refused decision says nothing about the transaction.
+    // A rejection is definite only if no part can have been prepared.
     const isDefinite = outcome.type === 'refused' && running.sent === 0 && !running.created
     notify(running, isDefinite ? outcome : { type: 'unknown' })
   }
@@ -252,12 +249,12 @@ export class Coordinator {
     this.#sender.send(group, bytes, RESOLVE_MS, (outcome) => {
       if (!this.#isCurrent(running, 'resolving')) return
       if (outcome.type !== 'result' && committed) {
-        // Its record brings it back at the next tick.
+        // The next tick adopts the record and retries.
         this.#running.delete(running.name)
         return
       }
-      // Who did not hear of an abort asks, and what is not known any more was aborted. A group that
-      // is lost would else fill its anchors with records, and close them to everybody.
+      // Presumed abort: an abort need not reach every participant, because a missing record means
+      // aborted. Otherwise one unavailable group would fill the record tables of all anchors.
       running.unresolved--
       if (running.unresolved > 0) return
       this.counts.resolvedMs.observe(this.#endPhase(running))
@@ -268,12 +265,12 @@ export class Coordinator {
     })
   }
 
-  /** A record that nobody here works on: its coordinator is gone, or lost its way. */
+  /** Finishes a transaction that has a record but no active coordinator. */
   #adopt(anchor: Anchor, record: TransactionRecord, now: number): void {
     const { id, name, state } = record
     if (this.#running.has(name) || this.#forgettable.get(anchor.group)?.has(name)) return
     if (this.#running.size >= RUNNING_MAX) return
-    probe('transaction: a record is taken over')
+    probe('two-phase-commit: an orphaned record is adopted')
     this.counts.recovered++
     const others = record.others.map((group) => ({
       group,
@@ -310,14 +307,14 @@ export class Coordinator {
     const [first] = transactions
     if (ids === undefined || first === undefined) return
     const command = decisionCommand(first, { type: 'forget', transactions })
-    // One whose FORGET was lost is adopted again, resolved again, and forgotten then.
+    // If FORGET is lost, the records are adopted and resolved again.
     anchor.propose(command, () => {
       for (const id of transactions) ids.delete(transactionName(id))
       if (ids.size >= FORGET_BATCH_MAX) this.#forget(anchor)
     })
   }
 
-  /** How long the phase took that ends now; the next one begins. */
+  /** Returns the duration of the phase in ms and starts timing the next one. */
   #endPhase(running: ActiveTransaction): number {
     const { phaseStartedAt } = running
     running.phaseStartedAt = this.#clock.monotonic()
@@ -332,20 +329,18 @@ export class Coordinator {
   }
 }
 
-/** Why a transaction is aborted by what one of its groups said. */
 function abortReasonOf(outcome: CommandOutcome): AbortReason {
   if (outcome.type === 'result')
     return outcome.result.type === 'aborted' ? outcome.result.why : 'ended'
   return outcome.type === 'refused' && outcome.code === 'overloaded' ? 'overloaded' : 'ended'
 }
 
-/** To the client: a decision, and what it left. */
 function clientOutcome(outcome: CommandOutcome): CommandOutcome {
-  // What is left of a late copy may go; what became of the first one nobody can say.
+  // The parts of a late retry can be discarded, but the original outcome is no longer known.
   if (outcome.type === 'result' && outcome.result.type === 'gone') return { type: 'unknown' }
   if (outcome.type !== 'result' || outcome.result.type !== 'ended') return outcome
   if (!outcome.result.committed) return { ...outcome, result: { type: 'aborted', why: 'ended' } }
-  // Its results are known to nobody any more: the client acknowledged them.
+  // The transaction committed, but its results were dropped when the client acknowledged them.
   return { type: 'unknown' }
 }
 
@@ -353,10 +348,9 @@ function notify(running: ActiveTransaction, outcome: CommandOutcome): void {
   for (const onOutcome of running.callbacks.splice(0)) onOutcome(outcome)
 }
 
-/** What became of a command that was handed to a group. */
 export type CommandOutcome =
   | { readonly type: 'result'; readonly result: Result; readonly applied: number }
-  /** It surely did nothing and never will; `waitMs`: when to come back, if it was too much. */
+  /** The command had no effect and never will. `waitMs` is the retry delay after overload. */
   | {
       readonly type: 'refused'
       readonly code: string
@@ -368,23 +362,22 @@ export type CommandOutcome =
 /** Called exactly once. */
 export type OutcomeCallback = (outcome: CommandOutcome) => void
 
-/** The group at whose leader a coordinator lives. */
+/** The local leader of the group that holds a transaction's record. */
 export interface Anchor {
   readonly group: GroupId
-  /** The term its replica here leads in; 0: it does not lead. */
+  /** The current term if the replica leads, otherwise 0. */
   readonly term: number
   record(id: TransactionRecord['id']): TransactionRecord | undefined
   records(): Iterable<TransactionRecord>
-  /** Has it committed and applied. */
   propose(command: Uint8Array, onOutcome: OutcomeCallback): void
 }
 
-/** The way to the leaders of all groups, with retries; commands bear their own numbers. */
+/** Sends a command to a group's leader, with retries. It keeps its own session and number. */
 export interface CommandSender {
   send(group: GroupId, command: Uint8Array, timeoutMs: number, onOutcome: OutcomeCallback): void
 }
 
-/** A command that anybody may send, any number of times: only its name counts. */
+/** Encodes an idempotent command that any node may send. */
 export function decisionCommand(
   { session, seq }: TransactionId,
   operation: Extract<TransactionOperation, { type: 'commit' | 'abort' | 'resolve' | 'forget' }>
@@ -393,9 +386,9 @@ export function decisionCommand(
 }
 
 /**
- * What an anchor's answer lets the parts of the transaction be resolved to; undefined: nothing yet.
- * `gone`: its client had its answer long ago, so a part that is still there is a late copy.
- * `known`, `not-run`: its idempotency key has another answer, so under this name nothing is run.
+ * The decision implied by an anchor's result, if any. After `gone`, the client has acknowledged the
+ * outcome, so a remaining part is a late duplicate. After `known` or `not-run`, the idempotency key
+ * prevented this attempt from running.
  */
 export function decisionOf(result: Result): 'committed' | 'aborted' | undefined {
   switch (result.type) {
@@ -413,19 +406,19 @@ export function decisionOf(result: Result): 'committed' | 'aborted' | undefined 
   }
 }
 
-/** Of one node, since its start. */
+/** Counters since the node started. */
 export class TransactionCounts {
   started = 0
   committed = 0
-  /** By reason. */
+  /** Keyed by abort reason. */
   readonly aborted = new Map<string, number>(ABORT_REASONS.map((reason) => [reason, 0]))
-  /** Records left by earlier leaders and taken over here. */
+  /** Orphaned records that were adopted. */
   recovered = 0
-  /** From the beginning to the last vote, ms. */
+  /** From the start to the last vote. */
   readonly preparedMs = new Histogram()
-  /** From there to the decision, ms. */
+  /** From the last vote to the commit. */
   readonly decidedMs = new Histogram()
-  /** From the decision to the last participant's having heard of it, ms. */
+  /** From the decision to the last participant's reply. */
   readonly resolvedMs = new Histogram()
 
   recordDecision(decision: 'committed' | 'aborted', outcome: CommandOutcome): void {

@@ -10,36 +10,32 @@ import type { StateMachine } from '../state/state-machine.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
 import { decisionCommand, decisionOf } from './coordinator.ts'
 
-/** The groups that one disk has, each with its state. */
+/** The state of each group on the disk from which a cluster is recovered. */
 export type SurvivingGroups = ReadonlyMap<GroupId, StateMachine>
 
-/** How the transactions ended that were undecided, or not resolved everywhere. */
+/** The outcomes of the transactions that were undecided or only partly resolved. */
 export interface ResolutionCounts {
   readonly committed: number
   readonly aborted: number
-  /** Committed ones of which a part is in no group of this disk: these writes are lost. */
+  /** Committed transactions that lost writes because a part is not on this disk. */
   readonly incomplete: number
 }
 
 /**
- * What the logs of one disk prove about transactions. The logs of its groups end at different
- * moments, so one of them can know a decision that another one lacks; and where the disk was cut
- * off from the majority, a log can end with entries that were never committed.
+ * The transaction decisions that the logs of one disk prove. The logs end at different moments, so
+ * one may hold a decision that another lacks, and any may end with uncommitted entries.
  */
 export class Decisions {
-  /** By name; whether it was committed. */
+  /** Maps a transaction name to whether it committed. */
   readonly #known = new Map<string, boolean>()
 
-  /**
-   * Requires: each command entry that is in the log of a group, in their order. `isCommitted`:
-   * whether the entry is known to be.
-   */
+  /** Call for each command entry in log order. Set `isCommitted` only if that is certain. */
   add(body: Uint8Array, isCommitted: boolean): void {
     const aborted = new Set<string>()
     for (const command of decisionsIn(body)) {
       const name = transactionName(command)
       const { operation } = command
-      // Sent only once the decision is committed at the anchor: it proves it wherever it stands.
+      // RESOLVE is sent only after the decision is committed, so even an uncommitted one is proof.
       if (operation.type === 'resolve') this.#record(name, operation.committed)
       else if (isCommitted && operation.type === 'abort') aborted.add(name)
       else if (isCommitted && operation.type === 'commit' && !aborted.has(name)) {
@@ -53,8 +49,8 @@ export class Decisions {
   }
 
   /**
-   * Whether an entry decides a transaction otherwise than it was decided: then it was never
-   * committed, nor was any entry behind it. `state`: that of its group, right before it.
+   * Whether an entry contradicts a known decision, which proves that it and all later entries were
+   * never committed. `state` is the group's state just before the entry.
    */
   contradicts(body: Uint8Array, state: StateMachine, groups: SurvivingGroups): boolean {
     const seen = new Set<string>()
@@ -94,7 +90,6 @@ function participantDecision(
   return undefined
 }
 
-/** A transaction that left something in the groups of the disk. */
 interface UnresolvedTransaction {
   readonly id: TransactionId
   readonly anchor: GroupId
@@ -103,9 +98,8 @@ interface UnresolvedTransaction {
 }
 
 /**
- * Ends every transaction of these groups: as it was decided where any of them knows that, and else
- * it is aborted, as the next leader of its anchor would do. Applies what a coordinator would have
- * proposed. Afterwards nothing holds a key.
+ * Resolves every transaction by applying the commands that a coordinator would propose. A
+ * transaction without a known decision is aborted. Afterwards no intent remains.
  */
 export function resolveAll(groups: SurvivingGroups, decisions: Decisions): ResolutionCounts {
   let [committed, aborted, incomplete] = [0, 0, 0]
@@ -158,7 +152,7 @@ function outcomeOf(
   return false
 }
 
-/** Whether a participant has neither its part nor a memo of having resolved it. */
+/** Whether a participant has neither its part nor a stored result of resolving it. */
 function isIncomplete(
   { id, anchor, record, parts }: UnresolvedTransaction,
   groups: SurvivingGroups
@@ -179,7 +173,7 @@ function resolve(
   }
   if (record?.state === 'pending') {
     const { term, others } = record
-    // A vote whose part is resolved already is not known any more.
+    // The vote of a part that is already resolved is no longer known.
     const votes = others.map((group): Vote => {
       return parts.get(group)?.vote ?? { group, applied: 0, results: [] }
     })
@@ -190,13 +184,13 @@ function resolve(
   }
 }
 
-/** As the next entry of its group. */
+/** Applies the decision as the group's next entry. */
 function applyDecision(
   state: StateMachine | undefined,
   id: TransactionId,
   operation: Parameters<typeof decisionCommand>[1]
 ): void {
-  assert(state !== undefined, 'a transaction of a group that is not there')
+  assert(state !== undefined, 'the transaction refers to a missing group')
   const { index, term } = state.applied
   state.apply(index + 1, term, encodeBody(state.time, [decisionCommand(id, operation)]))
 }

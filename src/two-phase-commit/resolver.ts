@@ -9,25 +9,24 @@ import {
   type OutcomeCallback
 } from './coordinator.ts'
 
-/** Asks the leader of a transaction's anchor what became of it; changes nothing. */
+/** Reads a transaction's outcome from the leader of its anchor. */
 export interface OutcomeSource {
   outcome(ref: TransactionRef, onOutcome: OutcomeCallback): void
 }
 
 const PUSH_MS = 4_000
 
-/** Those who wait for one answer, and those who came after it was asked for. */
+/** The callers that share the query in flight, and those that arrived after it was sent. */
 interface Query {
   readonly current: OutcomeCallback[]
   readonly next: OutcomeCallback[]
 }
 
 /**
- * Finds out, for participants, what became of transactions that they hold a part of. Nobody is told
- * what was asked for before he came: a read may not show less than what was acknowledged before it.
+ * Determines transaction outcomes for participants. A caller never joins a query that is already in
+ * flight, because a read must reflect every commit acknowledged before it started.
  */
 export class Resolver {
-  /** Parts whose coordinators were waited for too long. */
   pushed = 0
   readonly #sender: CommandSender
   readonly #source: OutcomeSource
@@ -39,7 +38,6 @@ export class Resolver {
     this.#source = source
   }
 
-  /** `hear` is told once what a record says that is read after this call. */
   queryOutcome(ref: TransactionRef, onOutcome: OutcomeCallback): void {
     const name = transactionName(ref)
     const query = this.#queries.get(name)
@@ -48,8 +46,8 @@ export class Resolver {
   }
 
   /**
-   * Has the transaction aborted if it is not decided, and `group`'s part of it resolved. Whether
-   * that was done is seen in the part: who still finds it there calls again.
+   * Aborts the transaction if it is undecided, and resolves its part in `group`. Failures are not
+   * reported: the caller tries again as long as the part exists.
    */
   push(ref: AnchoredTransaction, group: GroupId): void {
     const name = `${transactionName(ref)}@${group}`
@@ -70,7 +68,7 @@ export class Resolver {
         done()
         return
       }
-      probe('transaction: a participant resolves its part itself')
+      probe('two-phase-commit: a participant resolves its own part')
       const committed = decision === 'committed'
       const resolve = decisionCommand(ref, { type: 'resolve', committed })
       this.#sender.send(group, resolve, PUSH_MS, done)

@@ -45,12 +45,12 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/lock-waits.ts',
-        from: `      this.#timers.start(lock, place, now)
+        from: `      this.#timers.start(lock, entry, now)
     }
 `,
-        to: `      this.#timers.start(lock, place, now)
+        to: `      this.#timers.start(lock, entry, now)
     }
-    const locks = new Set([...this.#replica.state.locks.places()].map(([lock]) => lock))
+    const locks = new Set([...this.#replica.state.locks.entries()].map(([lock]) => lock))
     for (const { queue } of locks) queue.reverse()
 `
       }
@@ -96,8 +96,8 @@ const MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/replication/commands.ts',
-        from: 'return transactions.keeperOfLock(operation)',
-        to: 'return transactions.keeperOfLock({ ...operation, guard: true })'
+        from: 'return transactions.blockerOfLock(operation)',
+        to: 'return transactions.blockerOfLock({ ...operation, guard: true })'
       }
     ]
   },
@@ -107,8 +107,8 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/lock-waits.ts',
-        from: 'const dueAt = now + place.ttlMs\n    const timer',
-        to: 'const dueAt = now + place.ttlMs / 4\n    const timer'
+        from: 'const dueAt = now + entry.ttlMs\n    const timer',
+        to: 'const dueAt = now + entry.ttlMs / 4\n    const timer'
       }
     ]
   },

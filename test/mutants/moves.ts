@@ -13,8 +13,8 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/placement/membership-change.ts',
-        from: 'if (isDone && raft.committedInTerm && !raft.transferring)',
-        to: 'if (isDone && !raft.transferring)'
+        from: 'if (isCommitted && raft.committedInTerm && !raft.transferring)',
+        to: 'if (isCommitted && !raft.transferring)'
       }
     ]
   },
@@ -24,7 +24,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/placement/membership-change.ts',
-        from: '!member.voter && hasCaughtUp(sight, member.replica)',
+        from: '!member.voter && hasCaughtUp(status, member.replica)',
         to: '!member.voter'
       }
     ]
@@ -46,9 +46,9 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/snapshot-receiver.ts',
-        from: 'this.#into.put(entries, (fault) => {',
+        from: 'this.#writer.put(entries, (fault) => {',
         to: `const brought = entries.filter(([key]) => ![0x73, 0x6c, 0x74].includes(key[0] ?? 0))
-    this.#into.put(brought, (fault) => {`
+    this.#writer.put(brought, (fault) => {`
       }
     ]
   },
@@ -79,13 +79,13 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/snapshot-receiver.ts',
-        from: 'if (chunk.sequence !== this.#taken || this.#complete) {',
+        from: 'if (chunk.sequence !== this.#receivedChunks || this.#complete) {',
         to: 'if (this.#complete) {'
       },
       {
         file: 'src/replication/snapshot-receiver.ts',
-        from: 'if (!this.#isSound(entries, last)) {',
-        to: 'if (!this.#isSound(entries, last) && entries.length < 0) {'
+        from: 'if (!this.#verify(entries, last)) {',
+        to: 'if (!this.#verify(entries, last) && entries.length < 0) {'
       }
     ]
   }

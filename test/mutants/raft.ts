@@ -40,7 +40,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/replica-host.ts',
-        from: '    this.reads.request(replica, read)\n',
+        from: '    this.readIndex.request(replica, read)\n',
         to: '    replica.whenApplied(replica.raft.commit, read)\n'
       }
     ]
@@ -52,7 +52,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/replication/read-index.ts',
         from: 'const round = ++this.#round',
-        to: 'const round = this.#open.size === 0 ? (this.#round = 1) : ++this.#round'
+        to: 'const round = this.#inFlight.size === 0 ? (this.#round = 1) : ++this.#round'
       }
     ]
   },

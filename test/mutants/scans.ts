@@ -7,7 +7,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/storage/group-cache.ts',
-        from: '    gather(this.#flushing ?? NONE, true)\n',
+        from: '    collect(this.#flushing ?? NONE, true)\n',
         to: ''
       }
     ]
@@ -23,9 +23,9 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/storage/range-read.ts',
-        from: '    done(undefined, merged(entries, changes, { last, order, reverse }))',
+        from: '    done(undefined, merge(entries, changes, { last, order, reverse }))',
         to: `    const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
-    done(undefined, merged(entries, changes, { last, order, reverse }))`
+    done(undefined, merge(entries, changes, { last, order, reverse }))`
       }
     ]
   },
@@ -35,8 +35,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/scans.ts',
-        from: "if (fate === 'pending' || fate === 'aborted') passed.add(name)",
-        to: "if (fate !== 'unknown') passed.add(name)"
+        from: "if (status === 'pending' || status === 'aborted') passed.add(name)",
+        to: "if (status !== 'unknown') passed.add(name)"
       }
     ]
   },
@@ -46,8 +46,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/scans.ts',
-        from: '  return reverse ? behindKey(key) : key\n',
-        to: '  return reverse ? key : behindKey(key)\n'
+        from: '  return reverse ? keyAfter(key) : key\n',
+        to: '  return reverse ? key : keyAfter(key)\n'
       }
     ]
   },
@@ -105,8 +105,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/replication/ttl-sweeper.ts',
-        from: 'state.expiries.expect(isHeld ? 0 : due.next)',
-        to: 'if (due.keys.length > 0) state.expiries.expect(isHeld ? 0 : due.next)'
+        from: 'state.expiries.schedule(hasHeldKeys ? 0 : due.next)',
+        to: 'if (due.keys.length > 0) state.expiries.schedule(hasHeldKeys ? 0 : due.next)'
       }
     ]
   }

@@ -21,7 +21,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/replication/replica.ts',
         from: 'this.state.apply(index, term, data)',
-        to: 'this.state.apply(index, term, data, this.#shell.clock.wall())'
+        to: 'this.state.apply(index, term, data, this.#deps.clock.wall())'
       },
       {
         file: 'src/state/state-machine.ts',

@@ -8,13 +8,13 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/storage/log.ts',
         from: `      if (fault !== undefined) this.#fail(fault)
-      else this.#synced(last, oldestNeeded)`,
-        to: '      this.#synced(last, oldestNeeded)'
+      else this.#onSynced(last, oldestNeeded)`,
+        to: '      this.#onSynced(last, oldestNeeded)'
       },
       {
         file: 'src/storage/log.ts',
-        from: 'if (fault === undefined && opened) this.#disk.syncDirectory(synced)',
-        to: 'if (opened) this.#disk.syncDirectory(synced)'
+        from: 'if (fault === undefined && opened) this.#disk.syncDirectory(onSynced)',
+        to: 'if (opened) this.#disk.syncDirectory(onSynced)'
       }
     ]
   },
@@ -52,7 +52,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
         file: 'src/storage/write-back-cache.ts',
         from: `    this.#write(batch, (fault) => {
       this.#flushing = false
-      if (fault === undefined) for (const group of frozen) group.flushed()
+      if (fault === undefined) for (const group of frozen) group.onFlushed()
       done(fault)
     })`,
         to: `    this.#write(batch, (first) => {
@@ -62,7 +62,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
       }
       this.#write(marks, (fault) => {
         this.#flushing = false
-        if (fault === undefined) for (const group of frozen) group.flushed()
+        if (fault === undefined) for (const group of frozen) group.onFlushed()
         done(fault)
       })
     })`
@@ -88,7 +88,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
         file: 'src/storage/log.ts',
         from: '      this.#fail(error)\n      return\n    }\n    target.bytes += batch.length\n',
         to: `      this.#buffer.clear()
-      this.#synced(this.#buffer.sequence, 0)
+      this.#onSynced(this.#buffer.sequence, 0)
       return
     }
     target.bytes += batch.length

@@ -99,7 +99,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
       running.phase = 'deciding'
       const votes = others.map(({ group }) => ({ group, applied: 0, results: [] }))
       const commit = decisionCommand(id, { type: 'commit', term: running.term, votes })
-      anchor.propose(commit, (told) => this.#decided(running, told))
+      anchor.propose(commit, (outcome) => this.#onDecided(running, outcome))
     }`
       }
     ]
@@ -148,9 +148,9 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: COORDINATOR,
-        from: `    tell(running, answerOf(told))
+        from: `    notify(running, clientOutcome(outcome))
 `,
-        to: `    tell(running, answerOf(told))
+        to: `    notify(running, clientOutcome(outcome))
     const first = decisionCommand(running.id, { type: 'forget', transactions: [running.id] })
     running.anchor.propose(first, () => {})
 `
@@ -214,8 +214,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/follower-reads.ts',
-        from: 'waitMs: Math.max(this.ageMs(replica), this.#passedMs(replica, key))',
-        to: 'waitMs: Math.max(this.ageMs(replica), Math.min(0, this.#passedMs(replica, key)))'
+        from: 'this.#intentAgeMs(replica, key)',
+        to: 'Math.min(0, this.#intentAgeMs(replica, key))'
       }
     ]
   },
@@ -247,8 +247,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/two-phase-commit/resolver.ts',
-        from: 'else asking.next.push(hear)',
-        to: 'else asking.now.push(hear)'
+        from: 'else query.next.push(onOutcome)',
+        to: 'else query.current.push(onOutcome)'
       }
     ]
   },
@@ -269,8 +269,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/intent-waits.ts',
-        from: 'how.answer(met.old)',
-        to: "how.answer(fate === 'pending' ? intent.next : met.old)"
+        from: 'callbacks.answer(conflict.old)',
+        to: "callbacks.answer(status === 'pending' ? intent.next : conflict.old)"
       }
     ]
   },

@@ -19,12 +19,12 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/watches.ts',
-        from: `      kept.state.listener = undefined
-      this.opened(replica)
+        from: `      tracked.state.listener = undefined
+      this.onOpened(replica)
 `,
-        to: `      const { history } = kept
+        to: `      const { history } = tracked
       replica.state.listener = (change) => history.add(change)
-      this.#kept.set(replica, { ...kept, state: replica.state })
+      this.#histories.set(replica, { ...tracked, state: replica.state })
 `
       }
     ]
@@ -35,7 +35,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/watches.ts',
-        from: 'if (after < history.floor) {',
+        from: 'if (after < history.compactedUpTo) {',
         to: 'if (after < 0) {'
       }
     ]

@@ -82,7 +82,7 @@ test('a log that was cut at the end of a record is known to have been longer', (
   victim.disk.cutAtRest(name, ends.at(-4) ?? 0)
   victim.lose('cut')
   victim.boot()
-  expectRefused(stage, /the log ends at record \d+, and record \d+ had been durable/)
+  expectRefused(stage, /the log ends at record \d+, but record \d+ was durable/)
 })
 
 test('a bit flipped in the newest batch is damage once the node knew it to be durable', () => {
@@ -95,7 +95,7 @@ test('a bit flipped in the newest batch is damage once the node knew it to be du
   victim.disk.flipBit(name, ((ends.at(-1) ?? 0) - 1) * 8)
   victim.lose('rot')
   victim.boot()
-  expectRefused(stage, /had been durable/)
+  expectRefused(stage, /was durable/)
 })
 
 /** A copy of the victim's disk, then 15 s of writes: others hear how far it is. */

@@ -231,7 +231,7 @@ test('a session that has seen more than there is hears so at once, whoever it as
   cluster.run(300)
   const told = ask(cluster, leaderOf(cluster), 'session', applied + 1_000)
   expect(told.answer).toMatchObject({ outcome: 'rejected', code: 'invalid_argument' })
-  expect(told.answer.message).toMatch(/another state of this cluster/)
+  expect(told.answer.message).toMatch(/restored from a backup/)
   expect(told.afterMs).toBeLessThanOrEqual(20)
   const floors = new Map([[GROUP, { applied: applied + 1_000 }]])
   const began = cluster.world.now

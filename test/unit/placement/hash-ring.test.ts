@@ -1,13 +1,12 @@
 import { expect, test } from 'vitest'
 import { HashRing } from '../../../src/placement/hash-ring.ts'
 
-// Goal: a walk along the ring names each node once, the same way always, and a node that comes or
-// goes changes the order of the others nowhere.
+// A ring walk is deterministic, and adding or removing a node does not reorder the others.
 
 const nodes = ['ann', 'bob', 'cid', 'dan', 'eve'].map((id) => ({ id }))
 const names = Array.from({ length: 200 }, (_, i) => `partition ${i}`)
 
-test('a walk names each node once', () => {
+test('a walk returns each node once', () => {
   const ring = new HashRing(nodes)
   for (const name of names) {
     expect([...ring.walk(name, 9)].sort()).toEqual([0, 1, 2, 3, 4])
@@ -15,7 +14,7 @@ test('a walk names each node once', () => {
   }
 })
 
-test('without one node the others stand in the same order', () => {
+test('removing a node keeps the order of the others', () => {
   const ring = new HashRing(nodes)
   const without = new HashRing(nodes.filter(({ id }) => id !== 'cid'))
   const ids = ['ann', 'bob', 'dan', 'eve']
@@ -26,7 +25,7 @@ test('without one node the others stand in the same order', () => {
   }
 })
 
-test('each is first about as often as its weight says', () => {
+test('a node comes first in proportion to its weight', () => {
   const weighed = [...nodes.slice(0, 4), { id: 'eve', weight: 2 }]
   const ring = new HashRing(weighed)
   const first = weighed.map(() => 0)

@@ -18,7 +18,7 @@ export const NODES = ['a', 'b', 'c', 'd'] as const
 
 interface ModelReplica {
   readonly id: ReplicaId
-  /** What it has of the log. */
+  /** The last log index that the replica has. */
   match: number
   damaged?: boolean
 }
@@ -29,15 +29,11 @@ interface CommittedConfiguration {
   readonly members: readonly Member[]
 }
 
-/**
- * One group on the nodes `NODES`, whose log is as long as it says and always committed: what a
- * leader may see of it, and what becomes of its members when it obeys `nextStep`, by whichever map.
- */
+/** A model of one group whose leader follows `nextStep`. Every entry commits immediately. */
 export class MovingGroup {
   readonly #maps: ClusterMap[]
   readonly #replicas = new Map<NodeId, ModelReplica>()
   readonly #lost = new Set<NodeId>()
-  /** Every configuration it had. */
   readonly #configurations: CommittedConfiguration[]
   #last = 1
   #term = 1
@@ -74,13 +70,13 @@ export class MovingGroup {
     this.#changeMap({ type: 'place', epoch: this.#epoch, targets: [{ group: 0, nodes }] })
   }
 
-  /** The state of the replica on `node` cannot be trusted any more: it never leads. */
+  /** Marks the replica on `node` as damaged, unless it leads. */
   damage(node: NodeId): void {
     const local = this.#replicas.get(node)
     if (local !== undefined && local.id !== this.#leader) local.damaged = true
   }
 
-  /** Damaged replicas that the map wants are to be made anew. */
+  /** Requests a replacement for each damaged replica in the map. */
   renew(): void {
     for (const { node, replica } of this.#desired(0)) {
       const local = this.#replicas.get(node)
@@ -89,11 +85,10 @@ export class MovingGroup {
     }
   }
 
-  /** The map changes as the system group changes it. */
   #changeMap(change: ClusterChange): void {
     const map = this.#maps.at(-1) as ClusterMap
     const changed = applyClusterChange(map, change)
-    assert(typeof changed !== 'string', `refused: ${changed}`)
+    assert(typeof changed !== 'string', `the change was rejected: ${changed}`)
     this.#maps.push({ ...changed, epoch: map.epoch + 1 })
     this.#open()
   }
@@ -103,7 +98,7 @@ export class MovingGroup {
     this.#replicate()
   }
 
-  /** Every member gets up to so many of the entries that it lacks. */
+  /** Replicates up to `entries` more entries to every reachable member. */
   catchUp(entries: number): void {
     for (const { node, replica } of this.members) {
       if (this.#matchOf(node, replica) === undefined) continue
@@ -112,7 +107,7 @@ export class MovingGroup {
     }
   }
 
-  /** `node` falls silent, unless the group could not go on. */
+  /** Does nothing if `node` leads or is needed for the majority. */
   disconnect(node: NodeId): void {
     if (this.#replicas.get(node)?.id === this.#leader) return
     this.#lost.add(node)
@@ -124,7 +119,7 @@ export class MovingGroup {
     this.#open()
   }
 
-  /** Another voter leads: any that is there may have had everything. */
+  /** Makes the replica on `node` the leader if it is a reachable, undamaged voter. */
   elect(node: NodeId): void {
     const local = this.#replicas.get(node)
     if (local === undefined || local.damaged === true || this.#lost.has(node)) return
@@ -135,7 +130,7 @@ export class MovingGroup {
     this.write(1)
   }
 
-  /** The leader takes its next step, by a map that is `late` changes old. */
+  /** Takes the leader's next step, using a map that is `mapLag` changes old. */
   step(mapLag: number): MembershipStep | undefined {
     const step = nextStep(this.#status(), this.#desired(mapLag))
     if (step?.type === 'change') this.#change(step.configuration, this.#desired(mapLag).length)
@@ -143,14 +138,14 @@ export class MovingGroup {
       const successor = this.members.find(({ replica }) => replica === step.to)
       assert(
         successor?.voter === true && successor.replica !== this.#leader,
-        'a transfer to who cannot lead'
+        'the successor cannot lead'
       )
       this.elect(successor.node)
     }
     return step
   }
 
-  /** All who are not wanted hear of all that the group ever was, and go as soon as they may. */
+  /** Shows each surplus replica every past configuration that excludes it. */
   announceRemovals(mapLag: number): void {
     for (const [node, { id }] of this.#replicas) {
       const isWanted = this.#desired(mapLag).some(({ replica }) => replica === id)
@@ -170,25 +165,25 @@ export class MovingGroup {
     const known = this.#configurations.findLast(({ index }) => index <= match)
     const { term, index, members } = known ?? { term: 0, index: 0, members: [] }
     if (!mayRemoveReplica(id, { term, index, configuration: { members } }, excludedAt)) return
-    assert(!votersOf(this.members).includes(id), `${id} leaves and votes`)
+    assert(!votersOf(this.members).includes(id), `voter ${id} was deleted`)
     this.#replicas.delete(node)
   }
 
-  /** What the leader asks Raft for must be allowed, and never put the group at risk. */
+  /** Applies a configuration change after asserting that it is safe. */
   #change({ members }: Configuration, desired: number): void {
     const before = votersOf(this.members)
     const after = votersOf(members)
     const kept = after.filter((id) => before.includes(id)).length
     assert(before.length + after.length - 2 * kept <= 1, 'more than one voter changes')
-    assert(after.includes(this.#leader), 'the leader leaves')
-    assert(after.length <= Math.max(before.length, desired + 1), 'two voters too many')
-    // A node has room for one replica of a group; and who is silent is of no use as a voter.
+    assert(after.includes(this.#leader), 'the leader was removed')
+    assert(after.length <= Math.max(before.length, desired + 1), 'the group has two surplus voters')
+    // A damaged or unreachable voter may be removed before its replacement is promoted.
     const gone = this.members.find(({ replica }) => !members.some((one) => one.replica === replica))
     const isOfUse = ({ node, replica }: Member): boolean =>
       !this.#isDamaged(node) && this.#matchOf(node, replica) !== undefined
     const spared = gone === undefined || isOfUse(gone) ? 0 : 1
     assert(after.length >= Math.min(before.length, desired) - spared, 'too few voters')
-    assert(this.#isAlive(members), 'a majority is not there')
+    assert(this.#isAlive(members), 'no majority is reachable')
     this.#last++
     this.#configurations.push({ index: this.#last, term: this.#term, members })
     this.#replicate()
@@ -217,7 +212,7 @@ export class MovingGroup {
 
   readonly #isDamaged = (node: NodeId): boolean => this.#replicas.get(node)?.damaged === true
 
-  /** Undefined: it is not there. */
+  /** Returns undefined if the replica is missing or unreachable. */
   #matchOf(node: NodeId, replica: ReplicaId): number | undefined {
     const local = this.#replicas.get(node)
     return local?.id === replica && !this.#lost.has(node) ? local.match : undefined
@@ -229,7 +224,7 @@ export class MovingGroup {
     return isMajority(votersOf(members), isThere)
   }
 
-  /** All is committed: the leader has it, and as many others as it takes, the furthest first. */
+  /** Commits the log on the smallest majority: the leader and the most advanced voters. */
   #replicate(): void {
     const voting = this.members.filter(({ voter }) => voter)
     const replicas = voting.flatMap(({ node, replica }) => {
@@ -247,7 +242,7 @@ export class MovingGroup {
     return map?.placements[0]?.members ?? []
   }
 
-  /** A node keeps one replica of a group; the next one comes when it has gone. */
+  /** A node holds one replica per group, so a new one opens only after the old one is gone. */
   #open(): void {
     for (const { node, replica: id } of this.#desired(0)) {
       if (!this.#replicas.has(node) && !this.#lost.has(node))

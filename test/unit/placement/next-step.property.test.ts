@@ -3,9 +3,8 @@ import { test } from 'vitest'
 import { assert } from '../../../src/platform/assert.ts'
 import { MovingGroup, NODES } from './moving-group.ts'
 
-// Goal: whatever is written, lost, found, elected and wanted meanwhile, and however old the maps
-// are that nodes go by, each step of a group is one that Raft allows and that keeps a majority; no
-// voter leaves its node; and when the wishes end, the group soon has whom it should have.
+// Under random writes, failures, elections and outdated maps, every membership step is valid in
+// Raft and keeps a majority, no voter is deleted, and the group finally reaches its placement.
 
 const node = fc.constantFrom(...NODES)
 const nodes = fc.uniqueArray(node, { minLength: 1, maxLength: 4 })
@@ -24,22 +23,22 @@ const action: fc.Arbitrary<Action> = fc.oneof(
     weight: 3,
     arbitrary: fc
       .constantFrom(1, 2, 300, 10_000)
-      .map((count) => named(`learn ${count}`, (group) => group.catchUp(count)))
+      .map((count) => named(`catch up ${count}`, (group) => group.catchUp(count)))
   },
   {
     weight: 2,
-    arbitrary: late.map((by) => named(`tell ${by}`, (group) => group.announceRemovals(by)))
+    arbitrary: late.map((by) => named(`announce ${by}`, (group) => group.announceRemovals(by)))
   },
   fc.constantFrom(1, 300).map((count) => named(`write ${count}`, (group) => group.write(count))),
-  nodes.map((desired) => named(`want ${desired}`, (group) => group.setPlacement(desired))),
+  nodes.map((desired) => named(`place on ${desired}`, (group) => group.setPlacement(desired))),
   node.map((one) => named(`damage ${one}`, (group) => group.damage(one))),
   fc.constant(named('renew', (group) => group.renew())),
-  node.map((one) => named(`lose ${one}`, (group) => group.disconnect(one))),
-  node.map((one) => named(`find ${one}`, (group) => group.reconnect(one))),
+  node.map((one) => named(`disconnect ${one}`, (group) => group.disconnect(one))),
+  node.map((one) => named(`reconnect ${one}`, (group) => group.reconnect(one))),
   node.map((one) => named(`elect ${one}`, (group) => group.elect(one)))
 )
 
-/** Nothing more is lost or found, and only nodes that are there are wanted. */
+/** Places the group on reachable nodes and steps it, without more failures, until it settles. */
 function settle(group: MovingGroup, count: number): void {
   group.setPlacement(group.present.slice(-count))
   const seen = new Set<string>()
@@ -51,13 +50,13 @@ function settle(group: MovingGroup, count: number): void {
     if (step === undefined && group.isSettled) return
     if (step?.type !== 'change') continue
     const members = JSON.stringify(group.members)
-    assert(!seen.has(members), `comes round to ${members}`)
+    assert(!seen.has(members), `the configuration ${members} repeats`)
     seen.add(members)
   }
-  assert(false, `never settles: ${JSON.stringify(group.members)}`)
+  assert(false, `the group never settles: ${JSON.stringify(group.members)}`)
 }
 
-test('a group gets from any members to any others, safely and without detours', () => {
+test('a group reaches any placement safely and without cycles', () => {
   fc.assert(
     fc.property(
       nodes,

@@ -2,9 +2,9 @@ import { expect, test } from 'vitest'
 import { isSettled, nextStep } from '../../../src/placement/membership-change.ts'
 import type { Member } from '../../../src/protocol/cluster-map.ts'
 
-// Goal: each kind of step, and each reason to wait, by one example; the property test has the rest.
+// One example for each kind of membership step and each reason to wait.
 
-/** `1a 2b 3c?`: replicas and their nodes, learners with a question mark. */
+/** Parses `1a 2b 3c?`: replica ids with their nodes. A question mark denotes a learner. */
 const read = (text: string): Member[] =>
   text.split(' ').map((word) => ({
     replica: Number.parseInt(word, 10),
@@ -22,7 +22,7 @@ interface Situation {
   readonly leader?: number
   readonly silent?: readonly number[]
   readonly damaged?: string
-  /** How many entries of 1,000 each has; default all. The configuration is the 900th. */
+  /** Match index by replica. The default is the last index, 1,000; the configuration is at 900. */
   readonly match?: Readonly<Record<number, number>>
 }
 
@@ -46,54 +46,66 @@ function stepOf({ has, wants, leader = 1, silent = [], damaged, match = {} }: Si
 }
 
 const CASES: readonly (readonly [string, Situation, string])[] = [
-  ['has whom it wants', { has: '1a 2b 3c', wants: '1a 2b 3c' }, 'waits'],
-  ['takes newcomers in to learn', { has: '1a', wants: '1a 2b 3c' }, '1a 2b? 3c?'],
-  ['lets who has caught up vote', { has: '1a 2b? 3c?', wants: '1a 2b 3c' }, '1a 2b 3c?'],
-  ['waits for who is far behind', { has: '1a 2b?', wants: '1a 2b', match: { 2: 700 } }, 'waits'],
+  ['does nothing when settled', { has: '1a 2b 3c', wants: '1a 2b 3c' }, 'waits'],
+  ['adds new replicas as learners', { has: '1a', wants: '1a 2b 3c' }, '1a 2b? 3c?'],
+  ['promotes a caught-up learner', { has: '1a 2b? 3c?', wants: '1a 2b 3c' }, '1a 2b 3c?'],
+  ['waits for a lagging learner', { has: '1a 2b?', wants: '1a 2b', match: { 2: 700 } }, 'waits'],
   [
-    'waits for who lacks the entry that made it a member',
+    'waits for a learner that lacks the entry that added it',
     { has: '1a 2b?', wants: '1a 2b', match: { 2: 899 } },
     'waits'
   ],
-  ['waits for who is silent', { has: '1a 2b?', wants: '1a 2b', silent: [2] }, 'waits'],
-  ['forgets learners nobody wants', { has: '1a 2b? 3c', wants: '1a 3c' }, '1a 3c'],
-  ['has one voter too many for a while', { has: '1a 2b 3c?', wants: '1a 3c' }, '1a 3c 2b'],
+  ['waits for an inactive learner', { has: '1a 2b?', wants: '1a 2b', silent: [2] }, 'waits'],
+  ['removes surplus learners', { has: '1a 2b? 3c', wants: '1a 3c' }, '1a 3c'],
+  ['promotes before it removes a live voter', { has: '1a 2b 3c?', wants: '1a 3c' }, '1a 3c 2b'],
   [
-    'lets the dead go before another votes',
+    'removes a dead voter before it promotes',
     { has: '1a 2b 3c 4d?', wants: '1a 2b 4d', silent: [3] },
     '1a 2b 4d?'
   ],
-  ['and then lets it vote', { has: '1a 2b 4d?', wants: '1a 2b 4d' }, '1a 2b 4d'],
-  ['and lets the other go', { has: '1a 3c 2b', wants: '1a 3c' }, '1a 3c'],
-  ['lets the silent go first', { has: '1a 2b 3c', wants: '1a', silent: [3] }, '1a 2b'],
-  ['keeps who is needed for a majority', { has: '1a 2b 3c', wants: '1a 3c', silent: [3] }, 'waits'],
+  ['promotes once the dead voter is gone', { has: '1a 2b 4d?', wants: '1a 2b 4d' }, '1a 2b 4d'],
+  ['removes the surplus voter after a promotion', { has: '1a 3c 2b', wants: '1a 3c' }, '1a 3c'],
+  ['removes inactive voters first', { has: '1a 2b 3c', wants: '1a', silent: [3] }, '1a 2b'],
   [
-    'keeps who could stand in for another loss while somebody is silent',
+    'keeps a voter that the majority needs',
+    { has: '1a 2b 3c', wants: '1a 3c', silent: [3] },
+    'waits'
+  ],
+  [
+    'does not shrink if it would then tolerate no failure',
     { has: '1a 2b 3c 4d 5e', wants: '1a 2b 3c', silent: [3] },
     'waits'
   ],
-  ['shrinks where all are there', { has: '1a 2b 3c 4d 5e', wants: '1a 2b 3c' }, '1a 2b 3c 5e'],
-  ['hands over before the leader goes', { has: '2b 3c 1a', wants: '2b 3c' }, 'to 2'],
-  ['hands over to nobody damaged', { has: '2b 3c 1a', wants: '2b 3c', damaged: 'b' }, 'to 3'],
   [
-    'hands over to who has everything',
+    'shrinks when all voters are active',
+    { has: '1a 2b 3c 4d 5e', wants: '1a 2b 3c' },
+    '1a 2b 3c 5e'
+  ],
+  [
+    'transfers leadership before it removes the leader',
+    { has: '2b 3c 1a', wants: '2b 3c' },
+    'to 2'
+  ],
+  ['skips a damaged successor', { has: '2b 3c 1a', wants: '2b 3c', damaged: 'b' }, 'to 3'],
+  [
+    'chooses a successor that has caught up',
     { has: '2b 3c 1a', wants: '2b 3c', match: { 2: 10 } },
     'to 3'
   ],
-  ['keeps a voter that is put back', { has: '1a 2b 3c', wants: '1a 2b 7c' }, 'waits'],
-  ['prefers the first of the map', { has: '1a 2b 3c?', wants: '3c 2b 1a' }, '3c 2b 1a'],
+  ['keeps a voter that the map adds back', { has: '1a 2b 3c', wants: '1a 2b 7c' }, 'waits'],
+  ['orders its members like the map', { has: '1a 2b 3c?', wants: '3c 2b 1a' }, '3c 2b 1a'],
   [
-    'takes in who will stand for a damaged voter',
+    'adds a replacement for a damaged voter',
     { has: '1a 2b 3c', wants: '1a 2b 7c', damaged: 'c' },
     '1a 2b 7c? 3c'
   ],
   [
-    'lets a damaged voter make way on its node',
+    'removes a damaged voter that blocks its replacement',
     { has: '1a 2b 7c? 3c', wants: '1a 2b 7c', damaged: 'c', match: { 7: 0 } },
     '1a 2b 7c?'
   ],
   [
-    'but not while another is missing',
+    'keeps a damaged voter while another voter is missing',
     { has: '1a 8b? 7c? 3c', wants: '1a 8b 7c', damaged: 'c', match: { 7: 0, 8: 0 } },
     'waits'
   ]
@@ -103,7 +115,7 @@ test.each(CASES)('a group %s', (_, situation, expected) => {
   expect(stepOf(situation)).toBe(expected)
 })
 
-test('a group is settled when just those vote who should', () => {
+test('a group is settled when exactly the desired members vote', () => {
   const settled = (has: string, wants: string, damaged = ''): boolean =>
     isSettled({ members: read(has) }, read(wants), (node) => node === damaged)
   expect(settled('1a 2b', '2b 1a')).toBe(true)

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { PlacementDriver } from '../../../src/placement/placement-driver.ts'
 import { clusterMap, nodeRecord, SETTINGS } from '../state/cluster-maps.ts'
 
-test('no partition begins to move to a node that is silent', () => {
+test('no move to an unreachable node starts', () => {
   const nodes = ['a', 'b', 'c', 'd'].map((id) => nodeRecord(id))
   const all = ['a', 'b', 'c']
   const map = clusterMap(nodes, [all, all, all, all, all, all, all, all, all])
@@ -21,7 +21,7 @@ test('no partition begins to move to a node that is silent', () => {
   expect(decided('d')).not.toContain('"d"')
 })
 
-test('moves are as many as may be at once, whoever stays and has a low disk', () => {
+test('movesMax holds even if an existing member is low on disk space', () => {
   const nodes = ['a', 'b', 'c', 'd'].map((id) => nodeRecord(id))
   const all = ['a', 'b', 'c']
   const first = Array.from({ length: 33 }, () => all)

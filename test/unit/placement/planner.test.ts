@@ -8,7 +8,7 @@ import {
   plan
 } from '../../../src/placement/planner.ts'
 
-// Goal: what design §3 promises of placement holds for clusters grown and shrunk at random.
+// The rules of `plan` hold for clusters that grow and shrink at random.
 
 interface Cluster {
   readonly zones: readonly string[]
@@ -25,7 +25,7 @@ const anyCluster: fc.Arbitrary<Cluster> = fc.record({
   replicas: fc.constantFrom(1, 2, 3, 5)
 })
 
-/** What happens to a cluster: nodes come into a zone or go, numbered modulo those there are. */
+/** Joins, leaves and changes of the replica count. `leave` is an index modulo the node count. */
 const anyHistory = fc.array(
   fc.oneof(
     fc.record({ join: fc.constantFrom('a', 'b', 'c', 'd', '') }),
@@ -48,7 +48,7 @@ function zoneNames(nodes: readonly PlannedNode[]): Map<string, string> {
   return new Map(nodes.map(({ id, zone }) => [id, zone === '' ? `node ${id}` : zone]))
 }
 
-/** Everything that is true of any plan. */
+/** Asserts the invariants of every plan. */
 function check(nodes: readonly PlannedNode[], result: Plan, cluster: Omit<Cluster, 'zones'>): void {
   const { partitions } = cluster
   const replicas = Math.min(cluster.replicas, nodes.length)
@@ -81,7 +81,7 @@ function movedReplicas(result: Plan): number {
   return result.moves.reduce((sum, { add }) => sum + add.length, 0)
 }
 
-/** Plans step by step, each from the one before, as a cluster does in its life. */
+/** Replans after each event, starting from the previous plan. */
 function replay(
   start: Cluster,
   history: readonly ({ join: string } | { leave: number } | { replicas: number })[],
@@ -103,7 +103,7 @@ function replay(
   return { nodes, result, replicas }
 }
 
-test('bounds are kept, zones spread and leaders even, whatever happens', () => {
+test('every plan respects load bounds and spreads zones and leaders', () => {
   fc.assert(
     fc.property(anyCluster, anyHistory, (start, history) => {
       replay(start, history, check)
@@ -112,7 +112,7 @@ test('bounds are kept, zones spread and leaders even, whatever happens', () => {
   )
 })
 
-test('the same input gives the same plan, in whatever order the nodes come', () => {
+test('the plan does not depend on the order of the nodes', () => {
   fc.assert(
     fc.property(anyCluster, anyHistory, (start, history) => {
       const { nodes, result, replicas } = replay(start, history, () => undefined)
@@ -125,7 +125,7 @@ test('the same input gives the same plan, in whatever order the nodes come', () 
   )
 })
 
-test('a plan that is carried out leaves nothing to do', () => {
+test('replanning an executed plan yields no moves', () => {
   fc.assert(
     fc.property(anyCluster, (start) => {
       const { nodes, result, replicas } = replay(start, [], () => undefined)
@@ -137,9 +137,7 @@ test('a plan that is carried out leaves nothing to do', () => {
   )
 })
 
-/**
- * Clusters in which zones are alike, or there are none: where evenness and zones never disagree.
- */
+/** Clusters with equal zones or none, where even load and zone spread never conflict. */
 const evenCluster = fc
   .record({
     zoneCount: fc.constantFrom(0, 3, 4),
@@ -171,7 +169,7 @@ test('a join moves at most 1.2 times the ideal share, and only to the joiner', (
   )
 })
 
-test('a leave moves only what the leaver held', () => {
+test('removing a node moves only its own replicas', () => {
   fc.assert(
     fc.property(evenCluster, fc.nat(), (start, pick) => {
       const { partitions, replicas } = start
@@ -190,7 +188,7 @@ test('a leave moves only what the leaver held', () => {
   )
 })
 
-test('a heavier node gets more', () => {
+test('a node with a higher weight gets more replicas', () => {
   const nodes = [
     { id: 'a', zone: '', weight: 2 },
     ...['b', 'c', 'd'].map((id) => ({ id, zone: '' }))
@@ -201,7 +199,7 @@ test('a heavier node gets more', () => {
   expect(loads.get('b')).toBeLessThanOrEqual(22)
 })
 
-test('a zone too small for its part holds one of each, the rest is even', () => {
+test('a small zone holds every partition, and the other zones share evenly', () => {
   const nodes = nodesIn(['a', 'a', 'a', 'b', 'b', 'b', 'c'])
   const shares = sharesOf(nodes, 64, 3)
   expect(shares.map(({ ideal }) => Math.round(ideal * 100))).toEqual([
@@ -214,7 +212,7 @@ test('a thousand nodes are planned within a second', () => {
   const nodes = nodesIn(Array.from({ length: 1_000 }, (_, i) => `zone ${i % 5}`))
   const settings = { partitions: 4_096, replicas: 3 }
   const first = plan({ nodes: nodes.slice(0, 100), settings, current: [] })
-  // The best of three, in processor time: others may be using the machine.
+  // Takes the best CPU time of three runs, since the machine may be busy.
   const took = [1, 2, 3].map(() => {
     const before = process.cpuUsage().user
     plan({ nodes, settings, current: [] })
@@ -226,7 +224,7 @@ test('a thousand nodes are planned within a second', () => {
   check(joined, plan({ nodes: joined, settings, current: first.desired }), settings)
 })
 
-test('the first placement has five, three or one in the system group and all ids apart', () => {
+test('the initial placement has 1, 3 or 5 system replicas and unique ids', () => {
   for (const [count, system] of [
     [1, 1],
     [2, 1],

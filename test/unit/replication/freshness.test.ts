@@ -1,19 +1,19 @@
 import { expect, test } from 'vitest'
 import { StalenessTracker } from '../../../src/replication/group-clock.ts'
 
-// Goal: a state counts as current from the moment of asking, once it has what the leader told.
+// A state counts as current from the time of a query once it reaches the reported index.
 
-test('nothing is known before somebody was asked', () => {
+test('staleness is unknown before the first report', () => {
   expect(new StalenessTracker().currentAt(7)).toBe(Number.NEGATIVE_INFINITY)
 })
 
-test('what is applied counts at once, from when it was asked', () => {
+test('a report of an applied index counts from the time of the query', () => {
   const staleness = new StalenessTracker()
   staleness.record(100, 7, 7)
   expect(staleness.currentAt(7)).toBe(100)
 })
 
-test('what is not applied yet counts when it is, and not a moment earlier', () => {
+test('a report of a higher index counts only once that index is applied', () => {
   const staleness = new StalenessTracker()
   staleness.record(100, 7, 7)
   staleness.record(200, 9, 7)
@@ -21,15 +21,15 @@ test('what is not applied yet counts when it is, and not a moment earlier', () =
   expect(staleness.currentAt(9)).toBe(200)
 })
 
-test('a replica that always lags still gets on', () => {
+test('a replica that always lags still makes progress', () => {
   const staleness = new StalenessTracker()
   for (let round = 1; round <= 10; round++) staleness.record(round * 100, round + 5, round)
-  // Told at 100: index 6. What was told meanwhile waited for nothing.
+  // The report at time 100 has index 6. Further reports are dropped until it is applied.
   expect(staleness.currentAt(6)).toBeGreaterThanOrEqual(100)
   expect(staleness.currentAt(15)).toBeGreaterThanOrEqual(600)
 })
 
-test('answers that come late or twice set nothing back', () => {
+test('late and duplicate reports do not increase staleness', () => {
   const staleness = new StalenessTracker()
   staleness.record(200, 8, 8)
   staleness.record(100, 7, 8)

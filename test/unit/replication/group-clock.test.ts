@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { GroupClock } from '../../../src/replication/group-clock.ts'
 
-// Goal: a group's time never stands still, never goes back, and leaps only to a clock that is fit.
+// Group time never stops, never goes back, and jumps only to a reliable clock.
 
 const START = 1_700_000_000_000
 const DAY_MS = 86_400_000
@@ -28,12 +28,12 @@ function fixture(time: number): {
   return { group: new GroupClock(clock, trusted, time), at }
 }
 
-test('an old group leaps to a clock that is fit', () => {
+test('a group that is behind jumps to a reliable clock', () => {
   const { group } = fixture(START - 3 * DAY_MS)
   expect(group.now()).toBe(START)
 })
 
-test('a group without a time begins with the likeliest one, once', () => {
+test('a new group starts from the estimate and ignores later estimates', () => {
   const { group, at } = fixture(0)
   at.isReliable = false
   at.wall = START + DAY_MS
@@ -48,7 +48,7 @@ test('a group without a time begins with the likeliest one, once', () => {
   expect(group.peek()).toBe(START + 260)
 })
 
-test('a follower that has heard a time goes on from that', () => {
+test('a follower continues from the time of an applied entry', () => {
   const { group, at } = fixture(0)
   at.isReliable = false
   group.observe(START - 100)
@@ -56,7 +56,7 @@ test('a follower that has heard a time goes on from that', () => {
   expect(group.now()).toBe(START + 150)
 })
 
-test('beside a clock that is not fit only elapsed time counts', () => {
+test('with an unreliable clock only elapsed time counts', () => {
   const { group, at } = fixture(START)
   at.isReliable = false
   at.wall = START + DAY_MS
@@ -67,7 +67,7 @@ test('beside a clock that is not fit only elapsed time counts', () => {
   expect(group.now()).toBe(START + 500)
 })
 
-test('ahead of the clock a group runs slower until it is in line, in steps however small', () => {
+test('a group ahead of the clock slows down until they agree, at any step size', () => {
   const { group, at } = fixture(START + 100)
   let last = group.now()
   expect(last).toBe(START + 100)
@@ -84,7 +84,7 @@ test('ahead of the clock a group runs slower until it is in line, in steps howev
   expect(group.now()).toBe(at.wall)
 })
 
-test('an entry from the far future moves the group, and time goes on from there', () => {
+test('time continues from an entry that is far in the future', () => {
   const { group, at } = fixture(START)
   group.observe(START + 365 * DAY_MS)
   at.monotonic += 1_000
@@ -94,7 +94,7 @@ test('an entry from the far future moves the group, and time goes on from there'
   expect(group.now()).toBe(START + 365 * DAY_MS + 900)
 })
 
-test('between entries a follower counts on, so that it can lead without a fit clock', () => {
+test('time advances between entries without a reliable clock', () => {
   const { group, at } = fixture(START)
   at.isReliable = false
   group.observe(START + 50)
@@ -103,11 +103,11 @@ test('between entries a follower counts on, so that it can lead without a fit cl
   expect(group.now()).toBe(START + 2_050)
 })
 
-test('beside a clock that is not fit it goes by what the other nodes agree on', () => {
+test('with an unreliable clock a group follows the time of the other nodes', () => {
   const { group, at } = fixture(START - 10_000)
   at.isReliable = false
   at.wall = START + DAY_MS
-  // This replica was down for 10 s, and leads before its node takes the time of the others.
+  // The replica was down for 10 s and leads before its node has corrected its clock.
   at.agreed = START
   expect(group.peek()).toBe(START)
   expect(group.now()).toBe(START)

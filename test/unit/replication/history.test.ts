@@ -2,9 +2,6 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { History } from '../../../src/replication/watches.ts'
 
-// Goal: a history shows what came behind a position, whole commands and in order, and forgets whole
-// commands, the oldest first, but never the last.
-
 const change = (position: number, key = 'ka') => {
   const record = new Uint8Array(100)
   return { position, rowKey: utf8(key), record, revision: position, expired: false }
@@ -13,7 +10,7 @@ const change = (position: number, key = 'ka') => {
 const listAfter = (history: History, position: number): string[] =>
   [...history.after(position)].map(({ change: one, ordinal: index }) => `${one.position}.${index}`)
 
-test('it shows what came behind a position', () => {
+test('a history returns the changes after a position', () => {
   const history = new History(10)
   for (const position of [12, 12, 15, 16]) history.add(change(position))
   expect(listAfter(history, 10)).toEqual(['12.0', '12.1', '15.0', '16.0'])
@@ -24,7 +21,7 @@ test('it shows what came behind a position', () => {
   expect([history.compactedUpTo, history.latest, history.count]).toEqual([10, 16, 4])
 })
 
-test('it forgets whole commands, and says from where on it knows', () => {
+test('a history evicts whole commands and advances compactedUpTo', () => {
   const history = new History(0)
   for (const position of [1, 1, 1, 2, 3]) history.add(change(position))
   history.shrink(4, Number.POSITIVE_INFINITY)
@@ -44,7 +41,7 @@ test('the last command stays, however large', () => {
   expect(history.compactedUpTo).toBe(1)
 })
 
-test('it does not grow while it forgets as much as it learns', () => {
+test('a history at its limit does not grow', () => {
   const history = new History(0)
   for (let position = 1; position <= 10_000; position++) {
     history.add(change(position))

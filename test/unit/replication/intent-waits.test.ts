@@ -10,8 +10,8 @@ import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
 import { StateMachine } from '../../../src/state/state-machine.ts'
 import { MapTable, SESSION } from '../state/fixture.ts'
 
-// Goal: who meets a transaction goes on when it is over, once, and no sooner; a read is told the
-// old value or the new one as the record says, and begins anew where nothing is known.
+// A blocked request resumes exactly once, after the transaction is resolved. A read returns the old
+// or new value according to the transaction's status, and retries if that is unknown.
 
 const KEY = utf8('k')
 
@@ -45,7 +45,7 @@ class Fixture {
     this.state.apply(index + 1, 1, body)
   }
 
-  /** `k` is `old`, and transaction `seq` wants it to be `new`. */
+  /** Sets `k` to `old` and prepares transaction `seq`, which writes `new`. */
   prepare(seq: number, ttlMs?: number): AnchoredTransaction {
     this.run(100, { type: 'put', key: KEY, value: utf8('old') })
     const ttl = ttlMs === undefined ? {} : { ttlMs }
@@ -65,7 +65,7 @@ class Fixture {
   }
 
   wait(ref: AnchoredTransaction, name: string, until = Number.POSITIVE_INFINITY): void {
-    this.intentWaits.wait(ref, this.#responder(name, until), () => this.log.push(`${name} goes on`))
+    this.intentWaits.wait(ref, this.#responder(name, until), () => this.log.push(`${name} resumes`))
   }
 
   read(name: string, until = Number.POSITIVE_INFINITY): void {
@@ -75,14 +75,14 @@ class Fixture {
       const text = record === undefined ? 'nothing' : utf8Text(record.value)
       this.log.push(`${name} sees ${text}`)
     }
-    const retry = (): void => void this.log.push(`${name} begins anew`)
+    const retry = (): void => void this.log.push(`${name} retries`)
     const conflict = { intent, old: this.state.read(KEY) }
     this.intentWaits.read(conflict, this.#responder(name, until), { answer, retry })
   }
 
   #responder(name: string, until: number): Responder {
     return {
-      respond: ({ code }: ReplyContent) => void this.log.push(`${name} hears ${code}`),
+      respond: ({ code }: ReplyContent) => void this.log.push(`${name} gets ${code}`),
       isExpired: (now) => now >= until
     }
   }
@@ -98,7 +98,7 @@ const NOT_LEADER: ReplyContent = {
   body: new Uint8Array(0)
 }
 
-test('writes go on in their order when the part is gone, not before', () => {
+test('writes resume in order, and only after the transaction is resolved', () => {
   const fixture = new Fixture()
   const ref = fixture.prepare(1)
   fixture.wait(ref, 'a')
@@ -107,12 +107,12 @@ test('writes go on in their order when the part is gone, not before', () => {
   fixture.intentWaits.onApplied()
   expect([fixture.log, fixture.intentWaits.count]).toEqual([[], 2])
   fixture.resolve(1, true)
-  expect([fixture.log, fixture.intentWaits.count]).toEqual([['a goes on', 'b goes on'], 0])
+  expect([fixture.log, fixture.intentWaits.count]).toEqual([['a resumes', 'b resumes'], 0])
   fixture.intentWaits.onApplied()
   expect(fixture.log.length).toBe(2)
 })
 
-test('who goes on may meet the next one at once', () => {
+test('a resumed request can block on the next transaction', () => {
   const fixture = new Fixture()
   const first = fixture.prepare(1)
   const responder: Responder = { respond: () => {}, isExpired: () => false }
@@ -122,10 +122,10 @@ test('who goes on may meet the next one at once', () => {
   fixture.intentWaits.onApplied()
   expect([fixture.log, fixture.intentWaits.count]).toEqual([[], 1])
   fixture.resolve(2, false)
-  expect([fixture.log, fixture.intentWaits.count]).toEqual([['a goes on'], 0])
+  expect([fixture.log, fixture.intentWaits.count]).toEqual([['a resumes'], 0])
 })
 
-test('what is waited for too long is ended; who waits no more is let go', () => {
+test('a slow transaction is pushed, and expired requests are dropped', () => {
   const fixture = new Fixture()
   const ref = fixture.prepare(1)
   fixture.wait(ref, 'a', 1_000)
@@ -137,39 +137,39 @@ test('what is waited for too long is ended; who waits no more is let go', () => 
   fixture.intentWaits.tick()
   expect(fixture.pushed).toEqual([1])
   fixture.resolve(1, false)
-  expect(fixture.log).toEqual(['b goes on'])
+  expect(fixture.log).toEqual(['b resumes'])
   const other = fixture.prepare(2)
   fixture.wait(other, 'c', 3_000)
   fixture.now = 9_000
   fixture.intentWaits.tick()
   expect([fixture.pushed, fixture.intentWaits.count]).toEqual([[1], 0])
   fixture.resolve(2, false)
-  expect(fixture.log).toEqual(['b goes on'])
+  expect(fixture.log).toEqual(['b resumes'])
 })
 
-test('who lost the lead refuses all who wait, once', () => {
+test('rejectAll rejects each blocked request once', () => {
   const fixture = new Fixture()
   const ref = fixture.prepare(1)
   fixture.wait(ref, 'a')
   fixture.intentWaits.rejectAll(NOT_LEADER)
-  expect([fixture.log, fixture.intentWaits.count]).toEqual([['a hears not_leader'], 0])
+  expect([fixture.log, fixture.intentWaits.count]).toEqual([['a gets not_leader'], 0])
   fixture.resolve(1, true)
-  expect(fixture.log).toEqual(['a hears not_leader'])
+  expect(fixture.log).toEqual(['a gets not_leader'])
 })
 
-test('only so many wait', () => {
+test('the number of blocked requests is limited', () => {
   const fixture = new Fixture()
   const ref = fixture.prepare(1)
   for (let i = 0; i < 10_000; i++) fixture.wait(ref, 'early')
   fixture.wait(ref, 'late')
-  expect([fixture.log, fixture.intentWaits.count]).toEqual([['late hears overloaded'], 10_000])
+  expect([fixture.log, fixture.intentWaits.count]).toEqual([['late gets overloaded'], 10_000])
 })
 
 test.each<[TransactionStatus, string]>([
   ['pending', 'a sees old'],
   ['aborted', 'a sees old'],
   ['committed', 'a sees new']
-])('a read that hears of %s', (status, seen) => {
+])('a read returns the right value for the status %s', (status, seen) => {
   const fixture = new Fixture()
   fixture.prepare(1)
   fixture.read('a')
@@ -178,7 +178,7 @@ test.each<[TransactionStatus, string]>([
   expect(fixture.log).toEqual([seen])
 })
 
-test('what changed while the record was asked changes nothing of the answer', () => {
+test('writes during the status query do not change the result', () => {
   for (const [status, seen] of [
     ['pending', 'old'],
     ['committed', 'new']
@@ -193,29 +193,29 @@ test('what changed while the record was asked changes nothing of the answer', ()
   }
 })
 
-test('a read that hears nothing begins anew once the part is gone', () => {
+test('with an unknown status a read retries after the intent is resolved', () => {
   const fixture = new Fixture()
   fixture.prepare(1)
   for (const name of ['a', 'b']) fixture.read(name)
   fixture.queries[0]?.onStatus('unknown')
   expect([fixture.log, fixture.intentWaits.count]).toEqual([[], 1])
   fixture.resolve(1, true)
-  expect(fixture.log).toEqual(['a begins anew'])
+  expect(fixture.log).toEqual(['a retries'])
   fixture.queries[1]?.onStatus('unknown')
-  expect(fixture.log).toEqual(['a begins anew', 'b begins anew'])
+  expect(fixture.log).toEqual(['a retries', 'b retries'])
 })
 
-test('a new value that expires is read where its time is known', () => {
+test('a committed value with a TTL is read again after it is resolved', () => {
   const fixture = new Fixture()
   fixture.prepare(1, 500)
   fixture.read('a')
   fixture.queries[0]?.onStatus('committed')
   expect(fixture.log).toEqual([])
   fixture.resolve(1, true)
-  expect(fixture.log).toEqual(['a begins anew'])
+  expect(fixture.log).toEqual(['a retries'])
 })
 
-test('nobody is told who gave up', () => {
+test('an expired read gets no reply', () => {
   const fixture = new Fixture()
   fixture.prepare(1)
   fixture.read('a', 10)
@@ -226,11 +226,11 @@ test('nobody is told who gave up', () => {
   expect([fixture.log, fixture.intentWaits.count]).toEqual([[], 0])
 })
 
-test('a read that hears nothing of its transaction does not wait where nobody leads', () => {
+test('with an unknown status a read does not wait on a former leader', () => {
   const fixture = new Fixture()
   fixture.prepare(1)
   fixture.read('late')
   fixture.replica.isLeader = false
   fixture.queries[0]?.onStatus('unknown')
-  expect([fixture.log, fixture.intentWaits.count]).toEqual([['late begins anew'], 0])
+  expect([fixture.log, fixture.intentWaits.count]).toEqual([['late retries'], 0])
 })

@@ -6,18 +6,17 @@ import { LeaderReads } from '../../../src/replication/leader-reads.ts'
 import type { ReplicaDeps } from '../../../src/replication/ports.ts'
 import type { Replica } from '../../../src/replication/replica.ts'
 
-// Goal: a read that met an intent is answered, whatever became of the replica while it was asked
-// about the transaction. Method: a replica of which only what a read looks at is there.
+// A read that found an intent gets a reply even if leadership is lost during the status query.
 
 type Answer = Parameters<IntentWaits['read']>[2]['answer']
 
-test('an expired key is not waited for where nobody leads any more', () => {
+test('a former leader rejects the read of an expired key', () => {
   const replies: ReplyContent[] = []
   const dirty: unknown[] = []
   let deliver: Answer = () => {}
   const replica = {
     isLeader: true,
-    notLeader: () => rejected('not_leader', 'it went'),
+    notLeader: () => rejected('not_leader', 'not the leader'),
     clock: { now: () => 1_000 },
     state: {
       time: 1_000,

@@ -4,8 +4,7 @@ import { LOCK_BATCH_MAX } from '../../../src/protocol/limits.ts'
 import { LockTimers } from '../../../src/replication/lock-waits.ts'
 import type { LockEntry } from '../../../src/state/locks.ts'
 
-// Goal: a place is over when it was not renewed for its ttl, not sooner, and never for a time in
-// which nobody could be heard.
+// A lock entry expires after a full TTL without renewal. Pauses of the leader do not count.
 
 const LOCK = { guard: false, key: utf8('k') }
 const TICK = 100
@@ -18,7 +17,7 @@ class Fixture {
   readonly timers = new LockTimers()
   now = 0
 
-  /** The places that are over at each tick until `until`, as ticket@time. */
+  /** Ticks up to the time `until` and returns the expiries as ticket@time. */
   runTo(until: number): string[] {
     const expired: string[] = []
     while (this.now < until) {
@@ -29,7 +28,7 @@ class Fixture {
   }
 }
 
-test('a place is over after its ttl, and again a while later if it is still there', () => {
+test('an entry is due after its TTL, and again until its timer is stopped', () => {
   const fixture = new Fixture()
   const [a, b] = [lockEntry(1, 1_000), lockEntry(2, 250)]
   fixture.timers.start(LOCK, a, 0)
@@ -42,7 +41,7 @@ test('a place is over after its ttl, and again a while later if it is still ther
   expect(fixture.runTo(5_000)).toEqual([])
 })
 
-test('a renewal starts its time anew, with the ttl it has then', () => {
+test('a renewal restarts the timer with the new TTL', () => {
   const fixture = new Fixture()
   const a = lockEntry(1, 1_000)
   fixture.timers.start(LOCK, a, 0)
@@ -54,7 +53,7 @@ test('a renewal starts its time anew, with the ttl it has then', () => {
   expect(fixture.runTo(1_500)).toEqual(['1@1400'])
 })
 
-test('what is held goes by its token, what waits by its ticket, each with its renewals', () => {
+test('an expiry names the token or ticket, and the renewal count', () => {
   const timers = new LockTimers()
   const [a, b] = [lockEntry(1, 100), lockEntry(2, 100)]
   Object.assign(a, { token: 9, renewals: 4 })
@@ -66,7 +65,7 @@ test('what is held goes by its token, what waits by its ticket, each with its re
   ])
 })
 
-test('a leader that stood still gives everybody that time', () => {
+test('a pause of the leader extends the timers', () => {
   const fixture = new Fixture()
   const a = lockEntry(1, 1_000)
   fixture.timers.start(LOCK, a, 0)
@@ -76,7 +75,7 @@ test('a leader that stood still gives everybody that time', () => {
   expect(fixture.runTo(fixture.now + 300)).toEqual([`1@${61_000}`])
 })
 
-test('under a leader that is always late places end later, and they do end', () => {
+test('entries still expire if every tick is late', () => {
   const fixture = new Fixture()
   fixture.timers.start(LOCK, lockEntry(1, 1_000), 0)
   fixture.timers.takeDue(0)
@@ -86,7 +85,7 @@ test('under a leader that is always late places end later, and they do end', () 
   expect(fixture.now).toBeLessThan(5_000)
 })
 
-test('no more at once than one command may be about, and none is forgotten', () => {
+test('expiries that do not fit into one command are due at the next tick', () => {
   const timers = new LockTimers()
   const count = LOCK_BATCH_MAX + 10
   for (let i = 1; i <= count; i++) timers.start(LOCK, lockEntry(i, 100), 0)

@@ -8,13 +8,12 @@ import { GroupClock } from '../../../src/replication/group-clock.ts'
 import { LockWaits } from '../../../src/replication/lock-waits.ts'
 import { A, PartitionFixture } from '../state/transaction-site.ts'
 
-// Goal: a leader lets go of what nobody renews, and of nothing else; who waits for a grant hears of
-// it when it is applied; a new leader gives everybody the full ttl.
+// A leader expires only entries that are not renewed, and reports a grant once it is applied.
 
 const TTL = 1_000
 const LOCK = { guard: false, key: utf8('k') }
 
-/** A replica that leads or does not, and applies at once whatever is proposed. */
+/** A fake replica that applies every proposal immediately. */
 class Fixture {
   readonly site = new PartitionFixture()
   now = 0
@@ -70,7 +69,6 @@ class Fixture {
     this.waits.awaitGrant(writer.finish(), this.#responder(name, until))
   }
 
-  /** Ticks until `ms` later. */
   advance(ms: number): void {
     for (let left = ms; left > 0; left -= 100) {
       this.now += 100
@@ -102,13 +100,13 @@ class Fixture {
     const respond = ({ code, body }: ReplyContent): void => {
       const result = code === '' ? readResult(new ByteReader(body)) : undefined
       const token = result?.type === 'granted' ? ` ${result.token}` : ''
-      this.log.push(`${name} hears ${result?.type ?? code}${token}`)
+      this.log.push(`${name} gets ${result?.type ?? code}${token}`)
     }
     return { respond, isExpired: (now) => now >= until }
   }
 }
 
-test('a lock that is renewed stays, one that is not goes to the next who lives', () => {
+test('a renewed lock stays, and an expired one goes to the next live waiter', () => {
   const fixture = new Fixture()
   const first = fixture.acquire()
   const dead = fixture.acquire()
@@ -128,25 +126,25 @@ test('a lock that is renewed stays, one that is not goes to the next who lives',
   expect(fixture.counts).toEqual({ lockGrants: 2, lockExpirations: 2 })
 })
 
-test('who waits for a grant hears of it at once, and late or lost ones hear so', () => {
+test('waiters learn immediately that their entry was granted or lost', () => {
   const fixture = new Fixture()
   const first = fixture.acquire()
   const [second, third] = [fixture.acquire(), fixture.acquire()]
   fixture.await(second, 'a')
   fixture.await(second, 'b')
   fixture.await(third, 'c')
-  fixture.await(99, 'nobody')
-  expect([fixture.log, fixture.waits.count]).toEqual([['nobody hears lost'], 3])
+  fixture.await(99, 'stranger')
+  expect([fixture.log, fixture.waits.count]).toEqual([['stranger gets lost'], 3])
   fixture.run({ type: 'release', ...LOCK, token: first })
   const token = fixture.holder
   fixture.await(second, 'late')
   fixture.run({ type: 'leave', ...LOCK, ticket: third })
-  const granted = ['a', 'b', 'late'].map((name) => `${name} hears granted ${token}`)
-  expect(fixture.log).toEqual(['nobody hears lost', ...granted, 'c hears lost'])
+  const granted = ['a', 'b', 'late'].map((name) => `${name} gets granted ${token}`)
+  expect(fixture.log).toEqual(['stranger gets lost', ...granted, 'c gets lost'])
   expect(fixture.waits.count).toBe(0)
 })
 
-test('who gave up is let go, and a leader that falls sends all others away', () => {
+test('expired waiters are dropped, and a leader change rejects the others', () => {
   const fixture = new Fixture()
   fixture.acquire()
   const second = fixture.acquire()
@@ -156,20 +154,20 @@ test('who gave up is let go, and a leader that falls sends all others away', () 
   expect(fixture.waits.count).toBe(1)
   fixture.isLeader = false
   fixture.waits.onLeadershipChanged()
-  expect([fixture.log, fixture.waits.count]).toEqual([['long hears not_leader'], 0])
+  expect([fixture.log, fixture.waits.count]).toEqual([['long gets not_leader'], 0])
 })
 
-test('who comes to wait where nobody leads any more is sent on', () => {
+test('a former leader rejects new waiters', () => {
   const fixture = new Fixture()
   fixture.acquire()
   const second = fixture.acquire()
   fixture.isLeader = false
   fixture.waits.onLeadershipChanged()
   fixture.await(second, 'late')
-  expect([fixture.log, fixture.waits.count]).toEqual([['late hears not_leader'], 0])
+  expect([fixture.log, fixture.waits.count]).toEqual([['late gets not_leader'], 0])
 })
 
-test('a follower lets nothing expire, and gives all the full ttl when it leads', () => {
+test('a follower expires nothing, and a new leader restarts every TTL', () => {
   const fixture = new Fixture()
   const first = fixture.acquire()
   fixture.advance(100)
@@ -185,7 +183,7 @@ test('a follower lets nothing expire, and gives all the full ttl when it leads',
   expect(fixture.holder).toBe(0)
 })
 
-test('what is no name of a lock is refused', () => {
+test('a malformed lock request is rejected', () => {
   const fixture = new Fixture()
   const replies: string[] = []
   const responder: Responder = {
@@ -197,7 +195,7 @@ test('what is no name of a lock is refused', () => {
   expect(replies).toEqual(['invalid_argument', 'invalid_argument'])
 })
 
-test('a write of a guarded key goes on between two who guard it, or after the last', () => {
+test('a blocked write runs between two lock holders or after the last', () => {
   const fixture = new Fixture()
   const options = { shared: false, wait: true, ttlMs: TTL, owner: '' }
   const guard = { ...LOCK, guard: true }
@@ -209,7 +207,7 @@ test('a write of a guarded key goes on between two who guard it, or after the la
   fixture.run({ type: 'acquire', ...guard, ...options })
   fixture.run({ type: 'acquire', ...guard, ...options })
   const responder = (name: string, until: number): Responder => ({
-    respond: ({ code }) => void fixture.log.push(`${name} hears ${code}`),
+    respond: ({ code }) => void fixture.log.push(`${name} gets ${code}`),
     isExpired: (now) => now >= until
   })
   const wait = (name: string, until: number): void => {
@@ -229,7 +227,7 @@ test('a write of a guarded key goes on between two who guard it, or after the la
   wait('long', 9_000)
   fixture.advance(200)
   expect([fixture.site.text('k'), fixture.waits.count]).toEqual([undefined, 1])
-  // The one who holds it now vanishes.
+  // The second holder never renews its lock.
   fixture.advance(TTL)
   expect([fixture.site.text('k'), fixture.waits.count]).toEqual(['long', 0])
 })

@@ -2,11 +2,9 @@ import { expect, test } from 'vitest'
 import { RateLimiter } from '../../../src/replication/snapshot-sender.ts'
 import { World } from '../../../src/simulation/world.ts'
 
-// Goal: what nodes send of states keeps to a rate, which may change at any time.
-
 const PIECE = 1_000
 
-/** Senders that always have another piece, on a clock of their own. */
+/** Senders that always have more to send, on a simulated clock. */
 class Senders {
   bytesPerSecond = 100_000
   readonly sent: number[]
@@ -35,18 +33,18 @@ class Senders {
   }
 }
 
-test('all senders together keep to the rate, and have equal shares of it', () => {
+test('senders share the rate equally', () => {
   const senders = new Senders(3)
   expect(Math.abs(senders.during(10_000) - 1_000_000)).toBeLessThanOrEqual(10 * PIECE)
   const [least = 0, , most = 0] = [...senders.sent].sort((a, b) => a - b)
   expect(most - least).toBeLessThanOrEqual(10 * PIECE)
 })
 
-test('another rate holds within a tenth of a second', () => {
+test('a new rate takes effect within 100 ms', () => {
   const senders = new Senders(1)
   senders.during(1_000)
   senders.bytesPerSecond = 10
-  // Each piece is paid for in a hundred seconds.
+  // At this rate one piece takes 100 s.
   expect(senders.during(1_000)).toBeLessThanOrEqual(PIECE)
   senders.bytesPerSecond = 1_000_000
   senders.during(100)

@@ -4,7 +4,7 @@ import type { Configuration } from '../../../src/raft/types.ts'
 import { ReadIndex } from '../../../src/replication/read-index.ts'
 import type { Replica } from '../../../src/replication/replica.ts'
 
-// Goal: a read is confirmed by those alone who were asked whether they follow its leader.
+// Only the voters that a round queried can confirm its reads.
 
 type Member = Configuration['members'][number]
 
@@ -43,7 +43,7 @@ class Fixture {
       raft,
       whenApplied: (_: number, read: ReadWait) => read.run()
     }
-    // What a round needs of its replica.
+    // The fake has only the members that ReadIndex uses.
     this.#replica = replica as unknown as Replica
   }
 
@@ -56,7 +56,7 @@ class Fixture {
     this.rounds.endTurn(0)
   }
 
-  /** `node` confirms all groups it was asked about. */
+  /** Delivers a reply in which `node` confirms all groups. */
   reply(node: number): void {
     this.rounds.onReply(`node${node}`, 1, new Set(), 1)
   }
@@ -64,7 +64,7 @@ class Fixture {
 
 type ReadWait = Parameters<ReadIndex['request']>[1]
 
-test('a majority that was asked confirms a read', () => {
+test('a majority of the queried voters confirms a read', () => {
   const fixture = new Fixture([voter(1), voter(2), voter(3)])
   fixture.read()
   expect([fixture.requests, fixture.served]).toEqual([['node2 1 1', 'node3 1 1'], 0])
@@ -72,18 +72,18 @@ test('a majority that was asked confirms a read', () => {
   expect(fixture.served).toBe(1)
 })
 
-test('who became a voter after the question has not answered it', () => {
+test('a replica promoted after the round started does not count', () => {
   const fixture = new Fixture([voter(1), voter(2), { ...voter(3), voter: false }])
   fixture.read()
   fixture.members = [voter(1), voter(2), voter(3)]
-  // It was asked about other groups in the same round.
+  // Node 3 replies because the round queried it about other groups.
   fixture.reply(3)
   expect(fixture.served).toBe(0)
   fixture.reply(2)
   expect(fixture.served).toBe(1)
 })
 
-test('a read that nobody confirms is asked for once more, and then given back', () => {
+test('an unconfirmed read is retried once and then fails', () => {
   const fixture = new Fixture([voter(1), voter(2), voter(3)])
   fixture.read()
   fixture.rounds.tick(300)

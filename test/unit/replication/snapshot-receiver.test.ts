@@ -7,10 +7,9 @@ import { SnapshotReceiver } from '../../../src/replication/snapshot-receiver.ts'
 import type { SnapshotWriter } from '../../../src/storage/write-back-cache.ts'
 import { Runner } from '../state/fixture.ts'
 
-// Goal: a snapshot takes the state's place only if its records are exactly those of one flush.
+// A snapshot is accepted only if its records are exactly those of one flush.
 
 const CONFIGURATION = { members: [{ replica: 1, node: 'n', voter: true }] }
-/** Three entries were applied. */
 const METADATA = { index: 3, term: 1, configuration: CONFIGURATION }
 
 function records(): StateEntry[] {
@@ -21,7 +20,7 @@ function records(): StateEntry[] {
   return [...fixture.table.records.values()].sort(([a], [b]) => compareBytes(a, b))
 }
 
-/** What became of a snapshot of `pages`, each put kept before the next comes. */
+/** Feeds `pages` to a receiver with synchronous writes and returns its callbacks in order. */
 function receive(
   pages: readonly (readonly StateEntry[])[],
   metadata: SnapshotMetadata = METADATA
@@ -36,7 +35,7 @@ function receive(
   const header = { group: 1, from: 1, to: 2, term: 1, transfer: 1, metadata: encoded }
   const first = { ...header, sequence: 0, last: pages.length === 1 }
   const receiver = new SnapshotReceiver(first, metadata, writer, {
-    acknowledge: (next) => events.push(`kept ${next}`),
+    acknowledge: (next) => events.push(`ack ${next}`),
     onComplete: () => events.push('complete'),
     onDamaged: () => events.push('damaged'),
     onFault: () => events.push('fault')
@@ -45,26 +44,26 @@ function receive(
     const last = sequence === pages.length - 1
     const chunk = { ...header, sequence, last, page: encodeStatePage(entries) }
     receiver.receive(chunk)
-    // A copy must not be counted twice.
+    // A duplicate chunk must not be counted twice.
     if (!last) receiver.receive(chunk)
   }
   return events
 }
 
-test('all records of one flush make a snapshot', () => {
+test('a snapshot with all records of one flush completes', () => {
   const all = records()
   expect(receive([all])).toEqual(['complete'])
   const [first, ...rest] = all
   expect(receive([[first as StateEntry], rest, []])).toEqual([
-    'kept 1',
-    'kept 1',
-    'kept 2',
-    'kept 2',
+    'ack 1',
+    'ack 1',
+    'ack 2',
+    'ack 2',
     'complete'
   ])
 })
 
-test('one record less, twice or with another bit is no snapshot', () => {
+test('a missing, duplicate or corrupt record fails the snapshot', () => {
   const all = records()
   for (const [i, [key, value]] of all.entries()) {
     const garbled = value.with(value.length - 1, (value.at(-1) as number) ^ 1)
@@ -74,16 +73,16 @@ test('one record less, twice or with another bit is no snapshot', () => {
   expect(receive([[...all, all[0] as StateEntry]])).toEqual(['abort', 'damaged'])
 })
 
-test('records in another order, or of another place in the log, are no snapshot', () => {
+test('a wrong key order, index or term fails the snapshot', () => {
   const all = records()
   expect(receive([all.toReversed()])).toEqual(['abort', 'damaged'])
   const [first, ...rest] = all
-  expect(receive([rest, [first as StateEntry]])).toEqual(['kept 1', 'kept 1', 'abort', 'damaged'])
+  expect(receive([rest, [first as StateEntry]])).toEqual(['ack 1', 'ack 1', 'abort', 'damaged'])
   expect(receive([all], { ...METADATA, index: 4 })).toEqual(['abort', 'damaged'])
   expect(receive([all], { ...METADATA, term: 2 })).toEqual(['abort', 'damaged'])
 })
 
-test('nothing is told of a snapshot that was given up while its last page was written', () => {
+test('a snapshot aborted during its last write does not complete', () => {
   const events: string[] = []
   let written = (): void => {}
   const writer: SnapshotWriter = {
@@ -103,7 +102,7 @@ test('nothing is told of a snapshot that was given up while its last page was wr
   }
   const chunk = { ...header, sequence: 0, last: true }
   const receiver = new SnapshotReceiver(chunk, METADATA, writer, {
-    acknowledge: () => events.push('kept'),
+    acknowledge: () => events.push('ack'),
     onComplete: () => events.push('complete'),
     onDamaged: () => events.push('damaged'),
     onFault: () => events.push('fault')

@@ -6,8 +6,6 @@ import { World } from '../../../src/simulation/world.ts'
 import type { StateEntry } from '../../../src/storage/write-back-cache.ts'
 import { Runner } from '../state/fixture.ts'
 
-// Goal: a transfer goes on where it was as long as that can lead anywhere, and no longer.
-
 const LIMITS = { snapshotWindowBytes: 100, snapshotChunkBytes: 50, snapshotPageEntries: 10 }
 const TRANSFER = 7
 
@@ -33,7 +31,7 @@ function unlimitedRate(): RateLimiter {
   return new RateLimiter({ clock, timers, bytesPerSecond: () => Number.MAX_SAFE_INTEGER })
 }
 
-/** A state on its way to a node to which there is a link as long as `isLinked`. */
+/** A snapshot transfer whose link the test controls through `isLinked`. */
 class Transfer {
   now = 0
   isLinked = true
@@ -80,7 +78,6 @@ class Transfer {
     )
   }
 
-  /** Ten ticks a second. */
   advance(ms: number): void {
     for (const end = this.now + ms; this.now < end; ) {
       this.now += 100
@@ -94,7 +91,7 @@ class Transfer {
   }
 }
 
-test('a node that is gone for a minute is given up', () => {
+test('a transfer fails after a minute without a link', () => {
   const transfer = new Transfer(leader())
   transfer.acknowledge(1)
   transfer.isLinked = false
@@ -105,7 +102,7 @@ test('a node that is gone for a minute is given up', () => {
   expect(transfer.isReleased).toBe(true)
 })
 
-test('one that is back within that time goes on where it was', () => {
+test('a transfer resumes if the link returns within a minute', () => {
   const transfer = new Transfer(leader())
   transfer.acknowledge(1)
   transfer.isLinked = false
@@ -113,19 +110,19 @@ test('one that is back within that time goes on where it was', () => {
   const { chunks } = transfer
   transfer.isLinked = true
   transfer.advance(100)
-  // What was on its way when the link broke.
+  // The two unacknowledged chunks are resent.
   expect(transfer.chunks).toBe(chunks + 2)
   transfer.acknowledge(2)
   expect(transfer.chunks).toBe(chunks + 3)
   expect(transfer.ended).toBeUndefined()
 })
 
-test('one that is linked and says nothing keeps it for ten seconds', () => {
+test('a transfer fails after ten seconds without a reply', () => {
   const transfer = new Transfer(leader())
   const { chunks } = transfer
   transfer.advance(10_000)
   expect(transfer.ended).toBeUndefined()
-  // Each second, what is not acknowledged.
+  // Unacknowledged chunks are resent every second.
   expect(transfer.chunks).toBeGreaterThan(chunks * 8)
   transfer.advance(100)
   expect(transfer.ended).toBe(false)

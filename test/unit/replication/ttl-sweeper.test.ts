@@ -14,10 +14,10 @@ function expectIn(this: { soonest: number }, time: number): void {
   this.soonest = Math.min(this.soonest, time)
 }
 
-/** A leader whose table holds a ttl for each of `names`, of which some keys are held. */
+/** A fake leader with an expired key for each of `names`. */
 class Group {
   readonly swept: string[] = []
-  /** What is swept stays in the store until then. */
+  /** If false, swept rows stay in the store. */
   isFlushing = true
   readonly #rows: Uint8Array[]
   readonly #sweeper: TtlSweeper
@@ -67,7 +67,7 @@ class Group {
 
   #sweep(bytes: Uint8Array, responder: Responder): void {
     const { operation } = decodeCommand(bytes)
-    if (operation.type !== 'sweep') throw new Error(`a sweeper proposes ${operation.type}`)
+    if (operation.type !== 'sweep') throw new Error(`the sweeper proposed ${operation.type}`)
     for (const key of operation.keys) this.swept.push(utf8Text(key) ?? '')
     if (this.isFlushing) this.#flush()
     responder.respond({ outcome: 'ok' } as never)
@@ -83,7 +83,7 @@ class Group {
   }
 }
 
-test('goal: keys that a lost transaction holds are in nobody’s way', () => {
+test('keys held by a stuck transaction do not block the sweep', () => {
   const names = Array.from({ length: 2_000 }, (_, i) => `${10_000 + i}`)
   let isLost = true
   const group = new Group(names, (name) => isLost && Number(name) < 11_000)
@@ -94,7 +94,7 @@ test('goal: keys that a lost transaction holds are in nobody’s way', () => {
   expect(group.swept.toSorted()).toEqual(names)
 })
 
-test('goal: what is swept and still in the store keeps nobody waiting', () => {
+test('swept rows that are still in the store do not block the sweep', () => {
   const names = Array.from({ length: 1_500 }, (_, i) => `${10_000 + i}`)
   const group = new Group(names, () => false)
   group.isFlushing = false

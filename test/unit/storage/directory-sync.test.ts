@@ -6,8 +6,7 @@ import type { DiskFault } from '../../../src/platform/disk.ts'
 import { syncDirectoryNow, syncParentNow } from '../../../src/storage/directory-sync.ts'
 import { openFiles } from '../../../src/storage/files.ts'
 
-// Goal: a directory is synced where the system can, and only what means "not supported" is passed
-// over. /proc is a directory that Linux cannot sync.
+// Only errors that mean "not supported" are ignored. Linux cannot sync /proc.
 
 const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-sync-'))
 afterAll(() => fs.rmSync(root, { recursive: true }))
@@ -18,7 +17,7 @@ const hasOne = fs.existsSync(path.join(UNSYNCABLE, 'self'))
 const sync = (directory: string): Promise<DiskFault | undefined> =>
   new Promise((done) => openFiles(directory).syncDirectory(done))
 
-test('a directory that cannot be synced is passed over', async ({ skip }) => {
+test('a directory that cannot be synced is skipped', async ({ skip }) => {
   if (!hasOne) return skip('this system has no /proc')
   expect(syncDirectoryNow(root)).toBe(true)
   expect(syncDirectoryNow(UNSYNCABLE)).toBe(false)
@@ -26,7 +25,7 @@ test('a directory that cannot be synced is passed over', async ({ skip }) => {
   expect(await sync(UNSYNCABLE)).toBeUndefined()
 })
 
-test('any other refusal is reported', async () => {
+test('any other error is reported', async () => {
   const gone = path.join(root, 'gone')
   expect(() => syncDirectoryNow(gone)).toThrow('ENOENT')
   expect(() => syncParentNow(path.join(gone, 'below'))).toThrow('ENOENT')

@@ -5,9 +5,7 @@ import { DiskCounts, meteredDisk } from '../../../src/storage/disk-metrics.ts'
 import { openLog } from '../../../src/storage/log.ts'
 import { entries, snapshotAt } from './log-harness.ts'
 
-// Goal: a log over a counted disk is the log, and each sync of it was counted.
-
-test('syncs of a log are counted, and it is there again', () => {
+test('a metered disk counts the syncs of a log and keeps its data', () => {
   const sim = new World('metered')
   const below = new SimulatedDisk(sim, 'disk', { syncMs: [4, 4] })
   const proc = sim.life('first')

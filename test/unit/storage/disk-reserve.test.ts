@@ -4,8 +4,6 @@ import { SimulatedDisk } from '../../../src/simulation/disk.ts'
 import { World } from '../../../src/simulation/world.ts'
 import { DiskReserve, releaseAll, releaseToStart } from '../../../src/storage/disk-reserve.ts'
 
-// Goal: a file holds room while there is some, and a write that would find none gets it.
-
 const WHOLE = 160 * 1024
 const PIECE = WHOLE / 32
 const randomBytes = (length: number): Uint8Array => new Uint8Array(length).fill(7)
@@ -23,7 +21,7 @@ function fill(reserve: DiskReserve): number {
   return pieces
 }
 
-test('it is filled piece by piece, and an earlier life may have done so', () => {
+test('the reserve fills piece by piece and survives a restart', () => {
   const { disk, reserve } = setUp()
   expect(reserve.reservedBytes).toBe(0)
   expect(fill(reserve)).toBe(32)
@@ -31,12 +29,12 @@ test('it is filled piece by piece, and an earlier life may have done so', () => 
   expect(disk.read('reserve-00', 0, 10_000)).toEqual(randomBytes(WHOLE / 32))
   const next = new DiskReserve(disk, { bytesMax: WHOLE, randomBytes })
   expect(next.reservedBytes).toBe(WHOLE)
-  // The next start may want less.
+  // A restart may configure a smaller reserve.
   expect(new DiskReserve(disk, { bytesMax: WHOLE / 2, randomBytes }).reservedBytes).toBe(WHOLE / 2)
   expect(disk.list()).toHaveLength(16)
 })
 
-test('a write gets what it needs right before it, and no more than a piece beside it', () => {
+test('a write releases the space that it needs plus one piece', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
   let released = 0
@@ -53,7 +51,7 @@ test('a write gets what it needs right before it, and no more than a piece besid
   expect(fill(reserve)).toBe(4)
 })
 
-test('on a disk that others fill to the last byte again and again writes succeed', () => {
+test('writes succeed while another process keeps filling the disk', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
   const wrapped = reserve.wrapDisk()
@@ -68,7 +66,7 @@ test('on a disk that others fill to the last byte again and again writes succeed
   expect(disk.list()).toContain('map')
 })
 
-test('when all of it is gone a write fails as any would', () => {
+test('a write fails once the reserve is empty', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
   const file = reserve.wrapDisk().open('log')
@@ -78,14 +76,14 @@ test('when all of it is gone a write fails as any would', () => {
   expect(() => file.append(new Uint8Array(1))).toThrow(DiskFault)
 })
 
-test('one of no size costs nothing and gives nothing', () => {
+test('a reserve of size 0 creates no files', () => {
   const { disk, reserve } = setUp(0)
   disk.bytesMax = 0
   reserve.ensureFree(10)
   expect(disk.list()).toEqual([])
 })
 
-test('before a start it is given back as far as the disk is full, and else stays', () => {
+test('a start releases only as much of the reserve as it needs', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
   releaseToStart(disk, WHOLE)
@@ -98,7 +96,7 @@ test('before a start it is given back as far as the disk is full, and else stays
   expect(disk.list()).toHaveLength(0)
 })
 
-test('a write goes on though somebody deleted what was held', () => {
+test('a write succeeds after the reserve files were deleted', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
   const file = reserve.wrapDisk().open('log')
@@ -108,7 +106,7 @@ test('a write goes on though somebody deleted what was held', () => {
   expect([reserve.reservedBytes, disk.list()]).toEqual([0, ['log']])
 })
 
-test('on a disk that has less than it reports, writes get the reserve', () => {
+test('writes use the reserve if the disk has less space than it reports', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
   const wrapped = reserve.wrapDisk()
@@ -119,12 +117,12 @@ test('on a disk that has less than it reports, writes get the reserve', () => {
   wrapped.replace('map', new Uint8Array(100))
   expect(disk.size('log')).toBe(2_000)
   expect(reserve.reservedBytes).toBe(WHOLE - 2 * PIECE)
-  // What was found out is known from then on.
+  // The reserve remembers the discrepancy.
   expect(reserve.missingBytes).toBe(1e9)
   expect(wrapped.space().freeBytes).toBeLessThan(2 * PIECE)
 })
 
-test('the reserve is not filled where there is less space than reported', () => {
+test('filling stops if the disk has less space than it reports', () => {
   const { disk, reserve } = setUp()
   disk.bytesMax = 2.5 * PIECE
   disk.missingBytes = 1e9
@@ -136,7 +134,7 @@ test('the reserve is not filled where there is less space than reported', () => 
   expect(reserve.missingBytes).toBe(0)
 })
 
-test('after an end for lack of space the next process has the reserve, and takes no writes', () => {
+test('the next process learns of an exit for lack of space', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
   disk.bytesMax = WHOLE
@@ -154,7 +152,7 @@ test('after an end for lack of space the next process has the reserve, and takes
   ])
 })
 
-test('a store that finds no space to open gets all of the reserve', () => {
+test('releaseAll deletes all reserve files and nothing else', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
   disk.open('log')

@@ -13,7 +13,7 @@ afterAll(() => fs.rmSync(root, { recursive: true }))
 
 type Result = DiskFault | undefined
 
-test('what replace left unfinished is no file, nor is a directory', () => {
+test('list hides temporary files and directories', () => {
   const directory = path.join(root, 'unfinished')
   const disk = openFiles(directory)
   disk.replace('identity', utf8('whole'))
@@ -24,7 +24,7 @@ test('what replace left unfinished is no file, nor is a directory', () => {
   expect(utf8Text(disk.read('identity', 0, 100))).toBe('again')
 })
 
-test('a refusal says what was tried, and keeps its cause', () => {
+test('a fault names the action and keeps its cause', () => {
   const disk = openFiles(path.join(root, 'refusal'))
   const refused = (): Uint8Array => disk.read('none', 0, 1)
   expect(refused).toThrow(Fault)
@@ -36,13 +36,12 @@ test('a refusal says what was tried, and keeps its cause', () => {
   }
 })
 
-test('names that leave the directory are our own mistake', () => {
+test('a name outside the directory fails an assertion', () => {
   const disk = openFiles(path.join(root, 'names'))
   expect(() => disk.open('../escape')).toThrow('not a file name')
 })
 
-/** Goal: the overlay on the real LevelDB: flush, snapshot in and out, all after a restart. */
-test('an overlay on LevelDB keeps its groups over a restart', async () => {
+test('flushes and snapshots on a real LevelDB survive a restart', async () => {
   const directory = path.join(root, 'state')
   const faults: DiskFault[] = []
   const open = async () =>

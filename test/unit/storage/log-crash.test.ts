@@ -67,10 +67,10 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 class Run {
   readonly harness: LogHarness
   state: ModelState = []
-  /** The model after each operation; the first is what the last crash left. */
+  /** The model after each operation, starting with the state after the last crash. */
   history: string[] = [describeModel([])]
   states: ModelState[] = [[]]
-  /** Up to where the log said that everything is durable. */
+  /** The last index in `history` that the log reported as durable. */
   durable = 0
 
   constructor(seed: number) {
@@ -99,13 +99,13 @@ class Run {
     })
   }
 
-  /** Everything committed is there, and nothing else but a prefix of the rest. */
+  /** Cuts the power and checks that all commits and a prefix of the rest survive. */
   crash(): void {
     this.harness.crash()
     this.#check()
   }
 
-  /** What a log shows at its start is durable: Raft promises it to others without a new sync. */
+  /** Whatever the log recovers must be durable, since Raft acknowledges it without a sync. */
   #kill(): void {
     this.harness.kill()
     this.#check()
@@ -114,7 +114,9 @@ class Run {
   #check(): void {
     const found = describeLog(this.harness.log)
     const kept = this.history.lastIndexOf(found)
-    expect(kept, `lost or invented: ${found}`).toBeGreaterThanOrEqual(this.durable)
+    expect(kept, `the recovered log lost or invented records: ${found}`).toBeGreaterThanOrEqual(
+      this.durable
+    )
     this.state = structuredClone(this.states[kept] ?? [])
     this.states = [this.states[kept] ?? []]
     this.history = [found]
@@ -122,15 +124,14 @@ class Run {
   }
 }
 
-/** Goal: random work with power cuts at random moments never loses a committed record. */
-test('a power cut takes nothing that was committed, and leaves a prefix of the rest', () => {
+test('a power cut keeps all committed records and a prefix of the rest', () => {
   fc.assert(
     fc.property(fc.nat(), fc.array(step, { minLength: 10, maxLength: 120 }), (seed, steps) => {
       const run = new Run(seed)
       for (const each of steps) run.step(each)
       const expected = JSON.parse(describeModel(run.state)) as { hardState: unknown }[]
       const live = JSON.parse(describeLog(run.harness.log)) as { hardState: unknown }[]
-      // A hard state that is behind the entries is raised only by the next start.
+      // Only recovery raises a hard state whose term is lower than that of the entries.
       const strip = (groups: { hardState: unknown }[]) =>
         groups.map((one) => ({ ...one, hardState: 0 }))
       expect(strip(live)).toEqual(strip(expected))
@@ -143,7 +144,7 @@ test('a power cut takes nothing that was committed, and leaves a prefix of the r
   )
 })
 
-/** Some batches, each of its own sync, over several segments; the last one has three records. */
+/** Builds a log of several batches and segments. The last batch has three entry records. */
 function sampleLog(segmentBytes = 250): { harness: LogHarness; history: string[] } {
   const harness = new LogHarness('bits', segmentBytes)
   const { log } = harness
@@ -170,7 +171,7 @@ interface RecordAt {
   batch: number
 }
 
-/** The place and batch of every record in the segments of `harness`. */
+/** The position and batch of every record in the log. */
 function layout(harness: LogHarness): RecordAt[] {
   return harness.disk.list().flatMap((file) => {
     const bytes = harness.disk.read(file, 0, harness.disk.size(file))
@@ -186,14 +187,11 @@ function layout(harness: LogHarness): RecordAt[] {
   })
 }
 
-/**
- * Goal (R): one flipped bit anywhere. In the newest batch it looks like a torn write and is cut; in
- * any batch before it the log must be refused, for it was durable once.
- */
+/** In the newest batch a flipped bit looks like a torn write. In older batches it is damage. */
 test.each([
-  { segmentBytes: 250, inNewest: 4, where: 'behind a checkpoint' },
+  { segmentBytes: 250, inNewest: 4, where: 'after a checkpoint' },
   { segmentBytes: 300, inNewest: 3, where: 'within a segment' }
-])('a flipped bit is cut in the newest batch ($where) and refused in any other', (shape) => {
+])('a flipped bit is tolerated only in the newest batch ($where)', (shape) => {
   const { segmentBytes, inNewest } = shape
   const records = layout(sampleLog(segmentBytes).harness)
   const newest = records.at(-1)?.batch ?? 0
@@ -220,7 +218,7 @@ test.each([
   expect(truncated).toBeGreaterThan(150)
 })
 
-/** The bytes at `to` read as those at `from`, as far as both go. */
+/** Overwrites record `to` with record `from`, up to the shorter length. */
 function overwrite({ disk }: LogHarness, to: RecordAt, from: RecordAt): void {
   const bytes = disk.read(from.file, from.offset, Math.min(from.length, to.length))
   const before = disk.read(to.file, to.offset, bytes.length)
@@ -231,11 +229,8 @@ function overwrite({ disk }: LogHarness, to: RecordAt, from: RecordAt): void {
   }
 }
 
-/**
- * Goal: sectors that were not written show what stood there before, a whole older record for
- * example: in the newest batch that is torn, in any other it is damage.
- */
-test.each([250, 300])('an older record in the place of another, segments of %i', (segmentBytes) => {
+/** An unwritten sector can show an older record. That is damage except in the newest batch. */
+test.each([250, 300])('a stale record is detected (segments of %i bytes)', (segmentBytes) => {
   const records = layout(sampleLog(segmentBytes).harness)
   const newest = records.at(-1)?.batch ?? 0
   let refused = 0
@@ -258,8 +253,7 @@ test.each([250, 300])('an older record in the place of another, segments of %i',
   expect(truncated).toBeGreaterThan(20)
 })
 
-/** Goal: a last batch that is there in part is cut wherever it ends; then the log goes on. */
-test('a newest batch cut off at any byte leaves its whole records', () => {
+test('a batch truncated at any byte keeps its complete records', () => {
   const records = layout(sampleLog(300).harness)
   const last = records.slice(-3)
   const file = last[0]?.file ?? ''
@@ -279,8 +273,7 @@ test('a newest batch cut off at any byte leaves its whole records', () => {
   }
 })
 
-/** Goal: the torn end of a log is cut also when its only segment is not the first it ever had. */
-test('the end of the only segment left is cut wherever a crash tore it', () => {
+test('a torn end is truncated after all older segments are deleted', () => {
   const harness = new LogHarness('only segment', 1000)
   harness.log.create(1, 1, snapshotAt(1, 1), { term: 1, vote: 0 })
   let last = 1
@@ -307,7 +300,7 @@ test('the end of the only segment left is cut wherever a crash tore it', () => {
   expect(() => harness.reopen()).toThrow(LogCorrupt)
 })
 
-/** Goal: removals that the directory forgets in any order never leave a gap between segments. */
+/** Unsynced deletions can be lost in any order, which must not leave a gap between segments. */
 test('a power cut while segments are removed leaves a log that opens', () => {
   let early = 0
   for (let seed = 0; seed < 100; seed++) {
@@ -336,13 +329,13 @@ test('a missing segment is refused', () => {
   expect(() => harness.reopen()).toThrow('is missing')
 })
 
-test('a log without its oldest segments, though entries in them are needed, is refused', () => {
+test('a log that lacks an old segment with live entries is refused', () => {
   const { harness } = sampleLog()
   harness.disk.remove(segmentName(1))
   expect(() => harness.reopen()).toThrow(LogCorrupt)
 })
 
-test('an emptied segment is refused, unless a crash can have left it', () => {
+test('an empty segment is refused unless it is the newest', () => {
   const { harness } = sampleLog()
   const names = harness.disk.list()
   harness.disk.truncate(names.at(-1) ?? '', 0)
@@ -351,7 +344,7 @@ test('an emptied segment is refused, unless a crash can have left it', () => {
   expect(() => harness.reopen()).toThrow('is empty')
 })
 
-test('what a crash left of the very first batch is an empty log', () => {
+test('a torn first batch recovers as an empty log', () => {
   const harness = new LogHarness('first')
   harness.log.create(1, 1, snapshotAt(1, 1), { term: 1, vote: 0 })
   harness.commit()
@@ -364,7 +357,7 @@ test('what a crash left of the very first batch is an empty log', () => {
   expect(harness.log.groups()).toHaveLength(1)
 })
 
-test('a log of a newer version is refused by name, not as damage', () => {
+test('a newer log format is reported as such, not as damage', () => {
   const { harness } = sampleLog()
   const [first] = layout(harness)
   const bytes = harness.disk.read(first?.file ?? '', 0, harness.disk.size(first?.file ?? ''))

@@ -5,7 +5,7 @@ import { SimulatedDisk } from '../../../src/simulation/disk.ts'
 import { type Life, World } from '../../../src/simulation/world.ts'
 import { type NodeLog, openLog } from '../../../src/storage/log.ts'
 
-/** A log on a simulated disk that can lose its power. */
+/** A log on a simulated disk that can lose power. */
 export class LogHarness {
   readonly sim: World
   readonly disk: SimulatedDisk
@@ -18,28 +18,27 @@ export class LogHarness {
     this.sim = new World(seed)
     this.disk = new SimulatedDisk(this.sim, 'disk')
     this.#segmentBytes = segmentBytes
-    this.#process = this.sim.life('life 0')
+    this.#process = this.sim.life('process 0')
     this.disk.attach(this.#process)
     this.log = openLog(this.disk, { segmentBytes })
   }
 
-  /** Ends the process, loses what the disk may lose, and opens the log again. */
+  /** Cuts the power and reopens the log. */
   crash(): void {
     this.#process.end()
     this.disk.crash(this.sim.random.fork(`crash ${this.#restarts}`))
     this.reopen()
   }
 
-  /** Kills the process only: what it wrote is in the cache, synced or not. */
+  /** Kills only the process, so unsynced writes stay in the page cache. */
   kill(): void {
     this.disk.kill()
     this.reopen()
   }
 
-  /** A new process on what the disk shows now. */
   reopen(): void {
     this.#process.end()
-    this.#process = this.sim.life(`life ${++this.#restarts}`)
+    this.#process = this.sim.life(`process ${++this.#restarts}`)
     this.disk.attach(this.#process)
     this.log = openLog(this.disk, { segmentBytes: this.#segmentBytes })
   }
@@ -55,7 +54,7 @@ export class LogHarness {
       result = fault
     })
     this.run(1000)
-    if (result === 'waiting') throw new Error('the commit did not end')
+    if (result === 'waiting') throw new Error('the commit did not finish')
     return result
   }
 }

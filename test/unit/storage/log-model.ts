@@ -10,7 +10,7 @@ interface ModelEntry {
   data: string
 }
 
-/** One group as plain data. `entries[0]` has index `mark[0] + 1`. */
+/** One group as plain data. `entries[0]` has index `snapshot[0] + 1`. */
 export interface ModelGroup {
   group: number
   replica: number
@@ -27,7 +27,7 @@ export type Operation =
   | { type: 'hard-state'; group: number; vote: number }
   | { type: 'compact'; group: number; keep: number }
   | { type: 'reset'; group: number; ahead: number }
-  /** Of the log, not of its group. */
+  /** A move affects the whole log, not only `group`. */
   | { type: 'move'; group: number; bytes: number; bytesMax: number }
   | { type: 'bury'; group: number }
 
@@ -37,9 +37,8 @@ const lastIndex = ({ snapshot, entries }: ModelGroup): number => snapshot[0] + e
 const lastTerm = ({ snapshot, entries }: ModelGroup): number => entries.at(-1)?.term ?? snapshot[1]
 
 /**
- * Does `operation` to the model and to the log alike; it is one record, or many of `move`. A group
- * that is not there is created instead. Terms only rise, as Raft has it, but hard states may be
- * late.
+ * Applies `operation` to both the model and the log, or creates its group if that is missing. Terms
+ * never decrease, but the hard state may lag behind the entries.
  */
 export function perform(state: ModelState, log: NodeLog, operation: Operation): void {
   const found = state.find(({ group }) => group === operation.group)
@@ -124,7 +123,7 @@ function append(
   )
 }
 
-/** What the model says as text that compares. See `shownOf`. */
+/** Serializes the model for comparison with `describeLog`. */
 export function describeModel(state: ModelState): string {
   const groups = state.map((group) => {
     const term = Math.max(lastTerm(group), group.snapshot[1])
@@ -141,7 +140,6 @@ export function describeModel(state: ModelState): string {
   return JSON.stringify(groups.sort((a, b) => a.group - b.group))
 }
 
-/** What the log says, in the form of `shown`. */
 export function describeLog(log: NodeLog): string {
   const groups = log.groups().map(({ group, replica, minReplica, start }) => {
     const { hardState, snapshot, lastIndex, termRuns, configurations, stable } = start
@@ -151,7 +149,8 @@ export function describeLog(log: NodeLog): string {
         : stable.entries(snapshot.index + 1, lastIndex + 1, Number.POSITIVE_INFINITY)
     const terms = entries.filter(({ term }, i) => term !== entries[i - 1]?.term)
     const runs = JSON.stringify(terms.map(({ index, term }) => [index, term]))
-    if (runs !== JSON.stringify(termRuns)) throw new Error(`term runs ${runs} of ${group}`)
+    if (runs !== JSON.stringify(termRuns))
+      throw new Error(`group ${group} should have the term runs ${runs}`)
     return {
       group,
       replica,

@@ -7,13 +7,12 @@ import { segmentName } from '../../../src/storage/log-recovery.ts'
 import { entries, entry, LogHarness, snapshotAt, texts } from './log-harness.ts'
 import { describeLog } from './log-model.ts'
 
-// Goal: entries that are still needed hold no segment for ever: the log writes them once more at
-// its end, and whatever happens then, they are what they were.
+// Moving live entries to the end of the log frees old segments and never changes an entry.
 
 const HARD_STATE = { term: 1, vote: 0 }
 const CHANGE = encodeConfiguration({ members: [{ replica: 20, node: 'b', voter: true }] })
 
-/** Group 2 holds segment 1 with entries of two terms, while group 1 goes on for `more` entries. */
+/** Builds a log in which group 2 pins segment 1 while group 1 writes `more` entries. */
 function pinnedLog(more: number, segmentBytes = 2048): LogHarness {
   const harness = new LogHarness('held', segmentBytes)
   harness.log.create(1, 10, snapshotAt(1, 1), HARD_STATE)
@@ -26,7 +25,7 @@ function pinnedLog(more: number, segmentBytes = 2048): LogHarness {
   return harness
 }
 
-/** Group 1 gets entries and drops them, each in a batch of its own. */
+/** Appends and compacts entries of group 1, one batch per entry. */
 function churn(harness: LogHarness, from: number, more: number): void {
   for (let index = from; index < from + more; index++) {
     harness.log.append(1, entries(index, 1, 1))
@@ -49,7 +48,7 @@ function kindsIn(harness: LogHarness): number[] {
   })
 }
 
-test('moved entries let go of the segments they stood in, and are found by the next life', () => {
+test('moved entries free their segments and survive a crash', () => {
   const harness = pinnedLog(100)
   expect(harness.disk.list()[0]).toBe(segmentName(1))
   const before = describeLog(harness.log)
@@ -62,12 +61,12 @@ test('moved entries let go of the segments they stood in, and are found by the n
   expect(describeLog(harness.log)).toBe(before)
 })
 
-test('entries that follow the moved ones may stand before them', () => {
+test('moved entries may be stored after entries with higher indexes', () => {
   const harness = pinnedLog(50)
   harness.log.append(2, entries(8, 3, 4))
   churn(harness, 52, 50)
   const before = describeLog(harness.log)
-  // Of the oldest segment alone: 8 to 10 stay where they are.
+  // Only the oldest segment is emptied, so entries 8 to 10 do not move.
   harness.log.moveOldest(0, 10_000)
   harness.commit()
   expect(harness.disk.list()[0]).not.toBe(segmentName(1))
@@ -81,7 +80,7 @@ test('entries that follow the moved ones may stand before them', () => {
   expect(JSON.parse(describeLog(harness.log))[1]).toEqual(JSON.parse(before)[1])
 })
 
-test('a truncation after the move holds', () => {
+test('a truncation after a move survives a crash', () => {
   const harness = pinnedLog(100)
   harness.log.moveOldest(0, 10_000)
   harness.log.append(2, [entry(4, 5)])
@@ -104,7 +103,7 @@ test('a truncation after the move holds', () => {
   check()
 })
 
-test('a compaction between move and move drops what it covers', () => {
+test('a compaction between two moves drops moved entries', () => {
   const harness = pinnedLog(100)
   harness.log.moveOldest(0, 10_000)
   churn(harness, 102, 100)
@@ -117,7 +116,7 @@ test('a compaction between move and move drops what it covers', () => {
   expect(texts(harness.log, 2, 6, 8)).toEqual(['entry 6 of 3', 'entry 7 of 3'])
 })
 
-test('entries replaced from the mark on hold nothing any more', () => {
+test('overwriting all live entries frees their segment', () => {
   const harness = pinnedLog(100)
   harness.log.compact(2, snapshotAt(3, 1))
   harness.log.append(2, [entry(4, 10)])
@@ -128,7 +127,7 @@ test('entries replaced from the mark on hold nothing any more', () => {
   expect(texts(harness.log, 2, 4, 5)).toEqual(['entry 4 of 10'])
 })
 
-test('one call moves about as much as it may, and at least one record', () => {
+test('one call moves about bytesMax', () => {
   const harness = new LogHarness('bounded', 100_000)
   harness.log.create(1, 10, snapshotAt(1, 1), HARD_STATE)
   harness.log.create(2, 20, snapshotAt(1, 1), HARD_STATE)
@@ -155,7 +154,7 @@ test('one call moves about as much as it may, and at least one record', () => {
   expect(describeLog(harness.log)).toBe(before)
 })
 
-test('nothing is moved where that would cost more than it gives', () => {
+test('nothing is moved if the old segments are mostly live', () => {
   const harness = new LogHarness('needed', 2048)
   harness.log.create(1, 10, snapshotAt(1, 1), HARD_STATE)
   for (let index = 2; index < 200; index++) {
@@ -170,8 +169,7 @@ test('nothing is moved where that would cost more than it gives', () => {
   expect(harness.log.bytes).toBeLessThan(bytes + 200)
 })
 
-/** Goal: a move is torn like any other batch: then the entries are where they were. */
-test('a batch of moves cut off at any byte loses nothing', () => {
+test('a batch of moves truncated at any byte loses nothing', () => {
   const before = describeLog(pinnedLog(100).log)
   const moved = (): { harness: LogHarness; file: string; start: number; end: number } => {
     const harness = pinnedLog(100)
@@ -196,8 +194,7 @@ test('a batch of moves cut off at any byte loses nothing', () => {
   }
 })
 
-/** Goal (R): of two copies of an entry nobody could say which is right. */
-test('a moved entry that differs from what it repeats is refused', () => {
+test('a moved entry that differs from its original is refused', () => {
   for (const [at, what] of [
     [HEADER_AND_COUNT, 'term'],
     [HEADER_AND_COUNT + 8, 'kind'],
@@ -214,13 +211,13 @@ test('a moved entry that differs from what it repeats is refused', () => {
     new DataView(record.buffer, record.byteOffset).setUint32(4, checksum(record.subarray(8)), true)
     harness.disk.replace(file, bytes)
     expect(() => harness.reopen(), what).toThrow(LogCorrupt)
-    expect(() => harness.reopen(), what).toThrow('entry 2 is here in two forms')
+    expect(() => harness.reopen(), what).toThrow('the two copies of entry 2 differ')
   }
 })
-/** Of the first entry: behind the header of the record, first index and count. */
+/** The offset of a record's first entry: after the header, first index and count. */
 const HEADER_AND_COUNT = 36 + 12
 
-test('a log whose oldest segments are gone, though not all of them was moved, is refused', () => {
+test('a log that lacks a segment with unmoved entries is refused', () => {
   const harness = pinnedLog(50)
   harness.log.append(2, entries(8, 3, 4))
   churn(harness, 52, 50)
@@ -246,7 +243,7 @@ const work: fc.Arbitrary<Work> = fc.record({
   count: fc.integer({ min: 1, max: 12 })
 })
 
-/** Groups 2 to 4 hold entries, as plain data; group 1 turns the pages. */
+/** Models the live entries of groups 2 to 4. Group 1 only fills segments. */
 class Model {
   readonly harness: LogHarness
   readonly groups = new Map<number, { snapshot: number; texts: string[]; terms: number[] }>()
@@ -270,7 +267,7 @@ class Model {
       this.#nextIndex += count
     } else if (type === 'move') {
       this.moved += harness.log.moveOldest(0, count * 100)
-      // Some are in flight when the power goes.
+      // Leave some moves unsynced for the next power cut.
       if (count % 2 === 0) harness.log.commit(() => {})
       else harness.commit()
     } else if (type === 'commit') harness.commit()
@@ -321,7 +318,6 @@ class Model {
   }
 }
 
-/** Goal: whatever is moved when, and wherever the power goes, nothing that was durable changes. */
 test('power cuts between moves lose and change nothing', () => {
   let moved = 0
   fc.assert(
@@ -334,6 +330,6 @@ test('power cuts between moves lose and change nothing', () => {
     }),
     { numRuns: 150 }
   )
-  // Drawn at random: 95,077 was seen. It is to tell that anything moves at all.
+  // Checks that the test moves entries at all. A typical run moves about 95,000 bytes.
   expect(moved).toBeGreaterThan(30_000)
 })

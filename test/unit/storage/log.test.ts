@@ -14,8 +14,7 @@ function logWithGroup(segmentBytes = 4096): LogHarness {
   return harness
 }
 
-/** Goal: what a group is given comes back as the start of its Raft, after a crash. */
-test('a committed log comes back whole', () => {
+test('a committed log survives a crash', () => {
   const harness = logWithGroup()
   const members = [{ replica: 10, node: 'a', voter: true }]
   const change = encodeConfiguration({ members })
@@ -65,7 +64,7 @@ test('entries are served before, during and after their sync', () => {
   expect(texts(harness.log, 1, 2, 6)).toEqual([...expected, 'entry 5 of 1'])
 })
 
-test('reading stops at the bytes asked for, but gives one entry at least', () => {
+test('a read stops at bytesMax but returns at least one entry', () => {
   const harness = logWithGroup()
   harness.log.append(1, entries(2, 9, 1))
   expect(harness.log.entries(1, 2, 11, 36)).toHaveLength(3)
@@ -73,7 +72,7 @@ test('reading stops at the bytes asked for, but gives one entry at least', () =>
   expect(harness.log.entries(1, 4, 6, ALL)).toHaveLength(2)
 })
 
-test('an overwriting append replaces all from its first index on', () => {
+test('an overlapping append replaces all entries from its first index on', () => {
   const harness = logWithGroup()
   harness.log.append(1, entries(2, 6, 1))
   harness.log.append(1, entries(4, 2, 2))
@@ -96,8 +95,7 @@ test('an overwriting append replaces all from its first index on', () => {
   check()
 })
 
-/** Goal (R): a batch leaves for the disk only when the one before it is durable. */
-test('while a sync is in flight the next batch gathers', () => {
+test('a batch is written only after the previous one is durable', () => {
   const harness = logWithGroup()
   const events: string[] = []
   harness.log.commit(() => events.push('first'))
@@ -115,7 +113,7 @@ test('while a sync is in flight the next batch gathers', () => {
   expect(events).toEqual(['first', 'second', 'third'])
 })
 
-test('a commit with nothing new waits for what is in flight, and else for nothing', () => {
+test('an empty commit waits only for the sync in flight', () => {
   const harness = logWithGroup()
   const events: string[] = []
   harness.log.commit(() => events.push('first'))
@@ -127,7 +125,7 @@ test('a commit with nothing new waits for what is in flight, and else for nothin
   expect(events).toEqual(['first', 'second', 'third'])
 })
 
-test('the durable sequence counts records, once they are durable', () => {
+test('durableSequence counts only synced records', () => {
   const harness = logWithGroup()
   expect(harness.log.durableSequence).toBe(0)
   harness.commit()
@@ -140,8 +138,7 @@ test('the durable sequence counts records, once they are durable', () => {
   expect(harness.log.durableSequence).toBe(3)
 })
 
-/** Goal (R): the first failed write or sync is final, and nobody is told of durability. */
-test.each(['failNextSync', 'failNextAppend'] as const)('%s ends the log', (fail) => {
+test.each(['failNextSync', 'failNextAppend'] as const)('%s fails all later commits', (fail) => {
   const harness = logWithGroup()
   harness.commit()
   harness.disk[fail]()
@@ -159,7 +156,7 @@ test.each(['failNextSync', 'failNextAppend'] as const)('%s ends the log', (fail)
   expect(harness.log.durableSequence).toBe(2)
 })
 
-test('what just became durable sets nothing going if the next batch fails at once', () => {
+test('a synced commit reports the fault if the next write fails at once', () => {
   const harness = logWithGroup()
   const faults: unknown[] = []
   harness.log.commit((fault) => faults.push(fault))
@@ -170,7 +167,7 @@ test('what just became durable sets nothing going if the next batch fails at onc
   expect(faults).toEqual([expect.any(DiskFault), expect.any(DiskFault)])
 })
 
-test('segments go once every group has compacted what they hold', () => {
+test('a segment is deleted once every group has compacted its entries', () => {
   const harness = logWithGroup()
   harness.log.create(2, 20, snapshotAt(1, 1), HARD_STATE)
   harness.log.append(2, entries(2, 1, 1))
@@ -210,8 +207,7 @@ test('a compaction that is not durable removes nothing', () => {
   expect(harness.disk.list()).toHaveLength(1)
 })
 
-/** Goal: whoever drops the log learns which groups hold its oldest segments, and with what. */
-test('old entries are those that enough newer bytes follow', () => {
+test('oldEntries reports the groups that pin old segments', () => {
   const harness = logWithGroup()
   harness.log.create(2, 20, snapshotAt(1, 1), HARD_STATE)
   harness.log.append(2, entries(2, 3, 1))
@@ -231,7 +227,7 @@ test('old entries are those that enough newer bytes follow', () => {
   expect([...harness.log.oldEntries(0).keys()]).toEqual([1])
 })
 
-test('a buried group leaves a tombstone, also when its segments are gone', () => {
+test('a tombstone outlives the segment in which it was written', () => {
   const harness = logWithGroup()
   harness.log.append(1, entries(2, 3, 1))
   harness.log.tombstone(1, 11)
@@ -245,10 +241,10 @@ test('a buried group leaves a tombstone, also when its segments are gone', () =>
   harness.crash()
   const [tombstone] = harness.log.groups()
   expect([tombstone?.group, tombstone?.replica, tombstone?.minReplica]).toEqual([1, 0, 11])
-  expect(() => harness.log.create(1, 10, snapshotAt(1, 1), HARD_STATE)).toThrow('buried')
+  expect(() => harness.log.create(1, 10, snapshotAt(1, 1), HARD_STATE)).toThrow('was removed')
 })
 
-test('a tombstone stands where there never was a group', () => {
+test('a group that never existed can have a tombstone', () => {
   const harness = new LogHarness('tombstone')
   harness.log.tombstone(7, 3)
   harness.commit()
@@ -258,7 +254,7 @@ test('a tombstone stands where there never was a group', () => {
   expect(harness.commit()).toBeUndefined()
 })
 
-test('a reset forgets all entries and goes on behind its mark', () => {
+test('a reset discards all entries and continues after the snapshot', () => {
   const harness = logWithGroup()
   harness.log.append(1, entries(2, 5, 1))
   harness.log.reset(1, snapshotAt(100, 4))
@@ -273,7 +269,7 @@ test('a reset forgets all entries and goes on behind its mark', () => {
   })
 })
 
-test('large appends become several records that read as one', () => {
+test('a large append is split into records and reads back unchanged', () => {
   const harness = logWithGroup()
   const large = Array.from({ length: 20 }, (_, i) => entry(2 + i, 1, `${i}`.repeat(10_000)))
   harness.log.append(1, large)
@@ -283,7 +279,7 @@ test('large appends become several records that read as one', () => {
   expect(texts(harness.log, 1, 2, 22)).toEqual(large.map(({ data }) => utf8Text(data)))
 })
 
-test('closing waits for what was committed', () => {
+test('close waits for pending commits', () => {
   const harness = logWithGroup()
   const events: string[] = []
   harness.log.commit(() => events.push('first'))

@@ -42,17 +42,17 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 const empty = (): Content[] => GROUPS.map(() => ({}))
 const at = (states: Content[], group: number): Content => states[group - 1] as Content
 
-/** Runs steps against the overlay and against plain objects. */
+/** Runs steps against the cache and a model of plain objects. */
 class Run {
   readonly harness: CacheHarness
-  /** What the tables must show. */
+  /** The expected contents of the tables. */
   current = empty()
   readonly dirty = new Set<number>()
-  /** Whose state is being replaced: nothing may be set. */
+  /** Groups whose state is being replaced and must not be written. */
   readonly switching = new Set<number>()
-  /** All groups after each write that was asked for, in the order of the queue. */
+  /** The expected store contents after each queued write. */
   planned: Content[][] = [empty()]
-  /** How many of them are known durable. */
+  /** The last index in `planned` that is known to be durable. */
   durable = 0
   readonly receivers = new Map<number, { receiver: SnapshotWriter; content: Content }>()
   flushing = false
@@ -94,13 +94,15 @@ class Run {
     }
   }
 
-  /** Each group is as some write left it, all of them as the same one, none older than told. */
+  /** Cuts the power and checks that all groups are at the same write, `durable` or later. */
   crash(): void {
     this.harness.crash()
     const found = JSON.stringify(GROUPS.map((group) => sorted(this.harness.scan(group))))
     const candidates = this.planned.map((states) => JSON.stringify(states.map(sorted)))
     const kept = candidates.lastIndexOf(found)
-    expect(kept, `lost, torn or invented: ${found}`).toBeGreaterThanOrEqual(this.durable)
+    expect(kept, `the store lost, tore or invented a write: ${found}`).toBeGreaterThanOrEqual(
+      this.durable
+    )
     this.current = structuredClone(this.planned[kept] ?? [])
     this.planned = [structuredClone(this.current)]
     this.durable = 0
@@ -182,7 +184,7 @@ class Run {
     })
   }
 
-  /** One more write waits in the queue; the result tells that it is durable. */
+  /** Records a queued write. Call the returned function when the write is durable. */
   #plan(state: Content[]): () => void {
     this.planned.push(state)
     const number = this.planned.length - 1
@@ -196,8 +198,7 @@ class Run {
 const sorted = (content: Content): [string, string][] =>
   Object.entries(content).sort(([a], [b]) => (a < b ? -1 : 1))
 
-/** Goal: reads are always those of a plain map, and a power cut never tears a write of any kind. */
-test('tables are maps, and a power cut leaves all groups at one durable moment', () => {
+test('tables behave like maps, and a power cut never tears a write', () => {
   fc.assert(
     fc.property(fc.nat(), fc.array(step, { minLength: 5, maxLength: 100 }), (seed, steps) => {
       const run = new Run(seed)
@@ -207,7 +208,7 @@ test('tables are maps, and a power cut leaves all groups at one durable moment',
       }
       run.crash()
       run.check()
-      // What no state points to is deleted in the end: the version, pointers, and the entries stay.
+      // Cleanup eventually leaves only the version, the pointers and the live entries.
       run.harness.run(60_000)
       const entries = run.current.reduce((sum, content) => sum + Object.keys(content).length, 0)
       const keys = run.harness.keys()

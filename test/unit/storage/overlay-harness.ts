@@ -4,7 +4,7 @@ import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { type Life, World } from '../../../src/simulation/world.ts'
 import { type StateEntry, WriteBackCache } from '../../../src/storage/write-back-cache.ts'
 
-/** An overlay on a simulated store that can lose its power. */
+/** A write-back cache on a simulated store that can lose power. */
 export class CacheHarness {
   readonly sim: World
   readonly store: SimulatedStore
@@ -16,7 +16,7 @@ export class CacheHarness {
   constructor(seed: string) {
     this.sim = new World(seed)
     this.store = new SimulatedStore(this.sim, 'store')
-    this.#process = this.sim.life('life 0')
+    this.#process = this.sim.life('process 0')
     this.store.attach(this.#process)
     this.cache = this.#open()
   }
@@ -24,7 +24,7 @@ export class CacheHarness {
   crash(): void {
     this.#process.end()
     this.store.crash(this.sim.random.fork(`crash ${this.#restarts}`))
-    this.#process = this.sim.life(`life ${++this.#restarts}`)
+    this.#process = this.sim.life(`process ${++this.#restarts}`)
     this.store.attach(this.#process)
     this.cache = this.#open()
   }
@@ -33,14 +33,14 @@ export class CacheHarness {
     this.sim.runUntil(this.sim.now + ms)
   }
 
-  /** Calls `start`, runs until it calls back, and returns what it was given. */
+  /** Runs the simulator until `start` calls back, and returns the callback's argument. */
   wait<T>(start: (done: (result: T) => void) => void): T {
     let result: [T] | undefined
     start((value) => {
       result = [value]
     })
     this.sim.runWhile(this.sim.now + 10_000, () => result !== undefined)
-    if (result === undefined) throw new Error('no answer')
+    if (result === undefined) throw new Error('the callback was not called')
     return result[0]
   }
 

@@ -5,13 +5,12 @@ import { World } from '../../../src/simulation/world.ts'
 import type { RangePage } from '../../../src/storage/range-read.ts'
 import { CacheHarness } from './overlay-harness.ts'
 
-// Goal: a page is what a group held at the moment of the call, in order, wherever it stood then.
-// Method: random changes and flushes; cuts begin at any moment, and things go on while they read.
+// Range reads start at random moments while random writes and flushes continue.
 
 const KEYS = 40
 const keyOf = (n: number): string => `k${String(n).padStart(2, '0')}`
 
-test('a cut shows one moment, whatever is set and flushed around it', () => {
+test('a range read shows the state at the time of the call', () => {
   for (let seed = 0; seed < 60; seed++) {
     const harness = new CacheHarness(`cut ${seed}`)
     const random = new World(`cut ${seed}`).random.fork('changes')
@@ -59,9 +58,9 @@ test('a cut shows one moment, whatever is set and flushed around it', () => {
   }
 })
 
-test('of values that are not shown it reads past a page, in both directions, to the end', () => {
+test('a projected read spans several store pages in both directions', () => {
   const harness = new CacheHarness('brief')
-  // Four of them fill a page.
+  // Four values fill a page.
   const value = 'v'.repeat(PAGE_BYTES / 4)
   for (let i = 0; i < KEYS; i++) harness.set(1, keyOf(i), value)
   harness.cache.flush(

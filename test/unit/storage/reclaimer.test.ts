@@ -6,8 +6,6 @@ import { World } from '../../../src/simulation/world.ts'
 import { CompactionScheduler } from '../../../src/storage/store-cleanup.ts'
 import { stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
 
-// Goal: on a low disk the store is asked for the room of what was deleted, and else never.
-
 const at = (group: number, key: string): Uint8Array => stateKey(statePrefix(group, 0), utf8(key))
 const deleted = (group: number, ...keys: string[]): StateWrite[] =>
   keys.map((key) => ({ key: at(group, key), value: undefined }))
@@ -35,7 +33,7 @@ function setUp() {
   return { sim, reclaimer: scheduler, ranges }
 }
 
-test('groups are compacted one after the other, from the first key to the last', () => {
+test('groups are compacted one at a time over their deleted ranges', () => {
   const { sim, reclaimer: scheduler, ranges } = setUp()
   scheduler.tick(0, 'low')
   scheduler.recordDeletes(deleted(1, 'f', 'b', 'z'))
@@ -52,7 +50,7 @@ test('groups are compacted one after the other, from the first key to the last',
   expect(ranges).toEqual(['1 b..z', '2 x..x'])
 })
 
-test('on a disk with room nothing is, and on a full one it waits', () => {
+test('compaction runs only at disk level low', () => {
   const { reclaimer: scheduler, ranges } = setUp()
   scheduler.recordDeletes(deleted(1, 'b'))
   scheduler.tick(3_000, 'ok')
@@ -64,14 +62,14 @@ test('on a disk with room nothing is, and on a full one it waits', () => {
   expect(ranges).toEqual(['1 b..b'])
 })
 
-test('what was deleted while there was room is given back when there is little', () => {
+test('earlier deletes are compacted once disk space is low', () => {
   const { sim, reclaimer: scheduler, ranges } = setUp()
   scheduler.recordDeletes(deleted(1, 'a'))
   scheduler.tick(0, 'ok')
   scheduler.tick(1_000, 'low')
   expect(ranges).toEqual(['1 a..a'])
   sim.runUntil(100)
-  // Room for a moment, before all that was deleted has given back its own.
+  // The level returns to ok before these deletes are compacted.
   scheduler.recordDeletes(deleted(2, 'b'))
   scheduler.tick(2_000, 'low')
   scheduler.tick(2_100, 'ok')
@@ -81,7 +79,7 @@ test('what was deleted while there was room is given back when there is little',
   expect(ranges).toEqual(['1 a..a', '2 b..c'])
 })
 
-test('what earlier lives deleted is looked for once', () => {
+test('the whole store is compacted once after a restart', () => {
   const { sim, reclaimer: scheduler, ranges } = setUp()
   scheduler.recordDeletes(deleted(1, 'a'))
   for (const now of [0, 1_000, 2_000, 3_000]) {

@@ -5,11 +5,11 @@ import { RecordCache, RecordMap, type Slot } from '../../../src/storage/record-c
 
 const BYTES_MAX = 2_500
 
-/** A group as the overlay drives its records, over a store that is a map. */
+/** Drives a RecordMap as GroupCache does, with a Map as the store. */
 class Group {
   readonly records: RecordMap
   readonly store = new Map<string, number>()
-  /** What reads must show. */
+  /** The expected value length of each key. */
   readonly truth = new Map<string, number>()
   #flush = 1
   #dirty: Slot[] = []
@@ -19,7 +19,7 @@ class Group {
     this.records = new RecordMap(cache)
   }
 
-  /** Whether memory knew the key; throws if what it knew is wrong. */
+  /** Checks the value of a key and returns whether it was a cache hit. */
   read(name: string): boolean {
     const key = utf8(name)
     const slot = this.records.find(key)
@@ -30,7 +30,7 @@ class Group {
     return slot !== undefined
   }
 
-  /** As apply does it: with the array it read by. */
+  /** Reads and then writes with the same key array, as the state machine does. */
   set(name: string, length: number | undefined): void {
     const key = utf8(name)
     this.records.find(key)
@@ -74,9 +74,7 @@ const step = fc.record({
   length: fc.oneof(fc.nat({ max: 900 }), fc.constant(5_000))
 })
 
-// Whatever was set, flushed, read and pushed out before, in whatever order: a read shows what was
-// set last, and what is in memory although the store has it never exceeds its bound.
-test('records in memory and the store together are what was set', () => {
+test('reads return the last write, and clean records stay within the limit', () => {
   let hits = 0
   let full = 0
   fc.assert(
@@ -98,7 +96,7 @@ test('records in memory and the store together are what was set', () => {
     }),
     { numRuns: 800 }
   )
-  // Half of what is usual, as chance decides how many.
+  // The runs are random, so these thresholds are half the typical counts.
   expect(hits).toBeGreaterThan(500)
   expect(full).toBeGreaterThan(600)
 })

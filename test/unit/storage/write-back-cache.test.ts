@@ -24,7 +24,7 @@ function pages(harness: CacheHarness, view: GroupView, limit: number): StateEntr
   }
 }
 
-test('reads see every set at once, flushed or not', () => {
+test('reads see every write immediately, flushed or not', () => {
   const harness = new CacheHarness('reads')
   harness.set(1, 'a', '1')
   harness.set(2, 'a', '2')
@@ -51,7 +51,7 @@ test('reads see every set at once, flushed or not', () => {
   expect(harness.scan(1)).toEqual({})
 })
 
-test('a flush asks each dirty group for its meta, and writes it in the same batch', () => {
+test('a flush prepares each dirty group and includes the resulting writes', () => {
   const harness = new CacheHarness('prepare')
   harness.set(1, 'a', '1')
   harness.set(3, 'a', '3')
@@ -69,7 +69,7 @@ test('a flush asks each dirty group for its meta, and writes it in the same batc
   expect(harness.cache.dirtyGroups).toEqual([])
 })
 
-test('dirty bytes follow what is set, and start anew with a flush', () => {
+test('dirtyBytes tracks writes and is reset by a flush', () => {
   const harness = new CacheHarness('bytes')
   expect(harness.cache.dirtyBytes).toBe(0)
   harness.set(1, 'a', 'x'.repeat(1000))
@@ -81,7 +81,7 @@ test('dirty bytes follow what is set, and start anew with a flush', () => {
   expect(harness.cache.dirtyBytes).toBe(0)
 })
 
-test('a flush without changes is done at once', () => {
+test('a flush without changes completes synchronously', () => {
   const harness = new CacheHarness('nothing')
   let done = false
   harness.cache.flush(
@@ -93,7 +93,7 @@ test('a flush without changes is done at once', () => {
   expect(done).toBe(true)
 })
 
-test('scan gives the keys with a prefix, in order, page after page', () => {
+test('scan returns all keys with a prefix in order, across pages', () => {
   const harness = new CacheHarness('scan')
   for (let i = 0; i < 3000; i++) harness.set(1, `s${String(i).padStart(5, '0')}`, String(i))
   harness.set(1, 'r', 'before')
@@ -104,7 +104,7 @@ test('scan gives the keys with a prefix, in order, page after page', () => {
   expect(found).toEqual(Array.from({ length: 3000 }, (_, i) => String(i)))
 })
 
-test('a snapshot shows what was durable when it was taken, and no later flush', () => {
+test('a snapshot shows only the state that was durable when it was taken', () => {
   const harness = new CacheHarness('snapshot')
   for (let i = 0; i < 10; i++) harness.set(1, `k${i}`, 'old')
   harness.flush()
@@ -121,7 +121,7 @@ test('a snapshot shows what was durable when it was taken, and no later flush', 
   view.release()
 })
 
-test('a received snapshot replaces the state whole', () => {
+test('a received snapshot replaces the whole state', () => {
   const harness = new CacheHarness('receive')
   const old = { a: 'old', b: 'old' }
   for (const [key, value] of Object.entries(old)) harness.set(1, key, value)
@@ -144,11 +144,11 @@ test('a received snapshot replaces the state whole', () => {
   harness.run(1000)
   harness.crash()
   expect(harness.scan(1)).toEqual({ ...now, e: 'later' })
-  // Nothing of the old generation is left: version, pointer, four entries.
+  // The old generation is gone. The version, the pointer and four entries remain.
   expect(harness.keys()).toHaveLength(6)
 })
 
-test('an aborted snapshot and one that a crash cut short leave nothing', () => {
+test('aborted and interrupted snapshots are cleaned up', () => {
   const harness = new CacheHarness('abort')
   harness.set(1, 'a', '1')
   harness.flush()
@@ -162,7 +162,7 @@ test('an aborted snapshot and one that a crash cut short leave nothing', () => {
   harness.wait((done) => truncated.put(asEntries(many), done))
   expect(harness.keys().length).toBeGreaterThan(2000)
   harness.crash()
-  // Before the garbage is gone a further one takes yet another generation.
+  // A snapshot that starts before the cleanup uses a new generation.
   const next = harness.cache.receive(1)
   harness.wait((done) => next.put(asEntries({ b: '2' }), done))
   next.abort()
@@ -171,7 +171,7 @@ test('an aborted snapshot and one that a crash cut short leave nothing', () => {
   expect(harness.scan(1)).toEqual({ a: '1' })
 })
 
-test('a snapshot never mixes with what an earlier one left', () => {
+test('a snapshot never mixes with the remains of an earlier one', () => {
   const harness = new CacheHarness('leftover')
   harness.set(1, 'a', '1')
   harness.flush()
@@ -187,7 +187,7 @@ test('a snapshot never mixes with what an earlier one left', () => {
   expect(harness.scan(1)).toEqual({ b: '2', meta: '7' })
 })
 
-test('a dropped group is empty and may come back', () => {
+test('a dropped group is empty and can be written again', () => {
   const harness = new CacheHarness('drop')
   harness.set(1, 'a', '1')
   harness.set(2, 'a', '2')
@@ -209,7 +209,7 @@ test('a dropped group is empty and may come back', () => {
   expect(harness.scan(1)).toEqual({ c: 'back' })
 })
 
-test('a failed write is final, and what was to be written can still be read', () => {
+test('after a failed flush, later writes fail but reads still work', () => {
   const harness = new CacheHarness('fault')
   harness.set(1, 'a', '1')
   harness.store.failNextWrite()
@@ -228,7 +228,7 @@ test('a failed background write is reported', () => {
   expect(harness.faults).toHaveLength(1)
 })
 
-test('so is one of a snapshot that was given up', () => {
+test('a failed write while aborting a snapshot is reported', () => {
   const harness = new CacheHarness('given up')
   const receiver = harness.cache.receive(1)
   harness.store.failNextWrite()
@@ -237,7 +237,7 @@ test('so is one of a snapshot that was given up', () => {
   expect(harness.faults).toHaveLength(1)
 })
 
-test('state of a newer version is refused by name', () => {
+test('a store with a newer format throws StoreNewer', () => {
   const harness = new CacheHarness('newer')
   const key = Uint8Array.of(0, 0x76)
   const value = Uint8Array.of(PROTOCOL_VERSION + 1)
@@ -245,7 +245,7 @@ test('state of a newer version is refused by name', () => {
   expect(() => harness.crash()).toThrow(StoreNewer)
 })
 
-test('once the cluster is upgraded a program of the version before refuses the state', () => {
+test('an older build refuses the store after a cluster upgrade', () => {
   const harness = new CacheHarness('upgraded')
   const open = (): WriteBackCache =>
     new WriteBackCache(harness.store, { onFault: () => {}, version: 1 })
@@ -262,7 +262,7 @@ test('once the cluster is upgraded a program of the version before refuses the s
   expect(open).toThrow(StoreNewer)
 })
 
-test('closing waits for a flush under way', () => {
+test('close waits for a flush in progress', () => {
   const harness = new CacheHarness('close')
   const events: string[] = []
   harness.set(1, 'a', '1')
@@ -275,7 +275,7 @@ test('closing waits for a flush under way', () => {
   expect(events).toEqual(['flushed', 'closed'])
 })
 
-test('a garbage mark on the generation in use is damage, and deletes nothing', () => {
+test('a stale marker on the current generation is damage and deletes nothing', () => {
   const harness = new CacheHarness('rotten mark')
   harness.set(1, 'a', '1')
   harness.flush()
@@ -288,7 +288,7 @@ test('a garbage mark on the generation in use is damage, and deletes nothing', (
   expect(harness.get(1, 'a')).toBe('1')
 })
 
-test('a record that cannot have been written is never handed out', () => {
+test('a corrupt record is never returned', () => {
   const sim = new World('rotten record')
   const store = new SimulatedStore(sim, 'store')
   store.attach(sim.life('life'))
@@ -298,8 +298,8 @@ test('a record that cannot have been written is never handed out', () => {
     store.write([{ key: stateKey(statePrefix(1, 0), utf8('key')), value: utf8(record) }], () => {})
     sim.runUntil(sim.now + 100)
   }
-  write('rotten')
+  write('corrupt')
   expect(() => cache.table(1).get(utf8('key'))).toThrow('damaged on disk')
-  write('fit')
-  expect(cache.table(1).get(utf8('key'))).toEqual(utf8('fit'))
+  write('abc')
+  expect(cache.table(1).get(utf8('key'))).toEqual(utf8('abc'))
 })

@@ -3,15 +3,14 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { CommandOutcome } from '../../../src/two-phase-commit/coordinator.ts'
 import { Harness, refused, SESSION, transfer } from './stage.ts'
 
-// Goal: a coordinator decides once, tells its client nothing but what is decided, and leaves
-// nothing behind, whatever of its commands is lost, refused or answered late. Method: true groups
-// without replicas, and a test that has every command in its hand.
+// A coordinator decides once, reports only decided outcomes and cleans up, even if commands are
+// lost, rejected or delayed. The tests deliver each command to real state machines by hand.
 
 const ABSENT = [{ type: 'exists', key: utf8('gone'), exists: true }] as const
 const results = (outcomes: readonly CommandOutcome[]) =>
   outcomes.map((one) => (one.type === 'result' ? one.result : one))
 
-/** Nothing of any transaction is left, and `n` is the same everywhere. */
+/** Asserts that no transaction state is left and that `n` has `value` in every group. */
 function expectSettled(harness: Harness, value: string | undefined): void {
   for (const [group, state] of harness.groups) {
     expect(state.transactions.counts, `group ${group}`).toEqual({ parts: 0, records: 0 })
@@ -28,7 +27,7 @@ function settle(harness: Harness): void {
   }
 }
 
-test('one that is not disturbed commits in two steps, then resolves and is forgotten', () => {
+test('a transaction is prepared, committed, resolved and forgotten', () => {
   const harness = new Harness()
   const outcomes = harness.begin(transfer(1, [1, 2, 3]))
   expect(harness.inFlight).toEqual(['create@1', 'prepare@2', 'prepare@3'])
@@ -55,7 +54,7 @@ test('one that is not disturbed commits in two steps, then resolves and is forgo
   expect([counts.started, counts.committed, counts.recovered]).toEqual([1, 1, 0])
 })
 
-test('a part that is refused aborts all of it, and its reason is told once', () => {
+test('a failed part aborts the transaction, and the reason is reported once', () => {
   for (const first of ['create', 'prepare'] as const) {
     const harness = new Harness()
     const command = transfer(1, [1, 2, 3])
@@ -76,7 +75,7 @@ test('a part that is refused aborts all of it, and its reason is told once', () 
   }
 })
 
-test('the own part of the anchor is refused: those that were prepared are let go', () => {
+test("if the anchor's part fails, the prepared parts are released", () => {
   const harness = new Harness(2)
   const command = transfer(1, [1, 2])
   const [own, other] = command.operation.parts
@@ -90,7 +89,7 @@ test('the own part of the anchor is refused: those that were prepared are let go
   expectSettled(harness, undefined)
 })
 
-test('in order: no group is asked before the one below it has answered', () => {
+test('inOrder: a group is prepared only after the previous one has voted', () => {
   const harness = new Harness()
   const outcomes = harness.begin(transfer(1, [1, 2, 3], { inOrder: true }))
   for (const step of ['create@1', 'prepare@2', 'prepare@3', 'commit@1']) {
@@ -109,7 +108,7 @@ test('in order: no group is asked before the one below it has answered', () => {
   expectSettled(harness, '1')
 })
 
-test('in order: many groups take few steps, or the first would be old before the last', () => {
+test('inOrder: the number of prepared groups doubles with each step', () => {
   const harness = new Harness(64)
   const groups = Array.from({ length: 64 }, (_, i) => i + 1)
   const outcomes = harness.begin(transfer(1, groups, { inOrder: true }))
@@ -118,12 +117,12 @@ test('in order: many groups take few steps, or the first would be old before the
     steps.push(harness.sent.length)
     for (const sent of harness.sent.splice(0)) sent.deliver()
   }
-  // The anchor; the others; the decision.
+  // CREATE, then the PREPARE batches, then COMMIT.
   expect(steps).toEqual([1, ...[1, 1, 2, 4, 8, 16, 31], 1])
   expect(results(outcomes)).toMatchObject([{ type: 'transacted' }])
 })
 
-test('what is refused before anybody was asked is told as it is', () => {
+test('a rejection before any PREPARE is passed on to the client', () => {
   const harness = new Harness(2)
   const outcomes = harness.begin(transfer(1, [1, 2], { inOrder: true }))
   harness.take('create').refuse('not_leader')
@@ -132,7 +131,7 @@ test('what is refused before anybody was asked is told as it is', () => {
   expectSettled(harness, undefined)
 })
 
-test('what is refused at once is not sent to the other groups', () => {
+test('no PREPARE is sent after a synchronous rejection', () => {
   const harness = new Harness()
   harness.immediateOutcome = ({ operation }) => {
     return operation.type === 'create' ? refused('overloaded') : undefined
@@ -144,7 +143,7 @@ test('what is refused at once is not sent to the other groups', () => {
   expectSettled(harness, undefined)
 })
 
-test('a group that is not the anchor refuses', () => {
+test('a group that is not the anchor rejects the transaction', () => {
   const harness = new Harness()
   const outcomes: CommandOutcome[] = []
   harness.coordinator.begin(harness.anchor(3), transfer(1, [1, 2]), (one) => outcomes.push(one))
@@ -153,7 +152,7 @@ test('a group that is not the anchor refuses', () => {
   expectSettled(harness, undefined)
 })
 
-test('while it runs, copies of it wait for the same answer', () => {
+test('retries of an active transaction get the same outcome', () => {
   const harness = new Harness(2)
   const command = transfer(1, [1, 2])
   const first = harness.begin(command)
@@ -167,12 +166,12 @@ test('while it runs, copies of it wait for the same answer', () => {
 })
 
 test.each(['create', 'prepare', 'commit', 'resolve', 'forget', 'abort'] as const)(
-  'a lost %s, or its lost answer, is made good',
+  'a transaction recovers from a lost %s or a lost reply to it',
   (type) => {
     for (const how of ['lose', 'loseReply', 'refuse'] as const) {
       const harness = new Harness()
       const command = transfer(1, [1, 2, 3])
-      // An abort is needed for one to be lost.
+      // To lose an ABORT, the test must first cause one.
       const outcomes = harness.begin(command)
       if (type === 'abort') harness.take('prepare', 3).refuse()
       let lost = 0
@@ -185,7 +184,7 @@ test.each(['create', 'prepare', 'commit', 'resolve', 'forget', 'abort'] as const
       expect(lost, how).toBeGreaterThan(0)
       expect(outcomes.length, how).toBe(1)
       const isCommitted = harness.value(1) !== undefined
-      // Whoever prepared in vain is found by those who hold the parts.
+      // Participants push the parts that are left over.
       for (const [group, state] of harness.groups) {
         for (const { ref } of state.transactions.parts()) harness.resolver.push(ref, group)
       }
@@ -200,7 +199,7 @@ test.each(['create', 'prepare', 'commit', 'resolve', 'forget', 'abort'] as const
   }
 )
 
-test('a leader that falls tells no more than it knows; the next ends what is pending', () => {
+test('a deposed leader reports unknown, and the next leader aborts', () => {
   const harness = new Harness(2)
   const outcomes = harness.begin(transfer(1, [1, 2]))
   harness.take('create').deliver()
@@ -211,7 +210,7 @@ test('a leader that falls tells no more than it knows; the next ends what is pen
   expect(outcomes).toEqual([{ type: 'unknown' }])
   harness.tick(1)
   expect(harness.inFlight).toEqual(['abort@1'])
-  // The commit of the leader before comes into the log behind it: nothing changes.
+  // The old leader's COMMIT arrives after the ABORT and has no effect.
   harness.deliverAll()
   for (const late of sent) late.deliver()
   settle(harness)
@@ -219,7 +218,7 @@ test('a leader that falls tells no more than it knows; the next ends what is pen
   expect(harness.coordinator.counts.recovered).toBe(1)
 })
 
-test('the next leader goes on with what is committed, and its client hears the answer', () => {
+test('the next leader finishes a committed transaction and answers a retry', () => {
   const harness = new Harness(2)
   const command = transfer(1, [1, 2])
   harness.begin(command)
@@ -232,7 +231,7 @@ test('the next leader goes on with what is committed, and its client hears the a
   expectSettled(harness, '1')
 })
 
-test('a copy that meets the record of an earlier leader is aborted with it', () => {
+test('a retry that finds a pending record of an earlier term is aborted', () => {
   const harness = new Harness(2)
   const command = transfer(1, [1, 2])
   harness.begin(command)
@@ -247,7 +246,7 @@ test('a copy that meets the record of an earlier leader is aborted with it', () 
   expectSettled(harness, undefined)
 })
 
-test('a client that acknowledged it is told nothing of it any more', () => {
+test('a retry of an acknowledged transaction is rejected as stale', () => {
   const harness = new Harness(2)
   const command = transfer(1, [1, 2])
   harness.begin(command)
@@ -260,7 +259,7 @@ test('a client that acknowledged it is told nothing of it any more', () => {
   expectSettled(harness, '2')
 })
 
-test('a copy that comes while one is ended that nobody can tell of is answered', () => {
+test('a retry gets unknown while a forgotten transaction is being resolved', () => {
   const harness = new Harness(2)
   const command = transfer(1, [1, 2])
   const first = harness.begin(command)
@@ -272,7 +271,7 @@ test('a copy that comes while one is ended that nobody can tell of is answered',
   expect([first, again]).toEqual([[{ type: 'unknown' }], [{ type: 'unknown' }]])
 })
 
-test('what a lost group made abort leaves no record, and the group asks when it is back', () => {
+test('an abort is forgotten even if a participant is unreachable', () => {
   const harness = new Harness()
   const outcomes = harness.begin(transfer(1, [1, 2, 3]))
   for (const type of ['create', 'prepare'] as const) harness.take(type).deliver()
@@ -301,7 +300,7 @@ test('records are forgotten as fast as transactions end', () => {
   expect(harness.group(1).transactions.counts.records).toBeLessThan(1_024)
 })
 
-test('records are forgotten together, and only those that are resolved', () => {
+test('only resolved records are forgotten, in batches', () => {
   const harness = new Harness(2)
   for (let seq = 1; seq <= 3; seq++) {
     harness.begin(transfer(seq, [1, 2], { ackedUpTo: 0 }))
@@ -314,7 +313,7 @@ test('records are forgotten together, and only those that are resolved', () => {
     type: 'forget',
     transactions: [1, 2].map((seq) => ({ session: SESSION, seq }))
   })
-  // Not answered yet: asked again, and both may come.
+  // The unanswered FORGET is proposed again, and both are delivered.
   harness.tick(1_000)
   forget.deliver()
   harness.deliverAll()

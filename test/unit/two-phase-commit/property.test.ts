@@ -4,9 +4,9 @@ import type { GroupId } from '../../../src/protocol/ids.ts'
 import type { CommandOutcome, Transact } from '../../../src/two-phase-commit/coordinator.ts'
 import { Harness, SESSION, type SentCommand, transfer } from './stage.ts'
 
-// Goal: whatever is lost, comes twice or late, whoever leads and whoever asks again, a transaction
-// is in all of its groups or in none, once, and its client is told nothing else. Method: each adds
-// a number of its own in three groups, without a check that tells a second time from the first.
+// Under lost, duplicate and late commands, leader changes and retries, a transaction applies once
+// in all groups or in none, and its client gets the true outcome. Each transaction adds a distinct
+// power of ten, so a duplicate shows in the sum.
 
 const GROUPS: readonly GroupId[] = [1, 2, 3]
 const SEQ_MAX = 6
@@ -50,7 +50,7 @@ interface Started {
 class Run {
   readonly harness = new Harness()
   readonly started: Started[] = []
-  /** Of those sent by couriers: the network may bring them again at any time. */
+  /** Commands sent over the network, which may deliver them again at any time. */
   readonly copies: SentCommand[] = []
   readonly #recorded = new Set<SentCommand>()
   #acked = 0
@@ -99,7 +99,7 @@ class Run {
     }
     harness.deliverAll()
     const [sum, ...others] = GROUPS.map((group) => harness.value(group) ?? '0')
-    expect(others, 'in all groups or in none').toEqual([sum, sum])
+    expect(others, 'all groups have the same sum').toEqual([sum, sum])
     expect(Number(sum).toString(), 'once').toMatch(/^[01]+$/)
     for (const [group, state] of harness.groups) {
       expect(state.transactions.counts, `group ${group}`).toEqual({ parts: 0, records: 0 })
@@ -120,7 +120,7 @@ class Run {
     this.#submit(one)
   }
 
-  /** A client asks on until it is told what became of it. */
+  /** A client retries until it gets a definite outcome. */
   #submit({ command, outcomes }: Started): void {
     if (outcomes.some(isDefinite)) return
     const { harness } = this
@@ -136,7 +136,7 @@ class Run {
   #take(at: number): SentCommand | undefined {
     const { sent } = this.harness
     const first = sent[at % Math.max(1, sent.length)]
-    // What a leader proposes stands in its log in that order.
+    // A leader's own proposals are applied in order.
     const same = first?.isOwn ? sent.find(({ isOwn }) => isOwn) : first
     return same === undefined ? undefined : sent.splice(sent.indexOf(same), 1)[0]
   }
@@ -157,7 +157,7 @@ class Run {
     }
   }
 
-  /** Once told of a commit, whoever asks hears of it, or that it was long ago. */
+  /** After a reported commit, the anchor must answer `committed` or `gone`. */
   #check({ command, outcomes }: Started): void {
     const definite = outcomes.filter(isDefinite)
     expect(new Set(definite.map(isCommitted)).size).toBeLessThan(2)
@@ -174,7 +174,7 @@ const isCommitted = (outcomes: CommandOutcome): boolean =>
 
 const isDefinite = (outcomes: CommandOutcome): boolean => outcomes.type === 'result'
 
-test('in all of its groups or in none, once', () => {
+test('a transaction applies exactly once in all of its groups or in none', () => {
   let committed = 0
   let aborted = 0
   let unknown = 0
@@ -191,7 +191,7 @@ test('in all of its groups or in none, once', () => {
     }),
     { numRuns: 350 }
   )
-  // Vacuity.
+  // Every outcome must occur often enough for the test to mean something.
   expect(committed, 'committed').toBeGreaterThan(100)
   expect(aborted, 'aborted').toBeGreaterThan(100)
   expect(unknown, 'unknown').toBeGreaterThan(20)

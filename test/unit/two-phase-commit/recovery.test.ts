@@ -9,8 +9,8 @@ import { StateMachine } from '../../../src/state/state-machine.ts'
 import { Decisions, resolveAll } from '../../../src/two-phase-commit/recovery.ts'
 import { MapTable } from '../state/fixture.ts'
 
-// Goal: transactions that a lost cluster left on one disk end whole, as they were decided where any
-// of its groups can tell, though its groups are at different moments.
+// Recovery from one disk resolves each transaction by any decision that one of its groups knows,
+// even though the groups stopped at different moments.
 
 const SESSION = 'a'.repeat(32)
 const ANCHOR = 1
@@ -27,13 +27,13 @@ const COMMIT: Operation = { type: 'commit', term: TERM, votes: [] }
 const ABORT: Operation = { type: 'abort', why: 'ended', knownApplied: 0 }
 const resolve = (committed: boolean): Operation => ({ type: 'resolve', committed })
 
-/** An entry with one command of the one transaction of these tests. */
+/** Encodes an entry with one command. All tests use the same transaction id. */
 function entry(operation: Operation): Uint8Array {
   const numbers = { session: SESSION, seq: 1, ackedUpTo: 0, knownApplied: 0 }
   return encodeBody(1_000, [encodeCommand({ ...numbers, operation })])
 }
 
-/** The groups of a disk, each of which applied these. */
+/** Builds groups that have applied the given operations. */
 function disk(
   applied: Readonly<Record<GroupId, readonly Operation[]>>
 ): ReadonlyMap<GroupId, StateMachine> {
@@ -50,7 +50,7 @@ function disk(
   return groups
 }
 
-/** Which groups have the value of the transaction, once nothing of it holds a key. */
+/** Asserts that no intent is left and returns the groups that have the new value. */
 function written(groups: ReadonlyMap<GroupId, StateMachine>): readonly GroupId[] {
   return [...groups].flatMap(([group, state]) => {
     expect(state.transactions.counts.parts).toBe(0)
@@ -64,14 +64,14 @@ const NOTHING = new Decisions()
 
 test.each([
   ['its record says so', { 1: [CREATE, COMMIT], 2: [prepare(2)], 3: [prepare(3)] }],
-  ['another participant was told', { 1: [CREATE], 2: [prepare(2)], 3: [prepare(3), resolve(true)] }]
-])('it is committed everywhere if %s', (_, applied) => {
+  ['a participant committed', { 1: [CREATE], 2: [prepare(2)], 3: [prepare(3), resolve(true)] }]
+])('a transaction commits everywhere if %s', (_, applied) => {
   const groups = disk(applied)
   expect(resolveAll(groups, NOTHING)).toEqual({ committed: 1, aborted: 0, incomplete: 0 })
   expect(written(groups)).toEqual([1, 2, 3])
 })
 
-test('a participant that was told decides for others whose anchor is lost', () => {
+test("one participant's commit decides for the others if the anchor is lost", () => {
   const groups = disk({ 2: [prepare(2)], 3: [prepare(3), resolve(true)] })
   expect(resolveAll(groups, NOTHING)).toEqual({ committed: 1, aborted: 0, incomplete: 1 })
   expect(written(groups)).toEqual([2, 3])
@@ -81,22 +81,22 @@ test.each([
   ['it is pending', { 1: [CREATE], 2: [prepare(2)], 3: [prepare(3)] }],
   ['its anchor is lost', { 2: [prepare(2)], 3: [prepare(3)] }],
   ['it was aborted', { 1: [CREATE, ABORT], 2: [prepare(2)], 3: [prepare(3)] }]
-])('it is aborted everywhere if %s', (_, applied) => {
+])('a transaction aborts everywhere if %s', (_, applied) => {
   const groups = disk(applied)
   expect(resolveAll(groups, NOTHING)).toEqual({ committed: 0, aborted: 1, incomplete: 0 })
   expect(written(groups)).toEqual([])
 })
 
-test('a part that the disk never had is told of as lost', () => {
+test('a transaction with a missing part is counted as incomplete', () => {
   const groups = disk({ 1: [CREATE, COMMIT], 2: [prepare(2)], 3: [] })
   expect(resolveAll(groups, NOTHING)).toEqual({ committed: 1, aborted: 0, incomplete: 1 })
   expect(written(groups)).toEqual([1, 2])
 })
 
-test('a log tells of a decision that no state remembers', () => {
+test('a log proves a decision that is no longer in any state', () => {
   const forget: Operation = { type: 'forget', transactions: [{ session: SESSION, seq: 1 }] }
   const groups = disk({ 1: [CREATE, COMMIT, forget], 2: [prepare(2)] })
-  // Its client was answered, and said so with its next command.
+  // The client's next command acknowledges the result.
   const next = {
     session: SESSION,
     seq: 2,
@@ -111,13 +111,13 @@ test('a log tells of a decision that no state remembers', () => {
   expect(written(groups)).toEqual([1, 2])
 })
 
-test('a log ends before a decision that another group disproves', () => {
+test('a decision that contradicts another group is detected', () => {
   const groups = disk({ 1: [CREATE], 2: [prepare(2), resolve(false)], 3: [prepare(3)] })
   const [anchor] = groups.values()
   if (anchor === undefined) throw new Error('no anchor')
   expect(NOTHING.contradicts(entry(COMMIT), anchor, groups)).toBe(true)
   expect(NOTHING.contradicts(entry(ABORT), anchor, groups)).toBe(false)
-  // The same known from a log alone, whose entry was not applied yet.
+  // An unapplied RESOLVE in a log is also enough.
   const alone = disk({ 1: [CREATE] })
   const decisions = new Decisions()
   decisions.add(entry(resolve(false)), false)

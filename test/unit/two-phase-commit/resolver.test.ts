@@ -3,8 +3,7 @@ import type { AnchoredTransaction } from '../../../src/protocol/transaction.ts'
 import type { CommandOutcome } from '../../../src/two-phase-commit/coordinator.ts'
 import { Harness, SESSION, transfer } from './stage.ts'
 
-// Goal: who asks what became of a transaction hears what was true after it asked; a part is
-// resolved by what the anchor says and by nothing else.
+// A query returns an outcome read after the call, and only the anchor's decision resolves a part.
 
 const REF: AnchoredTransaction = { session: SESSION, seq: 1, anchor: 1, knownApplied: 0 }
 const pending: CommandOutcome = { type: 'result', result: { type: 'pending' }, applied: 1 }
@@ -14,7 +13,7 @@ const committed: CommandOutcome = {
   applied: 2
 }
 
-test('nobody is told what was asked for before he came, and questions are shared', () => {
+test('callers share the next query and never join one in flight', () => {
   const harness = new Harness()
   const outcomes: string[] = []
   const record = (name: string) => (one: CommandOutcome) => {
@@ -37,7 +36,7 @@ test('nobody is told what was asked for before he came, and questions are shared
   expect(harness.queries.length).toBe(4)
 })
 
-test('who asks again while he is told is told by another question', () => {
+test('a call from a callback starts a new query', () => {
   const harness = new Harness()
   const outcomes: CommandOutcome[] = []
   harness.resolver.queryOutcome(REF, (one) => {
@@ -50,7 +49,7 @@ test('who asks again while he is told is told by another question', () => {
   expect(outcomes).toEqual([pending, committed])
 })
 
-/** Prepared in groups 2 and 3, at the anchor created or not. */
+/** Leaves parts in groups 2 and 3 without a coordinator, with or without a record. */
 function orphaned(isCreated: boolean): Harness {
   const harness = new Harness()
   harness.begin(transfer(1, [1, 2, 3]))
@@ -63,7 +62,7 @@ function orphaned(isCreated: boolean): Harness {
 }
 
 test.each([true, false])(
-  'a part nobody decides is aborted at its anchor first (record: %s)',
+  'an orphaned part is aborted at its anchor first (record: %s)',
   (isCreated) => {
     const harness = orphaned(isCreated)
     harness.resolver.push(REF, 2)
@@ -73,14 +72,14 @@ test.each([true, false])(
     harness.deliverAll()
     expect(harness.group(2).transactions.counts.parts).toBe(0)
     expect(harness.value(2)).toBeUndefined()
-    // What comes late is refused by what it left.
+    // The stored abort rejects a late retry.
     const late = harness.begin(transfer(1, [1, 2, 3]))
     expect(late).toMatchObject([{ result: { type: 'aborted', why: 'ended' } }])
     expect(harness.resolver.pushed).toBe(1)
   }
 )
 
-test('no answer, no decision: the part stays, and the next call asks again', () => {
+test('a failed push leaves the part, and the next push tries again', () => {
   for (const how of ['lose', 'refuse'] as const) {
     const harness = orphaned(true)
     harness.resolver.push(REF, 2)
@@ -97,7 +96,7 @@ test('no answer, no decision: the part stays, and the next call asks again', () 
   }
 })
 
-test('what is committed is resolved as that, also by who wanted it ended', () => {
+test('pushing a committed transaction commits the part', () => {
   const harness = new Harness()
   harness.begin(transfer(1, [1, 2]))
   for (const type of ['create', 'prepare', 'commit'] as const) harness.take(type).deliver()

@@ -20,12 +20,12 @@ import { MapTable } from '../state/fixture.ts'
 export const SESSION = 'a'.repeat(32)
 const LOST: CommandOutcome = { type: 'unknown' }
 
-/** A command on its way to a group, or a question; whoever has it decides what becomes of it. */
+/** A command in flight. The test decides whether it is delivered, lost or rejected. */
 export class SentCommand {
   readonly group: GroupId
   readonly bytes: Uint8Array
   readonly command: Command
-  /** Of an anchor's leader to its own group: it stands in the log of that leader, or in none. */
+  /** Whether the anchor's leader proposed the command to its own group. */
   readonly isOwn: boolean
   readonly #onOutcome: OutcomeCallback
   readonly #harness: Harness
@@ -48,12 +48,10 @@ export class SentCommand {
     return this.command.operation.type
   }
 
-  /** It is applied and answered. */
   deliver(): void {
     this.#onOutcome(this.#harness.apply(this.group, this.bytes))
   }
 
-  /** It is applied, and its answer lost. */
   loseReply(): void {
     this.#harness.apply(this.group, this.bytes)
     this.#onOutcome(LOST)
@@ -75,17 +73,17 @@ export const refused = (code: string): CommandOutcome => ({
   waitMs: 100
 })
 
-/** A coordinator and a resolver in front of true groups without replicas. */
+/** A coordinator and a resolver on real state machines, without Raft. */
 export class Harness {
   now = 0
-  /** Of all anchors: a group has one leader at a time here. */
+  /** All anchors share this term. */
   term = 1
   readonly groups: ReadonlyMap<GroupId, StateMachine>
   readonly tables = new Map<GroupId, MapTable>()
   sent: SentCommand[] = []
-  /** Questions without an answer, in their order. */
+  /** Outcome queries, in the order in which they were sent. */
   readonly queries: { readonly ref: TransactionRef; readonly onOutcome: OutcomeCallback }[] = []
-  /** What a group answers at once, if it does. */
+  /** Lets a test answer a command synchronously. */
   immediateOutcome: ((command: Command) => CommandOutcome | undefined) | undefined
   coordinator: Coordinator
   readonly resolver: Resolver
@@ -132,7 +130,7 @@ export class Harness {
     }
   }
 
-  /** Asks for a transaction at its anchor. Gives all that is told of it, in order. */
+  /** Starts a transaction. The returned array collects its outcomes as they are reported. */
   begin(command: Transact): CommandOutcome[] {
     const outcome: CommandOutcome[] = []
     const [{ group } = { group: 0 }] = command.operation.parts
@@ -142,16 +140,16 @@ export class Harness {
     return outcome
   }
 
-  /** Takes the first of its kind that is on its way. */
+  /** Removes and returns the first matching command in flight. */
   take(type: Operation['type'], group?: GroupId): SentCommand {
     const at = this.sent.findIndex((one) => {
       return one.type === type && (group === undefined || one.group === group)
     })
-    if (at < 0) throw new Error(`no ${type} is on its way to ${group ?? 'anybody'}`)
+    if (at < 0) throw new Error(`no ${type} is in flight to ${group ?? 'any group'}`)
     return this.sent.splice(at, 1)[0] as SentCommand
   }
 
-  /** What is on its way, as `type@group`. */
+  /** The commands in flight, as `type@group`. */
   get inFlight(): readonly string[] {
     return this.sent.map(({ type, group }) => `${type}@${group}`)
   }
@@ -166,7 +164,7 @@ export class Harness {
     this.coordinator.tick(led)
   }
 
-  /** All anchors have another leader, on another node; what they had proposed nobody knows. */
+  /** Moves all anchors to a new leader. The old leader's proposals get an unknown outcome. */
   changeLeader(): void {
     const before = this.coordinator
     this.term++
@@ -216,7 +214,7 @@ function outcomeOf(
   return { type: 'result', result: answer.result, applied: state.applied.index }
 }
 
-/** An increment of `n` in each of `groups`, guarded as told. */
+/** A transaction that increments `n` in each of `groups`. */
 export function transfer(
   seq: number,
   groups: readonly GroupId[],

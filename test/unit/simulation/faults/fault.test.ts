@@ -204,7 +204,7 @@ function inTime({ cluster: { world }, random }: Stage): FaultShell['later'] {
 test('a slow node is sent states while its log brings it the same', () => {
   const marks = recordProbes()
   const rare = [
-    'partition: gives up a snapshot that comes in',
+    'replication: an obsolete incoming snapshot is aborted',
     'raft: a snapshot lands inside of the log'
   ]
   // Which of both comes first is a matter of luck.
