@@ -1,23 +1,23 @@
 import { COMMAND_BYTES_MAX } from '../protocol/limits.ts'
 
-/** Shorter windows than this tell more of the disk's rhythm than of the load. */
+/** Shorter windows measure the timing of disk syncs rather than the load. */
 const WINDOW_MS_MIN = 50
 const MIB = 1024 * 1024
 
 export interface AdmissionBounds {
-  /** What is inside leaves in so long. */
+  /** The limit is the amount of work that completes in this time. */
   readonly targetLatencySeconds: number
   readonly min: number
-  /** Before anything was measured. */
+  /** The limit before the first measurement. */
   readonly initial: number
   readonly max: number
 }
 
 /**
- * Requests. To wait for so long is better than to be refused and told to come back in a second, and
- * costs the node less. Where each waits for slow disks, or for turns that other work makes long,
- * fewer than the least would not leave sooner: they would only be fewer. A cold node takes what one
- * client has in flight at most.
+ * Waiting 600 ms is better for the caller than a rejection and a retry, and costs the node less.
+ * The minimum prevents a downward spiral: when a slow disk or a busy CPU delays every request, a
+ * lower limit would only lower the throughput. The initial limit equals the maximum that one client
+ * has in flight.
  */
 export const REQUEST_BOUNDS: AdmissionBounds = {
   targetLatencySeconds: 0.6,
@@ -26,7 +26,7 @@ export const REQUEST_BOUNDS: AdmissionBounds = {
   max: 10_000
 }
 
-/** Pages of scans: each is the work of a hundred small requests, and waits for others. */
+/** One scan page costs about as much as a hundred small requests. */
 export const SCAN_PAGE_BOUNDS: AdmissionBounds = {
   targetLatencySeconds: 0.6,
   min: 128,
@@ -35,8 +35,7 @@ export const SCAN_PAGE_BOUNDS: AdmissionBounds = {
 }
 
 /**
- * Bytes of their bodies. Large values leave in longer turns, and some of the largest must always
- * pass.
+ * Bounds for the total size of request bodies. The minimum admits several of the largest values.
  */
 export const BYTE_BOUNDS: AdmissionBounds = {
   targetLatencySeconds: 0.6,
@@ -46,27 +45,26 @@ export const BYTE_BOUNDS: AdmissionBounds = {
 }
 
 /**
- * Of bytes, for the parts of transactions that were let in, here or elsewhere: all those of one of
- * the largest, beside itself. To refuse them would waste what was done for the others.
+ * Prepare requests may exceed the byte limit by this much, enough for the largest transaction and
+ * all its parts. Rejecting one part would waste the work done for the other parts.
  */
 export const PREPARE_EXTRA_BYTES = 2 * COMMAND_BYTES_MAX
 
 const RISE_WEIGHT = 0.5
 const FALL_WEIGHT = 0.3
-/** A node that is not busy forgets: what it could do a while ago says little about now. */
+/** On an idle node the measured rate becomes outdated and decays to the initial rate. */
 const IDLE_DECAY_WEIGHT = 0.1
 
 /**
- * How many requests of one class, or bytes of them, may be inside a node. By Little's law those
- * inside stay for their number divided by the rate at which answers leave; so the bound is what
- * leaves in a given time, as measured. Pure: time comes as an argument, in milliseconds of a
- * monotonic clock.
+ * Limits the requests or bytes in flight. By Little's law, latency equals the amount in flight
+ * divided by the completion rate, so the limit is the measured rate times the target latency. All
+ * times are monotonic milliseconds.
  */
 export class AdmissionLimiter {
   readonly #bounds: AdmissionBounds
   #inFlight = 0
   #limit: number
-  /** Answered a second. */
+  /** Completions per second, smoothed. */
   #rate: number
   #completed = 0
   #rejected = 0
@@ -83,20 +81,18 @@ export class AdmissionLimiter {
     return this.#inFlight
   }
 
-  /** How long who comes now will stay, in ms, as measured. */
   get expectedLatencyMs(): number {
     return (this.#inFlight / this.#rate) * 1_000
   }
 
-  /** More is not let in. */
   get limit(): number {
     return this.#limit
   }
 
   /**
-   * Lets `cost` in, or refuses it; what was let in is to leave by `left`, once. What is larger than
-   * half of the limit needs no more room than that: else there would be none for it at all while
-   * the limit is low. `spare`: above the limit, for this one.
+   * Returns whether `cost` is admitted; if so, the caller must `release` it once. A request needs
+   * at most half of the limit to be free, or large requests would starve while the limit is low.
+   * `extra` raises the limit for this request only.
    */
   admit(cost: number, extra = 0): boolean {
     if (this.#inFlight + Math.min(cost, this.#limit / 2) > this.#limit + extra) {
@@ -107,19 +103,19 @@ export class AdmissionLimiter {
     return true
   }
 
-  /** `served`: it had waited, and was answered; only that tells how fast those who wait leave. */
+  /** `isCompleted` is true if the request waited and succeeded; only those count for the rate. */
   release(cost: number, isCompleted: boolean): void {
     this.#inFlight -= cost
     if (isCompleted) this.#completed += cost
   }
 
-  /** Ends a window. Call it about ten times a second. */
+  /** Ends a measurement window. Call it about ten times a second. */
   tick(now: number): void {
     const elapsedMs = now - this.#windowStart
     if (elapsedMs < WINDOW_MS_MIN) return
     const { targetLatencySeconds, min, initial, max } = this.#bounds
     const rate = (this.#completed * 1_000) / elapsedMs
-    // Else the callers set the rate, and it does not tell how much the node could answer.
+    // Unless the node is busy, the rate measures the demand and not the capacity.
     const isBusy = this.#rejected > 0 || this.#inFlight > rate * targetLatencySeconds
     if (rate > this.#rate) this.#rate += (rate - this.#rate) * RISE_WEIGHT
     else if (isBusy) this.#rate += (rate - this.#rate) * FALL_WEIGHT
@@ -131,48 +127,45 @@ export class AdmissionLimiter {
   }
 }
 
-/** With fewer at once each costs more: what a turn costs whatever is in it is shared by fewer. */
+/** Below this, too few requests share the fixed cost of an event-loop turn. */
 export const CONCURRENCY_MIN = 160
-/** Whoever is refused waits for a turn to be read, and most of another one to be answered. */
+/** Long turns also delay rejections: one turn to read the request, another to answer it. */
 const LAG_MS_HIGH = 16
 const LAG_MS_LOW = 8
-/** A process that stood still says nothing about its load. */
+/** A longer lag means that the process was paused, not that it is overloaded. */
 const LAG_MS_MAX = 100
 const SMOOTHING = 0.3
 const GROWTH_FACTOR = 1.25
 const SHRINK_FACTOR = 0.8
 
-/** What a guest takes of a turn, 1 or more. It must not change. */
+/** `weight` is the relative cost of a request. It is at least 1 and must not change. */
 interface Weighted {
   readonly weight: number
 }
 
 /**
- * Those who may be served and those behind them who wait for a place, in the order they came. How
- * many are served at once makes no difference to how many are served, but turns of the event loop
- * are as long as what is done in them: while turns are long, fewer are served at once. Pure.
+ * A FIFO queue that lowers the number of concurrently running requests while the event loop lags.
+ * That shortens the turns of the event loop without lowering the throughput.
  */
 export class RequestQueue<T extends Weighted> {
   readonly #serve: (request: T) => void
-  /** In the order they came. */
   readonly #waiting = new Set<T>()
   readonly #running = new Set<T>()
   #runningWeight = 0
   #concurrency = Number.POSITIVE_INFINITY
-  /** Smoothed: how late timers come is how long turns still take when they are due. */
+  /** The smoothed event-loop lag, measured as the delay of a timer. */
   #lagMs = 0
 
-  /** `serve` may end in `left` at once. */
+  /** `serve` may call `release` synchronously. */
   constructor(serve: (request: T) => void) {
     this.#serve = serve
   }
 
-  /** Who has no place yet. */
   get waiting(): number {
     return this.#waiting.size
   }
 
-  /** The weight of those who are served at once; the last of them may be above it. */
+  /** Requests start as long as the total weight of the running ones is below this value. */
   get concurrency(): number {
     return this.#concurrency
   }
@@ -183,13 +176,13 @@ export class RequestQueue<T extends Weighted> {
     else this.#start(request)
   }
 
-  /** `guest` needs no place any more, whether it had one or not. Who waits is served by `fill`. */
+  /** Removes a running or queued request. Only `startQueued` reuses the freed capacity. */
   release(request: T): void {
     if (this.#running.delete(request)) this.#runningWeight -= request.weight
     else this.#waiting.delete(request)
   }
 
-  /** Gives the places that are free. Returns whether anybody took one. */
+  /** Returns whether any request was started. */
   startQueued(): boolean {
     if (this.#waiting.size === 0 || this.#runningWeight >= this.#concurrency) return false
     for (const request of this.#waiting) {
@@ -200,12 +193,12 @@ export class RequestQueue<T extends Weighted> {
     return true
   }
 
-  /** Who waits, oldest first; each may leave meanwhile. */
+  /** Iterates oldest first. Requests may be released during the iteration. */
   queued(): Iterable<T> {
     return this.#waiting
   }
 
-  /** A timer came `lateMs` after it was due; at most `most` are inside. Call it at each tick. */
+  /** Adapts the concurrency to the event-loop lag. Call it at each tick. */
   tick(lagMs: number, admissionLimit: number): void {
     this.#lagMs += (Math.min(LAG_MS_MAX, Math.max(0, lagMs)) - this.#lagMs) * SMOOTHING
     if (this.#lagMs > LAG_MS_HIGH) {

@@ -7,9 +7,9 @@ import { UnusableData } from './data/identity.ts'
 import type { NodeDeps } from './ports.ts'
 
 /**
- * A disk can fail in the middle of anything: a record that was read back is another one, a file
- * cannot be replaced. Whatever a port calls runs behind this guard, so that such a fault ends the
- * node in order, and nothing of a node that failed runs again. Every other exception is ours.
+ * Wraps every callback into the node. A disk fault can be thrown from almost anywhere; the guard
+ * turns it into an orderly shutdown, so that it does not crash a program that embeds the node, and
+ * suppresses later callbacks. Any other exception is a bug and is rethrown.
  */
 export class FaultGuard {
   readonly #fail: (fault: Error) => void
@@ -34,7 +34,7 @@ export class FaultGuard {
     }
   }
 
-  /** All that calls a node, behind this guard; its transport's handlers are to be put there too. */
+  /** Wraps timers, disk and store. Transport handlers are wrapped separately by `handlers`. */
   ports(options: NodeDeps): NodeDeps {
     const { timers, disk, store } = options
     return {
@@ -53,8 +53,8 @@ export class FaultGuard {
   }
 
   /**
-   * For those who call from inside this process, who may live on: their calls end in time, and they
-   * hear that their locks are lost, also when the node has failed.
+   * These timers keep firing after a fault, so that calls of the embedding program still time out
+   * and its locks are reported as lost.
    */
   clientTimers(timers: Timers): Timers {
     return {
@@ -120,6 +120,6 @@ export class FaultGuard {
 
 const PERMANENT_FAULTS = [UnusableData, LogCorrupt, StoreNewer, StoreUnsupported]
 
-/** Whether a new start would find the same: the operator must act first. */
+/** Whether a restart would fail in the same way until the operator acts. */
 export const isPermanentFault = (fault: Error): boolean =>
   isDiskDamage(fault) || PERMANENT_FAULTS.some((type) => fault instanceof type)

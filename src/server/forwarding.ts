@@ -1,5 +1,4 @@
 import { probe } from '../platform/code-probe.ts'
-import { CODES } from '../protocol/errors.ts'
 import {
   isOlderVersion,
   RELAYS_SINCE,
@@ -20,30 +19,28 @@ import type { PeerId, Transport } from '../transport/transport.ts'
 import { AdmissionLimiter, BYTE_BOUNDS, REQUEST_BOUNDS } from './admission-control.ts'
 import { mayForward } from './local-client.ts'
 
-/** Requests that wait for others, such as those of watches, are bounded by their number alone. */
+/** The only limit on long polls such as watches, which bypass admission control. */
 const PENDING_MAX = 20_000
-/** A reply that is later than the deadline by so much was lost. */
+/** A reply counts as lost this long after the request's deadline. */
 const REPLY_GRACE_MS = 1_000
 const EXPIRY_CHECK_MS = 1_000
 const OVERLOAD_RETRY = { waitMs: 250 } as const
 const QUEUE_FULL_RETRY = { waitMs: 20 } as const
 
-/** What it needs of the node. */
 export interface ForwarderDeps {
   readonly transport: Pick<Transport, 'send' | 'fill'>
   now(): number
-  /** Of a node that is linked. */
+  /** Returns undefined if the node is not linked. */
   versionOf(node: NodeId): number | undefined
-  /** One that no request on the links of this node has had: see OncePerLink. */
+  /** Ids must be unique among all requests that this node sends; see DuplicateFilter. */
   newRequestId(): number
 }
 
-/** A request of a client on its way to another node. */
 export interface ForwardedRequest {
   readonly from: PeerId
   readonly node: NodeId
   readonly request: Request
-  /** Called once, unless the client gives the request up. */
+  /** Called at most once; not called if the client cancels or the reply is lost. */
   readonly respond: (answer: ReplyContent | Omit<Reply, 'id'>) => void
 }
 
@@ -53,19 +50,18 @@ interface PendingRequest extends ForwardedRequest {
 }
 
 /**
- * Sends requests of clients to nodes that these cannot reach, and the replies back. It decides
- * nothing and repeats nothing: which node, and whether again, is up to the client, as on a link of
- * its own. What comes from a node goes no further, so a request is sent on once at most.
+ * Forwards requests to nodes that a client cannot reach, and returns the replies. The client still
+ * chooses the target and handles retries. A request is forwarded at most once.
  */
 export class Forwarder {
   readonly #deps: ForwarderDeps
-  /** By the id that the request has on the link to its node. */
+  /** Keyed by the outgoing request id. */
   readonly #pending = new Map<number, PendingRequest>()
-  /** Of each client: the same ids, by those that its requests have on its own link. */
+  /** For each client, maps its request ids to the outgoing ids. */
   readonly #clients = new Map<PeerId, Map<number, number>>()
   readonly #requests: AdmissionLimiter
   readonly #bytes: AdmissionLimiter
-  /** Requests that were sent on since this node started. */
+  /** The number of requests forwarded since the node started. */
   sent = 0
   #expiryCheckAt = 0
   #isClosed = false
@@ -76,12 +72,11 @@ export class Forwarder {
     this.#bytes = new AdmissionLimiter(deps.now(), BYTE_BOUNDS)
   }
 
-  /** Requests without a reply. */
   get size(): number {
     return this.#pending.size
   }
 
-  /** The node stops: clients are to use another one. */
+  /** Rejects further requests, so that clients switch to another node. */
   close(): void {
     this.#isClosed = true
   }
@@ -90,8 +85,8 @@ export class Forwarder {
     const { node, request, respond } = forwarded
     const version = this.#isClosed ? undefined : this.#deps.versionOf(node)
     if (version === undefined) {
-      probe('node: is to send a request on to a node without a link')
-      respond(rejected('closed', 'this node has no link to the one that was asked'))
+      probe('node: has no link to forward a request on')
+      respond(rejected('closed', `cannot forward the request: no link to node ${node}`))
       return
     }
     const since = isOlderVersion(version) ? requestSince(request) : 1
@@ -101,7 +96,7 @@ export class Forwarder {
     }
     const isCounted = request.kind !== 'await-grant' && request.kind !== 'watch'
     if (!this.#admit(request, isCounted)) {
-      const message = `this node sends on too many requests. ${CODES.overloaded.advice}`
+      const message = 'the node is overloaded: too many forwarded requests in progress. Retry later'
       respond(rejected('overloaded', message, OVERLOAD_RETRY))
       return
     }
@@ -118,10 +113,13 @@ export class Forwarder {
       this.sent++
       return
     }
-    this.#complete(id, rejected('overloaded', 'the queue to the node is full', QUEUE_FULL_RETRY))
+    this.#complete(
+      id,
+      rejected('overloaded', `the send queue to node ${node} is full`, QUEUE_FULL_RETRY)
+    )
   }
 
-  /** A reply of `node`; false: it is not to a request that was sent on. */
+  /** Returns false if the reply does not belong to a forwarded request. */
   onReply(node: NodeId, head: readonly unknown[], body: Uint8Array): boolean {
     if (this.#pending.size === 0) return false
     const id = head[1] as number
@@ -131,19 +129,17 @@ export class Forwarder {
     return true
   }
 
-  /** The client no longer waits for its request `id`. */
   cancel(from: PeerId, id: number): void {
     const outgoing = this.#clients.get(from)?.get(id)
     if (outgoing !== undefined) this.#drop(outgoing)
   }
 
-  /** The link to a client or a node is down. */
   onLinkDown(peer: PeerId): void {
     for (const id of [...(this.#clients.get(peer)?.values() ?? [])]) this.#drop(id)
     for (const [id, { node, request }] of this.#pending) {
       if (node !== peer) continue
-      probe('node: a link ends with requests of clients on it')
-      const message = 'the link to the node that was asked is down'
+      probe('node: a link closes with forwarded requests in flight')
+      const message = `the link to node ${node} closed before the forwarded request was answered`
       this.#complete(id, request.kind === 'mutate' ? unknown(message) : rejected('closed', message))
     }
   }
@@ -192,25 +188,24 @@ export class Forwarder {
   }
 }
 
-/** Requests that were on their way when the refusal left come sooner than this. */
+/** A request that arrives sooner after a redirect may have been sent before it. */
 const RETRY_MS_MIN = 300
-/** A client that comes back later than this has another reason. */
+/** A request that arrives later than this is not treated as a retry. */
 const REDIRECT_TTL_MS = 10_000
-/** Then it is named the leader again: a direct way may have opened. */
+/** After this time the client is redirected again, in case it can now reach the leader. */
 const UNREACHABLE_TTL_MS = 60_000
 
-/** A client that was named the leader of a group. */
+/** A `not_leader` reply that pointed a client to a leader. */
 interface Redirect {
   readonly group: GroupId
   readonly at: number
   expiresAt: number
-  /** It came back: it cannot reach that node. */
   isUnreachable: boolean
 }
 
 /**
- * Finds clients that cannot reach the leader they were named. Clients of version 1 cannot say so:
- * they send the request to the same follower again.
+ * Detects clients that cannot reach the leader they were redirected to. Clients of version 1 cannot
+ * request forwarding; they just retry on the same follower.
  */
 export class RedirectTracker {
   readonly #clients = new Map<PeerId, Map<NodeId, Redirect>>()
@@ -219,7 +214,7 @@ export class RedirectTracker {
     this.#clients.delete(client)
   }
 
-  /** `client` is about to be named `leader` for `group`: whether that is of no use to it. */
+  /** Records a redirect to `leader`. Returns true if the request should be forwarded instead. */
   isUnreachable(client: PeerId, leader: NodeId, group: GroupId, now: number): boolean {
     let leaders = this.#clients.get(client)
     if (leaders === undefined) {

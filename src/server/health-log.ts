@@ -3,22 +3,20 @@ import type { Logger } from '../platform/logger.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { NodeServer } from './node.ts'
 
-/** Call `tick` so often. */
 export const HEALTH_CHECK_MS = 1_000
-/** A tick so much too late: nothing of this process ran meanwhile. */
+/** A tick that is this late means that the process was paused. */
 const PAUSE_MS = 500
-/** Half of what ends leaderships. */
+/** Half of `syncStallMs`, at which leaders step down. */
 const SLOW_SYNC_MS = 500
 const SLOW_FLUSH_MS = 2_000
-/** An election takes up to 2 s; what takes longer does not heal by itself. */
+/** Well above the 2 s that an election can take. */
 const LEADERLESS_MS = 5_000
-/** Lines of the logs of several nodes can hardly be put in order any more. */
+/** With more skew than this, the logs of different nodes are hard to correlate. */
 const CLOCK_SKEW_MS = 1_000
-/** Statuses come once a second, and the first ones as they can. */
+/** Ignores brief skew, which a delayed status message can cause. */
 const CLOCK_SKEW_DELAY_MS = 5_000
-/** Of 10,000: see SESSION_LIMITS. */
+/** 80% of the session limit of a partition. */
 const SESSIONS_WARNING = 8_000
-/** Named in a line; the others are only counted. */
 const LOGGED_GROUPS_MAX = 16
 
 interface HealthChecks {
@@ -31,10 +29,7 @@ interface HealthChecks {
   readonly sessions: HealthCheck
 }
 
-/**
- * Looks at a node once a second, and writes down what whoever runs it would want to know at three
- * in the morning. It only reads: nothing is done for it where things happen.
- */
+/** Polls the node's state once a second and logs changes and problems for the operator. */
 export class HealthLog {
   readonly #server: NodeServer
   readonly #logger: Logger
@@ -60,7 +55,7 @@ export class HealthLog {
     this.#lastTick = now
     const lateMs = now - previous - HEALTH_CHECK_MS
     if (lateMs > PAUSE_MS) {
-      this.#logger.log('warn', 'process was held up', { forMs: Math.round(lateMs) })
+      this.#logger.log('warn', 'process did not run for a while', { forMs: Math.round(lateMs) })
     }
     this.#checkMap()
     this.checkGroups(now)
@@ -75,11 +70,13 @@ export class HealthLog {
   #checkTime(): void {
     const { stepMs, correctionMs } = this.#server.time.takeAdjustments()
     if (stepMs !== 0) {
-      const effect = 'none on keys with a ttl: they go by elapsed time'
-      this.#logger.log('warn', 'clock was set', { byMs: stepMs, effect })
+      const effect = 'TTLs are not affected: they use elapsed time'
+      this.#logger.log('warn', 'system clock jumped', { byMs: stepMs, effect })
     }
     if (correctionMs !== 0) {
-      this.#logger.log('warn', 'time taken from the other nodes', { byMs: correctionMs })
+      this.#logger.log('warn', 'cluster time corrected to match the other nodes', {
+        byMs: correctionMs
+      })
     }
   }
 
@@ -87,10 +84,10 @@ export class HealthLog {
     const { map } = this.#server.membership
     if (map === undefined || map.epoch === this.#epoch) return
     this.#epoch = map.epoch
-    this.#logger.log('info', 'cluster map', { epoch: map.epoch, nodes: map.nodes.length })
+    this.#logger.log('info', 'cluster map updated', { epoch: map.epoch, nodes: map.nodes.length })
   }
 
-  /** Also when the node gets ready: its log then says first what it leads. */
+  /** Also called just before the node becomes ready, so that its leaderships are logged first. */
   checkGroups(now = this.#clock.monotonic()): void {
     const led = new Set<GroupId>()
     const leaderless: GroupId[] = []
@@ -105,9 +102,10 @@ export class HealthLog {
     const won = [...led].filter((group) => !this.#led.has(group))
     const lost = [...this.#led].filter((group) => !led.has(group))
     this.#led = led
-    if (won.length > 0) this.#logger.log('info', 'leads', { ...groupFields(won), leads: led.size })
+    if (won.length > 0)
+      this.#logger.log('info', 'became leader', { ...groupFields(won), leads: led.size })
     if (lost.length > 0) {
-      this.#logger.log('info', 'leads no more', { ...groupFields(lost), leads: led.size })
+      this.#logger.log('info', 'lost leadership', { ...groupFields(lost), leads: led.size })
     }
     const { leaderless: leaderCheck, sessions } = this.#checks
     leaderCheck.update(now, leaderless.length > 0, () => groupFields(leaderless))
@@ -146,7 +144,7 @@ export class HealthLog {
     const previous = this.#transfers
     if (sent + failed + received === previous.sent + previous.failed + previous.received) return
     this.#transfers = { sent, failed, received }
-    this.#logger.log('info', 'states transferred', {
+    this.#logger.log('info', 'snapshots transferred', {
       sent: sent - previous.sent,
       failed: failed - previous.failed,
       received: received - previous.received
@@ -158,13 +156,17 @@ function createChecks(logger: Logger): HealthChecks {
   const check = (warning: string, recovery: string, afterMs = 0): HealthCheck =>
     new HealthCheck(logger, { warning, recovery, afterMs })
   return {
-    leaderless: check('groups without a leader', 'all groups have a leader', LEADERLESS_MS),
-    sync: check('disk syncs slowly', 'disk syncs well again'),
-    flush: check('state is flushed slowly', 'state is flushed well again'),
-    diskSpace: check('disk is almost full', 'disk has room again'),
-    shedding: check('load is shed', 'load is shed no more'),
-    clock: check('clock is off', 'clock is right again', CLOCK_SKEW_DELAY_MS),
-    sessions: check('sessions are many', 'sessions are few again')
+    leaderless: check('partitions without a leader', 'all partitions have a leader', LEADERLESS_MS),
+    sync: check('disk syncs are slow', 'disk syncs are back to normal'),
+    flush: check('state flushes are slow', 'state flushes are back to normal'),
+    diskSpace: check('disk is almost full', 'disk has enough free space again'),
+    shedding: check('rejecting requests, node overloaded', 'accepting all requests again'),
+    clock: check(
+      'clock differs from the other nodes',
+      'clock matches the other nodes again',
+      CLOCK_SKEW_DELAY_MS
+    ),
+    sessions: check('partition is close to its session limit', 'session count is back to normal')
   }
 }
 
@@ -173,20 +175,19 @@ function groupFields(groups: readonly GroupId[]): Readonly<Record<string, unknow
   return { groups: sorted.slice(0, LOGGED_GROUPS_MAX), count: groups.length }
 }
 
-/** What is said of something that lasts: once when it begins, now and then, and when it ends. */
 export interface HealthCheckOptions {
   readonly warning: string
   readonly recovery: string
-  /** It must have held so long before it is told. Default 0. */
+  /** How long the check must fail before the warning is logged. Default 0. */
   readonly afterMs?: number
-  /** It must not have held for so long before its end is told. Default 3,000. */
+  /** How long the check must pass before the recovery is logged. Default 3,000. */
   readonly recoveryMs?: number
 }
 
 const RECOVERY_MS = 3_000
 const REMINDER_MS = 60_000
 
-/** Turns a state that is looked at again and again into few lines of the log. */
+/** Logs a warning when a check starts to fail, a reminder every minute, and the recovery. */
 export class HealthCheck {
   readonly #logger: Logger
   readonly #options: HealthCheckOptions

@@ -11,29 +11,28 @@ export type { NodeOptions }
 
 /** A node in the caller's process. */
 export interface Node<V = unknown> extends AsyncDisposable {
-  /** The client of `connect`, without a connection in between. Closing it stops the node. */
+  /** A client like that of `connect`, but in-process. Closing it stops the node. */
   readonly kv: KeyMesh<V>
-  /** Where its HTTP API listens; undefined: nowhere. */
+  /** The URL of the HTTP API; undefined if the API is off. */
   readonly http: URL | undefined
-  /** A multiaddr to reach it by. */
+  /** A multiaddr that clients and other nodes can use as a seed. */
   readonly p2p: string
-  /** Resolves when it serves; rejects if it ends before. */
+  /** Resolves when the node can serve requests; rejects if it stops or fails first. */
   readonly ready: Promise<void>
-  /** Hands over what it leads, finishes what is inside, closes. Idempotent. */
+  /** Transfers leadership, finishes requests in progress and closes the node. Idempotent. */
   stop(): Promise<void>
 }
 
 /**
- * Starts a node inside this process and resolves when it listens. Rejects with an Error of the name
- * InvalidOptions, whose message says what to mend, when the options cannot work. A node that cannot
- * go on closes itself and tells `options.onFatal`.
+ * Starts a node in this process and resolves once it listens. Invalid options reject with an Error
+ * named `InvalidOptions`. After a fatal error the node closes itself and calls `options.onFatal`.
  */
 export async function createNode<V = unknown>(
   options: NodeOptions & { readonly codec?: Codec<V> }
 ): Promise<Node<V>> {
   const { server, http, p2p, ready, stop } = await startNode(options)
   const { clock, timers, random } = server.localClient
-  // Its own: to close it concerns no caller over HTTP.
+  // Separate from the HTTP API's queues, so that closing `kv` does not affect them.
   const turns = new Turns()
   const stopNode = (): Promise<void> => {
     turns.locksOf(context).end(STOPPING, () => {})

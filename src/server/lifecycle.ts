@@ -5,11 +5,10 @@ import type { Transport } from '../transport/transport.ts'
 import { HEALTH_CHECK_MS, HealthLog } from './health-log.ts'
 import type { NodeServer } from './node.ts'
 
-/** What requests over HTTP may take to finish when the node stops, in ms. */
+/** How long a stopping node waits for HTTP requests in progress. */
 const HTTP_GRACE_MS = 3_000
 const READY_POLL_MS = 20
 
-/** What is open as long as a node runs. */
 export interface NodeResources {
   readonly store: StateStore
   readonly transport: Transport
@@ -24,12 +23,11 @@ export interface LifecycleOptions {
   readonly onFatal: (fault: Error, exitCode: 1 | 2) => void
 }
 
-/** From ready to stopped, or to the fault that ended it. */
+/** Reports when a node is ready, and releases its resources when it stops or fails. */
 export class Lifecycle {
   readonly ready: Promise<void>
   readonly #options: LifecycleOptions
   readonly #settleReady: { resolve(): void; reject(reason: Error): void }
-  /** Resolves once everybody was told of the fault. */
   readonly #faultReported = Promise.withResolvers<void>()
   #server: NodeServer | undefined
   #healthLog: HealthLog | undefined
@@ -43,12 +41,12 @@ export class Lifecycle {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     this.ready = promise
     this.#settleReady = { resolve, reject }
-    // Who does not wait for it hears of the fault by `onFatal`.
+    // Avoid an unhandled rejection: `onFatal` reports the fault as well.
     this.ready.catch(() => undefined)
     this.#pollReady()
   }
 
-  /** `machine` was started. */
+  /** `server` must already be started. */
   attach(server: NodeServer): void {
     this.#server = server
     const { logger, clock, timers } = this.#options
@@ -61,7 +59,7 @@ export class Lifecycle {
     checkHealth()
   }
 
-  /** Of one that fails, also in the middle of this: when all is let go, and that was told. */
+  /** If the node fails before or during the stop, this resolves after `onFatal` was called. */
   stop(): Promise<void> {
     this.#stopped ??= this.#stop()
     return this.#stopped
@@ -69,7 +67,7 @@ export class Lifecycle {
 
   fail(fault: Error, exitCode: 1 | 2): void {
     const { logger, onFatal } = this.#options
-    logger.log('fatal', 'node ended', { reason: fault.message })
+    logger.log('fatal', 'node terminated', { reason: fault.message })
     this.#hasFailed = true
     this.#settleReady.reject(fault)
     const report = (): void => {
@@ -77,23 +75,23 @@ export class Lifecycle {
       this.#faultReported.resolve()
     }
     this.abort().then(report, (error: unknown) => {
-      logger.log('error', 'not everything closed', { reason: String(error) })
+      logger.log('error', 'could not release all resources', { reason: String(error) })
       report()
     })
   }
 
-  /** The cluster does without this node: what is inside is finished, and then it says why. */
+  /** Stops gracefully, then reports `reason` through `onFatal`. */
   stopAfterRemoval(reason: Error): void {
     const { logger, onFatal } = this.#options
     this.#settleReady.reject(reason)
     void this.stop().then(() => {
       if (this.#hasFailed) return
-      logger.log('fatal', 'node ended', { reason: reason.message })
+      logger.log('fatal', 'node terminated', { reason: reason.message })
       onFatal(reason, 2)
     })
   }
 
-  /** Lets go of all that is open, without a word to the others: as a crash would. */
+  /** Releases all resources without transferring leadership; to peers this looks like a crash. */
   abort(): Promise<void> {
     this.#released ??= this.#release()
     return this.#released

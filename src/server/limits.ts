@@ -1,69 +1,57 @@
-/** Soft limits of a node: they may differ between nodes and starts. Times in ms, sizes in bytes. */
+/** Tuning parameters that may differ between nodes and restarts. NODE_LIMITS has the defaults. */
 export interface NodeLimits {
-  /** One Raft tick. Default 100. */
   readonly tickMs: number
-  /** Election timeouts are drawn from [n + 1, 2n] ticks. Default 10: 1.1 to 2 s. */
+  /** Election timeouts are drawn from [n + 1, 2n] ticks. */
   readonly electionTicks: number
-  /** Default 2. */
   readonly heartbeatTicks: number
-  /**
-   * A disk sync that takes longer ends this node's leaderships. Default 1,000: one election
-   * timeout.
-   */
+  /** The leaders on this node step down if a disk sync takes longer than this. */
   readonly syncStallMs: number
-  /** State is flushed at least so often. Default 1,000. */
+  /** The longest interval between flushes of changed state. */
   readonly flushMs: number
   /**
-   * ... or when so much has changed. Default 2 MiB: 12,000 keys of 100 B block the event loop for
-   * 14 to 36 ms, those of 8 MiB for 59 to 92 (250,000 and 330,000 keys a second).
+   * This amount of changes triggers a flush. With 100-byte values, flushing 2 MiB blocks the event
+   * loop for 14 to 36 ms, and 8 MiB for 59 to 92 ms.
    */
   readonly flushBytes: number
-  /** What waits in memory for the store: with more, writes are refused. Default 96 MiB. */
+  /** Writes are rejected while more than this waits to be flushed. */
   readonly unflushedBytesMax: number
-  /** Of transactions: see TransactionPatience. */
+  /** TransactionTimeouts describes these four. */
   readonly waitedForMsMax: number
   readonly partAgeMsMax: number
   readonly forgetMs: number
   readonly stepMsMax: number
-  /** Entries kept behind the durable state for followers that lag. Default 10,000. */
+  /** The number of flushed entries that each group keeps for lagging followers. */
   readonly logEntriesKept: number
-  /** Over this the log is dropped up to the durable state, whoever lags. Default 1 GiB. */
+  /** Above this log size, flushed entries are dropped even if a follower needs them. */
   readonly logBytesMax: number
-  /** Default 64 MiB. */
   readonly segmentBytes: number
-  /** Raft: see RaftOptions. */
+  /** RaftOptions describes these five. */
   readonly appendBytesMax: number
   readonly inflightAppendsMax: number
   readonly inflightBytesMax: number
   readonly uncommittedBytesMax: number
   readonly tailBytesMax: number
-  /** Snapshot bytes sent to one follower and not acknowledged. Default 256 KiB. */
+  /** The limit on unacknowledged snapshot bytes per follower. */
   readonly snapshotWindowBytes: number
-  /** A snapshot chunk takes entries until they are this much. Default 64 KiB. */
   readonly snapshotChunkBytes: number
-  /** Entries a snapshot reads from the store at once, about 1 MiB at most. Default 512. */
+  /** The number of entries that a snapshot reads from the store at a time. */
   readonly snapshotPageEntries: number
-  /**
-   * What a watch can go back to is kept in memory: the last changes of each group, so many of them
-   * and so much, and of all groups together. Default 65,536, 16 MiB and 64 MiB.
-   */
+  /** These three limit the in-memory change history for watches, per group and per node. */
   readonly historyChangesMax: number
   readonly historyBytesMax: number
   readonly nodeHistoryBytesMax: number
   /**
-   * With less than this beside the reserve the disk is low, and nothing is begun that takes room.
-   * Default 512 MiB: LevelDB may need 250 for a moment to bring its files in order.
+   * With less usable space the disk is `low` and the node rejects writes other than deletes. A
+   * LevelDB compaction can temporarily need 250 MiB.
    */
   readonly diskLowBytes: number
-  /**
-   * With less than this it is full: only votes, marks and the like are written. Default 128 MiB.
-   */
+  /** With less usable space the disk is `full`: only votes and other metadata are written. */
   readonly diskFullBytes: number
-  /** A file of this size gives its room back when others take the rest. Default 32 MiB. */
+  /** Preallocated space that the node releases when other programs fill the disk. */
   readonly diskReserveBytes: number
-  /** What a flush may take beside what it writes: see writeBufferBytes. Default 16 MiB. */
+  /** Extra space that a flush may need when LevelDB writes out its write buffer. */
   readonly flushOverheadBytes: number
-  /** LevelDB's: changes it gathers before it writes them out as a file. Default 16 MiB. */
+  /** The size of LevelDB's write buffer. */
   readonly writeBufferBytes: number
 }
 
@@ -102,12 +90,10 @@ export const NODE_LIMITS: NodeLimits = {
   writeBufferBytes: 16 * MIB
 }
 
-/**
- * LevelDB's files are 2 MiB, and it rewrites a dozen of them at once, however small the disk is.
- */
+/** A LevelDB compaction rewrites about a dozen 2 MiB files, however small the disk is. */
 const LOW_BYTES_MIN = 32 * MIB
 
-/** `limits` for a disk that holds `totalBytes`: below 8 GiB less is kept, and less is gathered. */
+/** Scales `limits` down for disks smaller than 8 GiB. */
 export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMITS): NodeLimits {
   const share = (divisor: number, max: number): number =>
     Math.min(max, Math.floor(totalBytes / divisor))
@@ -118,8 +104,8 @@ export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMI
   const logBytesMax = share(8, limits.logBytesMax)
   const writeBufferBytes = share(64, limits.writeBufferBytes)
   const flushOverheadBytes = Math.min(limits.flushOverheadBytes, writeBufferBytes)
-  // A follower holds twice as much, and to flush takes twice what is held: that must fit as long as
-  // the disk is not low, or nothing would ever be flushed again.
+  // A follower buffers up to twice this limit, and a flush needs twice the buffered size on disk.
+  // That must fit while the disk is not low, or flushes would stall forever.
   const unflushedBytesMax = Math.floor((diskLowBytes - flushOverheadBytes) / 5)
   return {
     ...limits,
@@ -136,14 +122,13 @@ export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMI
   }
 }
 
-/** Settings that a cluster begins with: see ClusterSettings. */
+/** The initial ClusterSettings of a new cluster. */
 export const MOVE_DEFAULTS = {
   replaceAfterMs: 5 * 60_000,
   movesMax: 8,
   moveBytesPerSecond: 32 * MIB
 } as const
 
-/** What a node does unless told otherwise. `partitions` is fixed when the cluster is formed. */
 export const NODE_DEFAULTS = {
   data: './keymesh-data',
   listen: ['/ip4/127.0.0.1/tcp/7101'],
@@ -154,11 +139,10 @@ export const NODE_DEFAULTS = {
   slowMs: 1_000
 } as const
 
-/** Of the last entries that groups keep in memory, for all together; an old one is in the log. */
+/** The memory for cached log entries, shared by all groups. */
 const TAILS_BYTES_MAX = 64 * MIB
 const TAIL_BYTES_MIN = 16 * 1024
 
-/** `limits` for each of so many groups. */
 export function limitsPerGroup(partitions: number, limits: NodeLimits): NodeLimits {
   const share = Math.max(TAIL_BYTES_MIN, Math.floor(TAILS_BYTES_MAX / partitions))
   return { ...limits, tailBytesMax: Math.min(limits.tailBytesMax, share) }

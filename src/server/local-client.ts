@@ -6,14 +6,14 @@ import { RequestRouter } from '../routing/driver.ts'
 import type { Link, PeerId, Transport, TransportHandlers } from '../transport/transport.ts'
 
 /**
- * Of the queue of a link: what waits there keeps consensus waiting, too. Ten times as much made
- * heartbeats come half a second late, and elections of it.
+ * Large requests are forwarded only while the link's queue is at most this full, because they delay
+ * Raft messages. At ten times this value, late heartbeats cause elections.
  */
 const FORWARD_FILL_MAX = 1 / 16
-/** Smaller frames are not what fills a queue. */
+/** Smaller frames are always forwarded. */
 const LARGE_BYTES = 16 * 1024
 
-/** Whether a request may join what waits for node `peer` without delaying consensus. */
+/** Whether a request can be queued for `peer` without delaying Raft messages. */
 export function mayForward(
   transport: Pick<Transport, 'fill'>,
   peer: PeerId,
@@ -25,8 +25,8 @@ export function mayForward(
 }
 
 /**
- * The transport of the client that lives in a node (its gateway): frames to the node itself go
- * through its own door, frames to others over the node's links. It dials nobody: the mesh does.
+ * The transport of the node's local client. Frames for this node go to its request handler, and
+ * other frames use the node's existing links.
  */
 export class LocalTransport implements Transport {
   readonly self: PeerId
@@ -55,7 +55,6 @@ export class LocalTransport implements Transport {
 
   dial(): void {}
 
-  /** False, too, when more waits for `peer` than leaves room for what nodes tell each other. */
   send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
     if (peer !== this.self) {
       return mayForward(this.#outer, peer, parts) && this.#outer.send(peer, parts)
@@ -76,7 +75,6 @@ export class LocalTransport implements Transport {
     this.#timers.soon(done)
   }
 
-  /** The node itself is a peer from the start. */
   selfUp(hello: Hello): void {
     const own = {
       peer: this.self,
@@ -99,7 +97,6 @@ export class LocalTransport implements Transport {
     this.#handlers?.frame(peer, frame, 'main')
   }
 
-  /** The door's answer to a frame that came from inside. */
   reply(parts: readonly Uint8Array[]): void {
     this.#fromSelf.push(concatBytes(parts))
     this.#schedule()
@@ -121,12 +118,12 @@ export class LocalTransport implements Transport {
 }
 
 /**
- * Calls of HTTP requests, and of the node itself, without an answer. Those of `createNode().kv`
- * queue, as those of any client do.
+ * The limit on calls in flight for the HTTP API and the node itself. Calls of `createNode().kv` are
+ * queued instead, as in any client.
  */
 const CALLS_MAX = 10_000
 
-/** Calls of the node itself: once it is over, nothing of it hears what becomes of them. */
+/** Returns a `call` function whose callbacks are suppressed once the node is closed. */
 export function callsUntilClosed(
   isClosed: () => boolean,
   localClient: () => RequestRouter
@@ -137,7 +134,6 @@ export function callsUntilClosed(
     })
 }
 
-/** The client that lives in a node, over `inside`. */
 export function openLocalClient(
   transport: LocalTransport,
   platform: { readonly clock: Clock; readonly timers: Timers; readonly random: Random }

@@ -6,7 +6,7 @@ import type { Message } from '../raft/types.ts'
 import type { Outbox } from '../replication/replica-host.ts'
 import type { Transport } from '../transport/transport.ts'
 
-/** Messages that fit a frame. */
+/** Messages that fit into one frame. */
 interface Batch {
   readonly messages: readonly GroupMessage[]
   readonly bodyBytes: number
@@ -16,26 +16,23 @@ interface PeerBuffer {
   messages: GroupMessage[]
   bodyBytes: number
   headBytes: number
-  /** Appends for which the link has no room yet, in their order. */
+  /** Appends held back because the link is congested, oldest first. */
   readonly deferred: Batch[]
   deferredBytes: number
 }
 
-/**
- * A frame leaves when it holds so much; its limits (protocol/limits.ts) leave room for one more
- * message.
- */
+/** A frame is sent at this size. The limits in protocol/limits.ts allow for one more message. */
 const BODY_FILL_BYTES = 2 * 1024 * 1024
 const HEAD_FILL_BYTES = 96 * 1024
-/** Appends wait while more of the queue of a link is taken: the rest is for what cannot wait. */
+/** Appends are deferred while the link's queue is fuller than this. */
 const APPENDS_FILL_MAX = 1 / 8
-/** What all groups send ahead of acknowledgements to a follower on a good link, and to spare. */
+/** More than all groups normally have in flight to one peer. */
 const DEFERRED_BYTES_MAX = 32 * 1024 * 1024
 
 /**
- * Gathers what replicas say in one turn into one frame per peer, heartbeats of all groups included.
- * On a link that is behind, appends wait here, so that heartbeats and votes neither find its queue
- * full nor come late. What a full or absent link does not take is dropped: Raft asks again.
+ * Combines the Raft messages of all groups into one frame per peer and event-loop turn. On a
+ * congested link, appends are deferred so that heartbeats and votes get through in time. Messages
+ * that cannot be sent are dropped; Raft retransmits them.
  */
 export class MessageBatcher implements Outbox {
   readonly #transport: Transport
@@ -91,7 +88,6 @@ export class MessageBatcher implements Outbox {
     buffer.deferredBytes += bodyBytes
   }
 
-  /** Sends what waits, as far as there is room. */
   #sendDeferred(node: NodeId, buffer: PeerBuffer): void {
     const { deferred } = buffer
     let sent = 0

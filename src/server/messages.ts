@@ -61,20 +61,21 @@ import {
 import { UnusableData } from './data/identity.ts'
 import { RedirectTracker } from './forwarding.ts'
 import type { NodeServer } from './node.ts'
+import { NODES_ONLY } from './request-handler.ts'
 
-/** Statuses come every second: a link on which nothing came for so long leads nowhere any more. */
+/** Nodes send a status every second, so a link that is silent for this long is dead. */
 const SILENCE_MS_MAX = 5_000
 
-/** Long enough for a reason to be read; it is looked at once a second. */
+/** A refused link stays open at least this long, so that the peer can read the reason. */
 const REFUSAL_LINGER_MS = 500
 
-/** What fits a frame's head with room to spare. */
+/** Stays well below the size limit of a frame head. */
 const DIGESTS_PER_FRAME = 1_000
 
-/** Whose requests they are that node `peer` sends on. */
+/** The sender id for client requests that node `peer` forwards. */
 const clientsOf = (peer: NodeId): PeerId => `${peer}/clients`
 
-/** Sorts what links bring to the parts it is for, and says of this node what others must know. */
+/** Decodes incoming frames and dispatches them; sends this node's status and map to its peers. */
 export class MessageHandler {
   readonly #node: NodeServer
   readonly #transport: Transport
@@ -83,9 +84,9 @@ export class MessageHandler {
   readonly #duplicates = new DuplicateFilter()
   readonly #redirects = new RedirectTracker()
   readonly #lastReceivedAt = new Map<PeerId, number>()
-  /** Peers that know that we will not have their links, which still stand; since when. */
+  /** Refused peers whose links are still open. */
   readonly #refusedPeers = new Map<PeerId, { readonly at: number; readonly clusterId: ClusterId }>()
-  /** Who went by an older map than this node when it last told. */
+  /** Peers whose last status had an older map epoch than ours. */
   readonly #stalePeers = new Set<PeerId>()
 
   constructor(node: NodeServer, transport: Transport, bootNonce: number) {
@@ -113,10 +114,7 @@ export class MessageHandler {
     }
   }
 
-  /**
-   * `theirs` is the hello that this one answers. Clients talk only to nodes of a version next to
-   * their own: a node has that of each client.
-   */
+  /** Clients accept only nodes of an adjacent version, so older clients get their own version. */
   hello(location: NodeLocation, peerHello: Uint8Array | undefined): Uint8Array {
     const own = this.ownHello(location)
     const peer = peerHello === undefined ? undefined : readHello(peerHello)
@@ -141,9 +139,8 @@ export class MessageHandler {
   }
 
   /**
-   * Tells a peer why we will not have its link. That of a node ends a little later: what it says
-   * meanwhile would meet a closed one, and the reset could overtake the reason. A client takes no
-   * reason, and asks elsewhere as soon as the link is gone.
+   * Sends the reason for refusing a link. A node's link is closed later, because a connection reset
+   * could overtake the reason. A client ignores the reason, so its link is closed at once.
    */
   refuse({ peer, role }: Link, { reason, bootNonce, clusterId }: LinkRefusal): void {
     this.#node.linkLog.onPeerRefused(peer, reason)
@@ -165,8 +162,7 @@ export class MessageHandler {
     this.#redirects.onLinkDown(peer)
     this.#node.linkLog.onLinkDown(peer, reason, wasLinked)
     if (!wasLinked) return
-    // Of nodes alone: clients come and go all the time, also those of a cluster that was here
-    // before.
+    // Only node links count: reconnecting clients must not keep resetting the formation.
     formation.onLinkChange(peer)
     this.#lastReceivedAt.delete(peer)
     this.#stalePeers.delete(peer)
@@ -185,7 +181,7 @@ export class MessageHandler {
     this.#node.peerLinks.onDialAnswered(address, peer, this.#node.host.clock.monotonic())
   }
 
-  /** Hostile or garbled input ends the link it came by, never the process. */
+  /** Malformed input closes the link; it must never crash the process. */
   onFrame(peer: PeerId, bytes: Uint8Array, channel: Channel): void {
     const refusal = this.#refusedPeers.get(peer)
     try {
@@ -195,7 +191,8 @@ export class MessageHandler {
       else if (frame.kind === FRAME.request) this.#onRequest(peer, frame)
       else if (frame.kind === FRAME.cancel) this.#onCancel(peer, frame)
       else if (frame.kind === FRAME.relay) this.#onRelay(peer, frame)
-      else if (this.#node.peerLinks.link(peer) === undefined) throw new Malformed('not for clients')
+      else if (this.#node.peerLinks.link(peer) === undefined)
+        throw new Malformed(`clients may not send frames of kind ${frame.kind}`)
       else {
         this.#lastReceivedAt.set(peer, this.#node.host.clock.monotonic())
         this.#onNodeFrame(peer, frame, bytes, channel)
@@ -206,7 +203,7 @@ export class MessageHandler {
     }
   }
 
-  /** Two nodes of different clusters refuse each other: all that counts is why the other does. */
+  /** Nodes of different clusters refuse each other; only the peer's own refusal is processed. */
   #onRefusedPeerFrame(clusterId: ClusterId, { kind, head }: Frame): void {
     if (kind !== FRAME.refused) return
     const { reason, nonce } = decodeRefused(head)
@@ -214,7 +211,6 @@ export class MessageHandler {
     this.#node.maps.failIfDuplicateOf(clusterId)
   }
 
-  /** A request, or the end of one, from the gateway of this very node. */
   onLocalFrame(bytes: Uint8Array): void {
     const { requestHandler, localTransport } = this.#node
     const frame = decodeFrame(bytes)
@@ -226,10 +222,10 @@ export class MessageHandler {
     })
   }
 
-  /** Tells all nodes how we are, and gives up links to those that have long said nothing. */
+  /** Also closes refused and silent links. */
   broadcastStatus(): void {
     const now = this.#node.host.clock.monotonic()
-    // After a pause of our own, what they said meanwhile still waits to be read.
+    // This process was paused, so the peers' frames may still be waiting in the sockets.
     if (now - this.#statusSentAt > SILENCE_MS_MAX / 2) {
       probe('node: wakes from a long pause')
       for (const peer of this.#lastReceivedAt.keys()) this.#lastReceivedAt.set(peer, now)
@@ -242,7 +238,7 @@ export class MessageHandler {
     const silentSince = now - SILENCE_MS_MAX
     for (const { peer } of this.#node.peerLinks.links()) {
       if ((this.#lastReceivedAt.get(peer) ?? 0) < silentSince) {
-        probe('node: closes a link that leads nowhere')
+        probe('node: closes a silent link')
         this.#transport.close(peer, 'silent')
       } else this.#sendStatus(peer)
     }
@@ -255,7 +251,6 @@ export class MessageHandler {
     }
   }
 
-  /** To everybody linked: the map changed. */
   broadcastMap(): void {
     const { peerLinks, membership } = this.#node
     const push = this.#mapPush()
@@ -269,11 +264,11 @@ export class MessageHandler {
     const request = decodeRequest(head, body)
     if (isOlderVersion(this.#node.versions.own)) this.#requireVersion(requestSince(request))
     if (!this.#duplicates.admit(peer, request.id)) {
-      probe('node: a request comes twice by one link')
+      probe('node: drops a duplicate request')
       return
     }
     if (!this.#isAuthorized(peer, request)) {
-      const refusal = rejected('forbidden', 'only nodes may ask for that')
+      const refusal = rejected('forbidden', NODES_ONLY)
       this.#transport.send(peer, this.#encodeReply(peer, request, refusal))
       return
     }
@@ -289,7 +284,7 @@ export class MessageHandler {
     } else this.#transport.send(peer, this.#encodeReply(peer, request, answer))
   }
 
-  /** Whether `peer` is a client that cannot reach the leader, and cannot say so. */
+  /** Whether `peer` is a version 1 client that cannot reach the leader. */
   #isLeaderUnreachable(peer: PeerId, { group }: Request, { leader }: ReplyContent): boolean {
     const { peerLinks, host, versions } = this.#node
     if ((versions.of(peer) ?? RELAYS_SINCE) >= RELAYS_SINCE) return false
@@ -297,7 +292,7 @@ export class MessageHandler {
     return this.#redirects.isUnreachable(peer, leader, group, host.clock.monotonic())
   }
 
-  /** A request that is for another node; from a node, one of its clients that is for this one. */
+  /** Handles a client's request to forward, or a request that another node has forwarded here. */
   #onRelay(peer: PeerId, { head, body }: Frame): void {
     const { node, request } = decodeRelay(head, body)
     if (!this.#duplicates.admit(peer, request.id)) return
@@ -306,12 +301,11 @@ export class MessageHandler {
     const respond = (answer: ReplyContent): void => {
       this.#transport.send(peer, this.#encodeReply(peer, request, answer))
     }
-    if (!this.#isAuthorized(from, request))
-      respond(rejected('forbidden', 'only nodes may ask for that'))
+    if (!this.#isAuthorized(from, request)) respond(rejected('forbidden', NODES_ONLY))
     else if (node === this.#transport.self) this.#node.requestHandler.handle(from, request, respond)
-    else if (isFromNode) respond(rejected('closed', 'a request is sent on once'))
+    else if (isFromNode) respond(rejected('closed', 'a request can be forwarded only once'))
     else if (request.kind === 'mutate' && isNodeOnlyType(operationTypeOf(request.body))) {
-      respond(rejected('invalid_argument', 'only nodes ask for that'))
+      respond(rejected('invalid_argument', NODES_ONLY))
     } else this.#forward(peer, node, request)
   }
 
@@ -322,10 +316,11 @@ export class MessageHandler {
     this.#node.forwarder.send({ from, node, request, respond })
   }
 
-  /** One that simulates an older program refuses what that cannot read. */
+  /** Lets a node that tests limit to an older version reject newer formats. */
   #requireVersion(since: number): void {
     const { own } = this.#node.versions
-    if (since > own) throw new Malformed(`a format of version ${since}, and this is ${own}`)
+    if (since > own)
+      throw new Malformed(`the format needs version ${since}; this node runs version ${own}`)
   }
 
   #onCancel(peer: PeerId, { head, body }: Frame): void {
@@ -336,7 +331,7 @@ export class MessageHandler {
     forwarder.cancel(peer, id)
   }
 
-  /** Who is let in may steer the cluster; all else the system group hears from nodes alone. */
+  /** Clients may send operator changes to the system group; only nodes may send other writes. */
   #isAuthorized(peer: PeerId, { kind, group, body }: Request): boolean {
     if (kind !== 'mutate' || group !== SYSTEM_GROUP) return true
     const { operation } = decodeCommand(body)
@@ -346,7 +341,7 @@ export class MessageHandler {
     return operation.type === 'register-node' && decodeNodeRecord(operation.node).id === peer
   }
 
-  /** In formats that `peer` can read. `answer` has an epoch if it is the reply of another node. */
+  /** Encodes for the version of `peer`. A forwarded reply keeps its original epoch. */
   #encodeReply(
     peer: PeerId,
     { id, kind }: Request,
@@ -414,7 +409,7 @@ export class MessageHandler {
     }
   }
 
-  /** Answers to questions of an earlier life of this node are passed over. */
+  /** Ignores replies addressed to an earlier incarnation of this node. */
   #onReadFrame(peer: PeerId, kind: number, head: Frame['head']): void {
     const { host, staleness } = this.#node.services
     if (kind === FRAME.staleness) staleness.onQuery(peer, decodeStalenessQuery(head))
@@ -428,17 +423,17 @@ export class MessageHandler {
   }
 
   /**
-   * On a disk that went back in time this node has forgotten votes and entries that it promised:
-   * one member that knows is enough, for others may not, and would count it.
+   * A single `stale_disk` refusal is fatal: this node has lost votes and entries, and members that
+   * have not noticed would still count it towards a quorum.
    */
   #onRefused(peer: PeerId, { reason, nonce }: ReturnType<typeof decodeRefused>): void {
     this.#node.linkLog.onRefusedBy(peer, reason)
     if (nonce === this.#bootNonce && reason === 'removed') this.#node.maps.onRemoved()
     if (reason !== 'stale_disk' || nonce !== this.#bootNonce) return
     throw new UnusableData(
-      `node ${peer} refuses this node: its data directory is an older copy, or a copy of it runs ` +
-        'elsewhere. Use the latest one, or remove the node from the cluster and start it with an ' +
-        'empty data directory: it rejoins as a new node'
+      `node ${peer} refuses this node because its data directory is an older copy, or a copy ` +
+        'of it runs elsewhere. Use the latest copy, or remove the node from the cluster and ' +
+        'start it with an empty data directory to rejoin as a new node'
     )
   }
 
@@ -467,10 +462,7 @@ export class MessageHandler {
     this.#resendMapIfStale(peer, epoch)
   }
 
-  /**
-   * A peer that missed a push goes by an older map until somebody notices. One that is behind once
-   * may be about to hear of the newest.
-   */
+  /** Waits for a second outdated status, because the first may have crossed a map broadcast. */
   #resendMapIfStale(peer: PeerId, epoch: number): void {
     const hello = this.#node.membership.hello(peer)
     if (epoch >= this.#epoch) this.#stalePeers.delete(peer)
@@ -478,7 +470,6 @@ export class MessageHandler {
     else if (hello !== undefined) this.#sendMap(peer, hello)
   }
 
-  /** Of the map that this node goes by. */
   get #epoch(): number {
     return this.#node.membership.map?.epoch ?? 0
   }
@@ -501,7 +492,7 @@ export class MessageHandler {
     this.#transport.send(peer, encodeStatus(status))
   }
 
-  /** A first member that has not heard of its cluster yet begins with the founding map. */
+  /** An initial member that has not joined yet gets the bootstrap map first. */
   #sendMap(peer: PeerId, hello: Hello, push = this.#mapPush()): void {
     if (push === undefined) return
     const bootstrapMap = hello.clusterId === '' ? this.#node.maps.bootstrapMap : undefined
@@ -512,7 +503,7 @@ export class MessageHandler {
     this.#transport.send(peer, push)
   }
 
-  /** Undefined: this node has no say about the cluster. */
+  /** Returns undefined unless this node is a member. */
   #mapPush(): readonly Uint8Array[] | undefined {
     const view = this.#node.view()
     if (view === undefined || !this.#node.membership.isMember) return undefined
@@ -520,22 +511,22 @@ export class MessageHandler {
   }
 }
 
-/** Throws Malformed: a replica that has committed what it cannot read must stop. */
+/** Rejects unreadable entries on receipt; once committed, they would stop the replica. */
 function checkEntries({ entries }: { readonly entries: readonly Entry[] }, version: number): void {
   for (const { kind, data } of entries) if (kind === 'command') checkEntry(data, version)
 }
 
-/** How far apart requests of one link may overtake each other. */
+/** The maximum distance by which request ids on one link may be reordered. */
 const WINDOW = 1_024
 
 /**
- * Lets each request of a link in once. A copy that was refused must not run from its repetition:
- * the refusal would then be a lie. Links of libp2p repeat nothing; nothing here relies on that.
+ * Drops duplicate requests on a link. Otherwise a duplicate could run after the original was
+ * reported as rejected. libp2p never duplicates frames, but safety does not depend on that.
  */
 export class DuplicateFilter {
   readonly #seen = new Map<PeerId, Float64Array>()
 
-  /** A new link: its sender numbers its requests from anywhere, upwards. */
+  /** Request ids on a link increase from an arbitrary start. */
   open(peer: PeerId): void {
     this.#seen.set(peer, new Float64Array(WINDOW).fill(-1))
   }
@@ -544,7 +535,7 @@ export class DuplicateFilter {
     this.#seen.delete(peer)
   }
 
-  /** False: request `id` came before, or so long ago that nobody can tell. */
+  /** Returns false if `id` is a duplicate or too old to check. */
   admit(peer: PeerId, id: number): boolean {
     const seen = this.#seen.get(peer)
     const at = id % WINDOW
@@ -554,7 +545,7 @@ export class DuplicateFilter {
   }
 }
 
-/** `map` with what `machine` knows of the present. */
+/** Combines `map` with the current leaders, node health and moves. */
 export function clusterViewOf(server: NodeServer, map: ClusterMap): ClusterView {
   const { leaders, host, diskMonitor, moveTracker } = server
   const nodes = map.nodes.map(({ id }) => id)
@@ -572,7 +563,7 @@ export function clusterViewOf(server: NodeServer, map: ClusterMap): ClusterView 
   }
 }
 
-/** An encoded Prospect for `reader`. Requires: the system group is led here. */
+/** This node must lead the system group. */
 export function encodedPlacementStatus(server: NodeServer, reader: PeerId): Uint8Array {
   const map = server.host.get(SYSTEM_GROUP)?.state.clusterMap()
   assert(map !== undefined, 'the system group has no cluster map')

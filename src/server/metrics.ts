@@ -6,13 +6,12 @@ import { readinessProblems } from './node.ts'
 import { GROUP_METRICS, type MetricsSource } from './replica-metrics.ts'
 import type { RequestLog } from './request-log.ts'
 
-/** Of the cluster and its moves. */
 export const CLUSTER_METRICS: readonly Metric<MetricsSource>[] = [
   labelled(
     'gauge',
     {
       name: 'keymesh_nodes',
-      help: 'Nodes of the cluster by their state in the map this node goes by.',
+      help: "Number of nodes in this node's cluster map, by state.",
       labels: ['state']
     },
     ({ server }) => {
@@ -25,7 +24,9 @@ export const CLUSTER_METRICS: readonly Metric<MetricsSource>[] = [
     'gauge',
     {
       name: 'keymesh_moves',
-      help: 'Groups that get other replicas: led here, or waiting if the system group is led here.',
+      help:
+        'Partition moves: running (counted by their leaders) or waiting (counted by the leader ' +
+        'of the system group).',
       labels: ['state']
     },
     ({ server }) => {
@@ -38,26 +39,26 @@ export const CLUSTER_METRICS: readonly Metric<MetricsSource>[] = [
   )
 ]
 
-/** Of locks, at their leaders: added up over all nodes, each lock counts once. */
+/** Only leaders report locks, so the sum over all nodes counts each lock once. */
 export const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   gauge(
     'keymesh_lock_holders',
-    'Held locks of groups led here; a lock counts once for each who shares it.',
+    'Lock holders in partitions that this node leads; a shared lock counts once per holder.',
     ({ groups }) => groups.locks.holders
   ),
   gauge(
     'keymesh_lock_waiters',
-    'Places in the queues of locks of groups led here.',
+    'Queued lock waiters in partitions that this node leads.',
     ({ groups }) => groups.locks.waiters
   ),
   gauge(
     'keymesh_group_lock_places_max',
-    'Holders and waiters of the group led here that has the most; the bound is 20,000.',
+    'Most lock holders and waiters in any partition that this node leads; the limit is 20,000.',
     ({ groups }) => groups.locks.entriesMax
   ),
   gauge(
     'keymesh_lock_waiting',
-    'Requests at leaders on this node that wait for a grant.',
+    'Requests on this node that are waiting for a lock to be granted.',
     ({ groups }) => groups.locks.waiting
   ),
   counter(
@@ -67,85 +68,84 @@ export const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   counter(
     'keymesh_lock_expirations_total',
-    'Places at locks, held or waited for, that leaders on this node saw expire.',
+    'Lock holders and waiters that expired in partitions that this node leads.',
     ({ server }) => server.host.counts.lockExpirations
   )
 ]
 
-/** Of the log and the state on the disk of a node. */
 export const STORAGE_METRICS: readonly Metric<MetricsSource>[] = [
-  gauge('keymesh_disk_usable_bytes', 'What is free on the disk beside the reserve.', ({ server }) =>
+  gauge('keymesh_disk_usable_bytes', 'Free disk space, excluding the reserve.', ({ server }) =>
     Math.max(0, server.diskMonitor.usableBytes)
   ),
   gauge(
     'keymesh_disk_level',
-    'How the disk is: 0 there is room, 1 low (no writes but deletes are taken), 2 full.',
+    'Disk space level: 0 ok, 1 low (writes other than deletes are rejected), 2 full.',
     ({ server }) => DISK_LEVELS.indexOf(server.diskMonitor.level)
   ),
   gauge(
     'keymesh_disk_reserve_bytes',
-    'What the node holds of the disk for bad times.',
+    'Preallocated space that the node can release when the disk fills up.',
     ({ server }) => server.diskMonitor.reserve.reservedBytes
   ),
   gauge(
     'keymesh_log_bytes',
-    'Bytes of the log on the disk.',
+    'Size of the Raft log on disk.',
     ({ server }) => server.services.log.bytes
   ),
   gauge(
     'keymesh_log_segments',
-    'Files of the log.',
+    'Number of segment files of the Raft log.',
     ({ server }) => server.services.log.segmentCount
   ),
   counter(
     'keymesh_log_written_bytes_total',
-    'Bytes written to the log.',
+    'Bytes written to the Raft log.',
     ({ server }) => server.services.log.bytesWritten
   ),
   counter(
     'keymesh_log_moved_bytes_total',
-    'Bytes of the log written once more, so that its oldest file could go.',
+    'Bytes of the Raft log that were rewritten so that an old segment could be deleted.',
     ({ server }) => server.services.flusher.truncator.movedBytes
   ),
   timing(
     'keymesh_log_sync_duration_seconds',
-    'What the disk took to make the log durable, once for each batch.',
+    'Duration of each disk sync of the Raft log.',
     ({ disk }) => disk.sync
   ),
   gauge(
     'keymesh_overlay_bytes',
-    'About what the changes hold in memory that are not in the state on the disk yet.',
+    'Approximate size of the unflushed changes in the write-back cache.',
     ({ server }) => server.services.flusher.unflushedBytes
   ),
   timing(
     'keymesh_flush_duration_seconds',
-    'From gathering the changes to their being durable in the state.',
+    'Duration of each flush of the write-back cache to the state store.',
     ({ server }) => server.services.flusher.latency
   ),
   counter(
     'keymesh_flushed_bytes_total',
-    'About what the changes held in memory that were flushed.',
+    'Approximate bytes flushed from the write-back cache.',
     ({ server }) => server.services.flusher.bytes
   )
 ]
 
-/** Of transactions over several groups; one that has all its keys in one group is a mutation. */
+/** These cover two-phase commits only; a single-partition transaction is a plain write. */
 export const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   counter(
     'keymesh_transactions_started_total',
-    'Transactions that this node began to coordinate.',
+    'Multi-partition transactions that this node started to coordinate.',
     ({ server }) => server.transactions.coordinator.counts.started
   ),
   counter(
     'keymesh_transactions_committed_total',
-    'Of these, and of those taken over, how many were committed.',
+    'Multi-partition transactions that this node committed as coordinator.',
     ({ server }) => server.transactions.coordinator.counts.committed
   ),
   labelled(
     'counter',
     {
       name: 'keymesh_transactions_aborted_total',
-      help: 'How many were aborted, and why.',
+      help: 'Multi-partition transactions that this node aborted as coordinator, by reason.',
       labels: ['reason']
     },
     ({ server }) =>
@@ -156,24 +156,24 @@ export const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   counter(
     'keymesh_transactions_recovered_total',
-    'Records that an earlier leader left and this node took over.',
+    'Unfinished transactions that this node took over from a previous leader.',
     ({ server }) => server.transactions.coordinator.counts.recovered
   ),
   counter(
     'keymesh_transactions_pushed_total',
-    'Transactions of other coordinators that were waited for too long here, and ended.',
+    'Stalled transactions of other coordinators that this node forced to a decision.',
     ({ server }) => server.transactions.resolver.pushed
   ),
   gauge(
     'keymesh_transactions_running',
-    'Transactions that this node coordinates now.',
+    'Transactions that this node is coordinating.',
     ({ server }) => server.transactions.coordinator.running
   ),
   labelled(
     'timing',
     {
       name: 'keymesh_transaction_duration_seconds',
-      help: 'Of coordinated ones, by phase: to the last vote, from there to the decision, and on.',
+      help: 'Duration of the prepare, decide and resolve phases of coordinated transactions.',
       labels: ['phase']
     },
     ({ server }) => {
@@ -187,63 +187,62 @@ export const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_transaction_records',
-    'Records of transactions in replicas on this node.',
+    'Transaction records in the replicas on this node.',
     ({ groups }) => groups.transactions.records
   ),
   gauge(
     'keymesh_transaction_intents',
-    'Keys in replicas on this node that an undecided transaction will change.',
+    'Keys on this node with a pending write of an undecided transaction.',
     ({ groups }) => groups.transactions.intents
   ),
   gauge(
     'keymesh_transaction_read_locks',
-    'Keys in replicas on this node that an undecided transaction relies on.',
+    'Keys on this node that an undecided transaction has locked for reading.',
     ({ groups }) => groups.transactions.readLocks
   ),
   gauge(
     'keymesh_transaction_waiting',
-    'Requests at leaders on this node that wait for a transaction.',
+    'Requests on this node that are blocked by an undecided transaction.',
     ({ groups }) => groups.transactions.waiting
   ),
   gauge(
     'keymesh_transaction_oldest_age_seconds',
-    'Age of the oldest part or record of a transaction in replicas on this node.',
+    'Age of the oldest prepared transaction or transaction record on this node.',
     ({ groups }) => groups.transactions.oldestMs / 1_000
   )
 ]
 
-/** Of watches, as the replicas of this node see them. */
 export const WATCH_METRICS: readonly Metric<MetricsSource>[] = [
   counter(
     'keymesh_watch_changes_told_total',
-    'Changes told to watches, once for each watch.',
+    'Changes sent to watches, counted once per watch.',
     ({ server }) => server.host.watches.counts.delivered
   ),
   counter(
     'keymesh_watch_compacted_total',
-    'Times a watch asked for changes of a group that are no longer remembered here.',
+    'Times a watch requested changes that were no longer in the history.',
     ({ server }) => server.host.watches.counts.compacted
   ),
   gauge(
     'keymesh_watch_waiting',
-    'Questions of watches that wait for something to happen; the bound is 10,000.',
+    'Watch requests that are waiting for a change; the limit is 10,000.',
     ({ server }) => server.host.watches.waiting
   ),
   gauge(
     'keymesh_watch_history_changes',
-    'Changes that replicas on this node remember.',
+    'Changes in the watch history of this node.',
     ({ server }) => server.host.watches.historySize.changes
   ),
   gauge(
     'keymesh_watch_history_bytes',
-    'What they take; the bound is 64 MiB.',
+    'Size of the watch history of this node; the limit is 64 MiB.',
     ({ server }) => server.host.watches.historySize.bytes
   )
 ]
 
 const MS_PER_SECOND = 1_000
 const CALLERS: readonly Caller[] = ['client', 'peer', 'self']
-/** Clients come and go under ever new names. */
+/** All clients share one label value, because the number of client ids is unbounded. */
 const CLIENTS_LABEL = 'clients'
 
 const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
@@ -251,7 +250,7 @@ const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
     'gauge',
     {
       name: 'keymesh_node_info',
-      help: 'Always 1; the labels say which node of which cluster this is.',
+      help: 'Always 1; the labels contain the node id and the cluster id.',
       labels: ['node', 'cluster']
     },
     ({ server }) => {
@@ -259,12 +258,12 @@ const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
       return [{ labels: [nodeId, clusterId], value: 1 }]
     }
   ),
-  gauge('keymesh_ready', 'Whether /readyz answers 200.', ({ server }) =>
+  gauge('keymesh_ready', 'Whether /readyz returns 200 (1) or not (0).', ({ server }) =>
     readinessProblems(server).length === 0 ? 1 : 0
   ),
   gauge(
     'keymesh_map_epoch',
-    'Epoch of the cluster map this node goes by.',
+    "Epoch of this node's cluster map.",
     ({ server }) => server.membership.map?.epoch
   ),
   gauge(
@@ -277,12 +276,12 @@ const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   counter(
     'keymesh_peers_refused_total',
-    'Links to nodes or clients that were refused.',
+    'Links to nodes or clients that this node refused.',
     ({ server }) => server.linkLog.refusedCount
   ),
   counter(
     'keymesh_log_lines_dropped_total',
-    'Lines of the log that were dropped because nobody took them.',
+    'Log lines dropped because the log output was not read fast enough.',
     ({ logLinesDropped }) => logLinesDropped
   )
 ]
@@ -292,7 +291,7 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
     'counter',
     {
       name: 'keymesh_requests_total',
-      help: 'Requests that replicas of this node answered, by who asked, kind and code.',
+      help: 'Requests that this node answered, by origin (label door), kind and result code.',
       labels: ['door', 'kind', 'code']
     },
     ({ server }) => requestCounts(server.requestLog)
@@ -301,31 +300,31 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
     'timing',
     {
       name: 'keymesh_request_duration_seconds',
-      help: 'From a request coming in to its answer going out.',
+      help: 'Time from receiving a request to answering it.',
       labels: ['door', 'kind']
     },
     ({ server }) => requestDurations(server.requestLog)
   ),
   gauge(
     'keymesh_requests_inside',
-    'Requests being worked on.',
+    'Requests in progress, including queued ones.',
     ({ server }) => server.requestHandler.inFlight
   ),
   gauge(
     'keymesh_requests_waiting',
-    'Requests among them that wait in line, because turns are long.',
+    'Admitted requests that are queued because the event loop lags.',
     ({ server }) => server.requestHandler.waiting
   ),
   gauge(
     'keymesh_requests_inside_bytes',
-    'Bytes of the requests being worked on.',
+    'Total size of the requests in progress.',
     ({ server }) => server.requestHandler.inFlightBytes
   ),
   labelled(
     'gauge',
     {
       name: 'keymesh_requests_limit',
-      help: 'How many requests of each class may be worked on, by how fast answers leave.',
+      help: 'Current adaptive limit on requests in progress, for reads and for mutations.',
       labels: ['class']
     },
     ({ server }) =>
@@ -336,22 +335,22 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_requests_limit_bytes',
-    'How many bytes of mutations may be worked on, by how fast answers leave.',
+    'Current adaptive limit on the total size of mutations in progress.',
     ({ server }) => server.requestHandler.bytesLimit
   ),
   gauge(
     'keymesh_gateway_calls_waiting',
-    'Calls of HTTP callers and of this process without an answer yet.',
+    'Unanswered calls that the HTTP API or this process made through the local client.',
     ({ server }) => server.localClient.inFlight
   )
 ]
 
 const LINK_METRICS: readonly Metric<MetricsSource>[] = [
-  perPeer('gauge', 'keymesh_peer_links', 'Links that stand.', (peer) => peer.links),
+  perPeer('gauge', 'keymesh_peer_links', 'Open links.', (peer) => peer.links),
   perPeer(
     'gauge',
     'keymesh_peer_queued_bytes',
-    'Bytes sent and not yet taken by the network.',
+    'Bytes waiting in the send queue.',
     (peer) => peer.queuedBytes
   ),
   perPeer(
@@ -376,12 +375,11 @@ const LINK_METRICS: readonly Metric<MetricsSource>[] = [
   perPeer(
     'counter',
     'keymesh_peer_dropped_frames_total',
-    'Frames not sent, because too much waited for the network already.',
+    'Frames dropped because the send queue was full.',
     ({ framesDropped }) => framesDropped
   )
 ]
 
-/** Everything a node tells of itself; docs/metrics.md says what it means. */
 export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
   ...GENERAL_METRICS,
   ...CLUSTER_METRICS,

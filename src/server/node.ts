@@ -43,30 +43,30 @@ import { RequestLog } from './request-log.ts'
 import { TransactionService } from './transaction-service.ts'
 
 const STATUS_MS = 1_000
-/** A node without a link for so long is shown as down. */
+/** A node is shown as down after this long without a link. */
 const DOWN_AFTER_MS = 10_000
-/** Out of step with a leader's check of its quorum: right after it nobody counts as active. */
+/**
+ * Avoids the period of the leader's quorum check, right after which no follower counts as active.
+ */
 const BALANCE_MS = 1_100
-/** What calls from inside may still take when the node stops: all of it must fit 10 s. */
+/** How long a stopping node waits for local calls. The whole shutdown must fit into 10 s. */
 const LOCAL_CALLS_GRACE_MS = 1_500
-/** Replicas compare their digests so often. */
 const CONSISTENCY_CHECK_MS = 10_000
 
 /**
- * One node, whole: takes every input its ports bring and acts through them. Synchronous; the same
- * inputs make the same node. Its parts know each other only through what is passed here.
+ * Creates the components of a node, connects them and runs the periodic tick. All I/O goes through
+ * NodeDeps, so the node is deterministic and the simulator runs it unchanged.
  */
 export class NodeServer {
-  /** Answers calls from inside this process: what the HTTP door and `createNode` use. */
+  /** Routes the calls of the HTTP API, of `createNode` and of the node's own components. */
   readonly localClient: RequestRouter
-  /** Its calls, watched. */
+  /** `localClient.call` with slow-call logging. */
   readonly call: RequestRouter['call']
   readonly membership: Membership
   readonly peerLinks: PeerLinks
   readonly formation: Formation
   readonly versions: Versions
   readonly requestHandler: RequestHandler
-  /** Requests of clients for other nodes. */
   readonly forwarder: Forwarder
   readonly leaders = new LeaderTable()
   readonly moveTracker = new MoveTracker()
@@ -78,7 +78,6 @@ export class NodeServer {
   readonly transactions: TransactionService
   readonly localReplicas: LocalReplicas
   readonly maps: MapManager
-  /** The transport behind the gateway, for the frames that are its own. */
   readonly localTransport: LocalTransport
   readonly #options: NodeDeps
   readonly #faultGuard: FaultGuard
@@ -91,10 +90,9 @@ export class NodeServer {
   readonly #bootNonce: number
   #wasReady = false
   #stopping = false
-  /** Epoch of the newest map that others have from here. */
   #publishedEpoch = 0
   #isClosed = false
-  /** Since when its replicas have been open. */
+  /** The monotonic time at which the replicas were first open. */
   #openAt = Number.POSITIVE_INFINITY
   #tickDue = Number.POSITIVE_INFINITY
   #statusAt = 0
@@ -155,7 +153,7 @@ export class NodeServer {
     this.localReplicas = this.#createLocalReplicas()
   }
 
-  /** Members of the cluster; without a map nobody knows how many there are. */
+  /** Infinite until there is a map, so that no set of nodes counts as a majority. */
   get #memberCount(): number {
     const { nodes } = this.membership.map ?? {}
     return nodes?.filter(({ state }) => state !== 'removed').length ?? Number.POSITIVE_INFINITY
@@ -258,7 +256,7 @@ export class NodeServer {
       map: () => this.membership.map,
       view: (from) => this.#encodedView(from),
       placementStatus: (from) => {
-        // Whoever sees a change there may go by it at once, with any node.
+        // Publish the map now: the caller may use it with any node as soon as it has the reply.
         timers.soon(() => {
           if (!this.#isClosed) this.#learnFromSystemGroup()
         })
@@ -274,7 +272,7 @@ export class NodeServer {
     return this.services.host
   }
 
-  /** Starts to serve. Requires: called once. */
+  /** Must be called only once. */
   start(): void {
     this.localClient.start(() => {})
     const { map } = this.membership
@@ -282,23 +280,22 @@ export class NodeServer {
       this.maps.open(map, () => this.#connect())
       return
     }
-    // A founding map on the disk is a cluster, even if the process ended before it had joined.
+    // A stored bootstrap map means that the cluster exists, even if a crash interrupted the join.
     const { bootstrapMap } = this.maps
     if (bootstrapMap !== undefined) this.maps.learn(bootstrapMap)
     this.#connect()
   }
 
   /**
-   * Why this node cannot serve, in words; empty when it can (contract §5, /readyz). What it serves
-   * in part, on a full disk or with a damaged replica, is no reason: other nodes may have the same,
-   * and callers would find none.
+   * Empty if the node is ready. A full disk or a damaged replica is not a reason: the node still
+   * serves some requests, and if all nodes were affected, a load balancer would have no target.
    */
   get notReadyReasons(): readonly string[] {
     const reasons: string[] = []
     if (this.#stopping) reasons.push('this node is stopping')
     if (!this.membership.isMember) {
       reasons.push('this node belongs to no cluster yet')
-      reasons.push(...this.formation.waitsFor.map((blocker) => `it waits for ${blocker}`))
+      reasons.push(...this.formation.waitsFor.map((blocker) => `waiting for ${blocker}`))
     }
     if (this.membership.isMember && !this.maps.isOpen)
       reasons.push('the replicas of this node are being opened')
@@ -308,14 +305,13 @@ export class NodeServer {
     return leaderless === undefined ? reasons : [...reasons, leaderless]
   }
 
-  /** Whether more than half of the others refuse this node: with the rest it makes no majority. */
+  /** Whether so many members refuse this node that it cannot be part of a majority. */
   get #isRefused(): boolean {
     const { map, isMember } = this.membership
     const members = map?.nodes.filter(({ state }) => state !== 'removed').length ?? 0
     return !isMember || this.linkLog.reasons.length > (members - 1) / 2
   }
 
-  /** Whether `node` can be worked with: it is linked, or was a moment ago. */
   isReachable(node: NodeId): boolean {
     return this.peerLinks.isReachable(node, DOWN_AFTER_MS, this.#options.clock.monotonic())
   }
@@ -325,15 +321,12 @@ export class NodeServer {
     return map === undefined ? undefined : clusterViewOf(this, map)
   }
 
-  /**
-   * Hands leadership over, finishes what is inside, makes all durable, closes; then `done`, unless
-   * the node fails before.
-   */
+  /** Transfers leadership, finishes requests in progress, flushes and closes. */
   stop(done: () => void): void {
     if (this.#stopping) return
     this.#stopping = true
     const { flusher, log } = this.services
-    // One that fails meanwhile is let go of by whoever runs it: then `done` is not called.
+    // After a fault the remaining steps and `done` are skipped; the `fatal` handler cleans up.
     const unlessClosed = (run: () => void) => (): void => {
       if (!this.#isClosed) run()
     }
@@ -393,8 +386,8 @@ export class NodeServer {
 
   #refuse(link: Link, refusal: LinkRefusal): void {
     const { identity, map } = this.membership
-    // Where a member lived another cluster may live by now: that is for the seeds to say. But a
-    // younger one there may be what a member formed that lost its disk: then ours has the data.
+    // Another cluster at a seed is a configuration error. The exception is a younger cluster: one
+    // of our members may have formed it after losing its disk, and our cluster has the data.
     const seed = this.peerLinks.seedAt(link.address)
     const isOther = refusal.reason === 'wrong_cluster' && seed !== undefined && !this.#wasReady
     const hasOthers = (map?.nodes.length ?? 0) > 1
@@ -414,10 +407,10 @@ export class NodeServer {
     this.forwarder.tick(now)
     this.requestHandler.tick(now, now - this.#tickDue)
     this.#tickDue = now + limits.tickMs
-    // Before the next flush begins, which can be at every tick: states are sent between two only.
+    // This order matters: snapshots start only between flushes, and every tick can start a flush.
     if (!this.#isClosed) this.services.tick(now)
     if (!this.#stopping) this.services.flusher.tick()
-    // A log that failed in it ended the node: nothing more is written or said.
+    // A disk fault above may have closed the node.
     if (this.#isClosed) return
     this.#maybeForm()
     if (this.maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
@@ -464,14 +457,13 @@ export class NodeServer {
       this.#publish(map)
   }
 
-  /** Whoever is told does not pass it on: among 100 nodes that would be 10,000 copies of a map. */
+  /** Receivers do not rebroadcast the map; with 100 nodes that would make 10,000 copies. */
   #publish(map: ClusterMap): void {
     this.#publishedEpoch = map.epoch
     this.maps.learn(map)
     this.#messages.broadcastMap()
   }
 
-  /** Tells everything here that goes by the map that it changed. */
   #onMapChange(map: ClusterMap): void {
     for (const { id, addresses, state } of map.nodes) {
       if (state === 'removed') this.peerLinks.removeTarget(id)
@@ -500,13 +492,12 @@ export class NodeServer {
   }
 }
 
-/** An election takes up to 2 s, and a start of many nodes at once some more. */
+/** Allows for many nodes starting at once; a single election takes up to 2 s. */
 export const ELECTIONS_MS_MAX = 30_000
 
 /**
- * Why a node whose replicas have been open for `openMs` cannot serve them yet; undefined: it can.
- * Partitions that find no leader for long have lost their majority, which no new start of a node
- * brings back: it serves the others meanwhile.
+ * Returns a reason while replicas wait for their first leader. Partitions that are still leaderless
+ * after ELECTIONS_MS_MAX have lost their majority; the node then becomes ready to serve the others.
  */
 export function leaderlessReason(replicas: Iterable<Replica>, openMs: number): string | undefined {
   let led = 0
@@ -520,8 +511,8 @@ export function leaderlessReason(replicas: Iterable<Replica>, openMs: number): s
 }
 
 /**
- * Why callers should go to other nodes, in words; empty: they need not. A node that is drained
- * serves whoever comes all the same, and is as ready as it will be when it starts.
+ * The reasons for which /readyz fails. Draining is one of them, so that load balancers move away,
+ * although a draining node still serves requests.
  */
 export function readinessProblems({ notReadyReasons, membership }: NodeServer): readonly string[] {
   const state = membership.record?.state

@@ -4,45 +4,48 @@ import { multiaddrOf } from '../transport/transport.ts'
 import type { FormationOptions } from './cluster/membership.ts'
 import { NODE_DEFAULTS } from './limits.ts'
 
-/** How a node is started; see docs/operations.md. All but `data` have defaults. */
+/** Options for starting a node; see docs/operations.md. Only `data` is required. */
 export interface NodeOptions {
-  /** Directory of everything the node keeps, its private key included. Created if need be. */
+  /** The directory for the node's data and private key. It is created if it does not exist. */
   readonly data: string
-  /** libp2p multiaddrs over tcp; port 0 takes a free one. Default `/ip4/127.0.0.1/tcp/7101`. */
+  /** TCP addresses for libp2p; port 0 picks a free port. Default `/ip4/127.0.0.1/tcp/7101`. */
   readonly listen?: string | readonly string[]
-  /** Told to others instead of what we listen on. */
+  /** Addresses to advertise instead of the `listen` addresses. */
   readonly announce?: string | readonly string[]
-  /** Nodes to find the mesh through; the `/p2p/ID` suffix is optional. */
+  /** Addresses of nodes through which to find the cluster; the `/p2p/ID` suffix is optional. */
   readonly seeds?: string | readonly string[]
   /**
-   * `auto`, on all nodes, with the addresses of the first ones as `seeds`, their own included:
-   * those form a cluster together as soon as all of them are there and none has data. `true`, on
-   * exactly one node: it forms a new cluster. Either is harmless on every later start.
+   * Forms a new cluster. Either set `true` on exactly one node, or set `'auto'` on all nodes and
+   * list every initial node in `seeds`; the cluster then forms once all of them run and none has
+   * data. The option is ignored once the node belongs to a cluster.
    */
   readonly bootstrap?: boolean | 'auto'
   /** With `bootstrap`: how many nodes to wait for, this one included. Default 1. */
   readonly expect?: number
-  /** Fixed by the first write of a cluster. A power of two up to 4,096; default 64. */
+  /** Fixed when the cluster is formed. A power of two up to 4,096; default 64. */
   readonly partitions?: number
   /** Copies of each partition. Default 3. */
   readonly replicas?: number
   /**
-   * `HOST:PORT` of the HTTP API, port 0 for a free one, or `off`. A port alone is one of 127.0.0.1.
-   * Default `127.0.0.1:8101`.
+   * `HOST:PORT` of the HTTP API, or `off`. Port 0 picks a free port, and the host defaults to
+   * 127.0.0.1. Default `127.0.0.1:8101`.
    */
   readonly http?: string | number
-  /** HTTP callers must send it as `Authorization: Bearer`. Required off loopback. */
+  /** The bearer token that HTTP callers must send. Required unless `http` is a loopback address. */
   readonly httpToken?: string
-  /** Failure domain: replicas spread over zones. */
+  /** The node's failure domain. The replicas of a partition are spread over zones. */
   readonly zone?: string
-  /** Admits nodes and libp2p clients: 32 bytes, or their 64 hex digits. Required off loopback. */
+  /**
+   * The secret shared by nodes and libp2p clients: 32 bytes or 64 hex digits. Required unless all
+   * `listen` addresses are loopback addresses.
+   */
   readonly clusterKey?: string | Uint8Array
-  /** Allows to listen beyond loopback without key or token. Danger: anybody may then write. */
+  /** Allows non-loopback addresses without a key or token. Anyone can then read and write. */
   readonly insecure?: boolean
-  /** Requests that take so many ms are logged; 0: none is. Default 1,000. */
+  /** Requests that take at least this long are logged; 0 disables that. Default 1,000. */
   readonly slowMs?: number
   readonly logger?: Logger
-  /** The node can go on no longer and has closed: 1 for a fault, 2 for a configuration. */
+  /** Called after a fatal error closed the node. With code 1 a restart may help; with 2 not. */
   readonly onFatal?: (fault: Error, exitCode: 1 | 2) => void
 }
 
@@ -51,7 +54,6 @@ export interface HttpAddress {
   readonly port: number
 }
 
-/** NodeOptions that may be relied on. */
 export interface CheckedOptions {
   readonly data: string
   readonly listen: readonly string[]
@@ -65,12 +67,11 @@ export interface CheckedOptions {
   readonly clusterKey: Uint8Array | undefined
 }
 
-/** The options cannot work; the message is one line for the operator. */
 export class InvalidOptions extends Error {
   override readonly name = 'InvalidOptions'
 }
 
-/** With `codec`, which `createNode` takes beside them. */
+/** Includes `codec`, which `createNode` accepts in the same object. */
 const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   data: true,
   listen: true,
@@ -101,10 +102,11 @@ const EXPECT_MAX = 1_000
 const ZONE_BYTES_MAX = 256
 const KEY_BYTES = 32
 
-/** Validates once what everything below trusts. Throws InvalidOptions. */
+/** Validates the options and fills in the defaults. Throws InvalidOptions. */
 export function checkOptions(options: NodeOptions): CheckedOptions {
   checkNames(options)
-  if (typeof options.data !== 'string' || options.data === '') refuse('data: name a directory')
+  if (typeof options.data !== 'string' || options.data === '')
+    refuse('data: must be the path of a directory')
   const clusterKey = checkClusterKey(options.clusterKey)
   const httpToken = checkToken(options.httpToken)
   const listen = checkAddresses('listen', options.listen ?? NODE_DEFAULTS.listen, 0)
@@ -124,8 +126,9 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     }
   }
   const zone = options.zone ?? ''
-  if (new TextEncoder().encode(zone).length > ZONE_BYTES_MAX) {
-    refuse(`zone: at most ${ZONE_BYTES_MAX} bytes`)
+  const zoneBytes = new TextEncoder().encode(zone).length
+  if (zoneBytes > ZONE_BYTES_MAX) {
+    refuse(`zone: has ${zoneBytes} bytes; the maximum is ${ZONE_BYTES_MAX}`)
   }
   if (/\p{Cc}/u.test(zone)) refuse('zone: must be one line of text')
   return {
@@ -142,11 +145,11 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
   }
 }
 
-/** A misspelt name would be passed over in silence, and `'false'` taken for true. */
+/** Catches mistakes of untyped callers: a misspelled name, or the truthy string `'false'`. */
 function checkNames(options: NodeOptions): void {
   for (const name of Object.keys(options)) {
     if (!Object.hasOwn(OPTION_NAMES, name)) {
-      refuse(`${name}: no such option; there are: ${Object.keys(OPTION_NAMES).join(', ')}`)
+      refuse(`${name}: no such option; the options are: ${Object.keys(OPTION_NAMES).join(', ')}`)
     }
   }
   const { bootstrap, insecure }: { bootstrap?: unknown; insecure?: unknown } = options
@@ -168,11 +171,13 @@ function checkFormation(options: NodeOptions, isEphemeral: boolean): FormationOp
     refuse(`partitions: must be a power of two, not ${partitions}`)
   }
   if (expect > 1 && bootstrap !== true) {
-    const why = bootstrap === 'auto' ? ', not with auto: then all seeds are waited for' : ''
-    refuse(`expect: only together with --bootstrap${why}`)
+    const detail = bootstrap === 'auto' ? ', not with auto, which waits for all seeds' : ''
+    refuse(`expect: can be used only with --bootstrap${detail}`)
   }
   if (bootstrap === 'auto' && (options.seeds ?? []).length === 0) {
-    refuse('bootstrap: auto needs as seeds the addresses of all first nodes, this one included')
+    refuse(
+      'bootstrap: auto requires the addresses of all initial nodes as seeds, including this node'
+    )
   }
   return {
     bootstrap,
@@ -183,7 +188,7 @@ function checkFormation(options: NodeOptions, isEphemeral: boolean): FormationOp
   }
 }
 
-/** Nobody can know where it listens: it need not wait for a call before it forms a cluster. */
+/** No existing cluster can know such an address, so the node need not wait to be dialled. */
 function hasEphemeralAddress({
   listen,
   announce,
@@ -205,7 +210,7 @@ function checkCount(name: string, value: number, max: number): number {
   return value
 }
 
-/** One, or a list, each a multiaddr or `HOST:PORT`. */
+/** Accepts one address or a list, as multiaddrs or `HOST:PORT`, and returns multiaddrs. */
 function checkAddresses(name: string, value: unknown, portMin: 0 | 1): readonly string[] {
   const list: readonly unknown[] = Array.isArray(value) ? value : [value]
   return list.map((address) => {
@@ -225,10 +230,9 @@ function checkAddress(name: string, address: string, portMin: 0 | 1): void {
     refuse(invalidAddressMessage(name, address))
 }
 
-/** What whoever gave `address` as `name` is told. */
 export function invalidAddressMessage(name: string, address: string): string {
-  const wanted = 'not a multiaddr like /ip4/127.0.0.1/tcp/7101, nor HOST:PORT'
-  return `${name}: ${wanted}: ${JSON.stringify(address)}`
+  const rule = 'must be HOST:PORT or a multiaddr like /ip4/127.0.0.1/tcp/7101'
+  return `${name}: ${rule}, not ${JSON.stringify(address)}`
 }
 
 function checkHttp(value: string | number): HttpAddress | undefined {
@@ -240,7 +244,7 @@ function checkHttp(value: string | number): HttpAddress | undefined {
   const bracketed = text.startsWith('[')
   const isValidHost = bracketed ? isIp6(host) : IP4.test(host) || HOST_NAME.test(host)
   if (!isValidHost || !/^\d{1,5}$/.test(port) || Number(port) > PORT_MAX) {
-    refuse(`http: not HOST:PORT or off: ${JSON.stringify(text)}`)
+    refuse(`http: must be HOST:PORT or off, not ${JSON.stringify(text)}`)
   }
   return { host, port: Number(port) }
 }
@@ -258,7 +262,6 @@ function hostOf(address: string): string {
   return ADDRESS.exec(address)?.[2] ?? ''
 }
 
-/** Whether only this machine reaches `host`. */
 export function isLoopback(host: string): boolean {
   if (IP4.test(host)) return host.startsWith('127.')
   return host === 'localhost' || /^(0{0,4}:){2,7}0{0,3}1$/.test(host)
@@ -268,7 +271,7 @@ function checkClusterKey(key: string | Uint8Array | undefined): Uint8Array | und
   if (key === undefined) return undefined
   const bytes = typeof key === 'string' ? hexBytes(key) : key
   if (bytes?.length !== KEY_BYTES) {
-    refuse('cluster key: must be 64 hex digits, as `openssl rand -hex 32` prints')
+    refuse('cluster key: must be 64 hex digits; generate one with `openssl rand -hex 32`')
   }
   return bytes
 }
@@ -292,10 +295,7 @@ function refuse(message: string): never {
   throw new InvalidOptions(message)
 }
 
-/**
- * Something that a node needs to start is not there at the moment, such as an address or a port:
- * the same start may succeed later without any change.
- */
+/** A resource such as an address or port is unavailable; the same start may succeed later. */
 export class TemporaryFailure extends Error {
   override readonly name = 'TemporaryFailure'
 }

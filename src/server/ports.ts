@@ -9,11 +9,9 @@ import type { Transport } from '../transport/transport.ts'
 import type { FormationOptions } from './cluster/membership.ts'
 import type { NodeLimits } from './limits.ts'
 
-/** What a node is made of. */
 export interface NodeDeps {
   readonly transport: Transport
   readonly clock: Clock
-  /** Undefined: not known. */
   readonly boot?: MachineBoot | undefined
   readonly timers: Timers
   readonly random: Random
@@ -21,20 +19,19 @@ export interface NodeDeps {
   readonly store: StateStore
   readonly logger: Logger
   readonly limits: NodeLimits
-  /** Equal on all nodes of a cluster, for ever: others than the usual ones are for tests. */
+  /** For tests only. The limits must be equal on all nodes and must never change. */
   readonly stateLimits?: Partial<StateLimits> | undefined
   readonly seeds: readonly string[]
   readonly formation: FormationOptions
-  /** The newest formats that it knows: another version than this program's is for tests. */
+  /** For tests only: limits the node to the formats of an older version. */
   readonly version?: number | undefined
-  /** URL of the HTTP API; empty: none. */
+  /** The advertised URL of the HTTP API; empty if there is none. */
   readonly http: string
   readonly zone: string
-  /** Requests that take so long are logged; 0: none is. */
   readonly slowMs: number
   readonly observer?: ReplicaObserver | undefined
-  /** The node was removed from its cluster: it should be stopped, and say why. Called once. */
+  /** Called once if the node is removed from its cluster. The handler should stop the node. */
   readonly onRemoved: (reason: Error) => void
-  /** The process must end: 1 for a fault, 2 for a configuration that cannot work. Called once. */
+  /** Called once on a fatal error. The code is 1 if a restart may help, and 2 otherwise. */
   readonly fatal: (fault: Error, exitCode: 1 | 2) => void
 }

@@ -8,60 +8,68 @@ import type { NodeServer } from './node.ts'
 
 type Read = (groups: ReplicaStats) => number
 
-/** Of the replicas of a node, all groups together. */
 export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
-  statsGauge('keymesh_groups', 'Groups with a replica on this node.', (stats) => stats.replicas),
-  statsGauge('keymesh_groups_led', 'Groups whose leader is on this node.', (stats) => stats.led),
+  statsGauge(
+    'keymesh_groups',
+    'Raft groups (partitions and the system group) with a replica on this node.',
+    (stats) => stats.replicas
+  ),
+  statsGauge('keymesh_groups_led', 'Raft groups that this node leads.', (stats) => stats.led),
   statsGauge(
     'keymesh_groups_leaderless',
-    'Groups with a replica on this node that knows of no leader.',
+    'Replicas on this node that have no known leader.',
     (stats) => stats.leaderless
   ),
   statsGauge(
     'keymesh_groups_damaged',
-    'Groups whose replica on this node was found damaged and serves no more.',
+    'Replicas on this node that are marked as damaged and no longer serve requests.',
     (stats) => stats.damaged
   ),
-  statsGauge('keymesh_keys', 'Keys that replicas on this node hold.', (stats) => stats.keys),
+  statsGauge('keymesh_keys', 'Keys in the replicas on this node.', (stats) => stats.keys),
   counter(
     'keymesh_keys_expired_total',
-    'Keys that replicas on this node dropped because their ttl was over.',
+    'Keys that replicas on this node deleted because their TTL expired.',
     ({ server }) => server.host.counts.keysExpired
   ),
-  statsGauge('keymesh_sessions', 'Sessions that replicas on this node hold.', (stats) => {
+  statsGauge('keymesh_sessions', 'Client sessions in the replicas on this node.', (stats) => {
     return stats.sessions.sum
   }),
   statsGauge(
     'keymesh_group_sessions_max',
-    'Sessions of the group that has the most; the bound is 10,000.',
+    'Most client sessions in any replica on this node; the limit is 10,000.',
     (stats) => stats.sessions.max
   ),
   statsGauge(
     'keymesh_group_sessions_kept_max',
-    'The same, of groups where each session was used within ten minutes: none can make room.',
+    'Most client sessions in any replica whose sessions were all used in the last ten ' +
+      'minutes, so that none can be evicted.',
     (stats) => stats.activeSessions.max
   ),
   statsGauge(
     'keymesh_idempotency_keys',
-    'Idempotency keys that replicas on this node remember.',
+    'Idempotency keys in the replicas on this node.',
     (stats) => stats.idempotencyKeys.sum
   ),
   statsGauge(
     'keymesh_group_idempotency_keys_max',
-    'Idempotency keys of the group that has the most; the bound is 50,000.',
+    'Most idempotency keys in any replica on this node; the limit is 50,000.',
     (stats) => stats.idempotencyKeys.max
   ),
-  statsGauge('keymesh_raft_term_max', 'Highest term of any group here.', (stats) => stats.termMax),
+  statsGauge(
+    'keymesh_raft_term_max',
+    'Highest Raft term of any replica on this node.',
+    (stats) => stats.termMax
+  ),
   counter(
     'keymesh_raft_elections_total',
-    'Elections that replicas on this node called.',
+    'Elections that replicas on this node started.',
     ({ server }) => server.host.counts.elections
   ),
   labelled(
     'counter',
     {
       name: 'keymesh_raft_leaderships_total',
-      help: 'Times a replica on this node began to lead its group, or led it no longer.',
+      help: 'Times a replica on this node won or lost leadership.',
       labels: ['event']
     },
     ({ server }) => [
@@ -71,68 +79,68 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   statsGauge(
     'keymesh_raft_commit_lag_entries',
-    'Entries in the logs of this node that are not known to be committed.',
+    'Log entries on this node that are not known to be committed.',
     (stats) => stats.commitLag.sum
   ),
   statsGauge(
     'keymesh_raft_commit_lag_max_entries',
-    'The same, of the group that has the most.',
+    'Most uncommitted log entries in any replica on this node.',
     (stats) => stats.commitLag.max
   ),
   statsGauge(
     'keymesh_raft_apply_lag_entries',
-    'Entries that are committed and not applied on this node.',
+    'Log entries on this node that are committed but not applied.',
     (stats) => stats.applyLag.sum
   ),
   statsGauge(
     'keymesh_raft_apply_lag_max_entries',
-    'The same, of the group that has the most.',
+    'Most committed but unapplied log entries in any replica on this node.',
     (stats) => stats.applyLag.max
   ),
   labelled(
     'gauge',
     {
       name: 'keymesh_raft_follower_lag_max_entries',
-      help: 'Entries that a node has not acknowledged, of the group led here where it is most.',
+      help: 'Most log entries by which a peer lags in any Raft group that this node leads.',
       labels: ['peer']
     },
     ({ groups }) => [...groups.followerLag].map(([node, value]) => ({ labels: [node], value }))
   ),
   histogram(
     'keymesh_raft_entry_commands',
-    'Commands in each entry that a leader on this node proposed.',
+    'Commands per log entry proposed by this node.',
     ({ server }) => server.host.counts.entryCommands
   ),
   counter(
     'keymesh_raft_entries_applied_total',
-    'Entries that replicas on this node applied.',
+    'Log entries that replicas on this node applied.',
     ({ server }) => server.host.counts.entriesApplied
   ),
   timing(
     'keymesh_raft_persist_duration_seconds',
-    'From records being handed to the log to their being durable.',
+    'Time from appending records to the Raft log until they are durable.',
     ({ server }) => server.host.counts.persist
   ),
   counter(
     'keymesh_read_rounds_total',
-    'Rounds in which leaders on this node made sure that they lead, for strong reads.',
+    'Read-index rounds, in which this node confirms its leadership for strong reads.',
     ({ server }) => server.host.readIndex.rounds
   ),
   counter(
     'keymesh_read_rounds_retried_total',
-    'Of these, rounds whose answers were too late, so that it was asked again.',
+    'Read-index rounds that timed out and were retried.',
     ({ server }) => server.host.readIndex.retried
   ),
   timing(
     'keymesh_read_round_duration_seconds',
-    'From a round being asked to the last of its groups being sure.',
+    'Duration of each read-index round.',
     ({ server }) => server.host.readIndex.latency
   ),
   labelled(
     'counter',
     {
       name: 'keymesh_snapshots_total',
-      help: 'Transfers of a whole state: sent whole, given up by the sender, taken in.',
+      help: 'Raft snapshots that this node sent, failed to send, or received.',
       labels: ['event']
     },
     ({ server }) => {
@@ -148,7 +156,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'counter',
     {
       name: 'keymesh_snapshot_bytes_total',
-      help: 'Bytes of such transfers, with what was sent more than once.',
+      help: 'Bytes of Raft snapshots sent and received, including retransmissions.',
       labels: ['direction']
     },
     ({ server }) => {
@@ -163,7 +171,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'gauge',
     {
       name: 'keymesh_snapshots_under_way',
-      help: 'Transfers of a whole state that have not ended.',
+      help: 'Raft snapshot transfers in progress.',
       labels: ['direction']
     },
     ({ server }) => {
@@ -181,20 +189,17 @@ function statsGauge(name: string, help: string, read: Read): Metric<MetricsSourc
 }
 
 /**
- * All replicas of a node at one moment, added up: 4,096 of them are too many to tell one by one.
- * Replicas move away, and their figures with them: a counter must not be read from here.
+ * Totals over all replicas of a node; series per replica would be too many. Totals shrink when
+ * replicas move away, so they must not be exported as counters.
  */
 export interface ReplicaStats {
   readonly replicas: number
   readonly led: number
-  /** Replicas that know of no leader. */
   readonly leaderless: number
   readonly damaged: number
   readonly installing: number
   readonly termMax: number
-  /** Entries in the log that are not committed as far as is known here. */
   readonly commitLag: Aggregate
-  /** Committed entries that are not applied. */
   readonly applyLag: Aggregate
   readonly keys: number
   readonly sessions: Aggregate
@@ -202,28 +207,25 @@ export interface ReplicaStats {
   readonly idempotencyKeys: Aggregate
   readonly transactions: TransactionStats
   readonly locks: LockStats
-  /** Per node: by how many entries its furthest follower of a group that is led here is behind. */
+  /** For each peer, the largest lag in entries among the groups that this node leads. */
   readonly followerLag: ReadonlyMap<NodeId, number>
 }
 
-/** What transactions hold in the replicas of a node. */
 export interface TransactionStats {
   readonly records: number
-  /** Keys that a transaction will change if it commits. */
   readonly intents: number
-  /** Keys that must not change before a transaction is decided. */
   readonly readLocks: number
-  /** Requests that wait for one of them at leaders here. */
+  /** Requests blocked by an intent or a read lock. */
   readonly waiting: number
-  /** Of the oldest part or record, by the time of its group. */
+  /** The age of the oldest prepared part or transaction record. */
   readonly oldestMs: number
 }
 
-/** Locks of the groups that are led here. */
+/** Covers only the groups that this node leads. */
 export interface LockStats {
   readonly holders: number
   readonly waiters: number
-  /** Both, of the group that has the most. */
+  /** The largest sum of holders and waiters in one group. */
   readonly entriesMax: number
   /** Requests that wait for a grant. */
   readonly waiting: number
@@ -234,7 +236,6 @@ export interface Aggregate {
   readonly sum: number
 }
 
-/** One pass over all replicas. */
 export function collectReplicaStats(host: ReplicaHost): ReplicaStats {
   const totals = {
     replicas: 0,
@@ -331,7 +332,7 @@ function addTransactions(sum: Writable<TransactionStats>, replica: Replica): voi
   }
 }
 
-/** What the metrics of a node are read from, once for each scrape. */
+/** The inputs of the node's metrics, collected once per scrape. */
 export interface MetricsSource {
   readonly server: NodeServer
   readonly groups: ReplicaStats

@@ -1,9 +1,8 @@
 import { probe } from '../platform/code-probe.ts'
 import type { ClusterMap } from '../protocol/cluster-map.ts'
 import { isDecisionType, isNodeOnlyType, operationTypeOf, sessionOf } from '../protocol/command.ts'
-import { CODES } from '../protocol/errors.ts'
 import { isOlderVersion, requestSince, upgradeRequiredMessage } from '../protocol/formats.ts'
-import { type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
+import { groupName, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import { KEY_BYTES_MAX, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
 import { isLockMaintenanceType } from '../protocol/lock.ts'
 import type { Request } from '../protocol/request.ts'
@@ -32,16 +31,13 @@ import {
 import type { Caller } from './cluster/peer-links.ts'
 import type { RequestLog } from './request-log.ts'
 
-/** Where an answer goes. */
 export type Respond = (answer: ReplyContent) => void
 
-/** Who counts the visits. */
 export interface RequestTracker {
-  /** Called once for each visit, before its answer is sent. */
+  /** Called once per request, before its reply is sent. */
   onFinished(active: ActiveRequest, answer: ReplyContent): void
 }
 
-/** What is known of a request when it comes in at `now`, on the monotonic clock. */
 export interface Arrival {
   readonly from: PeerId
   readonly request: Request
@@ -49,29 +45,27 @@ export interface Arrival {
   readonly now: number
 }
 
-/** So many bytes to forward, encrypt, log and send twice take as long as a small request. */
+/** Handling this many body bytes costs about as much as one small request. */
 const BYTES_PER_WEIGHT = 16 * 1024
-/** Of its time; who has waited for longer would hardly be answered before its deadline. */
+/** A request that has been queued for this share of its timeout is unlikely to finish in time. */
 const QUEUE_TIME_SHARE_MAX = 0.7
 
 /**
- * A request inside a node, from its admission to its answer. It leaves with its answer, when its
- * deadline passes, or when its sender gives it up; a mutation that was proposed stays to its end,
- * for its entry is in memory as long.
+ * A request from its admission until it is answered, expires or is cancelled. A write that was
+ * proposed cannot be withdrawn and stays in memory, so it counts as in flight until its entry is
+ * applied or lost.
  */
 export class ActiveRequest implements Responder {
   readonly from: PeerId
   readonly id: number
   readonly bytes: number
-  /** What it takes of a turn, in small requests. */
   readonly weight: number
   readonly request: Request
-  /** When it came in. */
   readonly receivedAt: number
   readonly #deps: RequestTracker
   readonly #isRead: boolean
   readonly #deadline: number
-  /** Undefined: it has left. */
+  /** Undefined once the request has finished. */
   #respond: Respond | undefined
   #isCancelled = false
 
@@ -88,7 +82,6 @@ export class ActiveRequest implements Responder {
     this.#respond = respond
   }
 
-  /** Nobody will read its answer. */
   get isCancelled(): boolean {
     return this.#isCancelled
   }
@@ -105,75 +98,82 @@ export class ActiveRequest implements Responder {
     if (!this.#isCancelled) respond(answer)
   }
 
-  /** Refuses it, if it waited for so long that it would hardly be served in time. */
   shedIfLate(now: number): void {
     if (
       this.isExpired(now) ||
       now - this.receivedAt < QUEUE_TIME_SHARE_MAX * this.request.timeoutMs
     )
       return
-    this.respond(rejected('overloaded', `it waited in line too long. ${CODES.overloaded.advice}`))
+    this.respond(
+      rejected(
+        'overloaded',
+        `the request was queued for ${Math.round(now - this.receivedAt)} ms of its ` +
+          `${this.request.timeoutMs} ms timeout and was not run. Retry later or with a longer ` +
+          'timeout'
+      )
+    )
   }
 
   isExpired(now: number): boolean {
     if (this.#respond === undefined) return true
     if (!this.#isCancelled && now < this.#deadline) return false
-    this.respond(rejected('timeout', 'its deadline passed before it was begun'))
+    this.respond(
+      rejected(
+        'timeout',
+        `the timeout of ${this.request.timeoutMs} ms passed before the request could run`
+      )
+    )
     return true
   }
 
-  /** A read leaves at once; a mutation when it is about to be proposed, or with its answer. */
+  /** A read ends at once. A write is dropped before it is proposed, or else runs to completion. */
   cancel(now: number): void {
     this.#isCancelled = true
     if (this.#isRead) this.isExpired(now)
   }
 }
 
-/** What the door asks of the node behind it. */
 export interface RequestHandlerDeps {
   readonly host: ReplicaHost
   readonly scans: Scans
   map(): ClusterMap | undefined
-  /** A ClusterView, encoded for `from`; undefined before there is a map. */
+  /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
   view(from: PeerId): Uint8Array | undefined
-  /** A Prospect, encoded for `from`. Requires: the system group is led here. */
+  /** Returns the PlacementStatus encoded for `from`. This node must lead the system group. */
   placementStatus(from: PeerId): Uint8Array
   leaderOf(group: number): NodeId | undefined
-  /** The store takes less than comes in. */
+  /** Whether flushes cannot keep up with writes. */
   isStoreBehind(): boolean
   callerOf(peer: PeerId): Caller
   readonly requestLog: RequestLog
 }
 
-/** Of the time a request has; nobody knows exactly how long it will stay. */
+/** Requests are not queued if the expected latency exceeds this share of their timeout. */
 const LATENCY_SHARE_MAX = 0.6
 
-/** Who is refused comes back so late: sooner than what is inside has left. */
+/** Shorter than the target latency, so that retries arrive before the node runs idle. */
 const OVERLOAD_RETRY = { waitMs: 250 } as const
-const LATER = CODES.overloaded.advice
+export const NODES_ONLY = 'only nodes may send this command'
 
-/** `applied` says that the partition refuses, and not the node. */
+/** Setting `applied` makes the client back off from this partition only, not from the node. */
 function tooManySessions({ state }: Replica): ReplyContent {
   const message =
-    'too many new clients wrote to this partition within ten minutes: keep one open, or use HTTP'
+    'too many clients wrote to this partition within ten minutes (the limit is 10,000 ' +
+    'sessions). Reuse one connected client, or use the HTTP API'
   return rejected('overloaded', message, { waitMs: 1_000, applied: state.applied.index })
 }
 
 const EMPTY = new Uint8Array(0)
 
-/**
- * Where requests enter a node, whoever sent them: admits, finds the replica, sees that it answers
- * or that nobody waits for the answer any more.
- */
+/** The entry point for all requests: validates and admits them, and passes them to a replica. */
 export class RequestHandler implements RequestTracker {
   readonly #deps: RequestHandlerDeps
-  /** Of each sender, by the id of the request: those that were not answered at once. */
+  /** Requests that were not answered synchronously, by sender and request id. */
   readonly #active = new Map<PeerId, Map<number, ActiveRequest>>()
   readonly #reads: AdmissionLimiter
   readonly #scans: AdmissionLimiter
   readonly #mutations: AdmissionLimiter
   readonly #mutationBytes: AdmissionLimiter
-  /** Those that take turns to answer. */
   readonly #queues = { get: this.#createQueue(), mutate: this.#createQueue() } as const
   #inFlight = 0
   #inFlightBytes = 0
@@ -187,25 +187,19 @@ export class RequestHandler implements RequestTracker {
     this.#mutationBytes = new AdmissionLimiter(this.#now(), BYTE_BOUNDS)
   }
 
-  /** How many of each class may be inside now. */
   get limits(): { readonly reads: number; readonly mutations: number } {
     return { reads: this.#reads.limit, mutations: this.#mutations.limit }
   }
 
-  /** How many bytes of mutations may be inside now. */
   get bytesLimit(): number {
     return this.#mutationBytes.limit
   }
 
-  /** Requests without a place in a turn yet. */
   get waiting(): number {
     return this.#queues.get.waiting + this.#queues.mutate.waiting
   }
 
-  /**
-   * Measures what leaves, and how long turns are: a timer came `lateMs` after it was due. Call it
-   * about ten times a second.
-   */
+  /** Adapts the limits; `lagMs` is the event-loop lag. Call it about ten times a second. */
   tick(now: number, lagMs: number): void {
     this.#reads.tick(now)
     this.#scans.tick(now)
@@ -217,30 +211,28 @@ export class RequestHandler implements RequestTracker {
     mutate.tick(lagMs, this.#mutations.limit)
   }
 
-  /** Serves those who wait in the places that are free; whether there was anybody. */
+  /** Returns whether any queued request was started. */
   startQueued(): boolean {
     const hasStartedWrites = this.#queues.mutate.startQueued()
     return this.#queues.get.startQueued() || hasStartedWrites
   }
 
-  /** Requests being worked on. */
   get inFlight(): number {
     return this.#inFlight
   }
 
-  /** Bytes of their bodies. */
   get inFlightBytes(): number {
     return this.#inFlightBytes
   }
 
-  /** From now on nothing new is let in. */
+  /** Rejects further requests, except those of the local client. */
   close(): void {
     this.#closing = true
   }
 
   /**
-   * `respond` is called once, at once or later, unless `from` gives the request up before.
-   * Requires: ids of a sender are unique as long as its link stands.
+   * Calls `respond` once, possibly synchronously, unless the request is cancelled first. Request
+   * ids must be unique per link.
    */
   handle(from: PeerId, request: Request, respond: Respond): void {
     const rejection = this.#checkAndAdmit(from, request)
@@ -261,31 +253,25 @@ export class RequestHandler implements RequestTracker {
     else requests.set(request.id, active)
   }
 
-  /**
-   * `from` no longer waits for request `id`: it is dropped, unless it is a mutation that was
-   * proposed already. No answer will be sent.
-   */
   cancel(from: PeerId, id: number): void {
     this.#active.get(from)?.get(id)?.cancel(this.#now())
   }
 
-  /** The link of `from` is down: nobody waits for the answers to what came by it. */
   onLinkDown(from: PeerId): void {
     const requests = this.#active.get(from)
     if (requests === undefined) return
     this.#active.delete(from)
-    if (requests.size > 0) probe('node: those who ask are gone before their answer')
+    if (requests.size > 0) probe('node: a link closes with requests in flight')
     for (const active of requests.values()) active.cancel(this.#now())
   }
 
-  /** Of visits alone. */
   onFinished(active: ActiveRequest, { code }: ReplyContent): void {
     const result = active.isCancelled ? 'given_up' : code === '' ? 'ok' : code
     this.#record(active.from, active.request, result, active.receivedAt)
     this.#inFlight--
     this.#inFlightBytes -= active.bytes
     const requests = this.#active.get(active.from)
-    // Another life of the sender may use the number for something else.
+    // A restarted sender may have reused the id.
     const hadWaited = requests?.get(active.id) === active
     if (hadWaited) requests?.delete(active.id)
     const isCompleted = hadWaited && code === ''
@@ -314,37 +300,51 @@ export class RequestHandler implements RequestTracker {
     if (request.kind === 'map') return undefined
     if (map === undefined) return rejected('not_leader', 'this node belongs to no cluster yet')
     if (request.clusterId !== map.clusterId) {
-      return rejected('wrong_cluster', 'the request is for another cluster')
+      return rejected(
+        'wrong_cluster',
+        `the request is for another cluster; this node belongs to cluster ${map.clusterId}`
+      )
     }
     if (request.epoch < map.epoch) {
-      probe('node: is asked by an old map')
-      return rejected('wrong_epoch', 'the map moved on')
+      probe('node: receives a request with an old epoch')
+      return rejected(
+        'wrong_epoch',
+        `the request uses an outdated cluster map (epoch ${request.epoch}, now ${map.epoch})`
+      )
     }
-    // Right after an upgrade of the cluster: the sender has the map that says so.
+    // The sender's newer map may contain a cluster upgrade that this node has not seen yet.
     const isAhead = request.epoch > map.epoch && isOlderVersion(map.clusterVersion)
-    // Of commands the replica looks at what is in them.
+    // The replica checks the version of a write when it decodes the command.
     const since = request.kind === 'mutate' && !isAhead ? 1 : requestSince(request)
     if (since > map.clusterVersion) {
-      if (isAhead) return rejected('wrong_epoch', 'this node has not received that map yet')
+      if (isAhead)
+        return rejected(
+          'wrong_epoch',
+          `this node has not received the cluster map of epoch ${request.epoch} yet`
+        )
       return rejected('too_few_nodes', upgradeRequiredMessage(since, map.clusterVersion))
     }
     if (request.timeoutMs > TIMEOUT_MS_MAX) {
-      return rejected('invalid_argument', `timeout is over ${TIMEOUT_MS_MAX} ms`)
+      return rejected(
+        'invalid_argument',
+        `the timeout is ${request.timeoutMs} ms; the maximum is ${TIMEOUT_MS_MAX}`
+      )
     }
-    // What was asked of this node itself before it stops is finished.
+    // A stopping node still completes the calls that its local client has accepted.
     if (this.#closing && this.#deps.callerOf(from) !== 'self') {
-      probe('node: is asked while it stops')
+      probe('node: receives a request while stopping')
       return rejected('not_leader', 'this node is stopping')
     }
     if (this.#isInternal(request) && this.#deps.callerOf(from) === 'client') {
-      probe('node: a client sends what is for nodes alone')
-      return rejected('invalid_argument', 'only nodes ask for that')
+      probe('node: a client sends an internal command')
+      return rejected('invalid_argument', NODES_ONLY)
     }
     const exceeded = this.#admit(request)
     if (exceeded === undefined) return undefined
     return rejected(
       'overloaded',
-      `this node has too many ${exceeded} inside. ${LATER}`,
+      `the node is overloaded: too many ${exceeded} in progress. The request was not run; ` +
+        'retry later',
       OVERLOAD_RETRY
     )
   }
@@ -353,12 +353,12 @@ export class RequestHandler implements RequestTracker {
     return kind === 'mutate' && isNodeOnlyType(operationTypeOf(body))
   }
 
-  /** Lets `request` in; else says what there is too much of. */
+  /** Admits `request`, or returns which limit it exceeds. */
   #admit(request: Request): 'bytes' | 'requests' | undefined {
     const limiter = this.#limiterOf(request)
     if (limiter === undefined) return undefined
     const isMutation = request.kind === 'mutate'
-    // Else it could not be answered before its deadline, and nobody would know what became of it.
+    // A rejection now is better than a timeout later, which leaves the outcome unknown.
     const queue = isMutation ? this.#queues.mutate : this.#queues.get
     const isLate =
       queue.waiting > 0 && limiter.expectedLatencyMs > LATENCY_SHARE_MAX * request.timeoutMs
@@ -372,12 +372,12 @@ export class RequestHandler implements RequestTracker {
     return 'bytes'
   }
 
-  /** Undefined: what it takes to be served at all is answered, whatever else is inside. */
+  /** Returns undefined for requests that bypass admission control, such as map queries. */
   #limiterOf({ kind, group, body }: Request): AdmissionLimiter | undefined {
     if (kind === 'get') return this.#reads
     if (kind === 'scan') return this.#scans
     if (kind !== 'mutate' || group === SYSTEM_GROUP) return undefined
-    // What ends transactions and keeps locks lets others go on.
+    // Transaction decisions and lock upkeep must get through an overload: they unblock others.
     const type = operationTypeOf(body)
     return isDecisionType(type) || isLockMaintenanceType(type) ? undefined : this.#mutations
   }
@@ -388,7 +388,7 @@ export class RequestHandler implements RequestTracker {
     })
   }
 
-  /** Undefined: it is answered at once, or needs no turn of others. */
+  /** Only writes and strong reads on a leader are queued. */
   #queueOf(request: Request): RequestQueue<ActiveRequest> | undefined {
     const { kind, group, consistency } = request
     if (this.#limiterOf(request) === undefined || !this.#deps.host.get(group)?.isLeader) {
@@ -402,7 +402,11 @@ export class RequestHandler implements RequestTracker {
     const { kind, group, body } = request
     if (kind === 'map') {
       const view = this.#deps.view(responder.from)
-      responder.respond(view === undefined ? rejected('not_leader', 'no map yet') : ok(0, view))
+      responder.respond(
+        view === undefined
+          ? rejected('not_leader', 'this node has no cluster map yet')
+          : ok(0, view)
+      )
       return
     }
     if (kind === 'watch') {
@@ -410,10 +414,12 @@ export class RequestHandler implements RequestTracker {
       return
     }
     const replica = this.#deps.host.get(group)
-    // One that waits for its state knows nothing yet, not even how far its group is.
+    // A new replica cannot answer anything until it has received its first snapshot.
     if (replica === undefined || replica.state.applied.index === 0) {
       const leader = this.#deps.leaderOf(group) ?? ''
-      responder.respond(rejected('not_leader', `group ${group} is not on this node`, { leader }))
+      responder.respond(
+        rejected('not_leader', `${groupName(group)} is not on this node`, { leader })
+      )
       return
     }
     if (kind === 'basis') responder.respond(ok(replica.state.applied.index, EMPTY))
@@ -428,7 +434,7 @@ export class RequestHandler implements RequestTracker {
     else this.#get(replica, request, responder)
   }
 
-  /** Whether there is no place for the session of a client that comes for the first time. */
+  /** Whether the request comes from a client that needs a new session and cannot get one. */
   #isSessionTableFull(
     { isLeader, state, clock }: Replica,
     { from, request }: ActiveRequest
@@ -439,11 +445,11 @@ export class RequestHandler implements RequestTracker {
     return session !== undefined && !state.sessions.admitsClient(session, clock.peek())
   }
 
-  /** A strong read of what a transaction's anchor knows of it. */
+  /** Reads the status of a transaction from its anchor group. */
   #outcome(replica: Replica, body: Uint8Array, responder: Responder): void {
     const id = readOutcomeRequest(body)
     if (id === undefined) {
-      responder.respond(rejected('invalid_argument', 'not the name of a transaction'))
+      responder.respond(rejected('invalid_argument', 'the transaction id is malformed'))
       return
     }
     this.#deps.host.read(replica, {
@@ -460,7 +466,7 @@ export class RequestHandler implements RequestTracker {
     this.#deps.scans.answer({ replica, request, consistency, index, responder })
   }
 
-  /** A strong read of how far the group has come. */
+  /** Reads the group's current watch position. */
   #position(replica: Replica, responder: Responder): void {
     this.#deps.host.read(replica, {
       run: () => {
@@ -472,10 +478,11 @@ export class RequestHandler implements RequestTracker {
     })
   }
 
-  /** A strong read of the cluster map, with what is to come of it. */
   #placementStatus(replica: Replica, responder: ActiveRequest): void {
     if (replica.group !== SYSTEM_GROUP) {
-      responder.respond(rejected('invalid_argument', 'only the system group knows the cluster'))
+      responder.respond(
+        rejected('invalid_argument', 'only the system group has the placement status')
+      )
       return
     }
     this.#deps.host.read(replica, {
@@ -488,7 +495,7 @@ export class RequestHandler implements RequestTracker {
     })
   }
 
-  /** A strong read of a lock, at once or when its time has come. */
+  /** Reads a lock, or waits until the lock is granted. */
   #lock(replica: Replica, { kind, body }: Request, responder: Responder): void {
     const { lockWaits } = replica
     this.#deps.host.read(replica, {
@@ -503,7 +510,12 @@ export class RequestHandler implements RequestTracker {
     const { body: key, consistency, minApplied } = request
     const { host } = this.#deps
     if (key.length === 0 || key.length > KEY_BYTES_MAX) {
-      responder.respond(rejected('invalid_argument', `a key has 1 to ${KEY_BYTES_MAX} bytes`))
+      responder.respond(
+        rejected(
+          'invalid_argument',
+          `the key has ${key.length} bytes; it must have 1 to ${KEY_BYTES_MAX}`
+        )
+      )
     } else if (consistency === 'eventual') host.followerReads.readEventual(replica, key, responder)
     else if (consistency === 'session') {
       host.followerReads.readSession(replica, { key, index: minApplied }, responder)

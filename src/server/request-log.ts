@@ -14,18 +14,16 @@ import type { Caller } from './cluster/peer-links.ts'
 export interface RequestLogOptions {
   readonly logger: Logger
   readonly clock: Clock
-  /** What takes so long is logged; 0: nothing is. */
+  /** Requests that take at least this long are logged; 0 disables that. */
   readonly slowMs: number
   readonly host: ReplicaHost
 }
 
-/** A request that a replica of this node answered, or refused. */
 export interface FinishedRequest {
   readonly caller: Caller
   readonly request: Request
-  /** Its code, `ok` or `given_up`. */
+  /** An error code, `ok` or `given_up`. */
   readonly result: string
-  /** When it came in. */
   readonly startedAt: number
 }
 
@@ -34,17 +32,16 @@ type Fields = Readonly<Record<string, unknown>>
 const NEW_LEADER_MS = 60_000
 
 /**
- * Sees every request end: counts it, and writes down the slow ones, with where their time went. At
- * level `debug` it writes down all. No line shows a key, only its hash.
+ * Counts finished requests and logs the slow ones with a timing breakdown, or all of them at level
+ * `debug`. Keys are logged only as hashes.
  */
 export class RequestLog {
-  /** How requests ended, by who asked. */
   readonly stats: Readonly<Record<Caller, OperationMetrics>> = {
     client: new OperationMetrics(),
     peer: new OperationMetrics(),
     self: new OperationMetrics()
   }
-  /** Requests and calls that ended as `overloaded`. */
+  /** The number of requests and calls rejected as `overloaded`. */
   shed = 0
   readonly #clock: Clock
   readonly #host: ReplicaHost
@@ -76,7 +73,7 @@ export class RequestLog {
     }
   }
 
-  /** The same calls, watched: those of HTTP callers and of this process. */
+  /** Wraps `localClient.call` to count and log its calls. */
   instrument(localClient: RequestRouter): RequestRouter['call'] {
     return (operation, call, done) => {
       const startedAt = this.#clock.monotonic()
@@ -87,7 +84,7 @@ export class RequestLog {
     }
   }
 
-  /** Asks `gateway` for the same, and counts what it refuses. */
+  /** Wraps `localClient.shedMs` to count its rejections. */
   shedMs(localClient: RequestRouter, kind: CallOperation['kind'], key: Uint8Array): number {
     const waitMs = localClient.shedMs(kind, key)
     if (waitMs > 0) this.shed++
@@ -128,7 +125,7 @@ export class RequestLog {
     }
   }
 
-  /** The first records that were handed to the log after it had come were its own. */
+  /** Attributes to the write the first log sync that began after the write arrived. */
   #writeFields(startedAt: number, now: number): Fields {
     const { syncAgeMs } = this.#host
     const sync = this.#host.counts.persistSpans.firstFrom(startedAt)
@@ -174,12 +171,12 @@ function keyOfCall(operation: CallOperation): Uint8Array | undefined {
   return 'operation' in operation ? keyOf(operation.operation) : undefined
 }
 
-/** Watches wait because nothing happens, and those in line for a lock because others hold it. */
+/** Long polls are slow by design and are not logged as slow. */
 function isLongPoll({ kind }: { readonly kind: string }): boolean {
   return kind === 'watch' || kind === 'await-grant'
 }
 
-/** Of a transaction that of its anchor, and how much it is about. */
+/** For a transaction, `group` is its anchor group. */
 function groupFields(operation: CallOperation, outcome: CallOutcome): Fields {
   const sizes =
     operation.kind === 'transact'
@@ -191,7 +188,7 @@ function groupFields(operation: CallOperation, outcome: CallOutcome): Fields {
   return { group: outcome.id.anchor, groups: outcome.groups.length, ...sizes }
 }
 
-/** Mutations by what they do, reads by what they promise, everything else by what it is. */
+/** The `kind` label: writes are split by operation type, and gets by consistency level. */
 function kindOf({ kind, consistency, body }: Request): string {
   if (kind === 'mutate') return operationTypeOf(body) ?? 'garbled'
   if (kind !== 'get' || consistency === 'strong') return kind
@@ -209,7 +206,7 @@ function keyOfRequest({ kind, body }: Request): Uint8Array | undefined {
   }
 }
 
-/** Equal keys show; which they are shows only to who knows them (docs/operations.md). */
+/** The hash correlates log lines without revealing the key. */
 function keyFields(key: Uint8Array | undefined): Fields {
   if (key === undefined) return {}
   return { keyHash: hash64(key).toString(16).padStart(16, '0'), keyBytes: key.length }
@@ -219,16 +216,13 @@ function rounded(ms: number): number {
   return Math.round(ms * 10) / 10
 }
 
-/** So many lines may come at once, */
 const BURST = 10
-/** and then one in so many ms. */
 const REFILL_MS = 1_000
 
-/** For events that can come in floods: what is too much is counted, and the next line says so. */
+/** A logger limited by a token bucket. Each line reports how many were suppressed before it. */
 export class ThrottledLog {
   readonly #logger: Logger
   readonly #clock: Clock
-  /** Lines that may be written now, with a fraction. */
   #tokens = BURST
   #refilledAt: number
   #suppressed = 0
@@ -239,7 +233,7 @@ export class ThrottledLog {
     this.#refilledAt = clock.monotonic()
   }
 
-  /** `fields` is asked only for a line that is written. */
+  /** Calls `fields` only if the line is written. */
   log(level: LogLevel, event: string, fields: () => Readonly<Record<string, unknown>>): void {
     const now = this.#clock.monotonic()
     this.#tokens = Math.min(BURST, this.#tokens + (now - this.#refilledAt) / REFILL_MS)

@@ -43,36 +43,29 @@ import {
 } from './options.ts'
 import { collectReplicaStats, type MetricsSource } from './replica-metrics.ts'
 
-/** A node of this process, listening. */
+/** See `Node` in index.ts for the members. */
 export interface RunningNode {
   readonly server: NodeServer
-  /** Undefined: it has no HTTP API. */
   readonly http: URL | undefined
-  /** An address to reach it by, with its `/p2p/ID`. */
   readonly p2p: string
-  /** Resolves when it is a member and its replicas have had a leader; rejects if it ends before. */
   readonly ready: Promise<void>
-  /** Hands leadership over, finishes what is inside, closes. Idempotent. */
   stop(): Promise<void>
 }
 
 const KEY_FILE = 'node.key'
 
-/**
- * The data directory: `format`, `node.key` (secret: who has it is this node), `log/` (the segmented
- * log, the identity and the maps) and `state/` (LevelDB, whose lock is the lock of the whole
- * directory).
- */
 interface OpenedNode extends NodeResources {
   readonly transport: Libp2pTransport
   readonly http: HttpDoor | undefined
 }
 
 /**
- * Starts a node. Rejects with InvalidOptions, UnusableData, StoreNewer, StoreUnsupported or
- * LogCorrupt when the operator must act, TemporaryFailure or StoreLocked when the same start may
- * succeed later, DiskFault when the disk does not obey; nothing stays open then. `listenMs`: see
- * FormingOptions.
+ * Starts a node. Its data directory contains `format`, `node.key` (the private key), `log/` (Raft
+ * log, identity and maps) and `state/` (LevelDB, whose lock protects the whole directory).
+ *
+ * Rejects with TemporaryFailure or StoreLocked if a later start may succeed, with DiskFault on an
+ * I/O error, and with InvalidOptions, UnusableData, StoreNewer, StoreUnsupported or LogCorrupt if
+ * the operator must act. Nothing stays open after a rejection.
  */
 export async function startNode(options: NodeOptions, listenMs?: number): Promise<RunningNode> {
   const checked = checkOptions(options)
@@ -114,7 +107,7 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
       onRemoved: (reason) => lifecycle.stopAfterRemoval(reason),
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)
     })
-    withDiskFault(`mark ${checked.data}`, () => markDataDirectory(checked.data))
+    withDiskFault(`initialize ${checked.data}`, () => markDataDirectory(checked.data))
     server.start()
   } catch (error) {
     await lifecycle.abort()
@@ -131,7 +124,6 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
   return { server, http: http?.url, p2p, ready: lifecycle.ready, stop: () => lifecycle.stop() }
 }
 
-/** What it found in its data, and what that makes of its options. */
 function logOpened(
   { membership, services }: NodeServer,
   options: NodeOptions,
@@ -139,38 +131,40 @@ function logOpened(
 ): void {
   const { nodeId, clusterId } = membership.identity
   const clusterField = clusterId === '' ? {} : { cluster: clusterId }
-  logger.log('info', 'opened', { node: nodeId, ...clusterField, logBytes: services.log.bytes })
+  logger.log('info', 'data directory opened', {
+    node: nodeId,
+    ...clusterField,
+    logBytes: services.log.bytes
+  })
   if (clusterId === '' && options.bootstrap !== true && (options.seeds ?? []).length === 0) {
-    const advice = 'give --seed to join one, or --bootstrap to form one'
-    logger.log('warn', 'belongs to no cluster', { advice })
+    const advice = 'use --seed to join a cluster, or --bootstrap to form one'
+    logger.log('warn', 'node belongs to no cluster', { advice })
   }
   const settings = membership.map?.settings
   if (settings !== undefined) logIgnoredSettings(options, settings, logger)
 }
 
-/** What was set when the cluster was formed is not set again by starting a node. */
 function logIgnoredSettings(options: NodeOptions, settings: ClusterSettings, logger: Logger): void {
   const ignored = (['partitions', 'replicas'] as const).filter((name) => {
     return options[name] !== undefined && options[name] !== settings[name]
   })
   if (ignored.length === 0) return
   const fields = Object.fromEntries(ignored.map((name) => [name, settings[name]]))
-  const advice = `${ignored.join(' and ')} were set when the cluster was formed, and stay so`
+  const advice = `${ignored.join(' and ')} can be set at startup only when the cluster is formed`
   logger.log('warn', 'settings ignored', { ...fields, advice })
 }
 
-/** What follows `/p2p/` must be the id of a node, which only libp2p can tell. */
+/** Only libp2p can validate the peer id after `/p2p/`. */
 function checkDialable(name: string, address: string): void {
   if (!isDialable(address)) throw new InvalidOptions(invalidAddressMessage(name, address))
 }
 
-/** What locks end with that are waited for, or held, through a node that stops. */
+/** The failure for locks that are held or awaited through a stopping node. */
 export const STOPPING: Failure = failure(
   'unavailable',
-  'this node is stopping; another one goes on'
+  'this node is stopping; retry on another node'
 )
 
-/** What the HTTP API asks of `machine`. */
 function createHttpBackend(server: NodeServer, metrics: () => string): Calls {
   const { clock, timers, random, turns } = server.localClient
   const context = {
@@ -216,7 +210,7 @@ function renderMetrics(source: Omit<MetricsSource, 'groups'>): string {
 
 const logDirectory = (data: string): string => path.join(data, 'log')
 
-/** Opens the parts one by one; what is open is closed again when a later one does not. */
+/** If one resource fails to open, the ones already open are closed. */
 async function openResources(
   checked: CheckedOptions,
   limits: NodeLimits,
@@ -232,7 +226,7 @@ async function openResources(
       openLibp2p({ privateKey, listen, announce, clusterKey, role: 'node' })
     )
     for (const { address, message } of transport.listenFailures) {
-      logger.log('warn', 'not listening', { address, reason: message })
+      logger.log('warn', 'cannot listen on an address', { address, reason: message })
     }
     const { http: address, httpToken: token } = checked
     if (address === undefined) return { store, transport, http: undefined }
@@ -248,7 +242,6 @@ async function openResources(
   }
 }
 
-/** The store, which no other node has while it is open. */
 async function openStore(data: string, limits: NodeLimits): Promise<StateStore> {
   const release = claimDataDirectory(data)
   try {
@@ -266,7 +259,7 @@ async function openStore(data: string, limits: NodeLimits): Promise<StateStore> 
   }
 }
 
-/** On a disk that is full, whatever it reports, the store gets the whole reserve to open. */
+/** If opening runs out of space, releases the whole reserve and tries once more. */
 async function openWithReserve(data: string, limits: NodeLimits): Promise<StateStore> {
   const files = openFiles(logDirectory(data))
   releaseToStart(files, limits.diskReserveBytes)
@@ -292,21 +285,20 @@ function createDataDirectory(directory: string): void {
   }
 }
 
-/** Rejects with TemporaryFailure, or with InvalidOptions where this user may not listen. */
+/** Rejects with InvalidOptions if permission is denied, and otherwise with TemporaryFailure. */
 async function awaitListening<T>(address: string, opening: Promise<T>): Promise<T> {
   try {
     return await opening
   } catch (cause) {
     const error =
       cause instanceof ListenError ? cause : new ListenError([listenFailureOf(address, cause)])
-    // Whatever else stands in the way may go away: a later start can succeed.
     const isForbidden = error.failures.every(({ problem }) => problem === 'not-permitted')
     const ErrorClass = isForbidden ? InvalidOptions : TemporaryFailure
     throw new ErrorClass(error.message, { cause: error })
   }
 }
 
-/** The node's private key, made at the first start: its directory entry is durable before use. */
+/** Generates the private key on the first start and makes it durable before it is used. */
 async function loadNodeKey(file: string): Promise<Uint8Array> {
   if (!fs.existsSync(file)) {
     const fresh = await generateIdentity()
@@ -336,13 +328,11 @@ function withDiskFault<T>(action: string, run: () => T): T {
   }
 }
 
-/** What listens on every address of a machine has none of its own. */
 const WILDCARD_HOSTS: ReadonlySet<string> = new Set(['0.0.0.0', '[::]'])
 
 /**
- * What other machines are told of an HTTP API that listens at `url`: itself, or, if it listens
- * everywhere, the host by which others reach the node's libp2p (`addresses` are multiaddrs). Empty:
- * it has none that anybody could use.
+ * Returns the HTTP URL to advertise. A wildcard host is replaced by a host from the node's
+ * multiaddrs; the result is empty if they contain no usable host.
  */
 export function announcedHttp(url: URL, addresses: readonly string[]): string {
   if (!WILDCARD_HOSTS.has(url.hostname)) return url.origin

@@ -28,23 +28,22 @@ import {
 } from '../two-phase-commit/coordinator.ts'
 import { Resolver } from '../two-phase-commit/resolver.ts'
 
-/** What the record of a transaction says must come within this time. */
 const STATUS_TIMEOUT_MS = 2_000
 const ORPHAN_CHECK_MS_MAX = 1_000
 
-/** How soon others see to what a coordinator leaves undone; any time is safe. */
+/** These timeouts affect only liveness; any values are safe. */
 export interface TransactionTimeouts {
-  /** A transaction that somebody waits for is ended after so long. Default 2,000. */
+  /** A transaction that blocks a request for this long is forced to a decision. */
   readonly waitedForMsMax: number
-  /** A part that is not decided for so long has lost its coordinator. Default 3,000. */
+  /** A part that stays prepared for this long is assumed to have lost its coordinator. */
   readonly partAgeMsMax: number
-  /** Decided records are dropped together, so often. Default 1,000. */
+  /** The interval at which the records of finished transactions are deleted. */
   readonly forgetMs: number
-  /** No step at another group is waited for longer. Default 4,000. */
+  /** The longest timeout of a request to another group. */
   readonly stepMsMax: number
 }
 
-/** The transactions of one node: those it coordinates, and those its replicas hold parts of. */
+/** Connects the two-phase commit coordinator and resolver to this node's replicas. */
 export class TransactionService implements TransactionDeps {
   readonly coordinator: Coordinator
   readonly resolver: Resolver
@@ -85,7 +84,7 @@ export class TransactionService implements TransactionDeps {
     this.coordinator.onLeadershipChanged(replica.group)
   }
 
-  /** Takes over and clears up what others left. Call it at each tick of the node. */
+  /** Resumes and resolves abandoned transactions. Call it at each tick. */
   tick(host: ReplicaHost): void {
     const anchors: Anchor[] = []
     const now = this.#clock.monotonic()
@@ -95,7 +94,7 @@ export class TransactionService implements TransactionDeps {
       const { transactions } = replica.state
       const { records, parts } = transactions.counts
       if (records + parts === 0) continue
-      // Before its first commit a leader does not know what earlier ones decided.
+      // Until it commits in its own term, a leader may not have applied earlier decisions.
       if (!replica.isLeader || !replica.raft.committedInTerm) continue
       if (records > 0) anchors.push(this.#anchorOf(replica))
       if (checksOrphans && parts > 0) this.#resolveOrphans(replica)
@@ -106,7 +105,7 @@ export class TransactionService implements TransactionDeps {
   #resolveOrphans(replica: Replica): void {
     const { group, state, clock } = replica
     for (const { ref, time: since } of state.transactions.parts()) {
-      // Those of its own transactions come back by their records.
+      // Transactions anchored in this group are recovered from their records instead.
       const isOld = ref.anchor !== group && clock.peek() - since > this.#partAgeMsMax
       if (isOld) this.resolver.push(ref, group)
     }
@@ -122,7 +121,7 @@ export class TransactionService implements TransactionDeps {
   }
 }
 
-/** A coordinator's own group, through its replica here. */
+/** Gives the coordinator access to its anchor group through the local replica. */
 class ReplicaAnchor implements Anchor {
   readonly replica: Replica
 
@@ -155,7 +154,7 @@ class ReplicaAnchor implements Anchor {
         isAnswered = true
         done(outcomeOfReply(answer))
       },
-      // Whoever began a transaction, its decision is owed to all.
+      // The participants need the decision even if the client has stopped waiting.
       isExpired: () => isAnswered
     })
   }
@@ -165,7 +164,7 @@ function createCommandSender(call: RequestRouter['call'], stepMsMax: number): Co
   return {
     send: (group, command, requestedMs, done) => {
       const timeoutMs = Math.min(requestedMs, stepMsMax)
-      // What ends a transaction makes room: it is never held back.
+      // Decisions free resources, so they bypass throttling.
       const admitted = isDecisionType(operationTypeOf(command))
       call({ kind: 'forward', group, command }, { timeoutMs, admitted }, (outcome) => {
         done(outcomeOfCall(outcome))
@@ -211,7 +210,10 @@ function replyFor(outcome: CommandOutcome): ReplyContent {
         waitMs: outcome.waitMs
       })
     default:
-      return unknown('the coordinator of the transaction stepped down before it knew')
+      return unknown(
+        'the coordinator lost leadership before the outcome was confirmed; the transaction may ' +
+          'or may not be committed'
+      )
   }
 }
 

@@ -18,7 +18,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/server/cluster/cluster-clock.ts',
-        from: 'if (Math.abs(step) <= STEP_MS) this.#offset += step',
+        from: 'if (Math.abs(step) <= CLOCK_STEP_MS) this.#offset += step',
         to: 'if (Number.isFinite(step)) this.#offset += step'
       }
     ]

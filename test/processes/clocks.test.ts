@@ -27,7 +27,7 @@ test('a clock that is set by an hour, before or after a restart, ends no key', a
   const put = { method: 'PUT', body: 'here' }
   expect((await fetch(`${url}/v1/kv/session?ttl=600000`, put)).status).toBe(200)
   set(HOUR_MS)
-  await expect.poll(() => node.log).toMatch(/"byMs":3[56]\d{5},.*"msg":"clock was set"/)
+  await expect.poll(() => node.log).toMatch(/"byMs":3[56]\d{5},.*"msg":"system clock jumped"/)
   expect(await get(url, 'session')).toEqual({ status: 200, text: 'here' })
   for (const ms of [HOUR_MS, 3 * HOUR_MS, 0]) {
     node.kill('SIGTERM')

@@ -60,7 +60,7 @@ test('what was set when the cluster was formed stays so, which is told', async (
     await node.ready
     await node.stop()
   }
-  const advice = 'partitions were set when the cluster was formed, and stay so'
+  const advice = 'partitions can be set at startup only when the cluster is formed'
   expect(lines).toEqual([['settings ignored', { partitions: 4, advice }]])
 })
 
@@ -69,13 +69,13 @@ test('options that cannot work reject and leave nothing open', async () => {
   const options = { ...FREE, data: stage.directory }
   await expect(createNode({ ...options, partitions: 3 })).rejects.toThrow(/power of two/)
   const nobody = ['/ip4/127.0.0.1/tcp/1/p2p/xyz']
-  await expect(createNode({ ...options, seeds: nobody })).rejects.toThrow(/seed: not a multiaddr/)
+  await expect(createNode({ ...options, seeds: nobody })).rejects.toThrow(/seed: must be HOST:PORT/)
   const announce = createNode({ ...options, announce: nobody })
-  await expect(announce).rejects.toThrow(/announce: not a multiaddr/)
+  await expect(announce).rejects.toThrow(/announce: must be HOST:PORT/)
   const log: string[] = []
   const logger: Logger = { log: (level, event) => level === 'warn' && log.push(event) }
   const node = await createNode({ ...options, logger })
-  expect(log).toEqual(['belongs to no cluster'])
+  expect(log).toEqual(['node belongs to no cluster'])
   const port = Number(node.http?.port)
   const other = { ...options, data: `${stage.directory}/other`, http: `127.0.0.1:${port}` }
   await expect(createNode(other)).rejects.toThrow(/cannot listen on 127.0.0.1/)

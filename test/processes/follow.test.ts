@@ -49,12 +49,12 @@ async function ledByFirst(): Promise<number> {
 }
 
 test('a node says in its log what it opened, whom it is linked to and what it leads', async () => {
-  const said = ['opened', 'listening', 'link up', 'cluster map', 'ready']
+  const said = ['data directory opened', 'listening', 'link up', 'cluster map updated', 'ready']
   const missing = (): string[] =>
     lines().flatMap((all) => said.filter((one) => !all.some(({ msg }) => msg === one)))
   await expect.poll(missing).toEqual([])
   const told = (): string[] => lines().flatMap((all) => all.map(({ msg }) => msg))
-  await expect.poll(told).toContain('leads')
+  await expect.poll(told).toContain('became leader')
   for (const { time, level } of lines().flat()) {
     expect(time).toBeGreaterThan(1.6e12)
     expect(level).toMatch(/^(info|warn)$/)

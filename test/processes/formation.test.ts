@@ -66,7 +66,7 @@ test('the same line on three machines forms one cluster, and again after a lost 
   for (const node of nodes) expect(await node.ended()).toBe(0)
   machines.loseDisk(0)
   const lost = machines.start(0)
-  await logged(lost, 'waits for a cluster')
+  await logged(lost, 'waiting to form or join a cluster')
   const others = [machines.start(1), machines.start(2)]
   for (const node of [lost, ...others]) {
     expect((await get(await node.ready(READY_MS_MAX), 'key')).text).toBe('kept')

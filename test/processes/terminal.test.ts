@@ -75,7 +75,7 @@ test('a node that serves shows how to use it last', async () => {
 
 test('a node without a cluster is shown how to get one last, in colours', async () => {
   const [before] = await onTerminal('alone', { args: [], last: /--seed ADDRESS .*\n$/ })
-  expect(before).toContain('\u001b[33mWARN \u001b[0m belongs to no cluster: give --seed')
+  expect(before).toContain('\u001b[33mWARN \u001b[0m node belongs to no cluster: use --seed')
   expect(before).toMatch(
     /This node belongs to no cluster.*\n {2}keymesh start --bootstrap .*\n.*\n$/
   )

@@ -222,7 +222,7 @@ test('what is no disk of a member, or has a damaged log, is refused with the cau
     const result = remains.recover(number)
     return result instanceof Error ? result.message : 'recovered'
   }
-  expect(refused(1)).toMatch(/no node has its log there/)
+  expect(refused(1)).toMatch(/not the data directory of a node/)
   remains.node(4).boot()
   remains.run(1_000)
   remains.node(4).kill(false)

@@ -261,7 +261,7 @@ test('a node that is too old for the cluster is refused, and both say why', () =
     peer: 'node4',
     reason: expect.stringMatching(versions)
   })
-  expect(log.of('refused')).toContainEqual({
+  expect(log.of('refused by peer')).toContainEqual({
     by: expect.anything(),
     reason: expect.stringMatching(versions)
   })

@@ -3,69 +3,62 @@ import { probe } from '../../platform/code-probe.ts'
 import type { NodeId } from '../../protocol/ids.ts'
 import type { TrustedClock } from '../../replication/group-clock.ts'
 
-/** Further than this from the median of all nodes, a time is taken to be wrong. */
+/** A node whose time is further than this from the median is not made a leader. */
 const SKEW_MS_MAX = 5_000
-/** A wall clock that moved so much against the monotonic one was set, not merely disciplined. */
+/** A larger jump against the monotonic clock means that the wall clock was stepped, not slewed. */
 export const CLOCK_STEP_MS = 500
-/** Statuses come once per tick: a node that was silent for so many no longer counts. */
+/** Nodes send one status per tick. A reading expires after this many ticks without one. */
 const SILENT_TICKS_MAX = 5
-/** After a pause of this process, statuses of before the pause come first. */
+/** Delays a correction, because the first statuses read after a process pause are outdated. */
 const CORRECTION_DELAY_TICKS = 3
 
-/** What another node reported, beyond our monotonic clock, and how many ticks ago. */
+/** The clocks of another node, as offsets from the local monotonic clock. */
 interface Reading {
   readonly time: number
   readonly wall: number
-  /** Whether `time` is that of the cluster for sure; see TimeStart. */
   readonly isKnown: boolean
   silentTicks: number
 }
 
-/** What a node reports of time. */
 export interface ReportedTime {
   readonly time: number
   readonly isKnown: boolean
 }
 
-/** Which reading counts: the cluster time of a node, or its wall clock. */
+/** `time` is cluster time, `wall` the wall clock. */
 type ClockKind = 'time' | 'wall'
 
-/** What cluster time begins with when a process does. */
+/** The cluster time with which a process starts. */
 export interface InitialTime {
   readonly time: number
-  /** How far the wall clock was set while no process ran, as far as that is known. */
+  /** How far the wall clock was stepped while the node was down; 0 if unknown. */
   readonly stepMs: number
-  /** The wall clock began behind that: how long no process ran is not known. */
+  /** The wall clock went backwards across a reboot, so the downtime is unknown. */
   readonly isGuess?: boolean
-  /**
-   * This disk has no time of the cluster: it is new, or its first process ended within a second.
-   * `time` is what the wall clock shows, and counts only where no node knows more.
-   */
+  /** The disk has no stored cluster time, and `time` is taken from the wall clock. */
   readonly isNew?: boolean
 }
 
 /**
- * The time of the cluster, as this node counts it (docs/decisions/0033). It begins with the wall
- * clock and then goes on by elapsed time: a wall clock that is set, in whichever direction and on
- * however many nodes, moves it by nothing. A node that is away from the median of all nodes takes
- * that: its clock was wrong when it started, or stood still with its virtual machine. Nodes that
- * never had the time of the cluster count only while no other is there, and need a majority of all
- * nodes then: two machines that start with the same wrong clock outvote nobody.
+ * This node's estimate of cluster time, by which keys expire. It starts from the wall clock and
+ * then advances by elapsed time, so stepping wall clocks neither shortens nor extends a TTL. A node
+ * that is far from the median of all nodes adopts the median. Nodes that never knew the cluster
+ * time count only if no node knows it, and then need a majority: two new machines with the same
+ * wrong clock cannot outvote an existing member.
  */
 export class ClusterClock implements TrustedClock {
   readonly #clock: Clock
   readonly #readings = new Map<NodeId, Reading>()
-  /** Nodes of the cluster. */
   readonly #nodeCount: () => number
-  /** Of `#readings`, ascending; `known`: the times of those that know it. */
+  /** The readings in ascending order. `known` has only nodes that know the cluster time. */
   #others: Readonly<Record<ClockKind | 'known', readonly number[]>> = {
     time: [],
     wall: [],
     known: []
   }
-  /** Cluster time, less the monotonic clock. */
+  /** Cluster time minus the monotonic clock. */
   #offset: number
-  /** The wall clock when it was last read, less the monotonic clock. */
+  /** The wall clock minus the monotonic clock, as last read. */
   #wallOffset: number
   #stepMs: number
   #correctionMs = 0
@@ -91,12 +84,12 @@ export class ClusterClock implements TrustedClock {
     return this.#isGuess
   }
 
-  /** Whether this node has had the time of the cluster, or agreed on one with a majority. */
+  /** Whether this node has learned the cluster time, or agreed on one with a majority. */
   get isKnown(): boolean {
     return this.#isKnown
   }
 
-  /** `node` reports its wall clock and its cluster time; one of version 1 goes by the former. */
+  /** Nodes of version 1 report only their wall clock, which is also their cluster time. */
   onReport(
     node: NodeId,
     wall: number,
@@ -109,7 +102,7 @@ export class ClusterClock implements TrustedClock {
     this.#sort()
   }
 
-  /** Whole ms. It goes back only when the node takes the time of the others. */
+  /** Returns whole milliseconds. The time can jump when the node adopts the median. */
   now(): number {
     const monotonic = this.#clock.monotonic()
     const wall = this.#clock.wall() - monotonic
@@ -120,13 +113,13 @@ export class ClusterClock implements TrustedClock {
     return Math.round(monotonic + this.#offset)
   }
 
-  /** Whether cluster time here is, as far as is known, within 5 s of an agreed median. */
+  /** Whether the nodes agree on a median and the local time is within 5 s of it. */
   get isReliable(): boolean {
     const median = this.#agreedTime()
     return median !== undefined && Math.abs(this.#offset - median) <= SKEW_MS_MAX
   }
 
-  /** The own time if it is fit, else the agreed median; undefined: there is none. */
+  /** Returns the local time if it is in sync, else the median; undefined if nodes disagree. */
   agreed(): number | undefined {
     const now = this.now()
     const median = this.#agreedTime()
@@ -135,14 +128,13 @@ export class ClusterClock implements TrustedClock {
     return Math.abs(ahead) <= SKEW_MS_MAX ? now : Math.round(now - ahead)
   }
 
-  /** The agreed time, else the own one. */
   estimate(): number {
     return this.agreed() ?? this.now()
   }
 
   /**
-   * How far the wall clock of this node is ahead of the median of all wall clocks; undefined: no
-   * two agree. No ttl depends on it.
+   * How far the local wall clock is ahead of the median wall clock; undefined if there are no peers
+   * or they disagree. It is used only for monitoring.
    */
   get offsetMs(): number | undefined {
     const own = this.#clock.wall() - this.#clock.monotonic()
@@ -150,7 +142,7 @@ export class ClusterClock implements TrustedClock {
     return median === undefined ? undefined : own - median
   }
 
-  /** Whether leadership may go to `node`: its time, if it was reported, is near the median. */
+  /** Returns false only if `node` is known to be far from the median. */
   isPeerInSync(node: NodeId): boolean {
     const reading = this.#readings.get(node)
     if (reading === undefined) return true
@@ -158,7 +150,7 @@ export class ClusterClock implements TrustedClock {
     return median === undefined || Math.abs(reading.time - median) <= SKEW_MS_MAX
   }
 
-  /** Call it as often as statuses are sent. */
+  /** Call it once per status interval. */
   tick(): void {
     for (const [node, reading] of this.#readings) {
       if (++reading.silentTicks > SILENT_TICKS_MAX) this.#readings.delete(node)
@@ -171,7 +163,7 @@ export class ClusterClock implements TrustedClock {
     if (this.isReliable) this.#isKnown = true
     if (this.isReliable && this.#others.time.length > 0) this.#isGuess = false
     if (!isSkewed || this.#skewedTicks < CORRECTION_DELAY_TICKS) return
-    probe('node: takes the time of the others')
+    probe('node: adopts the median cluster time')
     this.#correctionMs += median - this.#offset
     this.#offset = median
     this.#isGuess = false
@@ -179,10 +171,7 @@ export class ClusterClock implements TrustedClock {
     this.#skewedTicks = 0
   }
 
-  /**
-   * What happened since the last call: by how much the wall clock was set, which cluster time did
-   * not follow, and by how much cluster time was corrected to that of the others.
-   */
+  /** Returns and resets the sums of wall clock steps and of corrections to the median. */
   takeAdjustments(): { readonly stepMs: number; readonly correctionMs: number } {
     const adjustments = {
       stepMs: Math.round(this.#stepMs),
@@ -193,7 +182,7 @@ export class ClusterClock implements TrustedClock {
     return adjustments
   }
 
-  /** What those agree on who know the time; where nobody does, a majority of the cluster. */
+  /** The median among nodes that know the cluster time or, if none does, among a majority. */
   #agreedTime(): number | undefined {
     const { known, time } = this.#others
     if (this.#isKnown) return agreedMedian(known, this.#offset)
@@ -211,9 +200,9 @@ export class ClusterClock implements TrustedClock {
 }
 
 /**
- * The median of `others`, which ascend, and `own`, if at least half of them are near it, and more
- * than half of `nodes`. Of two in the middle the one behind: time that lags lets keys live longer,
- * time that leads destroys them.
+ * Returns the median of `others` (ascending) and `own`, provided that at least half of the values,
+ * and more than half of `nodeCount`, are close to it. Of two middle values the lower one wins: a
+ * slow clock keeps keys too long, but a fast clock deletes them early.
  */
 function agreedMedian(others: readonly number[], own: number, nodeCount = 0): number | undefined {
   const middle = others.length >> 1

@@ -5,18 +5,19 @@ import { type ClusterId, isYounger } from '../../protocol/ids.ts'
 import { UnusableData } from '../data/identity.ts'
 
 /*
- * A member that lost its disk and was told to form a cluster forms a second, empty one if nobody
- * calls it in time. Later the members of the first cluster find it at the address of the node that
- * they miss, and say so when they refuse its link. Then it must not serve, now or after a restart.
+ * A member that loses its disk and restarts with --bootstrap forms a second, empty cluster unless
+ * another member dials it in time. Members of the first cluster later find it at the address of the
+ * lost member and refuse the link with that reason. The duplicate must then stop serving, also
+ * after a restart.
  */
 
-/** The id of the older cluster: while this file is there, the directory is not served. */
+/** Contains the id of the older cluster. The node does not start while this file exists. */
 const FILE = 'superseded-by'
 
 /**
- * Whether the cluster that goes by `map` has to end because a member of `other` dialled this node
- * at the address of a node it lost. Only a cluster of one node that formed it by itself ends, and
- * only for an older one: what others claim must not stop a cluster that is more than that.
+ * Whether this node must stop after cluster `other` has claimed its address. Only a cluster that
+ * was bootstrapped with one node and still has one yields, and only to an older cluster: an outside
+ * claim must never stop a larger cluster.
  */
 export function isDuplicateOf(
   other: ClusterId,
@@ -27,25 +28,23 @@ export function isDuplicateOf(
   )
 }
 
-/** Durable when it returns. */
+/** The marker is durable when this function returns. */
 export function markSuperseded(disk: Disk, other: ClusterId): void {
   disk.replace(FILE, utf8(other))
 }
 
-/** Throws UnusableData if the cluster in this directory, `own`, has ended for an older one. */
 export function checkSuperseded(disk: Disk, own: ClusterId): void {
   const size = disk.size(FILE)
   if (size < 0) return
   throw supersededError(own, utf8Text(disk.read(FILE, 0, size)) ?? 'unknown')
 }
 
-/** What the operator reads. */
 export function supersededError(own: ClusterId, other: ClusterId): UnusableData {
   return new UnusableData(
-    `the data directory belongs to cluster ${own}, which this node formed without data. But ` +
-      `cluster ${other} is running, and misses the member that had this node's address: was a ` +
-      `disk lost, or not mounted? To join ${other}, start the node with that disk, or with an ` +
-      `empty data directory. To keep ${own}, remove the lost member from ${other}, and delete ` +
-      `log/${FILE} here`
+    `the data directory belongs to cluster ${own}, which this node formed without data, but ` +
+      `cluster ${other} is running and is missing the member at this address. A disk may be ` +
+      `lost or not mounted. To join ${other}, start the node with that disk or with an empty ` +
+      `data directory. To keep ${own}, remove the lost member from ${other} and delete ` +
+      `log/${FILE} in the data directory`
   )
 }

@@ -12,9 +12,9 @@ import {
 } from './membership.ts'
 import type { PeerLinks } from './peer-links.ts'
 
-/** Members of a cluster dial a node that they lost at least so often: see mesh.ts. */
+/** Members dial a missing node at least this often; see peer-links.ts. */
 export const LISTEN_MS = 1_000
-/** A process that was held up has not listened meanwhile, whatever the clock says. */
+/** Caps the time counted per tick, because a paused process does not accept connections. */
 const STEP_MS_MAX = 200
 
 export interface FormationDeps {
@@ -25,29 +25,27 @@ export interface FormationDeps {
   readonly logger: Logger
 }
 
-/** Nobody to form a cluster with yet: what this node waits for, in words. */
+/** The conditions that prevent forming a cluster, as text for the operator. */
 interface Blocked {
   readonly waitsFor: readonly string[]
 }
 
 /**
- * Decides whether this node, which belongs to no cluster, forms one, and of which nodes. What an
- * empty data directory means is not known to itself: it may be that of a first start, or of a
- * member whose disk was lost or is not mounted. So it waits for a call by other members, and forms
- * nothing while it is linked with anybody who knows of a cluster.
+ * Decides whether a node without a cluster forms one, and with which nodes. An empty data directory
+ * can mean a first start or a member whose disk is lost or not mounted. The node therefore first
+ * waits to be dialled, and forms no cluster while a linked node knows of one.
  *
- * With `auto` all nodes have the same seeds. The nodes that answer there form the cluster when each
- * of them is linked with all others and has no data; the one with the lowest id does it. No other
- * can while that one is there. If it ends before any of them has the map, they wait for it: with
- * its disk it has the map, and without it is another node, which begins with the others again.
+ * With `auto`, all nodes have the same seeds. The seed node with the lowest id forms the cluster
+ * once all seed nodes are linked with each other and none has data. If that node dies before it
+ * sends the map, the others wait for it: it returns either with the map on its disk or as a new
+ * node, in which case formation starts over.
  */
 export class Formation {
   readonly #deps: FormationDeps
-  /** What linked nodes said last, since a link came or went. */
+  /** The latest status of each linked node. */
   readonly #reports = new Map<PeerId, Pick<Status, 'epoch' | 'peers'>>()
   #lastTick: number | undefined
   #listenedMs = 0
-  /** What it waited for when it was last looked at, and what the log says. */
   #lastReason = ''
   #loggedReason = ''
 
@@ -55,14 +53,13 @@ export class Formation {
     this.#deps = deps
   }
 
-  /** `peer` said how it is. */
   onStatus(peer: PeerId, status: Pick<Status, 'epoch' | 'peers'>): void {
     if (!this.#deps.membership.isMember) this.#reports.set(peer, status)
   }
 
   /**
-   * A link with `peer` came or went. With `auto` all have to say again whom they are linked with:
-   * what one of them said before may be older than a map that it has from a node that is gone.
+   * With `auto`, all reports are discarded: since its last report, a node may have received a map
+   * from a node that has now disconnected.
    */
   onLinkChange(peer: PeerId): void {
     if (this.#deps.options.bootstrap !== 'auto') this.#reports.delete(peer)
@@ -73,8 +70,8 @@ export class Formation {
   }
 
   /**
-   * The nodes to form a cluster of now, in the order of their ids, or undefined. Call it at every
-   * tick since others can call this node.
+   * Returns the initial members, sorted by id, if this node should form a cluster now. Call it at
+   * each tick once the transport accepts connections.
    */
   tick(self: NodeLocation): readonly NodeRecord[] | undefined {
     const { membership, clock, options } = this.#deps
@@ -93,24 +90,22 @@ export class Formation {
     return [...others.map(recordOf), own].sort((a, b) => (a.id < b.id ? -1 : 1))
   }
 
-  /** What keeps this node from belonging to a cluster, in words; empty: nothing known. */
   get waitsFor(): readonly string[] {
     const others = this.#deps.membership.isMember ? [] : this.#initialPeers()
     return 'waitsFor' in others ? others.waitsFor : []
   }
 
-  /** Writes down what this node waits for, if that lasts. Call it once a second. */
+  /** Logs a reason once it has lasted for two calls. Call it once a second. */
   logWaitReason(): void {
     const { waitsFor } = this
     const text = waitsFor.join(', ')
     if (text === this.#lastReason && text !== this.#loggedReason && text !== '') {
-      this.#deps.logger.log('info', 'waits for a cluster', { waitsFor })
+      this.#deps.logger.log('info', 'waiting to form or join a cluster', { waitsFor })
       this.#loggedReason = text
     }
     this.#lastReason = text
   }
 
-  /** The nodes to form a cluster with. */
   #initialPeers(): readonly Hello[] | Blocked {
     const { membership, options } = this.#deps
     const { clusterId } = membership.map ?? {}
@@ -127,8 +122,7 @@ export class Formation {
     const { expect } = options
     const count = hellos.length + 1
     if (count < expect) return { waitsFor: [`more nodes: ${count} of ${expect} are linked`] }
-    if (expect === 1 && !peerLinks.seedsReached)
-      return { waitsFor: ['its seeds: not all were reached'] }
+    if (expect === 1 && !peerLinks.seedsReached) return { waitsFor: ['all seeds to be reachable'] }
     const first = hellos.find((hello) => this.#hasPriority(hello))
     if (first !== undefined) return { waitsFor: [`node ${first.nodeId} to form the cluster`] }
     return hellos.slice(0, expect - 1)
@@ -141,7 +135,7 @@ export class Formation {
     const self = membership.identity.nodeId
     const nodes = new Set(peerLinks.seeds.map(({ node }) => node as PeerId))
     if (!nodes.has(self))
-      return { waitsFor: ['the nodes at its seeds, none of which is this node'] }
+      return { waitsFor: ['the seed nodes to form the cluster (this node is not a seed)'] }
     const bootstrapper = hellos.find(({ bootstrap }) => bootstrap)
     if (bootstrapper !== undefined)
       return { waitsFor: [`node ${bootstrapper.nodeId}, started with --bootstrap`] }
@@ -154,7 +148,7 @@ export class Formation {
     return { waitsFor: [`node ${first.nodeId} to form the cluster`] }
   }
 
-  /** Whether `peer` says that it is linked with all `nodes`, and with nobody whom we do not see. */
+  /** Whether `peer` is linked with all `nodes`, and only with nodes that we are linked with. */
   #hasSamePeers(peer: PeerId, nodes: ReadonlySet<PeerId>): boolean {
     const { membership, peerLinks } = this.#deps
     const linked = this.#reports.get(peer)?.peers.map(({ node }) => node)
@@ -165,12 +159,12 @@ export class Formation {
     return linked.every((node) => node === self || peerLinks.link(node) !== undefined)
   }
 
-  /** A hello is as old as its link: who belonged to no cluster then may do so now. */
+  /** The status is checked too, because the peer may have joined a cluster since its hello. */
   #knowsCluster({ nodeId, clusterId, epoch }: Hello): boolean {
     return clusterId !== '' || (this.#reports.get(nodeId)?.epoch ?? epoch) > 0
   }
 
-  /** Of two that would each form a cluster of one, the one with the lower id does. */
+  /** If two nodes would each form a single-node cluster, the lower id has priority. */
   #hasPriority({ nodeId, bootstrap, expect }: Hello): boolean {
     if (!bootstrap || expect > 1) return false
     return this.#deps.options.expect > 1 || nodeId < this.#deps.membership.identity.nodeId

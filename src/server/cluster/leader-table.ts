@@ -1,14 +1,11 @@
 import type { GroupId, NodeId } from '../../protocol/ids.ts'
 import type { Replica } from '../../replication/replica.ts'
 
-/** Who leads which group, as told by the leaders themselves: a hint for routing, nothing more. */
+/** The leader of each group according to status messages. It is only a routing hint. */
 export class LeaderTable {
   readonly #leaders = new Map<GroupId, { readonly node: NodeId; readonly term: number }>()
 
-  /**
-   * `node` says that it leads these groups. An older term never displaces a newer one. Returns
-   * those of which that is news.
-   */
+  /** Records the groups and terms that `node` leads. Returns the groups whose term is new. */
   update(node: NodeId, led: readonly (readonly [GroupId, number])[]): readonly GroupId[] {
     const changed: GroupId[] = []
     for (const [group, term] of led) {
@@ -24,7 +21,7 @@ export class LeaderTable {
     for (const [group, entry] of this.#leaders) if (entry.node === node) this.#leaders.delete(group)
   }
 
-  /** A replica of the group knows best; without one, or a leader, what was told counts. */
+  /** The local replica, if it knows a leader, takes precedence over status messages. */
   leaderOf(group: GroupId, replica: Replica | undefined): NodeId | undefined {
     const entry = this.#leaders.get(group)
     if (replica === undefined) return entry?.node

@@ -5,12 +5,12 @@ import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { PeerLinks } from './peer-links.ts'
 
-/** A preferred leader must have been linked so long before it gets its groups back. */
+/** A preferred leader must be linked for this long before leadership returns to it. */
 const STABLE_LINK_MS = 3_000
-/** Transfers begun per tick: each costs its group a few milliseconds of refused writes. */
+/** Transfers started per tick. During a transfer, a group rejects writes for a few ms. */
 const TRANSFERS_MAX = 8
 
-/** Gives leadership to each group's preferred replica, so that leaders are spread as placed. */
+/** Transfers leadership to each group's preferred replica, which spreads leaders evenly. */
 export class LeaderBalancer {
   readonly #host: ReplicaHost
   readonly #peerLinks: PeerLinks
@@ -42,7 +42,7 @@ export class LeaderBalancer {
     if (!replica.isLeader) return false
     const { raft, locations } = replica
     const [first] = locations.placement.members
-    // The map may know the replica there by a later id: see placement/membership-change.ts.
+    // Match by node: the map may have a newer replica id (see placement/membership-change.ts).
     const preferred = raft.configuration.members.find(({ node }) => node === first?.node)
     if (preferred === undefined || preferred.replica === replica.id) return false
     if (!this.#peerLinks.mayLead(preferred.node, replica.group)) return false
@@ -53,13 +53,13 @@ export class LeaderBalancer {
     if (status.transferring || !status.committedInTerm || progress === undefined) return false
     if (!progress.recentActive || progress.match < status.commit) return false
     if (isSendingSnapshot(replica)) return false
-    probe('node: gives leadership back to who is preferred')
+    probe('node: transfers leadership to the preferred replica')
     replica.transfer(preferred.replica)
     return true
   }
 }
 
-/** Whether a follower that is there is being sent the state: another leader would begin anew. */
+/** A new leader would have to restart the snapshot. */
 function isSendingSnapshot({ raft }: Replica): boolean {
   return raft.configuration.members.some(({ replica }) => {
     const progress = raft.progress(replica)
@@ -70,10 +70,7 @@ function isSendingSnapshot({ raft }: Replica): boolean {
 const HANDOVER_MS_MAX = 2_000
 const HANDOVER_POLL_MS = 50
 
-/**
- * Before a node stops, or while its disk is low: passes every leadership to the follower that is
- * furthest, as far as it can.
- */
+/** Moves all leaders off this node before it stops or while its disk space is low. */
 export class LeaderEvictor {
   readonly #host: ReplicaHost
   readonly #peerLinks: PeerLinks
@@ -91,19 +88,19 @@ export class LeaderEvictor {
     this.#timers = timers
   }
 
-  /** Calls `done` when nothing is led here any more, or nobody is left to lead it, or after 2 s. */
+  /** Calls `done` when no leadership is left that can be transferred, or after 2 s. */
   run(done: () => void): void {
     const deadline = this.#clock.monotonic() + HANDOVER_MS_MAX
     const step = (): void => {
       const isLate = this.#clock.monotonic() >= deadline
-      if (isLate) probe('node: stops before it has handed over')
+      if (isLate) probe('node: stops before all leadership is transferred')
       if (!this.transferAll() || isLate) done()
       else this.#timers.after(HANDOVER_POLL_MS, step)
     }
     step()
   }
 
-  /** Begins to pass on what is led here. Returns whether anything is that somebody can lead. */
+  /** Starts the transfers. Returns whether any transfer is in progress. */
   transferAll(): boolean {
     let isPending = false
     for (const replica of this.#host.replicas()) {

@@ -24,23 +24,22 @@ import type { Identity } from '../data/identity.ts'
 import type { RollbackDetector } from '../data/rollback-detection.ts'
 import { MOVE_DEFAULTS } from '../limits.ts'
 
-/** What a node was told at its start about forming a cluster. */
 export interface FormationOptions {
-  /** `auto`: the nodes at the seeds form it together, once all of them are there without data. */
+  /** With `auto`, the seed nodes form the cluster once all are running and none has data. */
   readonly bootstrap: boolean | 'auto'
   readonly expect: number
   /**
-   * A node without data can be called for so long before it forms a cluster: by members of one that
-   * lost the node which had its address. Default: LISTEN_MS; 0 where nobody can know its address.
+   * How long a node without data waits to be dialled by an existing cluster before it forms a new
+   * one. The default is LISTEN_MS.
    */
   readonly listenMs?: number | undefined
   readonly partitions: number
   readonly replicas: number
-  /** Other settings of the cluster, where they are not the usual ones. */
+  /** Overrides MOVE_DEFAULTS. */
   readonly moves?: Partial<Omit<ClusterSettings, 'partitions' | 'replicas' | 'hash'>> | undefined
 }
 
-/** What this node is to others; part of its hello and of its record in the map. */
+/** Published in the node's hello and in its record in the cluster map. */
 export interface NodeLocation {
   readonly addresses: readonly string[]
   readonly http: string
@@ -59,16 +58,16 @@ export function locationOf(node: {
   return { addresses, http: node.http, zone: node.zone }
 }
 
-/** The link must be closed with this reason, told to the life of the peer that the nonce names. */
+/** `bootNonce` identifies the incarnation of the peer to which the refusal applies. */
 export interface LinkRefusal {
   readonly type: 'refuse'
   readonly reason: string
   readonly bootNonce: number
-  /** Of the peer; empty: it belongs to none. */
+  /** The peer's cluster; empty if it has none. */
   readonly clusterId: ClusterId
 }
 
-/** A reason to refuse a node of another cluster: it answers at the address of a lost member. */
+/** The refusal reason for a node of another cluster at the address of a missing member. */
 export const LOST_MEMBER_ADDRESS = 'lost_member_address'
 
 const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/|dns[46]?\/localhost\/)/
@@ -76,13 +75,13 @@ const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/|dns[46]?\/localhost\/)/
 export type HandshakeResult =
   | { readonly type: 'welcome'; readonly hello: Hello }
   | LinkRefusal
-  /** We must end: two nodes were told to form a cluster. */
+  /** Both nodes were started with --bootstrap and --expect; this node must exit. */
   | { readonly type: 'two-bootstrappers' }
 
 /**
- * Who may talk to us (design §4): the same cluster only; a disk that is the registered one, has not
- * been copied and has not gone back in time; and at most one bootstrapper among those that belong
- * to no cluster yet. Decides; the node machine acts.
+ * Holds this node's identity and cluster map, and decides which links are accepted. A peer must not
+ * belong to another cluster, and its data directory must be the registered one, neither copied nor
+ * rolled back.
  */
 export class Membership {
   readonly #formation: FormationOptions
@@ -90,7 +89,6 @@ export class Membership {
   #map: ClusterMap | undefined
   #mapFrom: PeerId | undefined
   readonly #rollbackDetector: RollbackDetector
-  /** See Hello.version. */
   readonly version: number
   readonly #hellos = new Map<PeerId, Hello>()
 
@@ -104,9 +102,9 @@ export class Membership {
     }
   ) {
     this.#identity = identity
-    // A map without membership is what a crash left of joining: it is learnt anew.
+    // A map without a cluster id in the identity is left by a crash while joining: ignore it.
     this.#map = identity.clusterId === '' ? undefined : deps.map
-    if (this.#map !== deps.map) probe('node: joined only halfway in its last life')
+    if (this.#map !== deps.map) probe('node: restarts after an incomplete join')
     this.#formation = deps.formation
     this.#rollbackDetector = deps.rollbackDetector
     this.version = deps.version
@@ -132,12 +130,10 @@ export class Membership {
     return this.wantsToForm ? this.#formation.expect : 0
   }
 
-  /** What linked nodes said of themselves when their links were made. */
   get hellos(): Iterable<Hello> {
     return this.#hellos.values()
   }
 
-  /** Our own entry in the map. */
   get record(): NodeRecord | undefined {
     return this.#map?.nodes.find((node) => node.id === this.#identity.nodeId)
   }
@@ -150,7 +146,7 @@ export class Membership {
     this.#identity = identity
   }
 
-  /** `from`: who sent it, to a node that is no member: without that node it knows of no cluster. */
+  /** A node that is not a member yet drops the map when the link to `from` closes. */
   setMap(map: ClusterMap, from?: PeerId): void {
     this.#map = map
     this.#mapFrom = from
@@ -161,13 +157,15 @@ export class Membership {
     if (hello === undefined) return refuse('malformed hello')
     const isCompatible = hello.client ? isClientCompatible : isPeerCompatible
     if (!isCompatible(hello.version, this.version)) {
-      const versions = `version ${hello.version}, and this node runs version ${this.version}`
-      return refuse(`protocol version: it runs ${versions}`, hello)
+      const versions = `version ${hello.version}, the refusing node version ${this.version}`
+      return refuse(`protocol version: the refused peer runs ${versions}`, hello)
     }
-    if (hello.client !== (link.role === 'client')) return refuse('role')
+    if (hello.client !== (link.role === 'client')) return refuse('the hello has the wrong role')
     if (hello.client) return this.#checkClient(hello)
-    if (hello.nodeId !== link.peer) return refuse('node id is not the peer id')
-    if (!isNodeRecord(recordOf(hello))) return refuse('its addresses or names are out of bounds')
+    if (hello.nodeId !== link.peer)
+      return refuse('the node id in the hello differs from the peer id')
+    if (!isNodeRecord(recordOf(hello)))
+      return refuse('the addresses or names in the hello exceed the limits')
     const reason = this.isMember ? this.#nodeRefusalReason(hello, link.address) : undefined
     if (reason !== undefined) return refuse(reason, hello)
     if (this.wantsToForm && hello.bootstrap && this.expectedNodes > 1 && hello.expect > 1) {
@@ -185,28 +183,26 @@ export class Membership {
     if (storeId !== undefined && !this.isRegistered(storeId)) this.#rollbackDetector.forget(storeId)
   }
 
-  /** Whether the map names a node with this disk. */
   isRegistered(storeId: StoreId): boolean {
     return this.#map?.nodes.some((node) => node.storeId === storeId) === true
   }
 
-  /** A status from `peer`: what its disk must never fall behind again. */
   onDurableSequence(peer: PeerId, sequence: number): void {
     const hello = this.#hellos.get(peer)
     if (hello !== undefined) this.#rollbackDetector.advance(hello.storeId, sequence)
   }
 
-  /** What keeps this node from adopting `map` as its own, or undefined. */
   mapRejectionReason(map: ClusterMap): string | undefined {
     const { clusterId, nodeId, storeId } = this.#identity
-    if (clusterId !== '' && map.clusterId !== clusterId) return 'a map of another cluster'
+    if (clusterId !== '' && map.clusterId !== clusterId)
+      return `the map belongs to cluster ${map.clusterId}, not ${clusterId}`
     if (map.clusterVersion > this.version) {
-      const versions = `version ${map.clusterVersion}, and this program knows ${this.version}`
-      return `the cluster runs ${versions}: start a newer one`
+      const versions = `version ${map.clusterVersion}, but this node only ${this.version}`
+      return `the cluster runs ${versions}; update KeyMesh on this node`
     }
     const record = map.nodes.find((node) => node.id === nodeId)
     if (record !== undefined && record.storeId !== storeId) {
-      return 'the cluster knows this node id with another disk: start it with an empty --data'
+      return 'this node id is registered with another data directory; start with an empty --data'
     }
     return undefined
   }
@@ -217,7 +213,7 @@ export class Membership {
     return { type: 'welcome', hello }
   }
 
-  /** Whether `peer`, which was let in, is too old since the cluster was upgraded. */
+  /** Returns a refusal if a cluster upgrade has made the linked `peer` too old. */
   refusalOf(peer: PeerId): LinkRefusal | undefined {
     const hello = this.#hellos.get(peer)
     const reason = hello === undefined ? undefined : this.#outdatedReason(hello)
@@ -246,20 +242,20 @@ export class Membership {
       if (hello.epoch <= (this.#map?.epoch ?? 0)) return 'unknown_node'
     }
     if (record?.state === 'removed') {
-      probe('node: refuses a node that was removed')
+      probe('node: refuses a removed node')
       return 'removed'
     }
     const tooOld = this.#outdatedReason(hello)
     if (tooOld !== undefined) return tooOld
-    // A disk put back from a copy would vote twice and forget what it promised.
+    // A node restored from a copy could vote twice in a term and lose acknowledged entries.
     if (!this.#rollbackDetector.isStale(hello)) return undefined
-    probe('node: refuses a disk that went back')
+    probe('node: refuses a rolled-back disk')
     return 'stale_disk'
   }
 
   /**
-   * Whether the map lists `address`, which we dialled, as that of a member that is not linked. A
-   * loopback address of a member that has others is one of its own machine, not of ours.
+   * Whether the dialled `address` belongs to a member without a link. A loopback address does not
+   * count if the member also has other addresses, since it may run on another machine.
    */
   #isLostMemberAddress(address: string | undefined): boolean {
     if (address === undefined) return false
@@ -280,7 +276,7 @@ function refuse(reason: string, hello?: Hello): LinkRefusal {
   return { type: 'refuse', reason, bootNonce, clusterId }
 }
 
-/** Undefined: malformed. */
+/** Returns undefined if the hello is malformed. */
 export function readHello(bytes: Uint8Array): Hello | undefined {
   try {
     return decodeHello(bytes)
@@ -296,8 +292,9 @@ export function recordOf(hello: Hello): NodeRecord {
 }
 
 /**
- * The map that a cluster of `nodes` begins with, formed at `wallMs` (Unix, ms). All of them know
- * `version`.
+ * Creates the first map of a cluster. No Raft group exists yet, so a single node decides, and it
+ * writes the map to disk before it sends it: a crash cannot produce two different maps with the
+ * same cluster id. All `nodes` must support `version`.
  */
 export function createBootstrapMap(
   nodes: readonly NodeRecord[],
@@ -320,8 +317,8 @@ const REGISTER_TIMEOUT_MS = 5_000
 const REGISTER_RETRY_MS = 1_000
 
 /**
- * Makes the cluster know this node as it is now: asks the system group to admit it, or to take its
- * new addresses, until the map shows them.
+ * Sends `register-node` to the system group until the map has this node's current addresses. That
+ * needs a working majority, so nodes whose addresses can all change at once must use DNS names.
  */
 export class Registration {
   readonly #localClient: RequestRouter
@@ -336,12 +333,11 @@ export class Registration {
     this.#clock = clock
   }
 
-  /** Call it a few times a second. */
   tick(location: NodeLocation): void {
     const { map, identity, record } = this.#membership
     if (map === undefined || this.#busy || this.#clock.monotonic() < this.#notBefore) return
     if (record !== undefined && isCurrent(record, location)) return
-    // A first member waits for the founding map, which is pushed to it.
+    // An initial member does not register; it waits to receive the bootstrap map.
     if (record !== undefined && !this.#membership.isMember) return
     const { nodeId: id, storeId } = identity
     this.#register(map, { id, storeId, ...location, state: 'up' })
@@ -355,7 +351,7 @@ export class Registration {
       call,
       { timeoutMs: REGISTER_TIMEOUT_MS, trace: `register-${map.epoch}` },
       () => {
-        // Whatever came of it, the map shows: it is asked again until that names us as we are.
+        // The outcome is ignored: `tick` retries until the map has the record.
         this.#busy = false
         this.#notBefore = this.#clock.monotonic() + REGISTER_RETRY_MS
       }
@@ -363,7 +359,7 @@ export class Registration {
   }
 }
 
-/** Whoever was given up and is back says so. */
+/** A node that the cluster has marked as down registers again to be marked as up. */
 function isCurrent(record: NodeRecord, location: NodeLocation): boolean {
   if (record.state === 'down') return false
   const same = record.http === location.http && record.zone === location.zone

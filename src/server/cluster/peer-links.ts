@@ -5,51 +5,50 @@ import type { KnownPeer } from '../../protocol/node-messages.ts'
 import { DIAL_FAILURES, needsOperator } from '../../transport/errors.ts'
 import type { DialFailure, Link, PeerId, Transport } from '../../transport/transport.ts'
 
-/** Who asks a node for something: a client, another node for its callers, or this very node. */
+/** The origin of a request: a client, another node, or this node's local client. */
 export type Caller = 'client' | 'peer' | 'self'
 
 interface DialState {
   readonly addresses: readonly string[]
-  /** Which of the addresses is next. */
+  /** Selects the next address, round robin. */
   next: number
-  /** No dial before this time, on the monotonic clock. */
+  /** The earliest monotonic time of the next dial. */
   notBefore: number
   backoffMs: number
-  /** A dial is under way. */
+  /** The address of the dial in progress. */
   pending: string | undefined
-  /** The link closed a moment ago: a refused dial now means that the process is gone. */
+  /** The link has just closed, so a refused connection means that the process has exited. */
   isSuspect: boolean
-  /** The other side keeps the link: it is worth dialling at once when it breaks. */
+  /** The peer accepted the last link, so it is redialled without back-off when the link closes. */
   isAccepted: boolean
-  /** For a seed: whose address it is, as that node says or as a dial has shown. */
+  /** Seeds only: the node that announces this address or answered there. */
   peer: PeerId | undefined
-  /** For a seed: who answered the last dial. */
+  /** Seeds only: the node that answered the last dial. */
   answeredBy: PeerId | undefined
 }
 
-/** A seed, and which node answers there; undefined: none does at present. */
+/** `node` is undefined unless a linked node, or this node, answered at `address`. */
 export interface SeedState {
   readonly address: string
   readonly node: PeerId | undefined
 }
 
 const BACKOFF_MS_MIN = 100
-/** Between dials of a node that ends each link at once. */
+/** The longest back-off for a peer that closes every link immediately. */
 const BACKOFF_MS_MAX = 2_000
 /**
- * Between dials of an address where nobody answers. With the times below a lost member is dialled
- * at least once a second: a node that starts there without data waits so long for the call, and
- * forms a cluster of its own if none comes (LISTEN_MS).
+ * The longest back-off for an address that does not answer. Including jitter and delay, a missing
+ * member must be dialled within LISTEN_MS, or an empty node at its address may form a new cluster.
  */
 const UNREACHABLE_BACKOFF_MS_MAX = 400
-/** The higher of two ids leaves the dialling to the lower, for so long. */
+/** The node with the higher id waits this much longer, so that both rarely dial at once. */
 const HIGHER_ID_DELAY_MS = 300
-/** A dial whose answer is this late brought nothing new: a link to that peer stood already. */
+/** A dial without a result is abandoned after this time, e.g. when a link already existed. */
 const DIAL_MS_MAX = 10_000
 
 /**
- * Keeps a link to every node there should be one to: dials seeds until somebody answers, members of
- * the map always, with a back-off of its own (libp2p's keep-alive gives up after five tries).
+ * Maintains links to the seeds and to all members. It has its own back-off because libp2p's
+ * keep-alive gives up after five attempts.
  */
 export class PeerLinks {
   readonly #transport: Transport
@@ -68,11 +67,11 @@ export class PeerLinks {
     options: {
       readonly seeds: readonly string[]
       readonly random: Random
-      /** The peer's process is certainly gone: its address refuses connections. */
+      /** Called when a peer's link has closed and its address refuses connections. */
       readonly onProcessExit: (peer: PeerId) => void
-      /** Whether neither the peer's clock nor its disk is a reason to keep leadership from it. */
+      /** Whether the peer's clock and disk space allow it to lead. */
       readonly isEligible: (peer: PeerId) => boolean
-      /** Whether each seed is dialled, although a linked node says that the address is its own. */
+      /** Whether a seed is dialled even if a linked node announces that address. */
       readonly verifiesSeeds: () => boolean
     }
   ) {
@@ -81,7 +80,7 @@ export class PeerLinks {
     this.#onProcessExit = options.onProcessExit
     this.#isEligible = options.isEligible
     this.#verifiesSeeds = options.verifiesSeeds
-    // The node at a seed may have lost its disk, and have another id since.
+    // Also dial without the peer id: a seed node that lost its disk has a new id.
     this.#seeds = [...new Set(options.seeds)].map((address) => {
       return newDialState([...new Set([address, withoutPeer(address)])])
     })
@@ -103,17 +102,14 @@ export class PeerLinks {
     )
   }
 
-  /** Groups that the replica on `peer` must not lead, as it says itself. */
   setDamagedGroups(peer: PeerId, groups: readonly GroupId[]): void {
     this.#damagedGroups.set(peer, new Set(groups))
   }
 
-  /** Whether `peer` is linked and may be made leader of `group`. */
   mayLead(peer: PeerId, group: GroupId): boolean {
     return this.#links.has(peer) && this.#isEligible(peer) && !this.isDamaged(peer, group)
   }
 
-  /** Whether `peer` said that its replica of `group` must not lead: it is damaged. */
   isDamaged(peer: PeerId, group: GroupId): boolean {
     return this.#damagedGroups.get(peer)?.has(group) === true
   }
@@ -122,29 +118,24 @@ export class PeerLinks {
     return this.#links.values()
   }
 
-  /** Whether each seed was reached: its node is linked, or is this very node. */
   get seedsReached(): boolean {
     return this.#seeds.every(({ peer }) => peer !== undefined && this.#isLinkedOrSelf(peer))
   }
 
-  /** Each seed, with the linked node, or this very node, that answered a dial there. */
   get seeds(): readonly SeedState[] {
-    return this.#seeds.map(({ addresses, answeredBy: onDialAnswered }) => {
-      const node =
-        onDialAnswered !== undefined && this.#isLinkedOrSelf(onDialAnswered)
-          ? onDialAnswered
-          : undefined
+    return this.#seeds.map(({ addresses, answeredBy: peer }) => {
+      const node = peer !== undefined && this.#isLinkedOrSelf(peer) ? peer : undefined
       return { address: addresses[0] as string, node }
     })
   }
 
-  /** The seed by which `address` was dialled, as it was given. */
+  /** Returns the configured seed that the dialled `address` belongs to. */
   seedAt(address: string | undefined): string | undefined {
     if (address === undefined) return undefined
     return this.#seeds.find(({ addresses }) => addresses.includes(address))?.addresses[0]
   }
 
-  /** A node there should be a link to. Later addresses replace earlier ones. */
+  /** Adds a node to stay linked with, or replaces its addresses. */
   addTarget({ node, addresses }: KnownPeer): void {
     for (const seed of this.#seeds) {
       if (addresses.includes(withoutPeer(seed.addresses[0] as string))) seed.peer = node
@@ -155,12 +146,10 @@ export class PeerLinks {
     this.#targets.set(node, newDialState(addresses))
   }
 
-  /** A node that there should be no link to any more. */
   removeTarget(node: PeerId): void {
     this.#targets.delete(node)
   }
 
-  /** Linked nodes with their addresses, to tell others. */
   linkedPeers(): KnownPeer[] {
     return [...this.#links.keys()].map((node) => {
       return { node, addresses: this.#targets.get(node)?.addresses ?? [] }
@@ -178,14 +167,14 @@ export class PeerLinks {
     for (const state of [...this.#seeds, ...this.#targets.values()]) {
       if (link.address === undefined || state.pending !== link.address) continue
       state.pending = undefined
-      // The other side may hang up at once, time and again.
+      // Keep backing off until `markAccepted`: the peer may close the link immediately.
       state.backoffMs = Math.min(state.backoffMs * 2, BACKOFF_MS_MAX)
       state.peer = link.peer
       state.answeredBy = link.peer
     }
   }
 
-  /** The dial of `address` brought no link of its own: there is one with `peer`, who answered. */
+  /** Called when a dial reached `peer` but made no new link, because one already exists. */
   onDialAnswered(address: string, peer: PeerId, now: number): void {
     for (const seed of this.#seeds) {
       if (seed.pending !== address) continue
@@ -196,7 +185,6 @@ export class PeerLinks {
     }
   }
 
-  /** `peer` has let us in: it talks to us as to a node of its cluster. */
   markAccepted(peer: PeerId): void {
     const target = this.#targets.get(peer)
     if (target?.isAccepted !== false) return
@@ -205,7 +193,7 @@ export class PeerLinks {
     for (const seed of this.#seeds) if (seed.peer === peer) seed.backoffMs = BACKOFF_MS_MIN
   }
 
-  /** Redials at once: a refusal then tells that the process, not the network, went away. */
+  /** Redials quickly: a refused connection distinguishes an exited process from a network fault. */
   onLinkDown(peer: PeerId, now: number): void {
     this.#links.delete(peer)
     this.#lostAt.set(peer, now)
@@ -221,7 +209,7 @@ export class PeerLinks {
       if (seed.pending !== address) continue
       this.#backOff(seed, now, UNREACHABLE_BACKOFF_MS_MAX)
       seed.answeredBy = undefined
-      // A machine may not reach itself by the address at which others do.
+      // A machine may be unable to reach its own public address.
       if (failure !== 'self' && !this.#isOwn(address)) continue
       seed.peer = this.#transport.self
       seed.answeredBy = this.#transport.self
@@ -236,7 +224,6 @@ export class PeerLinks {
     }
   }
 
-  /** Dials what is due. Call it a few times a second. */
   tick(now: number): void {
     for (const seed of this.#seeds) {
       const peer = this.#verifiesSeeds() ? seed.answeredBy : seed.peer
@@ -258,9 +245,7 @@ export class PeerLinks {
     return peer === this.#transport.self || this.#links.has(peer)
   }
 
-  /**
-   * A transport does not dial an address with the id of a linked peer: the id says who is there.
-   */
+  /** The transport skips an address that has the id of a linked peer; count that as answered. */
   #dialSeed(seed: DialState, now: number): void {
     const [address = ''] = seed.addresses
     const [, peer = ''] = address.split('/p2p/')
@@ -311,28 +296,23 @@ function sameAddresses(a: readonly string[], b: readonly string[]): boolean {
   return a.length === b.length && a.every((address, i) => address === b[i])
 }
 
-/** What each reason asks of the operator of the refused node. */
 const REFUSAL_EXPLANATIONS: Readonly<Record<string, string>> = {
-  lost_member_address: 'it belongs to another cluster, at the address of a member that is missing',
-  removed: 'it was removed from the cluster and joins again only with an empty data directory',
-  stale_disk: 'its data directory is an older copy, or a copy of it runs elsewhere',
-  store_mismatch: 'the cluster knows this node with another data directory',
-  unknown_node: 'the cluster does not know this node',
-  wrong_cluster: 'it belongs to another cluster'
+  lost_member_address:
+    'the node belongs to another cluster but has the address of a missing member',
+  removed: 'the node was removed from the cluster and can rejoin only with an empty data directory',
+  stale_disk: 'the data directory of the node is an older copy, or a copy of it runs elsewhere',
+  store_mismatch: 'the node is registered with another data directory',
+  unknown_node: 'the node is not in the cluster map',
+  wrong_cluster: 'the node belongs to another cluster'
 }
 
-/** Anybody can dial us under ever new names. */
+/** Bounds memory, since peers can connect under any number of ids. */
 const LOGGED_PEERS_MAX = 1_000
 
-/**
- * Writes down what becomes of links, and who will not talk to whom. What is tried again and again
- * is told when it changes.
- */
+/** Logs link events. A repeated failure is logged again only when its reason changes. */
 export class LinkLog {
-  /** Links that we refused. */
   refusedCount = 0
   readonly #logger: Logger
-  /** Which nodes refuse this one, and why. */
   readonly #refusedBy = new Map<NodeId, string>()
   readonly #refused = new Map<PeerId, string>()
   readonly #dialFailures = new Map<string, DialFailure>()
@@ -341,7 +321,7 @@ export class LinkLog {
     this.#logger = logger
   }
 
-  /** Why this node is not ready, as far as others are to blame. */
+  /** Describes each current refusal by another node, for the readiness check. */
   get reasons(): readonly string[] {
     return [...this.#refusedBy].map(
       ([node, reason]) => `node ${node} refuses this node: ${explainRefusal(reason)}`
@@ -355,7 +335,6 @@ export class LinkLog {
     this.#logger.log(role === 'node' ? 'info' : 'debug', 'link up', { peer, role, ...addressField })
   }
 
-  /** `wasNode`: the link was one with a node of the cluster. */
   onLinkDown(peer: PeerId, reason: string, wasNode: boolean): void {
     this.#logger.log(wasNode ? 'info' : 'debug', 'link down', { peer, reason })
   }
@@ -366,7 +345,6 @@ export class LinkLog {
     this.#logger.log(level, 'dial failed', { address, failure, advice: DIAL_FAILURES[failure] })
   }
 
-  /** We refuse `peer`. */
   onPeerRefused(peer: PeerId, reason: string): void {
     this.refusedCount++
     if (updateIfChanged(this.#refused, peer, reason)) {
@@ -374,14 +352,12 @@ export class LinkLog {
     }
   }
 
-  /** `node` refuses us. */
   onRefusedBy(node: NodeId, reason: string): void {
     if (updateIfChanged(this.#refusedBy, node, reason)) {
-      this.#logger.log('error', 'refused', { by: node, reason: explainRefusal(reason) })
+      this.#logger.log('error', 'refused by peer', { by: node, reason: explainRefusal(reason) })
     }
   }
 
-  /** `node` talks to us again. */
   onAcceptedBy(node: NodeId): void {
     this.#refusedBy.delete(node)
   }

@@ -23,20 +23,20 @@ export interface PlacementLoopDeps {
   readonly isLinked: (node: NodeId) => boolean
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
-  /** Of the state of a group, to followers that lack some of it yet. */
+  /** Bytes sent so far by the group's snapshots in progress. */
   readonly sentBytes: (group: GroupId) => number
 }
 
 /**
- * This node's part in who keeps what: it brings the groups that it leads to the members that the
- * map wants, and, where it leads the system group, decides what the map should want.
+ * Changes the membership of the groups that this node leads until it matches the cluster map. On
+ * the leader of the system group it also runs the placement driver, which changes the map.
  */
 export class PlacementLoop {
   readonly #deps: PlacementLoopDeps
   readonly #membershipChanger: MembershipChanger
   readonly #driver = new PlacementDriver()
   #decideAt = 0
-  /** As of the last decision. */
+  /** The number of groups waiting to move, as of the last decision. */
   #waiting = 0
   #isProposing = false
 
@@ -45,7 +45,6 @@ export class PlacementLoop {
     this.#membershipChanger = new MembershipChanger(deps.host, deps.isDamaged)
   }
 
-  /** What others must know of the groups that are led here. */
   get report(): LeaderReport {
     const led: [GroupId, number][] = []
     for (const { group, isLeader, raft } of this.#deps.host.replicas()) {
@@ -67,7 +66,7 @@ export class PlacementLoop {
     }
   }
 
-  /** What is to come of `map`. Requires: it is that of the system group, which is led here. */
+  /** This node must lead the system group, and `map` must be that group's current map. */
   placementStatus(map: ClusterMap): Omit<PlacementStatus, 'view'> {
     const { self, moveTracker } = this.#deps
     moveTracker.onReport(self, this.report)
@@ -77,7 +76,6 @@ export class PlacementLoop {
     }
   }
 
-  /** Call it at each tick of the node; `now` is monotonic. */
   tick(now: number): void {
     const { self, host, moveTracker, isLinked, map: latest } = this.#deps
     const map = latest()
@@ -105,24 +103,24 @@ export class PlacementLoop {
     if (change !== undefined) this.#propose(change)
   }
 
-  /** Whatever comes of it, the map shows: what it does not show is decided again. */
+  /** A failed change needs no retry: the driver decides again from the unchanged map. */
   #propose(change: PlacementChange): void {
     this.#isProposing = true
     const operation = { type: 'change-cluster', change } as const
     const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
     this.#deps.localClient.call(call, { timeoutMs: TIMEOUT_MS, trace: 'steward' }, (outcome) => {
       this.#isProposing = false
-      if (!outcome.ok) probe('node: a change of the cluster was not taken')
+      if (!outcome.ok) probe('node: a placement change fails')
     })
   }
 }
 
-/** What a node says of the groups that it leads; see Status. */
+/** The part of a node's status that describes the groups it leads. */
 export interface LeaderReport {
-  /** Of the map that it goes by. */
+  /** The epoch of the node's cluster map. */
   readonly epoch: number
   readonly led: readonly (readonly [GroupId, Term])[]
-  /** Those of them that have other members than that map wants. */
+  /** The groups whose members differ from that map. */
   readonly moving: readonly GroupId[]
   readonly moves: readonly GroupMove[]
   readonly waiting: number
@@ -135,7 +133,7 @@ interface GroupReport {
   readonly report: LeaderReport
 }
 
-/** Which groups change their members, as told by those who lead them. Hints, a second old. */
+/** Tracks moves in progress from the leaders' reports, which can be a second old. */
 export class MoveTracker {
   readonly #groups = new Map<GroupId, GroupReport>()
 
@@ -148,21 +146,16 @@ export class MoveTracker {
     }
   }
 
-  /** What it said may be over. */
   forget(node: NodeId): void {
     for (const [group, entry] of this.#groups) if (entry.node === node) this.#groups.delete(group)
   }
 
-  /**
-   * Whether `group` has just the members that the map of `epoch` wants; undefined: nobody leads it,
-   * as far as known.
-   */
+  /** Whether the members of `group` match the map of `epoch`; undefined if no leader is known. */
   isSettled(group: GroupId, epoch: number): boolean | undefined {
     const entry = this.#groups.get(group)
     return entry && !entry.isMoving && entry.report.epoch >= epoch
   }
 
-  /** Groups of `map` that are moving, with the members they have as far as that was told. */
   movesIn({ placements }: ClusterMap): readonly GroupMove[] {
     return placements.flatMap(({ group, members }) => {
       const entry = this.#groups.get(group)
@@ -173,7 +166,7 @@ export class MoveTracker {
     })
   }
 
-  /** Groups whose turn has not come. */
+  /** The number of groups whose move has not started. */
   get waiting(): number {
     return this.#groups.get(SYSTEM_GROUP)?.report.waiting ?? 0
   }

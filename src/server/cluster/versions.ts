@@ -6,17 +6,17 @@ import type { PeerId } from '../../transport/transport.ts'
 
 export interface VersionsDeps {
   readonly self: NodeId
-  /** The newest formats that this node knows. */
+  /** The newest format version that this node supports. */
   readonly own: number
   readonly map: () => ClusterMap | undefined
 }
 
-/** Which formats the peers of this node can read, and which the whole cluster may use. */
+/** Tracks the format versions of the peers and of the cluster. */
 export class Versions {
   readonly own: number
   readonly #self: NodeId
   readonly #map: VersionsDeps['map']
-  /** Of each linked peer, clients included. */
+  /** Includes clients. */
   readonly #peers = new Map<PeerId, number>()
 
   constructor({ self, own, map }: VersionsDeps) {
@@ -33,12 +33,12 @@ export class Versions {
     this.#peers.delete(peer)
   }
 
-  /** The newest formats that `peer` can read; undefined: it is not linked. */
+  /** Returns the newest version that `peer` can read, or undefined if it is not linked. */
   of(peer: PeerId): number | undefined {
     return peer === this.#self ? this.own : this.#peers.get(peer)
   }
 
-  /** Of those of `nodes` that are linked. */
+  /** Omits nodes that are not linked. */
   ofNodes(nodes: readonly NodeId[]): ReadonlyMap<NodeId, number> {
     const known = new Map<NodeId, number>()
     for (const node of nodes) {
@@ -48,12 +48,12 @@ export class Versions {
     return known
   }
 
-  /** What every node of the cluster knows, by decision of the operator: all formats up to it. */
+  /** The version that all nodes support. The operator raises it with `cluster upgrade`. */
   get cluster(): number {
     return this.#map()?.clusterVersion ?? 1
   }
 
-  /** Why `operation` must not get into a log now; undefined: it may. */
+  /** Returns why `operation` must not be proposed at the current versions, if so. */
   rejectionReason(operation: Operation): string | undefined {
     if (operation.type === 'change-cluster' && operation.change.type === 'upgrade') {
       return this.#upgradeRejectionReason(operation.change.version)
@@ -64,8 +64,8 @@ export class Versions {
   }
 
   /**
-   * Requires: this node leads the system group. A node that goes back to an older program after
-   * this check is refused by all others as soon as they have the new map.
+   * Runs on the leader of the system group. If a node is downgraded after this check, the other
+   * nodes refuse it once they have the new map.
    */
   #upgradeRejectionReason(version: number): string | undefined {
     const { nodes = [] } = this.#map() ?? {}
@@ -77,8 +77,9 @@ export class Versions {
     })
     if (blockers.length === 0) return undefined
     return (
-      `the cluster stays at version ${this.cluster}, as some nodes are not ready for version ` +
-      `${version}: ${blockers.join(', ')}. Update and start them, or remove them, and run it again`
+      `the cluster stays at version ${this.cluster} because some nodes are not ready for ` +
+      `version ${version}: ${blockers.join(', ')}. Update and start these nodes, or remove ` +
+      'them, then retry'
     )
   }
 }

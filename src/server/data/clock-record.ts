@@ -3,20 +3,19 @@ import type { StateStore, StateWrite } from '../../platform/state-store.ts'
 import { CLOCK_STEP_MS, type ClusterClock, type InitialTime } from '../cluster/cluster-clock.ts'
 import { CLOCK_KEY, readRecord, recordWrite } from './node-records.ts'
 
-/** One moment by each clock, in whole ms. */
+/** Simultaneous readings of all clocks, in whole milliseconds. */
 interface ClockSample {
-  /** Of the cluster. */
+  /** Cluster time. */
   readonly time: number
   readonly wall: number
-  /** Which start of the machine it was, and how long ago; 0: not known. */
+  /** The boot id of the machine, or 0 if unknown. `bootMs` is its uptime. */
   readonly boot: number
   readonly bootMs: number
 }
 
 /**
- * What a node writes down of time, so that its next process goes on with it. Until the machine
- * starts again, its uptime says how long no process ran, however the wall clock was set meanwhile.
- * After that only the wall clock can, by as much as it was off before.
+ * Persists cluster time across restarts. Within one boot of the machine, the uptime measures the
+ * downtime even if the wall clock was stepped. After a reboot only the wall clock is available.
  */
 export class ClockRecord {
   readonly #clock: Clock
@@ -32,16 +31,15 @@ export class ClockRecord {
     this.#stored = { time, wall, boot: id, bootMs }
   }
 
-  /** The time to begin with. */
   initialTime(): InitialTime {
     const now = this.#sample(this.#clock.wall())
     if (this.#stored !== undefined) return extrapolate(this.#stored, now)
     return { time: now.wall, stepMs: 0, isNew: true }
   }
 
-  /** Whether the next process would go on with another time than `time` shows. */
+  /** Whether a restart from the stored record would yield a time that differs from `time`. */
   isStale(time: ClusterClock): boolean {
-    // What is written down counts as the time of the cluster from then on.
+    // Never store an unconfirmed time: after a restart it would count as known.
     if (!time.isKnown) return false
     const now = this.#sample(time.now())
     const stored = this.#stored
@@ -53,7 +51,7 @@ export class ClockRecord {
     )
   }
 
-  /** Requires: `time` is known. */
+  /** Requires `time.isKnown`. */
   write(time: ClusterClock): StateWrite {
     const stored = this.#sample(time.now())
     this.#stored = stored
@@ -68,16 +66,15 @@ export class ClockRecord {
   }
 }
 
-/** What time it is `now`, after `then`. */
 function extrapolate(stored: ClockSample, now: ClockSample): InitialTime {
   const byWall = stored.time + now.wall - stored.wall
   const isSameBoot = stored.boot !== 0 && stored.boot === now.boot && now.bootMs >= stored.bootMs
-  // The cluster has had the time of the note: a wall clock that begins far behind is wrong.
+  // The cluster has already reached the stored time, so never start before it.
   if (!isSameBoot) {
     return { time: Math.max(stored.time, byWall), stepMs: 0, isGuess: byWall < stored.time }
   }
   const byBoot = stored.time + now.bootMs - stored.bootMs
   const stepMs = byWall - byBoot
-  // Within that the wall clock is the one that is kept right.
+  // For small differences prefer the wall clock, which NTP keeps accurate.
   return Math.abs(stepMs) <= CLOCK_STEP_MS ? { time: byWall, stepMs: 0 } : { time: byBoot, stepMs }
 }

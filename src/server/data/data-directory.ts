@@ -7,19 +7,22 @@ import { UnusableData } from './identity.ts'
 
 const FORMAT_FILE = 'format'
 const FORMAT = 1
-/** Holds a recovered cluster until it is in its place: see `keymesh recover`. */
+/** `keymesh recover` builds the new cluster in this subdirectory before moving it into place. */
 export const RECOVERED_DIRECTORY = 'recovered'
 
 /**
- * Throws UnusableData when `directory` is of a newer format, or was a node's once and what made it
- * that node is gone: forming or joining anew would hide the loss.
+ * Throws UnusableData if `directory` has a newer format or has lost its identity. Starting as a new
+ * node would hide the data loss.
  */
 export function checkDataDirectory(directory: string): void {
   const file = path.join(directory, FORMAT_FILE)
   if (!fs.existsSync(file)) return
   const format = Number(read(file))
   if (format > FORMAT) {
-    throw new UnusableData(`${directory} was written by a newer version of KeyMesh`)
+    throw new UnusableData(
+      `${directory} was written by a newer version of KeyMesh (format ${format}; this version ` +
+        `reads ${FORMAT}). Update KeyMesh`
+    )
   }
   if (!fs.existsSync(path.join(directory, 'log', 'identity.json'))) {
     if (fs.existsSync(path.join(directory, RECOVERED_DIRECTORY))) {
@@ -33,20 +36,17 @@ export function checkDataDirectory(directory: string): void {
   }
 }
 
-/**
- * From now on `directory` is a node's, and all that was created in it is durable. Requires: its
- * identity is durable.
- */
+/** Durably marks `directory` as initialized. The identity must already be durable. */
 export function markDataDirectory(directory: string): void {
   const file = path.join(directory, FORMAT_FILE)
   if (fs.existsSync(file)) return
   fs.writeFileSync(file, `${FORMAT}\n`, { flush: true })
   syncDirectoryNow(directory)
-  // Whoever created it for this node may not have done so.
+  // The program that created the directory may not have synced its parent.
   syncParentNow(directory)
 }
 
-/** Keeps the private key in a new, empty `directory` out of the repository that it may be in. */
+/** Prevents the node's private key from being committed to a surrounding repository. */
 export function hideFromGit(directory: string): void {
   if (fs.readdirSync(directory).length > 0) return
   fs.writeFileSync(path.join(directory, '.gitignore'), '*\n')
@@ -56,8 +56,8 @@ export function hideFromGit(directory: string): void {
 const CLAIMED = Symbol.for('keymesh.claimedDataDirectories')
 
 /**
- * Keeps other nodes of this process out of `directory` until the result is called: a system's lock
- * on a file excludes only other processes. Throws StoreLocked.
+ * Reserves `directory` until the returned function is called, or throws StoreLocked. File locks
+ * exclude only other processes, not other nodes in this process.
  */
 export function claimDataDirectory(directory: string): () => void {
   const shared = globalThis as { [CLAIMED]?: Set<string> }
@@ -81,25 +81,24 @@ function read(file: string): string {
 }
 
 /**
- * Makes `directory` and those above it that are missing, durably; there may be all of them. Throws
- * what the system says. Node's own recursive way never ends where nothing can be made, as under
- * /proc.
+ * Durably creates `directory` and its missing ancestors. The recursive `mkdirSync` is avoided
+ * because it loops forever on paths such as those under /proc.
  */
 export function makeDirectory(directory: string): void {
   const missing: string[] = []
   let at = path.resolve(directory)
-  // A root that does not exist, such as a drive of Windows, has nothing above it.
+  // Stop at the root, which may be a Windows drive that does not exist.
   for (; !fs.existsSync(at) && at !== path.dirname(at); at = path.dirname(at)) missing.push(at)
   for (const ancestor of missing.reverse()) {
     try {
       fs.mkdirSync(ancestor)
     } catch (error) {
-      // Another process may have made it meanwhile.
+      // Another process may have just created the directory.
       if (!isDirectory(ancestor)) throw error
     }
     syncParentNow(ancestor)
   }
-  if (!isDirectory(directory)) throw new Error('it is not a directory')
+  if (!isDirectory(directory)) throw new Error('the path is not a directory')
 }
 
 function isDirectory(location: string): boolean {

@@ -17,34 +17,32 @@ export interface DiskMonitorOptions {
   readonly fatal: (fault: Error) => void
 }
 
-/** A level ends only when there is so much more than where it began: what is freed is used. */
+/** Hysteresis: a level ends only when the usable space reaches its threshold times this factor. */
 const LOW_EXIT_FACTOR = 1.25
 const FULL_EXIT_FACTOR = 2
 /**
- * Ticks between attempts to fill the reserve where the disk has less than it reports: nothing else
- * shows that a quota was raised.
+ * Ticks between attempts to refill the reserve on a disk that has less space than it reports. Only
+ * a successful write reveals that a quota was raised.
  */
 const RETRY_TICKS = 600
 
 /**
- * Knows how much room there is, here and at the other nodes, and keeps the reserve. `low` begins at
- * diskLowBytes beside the reserve, `full` at diskFullBytes.
+ * Tracks the disk level of this node and its peers, and maintains the reserve. A failed log write
+ * is fatal and LevelDB needs space to free space, so writes stop well before the disk fills up.
  */
 export class DiskMonitor implements DiskSpace {
-  /** Of this node's log, with the reserve behind every write. */
+  /** The log's disk, wrapped so that writes can draw on the reserve. */
   readonly disk: Disk
   readonly reserve: DiskReserve
-  /** What may still be written before the reserve is touched; negative: it is. */
+  /** Free bytes excluding the reserve; negative while the reserve is in use. */
   usableBytes = Number.POSITIVE_INFINITY
   level: DiskLevel = 'ok'
-  /** What is in the log and not in the store yet, and so in memory. Say so a few times a second. */
+  /** The size of the write-back cache. The replica services update it at each tick. */
   unflushedBytes = 0
   readonly #options: DiskMonitorOptions
-  /** Only those that are not `ok`. */
+  /** Omits peers whose level is `ok`. */
   readonly #peerLevels = new Map<NodeId, DiskLevel>()
-  /** Since the last attempt. */
   #ticksSinceRetry = 0
-  /** What was told last. */
   #reportedLevel: DiskLevel = 'ok'
 
   /** Throws DiskFault. */
@@ -61,7 +59,7 @@ export class DiskMonitor implements DiskSpace {
     this.reserve.onRelease = () => this.#measure()
   }
 
-  /** New writes are refused: the store takes less than comes in. */
+  /** Whether flushes cannot keep up with writes, so that new writes are rejected. */
   get isBehind(): boolean {
     return this.unflushedBytes > this.#options.limits.unflushedBytesMax
   }
@@ -74,18 +72,18 @@ export class DiskMonitor implements DiskSpace {
     return this.level !== 'ok' || this.#peerLevels.size > 0
   }
 
-  /** As much as half of the reserve stays: for votes, and for what ends transactions. */
+  /** Excludes half of the reserve, which is kept for votes and transaction decisions. */
   get spareBytes(): number {
     return Math.max(0, this.usableBytes + this.reserve.bytesMax / 2)
   }
 
-  /** The process ends of `fault`, and the next one must be able to start. */
+  /** After an out-of-space fault, gives up the reserve so that the node can restart. */
   onFatal(fault: Error): void {
     if (!isOutOfSpace(fault)) return
     try {
       this.reserve.releaseForRestart()
     } catch (error) {
-      // There is no space for a word about it, and `fault` is reported.
+      // Ignore a second disk fault; the caller reports the first.
       if (!(error instanceof DiskFault)) throw error
     }
   }
@@ -94,7 +92,6 @@ export class DiskMonitor implements DiskSpace {
     return node === this.#options.self ? this.level : (this.#peerLevels.get(node) ?? 'ok')
   }
 
-  /** What `node` says of itself. */
   onPeerLevel(node: NodeId, level: DiskLevel): void {
     if (level === 'ok') this.#peerLevels.delete(node)
     else this.#peerLevels.set(node, level)
@@ -107,7 +104,7 @@ export class DiskMonitor implements DiskSpace {
     return this.#storeFreeBytes() >= needed
   }
 
-  /** Looks how it is, and fills the reserve; call it a few times a second. */
+  /** Measures the free space and refills the reserve. Call it a few times a second. */
   tick(): void {
     try {
       this.#measure()
@@ -116,7 +113,7 @@ export class DiskMonitor implements DiskSpace {
       const { reservedBytes, bytesMax, missingBytes, ranOutOfSpace } = this.reserve
       const isRetry = missingBytes > 0 && !ranOutOfSpace && ++this.#ticksSinceRetry >= RETRY_TICKS
       if ((hasSpace || isRetry) && reservedBytes < bytesMax) this.reserve.fill()
-      // What succeeds goes on at the next tick.
+      // Only a failed attempt restarts the wait; after a success the next tick continues.
       if (isRetry && this.reserve.reservedBytes === reservedBytes) this.#ticksSinceRetry = 0
     } catch (error) {
       if (!(error instanceof DiskFault)) throw error
@@ -124,14 +121,14 @@ export class DiskMonitor implements DiskSpace {
     }
   }
 
-  /** Whether the level is another than at the last call: the other nodes should know. */
+  /** Returns whether the level has changed since the last call. */
   takeLevelChange(): boolean {
     const hasChanged = this.level !== this.#reportedLevel
     this.#reportedLevel = this.level
     return hasChanged
   }
 
-  /** Free for the store, which is on the same disk as a rule. */
+  /** Assumes that the store shares a disk, and thus any hidden quota, with the log. */
   #storeFreeBytes(): number {
     return Math.max(0, this.#options.store.space().freeBytes - this.reserve.missingBytes)
   }
@@ -151,7 +148,7 @@ export class DiskMonitor implements DiskSpace {
   }
 }
 
-/** `ports` with the disk that has the reserve behind it. Throws DiskFault. */
+/** Returns the monitor, and `ports` with the monitor's disk. Throws DiskFault. */
 export function openDiskMonitor(
   ports: NodeDeps,
   fatal: (fault: Error) => void

@@ -5,45 +5,47 @@ import { type ClusterMap, decodeClusterMap, encodeClusterMap } from '../../proto
 import { type ClusterId, type GroupId, hex, type NodeId, type StoreId } from '../../protocol/ids.ts'
 import { checksum } from '../../storage/log-records.ts'
 
-/** What makes this data directory this node, in one small file that is replaced as a whole. */
+/** The contents of identity.json, which is replaced atomically. */
 export interface Identity {
   readonly nodeId: NodeId
-  /** Drawn with the directory: tells a wiped or copied disk from the registered one. */
+  /** A random id of the data directory. It distinguishes a wiped disk from the registered one. */
   readonly storeId: StoreId
   /** Empty until the node belongs to a cluster; never changes afterwards. */
   readonly clusterId: ClusterId
-  /** How often the directory was opened, this time included. */
+  /** The number of starts, including the current one. */
   readonly bootCount: number
-  /** The log has durable records: finding none later means that they were lost. */
+  /** Set once the log has durable records; from then on an empty log means data loss. */
   readonly logBorn: boolean
-  /** Groups whose state here was found to differ from the others': they never serve again here. */
+  /** Groups whose local replica diverged from the others and must not serve again. */
   readonly damaged: readonly GroupId[]
 }
 
-/** The data directory cannot be served as it is; the message tells the operator why. */
+/** The node cannot run on this data directory until the operator acts. */
 export class UnusableData extends Error {
   override readonly name = 'UnusableData'
 }
 
-/** Whoever gave this seed, or this data directory, meant another one. */
 export function otherClusterError({ clusterId }: Identity, seed: string): UnusableData {
-  const other = `not to that of the node at the seed ${seed}`
-  return new UnusableData(`the data directory belongs to cluster ${clusterId}, ${other}`)
+  return new UnusableData(
+    `the data directory belongs to cluster ${clusterId}, but the node at the seed ${seed} ` +
+      'belongs to another cluster. Check --seed and --data'
+  )
 }
 
 const IDENTITY_FILE = 'identity.json'
-/** 2 added `check`. */
+/** Format 2 added the checksum field `check`. */
 const IDENTITY_FORMAT = 2
 
 /**
- * Reads the identity and counts this start, durably; makes a new one in an empty directory. Throws
- * UnusableData when the directory is another node's, damaged, or written by a newer version.
+ * Reads or creates the identity and durably increments the boot count. Throws UnusableData if the
+ * directory belongs to another node, is damaged, or has a newer format.
  */
 export function openIdentity(disk: Disk, nodeId: NodeId, random: Random): Identity {
   const stored = readIdentity(disk)
   if (stored === undefined && disk.list().length > 0) {
     throw new UnusableData(
-      `the data directory has data but no ${IDENTITY_FILE}: restore it or use another`
+      `${IDENTITY_FILE} is missing from the data directory. Restore it, or start with an ` +
+        'empty directory'
     )
   }
   const fresh = {
@@ -57,7 +59,8 @@ export function openIdentity(disk: Disk, nodeId: NodeId, random: Random): Identi
   const identity = stored ?? fresh
   if (identity.nodeId !== nodeId) {
     throw new UnusableData(
-      `the data directory belongs to node ${identity.nodeId}, not to ${nodeId}`
+      `the data directory belongs to node ${identity.nodeId}, but node.key belongs to node ` +
+        `${nodeId}. Restore the original node.key, or start with an empty directory`
     )
   }
   return saveIdentity(disk, { ...identity, bootCount: identity.bootCount + 1 })
@@ -72,14 +75,16 @@ export function saveIdentity(disk: Disk, identity: Identity): Identity {
   return identity
 }
 
-/** Undefined: there is none. Throws UnusableData. */
+/** Returns undefined if the file does not exist. Throws UnusableData. */
 export function readIdentity(disk: Disk): Identity | undefined {
   const size = disk.size(IDENTITY_FILE)
   if (size < 0) return undefined
   const fields = parse(utf8Text(disk.read(IDENTITY_FILE, 0, size)) ?? '')
   const { format, nodeId, storeId, clusterId, bootCount, logBorn, damaged, check } = fields
   if (typeof format === 'number' && format > IDENTITY_FORMAT) {
-    throw new UnusableData('the data directory was written by a newer version of KeyMesh')
+    throw new UnusableData(
+      'the data directory was written by a newer version of KeyMesh. Update KeyMesh'
+    )
   }
   if (
     typeof nodeId !== 'string' ||
@@ -97,7 +102,7 @@ export function readIdentity(disk: Disk): Identity | undefined {
   return identity
 }
 
-/** A flipped bit can make another valid identity: an older boot count, a group not damaged. */
+/** Without a checksum, a flipped bit could yield a valid identity with a lower boot count. */
 function identityChecksum({
   nodeId,
   storeId,
@@ -111,7 +116,10 @@ function identityChecksum({
 }
 
 const damagedIdentityError = (): UnusableData =>
-  new UnusableData(`${IDENTITY_FILE} in the data directory is damaged: restore it or use another`)
+  new UnusableData(
+    `${IDENTITY_FILE} in the data directory is damaged. Restore it, or start with an empty ` +
+      'directory'
+  )
 
 function isNumbers(value: unknown): value is readonly number[] {
   return Array.isArray(value) && value.every((item) => Number.isSafeInteger(item))
@@ -126,11 +134,9 @@ function parse(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-/** The latest map this node knows: how it finds the others after a restart. */
+/** The latest known map, from which the node finds its peers after a restart. */
 const MAP_FILE = 'cluster-map'
-/**
- * The map the cluster was formed with, on its first members only: where the system group begins.
- */
+/** The first map of the cluster. Only the initial members have this file. */
 const BOOTSTRAP_MAP_FILE = 'founding-map'
 
 export function readMap(disk: Disk): ClusterMap | undefined {
@@ -149,11 +155,11 @@ export function saveBootstrapMap(disk: Disk, map: ClusterMap): void {
   disk.replace(BOOTSTRAP_MAP_FILE, addChecksum(encodeClusterMap(map)))
 }
 
-/* A file is 02 · CRC-32 of the map, u32 · the map. */
+/* A map file consists of this byte, the CRC-32 of the map (u32), and the map. */
 const MAP_FORMAT = 2
 const MAP_HEADER_BYTES = 5
 
-/** A flipped bit can make another valid map, with other members of a group. */
+/** Without a checksum, a flipped bit could yield a valid map with different members. */
 function addChecksum(map: Uint8Array): Uint8Array {
   return new ByteWriter(MAP_HEADER_BYTES + map.length)
     .u8(MAP_FORMAT)
@@ -164,10 +170,10 @@ function addChecksum(map: Uint8Array): Uint8Array {
 
 function verifyChecksum(bytes: Uint8Array): Uint8Array {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== MAP_FORMAT) throw new Malformed('not a map')
+  if (reader.u8() !== MAP_FORMAT) throw new Malformed('unknown file format')
   const crc = reader.u32()
   const map = reader.raw(reader.remaining)
-  if (checksum(map) !== crc) throw new Malformed('a wrong checksum')
+  if (checksum(map) !== crc) throw new Malformed('checksum mismatch')
   return map
 }
 

@@ -5,6 +5,7 @@ import type { Logger } from '../../platform/logger.ts'
 import type { ClusterMap } from '../../protocol/cluster-map.ts'
 import { FRAME } from '../../protocol/frame.ts'
 import type { ClusterId, GroupId, NodeId } from '../../protocol/ids.ts'
+import { groupName } from '../../protocol/ids.ts'
 import {
   decodeRemovalQueries,
   decodeRemovalReplies,
@@ -32,7 +33,7 @@ import {
 import { type OpenDeps, openReplicas, type ReplicaSpec, replicasToOpen } from './open-replicas.ts'
 import type { ReplicaServices } from './replica-services.ts'
 
-/** Replicas that the map wants no more ask so often whether they may go. */
+/** How often a replica that is no longer in the map checks whether its group has removed it. */
 const REMOVAL_QUERY_MS = 1_000
 
 export interface LocalReplicasDeps extends Omit<OpenDeps, 'bootstrapMap' | 'isOnlyNode'> {
@@ -44,15 +45,15 @@ export interface LocalReplicasDeps extends Omit<OpenDeps, 'bootstrapMap' | 'isOn
 }
 
 /**
- * Which replicas live on this node: opens those that the cluster map places here, and lets go of
- * others once their groups have agreed to do without them (design §4: never before).
+ * Opens the replicas that the cluster map assigns to this node, and removes the others. A replica
+ * is removed only after its group has committed a configuration without it; until then the group
+ * may need it for a quorum.
  */
 export class LocalReplicas {
   readonly #deps: LocalReplicasDeps
   readonly #host: ReplicaHost
   #map: ClusterMap | undefined
   #isOpening = false
-  /** Groups whose state here is being dropped. */
   readonly #removing = new Set<GroupId>()
   #queryAt = 0
 
@@ -61,7 +62,7 @@ export class LocalReplicas {
     this.#host = deps.host
   }
 
-  /** `map` is the latest. `done`: everything that it places here is open and durable. */
+  /** Calls `done` when all replicas that `map` assigns to this node are open and durable. */
   open(map: ClusterMap, done: () => void): void {
     this.#map = map
     this.#isOpening = true
@@ -72,7 +73,7 @@ export class LocalReplicas {
     })
   }
 
-  /** The map changed. Requires: `open` was called. */
+  /** Must not be called before `open`. */
   applyMap(map: ClusterMap): void {
     this.#map = map
     for (const placement of map.placements) {
@@ -83,14 +84,13 @@ export class LocalReplicas {
     this.#openMore()
   }
 
-  /** Call it at each tick of the node; `now` is monotonic. */
   tick(now: number): void {
     if (now < this.#queryAt) return
     this.#queryAt = now + REMOVAL_QUERY_MS
     this.#sendRemovalQueries()
   }
 
-  /** A frame about departures. Throws Malformed. */
+  /** Throws Malformed. */
   onRemovalFrame(peer: NodeId, kind: number, head: readonly unknown[]): void {
     if (kind === FRAME.removalQuery) this.#answerRemovalQueries(peer, decodeRemovalQueries(head))
     else
@@ -104,7 +104,7 @@ export class LocalReplicas {
     this.#open(() => {})
   }
 
-  /** What is missing, until nothing is: the map may change meanwhile, and a group may have left. */
+  /** Repeats until no replica is missing, because the map can change in the meantime. */
   #open(done: () => void): void {
     const { services, maps, fatal } = this.#deps
     const limits = limitsPerGroup(this.#map?.settings.partitions ?? 1, this.#deps.limits)
@@ -149,11 +149,13 @@ export class LocalReplicas {
     const { logBorn, damaged } = identity()
     if (!logBorn && services.log.groups().length > 0) maps.updateIdentity(() => ({ logBorn: true }))
     for (const group of damaged) {
-      this.#host.get(group)?.markDamaged(`group ${group}: its state here was found to be damaged`)
+      this.#host
+        .get(group)
+        ?.markDamaged(`the replica of ${groupName(group)} on this node is marked as damaged`)
     }
   }
 
-  /** Drops states whose replicas left in an earlier life, which ended before they were dropped. */
+  /** Completes removals that a crash interrupted after the tombstone was written. */
   #dropOrphanedStates(stored: readonly GroupId[], done: () => void): void {
     const { services, fatal } = this.#deps
     const tombstones = new Set(
@@ -169,7 +171,7 @@ export class LocalReplicas {
         done()
         return
       }
-      probe('node: drops a state that an earlier life had given up')
+      probe('node: drops the state of a replica removed before the restart')
       services.cache.drop(group, (fault) => (fault === undefined ? next() : fatal(fault)))
     }
     next()
@@ -179,7 +181,7 @@ export class LocalReplicas {
     return locations.placement.members.some(({ replica }) => replica === id)
   }
 
-  /** Everybody: its group may be with nodes that neither the map nor the replica knows of. */
+  /** Queries all nodes: the group may be on nodes that neither the map nor the replica lists. */
   #sendRemovalQueries(): void {
     const queries: RemovalQuery[] = []
     for (const replica of this.#host.replicas()) {
@@ -193,7 +195,7 @@ export class LocalReplicas {
     }
   }
 
-  /** By what is applied here, and so committed; who asks sees whether that is news. */
+  /** Answers from the applied configuration, which is committed but may be outdated. */
   #answerRemovalQueries(peer: NodeId, queries: readonly RemovalQuery[]): void {
     const confirmations: RemovalReply[] = []
     for (const { group, replica } of queries) {
@@ -206,25 +208,25 @@ export class LocalReplicas {
     if (confirmations.length > 0) this.#deps.send(peer, encodeRemovalReplies(confirmations))
   }
 
-  /** Its group agreed on a configuration without it. */
+  /** Handles a peer's report of a committed configuration that lacks the local replica. */
   #onRemovalConfirmed({ group, replica: id, ...confirmedAt }: RemovalReply): void {
     const replica = this.#host.get(group)
     if (replica === undefined || replica.id !== id || this.#isInMap(replica)) return
     const { configuration, configurationIndex: index } = replica.raft
     const known = { configuration, index, term: replica.raft.term(index) ?? 0 }
     if (!mayRemoveReplica(id, known, confirmedAt)) {
-      probe('node: is told of a configuration older than its own')
+      probe('node: ignores a removal based on an older configuration')
       return
     }
     if (!replica.installing && this.#deps.services.snapshots.forget(group)) this.#remove(replica)
   }
 
-  /** The tombstone first: a log without a state would look like a lost state. */
+  /** Writes the tombstone first: after a crash, a log without a state would look like data loss. */
   #remove(replica: Replica): void {
     const { services, fatal, maps } = this.#deps
     const { log, host, flusher, cache } = services
     const { group, id } = replica
-    probe('node: a replica goes')
+    probe('node: removes a replica')
     this.#removing.add(group)
     host.retire(replica)
     log.tombstone(group, id + 1)
@@ -254,7 +256,11 @@ export class LocalReplicas {
 
 function requireBootstrapMap(maps: MapManager): ClusterMap {
   const { bootstrapMap } = maps
-  if (bootstrapMap === undefined) throw new UnusableData('founding-map is gone: restore it')
+  if (bootstrapMap === undefined)
+    throw new UnusableData(
+      'log/founding-map is missing from the data directory. Restore it, or start with an empty ' +
+        'directory'
+    )
   return bootstrapMap
 }
 
@@ -263,13 +269,12 @@ export interface MapManagerDeps {
   readonly logger: Logger
   readonly membership: Membership
   readonly localReplicas: () => LocalReplicas
-  /** The map changed: everybody who goes by it should hear. */
   readonly onMapChange: (map: ClusterMap) => void
   readonly fatal: (fault: Error) => void
   readonly onRemoved: (reason: Error) => void
 }
 
-/** Which map this node goes by: learns of newer ones, keeps them, and joins by the first. */
+/** Adopts and persists new cluster maps, and joins the cluster once a map lists this node. */
 export class MapManager {
   readonly #deps: MapManagerDeps
   #isOpen = false
@@ -281,26 +286,23 @@ export class MapManager {
     this.#deps = deps
   }
 
-  /** Everything that the map places here is open. */
+  /** Whether the replicas have been opened since the node started or joined. */
   get isOpen(): boolean {
     return this.#isOpen
   }
 
-  /** The map the cluster began with, if this node was there. */
+  /** Undefined unless this node is an initial member. */
   get bootstrapMap(): ClusterMap | undefined {
     return readBootstrapMap(this.#deps.disk)
   }
 
-  /**
-   * A map, from whichever side: keeps it if it is newer, joins the cluster if it names us. `from`:
-   * the node that sent it.
-   */
+  /** Adopts `map` if it is newer than the current one. `from` is the node that sent it. */
   learn(map: ClusterMap, from?: PeerId): void {
     const { membership, disk, logger, localReplicas, onMapChange, fatal } = this.#deps
     const reason = membership.mapRejectionReason(map)
     if (reason !== undefined) {
       if (!membership.isMember) fatal(new UnusableData(reason))
-      else logger.log('warn', 'map refused', { reason })
+      else logger.log('warn', 'cluster map rejected', { reason })
       return
     }
     if (!membership.isMember && !this.#checkJoiningCluster(map)) return
@@ -311,7 +313,7 @@ export class MapManager {
     const isInitialMember = map.placements.some(({ members }) =>
       members.some(({ node, replica }) => node === nodeId && replica <= map.firstReplicas)
     )
-    // A first member's replicas begin with the founding map, whatever came after it.
+    // An initial member must create its replicas from the bootstrap map, not from a later one.
     if (joins && isInitialMember && map.epoch !== 1) return
     if (joins && isInitialMember && this.bootstrapMap === undefined) saveBootstrapMap(disk, map)
     if (joins || membership.isMember) saveMap(disk, map)
@@ -330,43 +332,45 @@ export class MapManager {
   }
 
   /**
-   * A node that is no member yet asks one cluster to admit it. If that is gone, and another is
-   * there, it has to be started again: all its parts go by the first one.
+   * A process tries to join only one cluster, because its components keep state about it. If
+   * another cluster replaces that one, the node fails and must be restarted.
    */
   #checkJoiningCluster({ clusterId }: ClusterMap): boolean {
     const { membership, logger, fatal } = this.#deps
     this.#joining ??= clusterId
     if (clusterId === this.#joining) return true
-    const tombstones = `cluster ${this.#joining}, which this node was about to join,`
+    const joining = `this node is joining cluster ${this.#joining}`
     if (membership.map === undefined)
-      fatal(new Error(`${tombstones} is gone, and ${clusterId} is there`))
-    else logger.log('warn', 'map refused', { reason: `${tombstones} is another one` })
+      fatal(
+        new Error(
+          `${joining}, but only cluster ${clusterId} is reachable now. Restart the node to join it`
+        )
+      )
+    else logger.log('warn', 'cluster map rejected', { reason: `${joining}, not ${clusterId}` })
     return false
   }
 
-  /** The cluster does without this node from now on. */
   onRemoved(): void {
     if (!this.#isRemoved) this.#deps.onRemoved(removedError())
     this.#isRemoved = true
   }
 
-  /** A member of `other` found this node at the address of a member that it misses. */
+  /** Called when cluster `other` reports that this node has the address of a missing member. */
   failIfDuplicateOf(other: ClusterId): void {
     const { membership, disk, logger, fatal } = this.#deps
     const { map, isMember, identity } = membership
     if (map === undefined || !isMember) return
     if (isDuplicateOf(other, { map, bootstrapMap: this.bootstrapMap })) {
-      probe('node: ends a cluster that it formed beside an older one')
+      probe('node: stops as the duplicate of an older cluster')
       markSuperseded(disk, other)
       fatal(supersededError(identity.clusterId, other))
     } else if (this.#claimedBy !== other) {
       this.#claimedBy = other
-      const advice = 'remove its lost member, or give that node another address'
+      const advice = 'remove the missing member from that cluster, or give it another address'
       logger.log('warn', 'address claimed by another cluster', { cluster: other, advice })
     }
   }
 
-  /** Opens the replicas that `map` places here. */
   open(map: ClusterMap, done: () => void): void {
     if (this.#deps.membership.record?.state === 'removed') throw removedError()
     this.#deps.localReplicas().open(map, () => {
@@ -375,7 +379,7 @@ export class MapManager {
     })
   }
 
-  /** The state of `group` here cannot be trusted, in any life of the node. */
+  /** The mark persists across restarts. */
   markDamaged(group: GroupId): void {
     this.updateIdentity(({ damaged }) => ({ damaged: [...damaged, group] }))
   }
@@ -387,10 +391,9 @@ export class MapManager {
   }
 }
 
-/** What an operator reads at the end of a node that was removed, and whenever it is started. */
 function removedError(): UnusableData {
   return new UnusableData(
-    'this node was removed from the cluster, and its data was moved to others: to join again ' +
-      'as a new node, start it with an empty data directory'
+    'this node was removed from the cluster and its data was moved to other nodes. To join ' +
+      'again as a new node, start it with an empty data directory'
   )
 }

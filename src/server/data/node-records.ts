@@ -6,14 +6,13 @@ import { REPLACE_NODE } from '../../storage/errors.ts'
 import { checksum } from '../../storage/log-records.ts'
 
 /*
- * What a node as a whole remembers in its store, beside the groups. Written along with flushes.
+ * Records in the state store that belong to the node, not to a group. Flushes write them.
  *
- *   00 'd'          the log's durable sequence when the flush was made
- *   00 'c'          the time of the cluster, the wall clock, which start of the machine it is and
- *                   the ms since then, all at one moment
- *   00 'n' storeId  of another node's disk: boot count, boot nonce and durable sequence seen last
+ * - `00 'd'`: the durable sequence number of the log at the time of the flush
+ * - `00 'c'`: cluster time, wall clock, boot id and uptime
+ * - `00 'n' storeId`: the last boot count, boot nonce and durable sequence seen from a peer
  *
- * A value is varints, then the CRC-32 of key and varints, u32.
+ * A value consists of varints followed by the CRC-32 (u32) of the key and the varints.
  */
 export const LOG_END_KEY: Uint8Array = Uint8Array.of(0x00, 0x64)
 export const CLOCK_KEY: Uint8Array = Uint8Array.of(0x00, 0x63)
@@ -30,7 +29,7 @@ export function recordWrite(key: Uint8Array, numbers: readonly number[]): StateW
   return { key, value: concatBytes([body, crc]) }
 }
 
-/** The `count` numbers noted under `key`, or undefined. Throws DiskFault. */
+/** Returns the `count` numbers stored under `key`, or undefined. Throws DiskFault. */
 export function readRecord(
   store: Pick<StateStore, 'get'>,
   key: Uint8Array,
@@ -41,13 +40,15 @@ export function readRecord(
   try {
     const body = value.subarray(0, Math.max(0, value.length - CRC_BYTES))
     const crc = new ByteReader(value.subarray(body.length)).u32()
-    if (crc !== checksum(concatBytes([key, body]))) throw new Malformed('a wrong checksum')
+    if (crc !== checksum(concatBytes([key, body]))) throw new Malformed('checksum mismatch')
     const reader = new ByteReader(body)
     const numbers = Array.from({ length: count }, () => reader.varint())
     reader.end()
     return numbers
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
-    throw diskDamage(`a note in the state store is damaged. ${REPLACE_NODE}`, { cause: error })
+    throw diskDamage(`a node record in the state store is damaged. ${REPLACE_NODE}`, {
+      cause: error
+    })
   }
 }

@@ -2,7 +2,13 @@ import { probe } from '../../platform/code-probe.ts'
 import type { Random } from '../../platform/random.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import type { ClusterMap, Placement } from '../../protocol/cluster-map.ts'
-import { type GroupId, type NodeId, type ReplicaId, SYSTEM_GROUP } from '../../protocol/ids.ts'
+import {
+  type GroupId,
+  groupName,
+  type NodeId,
+  type ReplicaId,
+  SYSTEM_GROUP
+} from '../../protocol/ids.ts'
 import { decodeConfiguration, encodeConfiguration } from '../../raft/codec.ts'
 import { Raft } from '../../raft/raft.ts'
 import type {
@@ -41,21 +47,17 @@ export interface OpenDeps {
   readonly limits: NodeLimits
   readonly stateLimits: Partial<StateLimits> | undefined
   readonly fatal: (fault: Error) => void
-  /** The map the cluster was formed with: what the system group's state begins as. */
   readonly bootstrapMap: () => ClusterMap
   readonly isOnlyNode: boolean
 }
 
-/** Every group begins here on all its first members, so that their logs agree from the start. */
+/** All initial members start a group at this position, so their logs match from the start. */
 export const INITIAL_POSITION = { index: 1, term: 1 } as const
-/** States that are read at once: each holds a page of up to a megabyte. */
+/** Bounds memory: verifying a state holds a page of up to 1 MiB. */
 const CONCURRENT_OPENS_MAX = 8
 const INITIAL_HARD_STATE: HardState = { term: 1, vote: 0 }
 
-/**
- * Makes these replicas, from what log and store remember or new; `done` when all are in the host.
- * Requires: none of their groups is there.
- */
+/** Recovers or creates the replicas and adds them to the host, which must not have them yet. */
 export function openReplicas(
   deps: OpenDeps,
   specs: readonly ReplicaSpec[],
@@ -72,7 +74,7 @@ export function openReplicas(
     done()
     return
   }
-  // After a fault, or when the node stops, nothing more may be asked of log and store.
+  // The log and the store must not be accessed after a fault or a stop.
   const isClosed = (): boolean => failed || deps.host.isStopped
   const openNext = (): void => {
     const spec = specs[nextIndex++]
@@ -99,7 +101,6 @@ export function openReplicas(
   for (let i = 0; i < CONCURRENT_OPENS_MAX; i++) openNext()
 }
 
-/** The state machine of `group` as the store has it. */
 export function openState(
   deps: Pick<OpenDeps, 'cache' | 'stateLimits' | 'fatal'> & { readonly isClosed: () => boolean },
   group: GroupId,
@@ -143,8 +144,8 @@ function openReplica(deps: OpenDeps, spec: ReplicaSpec, state: StateMachine): Re
   const { group } = placement
   if (state.applied.index > 0) {
     throw new UnusableData(
-      `the log of group ${group} is gone and its state is not: a part of the data directory was ` +
-        'lost; start with an empty one, the node rejoins and copies its data'
+      `the log of ${groupName(group)} is missing but its state exists, so part of the data ` +
+        'directory was lost. Start with an empty data directory to rejoin'
     )
   }
   const isInitialMember = spec.origin === 'bootstrap'
@@ -156,7 +157,7 @@ function openReplica(deps: OpenDeps, spec: ReplicaSpec, state: StateMachine): Re
   return createReplica(deps, { placement, id, start: startAt(mark, hardState, stable), state })
 }
 
-/** Written once, when the cluster was formed; wherever the group went since. */
+/** Uses the members in the bootstrap map, even if the group has moved since. */
 function initialSnapshot({ bootstrapMap }: OpenDeps, group: GroupId): SnapshotMetadata {
   const placement = bootstrapMap().placements.find((candidate) => candidate.group === group)
   return { ...INITIAL_POSITION, configuration: { members: placement?.members ?? [] } }
@@ -171,15 +172,15 @@ function recoverReplica(
   const { applied } = state
   deps.flusher.setDurable(placement.group, applied)
   if (applied.index === 0 && start.snapshot.index === INITIAL_POSITION.index) {
-    // It was created and stopped before its first flush: all it knew is in the log.
-    probe('node: a group was never flushed in its first life')
+    // The node stopped before the group's first flush, so the log still has every entry.
+    probe('node: recovers a group that was never flushed')
     initializeState(deps, placement.group, state, start.snapshot)
     return createReplica(deps, { placement, id, start: { ...start, applied: 1 }, state })
   }
   if (applied.index < start.snapshot.index) {
     throw new UnusableData(
-      `the state of group ${placement.group} is older than its log: a part of the data directory ` +
-        'was put back or lost; start with an empty one, the node rejoins and copies its data'
+      `the state of ${groupName(placement.group)} is older than its log, so part of the data ` +
+        'directory was lost or restored from a copy. Start with an empty data directory to rejoin'
     )
   }
   if (termAt(start, applied.index) === applied.term) {
@@ -190,9 +191,9 @@ function recoverReplica(
       state
     })
   }
-  // A snapshot was switched in and its mark had not reached the log yet: what stands there, shorter
-  // or longer than the mark, conflicts with it.
-  probe('node: a snapshot was put in and the log did not know of it')
+  // The node crashed after installing a snapshot but before resetting the log. The log's entries do
+  // not match the snapshot and are discarded.
+  probe('node: recovers a snapshot that the log does not record')
   const mark = { ...applied, configuration: decodeConfiguration(state.configuration) }
   deps.log.reset(placement.group, mark)
   const { stable } = start
@@ -205,7 +206,7 @@ function recoverReplica(
   return createReplica(deps, { placement, id, start: reset, state })
 }
 
-/** Nothing in the log behind `mark`, and the state is there. */
+/** Returns the start state of a replica whose log has no entries after the snapshot. */
 function startAt(mark: SnapshotMetadata, hardState: HardState, stable: StableLog): RaftStart {
   const { index } = mark
   return {
@@ -219,7 +220,7 @@ function startAt(mark: SnapshotMetadata, hardState: HardState, stable: StableLog
   }
 }
 
-/** The term of the log at `index`; 0 where it has none. */
+/** Returns 0 if `index` is outside the log. */
 export function termAt(
   { snapshot, termRuns, lastIndex }: RecoveredGroup['start'],
   index: Index
@@ -266,30 +267,27 @@ function createReplica(deps: OpenDeps, { placement, id, start, state }: ReplicaP
   return new Replica({ placement, id }, new Raft(options, start), state, host)
 }
 
-/** How a replica comes to be on this node. */
+/** A replica to open, and the source of its initial state. */
 export type ReplicaSpec = {
   readonly placement: Placement
   readonly id: ReplicaId
 } & (
   | { readonly origin: 'log'; readonly known: RecoveredGroup }
-  /** One of the group's first members: they all begin at the same mark, with the founding map. */
+  /** An initial member of the group, created from the bootstrap map. */
   | { readonly origin: 'bootstrap' }
-  /**
-   * It joins a group that is there already, and knows nothing until a leader sends it the state.
-   */
+  /** A new member of an existing group; it is empty until the leader sends a snapshot. */
   | { readonly origin: 'joining' }
 )
 
 export interface ReplicaSources {
   readonly self: NodeId
-  /** What the log remembers. */
   readonly groups: readonly RecoveredGroup[]
   readonly bootstrapMap: ClusterMap | undefined
 }
 
 /**
- * The replicas that this node has to run by `map`. One that the log has stays, whatever the map
- * says: it may be needed until its group has agreed on others.
+ * Returns the replicas that this node must run. A replica in the log is included even if `map`
+ * omits it, because its group may still need it for a quorum.
  */
 export function replicasToOpen(
   map: ClusterMap,
@@ -307,7 +305,7 @@ export function replicasToOpen(
     const firstId = known === undefined ? localReplicaId(first.get(placement.group)) : 0
     if (firstId !== 0) return [{ placement, id: firstId, origin: 'bootstrap' }]
     const id = localReplicaId(placement)
-    // A map of before the last one left.
+    // An id below `minReplica` comes from an outdated map: that replica was already removed.
     if (id === 0 || id < (known?.minReplica ?? 0)) return []
     return [{ placement, id, origin: 'joining' }]
   })
@@ -316,9 +314,9 @@ export function replicasToOpen(
 const PAGE_ENTRIES = 512
 
 /**
- * Reads the whole durable state of `group` and holds it against the counts and hashes that its last
- * flush left. LevelDB skips damaged blocks of its log without a word (decision 0034): keys would be
- * gone, and nobody would know. About 3 us a record; `done` when it is whole, or there is none.
+ * Reads the whole stored state of `group` and compares it with the counts and hashes of its last
+ * flush. LevelDB silently skips damaged blocks of its write-ahead log, and checksums per record
+ * cannot detect missing keys. The check takes about 3 µs per record.
  */
 export function verifyState(
   cache: WriteBackCache,
@@ -345,7 +343,7 @@ export function verifyState(
   read(undefined)
 }
 
-/** Counts `entries` in; at the end, which has none, asks whether they were all. */
+/** An empty page marks the end and triggers the final comparison. */
 function checkPage(
   check: IntegrityCheck,
   entries: readonly StateEntry[],
@@ -361,12 +359,10 @@ function checkPage(
   }
 }
 
-/** What an operator reads when the state of `group` cannot be what was written. */
 export function damagedStateError(group: GroupId, cause: Malformed): UnusableData {
   return new UnusableData(
-    `the state of group ${group} is damaged (${cause.message}): this node will not start on it. ` +
-      'Remove it from the cluster and start it with an empty data directory: it rejoins as a ' +
-      'new node',
+    `the state of ${groupName(group)} is damaged (${cause.message}). Remove this node from ` +
+      'the cluster and start it with an empty data directory; it then rejoins as a new node',
     { cause }
   )
 }

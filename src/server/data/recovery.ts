@@ -8,6 +8,7 @@ import type { ClusterMap, NodeRecord } from '../../protocol/cluster-map.ts'
 import {
   type ClusterId,
   type GroupId,
+  groupName,
   hex,
   partitionOfGroup,
   SYSTEM_GROUP
@@ -43,50 +44,45 @@ import {
 } from './open-replicas.ts'
 import { openVerifiedLog } from './replica-services.ts'
 
-/** What is left of a cluster, and where the new one begins. */
 export interface RecoveryPorts {
-  /** Log, identity and maps of the surviving node. Nothing of it is changed. */
+  /** The log, identity and maps of the surviving node. They are only read. */
   readonly disk: Disk
-  /** A copy of its state: becomes the state of the new cluster. */
+  /** A copy of the surviving node's store; it becomes the store of the new cluster. */
   readonly store: StateStore
-  /** Takes log, identity and map of the new cluster. Requires: it is empty. */
+  /** An empty disk that receives the log, identity and map of the new cluster. */
   readonly target: Disk
   readonly random: Random
   readonly stateLimits?: Partial<StateLimits> | undefined
 }
 
-/** What the new cluster has of one partition. */
 export interface RecoveredPartition {
   readonly partition: number
-  /** Why it begins empty; undefined: it has what this disk had of it. */
+  /** Why the partition starts empty; undefined if its data was recovered. */
   readonly lost: string | undefined
-  /** It was found to differ from the other replicas. */
+  /** A consistency check had found that this replica differs from the others. */
   readonly differed: boolean
   readonly keys: number
-  /** The last entry that the disk knows to be committed. */
+  /** The last entry known to be committed. */
   readonly committed: Index
-  /** The last entry that was applied. */
   readonly applied: Index
-  /** When that was proposed, ms since 1970; 0: there is none. */
+  /** When the last applied entry was proposed, in Unix ms; 0 if there is none. */
   readonly time: number
 }
 
 export interface Recovery {
   readonly before: ClusterId
-  /** The map that the new cluster begins with. */
+  /** The first map of the new cluster. */
   readonly map: ClusterMap
   readonly partitions: readonly RecoveredPartition[]
   readonly transactions: ResolutionCounts
 }
 
 /**
- * The numbers of a new cluster begin at the next multiple of this: above all that the old one can
- * have given out after the last entry of the disk (revisions, tokens of locks, positions of
- * watches, indexes of the log).
+ * Revisions, lock tokens, watch positions and log indexes of a recovered cluster start at the next
+ * multiple of this, above any number that the old cluster can have issued.
  */
 export const NUMBERS_PER_CLUSTER: number = 2 ** 40
 
-/** What is written and not flushed yet. */
 const UNFLUSHED_BYTES_MAX = 32 * 1024 * 1024
 const READ_BYTES = 1024 * 1024
 
@@ -94,23 +90,23 @@ const NO_REPLICA = 'this disk has no replica of it'
 const NO_STATE = 'its replica on this disk had not received its state yet'
 const STATE_TOO_OLD = 'its state on this disk is older than its log'
 
-/** A group of which the disk has a state. */
+/** A group whose state survived on this disk. */
 interface Survivor {
   readonly state: StateMachine
   readonly start: RecoveredGroup['start']
-  /** The last entry that the disk knows to be committed. */
+  /** The last entry known to be committed. */
   readonly committed: Index
 }
 
 type Done = (result: Recovery | Error) => void
 
 /**
- * Makes a cluster of one node from the data of one that lost its majority for good. `done` when all
- * of it is durable, or with what makes that impossible: UnusableData, LogCorrupt or DiskFault.
- * Throws StoreNewer.
+ * Builds a single-node cluster from one node of a cluster that has permanently lost its majority.
+ * Calls `done` once the result is durable, or with UnusableData, LogCorrupt or DiskFault. Throws
+ * StoreNewer.
  *
- * The whole log of the disk is applied: a write that was acknowledged by a majority with this node
- * may stand behind the last entry that it knows to be committed.
+ * The whole log is applied, because an acknowledged write may come after the last entry that this
+ * node knows to be committed.
  */
 export function recoverCluster(ports: RecoveryPorts, done: Done): void {
   const guard = new FaultGuard(done)
@@ -132,11 +128,11 @@ class ClusterRecovery {
   readonly #logs: ReadonlyMap<GroupId, RecoveredGroup>
   #map: ClusterMap
   readonly #survivors = new Map<GroupId, Survivor>()
-  /** States of the others: they begin empty. */
+  /** The new, empty states of the groups that did not survive. */
   readonly #empty = new Map<GroupId, StateMachine>()
   readonly #partitions: RecoveredPartition[] = []
   readonly #decisions = new Decisions()
-  /** As the logs prove it: the map on this disk may be from before an upgrade. */
+  /** The highest version found in the logs; the map on disk may predate an upgrade. */
   #clusterVersion = 1
 
   constructor(ports: RecoveryPorts, fatal: (fault: Error) => void) {
@@ -145,7 +141,8 @@ class ClusterRecovery {
     this.#fatal = fatal
     this.#identity = readMemberIdentity(disk)
     const map = readMap(disk)
-    if (map === undefined) throw new UnusableData('the cluster map is gone')
+    if (map === undefined)
+      throw new UnusableData('log/cluster-map is missing from the data directory')
     this.#map = map
     const log = openVerifiedLog(
       { disk: readOnlyDisk(disk), store, limits: NODE_LIMITS },
@@ -182,7 +179,7 @@ class ClusterRecovery {
     onLost: (reason: string) => void,
     done: () => void
   ): void {
-    // A state that is not what was written is lost; a disk that cannot be read ends all of it.
+    // A damaged state loses only this group; a read error aborts the recovery.
     const onFault = (fault: Error): void => {
       if (fault instanceof UnusableData) onLost(reasonOf(fault))
       else this.#fatal(fault)
@@ -210,11 +207,11 @@ class ClusterRecovery {
 
   #bootstrapMap(): ClusterMap {
     const map = readBootstrapMap(this.#ports.disk)
-    if (map === undefined) throw new UnusableData('the founding map is gone')
+    if (map === undefined)
+      throw new UnusableData('log/founding-map is missing from the data directory')
     return map
   }
 
-  /** The group begins empty. */
   #resetGroup(group: GroupId, reason: string, isStored: boolean, done: () => void): void {
     const open = (): void => {
       this.#openState(group, (state) => {
@@ -233,7 +230,7 @@ class ClusterRecovery {
     this.#partitions.push({ partition: partitionOfGroup(group), differed, ...result })
   }
 
-  /** All logs are looked through before any is applied: one may disprove the end of another. */
+  /** Scans all logs before applying any: one log can prove the tail of another uncommitted. */
   #collectDecisions(done: Done): void {
     for (const { start, committed } of this.#survivors.values()) {
       for (const { index, kind, data } of entriesAfter(start, start.snapshot.index)) {
@@ -248,7 +245,7 @@ class ClusterRecovery {
   #apply(groups: (readonly [GroupId, Survivor])[], done: () => void): void {
     for (let next = groups.shift(); next !== undefined; next = groups.shift()) {
       const [group, { state, start, committed }] = next
-      // A snapshot whose mark had not reached the log: what stands there is of before.
+      // If the terms differ, the log predates an installed snapshot and is skipped.
       if (termAt(start, committed) === state.applied.term) this.#applyLog(group, state, start)
       const { keyCount: keys, time, applied } = state
       this.#addResult(group, { lost: undefined, keys, committed, applied: applied.index, time })
@@ -269,7 +266,7 @@ class ClusterRecovery {
         else state.apply(index, term, data)
       } catch (cause) {
         if (!(cause instanceof Malformed)) throw cause
-        const message = `entry ${index} of group ${group} cannot be read (${cause.message})`
+        const message = `entry ${index} of ${groupName(group)} cannot be read (${cause.message})`
         throw new UnusableData(message, { cause })
       }
     }
@@ -285,7 +282,7 @@ class ClusterRecovery {
     if (known !== undefined && known.epoch > this.#map.epoch) this.#map = known
     const before = this.#identity.clusterId
     const node = this.#newNode()
-    // Without a time in it: members of the old cluster give way to this one, see `isYounger`.
+    // The new cluster id has no timestamp, so it never counts as a duplicate; see `isYounger`.
     const clusterVersion = Math.max(this.#map.clusterVersion, this.#clusterVersion)
     const latest = { ...this.#map, clusterVersion }
     const map = singleNodeMap(latest, node, hex(this.#ports.random.bytes(16)))
@@ -295,7 +292,7 @@ class ClusterRecovery {
     )
   }
 
-  /** The same node on another disk: copies of the old one are none of it. */
+  /** Keeps the node id but draws a new store id, so that copies of the old disk are refused. */
   #newNode(): NodeRecord {
     const { nodeId: id } = this.#identity
     const known = this.#map.nodes.find((node) => node.id === id)
@@ -304,7 +301,6 @@ class ClusterRecovery {
     return { id, storeId, addresses, http, zone, state: 'up' }
   }
 
-  /** Where all groups begin. */
   #startPosition(): { readonly index: Index; readonly term: Term } {
     let [index, term] = [0, 0]
     for (const { state } of this.#survivors.values()) {
@@ -316,12 +312,14 @@ class ClusterRecovery {
     }
     const next = (Math.floor(index / NUMBERS_PER_CLUSTER) + 1) * NUMBERS_PER_CLUSTER
     if (next >= LOG_NUMBER_MAX) {
-      throw new UnusableData('it was recovered so often that no numbers are left for a new cluster')
+      throw new UnusableData(
+        'the cluster was recovered so often that its revision numbers are exhausted'
+      )
     }
     return { index: next, term: term + 1 }
   }
 
-  /** The log first: a state without a log would look like a lost log. */
+  /** Writes the log first: a state without a log would look like data loss. */
   #restart(map: ClusterMap, { id: nodeId, storeId }: NodeRecord, done: () => void): void {
     const { target } = this.#ports
     const log = openLog(target)
@@ -334,7 +332,7 @@ class ClusterRecovery {
       const system = group === SYSTEM_GROUP ? { map } : {}
       state.restart({ applied: start, counter: start.index, configuration, ...system })
       const mark = { ...start, configuration: { members } }
-      // Its new numbers have to be written also if no row of it changed.
+      // Flush the new index and counter even if no row has changed.
       this.#cache.table(group).touch()
       log.create(group, member.replica, mark, { term: start.term, vote: 0 })
     }
@@ -351,7 +349,7 @@ class ClusterRecovery {
     })
   }
 
-  /** What the state remembers of the log, and of the disks of other nodes. */
+  /** Records the end of the new log and deletes the incarnation records of the old members. */
   #nodeRecords(logEnd: number): readonly StateWrite[] {
     const incarnations = this.#map.nodes.map(({ storeId }) => ({
       key: incarnationKey(storeId),
@@ -373,17 +371,18 @@ class ClusterRecovery {
   }
 }
 
-/** Throws UnusableData unless `disk` is that of a node which is a member of a cluster. */
 function readMemberIdentity(disk: Disk): Identity {
   const identity = readIdentity(disk)
-  if (identity === undefined) throw new UnusableData('no node has its log there')
+  if (identity === undefined)
+    throw new UnusableData(
+      'the directory is not the data directory of a node: log/identity.json is missing'
+    )
   if (identity.clusterId === '') {
     throw new UnusableData('the node belongs to no cluster: there is nothing to recover')
   }
   return identity
 }
 
-/** The map of a cluster of `node` alone, with the partitions and settings of `before`. */
 function singleNodeMap(before: ClusterMap, node: NodeRecord, clusterId: ClusterId): ClusterMap {
   const { settings, epoch } = before
   const { placements, nextReplica } = initialPlacement([node], settings, before.nextReplica)
@@ -391,7 +390,6 @@ function singleNodeMap(before: ClusterMap, node: NodeRecord, clusterId: ClusterI
   return { ...before, clusterId, epoch: epoch + 1, nodes: [node], placements, ...replicas }
 }
 
-/** All entries of the log behind `index`. */
 function* entriesAfter({ stable, lastIndex }: Survivor['start'], index: Index): Iterable<Entry> {
   for (let next = index + 1; next <= lastIndex; ) {
     const entries = stable.entries(next, lastIndex + 1, READ_BYTES)
@@ -400,7 +398,7 @@ function* entriesAfter({ stable, lastIndex }: Survivor['start'], index: Index): 
   }
 }
 
-/** Without the advice for a node whose cluster lives on. */
+/** Omits the advice to rejoin the cluster, which does not apply during a recovery. */
 function reasonOf({ message, cause }: UnusableData): string {
   return cause instanceof Malformed
     ? `its state on this disk is damaged (${cause.message})`

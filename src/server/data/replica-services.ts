@@ -29,7 +29,7 @@ import { LOG_END_KEY, readRecord } from './node-records.ts'
 import { openState } from './open-replicas.ts'
 import { NodeRecords } from './rollback-detection.ts'
 
-/** Everything that keeps this node's replicas: what is on disk, and who moves it there and back. */
+/** The storage and the background services that all replicas of a node share. */
 export interface ReplicaServices {
   readonly log: NodeLog
   readonly cache: WriteBackCache
@@ -39,35 +39,32 @@ export interface ReplicaServices {
   readonly scans: Scans
   readonly consistencyCheck: ConsistencyCheck
   readonly staleness: StalenessRounds
-  /** What goes on by time alone; call it at each tick of the node, `now` monotonic. */
+  /** Runs the periodic work. `now` is monotonic. */
   readonly tick: (now: number) => void
 }
 
 export interface ReplicaServicesDeps {
-  /** What is new of the disks of others, to be kept. */
   readonly incarnationWrites: () => readonly StateWrite[]
   readonly bootNonce: number
   readonly time: ClusterClock
   readonly clockRecord: ClockRecord
   readonly diskMonitor: DiskSpace & { unflushedBytes: number }
   readonly transactions: TransactionDeps
-  /** See HostOptions. */
+  /** Called when a local replica becomes the leader. */
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
   readonly isLinked: (node: NodeId) => boolean
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
-  /** A replica was found damaged: it must stay so over restarts. */
+  /** Must persist that the replica is damaged. */
   readonly onDamage: (group: GroupId) => void
   readonly fatal: (fault: Error) => void
-  /** See HostOptions. */
+  /** Starts queued requests and returns whether there were any. */
   readonly startQueued: () => boolean
-  /** The latest one. */
   readonly map: () => ClusterMap | undefined
-  /** The node has ended: what is still on its way from the disk finds nothing open. */
   readonly isClosed: () => boolean
 }
 
-/** Opens log and state. Throws UnusableData, LogCorrupt, StoreNewer, or DiskFault. */
+/** Throws UnusableData, LogCorrupt, StoreNewer or DiskFault. */
 export function openReplicaServices(
   options: NodeDeps,
   identity: Identity,
@@ -128,14 +125,14 @@ export function openReplicaServices(
   return { log, cache, host, flusher, snapshots, scans, consistencyCheck, staleness, tick }
 }
 
-/** Throws when the log is not all that was durable once. */
+/** Throws if the log has lost records that were once durable. */
 export function openVerifiedLog(
   { disk, store, limits }: Pick<NodeDeps, 'disk' | 'store' | 'limits'>,
   identity: Identity
 ): NodeLog {
   const log = openLog(disk, { segmentBytes: limits.segmentBytes })
   if (identity.logBorn && log.groups().length === 0) {
-    throw new UnusableData('the log of this data directory is gone: start with an empty one')
+    throw new UnusableData('the log is missing from the data directory. Start with an empty one')
   }
   const [logEnd = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
   if (log.durableSequence < logEnd) throw logTruncated(log.durableSequence, logEnd)

@@ -12,16 +12,16 @@ interface SeenIncarnation {
   readonly bootCount: number
   readonly bootNonce: number
   durableSequence: number
-  /** The store has it, or is about to. */
   isStored: boolean
 }
 
 type Incarnation = Pick<Hello, 'storeId' | 'bootCount' | 'bootNonce' | 'durableSequence'>
 
 /**
- * What this node has seen of the disks of others: a disk that is behind that was put back from a
- * copy, has voted before and forgot it (design §4). Kept in the store too, or a restart of all
- * nodes would make all of them forget.
+ * Detects peers whose data directory was restored from an old copy. Such a node has forgotten votes
+ * and entries, so it could help elect a leader that lacks acknowledged writes. Observations are
+ * persisted to survive a restart of all nodes. A rollback goes undetected if no peer was in contact
+ * with the node after the copy was made.
  */
 export class RollbackDetector {
   readonly #store: Pick<StateStore, 'get'>
@@ -31,26 +31,25 @@ export class RollbackDetector {
     this.#store = store
   }
 
-  /** Whether the disk of `hello` has gone back in time, or is one of two copies. */
+  /** Whether the peer's disk was rolled back or is one of two copies. */
   isStale(hello: Incarnation): boolean {
     const seen = this.#find(hello.storeId)
     if (seen === undefined) return false
     return (
       hello.bootCount < seen.bootCount ||
       (hello.bootCount === seen.bootCount && hello.bootNonce !== seen.bootNonce) ||
-      // Within one life a hello may have been written before a status that came earlier.
+      // Only across restarts: within one incarnation, a status can overtake a hello.
       (hello.bootCount > seen.bootCount && hello.durableSequence < seen.durableSequence)
     )
   }
 
-  /** Requires: it is not stale. */
+  /** The incarnation must not be stale. */
   observe({ storeId, bootCount, bootNonce, durableSequence }: Incarnation): void {
     const seen = this.#find(storeId)
     if (seen?.bootCount === bootCount) this.advance(storeId, durableSequence)
     else this.#seen.set(storeId, { bootCount, bootNonce, durableSequence, isStored: false })
   }
 
-  /** Its disk must never again be behind `sequence`. */
   advance(storeId: StoreId, sequence: number): void {
     const seen = this.#find(storeId)
     if (seen === undefined || sequence <= seen.durableSequence) return
@@ -58,12 +57,11 @@ export class RollbackDetector {
     seen.isStored = false
   }
 
-  /** It is of no member of the cluster, and its link is down. */
   forget(storeId: StoreId): void {
     this.#seen.delete(storeId)
   }
 
-  /** What the store does not have yet, of the disks that `isKnown`: they are a bounded number. */
+  /** Returns the unsaved records of members only, which bounds the number of stored records. */
   takeWrites(isKnown: (storeId: StoreId) => boolean): StateWrite[] {
     const writes: StateWrite[] = []
     for (const [storeId, incarnation] of this.#seen) {
@@ -87,22 +85,20 @@ export class RollbackDetector {
   }
 }
 
-/** Notes wait so long for a flush to go with. */
+/** If no flush happens for this long, the records trigger one. */
 const WAIT_MS_MAX = 10_000
 
 export interface NodeRecordsDeps {
   readonly clock: Clock
   readonly log: Pick<NodeLog, 'durableSequence'>
-  /** What is new of the disks of others. */
   readonly incarnationWrites: () => readonly StateWrite[]
   readonly time: ClusterClock
   readonly clockRecord: ClockRecord
 }
 
 /**
- * What this node writes down to know a disk that went back in time: how far its own log was durable
- * (a log cut at a record's end looks whole), and how far those of others were. And what time it is,
- * at once when the clock was set.
+ * Adds the node records to each flush: the end of the durable log (a log truncated at a record
+ * boundary looks intact), the incarnations of peers, and the cluster time.
  */
 export class NodeRecords implements NodeRecordSource {
   readonly #deps: NodeRecordsDeps

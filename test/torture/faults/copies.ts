@@ -182,4 +182,4 @@ async function becomesReady(process: NodeProcess): Promise<boolean> {
   return isReady
 }
 
-const isTold = (log: string): boolean => /"msg":"refused"|^keymesh: /m.test(log)
+const isTold = (log: string): boolean => /"msg":"refused by peer"|^keymesh: /m.test(log)

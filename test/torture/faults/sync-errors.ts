@@ -57,7 +57,7 @@ async function failSync(arena: Arena, node: number, when: string): Promise<strin
     return [`node ${node} goes on ${END_MS_MAX} ms after its disk failed`]
   }
   if (ending !== 1) return [`node ${node} ended with ${ending} after its disk failed`]
-  if (/"level":"fatal".*"node ended"/.test(process.log)) return []
+  if (/"level":"fatal".*"node terminated"/.test(process.log)) return []
   return [`node ${node} ended without a word after its disk failed: ${process.log.slice(-500)}`]
 }
 

@@ -11,7 +11,7 @@ import {
 const WINDOW_MS = 100
 const MIB = 1024 * 1024
 
-/** Answers `perSecond`, one after another, while `arrivals` come every millisecond. */
+/** A FIFO server that completes `perSecond` requests and receives `arrivals` per millisecond. */
 class Server {
   readonly limiter = new AdmissionLimiter(0, REQUEST_BOUNDS)
   now = 0
@@ -19,7 +19,6 @@ class Server {
   refused = 0
   #due = 0
   #queue: number[] = []
-  /** How long those who left had been inside. */
   readonly latencies: number[] = []
 
   run(ms: number, { perSecond, arrivals }: { perSecond: number; arrivals: number }): void {
@@ -48,14 +47,14 @@ class Server {
 const worst = (latencies: readonly number[]): number =>
   latencies.reduce((a, b) => Math.max(a, b), 0)
 
-test('a cold node takes 1,000 at once and no more than it can refuse', () => {
+test('admits 1,024 requests before the first measurement', () => {
   const limiter = new AdmissionLimiter(0, REQUEST_BOUNDS)
   const admitted = Array.from({ length: 5_000 }, () => limiter.admit(1)).filter(Boolean)
   expect(admitted).toHaveLength(1_024)
   expect(limiter.inFlight).toBe(1_024)
 })
 
-test('under ten times the load nothing stays long, and no answer is lost to the bound', () => {
+test('keeps latency low and throughput high under tenfold overload', () => {
   const property = fc.property(fc.integer({ min: 2_000, max: 15_000 }), (perSecond) => {
     const server = new Server()
     const load = { perSecond, arrivals: Math.ceil(perSecond / 100) }
@@ -70,7 +69,7 @@ test('under ten times the load nothing stays long, and no answer is lost to the 
   fc.assert(property, { numRuns: 20 })
 })
 
-test('a node that becomes slow takes less within a second', () => {
+test('lowers the limit when the node slows down', () => {
   const server = new Server()
   server.run(3_000, { perSecond: 20_000, arrivals: 40 })
   expect(server.limiter.limit).toBeGreaterThan(4_000)
@@ -78,7 +77,7 @@ test('a node that becomes slow takes less within a second', () => {
   expect(server.limiter.limit).toBeLessThan(1_800)
 })
 
-test('after a stall of a second it takes as many as before within half a second', () => {
+test('restores the limit within 500 ms after a stall', () => {
   const server = new Server()
   server.run(3_000, { perSecond: 8_000, arrivals: 80 })
   const before = server.limiter.limit
@@ -88,7 +87,7 @@ test('after a stall of a second it takes as many as before within half a second'
   expect(server.limiter.limit).toBeGreaterThan(before * 0.8)
 })
 
-test('callers who wait for each answer set the rate, not the bound', () => {
+test('does not lower the limit when demand is low', () => {
   const server = new Server()
   for (let window = 0; window < 100; window++) {
     server.run(95, { perSecond: 20_000, arrivals: 0 })
@@ -98,7 +97,7 @@ test('callers who wait for each answer set the rate, not the bound', () => {
   expect(server.limiter.limit).toBe(1_024)
 })
 
-test('bytes: some of the largest values pass whatever was measured, and never over 64 MiB', () => {
+test('the minimum byte limit admits four of the largest values', () => {
   const limiter = new AdmissionLimiter(0, BYTE_BOUNDS)
   for (let now = 100; now <= 5_000; now += WINDOW_MS) {
     while (limiter.admit(MIB));
@@ -111,7 +110,7 @@ test('bytes: some of the largest values pass whatever was measured, and never ov
   expect(limiter.admit(1)).toBe(false)
 })
 
-test('bytes: one of the largest transactions and its parts pass whatever was measured', () => {
+test('the minimum byte limit admits the largest transaction and its parts', () => {
   const limiter = new AdmissionLimiter(0, BYTE_BOUNDS)
   for (let now = 100; now <= 5_000; now += WINDOW_MS) {
     while (limiter.admit(MIB));
@@ -129,7 +128,7 @@ test('bytes: one of the largest transactions and its parts pass whatever was mea
   expect(limiter.inFlight).toBeLessThan(limiter.limit + PREPARE_EXTRA_BYTES + part)
 })
 
-test('how long one stays is told by how many are inside and how fast they leave', () => {
+test('estimates latency from the requests in flight and the completion rate', () => {
   const server = new Server()
   server.run(5_000, { perSecond: 2_000, arrivals: 20 })
   expect(server.limiter.expectedLatencyMs).toBeGreaterThan(500)
@@ -138,7 +137,7 @@ test('how long one stays is told by how many are inside and how fast they leave'
   expect(server.limiter.expectedLatencyMs).toBe(0)
 })
 
-test('who left without an answer of ours does not count as an answer', () => {
+test('requests that fail do not count for the completion rate', () => {
   const limiter = new AdmissionLimiter(0, REQUEST_BOUNDS)
   for (let now = 100; now <= 3_000; now += WINDOW_MS) {
     while (limiter.admit(1));
@@ -148,7 +147,7 @@ test('who left without an answer of ours does not count as an answer', () => {
   expect(limiter.limit).toBe(256)
 })
 
-test('whatever happens, no more are inside than the limit, which keeps its bounds', () => {
+test('never admits above the limit, and the limit stays within its bounds', () => {
   const step = fc.oneof(
     { weight: 4, arbitrary: fc.constant('admit' as const) },
     { weight: 3, arbitrary: fc.constant('left' as const) },

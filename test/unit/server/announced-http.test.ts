@@ -13,6 +13,6 @@ test.each([
   ['http://0.0.0.0:8101', ['/ip4/127.0.0.1/tcp/7101'], 'http://127.0.0.1:8101'],
   ['http://0.0.0.0:8101', ['/ip4/0.0.0.0/tcp/7101'], ''],
   ['http://0.0.0.0:8101', [], '']
-])('%s with %j is told to others as %j', (url, addresses, expected) => {
+])('%s with addresses %j is advertised as %j', (url, addresses, expected) => {
   expect(announcedHttp(new URL(url), addresses)).toBe(expected)
 })

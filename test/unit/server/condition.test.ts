@@ -5,7 +5,7 @@ import { ManualClock, RecordingLogger } from './heard-log.ts'
 
 const noFields = (): Readonly<Record<string, unknown>> => ({})
 
-test('a condition is told when it begins, each minute, and when it has ended', () => {
+test('logs the first failure, a reminder each minute, and the recovery', () => {
   const log = new RecordingLogger()
   const check = new HealthCheck(log, { warning: 'bad', recovery: 'good' })
   for (let second = 0; second <= 200; second++) {
@@ -19,7 +19,7 @@ test('a condition is told when it begins, each minute, and when it has ended', (
   ])
 })
 
-test('what is over before it is worth a line gets none', () => {
+test('does not log a failure shorter than afterMs', () => {
   const log = new RecordingLogger()
   const check = new HealthCheck(log, { warning: 'bad', recovery: 'good', afterMs: 5_000 })
   for (let second = 0; second < 60; second++) {
@@ -28,7 +28,7 @@ test('what is over before it is worth a line gets none', () => {
   expect(log.lines).toEqual([])
 })
 
-test('what flickers is one condition', () => {
+test('logs a flapping check as one failure', () => {
   const log = new RecordingLogger()
   const check = new HealthCheck(log, { warning: 'bad', recovery: 'good' })
   for (let second = 0; second < 30; second++)
@@ -37,7 +37,7 @@ test('what flickers is one condition', () => {
   expect(log.events).toEqual(['bad', 'good'])
 })
 
-test('a flood of lines is ten at once, one a second, and a count of the rest', () => {
+test('throttles to a burst of ten, then one line a second, and counts the rest', () => {
   const log = new RecordingLogger()
   const clock = new ManualClock()
   const throttled = new ThrottledLog(log, clock)

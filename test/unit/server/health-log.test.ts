@@ -3,9 +3,9 @@ import { HEALTH_CHECK_MS, HealthLog } from '../../../src/server/health-log.ts'
 import { RecordingLogger } from './heard-log.ts'
 import { LoggedCluster } from './watched-cluster.ts'
 
-// Goal: what an operator must know is written down, once, by the node that sees it.
+// Goal: a node logs each event that matters to the operator, once.
 
-/** Looks at each node of a cluster once a second, into a log of its own. */
+/** Runs a HealthLog with a separate logger for each node of a cluster. */
 class Fixture {
   readonly logged: LoggedCluster
   readonly logs: RecordingLogger[] = []
@@ -35,20 +35,20 @@ class Fixture {
 }
 
 const otherEvents = (log: RecordingLogger): string[] =>
-  log.events.filter((event) => !/^leads/.test(event))
+  log.events.filter((event) => !/^(became leader|lost leadership)$/.test(event))
 
-test('a healthy node says what it leads and by which map, and then nothing', () => {
+test('a healthy node logs only its map and its leaderships', () => {
   const fixture = new Fixture('healthy')
   fixture.run(20)
-  const led = fixture.logs.flatMap((log) => log.of('leads'))
+  const led = fixture.logs.flatMap((log) => log.of('became leader'))
   expect(led.reduce((sum, { count }) => sum + Number(count), 0)).toBe(3)
   for (const log of fixture.logs) {
-    expect(otherEvents(log)).toEqual(['cluster map'])
-    expect(log.of('cluster map')).toEqual([{ epoch: 1, nodes: 3 }])
+    expect(otherEvents(log)).toEqual(['cluster map updated'])
+    expect(log.of('cluster map updated')).toEqual([{ epoch: 1, nodes: 3 }])
   }
 })
 
-test('leadership that moves is told by both sides', () => {
+test('the old and the new leader both log a leader change', () => {
   const fixture = new Fixture('moves')
   fixture.run(2)
   const [first] = fixture.logged.cluster.nodes
@@ -58,34 +58,34 @@ test('leadership that moves is told by both sides', () => {
   for (const replica of led) replica.stepDown()
   fixture.run(10)
   const after = fixture.logs.map((log, i) => log.events.slice(before[i]))
-  expect(after.flat()).toContain('leads no more')
-  expect(after.flat()).toContain('leads')
+  expect(after.flat()).toContain('lost leadership')
+  expect(after.flat()).toContain('became leader')
 })
 
-test('a group without a majority is told, and when it has a leader again', () => {
+test('logs when partitions lose and regain their leader', () => {
   const fixture = new Fixture('no majority')
   fixture.run(2)
   for (const i of [1, 2]) fixture.logged.cluster.nodes[i]?.life?.pause(30_000)
   fixture.run(20)
-  const [warning, ...more] = fixture.log(0).of('groups without a leader')
+  const [warning, ...more] = fixture.log(0).of('partitions without a leader')
   expect(warning).toMatchObject({ groups: [0, 1, 2], count: 3 })
   expect(Number(warning?.forMs)).toBeGreaterThanOrEqual(5_000)
   expect(more).toEqual([])
   fixture.run(30)
-  expect(fixture.log(0).of('all groups have a leader')).toHaveLength(1)
+  expect(fixture.log(0).of('all partitions have a leader')).toHaveLength(1)
 })
 
-test('a process that was held up knows it', () => {
+test('logs a process pause', () => {
   const fixture = new Fixture('held up')
   fixture.run(2)
-  // Two seconds in which nobody looked.
+  // Two seconds pass without a health check.
   fixture.logged.cluster.run(2_000)
   fixture.run(1)
-  const [fields] = fixture.log(0).of('process was held up')
+  const [fields] = fixture.log(0).of('process did not run for a while')
   expect(Number(fields?.forMs)).toBeGreaterThanOrEqual(1_900)
 })
 
-test('a slow disk is told for as long as it is slow', () => {
+test('logs a slow disk and its recovery', () => {
   const fixture = new Fixture('slow disk')
   fixture.run(2)
   fixture.logged.slowDisks(700)
@@ -96,34 +96,34 @@ test('a slow disk is told for as long as it is slow', () => {
   fixture.logged.slowDisks(0)
   fixture.run(10)
   const all = fixture.logs.flatMap((log) => otherEvents(log))
-  expect(all).toContain('disk syncs slowly')
-  const slow = all.filter((event) => event === 'disk syncs slowly').length
-  expect(all.filter((event) => event === 'disk syncs well again')).toHaveLength(slow)
+  expect(all).toContain('disk syncs are slow')
+  const slow = all.filter((event) => event === 'disk syncs are slow').length
+  expect(all.filter((event) => event === 'disk syncs are back to normal')).toHaveLength(slow)
   expect(slow).toBeLessThanOrEqual(3)
-  const [fields] = fixture.logs.flatMap((log) => log.of('disk syncs slowly'))
+  const [fields] = fixture.logs.flatMap((log) => log.of('disk syncs are slow'))
   expect(Number(fields?.syncMs)).toBeGreaterThan(500)
 })
 
-test('a clock that is off is told', () => {
+test('logs clock skew on the skewed node only', () => {
   const fixture = new Fixture('clock')
   fixture.run(3)
   fixture.logged.cluster.nodes[1]?.life?.shiftWall(3_000)
   fixture.run(15)
-  const [fields] = fixture.log(1).of('clock is off')
+  const [fields] = fixture.log(1).of('clock differs from the other nodes')
   expect(Number(fields?.offsetMs)).toBeGreaterThan(2_500)
-  expect(fixture.log(0).of('clock is off')).toEqual([])
+  expect(fixture.log(0).of('clock differs from the other nodes')).toEqual([])
   fixture.logged.cluster.nodes[1]?.life?.shiftWall(-3_000)
   fixture.run(15)
-  expect(fixture.log(1).of('clock is right again')).toHaveLength(1)
+  expect(fixture.log(1).of('clock matches the other nodes again')).toHaveLength(1)
 })
 
-test('load that is shed is told with its amount', () => {
+test('logs the number of shed requests', () => {
   const fixture = new Fixture('shed')
   fixture.run(2)
   const { machine } = fixture.logged.cluster.nodes[0] ?? {}
   if (machine !== undefined) machine.requestLog.shed += 7
   fixture.run(1)
-  expect(fixture.log(0).of('load is shed')).toMatchObject([{ refused: 7 }])
+  expect(fixture.log(0).of('rejecting requests, node overloaded')).toMatchObject([{ refused: 7 }])
   fixture.run(5)
-  expect(fixture.log(0).of('load is shed no more')).toHaveLength(1)
+  expect(fixture.log(0).of('accepting all requests again')).toHaveLength(1)
 })

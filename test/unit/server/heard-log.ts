@@ -6,7 +6,6 @@ export interface LogLine {
   readonly fields: Readonly<Record<string, unknown>>
 }
 
-/** A logger that keeps what it is told. */
 export class RecordingLogger implements Logger {
   readonly lines: LogLine[] = []
   readonly #debug: boolean
@@ -33,7 +32,6 @@ export class RecordingLogger implements Logger {
   }
 }
 
-/** A clock that stands where it is set. */
 export class ManualClock {
   at = 0
 

@@ -11,7 +11,7 @@ import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { World } from '../../../src/simulation/world.ts'
 import type { Transport } from '../../../src/transport/transport.ts'
 
-// Goal: however a node ends, all that it holds is let go, and who waits for its end hears of it.
+// Goal: however a node ends, it releases its resources and `stop` resolves.
 
 /** A cluster of one node on a simulated disk, as `startNode` puts it together. */
 class SingleNode {
@@ -20,7 +20,6 @@ class SingleNode {
   readonly store = new SimulatedStore(this.sim, 'node')
   readonly server: NodeServer
   readonly lifecycle: Lifecycle
-  /** What happened, in its order. */
   readonly events: string[] = []
 
   constructor() {
@@ -73,7 +72,7 @@ class SingleNode {
     this.lifecycle.attach(this.server)
   }
 
-  /** Lets the world and those who wait for promises take turns. */
+  /** Alternates between running the simulator and settling promises. */
   async run(ms: number): Promise<void> {
     for (const end = this.sim.now + ms; this.sim.now < end; ) {
       this.sim.runUntil(this.sim.now + 10)
@@ -107,7 +106,7 @@ async function startReadyNode(): Promise<SingleNode> {
   return node
 }
 
-test('a node that is stopped lets go of all it holds', async () => {
+test('a stopped node releases its resources', async () => {
   const node = await startReadyNode()
   node.put('key')
   node.stop()
@@ -116,7 +115,7 @@ test('a node that is stopped lets go of all it holds', async () => {
   expect(node.events).toEqual(['unlinked', 'closed', 'stopped', 'stopped'])
 })
 
-test('a node that was removed is stopped like that, and then says why', async () => {
+test('a removed node stops gracefully and then reports the reason', async () => {
   const node = await startReadyNode()
   node.put('key')
   node.server.maps.onRemoved()
@@ -129,7 +128,7 @@ test('a node that was removed is stopped like that, and then says why', async ()
   ])
 })
 
-test('a disk that fails while the node stops ends it, as at any other time', async () => {
+test('a disk fault during a stop is reported as fatal', async () => {
   const failing: readonly ((node: SingleNode) => void)[] = [
     ({ disk }) => disk.failNextSync(),
     ({ disk }) => disk.failNextAppend(),
@@ -148,7 +147,7 @@ test('a disk that fails while the node stops ends it, as at any other time', asy
   }
 })
 
-test('who stops a node that has failed hears when all is let go', async () => {
+test('stopping a failed node resolves after its resources are released', async () => {
   const node = await startReadyNode()
   node.disk.failNextSync()
   node.put('key')

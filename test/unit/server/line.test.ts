@@ -7,7 +7,7 @@ interface TestRequest {
   readonly weight: number
 }
 
-/** A line whose guests are served until they are told to leave. */
+/** A queue whose requests run until the test finishes them. */
 class Fixture {
   readonly served: TestRequest[] = []
   readonly queue = new RequestQueue<TestRequest>((request) => this.served.push(request))
@@ -17,7 +17,6 @@ class Fixture {
     for (let i = 0; i < count; i++) this.queue.submit({ name: this.#names++, weight })
   }
 
-  /** The first who is served goes. */
   finishOldest(): void {
     const request = this.served.shift()
     if (request !== undefined) this.queue.release(request)
@@ -28,7 +27,7 @@ class Fixture {
   }
 }
 
-/** One in which no more than WIDTH_MIN are served. */
+/** Returns a saturated queue at the minimum concurrency. */
 function throttledFixture(): Fixture {
   const fixture = new Fixture()
   fixture.submit(CONCURRENCY_MIN)
@@ -37,7 +36,7 @@ function throttledFixture(): Fixture {
   return fixture
 }
 
-test('while turns are short everybody is served at once', () => {
+test('queues nothing while the event loop does not lag', () => {
   const fixture = new Fixture()
   fixture.submit(5_000)
   fixture.ticks(50, 5)
@@ -46,7 +45,7 @@ test('while turns are short everybody is served at once', () => {
   expect(fixture.queue.waiting).toBe(0)
 })
 
-test('while turns are long fewer are served, the others in the order they came', () => {
+test('queues requests in FIFO order while the event loop lags', () => {
   const fixture = new Fixture()
   fixture.submit(1_000)
   fixture.ticks(20, 50)
@@ -61,7 +60,7 @@ test('while turns are long fewer are served, the others in the order they came',
   expect(fixture.queue.waiting).toBe(6)
 })
 
-test('once turns are short again all are served within two seconds', () => {
+test('drains the queue within two seconds after the lag ends', () => {
   const fixture = throttledFixture()
   fixture.submit(3_000)
   expect(fixture.queue.waiting).toBe(3_000)
@@ -74,7 +73,7 @@ test('once turns are short again all are served within two seconds', () => {
   expect(fixture.queue.concurrency).toBe(Number.POSITIVE_INFINITY)
 })
 
-test('one long turn among short ones changes nothing', () => {
+test('ignores an occasional long turn', () => {
   const fixture = new Fixture()
   fixture.submit(1_000)
   for (let i = 0; i < 20; i++) {
@@ -84,7 +83,7 @@ test('one long turn among short ones changes nothing', () => {
   expect(fixture.queue.concurrency).toBe(Number.POSITIVE_INFINITY)
 })
 
-test('whoever leaves from the middle of the queue gives nobody a place, and is not served', () => {
+test('a request released while queued frees no capacity and never runs', () => {
   const fixture = throttledFixture()
   fixture.submit(2)
   const [first] = fixture.queue.queued()
@@ -95,7 +94,7 @@ test('whoever leaves from the middle of the queue gives nobody a place, and is n
   expect(fixture.served.at(-1)?.name).toBe(CONCURRENCY_MIN + 1)
 })
 
-test('a heavy guest takes as many places, but one always gets in', () => {
+test('a request heavier than the concurrency limit runs alone', () => {
   const fixture = throttledFixture()
   fixture.submit(3, CONCURRENCY_MIN * 2)
   fixture.submit(1)
@@ -107,7 +106,7 @@ test('a heavy guest takes as many places, but one always gets in', () => {
   expect(fixture.queue.waiting).toBe(2)
 })
 
-test('guests who are done at once hold no place', () => {
+test('requests that finish synchronously use no capacity', () => {
   const served: number[] = []
   const queue: RequestQueue<TestRequest> = new RequestQueue((request) => {
     served.push(request.name)
@@ -119,7 +118,7 @@ test('guests who are done at once hold no place', () => {
   expect(queue.waiting).toBe(0)
 })
 
-test('whatever happens, each is served once, in order, and none is forgotten', () => {
+test('every request runs exactly once and in order', () => {
   const step = fc.oneof(
     fc.record({ type: fc.constant('enter' as const), count: fc.nat(400), weight: fc.nat(50) }),
     fc.record({ type: fc.constant('leave' as const), count: fc.nat(400) }),

@@ -3,7 +3,7 @@ import { realTimers } from '../../../src/platform/system.ts'
 import { LocalTransport } from '../../../src/server/local-client.ts'
 import type { Transport } from '../../../src/transport/transport.ts'
 
-// Goal: what a gateway forwards leaves the link to consensus.
+// Goal: requests of the local client do not delay Raft messages.
 
 function createTransport(link: { fill: number; sent: number }): LocalTransport {
   const outer: Transport = {
@@ -19,7 +19,7 @@ function createTransport(link: { fill: number; sent: number }): LocalTransport {
   return new LocalTransport(outer, realTimers, () => {})
 }
 
-test('large frames wait for a link that is behind, small ones and those to the node do not', () => {
+test('a congested link rejects large frames, but not small or local ones', () => {
   const link = { fill: 0, sent: 0 }
   const transport = createTransport(link)
   const small = [new Uint8Array(1_000)]

@@ -7,9 +7,9 @@ import type { Entry } from '../../../src/raft/types.ts'
 import { MessageBatcher } from '../../../src/server/message-batching.ts'
 import type { Transport } from '../../../src/transport/transport.ts'
 
-// Goal: whatever Raft wants to send in one turn leaves in frames that their readers accept.
+// Goal: the Raft messages of one turn are sent in frames that the receiver accepts.
 
-/** A link whose queue is as full as a test says. */
+/** A link whose queue level the test controls. */
 class Link {
   readonly frames: Uint8Array[] = []
   fill = 0
@@ -29,7 +29,6 @@ class Link {
     this.batcher = new MessageBatcher(transport, 1)
   }
 
-  /** What came since the last call. */
   takeMessages(): GroupMessage[] {
     return this.frames.splice(0).flatMap((frame) => messagesIn(frame))
   }
@@ -81,16 +80,16 @@ test.each([
   expect(groups.reduce((sum, count) => sum + count, 0)).toBe(messages)
 })
 
-test('the largest transaction leaves with what other groups have to say', () => {
+test('the largest transaction fits into a frame with messages of other groups', () => {
   const frames = sentBy((batcher) => {
-    // Just short of what makes a frame leave.
+    // One byte below the size at which a frame is sent.
     batcher.raft('b', 1, append(entriesOf(1, 2 * 1024 * 1024 - 1)))
     batcher.raft('b', 2, append(entriesOf(1, COMMAND_BYTES_MAX + 512 * 1024)))
   })
   expect(frames.flatMap(messagesIn).map(({ group }) => group)).toEqual([1, 2])
 })
 
-test('a turn of few messages is one frame', () => {
+test('the small messages of one turn share a frame', () => {
   const frames = sentBy((batcher) => {
     for (let group = 0; group < 64; group++) batcher.raft('b', group, append(entriesOf(1, 100)))
   })
@@ -99,7 +98,7 @@ test('a turn of few messages is one frame', () => {
 
 const heartbeat = { type: 'heartbeat', from: 1, to: 2, term: 2, commit: 1 } as const
 
-test('on a link that is behind, heartbeats leave and appends wait, in their order', () => {
+test('a congested link sends heartbeats and defers appends in order', () => {
   const link = new Link()
   link.fill = 0.5
   for (let group = 1; group <= 3; group++) {
@@ -119,7 +118,7 @@ test('on a link that is behind, heartbeats leave and appends wait, in their orde
   expect(received.every(({ message }) => message.type === 'append')).toBe(true)
 })
 
-test('what waits leaves with the first turn that finds room, also one with nothing to say', () => {
+test('deferred appends are sent even in a turn without new messages', () => {
   const link = new Link()
   link.fill = 0.5
   link.batcher.raft('b', 1, append(entriesOf(1, 100)))
@@ -131,7 +130,7 @@ test('what waits leaves with the first turn that finds room, also one with nothi
   expect(link.takeMessages()).toEqual([])
 })
 
-test('more than 32 MiB does not wait: the rest is dropped, and asked for again', () => {
+test('drops deferred appends beyond 32 MiB', () => {
   const link = new Link()
   link.fill = 1
   for (let i = 0; i < 60; i++) {

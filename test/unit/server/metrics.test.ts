@@ -15,7 +15,7 @@ const ALL: readonly Pick<Metric<never>, 'name' | 'type' | 'labels' | 'help'>[] =
   ...NODE_METRICS
 ]
 
-test('docs/metrics.md lists every metric as it is, and no other', () => {
+test('docs/metrics.md lists exactly the existing metrics', () => {
   const rows = readFileSync('docs/metrics.md', 'utf8')
     .split('\n')
     .map((line) => /^\| `(keymesh_\w+)` \| (\w+) \| ([\w, ]*)\|/.exec(line))
@@ -24,7 +24,7 @@ test('docs/metrics.md lists every metric as it is, and no other', () => {
   expect(rows.sort()).toEqual(known.sort())
 })
 
-test('names are those Prometheus expects', () => {
+test('names follow the Prometheus conventions', () => {
   expect(new Set(ALL.map(({ name }) => name)).size).toBe(ALL.length)
   for (const { name, type, help } of ALL) {
     expect(name).toMatch(/^keymesh_[a-z]+(_[a-z]+)*$/)
@@ -34,7 +34,7 @@ test('names are those Prometheus expects', () => {
   }
 })
 
-/** Three nodes of which the first was asked for `puts` and `gets` by a client. */
+/** Runs a workload on three nodes and scrapes each node. */
 function scrapes(puts: number, gets: number): Scrape[] {
   const sim = new World('metrics')
   const shape = { nodes: 3, replicas: 3, partitions: 4, clients: 1, limits: {} }
@@ -70,7 +70,7 @@ function scrapes(puts: number, gets: number): Scrape[] {
   })
 }
 
-test('the figures of a cluster are what was done to it', () => {
+test('metric values match the workload', () => {
   const all = scrapes(20, 7)
   const sum = (name: string, labels = {}): number =>
     all.reduce((before, scrape) => before + total(scrape, name, labels), 0)

@@ -3,7 +3,7 @@ import { DuplicateFilter } from '../../../src/server/messages.ts'
 
 // Goal: a request runs at most once per link, however its frames are repeated or reordered.
 
-test('each id passes once, in any near order', () => {
+test('admits each id once, also out of order', () => {
   const filter = new DuplicateFilter()
   filter.open('a')
   const order = [7, 9, 8, 7, 9, 10, 8]
@@ -18,7 +18,7 @@ test('each id passes once, in any near order', () => {
   ])
 })
 
-test('what is too old to be known is not let in', () => {
+test('rejects an id that is older than the window', () => {
   const filter = new DuplicateFilter()
   filter.open('a')
   expect(filter.admit('a', 1)).toBe(true)
@@ -26,7 +26,7 @@ test('what is too old to be known is not let in', () => {
   expect(filter.admit('a', 1)).toBe(false)
 })
 
-test('a new link knows nothing of the one before, and without one nothing passes', () => {
+test('a closed link admits nothing, and a new link starts empty', () => {
   const filter = new DuplicateFilter()
   filter.open('a')
   expect(filter.admit('a', 5)).toBe(true)

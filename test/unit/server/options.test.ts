@@ -5,7 +5,7 @@ const KEY = '0123456789abcdef'.repeat(4)
 
 const check = (options: Partial<NodeOptions>) => checkOptions({ data: 'd', ...options })
 
-test('the defaults are a node on loopback that forms nothing', () => {
+test('by default a node listens on loopback and does not bootstrap', () => {
   expect(check({})).toEqual({
     data: 'd',
     listen: ['/ip4/127.0.0.1/tcp/7101'],
@@ -20,10 +20,10 @@ test('the defaults are a node on loopback that forms nothing', () => {
   })
 })
 
-test('with auto the nodes at the seeds form the cluster, and there must be some', () => {
+test('bootstrap auto requires seeds and excludes expect', () => {
   const seeds = ['/ip4/10.0.0.1/tcp/7101']
   expect(check({ bootstrap: 'auto', seeds }).formation.bootstrap).toBe('auto')
-  expect(() => check({ bootstrap: 'auto' })).toThrow(/auto needs as seeds the addresses/)
+  expect(() => check({ bootstrap: 'auto' })).toThrow(/auto requires the addresses/)
   expect(() => check({ bootstrap: 'auto', seeds, expect: 3 })).toThrow(/not with auto/)
 })
 
@@ -33,7 +33,7 @@ test.each([
   [{ listen: ['/ip4/127.0.0.1/tcp/0', '/ip4/127.0.0.1/tcp/7101'] }, undefined],
   [{ listen: ['/ip4/127.0.0.1/tcp/0'], seeds: ['/ip4/127.0.0.1/tcp/7101'] }, undefined],
   [{ listen: ['/ip4/127.0.0.1/tcp/0'], announce: ['/ip4/127.0.0.1/tcp/7101'] }, undefined]
-])('a founder with %j waits for calls for %s ms; undefined: as usual', (options, ms) => {
+])('a bootstrapping node with %j has listenMs %s', (options, ms) => {
   expect(check({ bootstrap: true, ...options }).formation.listenMs).toBe(ms)
 })
 
@@ -52,11 +52,11 @@ test.each([
   expect(check({ http }).http).toEqual({ host, port })
 })
 
-test('http off is none', () => {
+test('http off disables the API', () => {
   expect(check({ http: 'off' }).http).toBeUndefined()
 })
 
-test('beyond loopback a key and a token are needed, or the word for it', () => {
+test('non-loopback addresses require a key or token, or insecure', () => {
   const open = { listen: ['/ip4/10.0.0.1/tcp/7101'], http: 'off' }
   expect(() => check(open)).toThrow(/cluster key/)
   expect(check({ ...open, clusterKey: KEY }).listen).toEqual(open.listen)
@@ -70,19 +70,19 @@ test('beyond loopback a key and a token are needed, or the word for it', () => {
 test.each<[Partial<NodeOptions>, RegExp]>([
   [{ data: '' }, /data/],
   [{ listen: [] }, /listen/],
-  [{ listen: ['127.0.0.1'] }, /listen: not a multiaddr/],
-  [{ listen: ['/ip4/127.0.0.1/udp/7101'] }, /listen: not a multiaddr/],
-  [{ listen: ['/ip4/127.0.0.1/tcp/70000'] }, /listen: not a multiaddr/],
-  [{ seeds: ['/ip4/300.0.0.1/tcp/1'] }, /seed: not a multiaddr/],
-  [{ seeds: ['/ip4/127.0.0.1/tcp/0'] }, /seed: not a multiaddr/],
-  [{ seeds: ['/ip6/1:2:3/tcp/1'] }, /seed: not a multiaddr/],
-  [{ seeds: ['/dns4/-/tcp/1'] }, /seed: not a multiaddr/],
-  [{ seeds: ['/ip4/127.0.0.1/tcp/1/p2p/0O'] }, /seed: not a multiaddr/],
-  [{ announce: ['nonsense'] }, /announce: not a multiaddr/],
-  [{ http: 'localhost' }, /http: not HOST:PORT/],
-  [{ http: '127.0.0.1:' }, /http: not HOST:PORT/],
-  [{ http: '127.0.0.1:99999' }, /http: not HOST:PORT/],
-  [{ http: '::1:80' }, /http: not HOST:PORT/],
+  [{ listen: ['127.0.0.1'] }, /listen: must be HOST:PORT or a multiaddr/],
+  [{ listen: ['/ip4/127.0.0.1/udp/7101'] }, /listen: must be HOST:PORT or a multiaddr/],
+  [{ listen: ['/ip4/127.0.0.1/tcp/70000'] }, /listen: must be HOST:PORT or a multiaddr/],
+  [{ seeds: ['/ip4/300.0.0.1/tcp/1'] }, /seed: must be HOST:PORT or a multiaddr/],
+  [{ seeds: ['/ip4/127.0.0.1/tcp/0'] }, /seed: must be HOST:PORT or a multiaddr/],
+  [{ seeds: ['/ip6/1:2:3/tcp/1'] }, /seed: must be HOST:PORT or a multiaddr/],
+  [{ seeds: ['/dns4/-/tcp/1'] }, /seed: must be HOST:PORT or a multiaddr/],
+  [{ seeds: ['/ip4/127.0.0.1/tcp/1/p2p/0O'] }, /seed: must be HOST:PORT or a multiaddr/],
+  [{ announce: ['nonsense'] }, /announce: must be HOST:PORT or a multiaddr/],
+  [{ http: 'localhost' }, /http: must be HOST:PORT/],
+  [{ http: '127.0.0.1:' }, /http: must be HOST:PORT/],
+  [{ http: '127.0.0.1:99999' }, /http: must be HOST:PORT/],
+  [{ http: '::1:80' }, /http: must be HOST:PORT/],
   [{ httpToken: 'two words' }, /token/],
   [{ partitions: 48 }, /power of two/],
   [{ partitions: 0 }, /partitions: must be/],
@@ -101,14 +101,14 @@ test.each<[Partial<NodeOptions>, RegExp]>([
   expect(() => check(options)).toThrow(line)
 })
 
-test('names and switches of a program without types are not guessed at', () => {
+test('rejects unknown option names and strings in place of booleans', () => {
   const misspelt = { seed: ['/ip4/127.0.0.1/tcp/1'] } as Partial<NodeOptions>
-  expect(() => check(misspelt)).toThrow(/^seed: no such option; there are: .*seeds/)
+  expect(() => check(misspelt)).toThrow(/^seed: no such option; the options are: .*seeds/)
   const text = { bootstrap: 'false' } as unknown as Partial<NodeOptions>
   expect(() => check(text)).toThrow(/^bootstrap: must be true, false or 'auto'/)
 })
 
-test('addresses and ports may be given as people write them', () => {
+test('accepts HOST:PORT and a bare port', () => {
   const { http, listen, seeds, announce } = checkOptions({
     data: 'd',
     http: 8101,
@@ -121,6 +121,8 @@ test('addresses and ports may be given as people write them', () => {
   expect(seeds).toEqual(['/ip4/10.0.0.1/tcp/7101', '/ip6/::1/tcp/7101', '/ip4/10.0.0.2/tcp/7101'])
   expect(announce).toEqual(['/dns/db1.example.com/tcp/7101'])
   for (const seed of ['db1.example.com', ':7101', 'a b:1', '10.0.0.1:99999', 'a:0']) {
-    expect(() => checkOptions({ data: 'd', seeds: seed }), seed).toThrow('seed: not a multiaddr')
+    expect(() => checkOptions({ data: 'd', seeds: seed }), seed).toThrow(
+      'seed: must be HOST:PORT or a multiaddr'
+    )
   }
 })

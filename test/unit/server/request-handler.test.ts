@@ -10,9 +10,8 @@ import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { World } from '../../../src/simulation/world.ts'
 import type { StateLimits } from '../../../src/state/state-machine.ts'
 
-// Goal: what nodes send each other to carry transactions through is taken from nodes alone: a
-// client that could say COMMIT or RESOLVE would decide over the transactions of others, and one
-// that could let locks expire over their locks.
+// Goal: only nodes may send internal commands. Otherwise a client could decide the transactions of
+// other clients or expire their locks.
 
 const GROUP = 1
 const SESSION = '0123456789abcdef0123456789abcdef'
@@ -44,7 +43,7 @@ function formCluster(stateLimits: Partial<StateLimits> = {}): Fixture {
     machine?.host.get(GROUP)?.isLeader === true
   const leader = cluster.nodes.find(isLeader)
   const other = cluster.nodes.find((node) => !isLeader(node))
-  if (leader === undefined || other === undefined) throw new Error('nobody leads')
+  if (leader === undefined || other === undefined) throw new Error('the group has no leader')
   return { cluster, leader, other }
 }
 
@@ -68,7 +67,7 @@ function firstRequest(session: string, operation: Operation, { machine }: Simula
   }
 }
 
-/** The answer to `operation`, sent by `from` to the leader; undefined: it was let in. */
+/** Returns the leader's reply, or undefined if the request is still in progress. */
 function answerTo(operation: Operation, from: 'a client' | 'a node'): ReplyContent | undefined {
   const { cluster, leader, other } = formCluster()
   const request = firstRequest(SESSION, operation, leader)
@@ -84,7 +83,7 @@ function answerTo(operation: Operation, from: 'a client' | 'a node'): ReplyConte
   return reply
 }
 
-test.each(STEPS)('a client is refused to $type', (operation) => {
+test.each(STEPS)('rejects $type from a client', (operation) => {
   expect(answerTo(operation, 'a client')).toMatchObject({
     outcome: 'rejected',
     code: 'invalid_argument',
@@ -92,11 +91,11 @@ test.each(STEPS)('a client is refused to $type', (operation) => {
   })
 })
 
-test.each(STEPS)('a node is let in to $type', (operation) => {
+test.each(STEPS)('admits $type from a node', (operation) => {
   expect(answerTo(operation, 'a node')).toBeUndefined()
 })
 
-test('a request that the cluster is too old for is refused, and says what to run', () => {
+test('rejects a request that needs a cluster upgrade, and names the command', () => {
   const { leader } = formCluster()
   const { membership, requestHandler } = leader.machine as NodeServer
   const request = { ...firstRequest(SESSION, PUT, leader), kind: 'get' } as const
@@ -107,7 +106,7 @@ test('a request that the cluster is too old for is refused, and says what to run
   expect(answers[0]?.message).toMatch(/version 1.* version 0.*keymesh cluster upgrade/)
 })
 
-test('who has the map of an upgrade that this node lacks is asked to come back', () => {
+test('answers wrong_epoch if the sender may have seen a newer upgrade', () => {
   const { leader } = formCluster()
   const { membership, requestHandler } = leader.machine as NodeServer
   membership.setMap({ ...(membership.map as ClusterMap), clusterVersion: 1 })
@@ -119,7 +118,7 @@ test('who has the map of an upgrade that this node lacks is asked to come back',
   expect(answers).toEqual(['wrong_epoch', 'too_few_nodes'])
 })
 
-test('what clients ask for is let in', () => {
+test('admits puts and transactions from a client', () => {
   const part = { ...work, group: GROUP, knownApplied: 0 }
   const transact = { type: 'transact', inOrder: false, parts: [part] } as const
   for (const operation of [PUT, transact] as const) {
@@ -127,7 +126,7 @@ test('what clients ask for is let in', () => {
   }
 })
 
-test('clients, however many, leave places for the callers of nodes', () => {
+test('clients cannot use up the sessions reserved for nodes', () => {
   const { cluster, leader, other } = formCluster({ sessionsMax: 20 })
   const write = (from: string, number: number): string => {
     let code = 'no answer'

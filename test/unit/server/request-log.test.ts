@@ -4,18 +4,18 @@ import { groupOfPartition } from '../../../src/protocol/ids.ts'
 import { hash64, partitionOf } from '../../../src/protocol/partitioning.ts'
 import { LoggedCluster } from './watched-cluster.ts'
 
-// Goal: a slow request is in the log of who served it, with where its time went, and no user data.
+// Goal: a slow request is logged with a timing breakdown and without user data.
 
 const hashOf = (key: string): string => hash64(utf8(key)).toString(16).padStart(16, '0')
 
-test('quick requests write nothing', () => {
+test('fast requests are not logged', () => {
   const logged = new LoggedCluster('quick', { slowMs: 1_000 })
   for (let i = 0; i < 5; i++) logged.put(`key ${i}`)
   logged.get('key 0')
   expect(logged.log.events).toEqual([])
 })
 
-test('a put over slow disks tells that it waited for them', () => {
+test('a slow local disk shows up in syncMs', () => {
   const logged = new LoggedCluster('slow disk', { slowMs: 100 })
   logged.slowDisks(200)
   logged.put('secret')
@@ -36,7 +36,7 @@ test('a put over slow disks tells that it waited for them', () => {
   expect(logged.log.events).toEqual(['slow request'])
 })
 
-test('a put whose followers are slow tells that it waited for them', () => {
+test('slow followers show up in restMs', () => {
   const logged = new LoggedCluster('slow followers', { slowMs: 100 })
   const group = groupOfPartition(partitionOf(utf8('key'), 2))
   for (const { disk, machine } of logged.cluster.nodes) {
@@ -49,7 +49,7 @@ test('a put whose followers are slow tells that it waited for them', () => {
   expect(Number(fields?.restMs)).toBeGreaterThanOrEqual(299)
 })
 
-test('a strong read tells how long nobody said who leads', () => {
+test('a slow read-index round shows up in roundMs', () => {
   const logged = new LoggedCluster('slow read', { slowMs: 50 })
   logged.cluster.network.knobs.latencyMs = [100, 100]
   logged.get('key')
@@ -59,7 +59,7 @@ test('a strong read tells how long nobody said who leads', () => {
   expect(Number(fields?.turnMs)).toBeLessThan(10)
 })
 
-test('who debugs sees every request once, at who served it', () => {
+test('level debug logs every request once', () => {
   const logged = new LoggedCluster('debug', { slowMs: 0, debug: true })
   logged.put('key')
   logged.get('key')
@@ -70,7 +70,7 @@ test('who debugs sees every request once, at who served it', () => {
   ])
 })
 
-test('no threshold, no line', () => {
+test('slowMs 0 disables the slow request log', () => {
   const logged = new LoggedCluster('off', { slowMs: 0 })
   logged.slowDisks(700)
   logged.put('key')

@@ -15,8 +15,8 @@ import { SimulatedDisk } from '../../../src/simulation/disk.ts'
 import { World } from '../../../src/simulation/world.ts'
 import { SETTINGS } from '../state/cluster-maps.ts'
 
-// Goal: a file of the data directory that is not as it was written is never believed. Method: flip
-// every bit of it, and cut it everywhere.
+// Goal: corrupted identity and map files are rejected. Method: flip every bit, and truncate at
+// every length.
 
 function emptyDisk(): SimulatedDisk {
   const sim = new World('small files')
@@ -58,7 +58,7 @@ const MAP: ClusterMap = {
   ]
 }
 
-/** Calls `look` on every damaged variant of the file `name`; true: it was believed. */
+/** Returns the flipped bits and the negated truncated lengths that `read` accepted. */
 function acceptedCorruptions(disk: SimulatedDisk, name: string, read: () => void): number[] {
   const bytes = disk.read(name, 0, disk.size(name))
   const found: number[] = []
@@ -82,17 +82,17 @@ function acceptedCorruptions(disk: SimulatedDisk, name: string, read: () => void
   return found
 }
 
-test('an identity that rots is refused, wherever it does', () => {
+test('every corruption of the identity is rejected', () => {
   const disk = emptyDisk()
   saveIdentity(disk, IDENTITY)
   const size = disk.size('identity.json')
-  // Without the line's end it is still all there.
+  // Losing only the final newline is harmless.
   const open = (): void => void openIdentity(disk, 'node1', random)
   expect(acceptedCorruptions(disk, 'identity.json', open)).toEqual([1 - size])
   expect(openIdentity(disk, 'node1', random)).toEqual({ ...IDENTITY, bootCount: 8 })
 })
 
-test('an identity of the first format is taken as it is', () => {
+test('an identity of format 1 is accepted and upgraded', () => {
   const disk = emptyDisk()
   disk.replace('identity.json', utf8(JSON.stringify({ format: 1, ...IDENTITY })))
   expect(openIdentity(disk, 'node1', random)).toEqual({ ...IDENTITY, bootCount: 8 })
@@ -100,7 +100,7 @@ test('an identity of the first format is taken as it is', () => {
   expect(JSON.parse(text)).toMatchObject({ format: 2, bootCount: 8 })
 })
 
-test('a map that rots is refused, wherever it does', () => {
+test('every corruption of a map file is rejected', () => {
   const disk = emptyDisk()
   saveMap(disk, MAP)
   saveBootstrapMap(disk, MAP)

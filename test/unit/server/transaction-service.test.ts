@@ -6,13 +6,11 @@ import type { CallOutcome } from '../../../src/routing/types.ts'
 import { NODE_LIMITS } from '../../../src/server/limits.ts'
 import { TransactionService } from '../../../src/server/transaction-service.ts'
 
-// Goal: what a record says of a transaction is taken for that and for no more: where it says
-// nothing, whoever met an intent knows nothing.
+// Goal: a transaction's status is `unknown` unless its anchor gives a definite answer.
 
 const clock = { monotonic: () => 0, wall: () => 0 }
 const REF = { session: 'a'.repeat(32), seq: 1, anchor: 2, knownApplied: 0 }
 
-/** What a participant is told when its question is answered so. */
 function statusFor(outcome: CallOutcome): TransactionStatus | undefined {
   let status: TransactionStatus | undefined
   const node = new TransactionService(clock, NODE_LIMITS, (operation, _, done) => {
@@ -37,7 +35,7 @@ test.each<[Result, TransactionStatus]>([
   expect(statusFor({ ok: true, kind: 'outcome', group: 2, applied: 9, result })).toBe(status)
 })
 
-test('no answer means nothing', () => {
+test('a failed status query means unknown', () => {
   const timeout = failure('timeout', 'late')
   expect(statusFor({ ok: false, failure: timeout })).toBe('unknown')
   expect(statusFor({ ok: false, failure: failure('unknown_outcome', 'lost', 'unknown') })).toBe(

@@ -9,7 +9,7 @@ export interface LoggedClusterOptions {
   readonly debug?: boolean
 }
 
-/** A simulated cluster of three that serves, and what its nodes wrote into their logs. */
+/** A healthy simulated cluster of three nodes whose log lines are recorded. */
 export class LoggedCluster {
   readonly log: RecordingLogger
   readonly cluster: SimulatedCluster
@@ -27,7 +27,7 @@ export class LoggedCluster {
     })
     this.cluster.boot()
     expect(this.cluster.runTo(20_000, () => this.cluster.isHealthy)).toBe(true)
-    // The session of the client, and links to all.
+    // Creates the client's session and links.
     this.put('warm')
     this.cluster.run(2_000)
     this.log.lines.length = 0

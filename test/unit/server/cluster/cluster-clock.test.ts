@@ -3,14 +3,13 @@ import { expect, test } from 'vitest'
 import { GroupClock } from '../../../../src/replication/group-clock.ts'
 import { ClusterClock } from '../../../../src/server/cluster/cluster-clock.ts'
 
-// Goal: cluster time goes on by elapsed time, the same on all nodes, and a group's time stays
-// right, or at least goes on, whatever this node's wall clock shows.
+// Goal: cluster time follows elapsed time on all nodes, whatever the local wall clock shows.
 
 const START = 1_700_000_000_000
 const HOUR_MS = 3_600_000
 const YEAR_MS = 365 * 24 * HOUR_MS
 
-/** A node among `peers`, which report times; `shift` is what its wall clock shows too much. */
+/** `shift` is the error of this node's wall clock, and `peers` are the errors of the others. */
 class Fixture {
   shift = 0
   peers: number[]
@@ -32,12 +31,10 @@ class Fixture {
     return START + this.elapsed
   }
 
-  /** How far cluster time is ahead of the true one. */
   get error(): number {
     return this.clock.now() - Math.floor(this.trueTime)
   }
 
-  /** Statuses come each second. */
   run(seconds: number): void {
     for (let i = 0; i < seconds; i++) {
       this.elapsed += 1_000
@@ -53,7 +50,7 @@ class Fixture {
   }
 }
 
-test.each([[[]], [[0]], [[0, 0]]])('beside %j a clock that is set moves nothing', (peers) => {
+test.each([[[]], [[0]], [[0, 0]]])('ignores wall clock steps with peers %j', (peers) => {
   const fixture = new Fixture(peers)
   let stepMs = 0
   for (const shift of [YEAR_MS, -YEAR_MS, 700, HOUR_MS, 0]) {
@@ -66,7 +63,7 @@ test.each([[[]], [[0]], [[0, 0]]])('beside %j a clock that is set moves nothing'
   expect(fixture.clock.takeAdjustments()).toEqual({ stepMs, correctionMs: 0 })
 })
 
-test('that it was set is news once', () => {
+test('reports a wall clock step once', () => {
   const fixture = new Fixture([])
   fixture.shift = HOUR_MS
   fixture.run(1)
@@ -75,7 +72,7 @@ test('that it was set is news once', () => {
   expect(fixture.clock.takeAdjustments()).toEqual({ stepMs: 0, correctionMs: 0 })
 })
 
-test('a clock that is disciplined in small steps is followed', () => {
+test('follows small adjustments of the wall clock', () => {
   const fixture = new Fixture([])
   for (let i = 1; i <= 10; i++) {
     fixture.shift = i * 100
@@ -84,7 +81,7 @@ test('a clock that is disciplined in small steps is followed', () => {
   expect(fixture.error).toBe(1_000)
 })
 
-test('who starts with a wrong clock takes the time of the others after 3 s', () => {
+test('a node that starts with a wrong clock adopts the median after 3 s', () => {
   const fixture = new Fixture([0, 0], HOUR_MS)
   expect([fixture.clock.isReliable, fixture.error]).toEqual([false, HOUR_MS])
   fixture.run(2)
@@ -99,11 +96,11 @@ test.each([
   [5_010, false],
   [-4_990, true],
   [-5_010, false]
-])('%i ms off the median: fit is %s', (shift, isInSync) => {
+])('at %i ms from the median, in sync is %s', (shift, isInSync) => {
   expect(new Fixture([0, 0], shift).clock.isReliable).toBe(isInSync)
 })
 
-test('of two times the one behind is right; among times that all differ none is', () => {
+test('the earlier of two times wins, and three different times have no median', () => {
   const ahead = new Fixture([0], HOUR_MS)
   expect([ahead.clock.isReliable, ahead.clock.isPeerInSync('n0')]).toEqual([false, true])
   const behind = new Fixture([0], -HOUR_MS)
@@ -118,7 +115,7 @@ test('of two times the one behind is right; among times that all differ none is'
   expect(three.error).toBe(0)
 })
 
-test('the likely time is what the others agree on, for who is off, and else the own', () => {
+test('the best estimate is the median if the node is skewed, else its own time', () => {
   const fixture = new Fixture([0, 0], 4_000)
   const likely = (): number => Math.abs(fixture.clock.estimate() - fixture.trueTime)
   expect(likely()).toBe(4_000)
@@ -128,7 +125,7 @@ test('the likely time is what the others agree on, for who is off, and else the 
   expect(apart.clock.estimate()).toBe(apart.clock.now())
 })
 
-test('leadership may go to whoever is near the median or was not heard', () => {
+test('a peer is in sync if it is close to the median or has not reported', () => {
   const fixture = new Fixture([0, 0, YEAR_MS], -YEAR_MS)
   expect(['n0', 'n1', 'n2', 'n9'].map((node) => fixture.clock.isPeerInSync(node))).toEqual([
     true,
@@ -138,14 +135,14 @@ test('leadership may go to whoever is near the median or was not heard', () => {
   ])
 })
 
-test('how far the wall clock is off is told by those of the others', () => {
+test('measures the wall clock offset against the wall clocks of the peers', () => {
   const fixture = new Fixture([0, 0])
   fixture.shift = HOUR_MS
   expect(Math.round((fixture.clock.offsetMs ?? 0) / 10) * 10).toBe(HOUR_MS)
   expect(new Fixture([]).clock.offsetMs).toBeUndefined()
 })
 
-test('nodes that report no time of the cluster go by their wall clocks', () => {
+test('uses the wall clock of a peer that reports no cluster time', () => {
   const fixture = new Fixture([])
   fixture.clock.onReport('old', START + HOUR_MS)
   fixture.clock.onReport('new', START + HOUR_MS, { time: START, isKnown: true })
@@ -155,7 +152,7 @@ test('nodes that report no time of the cluster go by their wall clocks', () => {
   ])
 })
 
-test('who is silent for more than 5 s of our own ticks no longer counts', () => {
+test('readings expire by ticks, not by the time that the process was paused', () => {
   const fixture = new Fixture([0, 0], HOUR_MS)
   fixture.peers = []
   fixture.elapsed += 60_000
@@ -176,7 +173,7 @@ const steps = fc.array(
   { maxLength: 40 }
 )
 
-test('beside two right clocks, no wall clock moves a group further than 5 s from the truth', () => {
+test('with two correct peers, group time stays within about 5 s of true time', () => {
   fc.assert(
     fc.property(
       fc.tuple(fc.integer({ min: -400, max: 400 }), fc.integer({ min: -400, max: 400 })),
@@ -214,7 +211,7 @@ function newNode(shift: number): { clock: ClusterClock; report: (...peers: Peer[
 }
 type Peer = readonly [ahead: number, isKnown: boolean]
 
-test('nodes that never had the time of the cluster outvote nobody who has', () => {
+test('new nodes cannot outvote a node that knows the cluster time', () => {
   const { clock, report } = newNode(HOUR_MS)
   report([HOUR_MS, false])
   expect([clock.agreed(), clock.isReliable, clock.isKnown]).toEqual([undefined, false, false])
@@ -232,7 +229,7 @@ test('nodes that never had the time of the cluster outvote nobody who has', () =
   expect([old.clock.isReliable, old.error]).toEqual([true, 0])
 })
 
-test('where all nodes are new, a majority of the cluster has the time', () => {
+test('if all nodes are new, a majority determines the time', () => {
   const { clock, report } = newNode(0)
   report([0, false])
   clock.tick()

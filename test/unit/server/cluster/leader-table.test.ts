@@ -8,13 +8,12 @@ import type { SimulatedNode } from '../../../../src/simulation/node.ts'
 import { World } from '../../../../src/simulation/world.ts'
 import { RecordingLogger } from '../heard-log.ts'
 
-// Goal: what a node knows of leaders its own client knows too: no call of its callers looks for a
-// leader among nodes that may hang.
+// Goal: the local client uses the leaders that its node knows, instead of trying nodes that may
+// hang.
 
 const PARTITIONS = 16
 const KEYS = Array.from({ length: 64 }, (_, i) => `key${i}`)
 
-/** A cluster whose nodes have served nobody yet, and what they wrote into their logs. */
 function formCluster(seed: string): {
   cluster: SimulatedCluster
   nodes: SimulatedNode[]
@@ -42,22 +41,22 @@ function put({ machine }: SimulatedNode, key: string, done = (): void => {}): vo
   machine?.localClient.call({ kind: 'mutate', operation }, { timeoutMs: 20_000 }, done)
 }
 
-test('a call for what the node itself leads goes nowhere else', () => {
+test('a call for a partition that the node leads stays local', () => {
   const { cluster, nodes } = formCluster('own')
   const [node, ...others] = nodes as [SimulatedNode, ...SimulatedNode[]]
   const isOwn = (key: string): boolean => node.machine?.host.get(groupOf(key))?.isLeader === true
   const own = KEYS.filter(isOwn)
   expect(new Set(own.map(groupOf)).size).toBeGreaterThan(3)
-  // Whoever is asked now says nothing.
+  // A request sent to another node would now hang.
   for (const { life } of others) life?.pause(5_000)
   for (const key of own) put(node, key)
   cluster.run(50)
   expect(node.machine?.requestHandler.inFlight).toBe(own.length)
 })
 
-test('a call for what another node leads goes to that one at once', () => {
+test('a call for another partition goes directly to its leader', () => {
   const { cluster, nodes, log } = formCluster('others')
-  // The leaders tell all others once a second.
+  // Leaders broadcast their status once a second.
   cluster.run(1_100)
   let answered = 0
   for (const node of nodes) {
@@ -67,7 +66,7 @@ test('a call for what another node leads goes to that one at once', () => {
   expect(log.of('request').filter(({ code }) => code === 'not_leader')).toEqual([])
 })
 
-test('it is news once that a node leads, and again when it was forgotten', () => {
+test('reports a leader once per term, and again after it was forgotten', () => {
   const leaders = new LeaderTable()
   expect(
     leaders.update('a', [

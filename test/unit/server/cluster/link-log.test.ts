@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { LinkLog } from '../../../../src/server/cluster/peer-links.ts'
 import { RecordingLogger } from '../heard-log.ts'
 
-test('links of nodes are told, those of clients only to who debugs', () => {
+test('logs node links at level info and client links at level debug', () => {
   const log = new RecordingLogger()
   const links = new LinkLog(log)
   links.onLinkUp({
@@ -26,24 +26,24 @@ test('links of nodes are told, those of clients only to who debugs', () => {
   ])
 })
 
-test('who is refused, or refuses us, again and again is told once, with what to do', () => {
+test('logs a repeated refusal once, with an explanation', () => {
   const log = new RecordingLogger()
   const links = new LinkLog(log)
   for (let i = 0; i < 5; i++) links.onPeerRefused('a', 'wrong_cluster')
   for (let i = 0; i < 5; i++) links.onRefusedBy('b', 'stale_disk')
   expect(links.refusedCount).toBe(5)
   expect(log.of('peer refused')).toEqual([
-    { peer: 'a', reason: 'wrong_cluster, it belongs to another cluster' }
+    { peer: 'a', reason: 'wrong_cluster, the node belongs to another cluster' }
   ])
-  expect(log.of('refused')).toHaveLength(1)
+  expect(log.of('refused by peer')).toHaveLength(1)
   expect(links.reasons).toHaveLength(1)
   links.onAcceptedBy('b')
   expect(links.reasons).toEqual([])
   links.onRefusedBy('b', 'stale_disk')
-  expect(log.of('refused')).toHaveLength(2)
+  expect(log.of('refused by peer')).toHaveLength(2)
 })
 
-test('an address that cannot be dialled is told when the reason changes', () => {
+test('logs a dial failure again only when the reason changes', () => {
   const log = new RecordingLogger()
   const links = new LinkLog(log)
   const address = '/ip4/1.2.3.4/tcp/1'
@@ -61,7 +61,7 @@ test('an address that cannot be dialled is told when the reason changes', () => 
   expect(failures[1]?.fields.advice).toMatch(/cluster key/)
 })
 
-test('ever new names take no more memory', () => {
+test('remembers a bounded number of peers', () => {
   const links = new LinkLog(new RecordingLogger())
   for (let i = 0; i < 3_000; i++) links.onRefusedBy(`node ${i}`, 'wrong_cluster')
   expect(links.reasons.length).toBeLessThanOrEqual(1_000)

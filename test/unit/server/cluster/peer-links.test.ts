@@ -3,13 +3,13 @@ import { PeerLinks } from '../../../../src/server/cluster/peer-links.ts'
 import { World } from '../../../../src/simulation/world.ts'
 import type { DialFailure, Transport } from '../../../../src/transport/transport.ts'
 
-// Goal: a node knows who answers at each seed, and dials a member that it lost often enough.
+// Goal: a node identifies its seeds and dials a missing member often enough.
 
 const OWN = '/ip4/203.0.113.1/tcp/7101'
 const OTHER = '/ip4/203.0.113.2/tcp/7101'
 const TICK_MS = 100
 
-/** A mesh whose dials end at once as `failure` says. */
+/** Every dial fails immediately with `failure`. */
 function createPeerLinks(seeds: readonly string[], failure: DialFailure) {
   const dials: { readonly address: string; readonly at: number }[] = []
   let now = 0
@@ -40,7 +40,7 @@ function createPeerLinks(seeds: readonly string[], failure: DialFailure) {
   return { peerLinks, dials, run }
 }
 
-test('a seed that is an own address is this node, though a dial does not reach it', () => {
+test('recognizes its own address as a seed even if the dial fails', () => {
   const { peerLinks, run } = createPeerLinks([OWN, OTHER], 'unreachable')
   run(1_000)
   expect(peerLinks.seeds).toEqual([
@@ -49,7 +49,7 @@ test('a seed that is an own address is this node, though a dial does not reach i
   ])
 })
 
-test.each(['a', 'c'])('the lost member %s is dialled at least once a second, for ever', (node) => {
+test.each(['a', 'c'])('dials missing member %s at least once a second', (node) => {
   const { peerLinks, dials, run } = createPeerLinks([], 'refused')
   peerLinks.addTarget({ node, addresses: [OTHER] })
   run(60_000)

@@ -4,13 +4,11 @@ import { machineBoot } from '../../../../src/platform/system.ts'
 import { ClusterClock, type InitialTime } from '../../../../src/server/cluster/cluster-clock.ts'
 import { ClockRecord } from '../../../../src/server/data/clock-record.ts'
 
-// Goal: the next process goes on with the time of the last one, as far as anything tells how long
-// none ran.
+// Goal: cluster time continues correctly across restarts.
 
 const START = 1_700_000_000_000
 const HOUR_MS = 3_600_000
 
-/** A machine, its clocks and its store. */
 class Machine {
   wall = START
   running = 0
@@ -28,11 +26,11 @@ class Machine {
     return new ClockRecord(this.store, this.clock, this.boot)
   }
 
-  /** A process that runs until the clock is set, and a little longer. */
+  /** Runs a process for 5 s, steps the wall clock, and stores the record. */
   process(stepMs: number): void {
     const record = this.record()
     const time = new ClusterClock(this.clock, record.initialTime())
-    // What a new disk begins with counts only once the node is sure of it.
+    // On a new disk the time is not stored until it is confirmed.
     expect(record.isStale(time)).toBe(false)
     time.tick()
     expect(record.isStale(time)).toBe(this.value === undefined)
@@ -50,11 +48,11 @@ class Machine {
   }
 }
 
-test('without a note it begins with the wall clock', () => {
+test('starts from the wall clock if there is no record', () => {
   expect(new Machine().start()).toEqual({ time: START, stepMs: 0, isNew: true })
 })
 
-test('it goes on by the uptime, whatever the clock was set to before or meanwhile', () => {
+test('measures downtime by uptime, ignoring wall clock steps', () => {
   const machine = new Machine()
   machine.process(HOUR_MS)
   machine.run(60_000)
@@ -63,20 +61,20 @@ test('it goes on by the uptime, whatever the clock was set to before or meanwhil
   expect(machine.start()).toEqual({ time: START + 65_000, stepMs: -3 * HOUR_MS })
 })
 
-test('after a start of the machine it goes by the wall clock, as far off as before', () => {
+test('measures downtime by the wall clock after a reboot', () => {
   const machine = new Machine()
   machine.process(HOUR_MS)
   machine.run(60_000)
   machine.boot = { id: 8, uptimeAtStartMs: 0 }
   expect(machine.start()).toEqual({ time: START + 65_000, stepMs: 0, isGuess: false })
-  // In a container whose uptime begins again, or where nothing tells one start from another.
+  // The same applies if a container resets the uptime or the boot id is unknown.
   machine.boot = { id: 7, uptimeAtStartMs: -machine.running }
   expect(machine.start().time).toBe(START + 65_000)
   machine.boot = undefined
   expect(machine.start().time).toBe(START + 65_000)
 })
 
-test('a clock that begins behind what the cluster has had is known to be wrong', () => {
+test('never starts before the stored time', () => {
   const machine = new Machine()
   machine.process(0)
   machine.boot = { id: 8, uptimeAtStartMs: 0 }
@@ -84,9 +82,9 @@ test('a clock that begins behind what the cluster has had is known to be wrong',
   expect(machine.start()).toEqual({ time: START + 5_000, stepMs: 0, isGuess: true })
 })
 
-test('Linux tells its start and how long ago it was', ({ skip }) => {
+test('Linux provides a boot id and the uptime', ({ skip }) => {
   const boot = machineBoot()
-  if (boot === undefined) return skip('this system does not tell')
+  if (boot === undefined) return skip('this system has no boot id')
   expect(boot.id).toBeGreaterThan(0)
   expect(Number.isSafeInteger(boot.id)).toBe(true)
   expect(boot.uptimeAtStartMs).toBeGreaterThan(0)

@@ -6,7 +6,7 @@ import { SimulatedDisk } from '../../../../src/simulation/disk.ts'
 import { SimulatedStore } from '../../../../src/simulation/state-store.ts'
 import { World } from '../../../../src/simulation/world.ts'
 
-// Goal: what is free decides, the same way up and down, and never twice for a little.
+// Goal: the disk level follows the free space, with hysteresis.
 
 const MIB = 1024 * 1024
 const LIMITS = {
@@ -33,7 +33,7 @@ function openMonitor(reserve = MIB) {
     limits: { ...LIMITS, diskReserveBytes: reserve },
     fatal: (fault) => faults.push(fault)
   })
-  /** So much is free beside a whole reserve. */
+  /** Sets the free space excluding the reserve, and returns the new level. */
   const setFreeMib = (mib: number): string => {
     disk.bytesMax = reserve + mib * MIB
     monitor.tick()
@@ -42,7 +42,7 @@ function openMonitor(reserve = MIB) {
   return { disk, store, monitor, faults, setFreeMib }
 }
 
-test('levels begin at their bounds, and end only well above them', () => {
+test('a level starts at its threshold and ends only well above it', () => {
   const { setFreeMib, monitor } = openMonitor(0)
   expect(setFreeMib(8)).toBe('ok')
   expect(monitor.isLow).toBe(false)
@@ -65,7 +65,7 @@ test('the fuller of two file systems counts', () => {
   expect(monitor.usableBytes).toBe(5 * MIB)
 })
 
-test('filling or giving back the reserve changes no level', () => {
+test('filling or releasing the reserve does not change the level', () => {
   const { disk, setFreeMib, monitor } = openMonitor()
   disk.bytesMax = 40 * MIB
   for (let i = 0; i < 40; i++) setFreeMib(12)
@@ -77,7 +77,7 @@ test('filling or giving back the reserve changes no level', () => {
   monitor.disk.open('log').append(new Uint8Array(1_000))
   expect(monitor.reserve.reservedBytes).toBeLessThan(MIB)
   expect(monitor.usableBytes).toBe(0)
-  // It is filled again only where there is room for it and more.
+  // The reserve is refilled only when the level is `ok` again.
   const { reservedBytes } = monitor.reserve
   expect(setFreeMib(9)).toBe('low')
   expect(monitor.reserve.reservedBytes).toBe(reservedBytes)
@@ -85,7 +85,7 @@ test('filling or giving back the reserve changes no level', () => {
   expect(monitor.reserve.reservedBytes).toBeGreaterThan(reservedBytes)
 })
 
-test('a write that takes the reserve makes the disk full in that moment', () => {
+test('a write that uses the reserve sets the level to full immediately', () => {
   const { disk, setFreeMib, monitor } = openMonitor()
   for (let i = 0; i < 40; i++) setFreeMib(12)
   disk.bytesMax = MIB
@@ -95,7 +95,7 @@ test('a write that takes the reserve makes the disk full in that moment', () => 
   expect(monitor.takeLevelChange()).toBe(false)
 })
 
-test('a flush that would not fit waits, and may have the reserve', () => {
+test('a flush that does not fit releases the reserve', () => {
   const { disk, store, setFreeMib, monitor } = openMonitor()
   for (let i = 0; i < 40; i++) setFreeMib(12)
   expect(monitor.fits(MIB)).toBe(true)
@@ -108,7 +108,7 @@ test('a flush that would not fit waits, and may have the reserve', () => {
   expect(monitor.fits(MIB)).toBe(true)
 })
 
-test('what other nodes say is known until they say something else', () => {
+test('remembers the last level that each peer reported', () => {
   const { monitor } = openMonitor(0)
   expect([monitor.levelOf('me'), monitor.levelOf('other')]).toEqual(['ok', 'ok'])
   monitor.onPeerLevel('other', 'full')
@@ -117,7 +117,7 @@ test('what other nodes say is known until they say something else', () => {
   expect([monitor.levelOf('other'), monitor.isLow]).toEqual(['ok', false])
 })
 
-test('a reserve that cannot be written ends the node', () => {
+test('a write error in the reserve is fatal', () => {
   const { disk, setFreeMib, faults } = openMonitor()
   disk.failNextAppend()
   setFreeMib(20)

@@ -18,7 +18,6 @@ const incarnation = (bootCount: number, bootNonce: number, durableSequence: numb
   durableSequence
 })
 
-/** What was written, as a store reads it. */
 class MemoryStore {
   readonly #values = new Map<string, Uint8Array>()
 
@@ -34,7 +33,7 @@ class MemoryStore {
 
 const isMember = (): boolean => true
 
-test('a disk is stale that started less often, or twice, or knows less than before', () => {
+test('a disk is stale with a lower boot count, another nonce or a shorter log', () => {
   const detector = new RollbackDetector(new MemoryStore())
   expect(detector.isStale(incarnation(3, 30, 100))).toBe(false)
   detector.observe(incarnation(3, 30, 100))
@@ -51,7 +50,7 @@ test('a disk is stale that started less often, or twice, or knows less than befo
   expect(detector.isStale(incarnation(3, 30, 150))).toBe(true)
 })
 
-test('what is noted is known after a restart, and written once', () => {
+test('observations are written once and survive a restart', () => {
   const store = new MemoryStore()
   const detector = new RollbackDetector(store)
   detector.observe(incarnation(3, 30, 100))
@@ -67,7 +66,7 @@ test('what is noted is known after a restart, and written once', () => {
   expect(next.isStale(incarnation(4, 40, 101))).toBe(false)
 })
 
-test('disks of strangers are not noted, and forgotten with their link', () => {
+test('non-members are not stored and can be forgotten', () => {
   const detector = new RollbackDetector(new MemoryStore())
   detector.observe(incarnation(3, 30, 100))
   expect(detector.takeWrites(() => false)).toEqual([])
@@ -75,7 +74,7 @@ test('disks of strangers are not noted, and forgotten with their link', () => {
   expect(detector.isStale(incarnation(1, 1, 1))).toBe(false)
 })
 
-test('a note that rots is damage', () => {
+test('a corrupted record is reported as damage', () => {
   const key = incarnationKey(STORE)
   const { value } = recordWrite(key, [3, 30, 100]) as { value: Uint8Array }
   for (let bit = 0; bit < value.length * 8; bit++) {
@@ -86,12 +85,12 @@ test('a note that rots is damage', () => {
   for (let length = 0; length < value.length; length++) {
     expect(() => readRecord({ get: () => value.subarray(0, length) }, key, 3)).toThrow('damaged')
   }
-  // Under another key it is not that note.
+  // The checksum covers the key.
   expect(() => readRecord({ get: () => value }, LOG_END_KEY, 3)).toThrow('damaged')
   expect(readRecord({ get: () => value }, key, 3)).toEqual([3, 30, 100])
 })
 
-test('notes go along with flushes, or by themselves after ten seconds', () => {
+test('records are written with a flush, or trigger one after ten seconds', () => {
   let now = 0
   const log = { durableSequence: 5 }
   const clock = { monotonic: () => now, wall: () => now }
