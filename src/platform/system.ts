@@ -1,4 +1,3 @@
-import fs from 'node:fs'
 import type { Clock, MachineBoot, Timers } from './clock.ts'
 import type { Random } from './random.ts'
 import { SuspendAwareClock } from './suspensions.ts'
@@ -150,6 +149,8 @@ const ID_DIGITS = 12
  */
 export function machineBoot(): MachineBoot | undefined {
   try {
+    // Not a static import, because browser bundles of the client include this file.
+    const fs = process.getBuiltinModule('node:fs')
     const name = fs.readFileSync('/proc/sys/kernel/random/boot_id', 'latin1')
     const stat = fs.readFileSync('/proc/self/stat', 'latin1')
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
