@@ -2,8 +2,15 @@ import { expect, test } from 'vitest'
 import type { Member } from '../../../src/protocol/cluster-map.ts'
 import { encodeConfiguration } from '../../../src/raft/codec.ts'
 import { LIMITS } from './limits.ts'
-import { appends, idleLeader, three } from './settled.ts'
-import { configurationEntry, entry, SingleReplica, voters } from './solo.ts'
+import {
+  appends,
+  configurationEntry,
+  entry,
+  idleLeader,
+  SingleReplica,
+  three,
+  voters
+} from './single-replica.ts'
 
 test('a quorum is a majority of voters, counting self only as a voter', () => {
   const learner = { replica: 4, node: 'n4', voter: false }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Message, Term } from '../../../src/raft/types.ts'
-import { entry, SingleReplica, voters } from './solo.ts'
+import { entry, SingleReplica, voters } from './single-replica.ts'
 
 // Tests the rules in section 5 of the Raft paper; titles start with the subsection. KeyMesh adds
 // pre-vote, and sends vote requests only once the term is durable.

@@ -1,6 +1,13 @@
 import { expect, test } from 'vitest'
-import { appends, bytes, idleLeader, three } from './settled.ts'
-import { entry, SingleReplica, voters } from './solo.ts'
+import {
+  appends,
+  bytes,
+  entry,
+  idleLeader,
+  SingleReplica,
+  three,
+  voters
+} from './single-replica.ts'
 
 test('ready is undefined when there is no output', () => {
   const solo = idleLeader()

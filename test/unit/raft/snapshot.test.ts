@@ -2,8 +2,7 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
 import { Raft } from '../../../src/raft/raft.ts'
 import { LogImage } from './disk.ts'
-import { bytes, idleLeader, three } from './settled.ts'
-import { entry, SingleReplica, voters } from './solo.ts'
+import { bytes, entry, idleLeader, SingleReplica, three, voters } from './single-replica.ts'
 
 test('a failed snapshot is retried only after the follower replies', () => {
   const solo = idleLeader()

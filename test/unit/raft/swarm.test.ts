@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { assert } from '../../../src/platform/assert.ts'
 import { seededRandom } from '../../../src/platform/random.ts'
-import { RandomMembershipChanges } from './changes.ts'
 import { Group, type Node } from './group.ts'
-import { InvariantChecker } from './oracle.ts'
+import { InvariantChecker } from './invariants.ts'
+import { RandomMembershipChanges } from './membership-changes.ts'
 
 // Swarm testing: each seed picks its own mix of message faults, slow disks, crashes, network
 // partitions, snapshots, transfers and membership changes. Raft must stay safe throughout. Once the

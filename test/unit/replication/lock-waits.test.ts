@@ -6,7 +6,7 @@ import { readResult } from '../../../src/protocol/result.ts'
 import { type ReplyContent, type Responder, rejected } from '../../../src/replication/commands.ts'
 import { GroupClock } from '../../../src/replication/group-clock.ts'
 import { LockWaits } from '../../../src/replication/lock-waits.ts'
-import { A, PartitionFixture } from '../state/transaction-site.ts'
+import { A, PartitionFixture } from '../state/partition-fixture.ts'
 
 // A leader expires only entries that are not renewed, and reports a grant once it is applied.
 

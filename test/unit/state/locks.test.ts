@@ -15,7 +15,7 @@ import {
   resolve,
   transact,
   workOf
-} from './transaction-site.ts'
+} from './partition-fixture.ts'
 
 const TTL = 1_000
 

@@ -22,7 +22,7 @@ import {
   touch,
   transact,
   workOf
-} from './transaction-site.ts'
+} from './partition-fixture.ts'
 
 test('create, commit and forget are idempotent at the anchor', () => {
   const on = new PartitionFixture()

@@ -5,7 +5,7 @@ import type { Work } from '../../../../src/protocol/transaction.ts'
 import { LocksOracle } from '../../../../src/simulation/invariants/locks.ts'
 import type { LockEntry } from '../../../../src/state/locks.ts'
 import { encodeBody } from '../../../../src/state/log-entry.ts'
-import { A, PartitionFixture } from '../../state/transaction-site.ts'
+import { A, PartitionFixture } from '../../state/partition-fixture.ts'
 
 // Goal: the oracle of locks sees every breach at the entry that makes it. Method: a true state, run
 // by commands, and breaches made behind its back.

@@ -2,7 +2,7 @@ import { type LogPosition, mayRemoveReplica } from '../../../src/placement/membe
 import type { Random } from '../../../src/platform/random.ts'
 import type { Member } from '../../../src/protocol/cluster-map.ts'
 import type { Group, Node } from './group.ts'
-import type { InvariantChecker } from './oracle.ts'
+import type { InvariantChecker } from './invariants.ts'
 
 const REPLICAS_MAX = 7
 const ANNOUNCEMENTS_MAX = 20

@@ -14,7 +14,7 @@ import {
   PartitionFixture,
   put,
   workOf
-} from './transaction-site.ts'
+} from './partition-fixture.ts'
 
 const MINUTE_MS = 60_000
 

@@ -15,7 +15,7 @@ import {
   put,
   resolve,
   workOf
-} from './transaction-site.ts'
+} from './partition-fixture.ts'
 
 test('a part stores one row per key, and none after it is resolved', () => {
   const on = new PartitionFixture()

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { assert } from '../../../src/platform/assert.ts'
 import { LOG_NUMBER_MAX } from '../../../src/protocol/limits.ts'
 import type { Entry } from '../../../src/raft/types.ts'
-import { entry, type MessageBody, SingleReplica, voters } from './solo.ts'
+import { entry, type MessageBody, SingleReplica, voters } from './single-replica.ts'
 
 // No sequence of decodable messages may make Raft throw, lose a committed entry, or decrease its
 // term or commit index.
