@@ -65,7 +65,7 @@ const SESSION_VERSION = 1
  * A command cannot run twice, even after its session is evicted. Suppose it ran at index u, so that
  * knownApplied < u. Its result is stored until it is acknowledged, after which duplicates are
  * stale, or until eviction. After eviction, a duplicate needs a session whose minKnownApplied is at
- * most its knownApplied, but every session opened later has a minimum of at least u:
+ * most its knownApplied, but a reopened session has a minimum of at least u:
  * - Expiry happens after u + indexWindow, and the minimum is at least index - indexWindow.
  * - Eviction for space permanently raises the group's minimum to the session's last use.
  */
