@@ -3,7 +3,7 @@ import { assert } from '../../src/platform/assert.ts'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 import { rounded } from '../rig/figures.ts'
 import type { Section } from './measure.ts'
 
@@ -43,7 +43,7 @@ export function simulationSections(seconds: number): Section[] {
 }
 
 function speed({ nodes, partitions, callers }: Shape, seconds: number): number[] {
-  const world = new World('bench')
+  const world = new Simulator('bench')
   const limits = { logEntriesKept: 1_000 }
   const cluster = new SimulatedCluster(world, {
     nodes,
@@ -78,16 +78,16 @@ function runFor(cluster: SimulatedCluster, seconds: number): number {
 }
 
 /** Three reads to each write, of keys in all partitions. */
-function load({ world, clients }: SimulatedCluster, callers: number): { count: number } {
+function load({ sim, clients }: SimulatedCluster, callers: number): { count: number } {
   const answered = { count: 0 }
-  const random = world.random.fork('callers')
-  const life = world.life('callers')
+  const random = sim.random.fork('callers')
+  const life = sim.spawn('callers')
   const value = utf8('v'.repeat(100))
   const next = (client: SimulatedClient): void => {
     const key = utf8(`key${random.below(KEYS)}`)
     const done = (): void => {
       answered.count++
-      world.schedule(life, random.below(PAUSE_MS), 'next call', () => next(client))
+      sim.schedule(life, random.below(PAUSE_MS), 'next call', () => next(client))
     }
     if (random.below(4) > 0) client.call({ kind: 'get', key, consistency: 'strong' }, 4_000, done)
     else client.call({ kind: 'mutate', operation: { type: 'put', key, value } }, 4_000, done)

@@ -3,7 +3,7 @@ import { utf8 } from '../../src/protocol/bytes.ts'
 import type { OperatorChange } from '../../src/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../src/protocol/ids.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 import { rounded } from '../rig/figures.ts'
 
 /** What one node sends per second. Frames to one peer in one event-loop turn share a write. */
@@ -34,7 +34,7 @@ export class LargeCluster {
   readonly #cluster: SimulatedCluster
 
   constructor(nodes: number, partitions: number) {
-    this.#cluster = new SimulatedCluster(new World(`scale ${nodes} ${partitions}`), {
+    this.#cluster = new SimulatedCluster(new Simulator(`scale ${nodes} ${partitions}`), {
       nodes,
       partitions,
       replicas: 3,
@@ -70,26 +70,26 @@ export class LargeCluster {
     const names = new Set(dead.map(({ name }) => name))
     let moved = 0
     for (const node of dead) {
-      moved += [...(node.machine?.host.replicas() ?? [])].length
-      node.leave('dead')
+      moved += [...(node.server?.host.replicas() ?? [])].length
+      node.markAbsent('dead')
       node.kill()
     }
-    const servingMs = this.#until(FORM_MS_MAX, () => this.#cluster.leaderless === undefined)
+    const servingMs = this.#until(FORM_MS_MAX, () => this.#cluster.leadershipProblem === undefined)
     const isGivenUp = (): boolean => this.#map().nodes.some(({ state }) => state === 'down')
     this.#until(FORM_MS_MAX, isGivenUp)
     const wholeMs = this.#until(HEAL_MS_MAX, () => {
       const { placements } = this.#map()
       if (placements.some(({ members }) => members.some(({ node }) => names.has(node))))
         return false
-      return this.#cluster.sound.every(
-        ({ machine }) => machine?.placementLoop.report.moving.length === 0
+      return this.#cluster.intactNodes.every(
+        ({ server }) => server?.placementLoop.report.moving.length === 0
       )
     })
     return { servingMs, wholeMs, moved }
   }
 
   #map() {
-    const maps = this.#cluster.sound.flatMap(({ machine }) => machine?.membership.map ?? [])
+    const maps = this.#cluster.intactNodes.flatMap(({ server }) => server?.membership.map ?? [])
     const [latest] = maps.sort((a, b) => b.epoch - a.epoch)
     assert(latest !== undefined, 'no node has a cluster map')
     return latest
@@ -107,27 +107,27 @@ export class LargeCluster {
   }
 
   #load(ms: number, writesPerSecond: number): void {
-    const { world, clients } = this.#cluster
+    const { sim, clients } = this.#cluster
     let due = 0
     for (let at = 0; at < ms; at += STEP_MS) {
       due += (writesPerSecond * STEP_MS) / 1_000
       for (; due >= 1; due--) {
-        const key = utf8(`key ${world.random.below(100_000)}`)
+        const key = utf8(`key ${sim.random.below(100_000)}`)
         const operation = { type: 'put', key, value: new Uint8Array(100) } as const
         clients[0]?.call({ kind: 'mutate', operation }, 10_000, () => {})
       }
-      world.runUntil(world.now + STEP_MS)
+      sim.runUntil(sim.now + STEP_MS)
     }
   }
 
   /** Returns the simulated time until the condition holds, to within one step. */
   #until(msMax: number, holds: () => boolean): number {
-    const { world } = this.#cluster
-    const began = world.now
+    const { sim } = this.#cluster
+    const began = sim.now
     while (!holds()) {
-      assert(world.now - began < msMax, `timed out after ${msMax} ms`)
-      world.runUntil(world.now + STEP_MS)
+      assert(sim.now - began < msMax, `timed out after ${msMax} ms`)
+      sim.runUntil(sim.now + STEP_MS)
     }
-    return rounded(world.now - began)
+    return rounded(sim.now - began)
   }
 }

@@ -2,39 +2,39 @@ import type { Cancel } from '../platform/clock.ts'
 import { RequestRouter } from '../routing/driver.ts'
 import type { CallOperation, CallOutcome } from '../routing/types.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { Life, World } from './world.ts'
+import type { Process, Simulator } from './world.ts'
 
 /** A client program in a process of its own: the real client's machine and driver. */
 export class SimulatedClient {
   readonly name: string
-  readonly #world: World
+  readonly #sim: Simulator
   readonly #network: SimulatedNetwork
   readonly #seeds: readonly string[]
-  #life: Life
-  #driver: RequestRouter
+  #process: Process
+  #router: RequestRouter
   #starts = 0
-  #lost = new Set<() => void>()
+  #killCallbacks = new Set<() => void>()
 
-  constructor(world: World, network: SimulatedNetwork, name: string, seeds: readonly string[]) {
+  constructor(sim: Simulator, network: SimulatedNetwork, name: string, seeds: readonly string[]) {
     this.name = name
-    this.#world = world
+    this.#sim = sim
     this.#network = network
     this.#seeds = seeds
-    this.#life = world.life(name)
-    this.#driver = this.#start()
+    this.#process = sim.spawn(name)
+    this.#router = this.#start()
   }
 
-  get life(): Life {
-    return this.#life
+  get process(): Process {
+    return this.#process
   }
 
   get inFlight(): number {
-    return this.#driver.inFlight
+    return this.#router.inFlight
   }
 
   /** The library in the program: another one after each death. */
-  get driver(): RequestRouter {
-    return this.#driver
+  get router(): RequestRouter {
+    return this.#router
   }
 
   /**
@@ -45,31 +45,31 @@ export class SimulatedClient {
     operation: CallOperation,
     timeoutMs: number,
     done: (outcome: CallOutcome) => void,
-    lost: () => void = () => {}
+    onKilled: () => void = () => {}
   ): Cancel {
-    this.#lost.add(lost)
-    return this.#driver.call(operation, { timeoutMs }, (outcome) => {
-      this.#lost.delete(lost)
+    this.#killCallbacks.add(onKilled)
+    return this.#router.call(operation, { timeoutMs }, (outcome) => {
+      this.#killCallbacks.delete(onKilled)
       done(outcome)
     })
   }
 
   /** The process dies, and another one of the same name starts. */
   restart(): void {
-    this.#life.end()
-    this.#network.killed(this.#life)
-    this.#life = this.#world.life(`${this.name}.${++this.#starts}`)
-    this.#driver = this.#start()
-    const lost = this.#lost
-    this.#lost = new Set()
-    for (const each of lost) each()
+    this.#process.end()
+    this.#network.onKilled(this.#process)
+    this.#process = this.#sim.spawn(`${this.name}.${++this.#starts}`)
+    this.#router = this.#start()
+    const onKilled = this.#killCallbacks
+    this.#killCallbacks = new Set()
+    for (const each of onKilled) each()
   }
 
   #start(): RequestRouter {
-    const { clock, timers, random } = this.#life
-    const transport = this.#network.endpoint(this.#life, this.name, 'client', '')
-    const driver = new RequestRouter({ transport, clock, timers, random, seeds: this.#seeds })
-    driver.start(() => {})
-    return driver
+    const { clock, timers, random } = this.#process
+    const transport = this.#network.endpoint(this.#process, this.name, 'client', '')
+    const router = new RequestRouter({ transport, clock, timers, random, seeds: this.#seeds })
+    router.start(() => {})
+    return router
   }
 }

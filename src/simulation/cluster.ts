@@ -10,18 +10,18 @@ import type { NodeLimits } from '../server/limits.ts'
 import type { NodeServer } from '../server/node.ts'
 import type { StateLimits } from '../state/state-machine.ts'
 import { SimulatedClient } from './client.ts'
-import { storeIll } from './disk-state.ts'
-import { Oracles } from './invariants/all.ts'
+import { storeProblem } from './disk-state.ts'
+import { Invariants } from './invariants/all.ts'
 import { type NetworkKnobs, SimulatedNetwork } from './network.ts'
 import { addressOf, SimulatedNode } from './node.ts'
-import { Steps } from './protocol-steps.ts'
+import { ProtocolSteps } from './protocol-steps.ts'
 import { Violation } from './violation.ts'
-import type { World } from './world.ts'
+import type { Simulator } from './world.ts'
 
 export interface ClusterOptions {
   readonly nodes: number
   /** Of the nodes the last ones, which are no part of the cluster at first: boot them to join. */
-  readonly later?: number
+  readonly spares?: number
   /** Failure domains that the nodes are spread over. Default: none. */
   readonly zones?: number
   readonly replicas: number
@@ -44,79 +44,79 @@ export interface ClusterOptions {
 
 /** A whole cluster and its clients in one world. */
 export class SimulatedCluster {
-  readonly world: World
+  readonly sim: Simulator
   readonly network: SimulatedNetwork
   /** Of all nodes. */
   readonly stateLimits: Partial<StateLimits> | undefined
-  readonly oracles = new Oracles()
-  readonly steps = new Steps()
+  readonly invariants = new Invariants()
+  readonly steps = new ProtocolSteps()
   readonly nodes: readonly SimulatedNode[]
   readonly clients: readonly SimulatedClient[]
   /** See ClusterOptions. */
   readonly replicasMin: number
   /** Nodes come and go while it runs, and are given up. */
   readonly isElastic: boolean
-  readonly #founders: number
+  readonly #initialNodes: number
 
-  constructor(world: World, options: ClusterOptions) {
-    this.world = world
-    this.network = new SimulatedNetwork(world, options.knobs)
+  constructor(sim: Simulator, options: ClusterOptions) {
+    this.sim = sim
+    this.network = new SimulatedNetwork(sim, options.knobs)
     this.stateLimits = options.stateLimits
     const names = Array.from({ length: options.nodes }, (_, i) => `node${i + 1}`)
-    const { nodes, later = 0, replicas, partitions } = options
-    const expect = nodes - later
-    this.#founders = expect
+    const { nodes, spares = 0, replicas, partitions } = options
+    const expect = nodes - spares
+    this.#initialNodes = expect
     this.replicasMin = options.replicasMin ?? replicas
     this.isElastic = options.moves !== undefined
     this.nodes = names.map((name, i) => {
       const { moves } = options
       const neighbours = names.filter((other) => other !== name).map(addressOf)
-      return new SimulatedNode(world, this.network, {
+      return new SimulatedNode(sim, this.network, {
         name,
         zone: options.zones === undefined ? '' : `zone${(i % options.zones) + 1}`,
         seeds: i === 0 ? [] : i < expect ? [addressOf('node1')] : neighbours,
-        neighbours,
+        replacementSeeds: neighbours,
         // Nobody can call that it should wait for: no cluster is older than this world.
-        forming: { bootstrap: i === 0, expect, partitions, replicas, moves, listenMs: 0 },
+        formation: { bootstrap: i === 0, expect, partitions, replicas, moves, listenMs: 0 },
         limits: options.limits,
         stateLimits: options.stateLimits,
         logger: options.logger,
         version: options.version,
         program: options.program,
         slowMs: options.slowMs,
-        observer: (node) => this.#onlooker(node),
-        onLost: (node) => this.oracles.lost(node.name),
+        observer: (node) => this.#observerOf(node),
+        onDiskLost: (node) => this.invariants.markDiskLost(node.name),
         onFatal: (node, fault) => this.#fatal(node, fault)
       })
     })
     const seeds = names.map(addressOf)
     this.clients = Array.from(
       { length: options.clients },
-      (_, i) => new SimulatedClient(world, this.network, `client${i + 1}`, seeds)
+      (_, i) => new SimulatedClient(sim, this.network, `client${i + 1}`, seeds)
     )
   }
 
   boot(): void {
-    for (const node of this.nodes.slice(0, this.#founders)) node.boot()
+    for (const node of this.nodes.slice(0, this.#initialNodes)) node.boot()
   }
 
   /** Runs for `ms` of virtual time, looking at the whole state after every few events. */
   run(ms: number): void {
-    const { world } = this
-    const until = world.now + ms
-    while (world.now < until) {
-      const { events } = world
-      world.runUntil(Math.min(until, world.now + 1))
-      if (world.events > events) this.oracles.check(this.nodes, world.now)
+    const { sim } = this
+    const until = sim.now + ms
+    while (sim.now < until) {
+      const { events } = sim
+      sim.runUntil(Math.min(until, sim.now + 1))
+      if (sim.events > events) this.invariants.check(this.nodes, sim.now)
     }
   }
 
   /** Runs until `holds` or `ms` are over; returns whether it holds. */
-  runTo(ms: number, holds: () => boolean): boolean {
-    const until = this.world.now + ms
-    while (!holds()) {
-      if (this.world.now >= until) return false
-      this.run(Math.min(10, until - this.world.now))
+  runTo(ms: number, condition: () => boolean): boolean {
+    const until = this.sim.now + ms
+    while (!condition()) {
+      if (this.sim.now >= until) return false
+      this.run(Math.min(10, until - this.sim.now))
     }
     return true
   }
@@ -125,25 +125,25 @@ export class SimulatedCluster {
    * Nodes with the disk they should have, begun and not gone for good: nothing can be asked of
    * others.
    */
-  get sound(): readonly SimulatedNode[] {
-    return this.nodes.filter(({ lost, away, boots }) => {
-      return boots > 0 && lost === undefined && away === undefined
+  get intactNodes(): readonly SimulatedNode[] {
+    return this.nodes.filter(({ diskLoss, absence, boots }) => {
+      return boots > 0 && diskLoss === undefined && absence === undefined
     })
   }
 
   /** A group whose sound members do not all follow one leader that leads; undefined: none. */
-  get leaderless(): string | undefined {
+  get leadershipProblem(): string | undefined {
     const leaders = new Map<GroupId, Replica>()
     // One whose disk was damaged may lead as long as it does not notice.
-    for (const { name, machine, life, away } of this.nodes) {
-      if (away !== undefined || life?.paused) continue
-      for (const replica of machine?.host.replicas() ?? []) {
+    for (const { name, server, process, absence } of this.nodes) {
+      if (absence !== undefined || process?.paused) continue
+      for (const replica of server?.host.replicas() ?? []) {
         if (replica.isLeader && replica.leaderNode === name) leaders.set(replica.group, replica)
       }
     }
-    for (const { name, machine, life } of this.sound) {
-      if (machine === undefined || life?.paused) return `${name} is down`
-      for (const { group, id, leaderNode } of machine.host.replicas()) {
+    for (const { name, server, process } of this.intactNodes) {
+      if (server === undefined || process?.paused) return `${name} is down`
+      for (const { group, id, leaderNode } of server.host.replicas()) {
         const leader = leaders.get(group)
         // One that is about to go, or has just come, hears nobody.
         const { members = [] } = leader?.raft.configuration ?? {}
@@ -161,9 +161,9 @@ export class SimulatedCluster {
    * leader now.
    */
   get isHealthy(): boolean {
-    return this.sound.every(({ machine, life }) => {
-      if (machine === undefined || life?.paused || problemOf(machine) !== undefined) return false
-      for (const replica of machine.host.replicas()) {
+    return this.intactNodes.every(({ server, process }) => {
+      if (server === undefined || process?.paused || problemOf(server) !== undefined) return false
+      for (const replica of server.host.replicas()) {
         if (replica.leaderNode === undefined) return false
       }
       return true
@@ -173,8 +173,8 @@ export class SimulatedCluster {
   /** Every live replica of each group applied the same and holds the same; else what differs. */
   get divergence(): string | undefined {
     const digests = new Map<number, string>()
-    for (const { name, machine } of this.sound) {
-      for (const { group, state } of machine?.host.replicas() ?? []) {
+    for (const { name, server } of this.intactNodes) {
+      for (const { group, state } of server?.host.replicas() ?? []) {
         const digest = `${state.applied.index} ${state.digest()}`
         const other = digests.get(group)
         if (other === undefined) digests.set(group, digest)
@@ -185,10 +185,10 @@ export class SimulatedCluster {
   }
 
   /** Who goes by another map than others, or is not in it as it is; undefined: nobody. */
-  get mapsApart(): string | undefined {
+  get mapMismatch(): string | undefined {
     let epoch: number | undefined
-    for (const { name, machine, http } of this.sound) {
-      const { map, record } = machine?.membership ?? {}
+    for (const { name, server, http } of this.intactNodes) {
+      const { map, record } = server?.membership ?? {}
       epoch ??= map?.epoch
       if (map?.epoch !== epoch) return `${name} goes by epoch ${map?.epoch}, others by ${epoch}`
       if (record?.http !== http) return `${name} is known as ${record?.http}, and is ${http}`
@@ -197,18 +197,18 @@ export class SimulatedCluster {
   }
 
   /** A node that still works on requests though nobody waits for an answer. */
-  get crowded(): string | undefined {
-    for (const { name, machine } of this.sound) {
-      const inside = machine?.requestHandler.inFlight ?? 0
-      if (inside > 0) return `${name}: ${inside}`
+  get pendingRequests(): string | undefined {
+    for (const { name, server } of this.intactNodes) {
+      const inFlight = server?.requestHandler.inFlight ?? 0
+      if (inFlight > 0) return `${name}: ${inFlight}`
     }
     return undefined
   }
 
   /** A replica that still has a part or a record of a transaction. */
-  get undecided(): string | undefined {
-    for (const { name, machine } of this.sound) {
-      for (const { group, state } of machine?.host.replicas() ?? []) {
+  get pendingTransaction(): string | undefined {
+    for (const { name, server } of this.intactNodes) {
+      for (const { group, state } of server?.host.replicas() ?? []) {
         const { parts, records } = state.transactions.counts
         if (parts + records > 0)
           return `group ${group} on ${name}: ${parts} parts, ${records} records`
@@ -218,51 +218,53 @@ export class SimulatedCluster {
   }
 
   /** A node whose log holds more than `bytes`. */
-  overgrownLog(bytes: number): string | undefined {
-    for (const { name, machine } of this.sound) {
-      const held = machine?.services.log.bytes ?? 0
-      if (held > bytes) return `${name}: ${held} bytes`
+  oversizedLog(bytes: number): string | undefined {
+    for (const { name, server } of this.intactNodes) {
+      const logBytes = server?.services.log.bytes ?? 0
+      if (logBytes > bytes) return `${name}: ${logBytes} bytes`
     }
     return undefined
   }
 
   /** Has all nodes flush; then `done` tells what is wrong with a store of theirs. */
-  checkStores(done: (ill: string | undefined) => void): void {
-    let left = this.sound.length
-    const ills: string[] = []
-    for (const node of this.sound) {
-      node.machine?.services.flusher.flush(() => {
-        const ill = storeIll(node)
-        if (ill !== undefined) ills.push(ill)
-        if (--left === 0) done(ills[0])
+  checkStores(done: (problem: string | undefined) => void): void {
+    let left = this.intactNodes.length
+    const problems: string[] = []
+    for (const node of this.intactNodes) {
+      node.server?.services.flusher.flush(() => {
+        const problem = storeProblem(node)
+        if (problem !== undefined) problems.push(problem)
+        if (--left === 0) done(problems[0])
       })
     }
   }
 
-  #onlooker(node: SimulatedNode): ReplicaObserver {
-    const oracles = this.oracles.onlooker(node)
+  #observerOf(node: SimulatedNode): ReplicaObserver {
+    const invariants = this.invariants.observerOf(node)
     return {
-      ...oracles,
+      ...invariants,
       onOpened: (replica) => {
-        oracles.onOpened(replica)
-        this.steps.opened(node, replica)
+        invariants.onOpened(replica)
+        this.steps.onOpened(node, replica)
       },
-      onEvent: (replica, passage) => {
-        oracles.onEvent(replica, passage)
-        this.steps.passes(node, passage)
+      onEvent: (replica, event) => {
+        invariants.onEvent(replica, event)
+        this.steps.onEvent(node, event)
       },
       onReady: (replica, ready) => {
-        oracles.onReady(replica, ready)
-        this.steps.obeys(node, replica, ready)
+        invariants.onReady(replica, ready)
+        this.steps.onReady(node, replica, ready)
       }
     }
   }
 
   /** By the map of anybody who is up; while nobody is, by what the others wrote down. */
   #isRemoved({ name }: SimulatedNode): boolean {
-    const alive = this.nodes.map(({ machine }) => machine?.membership.map)
+    const alive = this.nodes.map(({ server }) => server?.membership.map)
     const written = (): typeof alive => {
-      return this.nodes.filter(({ lost }) => lost === undefined).map(({ disk }) => readMap(disk))
+      return this.nodes
+        .filter(({ diskLoss }) => diskLoss === undefined)
+        .map(({ disk }) => readMap(disk))
     }
     const maps = alive.some((map) => map !== undefined) ? alive : written()
     return maps.some((map) => map?.nodes.find(({ id }) => id === name)?.state === 'removed')
@@ -271,9 +273,9 @@ export class SimulatedCluster {
   #fatal(node: SimulatedNode, fault: Error): void {
     // What a node must do when its disk fails; whoever made it fail boots the node again.
     if (fault instanceof DiskFault && !isPermanentFault(fault)) return
-    if (node.lost !== undefined && isPermanentFault(fault)) return
+    if (node.diskLoss !== undefined && isPermanentFault(fault)) return
     if (this.#isRemoved(node)) {
-      node.leave('removed')
+      node.markAbsent('removed')
       return
     }
     throw new Violation(`${node.name} ended itself: ${fault.message}`, { cause: fault })

@@ -48,7 +48,7 @@ export function logEnd(image: DiskImage): number {
 }
 
 /** A part of a file: [from, to). */
-export interface Stretch {
+export interface FileRange {
   readonly name: string
   readonly from: number
   readonly to: number
@@ -59,15 +59,15 @@ export interface Stretch {
  * durable, whatever else a crash tears. `followed`: what is not noted yet, in all batches but the
  * newest: damage there shows as long as no crash comes after it.
  */
-export function settledParts(node: SimulatedNode): {
-  readonly noted: readonly Stretch[]
-  readonly followed: readonly Stretch[]
+export function verifiableRanges(node: SimulatedNode): {
+  readonly recorded: readonly FileRange[]
+  readonly unrecorded: readonly FileRange[]
 } {
   const [durable = 0] = readRecord(node.store, LOG_END_KEY, 1) ?? []
   const image = node.disk.image()
   const newest = newestBatch(image)
-  const noted: Stretch[] = []
-  const followed: Stretch[] = []
+  const recorded: FileRange[] = []
+  const unrecorded: FileRange[] = []
   for (const [name, bytes] of segmentsOf(image)) {
     let end = 0
     let to = 0
@@ -75,10 +75,10 @@ export function settledParts(node: SimulatedNode): {
       if (sequence <= durable) end = at
       else if (sequence < newest) to = at
     }
-    if (end > 0) noted.push({ name, from: 0, to: end })
-    if (to > end) followed.push({ name, from: end, to })
+    if (end > 0) recorded.push({ name, from: 0, to: end })
+    if (to > end) unrecorded.push({ name, from: end, to })
   }
-  return { noted, followed }
+  return { recorded, unrecorded }
 }
 
 /** Number of the first record of the newest batch. */
@@ -91,14 +91,14 @@ function newestBatch(image: DiskImage): number {
 }
 
 /** Whether `node`, after any crash, would know `image` as older than what it has seen. */
-export function knowsBetter(node: SimulatedNode, image: DiskImage): boolean {
+export function detectsRollback(node: SimulatedNode, image: DiskImage): boolean {
   const identity = identityOf(image)
   if (identity === undefined) return false
-  const note = readRecord(node.store, incarnationKey(identity.storeId), 3)
-  if (note === undefined) return false
-  const [bootCount = 0, , durable = 0] = note
-  const isSameLife = bootCount === identity.bootCount
-  return bootCount > identity.bootCount || (isSameLife && durable > logEnd(image))
+  const record = readRecord(node.store, incarnationKey(identity.storeId), 3)
+  if (record === undefined) return false
+  const [bootCount = 0, , durable = 0] = record
+  const isSameIncarnation = bootCount === identity.bootCount
+  return bootCount > identity.bootCount || (isSameIncarnation && durable > logEnd(image))
 }
 
 function segmentsOf(image: DiskImage): Map<string, Uint8Array> {
@@ -119,15 +119,15 @@ function* records(bytes: Uint8Array): Generator<readonly [number, number, number
 }
 
 /** Time in which a key is swept whose ttl is over, and clocks may differ by half of it. */
-const SWEPT_MS_MAX = 10_000
+const EXPIRY_DELAY_MS_MAX = 10_000
 
 /**
  * What is wrong with what the store of `node` holds: each of its groups must be whole, as durable
  * as the node believes, and nothing else may be left. Requires: a flush ended and none began since.
  */
-export function storeIll({ name, machine, store }: SimulatedNode): string | undefined {
-  if (machine === undefined) return `${name} is down`
-  const { host, flusher, log } = machine.services
+export function storeProblem({ name, server, store }: SimulatedNode): string | undefined {
+  if (server === undefined) return `${name} is down`
+  const { host, flusher, log } = server.services
   let entries = 0
   const found = new Map<number, number>()
   for (const [key, value] of store.all(POINTERS)) {
@@ -143,7 +143,7 @@ export function storeIll({ name, machine, store }: SimulatedNode): string | unde
         const at = subKeyOf(stateKey)
         check.add(at, record)
         const { expiresAt = time } = at[0] === DATA_PREFIX[0] ? decodeRecord(record) : {}
-        if (expiresAt < time - SWEPT_MS_MAX) {
+        if (expiresAt < time - EXPIRY_DELAY_MS_MAX) {
           return `${name}, group ${group}: a key is over since ${time - expiresAt} ms`
         }
       }
@@ -157,8 +157,8 @@ export function storeIll({ name, machine, store }: SimulatedNode): string | unde
   const left = [...found.keys(), ...logged].find((group) => host.get(group) === undefined)
   if (left !== undefined) return `${name} keeps something of group ${left}, and no replica`
   for (const { group } of host.replicas()) {
-    const [stored, believed] = [found.get(group) ?? 0, flusher.durableIndex(group)]
-    if (stored !== believed) return `${name}, group ${group}: ${stored} stored, not ${believed}`
+    const [stored, expected] = [found.get(group) ?? 0, flusher.durableIndex(group)]
+    if (stored !== expected) return `${name}, group ${group}: ${stored} stored, not ${expected}`
   }
   const all = store.all(prefixRange(Uint8Array.of(1))).length
   return all === entries ? undefined : `${name}: ${all - entries} entries of no group are left`

@@ -1,7 +1,7 @@
 import { assert } from '../platform/assert.ts'
 import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../platform/disk.ts'
 import type { Random } from '../platform/random.ts'
-import { type Life, LifeOver, type World } from './world.ts'
+import { type Process, ProcessKilled, type Simulator } from './world.ts'
 
 export interface SimulatedDiskOptions {
   /** Shortest and longest time of a sync, in milliseconds. Default 0.1 and 2. */
@@ -25,46 +25,46 @@ export class SimulatedDisk implements Disk {
   /** What all files together may hold; an append beyond it fails and writes nothing. */
   bytesMax = Number.POSITIVE_INFINITY
   /** Reported as free beside what is. */
-  missingBytes = 0
-  readonly #world: World
+  overreportedBytes = 0
+  readonly #sim: Simulator
   readonly #name: string
   readonly #random: Random
   readonly #syncMs: readonly [number, number]
   #files = new Map<string, SimulatedFile>()
   #durableFiles = new Map<string, SimulatedFile>()
-  #life: Life | undefined
+  #process: Process | undefined
   #directoryVersion = 0
   #durableVersion = 0
   /** Syncs that wait for a hanging disk; undefined while it does not hang. */
-  #held: (() => void)[] | undefined
+  #hungSyncs: (() => void)[] | undefined
   #failSyncs = 0
   #failAppends = 0
   /** The life that an append or a sync of a file failed in: it may not go on. */
-  #failed: Life | undefined
+  #failed: Process | undefined
   #changesLeft = Number.POSITIVE_INFINITY
-  #outOfChanges: () => void = () => {}
+  #onKilled: () => void = () => {}
 
-  constructor(world: World, name: string, options: SimulatedDiskOptions = {}) {
-    this.#world = world
+  constructor(sim: Simulator, name: string, options: SimulatedDiskOptions = {}) {
+    this.#sim = sim
     this.#name = name
-    this.#random = world.random.fork(`disk ${name}`)
+    this.#random = sim.random.fork(`disk ${name}`)
     this.#syncMs = options.syncMs ?? [0.1, 2]
   }
 
   /** The life that uses the disk from now on: its completions die with it. */
-  attach(life: Life): void {
-    this.#life = life
+  attach(process: Process): void {
+    this.#process = process
   }
 
   /** Syncs are taken and not done until `resumeSyncs`, or for ever if a crash comes first. */
   hangSyncs(): void {
-    this.#held ??= []
+    this.#hungSyncs ??= []
   }
 
   resumeSyncs(): void {
-    const held = this.#held ?? []
-    this.#held = undefined
-    for (const start of held) start()
+    const syncs = this.#hungSyncs ?? []
+    this.#hungSyncs = undefined
+    for (const start of syncs) start()
   }
 
   /** The next sync, of a file or the directory, fails; the ones after it would succeed. */
@@ -84,7 +84,7 @@ export class SimulatedDisk implements Disk {
   }
 
   /** The life that met a failed append or a failed sync of a file, the last one that did. */
-  get failedLife(): Life | undefined {
+  get failedProcess(): Process | undefined {
     return this.#failed
   }
 
@@ -92,9 +92,9 @@ export class SimulatedDisk implements Disk {
    * Right after change number `count` from now, of a file or the directory, the process dies in the
    * middle of what it does: `dead` is called then.
    */
-  dieAfter(count: number, dead: () => void): void {
+  dieAfter(count: number, onKilled: () => void): void {
     this.#changesLeft = count
-    this.#outOfChanges = dead
+    this.#onKilled = onKilled
   }
 
   /** Bit rot: flips one bit of what `name` holds, durable or not. */
@@ -105,13 +105,13 @@ export class SimulatedDisk implements Disk {
   }
 
   /** Sectors went bad: reading any byte of [from, to) of `name` fails. */
-  spoil(name: string, from: number, to: number): void {
+  corrupt(name: string, from: number, to: number): void {
     const file = this.#file(name)
     file.unreadable = [...(file.unreadable ?? []), [from, to]]
   }
 
   /** `name` was found shorter than it was left. */
-  cutAtRest(name: string, length: number): void {
+  truncateAtRest(name: string, length: number): void {
     const file = this.#file(name)
     assert(length <= file.length, `${name} is cut to more than it holds`)
     file.length = length
@@ -125,15 +125,15 @@ export class SimulatedDisk implements Disk {
 
   /** Another disk stands here now, with what `image` holds. Requires: no process uses it. */
   restore(image: DiskImage): void {
-    assert(this.#life === undefined, `the disk of ${this.#name} is in use`)
-    this.#files = new Map([...image].map(([name, content]) => [name, wholeFile(content)]))
+    assert(this.#process === undefined, `the disk of ${this.#name} is in use`)
+    this.#files = new Map([...image].map(([name, content]) => [name, durableFile(content)]))
     this.#durableFiles = new Map(this.#files)
   }
 
   /** The process dies, the machine goes on: the cache stays, as little durable as before. */
   kill(): void {
-    this.#life = undefined
-    this.#held = undefined
+    this.#process = undefined
+    this.#hungSyncs = undefined
     this.#changesLeft = Number.POSITIVE_INFINITY
   }
 
@@ -150,7 +150,7 @@ export class SimulatedDisk implements Disk {
     for (const name of this.#durableFiles.keys()) {
       if (!this.#files.has(name) && random.below(2) === 0) files.delete(name)
     }
-    for (const file of files.values()) cutPower(file, random)
+    for (const file of files.values()) applyPowerLoss(file, random)
     this.#files = files
     this.#durableFiles = new Map(files)
   }
@@ -182,28 +182,28 @@ export class SimulatedDisk implements Disk {
   }
 
   open(name: string): AppendFile {
-    const life = this.#attached()
+    const process = this.#attached()
     const file = this.#files.get(name) ?? emptyFile()
     if (this.size(name) < 0) {
-      this.#change(name, file)
-      this.#changed()
+      this.#setEntry(name, file)
+      this.#countChange()
     }
     let syncing = false
     return {
       append: (bytes) => {
-        assert(life === this.#life, `a dead process writes to ${name}`)
+        assert(process === this.#process, `a dead process writes to ${name}`)
         const freeBytes = this.#freeBytes()
         if (this.#failAppends === 0 && freeBytes < bytes.length)
           throw outOfSpace(`append to ${name}`)
         if (this.#failAppends > 0) {
           const written = Math.min(freeBytes, this.#random.below(bytes.length + 1))
           this.#failAppends = Math.max(0, this.#failAppends - 1)
-          this.#failed = life
+          this.#failed = process
           appendTo(file, bytes.subarray(0, written))
           throw new DiskFault(`cannot append to ${name}: simulated fault`)
         }
         appendTo(file, bytes)
-        this.#changed()
+        this.#countChange()
       },
       sync: (done) => {
         assert(!syncing, `two syncs of ${name} at once`)
@@ -213,7 +213,7 @@ export class SimulatedDisk implements Disk {
           syncing = false
           if (failed) {
             file.holes.push([file.durable, length])
-            this.#failed = life
+            this.#failed = process
           }
           file.durable = Math.max(file.durable, length)
         })
@@ -228,7 +228,7 @@ export class SimulatedDisk implements Disk {
     file.length = size
     this.#syncNow(`truncate ${name}`)
     file.durable = size
-    this.#changed()
+    this.#countChange()
   }
 
   settle(name: string, from: number): void {
@@ -241,23 +241,23 @@ export class SimulatedDisk implements Disk {
 
   remove(name: string): void {
     this.#file(name)
-    this.#change(name, undefined)
-    this.#changed()
+    this.#setEntry(name, undefined)
+    this.#countChange()
   }
 
   replace(name: string, bytes: Uint8Array): void {
     if (this.#freeBytes() < bytes.length) throw outOfSpace(`replace ${name}`)
-    this.#change(name, wholeFile(bytes))
+    this.#setEntry(name, durableFile(bytes))
     // Renamed, and the directory not synced: the new file may still vanish, and the old one return.
-    this.#changed()
+    this.#countChange()
     this.#syncNow(`replace ${name}`)
     // The directory sync that makes the rename durable makes all the rest of it durable.
     this.#directoryDurable(this.#files, this.#directoryVersion)
-    this.#changed()
+    this.#countChange()
   }
 
   space(): DiskSpace {
-    return { freeBytes: this.#freeBytes() + this.missingBytes, totalBytes: this.bytesMax }
+    return { freeBytes: this.#freeBytes() + this.overreportedBytes, totalBytes: this.bytesMax }
   }
 
   #freeBytes(): number {
@@ -272,13 +272,13 @@ export class SimulatedDisk implements Disk {
     })
   }
 
-  #changed(): void {
+  #countChange(): void {
     if (--this.#changesLeft > 0) return
     this.#changesLeft = Number.POSITIVE_INFINITY
-    throw new LifeOver(this.#outOfChanges)
+    throw new ProcessKilled(this.#onKilled)
   }
 
-  #change(name: string, file: SimulatedFile | undefined): void {
+  #setEntry(name: string, file: SimulatedFile | undefined): void {
     this.#directoryVersion++
     if (file === undefined) this.#files.delete(name)
     else this.#files.set(name, file)
@@ -290,9 +290,9 @@ export class SimulatedDisk implements Disk {
     this.#durableFiles = new Map(files)
   }
 
-  #attached(): Life {
-    assert(this.#life !== undefined, `the disk of ${this.#name} is attached to no process`)
-    return this.#life
+  #attached(): Process {
+    assert(this.#process !== undefined, `the disk of ${this.#name} is attached to no process`)
+    return this.#process
   }
 
   #file(name: string): SimulatedFile {
@@ -309,28 +309,28 @@ export class SimulatedDisk implements Disk {
 
   /** A sync within a call: it ends before anything else of the process can run. */
   #syncNow(label: string): void {
-    const life = this.#attached()
-    if (this.syncDelayMs > 0) life.pause(this.syncDelayMs)
+    const process = this.#attached()
+    if (this.syncDelayMs > 0) process.pause(this.syncDelayMs)
     if (this.#failSyncs === 0) return
     this.#failSyncs--
-    this.#failed = life
+    this.#failed = process
     throw new DiskFault(`cannot ${label}: simulated fault`)
   }
 
   #sync(label: string, done: Done, settle: (failed: boolean) => void): void {
-    const life = this.#attached()
+    const process = this.#attached()
     const [least, most] = this.#syncMs
     const delay = least + ((most - least) * this.#random.below(1024)) / 1024 + this.syncDelayMs
     const start = (): void => {
-      this.#world.schedule(life, delay, label, () => {
+      this.#sim.schedule(process, delay, label, () => {
         const failed = this.#failSyncs > 0
         if (failed) this.#failSyncs--
         settle(failed)
         done(failed ? new DiskFault(`cannot ${label}: simulated fault`) : undefined)
       })
     }
-    if (this.#held === undefined) start()
-    else this.#held.push(start)
+    if (this.#hungSyncs === undefined) start()
+    else this.#hungSyncs.push(start)
   }
 }
 
@@ -356,7 +356,7 @@ export function emptyFile(): SimulatedFile {
 }
 
 /** A file that holds `content`, all of it durable. */
-export function wholeFile(content: Uint8Array): SimulatedFile {
+export function durableFile(content: Uint8Array): SimulatedFile {
   const { length } = content
   return { bytes: content.slice(), length, durable: length, lastAppend: 0, holes: [] }
 }
@@ -385,7 +385,7 @@ export function resize(file: SimulatedFile, length: number): void {
 const SECTOR_BYTES = 512
 
 /** What a power cut can do to the bytes of a file that were not synced. */
-export const CUT_OUTCOMES = [
+export const POWER_LOSS_OUTCOMES = [
   'keep',
   'lose',
   'lose-suffix',
@@ -394,24 +394,26 @@ export const CUT_OUTCOMES = [
   'zero-range',
   'tear-last'
 ] as const
-export type CutOutcome = (typeof CUT_OUTCOMES)[number]
+export type PowerLossOutcome = (typeof POWER_LOSS_OUTCOMES)[number]
 
 /**
  * What is left of `file` on the medium; all of it is durable then. What was synced stays as it is,
  * but for what a failed sync left out, which is gone though a later sync succeeded.
  */
-export function cutPower(
+export function applyPowerLoss(
   file: SimulatedFile,
   random: Random,
-  outcome: CutOutcome = CUT_OUTCOMES[random.below(CUT_OUTCOMES.length)] as CutOutcome
+  outcome: PowerLossOutcome = POWER_LOSS_OUTCOMES[
+    random.below(POWER_LOSS_OUTCOMES.length)
+  ] as PowerLossOutcome
 ): void {
-  if (file.length > file.durable) lose(file, random, outcome)
+  if (file.length > file.durable) loseUnsynced(file, random, outcome)
   for (const [from, to] of file.holes) file.bytes.fill(0, from, Math.min(to, file.length))
   file.holes = []
   file.durable = file.length
 }
 
-function lose(file: SimulatedFile, random: Random, outcome: CutOutcome): void {
+function loseUnsynced(file: SimulatedFile, random: Random, outcome: PowerLossOutcome): void {
   const { durable, length } = file
   switch (outcome) {
     case 'keep':
@@ -423,10 +425,10 @@ function lose(file: SimulatedFile, random: Random, outcome: CutOutcome): void {
       file.length = durable + random.below(length - durable + 1)
       return
     case 'zero-sectors':
-      spoilSectors(file, random, (from, to) => file.bytes.fill(0, from, to))
+      corruptSectors(file, random, (from, to) => file.bytes.fill(0, from, to))
       return
     case 'stale-sectors':
-      spoilSectors(file, random, (from, to) => fillStale(file, random, from, to))
+      corruptSectors(file, random, (from, to) => fillStale(file, random, from, to))
       return
     case 'zero-range': {
       // The file system had made it longer, ahead of the data.
@@ -443,14 +445,14 @@ function lose(file: SimulatedFile, random: Random, outcome: CutOutcome): void {
 }
 
 /** Sectors reach the medium in any order: of those not synced, some never did. */
-function spoilSectors(
+function corruptSectors(
   file: SimulatedFile,
   random: Random,
-  spoil: (from: number, to: number) => void
+  corrupt: (from: number, to: number) => void
 ): void {
   for (let at = file.durable; at < file.length; ) {
     const end = Math.min(file.length, at - (at % SECTOR_BYTES) + SECTOR_BYTES)
-    if (random.below(2) === 0) spoil(at, end)
+    if (random.below(2) === 0) corrupt(at, end)
     at = end
   }
 }

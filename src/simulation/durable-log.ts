@@ -31,9 +31,9 @@ const NAME = /^log-(\d{12})\.segment$/
  */
 export class DurableLog {
   readonly #disk: SimulatedDisk
-  readonly #onCut: (group: GroupId, mark: SnapshotMetadata) => void
+  readonly #onCompact: (group: GroupId, snapshot: SnapshotMetadata) => void
   /** Marks read and not told yet: of a group that has left since, nothing need be in the store. */
-  readonly #marks = new Map<GroupId, SnapshotMetadata>()
+  readonly #snapshots = new Map<GroupId, SnapshotMetadata>()
   #groups = new Map<GroupId, DurableGroup>()
   /** 0: none was found yet. */
   #segment = 0
@@ -42,15 +42,18 @@ export class DurableLog {
   #sequence = 0
 
   /** `onCut` hears of each mark that takes the place of entries. */
-  constructor(disk: SimulatedDisk, onCut: (group: GroupId, mark: SnapshotMetadata) => void) {
+  constructor(
+    disk: SimulatedDisk,
+    onCompact: (group: GroupId, snapshot: SnapshotMetadata) => void
+  ) {
     this.#disk = disk
-    this.#onCut = onCut
+    this.#onCompact = onCompact
   }
 
   group(group: GroupId): DurableGroup | undefined {
     this.#advance()
-    for (const [cut, mark] of this.#marks) this.#onCut(cut, mark)
-    this.#marks.clear()
+    for (const [compact, snapshot] of this.#snapshots) this.#onCompact(compact, snapshot)
+    this.#snapshots.clear()
     return this.#groups.get(group)
   }
 
@@ -106,7 +109,7 @@ export class DurableLog {
       }
       case RecordKind.tombstone:
         this.#groups.delete(group)
-        this.#marks.delete(group)
+        this.#snapshots.delete(group)
         return
       case RecordKind.hardState:
         this.#of(group).hardState = decodeHardState(payload)
@@ -116,14 +119,14 @@ export class DurableLog {
         const { log } = this.#of(group)
         const cursor = new EntryCursor(payload)
         for (let entry = cursor.next(); entry !== undefined; entry = cursor.next()) {
-          if (kind === RecordKind.moved) log.learn(entry.index, entry.term)
+          if (kind === RecordKind.moved) log.setTerm(entry.index, entry.term)
           else log.put(entry.index, entry.term)
         }
         return
       }
       case RecordKind.reset:
       case RecordKind.compact:
-        this.#cut(kind, group, decodeSnapshotMetadata(payload))
+        this.#compact(kind, group, decodeSnapshotMetadata(payload))
         return
       default:
         throw new Violation(`a record of kind ${kind}, which the oracles do not know`)
@@ -144,19 +147,19 @@ export class DurableLog {
     }
   }
 
-  #cut(kind: number, group: GroupId, mark: SnapshotMetadata): void {
+  #compact(kind: number, group: GroupId, snapshot: SnapshotMetadata): void {
     const { log } = this.#of(group)
-    if (kind === RecordKind.reset) log.reset(mark.index, mark.term)
-    else log.cut(mark.index, mark.term)
-    this.#marks.set(group, mark)
+    if (kind === RecordKind.reset) log.reset(snapshot.index, snapshot.term)
+    else log.compact(snapshot.index, snapshot.term)
+    this.#snapshots.set(group, snapshot)
   }
 
   #of(group: GroupId): DurableGroup {
     const found = this.#groups.get(group)
     if (found !== undefined) return found
-    const made = { hardState: NO_HARD_STATE, log: new TermList(0, 0) }
-    this.#groups.set(group, made)
-    return made
+    const created = { hardState: NO_HARD_STATE, log: new TermList(0, 0) }
+    this.#groups.set(group, created)
+    return created
   }
 }
 
@@ -196,12 +199,12 @@ export class TermList {
   }
 
   /** The term of an entry that is here; elsewhere nothing happens. */
-  learn(index: Index, term: Term): void {
+  setTerm(index: Index, term: Term): void {
     if (index > this.#base && index <= this.last) this.#terms[index - this.#base - 1] = term
   }
 
   /** Forgets everything up to `base`, and keeps what is behind it. */
-  cut(base: Index, term: Term): void {
+  compact(base: Index, term: Term): void {
     if (base <= this.#base) return
     this.#terms = this.#terms.slice(base - this.#base)
     this.#base = base

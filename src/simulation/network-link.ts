@@ -11,7 +11,7 @@ import type {
   TransportHandlers
 } from '../transport/transport.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { Life } from './world.ts'
+import type { Process } from './world.ts'
 
 /**
  * `pending`: its process has not heard yet that the link is up. `over`: it holds the link no more.
@@ -41,9 +41,9 @@ interface Pipe {
 export class SimulatedLink {
   readonly ends: readonly [End, End]
   broken = false
-  suspected = false
+  hasTimeout = false
   /** It ends when its timeout does, whether or not the cut is healed by then. */
-  doomed = false
+  mustTimeOut = false
   readonly #network: SimulatedNetwork
   /** By receiving end. */
   readonly #pipes: readonly [Record<Channel, Pipe>, Record<Channel, Pipe>]
@@ -74,9 +74,9 @@ export class SimulatedLink {
     if (pipe.queuedBytes + pipe.stuckBytes + frame.length > network.knobs.queuedBytesMax) {
       return false
     }
-    if (network.isCut(from.endpoint.self, to.endpoint.self)) {
+    if (network.isBlocked(from.endpoint.self, to.endpoint.self)) {
       pipe.stuckBytes += frame.length
-      network.suspect(this)
+      network.startTimeout(this)
       return true
     }
     pipe.stuckBytes = 0
@@ -88,8 +88,8 @@ export class SimulatedLink {
     if (network.chance(network.knobs.loss)) return true
     this.#queue(to, pipe, frame)
     if (network.chance(network.knobs.duplicate)) this.#queue(to, pipe, frame)
-    if (network.chance(network.knobs.ghosts)) {
-      network.haunt(from.endpoint.self, to.endpoint, frame, channel)
+    if (network.chance(network.knobs.replay)) {
+      network.replayLater(from.endpoint.self, to.endpoint, frame, channel)
     }
     return true
   }
@@ -103,8 +103,8 @@ export class SimulatedLink {
   /** Runs `run` at `to`, in order behind the frames of the main channel. A cut swallows it. */
   call(to: End, label: string, run: () => void): void {
     const network = this.#network
-    if (network.isCut(this.other(to).endpoint.self, to.endpoint.self)) {
-      this.#swallow(to)
+    if (network.isBlocked(this.other(to).endpoint.self, to.endpoint.self)) {
+      this.#onCallDropped(to)
       return
     }
     const pipe = this.#pipeTo(to, 'main')
@@ -131,20 +131,20 @@ export class SimulatedLink {
     }
     dead.state = 'over'
     if (network.chance(0.5)) this.break('connection reset')
-    else this.#lateNews(this.other(dead))
+    else this.#closeLate(this.other(dead))
   }
 
   /** A part of the frames that come next to each end arrives now; `break` is to follow. */
-  tear(): void {
-    const { random, world } = this.#network
+  deliverPartially(): void {
+    const { random, sim } = this.#network
     for (const to of this.ends) {
       const { endpoint } = to
       const from = this.other(to).endpoint.self
       for (const pipe of Object.values(this.#pipesTo(to))) {
         const [head] = pipe.items
-        if (head?.type !== 'frames' || this.#isCutTo(to)) continue
+        if (head?.type !== 'frames' || this.#isBlockedTo(to)) continue
         const torn = head.frames.splice(0, random.below(head.frames.length + 1))
-        world.schedule(endpoint.life, 0, this.#label(to), () => {
+        sim.schedule(endpoint.process, 0, this.#label(to), () => {
           if (to.state !== 'up') return
           for (const frame of torn) endpoint.deliver(from, frame, pipe.channel)
         })
@@ -153,23 +153,23 @@ export class SimulatedLink {
   }
 
   /** All that is on its way to `to`, and then the end of the link, comes much later. */
-  #lateNews(to: End): void {
+  #closeLate(to: End): void {
     const network = this.#network
-    const held: (() => void)[] = []
+    const open: (() => void)[] = []
     for (const pipe of Object.values(this.#pipesTo(to))) {
       for (const item of pipe.items.splice(0)) {
-        if (item.type === 'call') held.push(item.run)
-        else for (const frame of item.frames) held.push(() => this.#deliver(to, pipe, frame))
+        if (item.type === 'call') open.push(item.run)
+        else for (const frame of item.frames) open.push(() => this.#deliver(to, pipe, frame))
       }
     }
-    const delay = network.between(network.knobs.lateNewsMs)
-    network.world.schedule(to.endpoint.life, delay, 'late news', () => {
+    const delay = network.between(network.knobs.lateCloseMs)
+    network.sim.schedule(to.endpoint.process, delay, 'late news', () => {
       if (this.broken) return
-      if (this.#isCutTo(to)) {
-        this.#swallow(to)
+      if (this.#isBlockedTo(to)) {
+        this.#onCallDropped(to)
         return
       }
-      for (const each of held) each()
+      for (const each of open) each()
       this.#down(to, 'closed by the peer')
     })
   }
@@ -181,15 +181,15 @@ export class SimulatedLink {
     const network = this.#network
     for (const end of this.ends) {
       const delay = network.between(network.knobs.latencyMs)
-      network.world.schedule(end.endpoint.life, delay, reason, () => this.#down(end, reason))
+      network.sim.schedule(end.endpoint.process, delay, reason, () => this.#down(end, reason))
     }
   }
 
   #down(end: End, reason: string): void {
     if (end.state === 'over') return
-    const told = end.state === 'up'
+    const wasUp = end.state === 'up'
     end.state = 'over'
-    end.endpoint.lost(this, end, told ? reason : undefined)
+    end.endpoint.onLinkClosed(this, end, wasUp ? reason : undefined)
   }
 
   #queue(to: End, pipe: Pipe, frame: Uint8Array): void {
@@ -198,17 +198,17 @@ export class SimulatedLink {
     if (network.chance(network.knobs.reorder)) {
       const late = network.between([0, network.knobs.reorderMs])
       const delay = network.delay(this.other(to).endpoint.self, to.endpoint.self) + late
-      network.world.schedule(to.endpoint.life, delay, this.#label(to), () => {
+      network.sim.schedule(to.endpoint.process, delay, this.#label(to), () => {
         this.#deliver(to, pipe, frame)
       })
       return
     }
     const last = pipe.items.at(-1)
-    if (last?.type === 'frames' && last.sentAt === network.world.now) {
+    if (last?.type === 'frames' && last.sentAt === network.sim.now) {
       last.frames.push(frame)
       return
     }
-    pipe.items.push({ type: 'frames', sentAt: network.world.now, frames: [frame] })
+    pipe.items.push({ type: 'frames', sentAt: network.sim.now, frames: [frame] })
     this.#schedule(to, pipe, this.#label(to))
   }
 
@@ -217,36 +217,36 @@ export class SimulatedLink {
    * item it was made for: so order holds even among events of one moment.
    */
   #schedule(to: End, pipe: Pipe, label: string): void {
-    const { world } = this.#network
+    const { sim } = this.#network
     const delay = this.#network.delay(this.other(to).endpoint.self, to.endpoint.self)
-    world.schedule(to.endpoint.life, delay, label, () => {
+    sim.schedule(to.endpoint.process, delay, label, () => {
       const item = pipe.items.shift()
       if (item === undefined) return
       if (item.type === 'frames') {
         for (const frame of item.frames) this.#deliver(to, pipe, frame)
       } else if (this.broken) return
-      else if (this.#isCutTo(to)) this.#swallow(to)
+      else if (this.#isBlockedTo(to)) this.#onCallDropped(to)
       else item.run()
     })
   }
 
   /** A call did not arrive. */
-  #swallow(to: End): void {
+  #onCallDropped(to: End): void {
     // Nobody repeats an answer to a hello: a link that never stood would last for ever.
-    if (to.state === 'pending') this.doomed = true
-    this.#network.suspect(this)
+    if (to.state === 'pending') this.mustTimeOut = true
+    this.#network.startTimeout(this)
   }
 
   #deliver(to: End, pipe: Pipe, frame: Uint8Array): void {
     pipe.queuedBytes -= frame.length
-    this.#network.world.step(to.endpoint.life, 'frame')
+    this.#network.sim.step(to.endpoint.process, 'frame')
     if (this.broken || to.state !== 'up') return
-    if (this.#isCutTo(to)) this.#network.suspect(this)
+    if (this.#isBlockedTo(to)) this.#network.startTimeout(this)
     else to.endpoint.deliver(this.other(to).endpoint.self, frame, pipe.channel)
   }
 
-  #isCutTo(to: End): boolean {
-    return this.#network.isCut(this.other(to).endpoint.self, to.endpoint.self)
+  #isBlockedTo(to: End): boolean {
+    return this.#network.isBlocked(this.other(to).endpoint.self, to.endpoint.self)
   }
 
   #pipesTo(end: End): Record<Channel, Pipe> {
@@ -258,7 +258,7 @@ export class SimulatedLink {
   }
 
   #label(to: End): string {
-    return `frames of ${this.other(to).endpoint.life.name}`
+    return `frames of ${this.other(to).endpoint.process.name}`
   }
 }
 
@@ -267,17 +267,17 @@ function emptyPipe(channel: Channel): Pipe {
 }
 
 /** A dial that has not ended. */
-interface Attempt {
+interface PendingDial {
   readonly address: string
   /** Known once the other side answered. */
   peer: PeerId | undefined
   /** Its hello is on its way. */
-  spoken: boolean
+  helloSent: boolean
   over: boolean
   readonly timer: Cancel
 }
 
-interface Held {
+interface OpenLink {
   readonly link: SimulatedLink
   readonly end: End
 }
@@ -285,25 +285,25 @@ interface Held {
 /** The transport of one simulated process. Links as `Links` of libp2p-links.ts makes them. */
 export class SimulatedEndpoint implements Transport {
   readonly self: PeerId
-  readonly life: Life
+  readonly process: Process
   readonly #network: SimulatedNetwork
   readonly #role: Link['role']
   readonly #address: string
   #handlers: TransportHandlers | undefined
   #stopped = false
-  readonly #links = new Map<PeerId, Held>()
-  readonly #attempts = new Map<string, Attempt>()
+  readonly #links = new Map<PeerId, OpenLink>()
+  readonly #attempts = new Map<string, PendingDial>()
 
   constructor(
     network: SimulatedNetwork,
-    life: Life,
-    who: { readonly peer: PeerId; readonly role: Link['role']; readonly address: string }
+    process: Process,
+    identity: { readonly peer: PeerId; readonly role: Link['role']; readonly address: string }
   ) {
     this.#network = network
-    this.life = life
-    this.self = who.peer
-    this.#role = who.role
-    this.#address = who.address
+    this.process = process
+    this.self = identity.peer
+    this.#role = identity.role
+    this.#address = identity.address
   }
 
   addresses(): readonly string[] {
@@ -319,53 +319,53 @@ export class SimulatedEndpoint implements Transport {
     const [bare = address, expected] = address.split('/p2p/')
     if (this.#stopped || this.#attempts.has(address)) return
     if (expected !== undefined && this.#links.has(expected)) return
-    const attempt: Attempt = {
+    const attempt: PendingDial = {
       address,
       peer: undefined,
-      spoken: false,
+      helloSent: false,
       over: false,
-      timer: this.life.timers.after(this.#network.knobs.dialTimeoutMs, () => {
+      timer: this.process.timers.after(this.#network.knobs.dialTimeoutMs, () => {
         this.#fail(attempt, 'timed-out')
       })
     }
     this.#attempts.set(address, attempt)
     const target = this.#network.find(bare)
     if (expected === this.self || target === this) {
-      this.life.timers.soon(() => this.#fail(attempt, 'self'))
+      this.process.timers.soon(() => this.#fail(attempt, 'self'))
     } else if (target === undefined) {
       const delay = this.#network.between(this.#network.knobs.latencyMs)
       this.#later(delay, () => this.#fail(attempt, 'refused'))
-    } else this.#reach(attempt, target, expected)
+    } else this.#connect(attempt, target, expected)
   }
 
   send(peer: PeerId, parts: readonly Uint8Array[], channel: Channel = 'main'): boolean {
-    const held = this.#links.get(peer)
-    if (held === undefined) return false
-    const other = held.link.other(held.end).endpoint
+    const open = this.#links.get(peer)
+    if (open === undefined) return false
+    const other = open.link.other(open.end).endpoint
     if (channel === 'bulk' && (this.#role === 'client' || other.#role === 'client')) return false
-    if (!other.life.alive) this.#network.killed(other.life)
+    if (!other.process.alive) this.#network.onKilled(other.process)
     // A copy, as a socket makes one: what the sender does to its bytes later must not matter.
     const frame = concatBytes([...parts, new Uint8Array(0)])
     assert(frame.length <= FRAME_BYTES_MAX, `a frame of ${frame.length} bytes`)
     this.#network.sent.frames++
     this.#network.sent.bytes += frame.length
-    return held.link.send(held.end, frame, channel)
+    return open.link.send(open.end, frame, channel)
   }
 
   fill(peer: PeerId): number {
-    const held = this.#links.get(peer)
-    return held === undefined ? 0 : held.link.fill(held.end)
+    const open = this.#links.get(peer)
+    return open === undefined ? 0 : open.link.fill(open.end)
   }
 
   close(peer: PeerId, reason: string): void {
-    const held = this.#links.get(peer)
-    if (held === undefined) return
+    const open = this.#links.get(peer)
+    if (open === undefined) return
     if (reason.startsWith('malformed')) {
       this.#network.malformed.push(`${this.self} from ${peer}: ${reason}`)
     }
     this.#links.delete(peer)
-    held.link.close(held.end)
-    this.life.timers.soon(() => this.#handlers?.down(peer, reason))
+    open.link.close(open.end)
+    this.process.timers.soon(() => this.#handlers?.down(peer, reason))
   }
 
   stop(done: () => void): void {
@@ -374,7 +374,7 @@ export class SimulatedEndpoint implements Transport {
     this.#links.clear()
     for (const attempt of [...this.#attempts.values()]) this.#forget(attempt)
     this.#handlers = undefined
-    this.life.timers.soon(done)
+    this.process.timers.soon(done)
   }
 
   /** Its process is gone. */
@@ -384,7 +384,7 @@ export class SimulatedEndpoint implements Transport {
     this.#links.clear()
   }
 
-  standing(): SimulatedLink[] {
+  openLinks(): SimulatedLink[] {
     return [...this.#links.values()].map(({ link }) => link)
   }
 
@@ -393,59 +393,59 @@ export class SimulatedEndpoint implements Transport {
   }
 
   /** A frame that `peer` sent long ago comes again, if it is linked now. */
-  retell(peer: PeerId, frame: Uint8Array, channel: Channel): void {
+  redeliver(peer: PeerId, frame: Uint8Array, channel: Channel): void {
     if (this.#links.has(peer)) this.deliver(peer, frame, channel)
   }
 
   /** `end` of `link` is ours and over. Without a reason we never knew it was up. */
-  lost(link: SimulatedLink, end: End, reason: string | undefined): void {
+  onLinkClosed(link: SimulatedLink, end: End, reason: string | undefined): void {
     const peer = link.other(end).endpoint.self
     if (this.#links.get(peer)?.link === link) this.#links.delete(peer)
     if (reason !== undefined) this.#handlers?.down(peer, reason)
   }
 
   /** From the first packet to the other side's handshake, which only a running process makes. */
-  #reach(attempt: Attempt, target: SimulatedEndpoint, expected: PeerId | undefined): void {
+  #connect(attempt: PendingDial, target: SimulatedEndpoint, expected: PeerId | undefined): void {
     const network = this.#network
     const there = network.delay(this.self, target.self)
     const back = network.delay(target.self, this.self)
-    if (network.isApart(this.self, target.self)) return
+    if (network.isPartitioned(this.self, target.self)) return
     if (!target.#listens()) {
       this.#later(there + back, () => this.#fail(attempt, 'refused'))
       return
     }
-    network.world.schedule(target.life, there, `dial by ${this.life.name}`, () => {
-      if (!this.life.alive) return
+    network.sim.schedule(target.process, there, `dial by ${this.process.name}`, () => {
+      if (!this.process.alive) return
       this.#later(back, () => {
-        if (attempt.over || network.isApart(this.self, target.self)) return
+        if (attempt.over || network.isPartitioned(this.self, target.self)) return
         if (!target.#listens()) this.#fail(attempt, 'refused')
         else if (expected !== undefined && expected !== target.self) {
           this.#fail(attempt, 'wrong-peer')
-        } else this.#greet(attempt, target)
+        } else this.#sendHello(attempt, target)
       })
     })
   }
 
-  #greet(attempt: Attempt, target: SimulatedEndpoint): void {
-    const rival = this.#outgoing(target.self)
+  #sendHello(attempt: PendingDial, target: SimulatedEndpoint): void {
+    const otherDial = this.#outgoing(target.self)
     attempt.peer = target.self
     if (this.#links.has(target.self)) this.#answered(attempt, target.self)
     // Another dial of ours is ahead: this one waits for what becomes of it.
-    if (attempt.over || rival !== undefined || this.#handlers === undefined) return
-    attempt.spoken = true
+    if (attempt.over || otherDial !== undefined || this.#handlers === undefined) return
+    attempt.helloSent = true
     const hello = this.#handlers.hello().slice()
-    const { world } = this.#network
+    const { sim } = this.#network
     const delay = this.#network.delay(this.self, target.self)
-    world.schedule(target.life, delay, `hello of ${this.life.name}`, () => {
-      if (!this.#network.isCut(this.self, target.self)) target.#accept(this, attempt, hello)
+    sim.schedule(target.process, delay, `hello of ${this.process.name}`, () => {
+      if (!this.#network.isBlocked(this.self, target.self)) target.#accept(this, attempt, hello)
     })
   }
 
-  #accept(dialler: SimulatedEndpoint, attempt: Attempt, hello: Uint8Array): void {
+  #accept(dialler: SimulatedEndpoint, attempt: PendingDial, hello: Uint8Array): void {
     const handlers = this.#handlers
-    if (handlers === undefined || !dialler.life.alive) return
-    const standing = this.#links.get(dialler.self)
-    const far = standing?.link.other(standing.end)
+    if (handlers === undefined || !dialler.process.alive) return
+    const existing = this.#links.get(dialler.self)
+    const far = existing?.link.other(existing.end)
     const crossed = far?.endpoint === dialler && far.state !== 'over'
     const outgoing = this.#outgoing(dialler.self)
     if (crossed || (outgoing !== undefined && this.self < dialler.self)) {
@@ -453,73 +453,73 @@ export class SimulatedEndpoint implements Transport {
       dialler.#later(delay, () => dialler.#refused(attempt))
       return
     }
-    if (standing !== undefined) {
-      standing.end.state = 'over'
-      this.lost(standing.link, standing.end, 'replaced by a newer link')
+    if (existing !== undefined) {
+      existing.end.state = 'over'
+      this.onLinkClosed(existing.link, existing.end, 'replaced by a newer link')
     }
     const link = new SimulatedLink(this.#network, dialler, this)
     const [theirs, ours] = link.ends
     const answer = handlers.hello(hello).slice()
-    link.call(theirs, `hello of ${this.life.name}`, () => {
-      dialler.#welcome(attempt, { link, end: theirs }, answer)
+    link.call(theirs, `hello of ${this.process.name}`, () => {
+      dialler.#onHelloReply(attempt, { link, end: theirs }, answer)
     })
-    this.#stand({ link, end: ours }, { role: dialler.#role, hello, address: undefined })
+    this.#establish({ link, end: ours }, { role: dialler.#role, hello, address: undefined })
   }
 
-  #refused(attempt: Attempt): void {
-    attempt.spoken = false
+  #refused(attempt: PendingDial): void {
+    attempt.helloSent = false
     const { peer } = attempt
     if (peer !== undefined && this.#links.has(peer)) this.#answered(attempt, peer)
   }
 
-  #welcome(attempt: Attempt, held: Held, hello: Uint8Array): void {
-    if (attempt.over || !attempt.spoken || this.#stopped) {
-      held.link.close(held.end)
+  #onHelloReply(attempt: PendingDial, open: OpenLink, hello: Uint8Array): void {
+    if (attempt.over || !attempt.helloSent || this.#stopped) {
+      open.link.close(open.end)
       return
     }
-    held.end.state = 'up'
-    this.#stand(held, { role: 'node', hello, address: attempt.address })
+    open.end.state = 'up'
+    this.#establish(open, { role: 'node', hello, address: attempt.address })
   }
 
-  #stand(held: Held, facts: Omit<Link, 'peer'>): void {
-    const peer = held.link.other(held.end).endpoint.self
+  #establish(open: OpenLink, facts: Omit<Link, 'peer'>): void {
+    const peer = open.link.other(open.end).endpoint.self
     for (const attempt of [...this.#attempts.values()]) {
       if (attempt.peer !== peer) continue
       if (attempt.address === facts.address) this.#forget(attempt)
       else this.#answered(attempt, peer)
     }
-    this.#links.set(peer, held)
+    this.#links.set(peer, open)
     this.#handlers?.up({ peer, ...facts })
   }
 
-  #outgoing(peer: PeerId): Attempt | undefined {
+  #outgoing(peer: PeerId): PendingDial | undefined {
     for (const attempt of this.#attempts.values()) {
-      if (attempt.peer === peer && attempt.spoken) return attempt
+      if (attempt.peer === peer && attempt.helloSent) return attempt
     }
     return undefined
   }
 
   #listens(): boolean {
-    return this.life.alive && !this.#stopped && this.#handlers !== undefined
+    return this.process.alive && !this.#stopped && this.#handlers !== undefined
   }
 
   #later(delayMs: number, run: () => void): void {
-    this.#network.world.schedule(this.life, delayMs, 'dial', run)
+    this.#network.sim.schedule(this.process, delayMs, 'dial', run)
   }
 
-  #fail(attempt: Attempt, failure: DialFailure): void {
+  #fail(attempt: PendingDial, failure: DialFailure): void {
     if (attempt.over) return
     this.#forget(attempt)
     this.#handlers?.dialFailed(attempt.address, failure)
   }
 
-  #answered(attempt: Attempt, peer: PeerId): void {
+  #answered(attempt: PendingDial, peer: PeerId): void {
     if (attempt.over) return
     this.#forget(attempt)
-    this.life.timers.soon(() => this.#handlers?.answered?.(attempt.address, peer))
+    this.process.timers.soon(() => this.#handlers?.answered?.(attempt.address, peer))
   }
 
-  #forget(attempt: Attempt): void {
+  #forget(attempt: PendingDial): void {
     attempt.over = true
     attempt.timer()
     if (this.#attempts.get(attempt.address) === attempt) this.#attempts.delete(attempt.address)

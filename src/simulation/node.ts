@@ -7,10 +7,10 @@ import { NODE_LIMITS, type NodeLimits } from '../server/limits.ts'
 import { NodeServer } from '../server/node.ts'
 import type { StateLimits } from '../state/state-machine.ts'
 import { SimulatedDisk } from './disk.ts'
-import type { Blow } from './faults/process.ts'
+import type { PermanentFault } from './faults/process.ts'
 import type { SimulatedNetwork } from './network.ts'
 import { SimulatedStore } from './state-store.ts'
-import { type Life, runInLife, type World } from './world.ts'
+import { type Process, runInProcess, type Simulator } from './world.ts'
 
 export interface SimulatedNodeOptions {
   /** Its PeerId: letters and digits. */
@@ -20,8 +20,8 @@ export interface SimulatedNodeOptions {
   readonly zone?: string
   readonly seeds: readonly string[]
   /** Seeds of those who start here later, as other nodes. Default: the same. */
-  readonly neighbours?: readonly string[]
-  readonly forming: FormationOptions
+  readonly replacementSeeds?: readonly string[]
+  readonly formation: FormationOptions
   /** See SimulatedNode. */
   readonly version?: number | undefined
   readonly program?: typeof NodeServer | undefined
@@ -34,13 +34,13 @@ export interface SimulatedNodeOptions {
   readonly logger?: Logger | undefined
   readonly slowMs?: number | undefined
   /** Its disk is not what it should be. */
-  readonly onLost?: (node: SimulatedNode) => void
+  readonly onDiskLost?: (node: SimulatedNode) => void
   /** The node ended itself. Not for kills. */
   readonly onFatal: (node: SimulatedNode, fault: Error) => void
 }
 
 /** A disk without a bound is never low, and a reserve on it would be only memory. */
-const ENDLESS_DISK = { diskReserveBytes: 0, flushOverheadBytes: 0 } as const
+const UNLIMITED_DISK = { diskReserveBytes: 0, flushOverheadBytes: 0 } as const
 
 export const addressOf = (name: string): string => `/sim/${name}`
 
@@ -56,30 +56,30 @@ export class SimulatedNode {
   program: typeof NodeServer | undefined
   /** Where its next lives say that their HTTP API is. */
   http = ''
-  readonly #world: World
+  readonly #sim: Simulator
   readonly #network: SimulatedNetwork
   readonly #options: SimulatedNodeOptions
-  #life: Life | undefined
-  #machine: NodeServer | undefined
+  #process: Process | undefined
+  #server: NodeServer | undefined
   #boots = 0
   #machineBoots = 1
   #wallShiftMs = 0
   #name: string
-  #lost: string | undefined
-  #away: Absence | undefined
+  #diskLoss: string | undefined
+  #absence: Absence | undefined
   #goneAt = Number.NEGATIVE_INFINITY
-  #isFirst = true
+  #hasOriginalDisk = true
   #fault: Error | undefined
 
-  constructor(world: World, network: SimulatedNetwork, options: SimulatedNodeOptions) {
+  constructor(sim: Simulator, network: SimulatedNetwork, options: SimulatedNodeOptions) {
     this.#name = options.name
-    this.#world = world
+    this.#sim = sim
     this.#network = network
     this.#options = options
     this.version = options.version
     this.program = options.program
-    this.disk = new SimulatedDisk(world, options.name)
-    this.store = new SimulatedStore(world, options.name)
+    this.disk = new SimulatedDisk(sim, options.name)
+    this.store = new SimulatedStore(sim, options.name)
   }
 
   get name(): string {
@@ -87,13 +87,13 @@ export class SimulatedNode {
   }
 
   /** What was done to its disk that no node can make good again; undefined: nothing. */
-  get lost(): string | undefined {
-    return this.#lost
+  get diskLoss(): string | undefined {
+    return this.#diskLoss
   }
 
   /** How it is missing from now on; undefined: it is there. */
-  get away(): Absence | undefined {
-    return this.#away
+  get absence(): Absence | undefined {
+    return this.#absence
   }
 
   /** When it was last lost or went, in virtual ms. */
@@ -110,16 +110,16 @@ export class SimulatedNode {
    * From now on its disk is not what its last life left: it may refuse to start, or others may
    * refuse it, and nobody may need it to get on.
    */
-  lose(what: string): void {
-    this.#lost ??= what
-    this.#goneAt = this.#world.now
-    this.#options.onLost?.(this)
+  markDiskLost(reason: string): void {
+    this.#diskLoss ??= reason
+    this.#goneAt = this.#sim.now
+    this.#options.onDiskLost?.(this)
   }
 
   /** From now on it is missing: nobody may need it to get on. */
-  leave(absence: Absence): void {
-    this.#away = absence
-    if (absence !== 'removed') this.#goneAt = this.#world.now
+  markAbsent(absence: Absence): void {
+    this.#absence = absence
+    if (absence !== 'removed') this.#goneAt = this.#sim.now
   }
 
   /**
@@ -127,7 +127,7 @@ export class SimulatedNode {
    * on: who forms another on it, with others that are new, has two. Requires: it is down.
    */
   wipe(): void {
-    this.#isFirst = false
+    this.#hasOriginalDisk = false
     this.disk.restore(new Map())
     this.store.restore(new Map())
   }
@@ -138,12 +138,12 @@ export class SimulatedNode {
    */
   replace(name = `${this.#name}b`): void {
     this.wipe()
-    this.#options.onLost?.(this)
-    this.#goneAt = this.#world.now
+    this.#options.onDiskLost?.(this)
+    this.#goneAt = this.#sim.now
     this.#name = name
     this.#boots = 0
-    this.#lost = undefined
-    this.#away = undefined
+    this.#diskLoss = undefined
+    this.#absence = undefined
   }
 
   /** Its failure domain; empty: none. */
@@ -157,23 +157,23 @@ export class SimulatedNode {
   }
 
   /** Whether it should be up: it is not missing, and no spare machine that nobody ever started. */
-  get isDue(): boolean {
-    return this.#away === undefined && (this.#boots > 0 || !this.#isFirst)
+  get shouldRun(): boolean {
+    return this.#absence === undefined && (this.#boots > 0 || !this.#hasOriginalDisk)
   }
 
   /** Undefined while it is down. */
-  get machine(): NodeServer | undefined {
-    return this.#machine
+  get server(): NodeServer | undefined {
+    return this.#server
   }
 
-  get life(): Life | undefined {
-    return this.#life
+  get process(): Process | undefined {
+    return this.#process
   }
 
   /** Sets the clock of its machine, for the next processes too. */
   setClock(ms: number): void {
     this.#wallShiftMs += ms
-    this.#life?.shiftWall(ms)
+    this.#process?.shiftWall(ms)
   }
 
   /** Its machine starts again, and counts from there how long it runs. Requires: it is down. */
@@ -182,15 +182,15 @@ export class SimulatedNode {
   }
 
   boot(): void {
-    runInLife(() => this.#boot())
+    runInProcess(() => this.#boot())
   }
 
   /** Stops as a signal makes it; then the process is gone. Requires: it runs. */
   stop(): void {
-    const machine = this.#machine
-    runInLife(() =>
-      machine?.stop(() => {
-        if (this.#machine === machine) this.kill(false)
+    const server = this.#server
+    runInProcess(() =>
+      server?.stop(() => {
+        if (this.#server === server) this.kill(false)
       })
     )
   }
@@ -198,25 +198,25 @@ export class SimulatedNode {
   /**
    * Kills it right after change number `count` of its disk from now on; then calls `dead`.
    */
-  killAfterChange(count: number, power: boolean, dead: () => void): void {
+  killAfterChange(count: number, powerLoss: boolean, onKilled: () => void): void {
     this.disk.dieAfter(count, () => {
-      this.kill(power)
-      dead()
+      this.kill(powerLoss)
+      onKilled()
     })
   }
 
   #boot(): void {
     this.#boots++
-    const life = this.#world.life(`${this.name}.${this.#boots}`, this.clockRate)
-    this.#life = life
-    life.shiftWall(this.#wallShiftMs)
+    const process = this.#sim.spawn(`${this.name}.${this.#boots}`, this.clockRate)
+    this.#process = process
+    process.shiftWall(this.#wallShiftMs)
     const fatal = (fault: Error): void => {
       this.#fault = fault
-      this.kill(life.random.fork('end').below(2) === 0)
+      this.kill(process.random.fork('end').below(2) === 0)
       this.#options.onFatal(this, fault)
     }
     try {
-      this.#start(life, fatal)
+      this.#start(process, fatal)
     } catch (error) {
       if (!(error instanceof DiskFault || (error instanceof Error && isPermanentFault(error)))) {
         throw error
@@ -225,18 +225,18 @@ export class SimulatedNode {
     }
   }
 
-  #start(life: Life, fatal: (fault: Error) => void): void {
-    this.disk.attach(life)
-    this.store.attach(life)
-    const { neighbours, limits, stateLimits, observer, forming: first } = this.#options
-    const isAsFirst = this.#isFirst || this.#options.keepsFlags === true
-    const seeds = (isAsFirst ? undefined : neighbours) ?? this.#options.seeds
-    const forming = { ...first, bootstrap: isAsFirst && first.bootstrap }
+  #start(process: Process, fatal: (fault: Error) => void): void {
+    this.disk.attach(process)
+    this.store.attach(process)
+    const { replacementSeeds, limits, stateLimits, observer, formation: first } = this.#options
+    const hasOriginalFlags = this.#hasOriginalDisk || this.#options.keepsFlags === true
+    const seeds = (hasOriginalFlags ? undefined : replacementSeeds) ?? this.#options.seeds
+    const formation = { ...first, bootstrap: hasOriginalFlags && first.bootstrap }
     const { logger = silentLogger, slowMs = 0 } = this.#options
     const address = addressOf(this.#options.at ?? this.#options.name)
-    const transport = this.#network.endpoint(life, this.name, 'node', address)
-    const { clock, timers, random } = life
-    this.#machine = new (this.program ?? NodeServer)({
+    const transport = this.#network.endpoint(process, this.name, 'node', address)
+    const { clock, timers, random } = process
+    this.#server = new (this.program ?? NodeServer)({
       transport,
       clock,
       boot: { id: this.#machineBoots, uptimeAtStartMs: 0 },
@@ -245,34 +245,34 @@ export class SimulatedNode {
       disk: this.disk,
       store: this.store,
       logger,
-      limits: { ...NODE_LIMITS, ...ENDLESS_DISK, ...limits },
+      limits: { ...NODE_LIMITS, ...UNLIMITED_DISK, ...limits },
       stateLimits,
       seeds,
-      formation: forming,
+      formation,
       version: this.version,
       http: this.http,
       zone: this.zone,
       slowMs,
       observer: observer?.(this),
-      onRemoved: (reason) => this.#machine?.stop(() => fatal(reason)),
+      onRemoved: (reason) => this.#server?.stop(() => fatal(reason)),
       fatal
     })
-    this.#machine.start()
+    this.#server.start()
   }
 
   /** Ends the process at once. A `power` cut may take what was not synced; a mere kill does not. */
-  kill(power = true): void {
-    const life = this.#life
-    if (life === undefined) return
-    this.#life = undefined
-    this.#machine = undefined
-    life.end()
-    this.#network.killed(life)
-    const random = this.#world.random.fork(`crash ${this.name} ${this.#boots}`)
-    if (power) this.disk.crash(random)
+  kill(powerLoss = true): void {
+    const process = this.#process
+    if (process === undefined) return
+    this.#process = undefined
+    this.#server = undefined
+    process.end()
+    this.#network.onKilled(process)
+    const random = this.#sim.random.fork(`crash ${this.name} ${this.#boots}`)
+    if (powerLoss) this.disk.crash(random)
     else this.disk.kill()
     this.store.crash(random)
   }
 }
 
-export type Absence = Blow | 'removed'
+export type Absence = PermanentFault | 'removed'

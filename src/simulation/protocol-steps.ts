@@ -6,7 +6,7 @@ import { decodeBody } from '../state/log-entry.ts'
 import type { SimulatedNode } from './node.ts'
 
 /** The step of a protocol. */
-export type Step =
+export type ProtocolStep =
   /** A leader appends a command of this kind. */
   | Operation['type']
   /** A replica takes entries and learns of a new term by them, in one batch. */
@@ -20,51 +20,51 @@ export type Step =
   | ReplicaEvent
 
 /** Tells when a replica takes a step, so that a fault can strike between it and the next. */
-export class Steps {
-  readonly #awaited = new Set<{
-    readonly step: Step
-    readonly strike: (at: SimulatedNode) => void
+export class ProtocolSteps {
+  readonly #subscribers = new Set<{
+    readonly step: ProtocolStep
+    readonly inject: (at: SimulatedNode) => void
   }>()
 
   /** `strike` is called whenever a replica is about to take `step`. The result ends that. */
-  await(step: Step, strike: (at: SimulatedNode) => void): () => void {
-    const one = { step, strike }
-    this.#awaited.add(one)
+  subscribe(step: ProtocolStep, inject: (at: SimulatedNode) => void): () => void {
+    const one = { step, inject }
+    this.#subscribers.add(one)
     return () => {
-      this.#awaited.delete(one)
+      this.#subscribers.delete(one)
     }
   }
 
   /** See Onlooker. */
-  opened(node: SimulatedNode, { state }: Replica): void {
-    if (state.applied.index === 0) this.#take(node, new Set(['blank']))
+  onOpened(node: SimulatedNode, { state }: Replica): void {
+    if (state.applied.index === 0) this.#notify(node, new Set(['blank']))
   }
 
   /** See Onlooker. */
-  passes(node: SimulatedNode, passage: ReplicaEvent): void {
-    this.#take(node, new Set([passage]))
+  onEvent(node: SimulatedNode, event: ReplicaEvent): void {
+    this.#notify(node, new Set([event]))
   }
 
   /** See Onlooker. */
-  obeys(node: SimulatedNode, { raft }: Pick<Replica, 'raft'>, ready: Ready): void {
-    if (this.#awaited.size === 0) return
-    const taken = raft.isLeader ? appended(ready) : new Set<Step | undefined>()
-    if (ready.entries.length > 0 && ready.hardState !== undefined) taken.add('term')
-    if (ready.committed.some(({ kind }) => kind === 'configuration')) taken.add('members-committed')
-    this.#take(node, taken)
+  onReady(node: SimulatedNode, { raft }: Pick<Replica, 'raft'>, ready: Ready): void {
+    if (this.#subscribers.size === 0) return
+    const steps = raft.isLeader ? appended(ready) : new Set<ProtocolStep | undefined>()
+    if (ready.entries.length > 0 && ready.hardState !== undefined) steps.add('term')
+    if (ready.committed.some(({ kind }) => kind === 'configuration')) steps.add('members-committed')
+    this.#notify(node, steps)
   }
 
-  #take(node: SimulatedNode, taken: ReadonlySet<Step | undefined>): void {
-    for (const { step, strike } of [...this.#awaited]) if (taken.has(step)) strike(node)
+  #notify(node: SimulatedNode, steps: ReadonlySet<ProtocolStep | undefined>): void {
+    for (const { step, inject } of [...this.#subscribers]) if (steps.has(step)) inject(node)
   }
 }
 
-function appended({ entries }: Ready): Set<Step | undefined> {
-  const taken = new Set<Step | undefined>()
+function appended({ entries }: Ready): Set<ProtocolStep | undefined> {
+  const steps = new Set<ProtocolStep | undefined>()
   for (const { kind, data } of entries) {
-    if (kind === 'configuration') taken.add('members')
+    if (kind === 'configuration') steps.add('members')
     if (kind !== 'command') continue
-    for (const command of decodeBody(data).commands) taken.add(operationTypeOf(command))
+    for (const command of decodeBody(data).commands) steps.add(operationTypeOf(command))
   }
-  return taken
+  return steps
 }

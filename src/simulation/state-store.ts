@@ -8,7 +8,7 @@ import {
   type StateView,
   type StateWrite
 } from '../platform/state-store.ts'
-import type { Life, World } from './world.ts'
+import type { Process, Simulator } from './world.ts'
 
 export interface SimulatedStoreOptions {
   /** Shortest and longest time of a write or a page, in milliseconds. Default 0.1 and 2. */
@@ -30,7 +30,7 @@ interface Content {
 }
 
 /** A batch in a write-ahead log, and what it replaced. */
-interface Logged {
+interface WalBatch {
   readonly writes: readonly StateWrite[]
   readonly before: readonly (Uint8Array | undefined)[]
   readonly bytes: number
@@ -63,16 +63,16 @@ export class SimulatedStore implements StateStore {
   delayMs = 0
   /** What it may hold, and what a batch takes until it is in its place; beyond it a write fails. */
   bytesMax = Number.POSITIVE_INFINITY
-  readonly #world: World
+  readonly #sim: Simulator
   readonly #random: Random
   readonly #delayMs: readonly [number, number]
-  #life: Life | undefined
+  #process: Process | undefined
   #isClosed = false
   #content: Content = { values: new Map(), order: [] }
   #shared = false
   #writing: readonly StateWrite[] | undefined
   /** Batches that are in no table yet, by log; two logs while a table is written. */
-  #wals: Logged[][] = [[]]
+  #wals: WalBatch[][] = [[]]
   readonly #walBytesMax: number
   readonly #blockBytes: number
   /** Records in a block of a table that cannot be read. */
@@ -81,11 +81,11 @@ export class SimulatedStore implements StateStore {
   #unopenable: string | undefined
   #failWrites = 0
   /** The life that a write failed in: it may not go on. */
-  #failed: Life | undefined
+  #failed: Process | undefined
 
-  constructor(world: World, name: string, options: SimulatedStoreOptions = {}) {
-    this.#world = world
-    this.#random = world.random.fork(`store ${name}`)
+  constructor(sim: Simulator, name: string, options: SimulatedStoreOptions = {}) {
+    this.#sim = sim
+    this.#random = sim.random.fork(`store ${name}`)
     this.#delayMs = options.delayMs ?? [0.1, 2]
     this.#walBytesMax = options.walBytesMax ?? 4_096
     this.#blockBytes = options.blockBytes ?? 1_024
@@ -95,9 +95,9 @@ export class SimulatedStore implements StateStore {
    * Opens it for a life: its completions die with that. Throws a DiskFault where LevelDB would not
    * open. What the logs hold goes to tables then.
    */
-  attach(life: Life): void {
+  attach(process: Process): void {
     if (this.#unopenable !== undefined) throw diskDamage(this.#unopenable)
-    this.#life = life
+    this.#process = process
     this.#isClosed = false
     this.#wals = [[]]
   }
@@ -113,7 +113,7 @@ export class SimulatedStore implements StateStore {
   }
 
   /** The life that met a failed write, the last one that did. */
-  get failedLife(): Life | undefined {
+  get failedProcess(): Process | undefined {
     return this.#failed
   }
 
@@ -123,9 +123,9 @@ export class SimulatedStore implements StateStore {
   }
 
   crash(random: Random): void {
-    this.#life = undefined
+    this.#process = undefined
     if (this.#writing !== undefined && random.below(2) === 0) {
-      this.#wals.at(-1)?.push(this.#logged(this.#writing))
+      this.#wals.at(-1)?.push(this.#applyBatch(this.#writing))
     }
     this.#writing = undefined
   }
@@ -137,17 +137,17 @@ export class SimulatedStore implements StateStore {
 
   /** The bytes of log number `log` were damaged at rest. Requires: no process has it open. */
   damageLog(log: number, damage: WalDamage): void {
-    assert(this.#life === undefined, 'the store is open')
+    assert(this.#process === undefined, 'the store is open')
     const logs = this.#wals
     const kept = logs.map((batches, i) => {
       if (i !== log) return batches
-      const found = survivors(sizesOf(batches), damage, this.#blockBytes)
-      return found.map((at) => batches[at] as Logged)
+      const found = survivingBatches(sizesOf(batches), damage, this.#blockBytes)
+      return found.map((at) => batches[at] as WalBatch)
     })
     for (const { writes, before } of logs.flat().reverse()) {
       this.#apply(writes.map(({ key }, i) => ({ key, value: before[i] })).reverse())
     }
-    this.#wals = kept.map((batches) => batches.map(({ writes }) => this.#logged(writes)))
+    this.#wals = kept.map((batches) => batches.map(({ writes }) => this.#applyBatch(writes)))
   }
 
   /**
@@ -156,17 +156,17 @@ export class SimulatedStore implements StateStore {
    */
   damageTable(
     random: Random,
-    ways: readonly TableDamage[] = TABLE_DAMAGE,
-    among: (key: Uint8Array) => boolean = () => true
+    kinds: readonly TableDamage[] = TABLE_DAMAGE,
+    filter: (key: Uint8Array) => boolean = () => true
   ): boolean {
     const logged = new Set(this.#wals.flat().flatMap(({ writes }) => writes.map(keyTextOf)))
     const inTables = [...this.#content.values.keys()].filter((text) => !logged.has(text))
-    const texts = inTables.filter((text) => among(bytesOf(text)))
+    const texts = inTables.filter((text) => filter(bytesOf(text)))
     const text = texts[random.below(Math.max(1, texts.length))]
     if (text === undefined) return false
     const key = bytesOf(text)
     const value = (this.#content.values.get(text) as Uint8Array).slice()
-    switch (ways[random.below(ways.length)]) {
+    switch (kinds[random.below(kinds.length)]) {
       case 'unopenable':
         this.#unopenable = 'the state store cannot be opened: simulated damage'
         break
@@ -194,7 +194,7 @@ export class SimulatedStore implements StateStore {
 
   /** Another store stands here now, with what `image` holds. Requires: no process has it open. */
   restore(image: StoreImage): void {
-    assert(this.#life === undefined, 'the store is open')
+    assert(this.#process === undefined, 'the store is open')
     this.#content = { values: new Map(image), order: undefined }
     this.#shared = false
     this.#wals = [[]]
@@ -240,7 +240,7 @@ export class SimulatedStore implements StateStore {
       const isFull = this.space().freeBytes < batchBytes(copy)
       if (this.#failWrites > 0 || isFull) {
         this.#failWrites = Math.max(0, this.#failWrites - 1)
-        this.#failed = this.#life
+        this.#failed = this.#process
         if (!this.#isClosed) done(new DiskFault('cannot write to the state store: simulated fault'))
         return
       }
@@ -258,7 +258,7 @@ export class SimulatedStore implements StateStore {
   }
 
   space(): DiskSpace {
-    if (this.bytesMax === Number.POSITIVE_INFINITY) return ENDLESS
+    if (this.bytesMax === Number.POSITIVE_INFINITY) return UNLIMITED
     let bytes = 0
     for (const [key, value] of this.#content.values) bytes += key.length + value.length
     return { freeBytes: Math.max(0, this.bytesMax - bytes), totalBytes: this.bytesMax }
@@ -279,10 +279,10 @@ export class SimulatedStore implements StateStore {
       this.#wals.push([])
       this.#later(TABLE_MS, 'write table', () => this.#wals.shift())
     }
-    this.#wals.at(-1)?.push(this.#logged(batch))
+    this.#wals.at(-1)?.push(this.#applyBatch(batch))
   }
 
-  #logged(writes: readonly StateWrite[]): Logged {
+  #applyBatch(writes: readonly StateWrite[]): WalBatch {
     const before: (Uint8Array | undefined)[] = []
     for (const write of writes) {
       before.push(this.#content.values.get(keyTextOf(write)))
@@ -301,9 +301,9 @@ export class SimulatedStore implements StateStore {
   }
 
   #later(delayMs: number, label: string, run: () => void): void {
-    assert(this.#life !== undefined, 'the store is attached to no process')
+    assert(this.#process !== undefined, 'the store is attached to no process')
     assert(!this.#isClosed, 'the store is closed')
-    this.#world.schedule(this.#life, delayMs, label, run)
+    this.#sim.schedule(this.#process, delayMs, label, run)
   }
 
   #apply(batch: readonly StateWrite[]): void {
@@ -320,7 +320,7 @@ export class SimulatedStore implements StateStore {
   }
 }
 
-const ENDLESS: DiskSpace = {
+const UNLIMITED: DiskSpace = {
   freeBytes: Number.POSITIVE_INFINITY,
   totalBytes: Number.POSITIVE_INFINITY
 }
@@ -335,10 +335,10 @@ function page(
   content.order ??= [...content.values.keys()].sort()
   const entries: Entry[] = []
   const first = lowerBound(content.order, textOf(gte))
-  const behind = lowerBound(content.order, textOf(lt))
+  const end = lowerBound(content.order, textOf(lt))
   let bytes = 0
-  for (let n = 0; n < behind - first; n++) {
-    const text = content.order[reverse ? behind - 1 - n : first + n] as string
+  for (let n = 0; n < end - first; n++) {
+    const text = content.order[reverse ? end - 1 - n : first + n] as string
     if (entries.length === limit || bytes >= bytesMax) break
     const value = content.values.get(text) as Uint8Array
     entries.push([bytesOf(text), value.slice()])
@@ -359,7 +359,7 @@ function lowerBound(order: readonly string[], text: string): number {
 }
 
 const unreadable = (): DiskFault => diskDamage('the state store cannot be read: simulated')
-const sizesOf = (log: readonly Logged[]): number[] => log.map(({ bytes }) => bytes)
+const sizesOf = (log: readonly WalBatch[]): number[] => log.map(({ bytes }) => bytes)
 const keyTextOf = ({ key }: StateWrite): string => textOf(key)
 
 function flip(bytes: Uint8Array, random: Random): void {
@@ -418,7 +418,7 @@ export function walBytes(sizes: readonly number[], blockBytes = BLOCK_BYTES): nu
 }
 
 /** Which of the batches of these sizes are still there, in order, after `damage` to their log. */
-export function survivors(
+export function survivingBatches(
   sizes: readonly number[],
   damage: WalDamage,
   blockBytes = BLOCK_BYTES
@@ -451,8 +451,8 @@ function layOut(sizes: readonly number[], blockBytes: number): Fragment[] {
   for (const [batch, size] of sizes.entries()) {
     let left = size
     do {
-      const room = blockBytes - (at % blockBytes)
-      if (room < FRAGMENT_HEADER_BYTES) at += room
+      const blockLeft = blockBytes - (at % blockBytes)
+      if (blockLeft < FRAGMENT_HEADER_BYTES) at += blockLeft
       const rest = blockBytes - (at % blockBytes) - FRAGMENT_HEADER_BYTES
       const length = Math.min(left, rest)
       const to = at + FRAGMENT_HEADER_BYTES + length

@@ -11,7 +11,7 @@ interface Event {
   /** Breaks ties of time by chance, so that no order of simultaneous events goes untried. */
   readonly rank: number
   readonly sequence: number
-  readonly life: Life
+  readonly process: Process
   readonly label: string
   readonly run: () => void
   cancelled: boolean
@@ -23,7 +23,7 @@ interface Event {
  * One life of a simulated process: everything it scheduled dies with it. While it is paused its
  * events wait, and run at once, in order, when it resumes; while it is slow they run one by one.
  */
-export interface Life {
+export interface Process {
   readonly name: string
   readonly alive: boolean
   readonly paused: boolean
@@ -34,7 +34,7 @@ export interface Life {
   readonly random: Random
   end(): void
   /** Whether it is paused for more than `ms` from now. */
-  sleeps(ms: number): boolean
+  isPausedFor(ms: number): boolean
   /** Nothing of this life runs for `ms`; its clock goes on. */
   pause(ms: number): void
   /** A pause over which its timers stand still: what they had left they have after it. */
@@ -46,7 +46,7 @@ export interface Life {
 }
 
 /** Thrown in the middle of an event to end the life it belongs to, there and then. */
-export class LifeOver extends Error {
+export class ProcessKilled extends Error {
   override readonly name = 'LifeOver'
   readonly end: () => void
 
@@ -58,11 +58,11 @@ export class LifeOver extends Error {
 }
 
 /** Runs `run` as events are run: a life may end in it. */
-export function runInLife(run: () => void): void {
+export function runInProcess(run: () => void): void {
   try {
     run()
   } catch (error) {
-    if (!(error instanceof LifeOver)) throw error
+    if (!(error instanceof ProcessKilled)) throw error
     error.end()
   }
 }
@@ -72,8 +72,8 @@ export function runInLife(run: () => void): void {
  * without end, or one that spins while time stands still. Clusters under load have some hundreds,
  * one that is asked ten times what it can do 12,000.
  */
-const STORM_STEPS = 100_000
-const STORM_MS = 100
+const LIVELOCK_STEPS = 100_000
+const LIVELOCK_MS = 100
 
 const UNIX_START = 1_700_000_000_000
 
@@ -81,7 +81,7 @@ const UNIX_START = 1_700_000_000_000
  * Virtual time and every event in it, from one seed. Two runs of the same seed and code make the
  * same `traceHash`, byte for byte.
  */
-export class World {
+export class Simulator {
   readonly seed: string
   readonly random: Random
   #now = 0
@@ -93,14 +93,14 @@ export class World {
   #steps = 0
   readonly #ranks: Random
   /** Bears the events that let slow processes go on. */
-  readonly #slowness: Life
-  readonly #queue = new TinyQueue<Event>([], before)
+  readonly #scheduler: Process
+  readonly #queue = new TinyQueue<Event>([], compareEvents)
 
   constructor(seed: string) {
     this.seed = seed
     this.random = seededRandom(seed)
     this.#ranks = this.random.fork('ranks')
-    this.#slowness = this.life('slowness')
+    this.#scheduler = this.spawn('slowness')
   }
 
   /** Virtual milliseconds since the start. */
@@ -117,44 +117,48 @@ export class World {
   }
 
   /** Mixes a fact into the trace: what two runs of one seed must agree on. */
-  trace(fact: string): void {
-    this.#hash = hashed(this.#hash, fact)
+  trace(text: string): void {
+    this.#hash = hashText(this.#hash, text)
   }
 
   /** Part of an event, such as one of many frames that come at once. Throws when a storm rages. */
-  step({ name }: Life, label: string): void {
-    if (this.#now >= this.#stepsSince + STORM_MS) {
+  step({ name }: Process, label: string): void {
+    if (this.#now >= this.#stepsSince + LIVELOCK_MS) {
       this.#stepsSince = this.#now
       this.#steps = 0
     }
-    if (++this.#steps <= STORM_STEPS) return
+    if (++this.#steps <= LIVELOCK_STEPS) return
     const time = `${this.#stepsSince.toFixed(3)} to ${this.#now.toFixed(3)} ms`
     throw new Violation(`a storm: ${this.#steps} steps from ${time}, the last one ${name} ${label}`)
   }
 
   /** `label` goes into the trace when the event runs. */
-  schedule(life: Life, delayMs: number, label: string, run: () => void): Cancel {
-    return this.#schedule(life, delayMs, { label, run, suspendedMs: undefined })
+  schedule(process: Process, delayMs: number, label: string, run: () => void): Cancel {
+    return this.#schedule(process, delayMs, { label, run, suspendedMs: undefined })
   }
 
   /** A timer of `life`: it stands still while its machine is suspended. */
-  timer(life: SimulatedLife, delayMs: number, run: () => void): Cancel {
-    return this.#schedule(life, delayMs, { label: 'timer', run, suspendedMs: life.suspendedMs })
+  timer(process: SimulatedProcess, delayMs: number, run: () => void): Cancel {
+    return this.#schedule(process, delayMs, {
+      label: 'timer',
+      run,
+      suspendedMs: process.suspendedMs
+    })
   }
 
   #schedule(
-    life: Life,
+    process: Process,
     delayMs: number,
-    what: Pick<Event, 'label' | 'run' | 'suspendedMs'>
+    fields: Pick<Event, 'label' | 'run' | 'suspendedMs'>
   ): Cancel {
-    assert(delayMs >= 0, `an event in the past: ${what.label} in ${delayMs} ms`)
+    assert(delayMs >= 0, `an event in the past: ${fields.label} in ${delayMs} ms`)
     const event: Event = {
       at: this.#now + delayMs,
       due: this.#now + delayMs,
       rank: this.#ranks.below(0x1_0000_0000),
       sequence: this.#sequence++,
-      life,
-      ...what,
+      process,
+      ...fields,
       cancelled: false
     }
     this.#queue.push(event)
@@ -192,59 +196,59 @@ export class World {
    * A new process called `name`. Its random streams depend on the seed and the name alone. By its
    * clocks, and so for its timers, `rate` seconds pass in one.
    */
-  life(name: string, rate = 1): Life {
-    return new SimulatedLife(this, name, rate)
+  spawn(name: string, rate = 1): Process {
+    return new SimulatedProcess(this, name, rate)
   }
 
   #fire(event: Event): void {
     this.#now = event.at
-    const life = event.life as SimulatedLife
-    if (event.cancelled || !life.alive) return
-    if (event.suspendedMs !== undefined && event.suspendedMs < life.suspendedMs) {
-      event.at += life.suspendedMs - event.suspendedMs
-      event.suspendedMs = life.suspendedMs
+    const process = event.process as SimulatedProcess
+    if (event.cancelled || !process.alive) return
+    if (event.suspendedMs !== undefined && event.suspendedMs < process.suspendedMs) {
+      event.at += process.suspendedMs - event.suspendedMs
+      event.suspendedMs = process.suspendedMs
       this.#queue.push(event)
       return
     }
-    if (life.pausedUntil > this.#now) {
-      event.at = life.pausedUntil
+    if (process.pausedUntil > this.#now) {
+      event.at = process.pausedUntil
       this.#queue.push(event)
       return
     }
-    if (life.isBusy(this.#now)) {
-      life.backlog.push(event)
-      if (life.backlog.length === 1) this.#drain(life)
+    if (process.isBusy(this.#now)) {
+      process.backlog.push(event)
+      if (process.backlog.length === 1) this.#drain(process)
       return
     }
     this.#run(event)
   }
 
   #run(event: Event): void {
-    const life = event.life as SimulatedLife
+    const process = event.process as SimulatedProcess
     this.#events++
-    this.step(life, event.label)
-    this.#hash = mixed(mixed(this.#hash, Math.round(this.#now * 1_000)), life.nameHash)
+    this.step(process, event.label)
+    this.#hash = mix(mix(this.#hash, Math.round(this.#now * 1_000)), process.nameHash)
     this.trace(event.label)
-    life.worked(this.#now)
-    runInLife(event.run)
+    process.chargeEvent(this.#now)
+    runInProcess(event.run)
   }
 
   /** Runs the backlog of a slow life, one event at a time, and later ones behind it. */
-  #drain(life: SimulatedLife): void {
-    const delayMs = Math.max(0, life.busyUntil - this.#now)
-    this.schedule(this.#slowness, delayMs, `${life.name} goes on`, () => {
+  #drain(process: SimulatedProcess): void {
+    const delayMs = Math.max(0, process.busyUntil - this.#now)
+    this.schedule(this.#scheduler, delayMs, `${process.name} goes on`, () => {
       // A pause that began meanwhile holds these back, too.
-      life.busyUntil = Math.max(life.busyUntil, life.pausedUntil)
-      if (life.busyUntil <= this.#now) {
-        const event = life.backlog.shift()
-        if (event !== undefined && !event.cancelled && life.alive) this.#run(event)
+      process.busyUntil = Math.max(process.busyUntil, process.pausedUntil)
+      if (process.busyUntil <= this.#now) {
+        const event = process.backlog.shift()
+        if (event !== undefined && !event.cancelled && process.alive) this.#run(event)
       }
-      if (life.alive && life.backlog.length > 0) this.#drain(life)
+      if (process.alive && process.backlog.length > 0) this.#drain(process)
     })
   }
 }
 
-class SimulatedLife implements Life {
+class SimulatedProcess implements Process {
   readonly name: string
   /** Of its name: what the trace has of it in each event. */
   readonly nameHash: number
@@ -263,22 +267,22 @@ class SimulatedLife implements Life {
   #wallShift = 0
   readonly #now: () => number
 
-  constructor(world: World, name: string, rate: number) {
+  constructor(sim: Simulator, name: string, rate: number) {
     this.name = name
-    this.nameHash = hashed(0, name)
-    this.random = world.random.fork(name)
-    this.#now = () => world.now
+    this.nameHash = hashText(0, name)
+    this.random = sim.random.fork(name)
+    this.#now = () => sim.now
     this.clock = {
-      monotonic: () => world.now * rate,
-      wall: () => Math.floor(UNIX_START + world.now * rate + this.#wallShift)
+      monotonic: () => sim.now * rate,
+      wall: () => Math.floor(UNIX_START + sim.now * rate + this.#wallShift)
     }
     this.timers = {
-      after: (delayMs, run) => world.timer(this, worldMs(delayMs, rate), run),
+      after: (delayMs, run) => sim.timer(this, virtualMs(delayMs, rate), run),
       soon: (run) => {
-        world.schedule(this, 0, 'soon', run)
+        sim.schedule(this, 0, 'soon', run)
       }
     }
-    this.pausedUntil = world.now
+    this.pausedUntil = sim.now
   }
 
   get alive(): boolean {
@@ -293,7 +297,7 @@ class SimulatedLife implements Life {
     return this.isBusy(this.#now())
   }
 
-  sleeps(ms: number): boolean {
+  isPausedFor(ms: number): boolean {
     return this.pausedUntil > this.#now() + ms
   }
 
@@ -321,7 +325,7 @@ class SimulatedLife implements Life {
   }
 
   /** An event runs at `now`. */
-  worked(now: number): void {
+  chargeEvent(now: number): void {
     if (now < this.#slowUntil) this.busyUntil = now + this.#costMs
   }
 
@@ -331,18 +335,18 @@ class SimulatedLife implements Life {
 }
 
 /** FNV-1a, over 32 bits at a time. */
-const mixed = (hash: number, bits: number): number => Math.imul(hash ^ bits, 0x01000193)
+const mix = (hash: number, bits: number): number => Math.imul(hash ^ bits, 0x01000193)
 
-function hashed(start: number, fact: string): number {
+function hashText(start: number, text: string): number {
   let hash = start
-  for (let i = 0; i < fact.length; i++) hash = mixed(hash, fact.charCodeAt(i))
+  for (let i = 0; i < text.length; i++) hash = mix(hash, text.charCodeAt(i))
   return hash ^ (hash >>> 13)
 }
 
 /** How long `delayMs` by a clock of this rate take; never a rounding error less. */
-const worldMs = (delayMs: number, rate: number): number =>
+const virtualMs = (delayMs: number, rate: number): number =>
   rate === 1 ? delayMs : delayMs / rate + 1e-6
 
-function before(a: Event, b: Event): number {
+function compareEvents(a: Event, b: Event): number {
   return a.at - b.at || a.due - b.due || a.rank - b.rank || a.sequence - b.sequence
 }

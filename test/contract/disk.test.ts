@@ -3,7 +3,7 @@ import os from 'node:os'
 import path from 'node:path'
 import { afterAll, describe } from 'vitest'
 import { SimulatedDisk } from '../../src/simulation/disk.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 import { openFiles } from '../../src/storage/files.ts'
 import { type DiskHarness, diskContract } from './disk.contract.ts'
 
@@ -24,9 +24,9 @@ describe('real files', () => {
 
 describe('simulated disk', () => {
   diskContract((): DiskHarness => {
-    const world = new World('disk contract')
+    const world = new Simulator('disk contract')
     const disk = new SimulatedDisk(world, 'a')
-    disk.attach(world.life('first'))
+    disk.attach(world.spawn('first'))
     return {
       disk,
       wait: (start) =>
@@ -35,7 +35,7 @@ describe('simulated disk', () => {
           world.runUntil(world.now + 1000)
         }),
       reopen: () => {
-        disk.attach(world.life('second'))
+        disk.attach(world.spawn('second'))
         return disk
       }
     }

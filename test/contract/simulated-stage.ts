@@ -1,26 +1,26 @@
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
-import { type Life, World } from '../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../src/simulation/world.ts'
 import type { PeerId, Transport } from '../../src/transport/transport.ts'
 import type { TransportStage } from './transport-harness.ts'
 
 const PATIENCE_MS = 60_000
 
 export interface SimulatedStage extends TransportStage {
-  readonly world: World
+  readonly world: Simulator
   readonly network: SimulatedNetwork
-  lifeOf(peer: PeerId): Life
+  lifeOf(peer: PeerId): Process
 }
 
 /** Transports on a simulated network, in the virtual time of `seed`. */
 export function simulatedStage(seed: string): SimulatedStage {
-  const world = new World(seed)
+  const world = new Simulator(seed)
   const network = new SimulatedNetwork(world)
-  const lives = new Map<PeerId, Life>()
+  const lives = new Map<PeerId, Process>()
   let opened = 0
   const open = (role: 'node' | 'client', self?: PeerId): Promise<Transport> => {
     const number = ++opened
     const peer = self ?? `peer${number}`
-    const life = world.life(`${peer} life ${number}`)
+    const life = world.spawn(`${peer} life ${number}`)
     lives.set(peer, life)
     const host = Number.parseInt(peer.slice('peer'.length), 10)
     const address = role === 'node' ? `/ip4/10.0.0.${host}/tcp/7101` : ''

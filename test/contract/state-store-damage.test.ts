@@ -11,11 +11,11 @@ import {
   BLOCK_BYTES,
   batchBytes,
   SimulatedStore,
-  survivors,
+  survivingBatches,
   type WalDamage,
   walBytes
 } from '../../src/simulation/state-store.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 import { openLevel } from '../../src/storage/leveldb.ts'
 
 // Goal: the simulated store has the weaknesses of the real one, no more and no fewer. Method: the
@@ -92,7 +92,7 @@ test('a damaged log loses the batches that the model says, without a word', asyn
       const damage = damageOf(walBytes(sizes), random)
       damageFile(path.join(copy, path.basename(log)), damage, random)
       const opened = await openLevel(copy)
-      const expected = survivors(sizes, damage)
+      const expected = survivingBatches(sizes, damage)
       expect(found(opened, batches.length), `${seed}: ${JSON.stringify(damage)}`).toEqual(expected)
       const last = expected.findLast((number) => batches[number]?.[1]?.key.length === 4)
       const shown = opened.get(utf8('last'))
@@ -161,7 +161,7 @@ test('the tail of an older log can be missing while a newer log is kept', async 
   const length = walBytes(sizes) - 3 * BLOCK_BYTES
   damageFile(older, { type: 'cut', length }, seededRandom('two logs'))
   const opened = await openLevel(copy)
-  const kept = survivors(sizes, { type: 'cut', length })
+  const kept = survivingBatches(sizes, { type: 'cut', length })
   expect(kept.length).toBeGreaterThan(0)
   expect(kept.length).toBeLessThan(sizes.length - 10)
   const newer = Array.from({ length: count - sizes.length }, (_, i) => sizes.length + i)
@@ -247,9 +247,9 @@ test('a damaged or missing file of the store is refused by name', async () => {
 
 /** A simulated store, and what a damaged table of it reads as. */
 function simulated(seed: string) {
-  const world = new World(seed)
+  const world = new Simulator(seed)
   const store = new SimulatedStore(world, 'a')
-  const attach = (life: string): void => store.attach(world.life(life))
+  const attach = (life: string): void => store.attach(world.spawn(life))
   attach('first')
   const valueAt = (i: number): Uint8Array => seededRandom(`value ${i}`).bytes(300)
   for (let i = 0; i < KEYS; i++) {
@@ -290,9 +290,9 @@ test('the simulated store loses batches of damaged logs as the model says', () =
   let two = 0
   for (let seed = 0; seed < 60; seed++) {
     const random = seededRandom(`simulated ${seed}`)
-    const world = new World(`simulated ${seed}`)
+    const world = new Simulator(`simulated ${seed}`)
     const store = new SimulatedStore(world, 'a', { blockBytes, walBytesMax: 4_096 })
-    store.attach(world.life('first'))
+    store.attach(world.spawn('first'))
     const batches = Array.from({ length: 1 + random.below(60) }, (_, number) => [
       { key: utf8(`batch ${number}`), value: random.bytes(1 + random.below(400)) },
       { key: utf8('last'), value: utf8(String(number)) }
@@ -311,13 +311,13 @@ test('the simulated store loses batches of damaged logs as the model says', () =
     const log = random.below(sizes.length)
     const damage = damageOf(Math.max(1, sizes[log] ?? 0), random)
     store.damageLog(log, damage)
-    store.attach(world.life('second'))
+    store.attach(world.spawn('second'))
     const expected: number[] = []
     let number = batches.length - inLogs.reduce((sum, count) => sum + count, 0)
     for (let before = 0; before < number; before++) expected.push(before)
     for (const [i, count] of inLogs.entries()) {
       const own = batches.slice(number, number + count).map(batchBytes)
-      const kept = i === log ? survivors(own, damage, blockBytes) : own.keys()
+      const kept = i === log ? survivingBatches(own, damage, blockBytes) : own.keys()
       for (const at of kept) expected.push(number + at)
       number += count
     }

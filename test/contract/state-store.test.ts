@@ -5,7 +5,7 @@ import path from 'node:path'
 import { afterAll, afterEach, describe, expect, test } from 'vitest'
 import type { StateStore, StateWrite } from '../../src/platform/state-store.ts'
 import { SimulatedStore } from '../../src/simulation/state-store.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 import { StoreLocked } from '../../src/storage/errors.ts'
 import { openLevel } from '../../src/storage/leveldb.ts'
 import { type StoreHarness, stateStoreContract } from './state-store.contract.ts'
@@ -136,9 +136,9 @@ describe('classic-level', () => {
 
 describe('simulated store', () => {
   stateStoreContract((): Promise<StoreHarness> => {
-    const world = new World('store contract')
+    const world = new Simulator('store contract')
     const store = new SimulatedStore(world, 'a')
-    store.attach(world.life('first'))
+    store.attach(world.spawn('first'))
     const wait: StoreHarness['wait'] = (start) =>
       new Promise((resolve) => {
         start(resolve)
@@ -149,7 +149,7 @@ describe('simulated store', () => {
       wait,
       reopen: async () => {
         await wait<void>((done) => store.close(() => done()))
-        store.attach(world.life('second'))
+        store.attach(world.spawn('second'))
         return store
       }
     })

@@ -37,7 +37,7 @@ export class Siege {
     const { world, network } = this.cluster
     const name = `stranger${++this.#strangers}`
     const address = role === 'node' ? addressOf(name) : ''
-    const transport = network.endpoint(world.life(name), name, role, address)
+    const transport = network.endpoint(world.spawn(name), name, role, address)
     const stranger: Stranger = { transport, heard: [], isLinked: false }
     transport.start({
       hello: () => hello(name),
@@ -59,14 +59,14 @@ export class Siege {
 
   /** No node ended itself. */
   mustStand(): void {
-    for (const { name, machine } of this.cluster.nodes) {
-      assert(machine !== undefined, `${name} is gone`)
+    for (const { name, server } of this.cluster.nodes) {
+      assert(server !== undefined, `${name} is gone`)
     }
   }
 
   /** Of each node, how many requests it works on. */
   crowd(): number[] {
-    return this.cluster.nodes.map(({ machine }) => machine?.requestHandler.inFlight ?? 0)
+    return this.cluster.nodes.map(({ server }) => server?.requestHandler.inFlight ?? 0)
   }
 
   /** Every partition takes a change and shows it, and no node ended itself. */

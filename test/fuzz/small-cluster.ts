@@ -1,26 +1,26 @@
 import { assert } from '../../src/platform/assert.ts'
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 /**
  * Three nodes whose logs are short, so that one who was away needs a snapshot. Nobody watches them:
  * the oracles of the swarm believe that those who speak to nodes mean well.
  */
 export class SmallCluster {
-  readonly world: World
+  readonly world: Simulator
   readonly network: SimulatedNetwork
   readonly nodes: readonly SimulatedNode[]
 
   constructor(seed: string) {
-    this.world = new World(seed)
+    this.world = new Simulator(seed)
     this.network = new SimulatedNetwork(this.world)
     this.nodes = ['node1', 'node2', 'node3'].map(
       (name, i) =>
         new SimulatedNode(this.world, this.network, {
           name,
           seeds: i === 0 ? [] : [addressOf('node1')],
-          forming: { bootstrap: i === 0, expect: 3, partitions: 4, replicas: 3 },
+          formation: { bootstrap: i === 0, expect: 3, partitions: 4, replicas: 3 },
           limits: {
             logEntriesKept: 4,
             flushMs: 100,
@@ -46,9 +46,9 @@ export class SmallCluster {
   /** Until every node is up and knows a leader of each group. */
   settle(): void {
     this.waitFor(60_000, () =>
-      this.nodes.every(({ machine }) => {
-        if (machine === undefined || machine.notReadyReasons.length > 0) return false
-        return [...machine.host.replicas()].every(({ leaderNode }) => leaderNode !== undefined)
+      this.nodes.every(({ server }) => {
+        if (server === undefined || server.notReadyReasons.length > 0) return false
+        return [...server.host.replicas()].every(({ leaderNode }) => leaderNode !== undefined)
       })
     )
   }

@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { runLockSeed } from '../simulation/lock-seed.ts'
-import { runRegisterSeed } from '../simulation/register.ts'
+import { runSeed } from '../simulation/register.ts'
 
 await loadHash()
 
@@ -28,11 +28,11 @@ let broken: { seed: number; what: string } | undefined
 const from = Number(values.from)
 const isTimeUp = (): boolean => performance.now() - began > Number(values.seconds) * 1_000
 for (let seed = from; seed < from + Number(values.seeds) && !isTimeUp(); seed++) {
-  const report = values.locks ? runLockSeed(String(seed)) : runRegisterSeed(String(seed), CHAOS_MS)
+  const report = values.locks ? runLockSeed(String(seed)) : runSeed(String(seed), CHAOS_MS)
   ran++
   simulatedMs += report.simulatedMs
-  if (report.broken === undefined) continue
-  broken = { seed, what: report.broken }
+  if (report.failure === undefined) continue
+  broken = { seed, what: report.failure }
   break
 }
 console.log(JSON.stringify({ ran, simulatedMs, broken }))

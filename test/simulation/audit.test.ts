@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import { decodeCommand, encodeCommand } from '../../src/protocol/command.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 import { decodeBody, encodeBody } from '../../src/state/log-entry.ts'
 
 // Goal: a replica whose state is not what its entries made of it stops serving, the others go on,
@@ -10,8 +10,8 @@ import { decodeBody, encodeBody } from '../../src/state/log-entry.ts'
 
 const key = utf8('key')
 
-function formed(seed: string): SimulatedCluster {
-  const cluster = new SimulatedCluster(new World(seed), {
+function startCluster(seed: string): SimulatedCluster {
+  const cluster = new SimulatedCluster(new Simulator(seed), {
     nodes: 3,
     replicas: 3,
     partitions: 1,
@@ -23,7 +23,7 @@ function formed(seed: string): SimulatedCluster {
   return cluster
 }
 
-function reads(cluster: SimulatedCluster): string | undefined {
+function read(cluster: SimulatedCluster): string | undefined {
   let value: Uint8Array | undefined
   let done = false
   cluster.clients[0]?.call({ kind: 'get', key, consistency: 'strong' }, 4_000, (outcome) => {
@@ -48,11 +48,11 @@ function put(cluster: SimulatedCluster, value: string): boolean {
 /**
  * From now on this replica writes `value` whatever a put says: an apply that is not deterministic.
  */
-function spoil(cluster: SimulatedCluster, at: number, value: string): void {
+function corrupt(cluster: SimulatedCluster, at: number, value: string): void {
   const node = cluster.nodes[at]
-  const state = node?.machine?.host.get(1)?.state
+  const state = node?.server?.host.get(1)?.state
   if (node === undefined || state === undefined) throw new Error('no replica to spoil')
-  cluster.oracles.distrust(node.name)
+  cluster.invariants.markCorrupted(node.name)
   const apply = state.apply.bind(state)
   state.apply = (index, term, body) => {
     const { time, commands } = decodeBody(body)
@@ -61,13 +61,13 @@ function spoil(cluster: SimulatedCluster, at: number, value: string): void {
       term,
       encodeBody(
         time,
-        commands.map((one) => changed(one, value))
+        commands.map((one) => withValue(one, value))
       )
     )
   }
 }
 
-function changed(bytes: Uint8Array, value: string): Uint8Array {
+function withValue(bytes: Uint8Array, value: string): Uint8Array {
   const command = decodeCommand(bytes)
   const { operation } = command
   if (operation.type !== 'put') return bytes
@@ -75,63 +75,63 @@ function changed(bytes: Uint8Array, value: string): Uint8Array {
 }
 
 const damaged = (cluster: SimulatedCluster): (string | undefined)[] =>
-  cluster.nodes.map(({ machine }) => machine?.host.get(1)?.damage)
+  cluster.nodes.map(({ server }) => server?.host.get(1)?.damage)
 
 test('replicas that hold the same are left alone', () => {
-  const cluster = formed('same')
+  const cluster = startCluster('same')
   expect(put(cluster, 'a')).toBe(true)
   cluster.run(30_000)
   expect(damaged(cluster)).toEqual([undefined, undefined, undefined])
 })
 
 test('the one replica that differs stops, says so, and is made anew while others serve on', () => {
-  const cluster = formed('one differs')
+  const cluster = startCluster('one differs')
   expect(put(cluster, 'a')).toBe(true)
-  spoil(cluster, 1, 'rot')
+  corrupt(cluster, 1, 'rot')
   expect(put(cluster, 'b')).toBe(true)
   expect(cluster.runTo(40_000, () => damaged(cluster)[1] !== undefined)).toBe(true)
   const [first, second, third] = damaged(cluster)
   expect([first, third]).toEqual([undefined, undefined])
   expect(second).toContain('a majority')
-  const machine = cluster.nodes[1]?.machine
+  const server = cluster.nodes[1]?.server
   // It serves the other partitions, and this one through the others.
-  expect(machine?.notReadyReasons).toEqual([])
-  expect(machine?.host.get(1)?.isLeader).toBe(false)
+  expect(server?.notReadyReasons).toEqual([])
+  expect(server?.host.get(1)?.isLeader).toBe(false)
   expect(put(cluster, 'c')).toBe(true)
-  const isAnew = (): boolean => machine?.host.get(1)?.isReadable === true
-  expect(cluster.runTo(40_000, isAnew)).toBe(true)
+  const isRebuilt = (): boolean => server?.host.get(1)?.isReadable === true
+  expect(cluster.runTo(40_000, isRebuilt)).toBe(true)
 })
 
 test('a damaged replica never leads or reads again, though preferred and rebooted', () => {
-  const cluster = formed('preferred differs')
+  const cluster = startCluster('preferred differs')
   cluster.run(10_000)
-  const at = cluster.nodes.findIndex(({ machine }) => machine?.host.get(1)?.isLeader)
+  const at = cluster.nodes.findIndex(({ server }) => server?.host.get(1)?.isLeader)
   const node = cluster.nodes[at]
-  const spoilt = node?.machine?.host.get(1)
-  expect(node?.name).toBe(spoilt?.locations.placement.members[0]?.node)
+  const corrupted = node?.server?.host.get(1)
+  expect(node?.name).toBe(corrupted?.locations.placement.members[0]?.node)
   expect(put(cluster, 'a')).toBe(true)
-  spoil(cluster, at, 'rot')
+  corrupt(cluster, at, 'rot')
   expect(put(cluster, 'b')).toBe(true)
-  expect(cluster.runTo(30_000, () => node?.machine?.host.get(1)?.damage !== undefined)).toBe(true)
+  expect(cluster.runTo(30_000, () => node?.server?.host.get(1)?.damage !== undefined)).toBe(true)
   node?.kill()
   cluster.run(1_000)
   node?.boot()
   expect(put(cluster, 'c')).toBe(true)
-  const until = cluster.world.now + 30_000
-  while (cluster.world.now < until) {
-    expect(reads(cluster)).toBe('c')
-    const replica = node?.machine?.host.get(1)
-    if (replica?.id === spoilt?.id) expect(replica?.isLeader).toBe(false)
+  const until = cluster.sim.now + 30_000
+  while (cluster.sim.now < until) {
+    expect(read(cluster)).toBe('c')
+    const replica = node?.server?.host.get(1)
+    if (replica?.id === corrupted?.id) expect(replica?.isLeader).toBe(false)
   }
   // One that was made anew in its place may.
-  expect(node?.machine?.host.get(1)?.isLeader).toBe(true)
+  expect(node?.server?.host.get(1)?.isLeader).toBe(true)
 })
 
 test('when nobody has a majority, nobody serves', () => {
-  const cluster = formed('all differ')
+  const cluster = startCluster('all differ')
   expect(put(cluster, 'a')).toBe(true)
-  spoil(cluster, 1, 'rot')
-  spoil(cluster, 2, 'other rot')
+  corrupt(cluster, 1, 'rot')
+  corrupt(cluster, 2, 'other rot')
   expect(put(cluster, 'b')).toBe(true)
   cluster.run(40_000)
   for (const reason of damaged(cluster)) expect(reason).toBeDefined()

@@ -7,7 +7,7 @@ import { collectReplicaStats } from '../../src/server/replica-metrics.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { DiskCounts } from '../../src/storage/disk-metrics.ts'
 import { fallen, parseMetrics, type Scrape, total } from '../unit/http/metrics-parser.ts'
-import { ask, change, formed, held, isCalm } from './steering.ts'
+import { awaitResult, hasNoMoves, replicaCounts, requestChange, startCluster } from './steering.ts'
 
 // Goal: no counter of a node falls while its process lives, whatever becomes of its replicas:
 // Prometheus takes a counter that fell for one that began at 0 again, and adds all of it once more.
@@ -15,7 +15,7 @@ import { ask, change, formed, held, isCalm } from './steering.ts'
 /** Locks and keys in all partitions, all of which expire. */
 function load(cluster: SimulatedCluster, round: number): void {
   const call = (operation: CallOperation): void => {
-    const failed = ask<string>(cluster, (done) =>
+    const failed = awaitResult<string>(cluster, (done) =>
       cluster.clients[0]?.call(operation, 10_000, (outcome) => {
         done(outcome.ok ? '' : outcome.failure.message)
       })
@@ -32,7 +32,7 @@ function load(cluster: SimulatedCluster, round: number): void {
 }
 
 /** The last scrape of each process, and what fell since the first. */
-class Watcher {
+class Scraper {
   readonly #cluster: SimulatedCluster
   readonly #last = new Map<object, Scrape>()
 
@@ -41,14 +41,14 @@ class Watcher {
   }
 
   scrape(): string[] {
-    return this.#cluster.nodes.flatMap(({ name, machine }) => {
-      if (machine === undefined) return []
-      const groups = collectReplicaStats(machine.host)
+    return this.#cluster.nodes.flatMap(({ name, server }) => {
+      if (server === undefined) return []
+      const groups = collectReplicaStats(server.host)
       const own = { disk: new DiskCounts(), logLinesDropped: 0 }
-      const source = { server: machine, groups, traffic: [], ...own }
+      const source = { server, groups, traffic: [], ...own }
       const next = parseMetrics(metricsText(NODE_METRICS, source))
-      const before = this.#last.get(machine)
-      this.#last.set(machine, next)
+      const before = this.#last.get(server)
+      this.#last.set(server, next)
       return before === undefined ? [] : fallen(before, next).map((what) => `${name} ${what}`)
     })
   }
@@ -59,32 +59,32 @@ class Watcher {
 }
 
 test('no counter falls when replicas move, leaders change and states come by snapshot', () => {
-  const cluster = formed('counters', 5, 2)
-  const watcher = new Watcher(cluster)
+  const cluster = startCluster('counters', 5, 2)
+  const scraper = new Scraper(cluster)
   load(cluster, 0)
-  expect(watcher.scrape()).toEqual([])
+  expect(scraper.scrape()).toEqual([])
   for (const name of ['keys_expired', 'lock_grants', 'lock_expirations']) {
-    expect(watcher.sum(`keymesh_${name}_total`), name).toBeGreaterThanOrEqual(30)
+    expect(scraper.sum(`keymesh_${name}_total`), name).toBeGreaterThanOrEqual(30)
   }
 
-  const before = held(cluster).node1 ?? 0
+  const before = replicaCounts(cluster).node1 ?? 0
   for (const node of cluster.nodes.slice(3)) node.boot()
-  const moved = (): boolean => (held(cluster).node1 ?? 0) < before && isCalm(cluster)
+  const moved = (): boolean => (replicaCounts(cluster).node1 ?? 0) < before && hasNoMoves(cluster)
   expect(cluster.runTo(60_000, moved)).toBe(true)
-  expect(watcher.scrape()).toEqual([])
+  expect(scraper.scrape()).toEqual([])
 
-  for (const { machine } of cluster.nodes) {
-    for (const replica of machine?.host.replicas() ?? []) if (replica.isLeader) replica.stepDown()
+  for (const { server } of cluster.nodes) {
+    for (const replica of server?.host.replicas() ?? []) if (replica.isLeader) replica.stepDown()
   }
   load(cluster, 1)
-  expect(watcher.scrape()).toEqual([])
+  expect(scraper.scrape()).toEqual([])
 
   // One that was away gets other states in the place of its own, and the links are made again.
   cluster.nodes[1]?.kill(false)
   load(cluster, 2)
-  expect(watcher.scrape()).toEqual([])
+  expect(scraper.scrape()).toEqual([])
   cluster.nodes[1]?.boot()
-  expect(change(cluster, { type: 'drain', node: 'node3' })).toBe('')
-  expect(cluster.runTo(60_000, () => held(cluster).node3 === 0)).toBe(true)
-  expect(watcher.scrape()).toEqual([])
+  expect(requestChange(cluster, { type: 'drain', node: 'node3' })).toBe('')
+  expect(cluster.runTo(60_000, () => replicaCounts(cluster).node3 === 0)).toBe(true)
+  expect(scraper.scrape()).toEqual([])
 })

@@ -2,39 +2,39 @@ import type { Cancel } from '../../src/platform/clock.ts'
 import type { Random } from '../../src/platform/random.ts'
 import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import type { Life } from '../../src/simulation/world.ts'
-import { type Caller, clientCaller, GatewayCaller, judged, LOST } from './callers.ts'
+import type { Process } from '../../src/simulation/world.ts'
+import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from './callers.ts'
 
 /** What everybody who works in a run has of their own. */
-export interface Shell {
+export interface WorkloadDeps {
   readonly random: Random
-  readonly life: Life
+  readonly process: Process
 }
 
 /** All clients of `cluster`, and one who comes over HTTP; the oracles judge what they are told. */
-export function callersOf(cluster: SimulatedCluster, life: Life): readonly Caller[] {
-  const callers = [...cluster.clients.map(clientCaller), new GatewayCaller(cluster, life)]
-  return callers.map((caller) => judged(cluster, caller))
+export function callersOf(cluster: SimulatedCluster, process: Process): readonly Caller[] {
+  const callers = [...cluster.clients.map(clientCaller), new HttpCaller(cluster, process)]
+  return callers.map((caller) => withChecks(cluster, caller))
 }
 
 /** Those who do one kind of work in a run: when they do it, and what of it has no answer yet. */
-export class Crew {
+export class Workers {
   /** Calls made. */
   calls = 0
   inFlight = 0
-  isWorking = true
+  isRunning = true
   readonly callers: readonly Caller[]
   readonly random: Random
-  readonly life: Life
+  readonly process: Process
 
-  constructor(callers: readonly Caller[], { random, life }: Shell) {
+  constructor(callers: readonly Caller[], { random, process }: WorkloadDeps) {
     this.callers = callers
     this.random = random
-    this.life = life
+    this.process = process
   }
 
   get now(): number {
-    return this.life.clock.monotonic()
+    return this.process.clock.monotonic()
   }
 
   /** A client of the library, which finds its way whatever becomes of single nodes. */
@@ -42,7 +42,7 @@ export class Crew {
     return this.callers[0] as Caller
   }
 
-  anyone(): Caller {
+  randomCaller(): Caller {
     return this.oneOf(this.callers)
   }
 
@@ -53,23 +53,23 @@ export class Crew {
 
   /** Runs `work` about every `ms`, until they stop. */
   every(ms: number, work: () => void): void {
-    this.life.timers.after(this.random.below(2 * ms), () => {
-      if (!this.isWorking) return
+    this.process.timers.after(this.random.below(2 * ms), () => {
+      if (!this.isRunning) return
       work()
       this.every(ms, work)
     })
   }
 
   /** Each does one thing after the other, in `hands` hands, until they stop. */
-  keepBusy(
-    { pauseMsMax, hands = 1 }: { readonly pauseMsMax: number; readonly hands?: number },
+  loop(
+    { pauseMsMax, concurrency = 1 }: { readonly pauseMsMax: number; readonly concurrency?: number },
     work: (caller: Caller, done: () => void) => void
   ): void {
-    for (let hand = 0; hand < hands; hand++) {
+    for (let worker = 0; worker < concurrency; worker++) {
       for (const caller of this.callers) {
         const next = (): void => {
-          this.life.timers.after(this.random.below(pauseMsMax), () => {
-            if (this.isWorking) work(caller, next)
+          this.process.timers.after(this.random.below(pauseMsMax), () => {
+            if (this.isRunning) work(caller, next)
           })
         }
         next()
@@ -104,6 +104,6 @@ export class Crew {
       this.inFlight--
       done(outcome)
     }
-    return caller.call(operation, timeoutMs, end, () => end(LOST))
+    return caller.call(operation, timeoutMs, end, () => end(KILLED))
   }
 }

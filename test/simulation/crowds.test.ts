@@ -6,7 +6,7 @@ import { partitionOf } from '../../src/protocol/partitioning.ts'
 import type { CallOperation } from '../../src/routing/types.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 // Goal: whatever others do to its keys, a transaction gets through, and soon. Method: crowds of
 // clients on a calm cluster, in virtual time.
@@ -15,24 +15,24 @@ const A = utf8('a')
 const B = utf8('b')
 const PARTITIONS = 8
 /** What a thousand may take all together. */
-const CROWD_MS_MAX = 60_000
-const SOON_MS_MAX = 1_000
+const TOTAL_MS_MAX = 60_000
+const LATENCY_MS_MAX = 1_000
 
-function formed(seed: string, clients: number): SimulatedCluster {
+function startCluster(seed: string, clients: number): SimulatedCluster {
   expect(partitionOf(A, PARTITIONS)).not.toBe(partitionOf(B, PARTITIONS))
   const shape = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients, limits: {} }
-  const cluster = new SimulatedCluster(new World(seed), shape)
+  const cluster = new SimulatedCluster(new Simulator(seed), shape)
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   return cluster
 }
 
 function run(
-  { driver }: SimulatedClient,
+  { router }: SimulatedClient,
   steps: readonly TransactionStep[],
   done: (outcome: TransactionOutcome) => void
 ): void {
-  runTransaction(driver, { if: [], steps, otherwise: [] }, { timeoutMs: CROWD_MS_MAX }, done)
+  runTransaction(router, { if: [], steps, otherwise: [] }, { timeoutMs: TOTAL_MS_MAX }, done)
 }
 
 const WRITE: CallOperation = {
@@ -46,12 +46,12 @@ const BOTH = [A, B].flatMap((key): TransactionStep[] => [
 ])
 
 test('a thousand of fifty clients read and write the same two keys, and all commit', () => {
-  const cluster = formed('a thousand', 50)
+  const cluster = startCluster('a thousand', 50)
   const outcomes: TransactionOutcome[] = []
   for (const client of cluster.clients) {
     for (let i = 0; i < 20; i++) run(client, BOTH, (outcome) => outcomes.push(outcome))
   }
-  expect(cluster.runTo(CROWD_MS_MAX, () => outcomes.length === 1_000)).toBe(true)
+  expect(cluster.runTo(TOTAL_MS_MAX, () => outcomes.length === 1_000)).toBe(true)
   expect(outcomes.filter(({ ok }) => !ok)).toEqual([])
   const seen = outcomes.map((outcome) => {
     const [first] = outcome.ok ? outcome.results : []
@@ -61,10 +61,10 @@ test('a thousand of fifty clients read and write the same two keys, and all comm
 })
 
 test('who relies on a key that others write without a pause gets through', () => {
-  const cluster = formed('without a pause', 6)
+  const cluster = startCluster('without a pause', 6)
   const [reader, ...writers] = cluster.clients as [SimulatedClient, ...SimulatedClient[]]
   const write = (client: SimulatedClient): void => {
-    client.call(WRITE, CROWD_MS_MAX, () => write(client))
+    client.call(WRITE, TOTAL_MS_MAX, () => write(client))
   }
   for (const client of writers) for (let i = 0; i < 4; i++) write(client)
   cluster.run(1_000)
@@ -77,21 +77,21 @@ test('who relies on a key that others write without a pause gets through', () =>
     run(reader, steps, ({ ok }) => {
       isDone = ok
     })
-    expect(cluster.runTo(SOON_MS_MAX, () => isDone)).toBe(true)
+    expect(cluster.runTo(LATENCY_MS_MAX, () => isDone)).toBe(true)
   }
 })
 
 test('nor is a plain write kept out by a crowd of transactions', () => {
-  const cluster = formed('a plain write', 12)
+  const cluster = startCluster('a plain write', 12)
   const [writer, ...others] = cluster.clients as [SimulatedClient, ...SimulatedClient[]]
   const change = (client: SimulatedClient): void => run(client, BOTH, () => change(client))
   for (const client of others) change(client)
   cluster.run(1_000)
   for (let i = 0; i < 5; i++) {
     let isDone = false
-    writer.call(WRITE, CROWD_MS_MAX, ({ ok }) => {
+    writer.call(WRITE, TOTAL_MS_MAX, ({ ok }) => {
       isDone = ok
     })
-    expect(cluster.runTo(SOON_MS_MAX, () => isDone)).toBe(true)
+    expect(cluster.runTo(LATENCY_MS_MAX, () => isDone)).toBe(true)
   }
 })

@@ -5,33 +5,33 @@ import type { ReplyContent } from '../../src/replication/commands.ts'
 import type { Replica } from '../../src/replication/replica.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 const GROUP = 1
 /** What all requests are about. */
 export const KEY = utf8('key')
 
 /** A cluster at work, and who leads its only partition. */
-export interface Formed {
+export interface SinglePartition {
   readonly cluster: SimulatedCluster
   readonly leader: SimulatedNode
   readonly replica: Replica
   /** Cuts the leader off from the other nodes, not from the client. */
-  readonly cutOff: () => void
+  readonly isolateLeader: () => void
 }
 
-export function formed(seed: string): Formed {
+export function startSinglePartition(seed: string): SinglePartition {
   const shape = { nodes: 3, replicas: 3, partitions: 1, clients: 1, limits: {} }
-  const cluster = new SimulatedCluster(new World(seed), shape)
+  const cluster = new SimulatedCluster(new Simulator(seed), shape)
   cluster.boot()
   if (!cluster.runTo(20_000, () => cluster.isHealthy)) throw new Error('the cluster is not formed')
   cluster.run(6_000)
-  const leader = cluster.nodes.find(({ machine }) => machine?.host.get(GROUP)?.isLeader)
-  const replica = leader?.machine?.host.get(GROUP)
+  const leader = cluster.nodes.find(({ server }) => server?.host.get(GROUP)?.isLeader)
+  const replica = leader?.server?.host.get(GROUP)
   if (leader === undefined || replica === undefined) throw new Error('nobody leads')
   const others = cluster.nodes.filter((node) => node !== leader).map(({ name }) => name)
-  const cutOff = (): void => void cluster.network.cut([leader.name], others, 'both')
-  return { cluster, leader, replica, cutOff }
+  const isolateLeader = (): void => void cluster.network.partition([leader.name], others, 'both')
+  return { cluster, leader, replica, isolateLeader }
 }
 
 /** Requests of one sender at the door of a node. */
@@ -44,12 +44,12 @@ export class Sender {
     this.#node = node
   }
 
-  get inside(): number {
-    return this.#node.machine?.requestHandler.inFlight ?? Number.NaN
+  get inFlight(): number {
+    return this.#node.server?.requestHandler.inFlight ?? Number.NaN
   }
 
   send(kind: 'get' | 'mutate', timeoutMs: number): number {
-    const map = this.#node.machine?.view()?.map
+    const map = this.#node.server?.view()?.map
     const id = ++this.#lastId
     const request: Request = {
       id,
@@ -64,7 +64,7 @@ export class Sender {
       trace: '',
       body: kind === 'get' ? KEY : put(id)
     }
-    this.#node.machine?.requestHandler.handle(
+    this.#node.server?.requestHandler.handle(
       'sender',
       request,
       (answer) => void this.answers.push(answer)
@@ -72,31 +72,31 @@ export class Sender {
     return id
   }
 
-  giveUp(id: number): void {
-    this.#node.machine?.requestHandler.cancel('sender', id)
+  cancel(id: number): void {
+    this.#node.server?.requestHandler.cancel('sender', id)
   }
 
-  leave(): void {
-    this.#node.machine?.requestHandler.onLinkDown('sender')
+  disconnect(): void {
+    this.#node.server?.requestHandler.onLinkDown('sender')
   }
 
   /** Time goes by, in which all turns are long. */
-  crawl(cluster: SimulatedCluster, ms: number): void {
-    for (const until = cluster.world.now + ms; cluster.world.now < until; ) {
-      this.narrow()
+  runWithLag(cluster: SimulatedCluster, ms: number): void {
+    for (const until = cluster.sim.now + ms; cluster.sim.now < until; ) {
+      this.reportLag()
       cluster.run(50)
     }
   }
 
   /** Has the door believe that turns are long. */
-  narrow(): void {
-    const { machine } = this.#node
-    const now = machine?.host.clock.monotonic() ?? 0
-    for (let i = 0; i < 30; i++) machine?.requestHandler.tick(now, 50)
+  reportLag(): void {
+    const { server } = this.#node
+    const now = server?.host.clock.monotonic() ?? 0
+    for (let i = 0; i < 30; i++) server?.requestHandler.tick(now, 50)
   }
 
   get waiting(): number {
-    return this.#node.machine?.requestHandler.waiting ?? Number.NaN
+    return this.#node.server?.requestHandler.waiting ?? Number.NaN
   }
 
   /** Codes of the answers so far, with how often each came. */

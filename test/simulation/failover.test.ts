@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 // Goal: what a node led is led again before an election timeout is over (it is 1,100 ms at least),
 // whether the node was killed or stopped, and at whatever moment. Method: messages as slow as on a
@@ -13,17 +13,17 @@ const GROUPS = 17
 const WRITE_EVERY_MS = 20
 const LED_MS_MAX = 900
 
-function formed(seed: string): SimulatedCluster {
-  const knobs = { latencyMs: [1, 15] as const, lateNewsMs: [1, 30] as const }
+function startCluster(seed: string): SimulatedCluster {
+  const knobs = { latencyMs: [1, 15] as const, lateCloseMs: [1, 30] as const }
   const shape = { nodes: 3, replicas: 3, partitions: GROUPS - 1, clients: 1, limits: {}, knobs }
-  const cluster = new SimulatedCluster(new World(seed), shape)
+  const cluster = new SimulatedCluster(new Simulator(seed), shape)
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   return cluster
 }
 
-function keepWriting({ world, clients }: SimulatedCluster): void {
-  const { timers } = world.life('writer')
+function keepWriting({ sim, clients }: SimulatedCluster): void {
+  const { timers } = sim.spawn('writer')
   const write = (n: number): void => {
     const operation = { type: 'put', key: utf8(`key ${n % 500}`), value: utf8(`${n}`) } as const
     clients[0]?.call({ kind: 'mutate', operation }, 5_000, () => {})
@@ -37,7 +37,7 @@ function isLedWithout(cluster: SimulatedCluster, gone: SimulatedNode): boolean {
   const led = new Set<number>()
   for (const node of cluster.nodes) {
     if (node === gone) continue
-    for (const { group, isLeader, raft } of node.machine?.host.replicas() ?? []) {
+    for (const { group, isLeader, raft } of node.server?.host.replicas() ?? []) {
       if (isLeader && raft.committedInTerm) led.add(group)
     }
   }
@@ -45,18 +45,18 @@ function isLedWithout(cluster: SimulatedCluster, gone: SimulatedNode): boolean {
 }
 
 test.for(['killed', 'stopped'])('what a %s node led is led again soon', (how) => {
-  const cluster = formed(`failover ${how}`)
-  const { world } = cluster
-  const moments = world.random.fork('moments')
+  const cluster = startCluster(`failover ${how}`)
+  const { sim } = cluster
+  const moments = sim.random.fork('moments')
   keepWriting(cluster)
   for (let i = 0; i < ENDS; i++) {
     cluster.run(1_000 + moments.below(1_000))
     const node = cluster.nodes[i % 3] as SimulatedNode
-    const began = world.now
+    const began = sim.now
     if (how === 'killed') node.kill(false)
-    else node.machine?.stop(() => node.kill(false))
+    else node.server?.stop(() => node.kill(false))
     expect(cluster.runTo(LED_MS_MAX, () => isLedWithout(cluster, node))).toBe(true)
-    expect(world.now - began).toBeLessThan(LED_MS_MAX)
+    expect(sim.now - began).toBeLessThan(LED_MS_MAX)
     cluster.run(1_000)
     node.boot()
     expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)

@@ -1,21 +1,21 @@
 import type { Random } from '../../src/platform/random.ts'
-import type { Life } from '../../src/simulation/world.ts'
+import type { Process } from '../../src/simulation/world.ts'
 import type { Caller } from './callers.ts'
-import { Lamps } from './lamps.ts'
-import { WanderingCoin } from './wandering.ts'
+import { WriteSkewWorkload } from './lamps.ts'
+import { CoinWorkload } from './wandering.ts'
 
 /** What comes and goes by transactions: a coin in some runs, lamps in others, or both. */
-export class Fleeting {
-  readonly #all: readonly (WanderingCoin | Lamps)[]
+export class PresenceWorkloads {
+  readonly #all: readonly (CoinWorkload | WriteSkewWorkload)[]
 
   constructor(
     callers: readonly Caller[],
-    { random, life }: { readonly random: Random; readonly life: Life }
+    { random, process }: { readonly random: Random; readonly process: Process }
   ) {
     const drawn = random.below(3)
-    const coin = new WanderingCoin(callers, { random: random.fork('coin'), life })
-    const lamps = new Lamps(callers, { random: random.fork('lamps'), life })
-    this.#all = [...(drawn === 0 ? [] : [coin]), ...(drawn === 1 ? [] : [lamps])]
+    const coin = new CoinWorkload(callers, { random: random.fork('coin'), process })
+    const writeSkew = new WriteSkewWorkload(callers, { random: random.fork('lamps'), process })
+    this.#all = [...(drawn === 0 ? [] : [coin]), ...(drawn === 1 ? [] : [writeSkew])]
   }
 
   get calls(): number {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 /**
  * Goal (R): the state never gets ahead of the log, not even that of a group without entries.
@@ -9,7 +9,7 @@ import { World } from '../../src/simulation/world.ts'
  */
 test('a group that is not in the log yet is not flushed', () => {
   for (let seed = 0; seed < 8; seed++) {
-    const cluster = new SimulatedCluster(new World(`flush order ${seed}`), {
+    const cluster = new SimulatedCluster(new Simulator(`flush order ${seed}`), {
       nodes: 1,
       replicas: 1,
       partitions: 2,
@@ -28,7 +28,7 @@ test('a group that is not in the log yet is not flushed', () => {
 })
 
 test('once a node has ended, nothing of its state is written any more', () => {
-  const cluster = new SimulatedCluster(new World('over'), {
+  const cluster = new SimulatedCluster(new Simulator('over'), {
     nodes: 1,
     replicas: 1,
     partitions: 1,
@@ -37,9 +37,9 @@ test('once a node has ended, nothing of its state is written any more', () => {
   })
   cluster.boot()
   expect(cluster.runTo(10_000, () => cluster.isHealthy)).toBe(true)
-  const [{ machine, store } = {}] = cluster.nodes
-  if (machine === undefined || store === undefined) throw new Error('no node')
-  const { flusher, host } = machine.services
+  const [{ server, store } = {}] = cluster.nodes
+  if (server === undefined || store === undefined) throw new Error('no node')
+  const { flusher, host } = server.services
   const written: string[] = []
   const put = (name: string): void => {
     const operation = { type: 'put', key: utf8(name), value: utf8(name) } as const

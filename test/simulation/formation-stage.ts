@@ -4,7 +4,7 @@ import type { FormationOptions } from '../../src/server/cluster/membership.ts'
 import { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 export interface Options {
   readonly bootstrap?: FormationOptions['bootstrap']
@@ -18,23 +18,28 @@ export interface Options {
 }
 
 /** Single nodes in a simulated world, started by hand. */
-export class Stage {
-  readonly world: World
+export class FormationFixture {
+  readonly sim: Simulator
   readonly network: SimulatedNetwork
   readonly nodes: SimulatedNode[] = []
   readonly ended: { readonly name: string; readonly message: string }[] = []
 
   constructor(seed: string) {
-    this.world = new World(seed)
-    this.network = new SimulatedNetwork(this.world)
+    this.sim = new Simulator(seed)
+    this.network = new SimulatedNetwork(this.sim)
   }
 
   node(name: string, options: Options = {}): SimulatedNode {
     const { bootstrap = false, expect: nodes = 3, seeds = ['node1'] } = options
-    const node = new SimulatedNode(this.world, this.network, {
+    const node = new SimulatedNode(this.sim, this.network, {
       name,
       seeds: seeds.filter((seed) => seed !== name || bootstrap === 'auto').map(addressOf),
-      forming: { bootstrap, expect: bootstrap === 'auto' ? 1 : nodes, partitions: 4, replicas: 3 },
+      formation: {
+        bootstrap,
+        expect: bootstrap === 'auto' ? 1 : nodes,
+        partitions: 4,
+        replicas: 3
+      },
       keepsFlags: options.keepsFlags ?? false,
       at: options.at ?? name,
       limits: {},
@@ -45,11 +50,11 @@ export class Stage {
   }
 
   run(ms: number): void {
-    this.world.runUntil(this.world.now + ms)
+    this.sim.runUntil(this.sim.now + ms)
   }
 
   /** Three nodes, formed and ready. */
-  formed(): void {
+  formCluster(): void {
     this.node('node1', { bootstrap: true })
     this.node('node2')
     this.node('node3')
@@ -78,14 +83,14 @@ export class Stage {
   }
 
   client(seed: string): SimulatedClient {
-    const name = `client${this.world.now.toFixed(0)}`
-    return new SimulatedClient(this.world, this.network, name, [addressOf(seed)])
+    const name = `client${this.sim.now.toFixed(0)}`
+    return new SimulatedClient(this.sim, this.network, name, [addressOf(seed)])
   }
 }
 
 const KEY = utf8('key')
 
 export const reasons = (node: SimulatedNode): readonly string[] =>
-  node.machine?.notReadyReasons ?? ['down']
+  node.server?.notReadyReasons ?? ['down']
 export const clusterOf = (node: SimulatedNode): string | undefined =>
-  node.machine?.membership.identity.clusterId
+  node.server?.membership.identity.clusterId

@@ -3,7 +3,7 @@ import type { Consistency } from '../../src/protocol/request.ts'
 import type { CallOutcome } from '../../src/routing/types.ts'
 import { Violation } from '../../src/simulation/violation.ts'
 import type { Caller } from './callers.ts'
-import { Crew, type Shell } from './crew.ts'
+import { Workers, type WorkloadDeps } from './crew.ts'
 
 const TIMEOUT_MS = 4_000
 const PAUSE_MS_MAX = 250
@@ -20,7 +20,7 @@ interface Added {
 }
 
 /** A read that asked for less than all there is. */
-interface Glance {
+interface FollowerRead {
   readonly list: string
   readonly consistency: 'session' | 'eventual'
   readonly session: string
@@ -34,33 +34,33 @@ interface Glance {
  * it committed, and an answer is no older than it says, whatever intents stand in its way. Method:
  * transactions that append to two lists, and reads of the nearest replica.
  */
-export class Glances {
-  readonly #crew: Crew
+export class FollowerReadWorkload {
+  readonly #workers: Workers
   readonly #now: () => number
   readonly #added: Added[] = []
-  readonly #glances: Glance[] = []
+  readonly #reads: FollowerRead[] = []
   #drawn = 0
 
-  constructor(callers: readonly Caller[], shell: Shell & { readonly now: () => number }) {
-    this.#crew = new Crew(callers, shell)
-    this.#now = shell.now
+  constructor(callers: readonly Caller[], deps: WorkloadDeps & { readonly now: () => number }) {
+    this.#workers = new Workers(callers, deps)
+    this.#now = deps.now
   }
 
   /** Calls made. */
   get calls(): number {
-    return this.#crew.calls
+    return this.#workers.calls
   }
 
   get inFlight(): number {
-    return this.#crew.inFlight
+    return this.#workers.inFlight
   }
 
   start(): void {
-    this.#crew.keepBusy({ pauseMsMax: PAUSE_MS_MAX }, (caller, done) => this.#do(caller, done))
+    this.#workers.loop({ pauseMsMax: PAUSE_MS_MAX }, (caller, done) => this.#step(caller, done))
   }
 
   stop(): void {
-    this.#crew.isWorking = false
+    this.#workers.isRunning = false
   }
 
   /**
@@ -68,16 +68,16 @@ export class Glances {
    * clocks that somebody set.
    */
   check({ rate, claimMsMax }: { readonly rate: number; readonly claimMsMax: number }): void {
-    for (const glance of this.#glances) {
-      const { consistency, session, called, list } = glance
-      const ageMs = glance.stalenessMs / rate
-      if (consistency === 'eventual' && glance.stalenessMs >= claimMsMax) continue
-      const owed = this.#added.filter((one) =>
+    for (const read of this.#reads) {
+      const { consistency, session, called, list } = read
+      const ageMs = read.stalenessMs / rate
+      if (consistency === 'eventual' && read.stalenessMs >= claimMsMax) continue
+      const required = this.#added.filter((one) =>
         consistency === 'session'
           ? one.session === session && one.at < called
           : one.at < called - ageMs
       )
-      const missed = owed.find(({ element }) => !glance.elements.includes(element))
+      const missed = required.find(({ element }) => !read.elements.includes(element))
       if (missed === undefined) continue
       const claim = consistency === 'session' ? '' : ` that is said to be ${ageMs} ms old`
       throw new Violation(
@@ -87,29 +87,29 @@ export class Glances {
     }
   }
 
-  #do(caller: Caller, done: () => void): void {
-    const drawn = this.#crew.random.below(6)
+  #step(caller: Caller, done: () => void): void {
+    const drawn = this.#workers.random.below(6)
     if (drawn < 2 && this.#drawn < ELEMENTS_MAX) this.#append(caller, done)
-    else this.#glance(caller, drawn < 4 ? 'session' : 'eventual', done)
+    else this.#followerRead(caller, drawn < 4 ? 'session' : 'eventual', done)
   }
 
   /** To both lists, or to none. */
   #append(caller: Caller, done: () => void): void {
     const { session } = caller
     const element = `e${++this.#drawn}`
-    this.#readBoth(caller, (shown) => {
-      if (shown === undefined) {
+    this.#readBoth(caller, (lists) => {
+      if (lists === undefined) {
         done()
         return
       }
-      const checks = shown.map(({ list, revision }) => {
+      const checks = lists.map(({ list, revision }) => {
         return { type: 'revision', key: utf8(list), revision } as const
       })
-      const writes = shown.map(({ list, text }) => {
+      const writes = lists.map(({ list, text }) => {
         return { type: 'put', key: utf8(list), value: utf8(`${text}${element} `) } as const
       })
       const operation = { kind: 'transact', checks, writes, inOrder: false } as const
-      this.#crew.call(caller, { operation, timeoutMs: TIMEOUT_MS }, (outcome) => {
+      this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, (outcome) => {
         const isDone = outcome.ok && outcome.kind === 'transact'
         if (isDone && outcome.decision.type === 'committed') {
           this.#added.push({ element, session, at: this.#now() })
@@ -121,33 +121,33 @@ export class Glances {
 
   #readBoth(
     caller: Caller,
-    done: (shown: readonly { list: string; text: string; revision: number }[] | undefined) => void
+    done: (lists: readonly { list: string; text: string; revision: number }[] | undefined) => void
   ): void {
-    const shown: { list: string; text: string; revision: number }[] = []
+    const lists: { list: string; text: string; revision: number }[] = []
     let left = LISTS.length
     for (const list of LISTS) {
       this.#get(caller, list, 'strong', (outcome) => {
         if (outcome.ok && outcome.kind === 'get') {
           const { record } = outcome
           const text = record === undefined ? '' : (utf8Text(record.value) ?? '')
-          shown.push({ list, text, revision: record?.revision ?? 0 })
+          lists.push({ list, text, revision: record?.revision ?? 0 })
         }
-        if (--left === 0) done(shown.length === LISTS.length ? shown : undefined)
+        if (--left === 0) done(lists.length === LISTS.length ? lists : undefined)
       })
     }
   }
 
-  #glance(caller: Caller, consistency: Glance['consistency'], done: () => void): void {
+  #followerRead(caller: Caller, consistency: FollowerRead['consistency'], done: () => void): void {
     const { session } = caller
     const called = this.#now()
-    const list = this.#crew.oneOf(LISTS)
+    const list = this.#workers.oneOf(LISTS)
     this.#get(caller, list, consistency, (outcome) => {
       // What one life of a client asked, another does not hear.
       if (outcome.ok && outcome.kind === 'get' && caller.session === session) {
         const { record, stalenessMs } = outcome
         const text = record === undefined ? '' : (utf8Text(record.value) ?? '')
         const elements = text.split(' ')
-        this.#glances.push({ list, consistency, session, called, stalenessMs, elements })
+        this.#reads.push({ list, consistency, session, called, stalenessMs, elements })
       }
       done()
     })
@@ -160,6 +160,6 @@ export class Glances {
     done: (outcome: CallOutcome) => void
   ): void {
     const operation = { kind: 'get', key: utf8(list), consistency } as const
-    this.#crew.call(caller, { operation, timeoutMs: TIMEOUT_MS }, done)
+    this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, done)
   }
 }

@@ -2,13 +2,13 @@ import { IDEMPOTENT_REQUEST_TTL_MS } from '../../src/protocol/limits.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
 import type { Caller } from './callers.ts'
-import { Crew, callersOf, type Shell } from './crew.ts'
+import { callersOf, Workers, type WorkloadDeps } from './crew.ts'
 
 /** What became of a request under an idempotency key. */
-export interface Insisted {
+export interface RetriedRequest {
   readonly id: number
   /** Another request under the same key. */
-  rival: Insisted | undefined
+  rival: RetriedRequest | undefined
   attempts: number
   inFlight: number
   /** What all who ask must hear. */
@@ -16,7 +16,7 @@ export interface Insisted {
   reused: boolean
 }
 
-export const NOT_ASKED = {
+export const UNSENT = {
   rival: undefined,
   attempts: 0,
   inFlight: 0,
@@ -28,8 +28,8 @@ export const NOT_ASKED = {
 const SKEW_MS = 10_000
 
 /** Asks for requests under idempotency keys again and again, through whoever is there. */
-export class Insistence<Request extends Insisted> {
-  readonly crew: Crew
+export class Retrier<Request extends RetriedRequest> {
+  readonly workers: Workers
   readonly requests: Request[] = []
   readonly #cluster: SimulatedCluster
   readonly #attemptsMax: number
@@ -38,12 +38,12 @@ export class Insistence<Request extends Insisted> {
   /** `send` asks for a request once, and calls `done` when that is over, at least once. */
   constructor(
     cluster: SimulatedCluster,
-    shell: Shell & { readonly attemptsMax: number },
+    deps: WorkloadDeps & { readonly attemptsMax: number },
     send: (request: Request, caller: Caller, done: () => void) => void
   ) {
-    this.crew = new Crew(callersOf(cluster, shell.life), shell)
+    this.workers = new Workers(callersOf(cluster, deps.process), deps)
     this.#cluster = cluster
-    this.#attemptsMax = shell.attemptsMax
+    this.#attemptsMax = deps.attemptsMax
     this.#send = send
   }
 
@@ -55,15 +55,15 @@ export class Insistence<Request extends Insisted> {
       request.rival = rival
       this.requests.push(rival)
     }
-    for (let i = this.crew.random.below(3); i >= 0; i--) this.ask(request)
-    if (rival !== undefined) this.ask(rival)
+    for (let i = this.workers.random.below(3); i >= 0; i--) this.send(request)
+    if (rival !== undefined) this.send(rival)
   }
 
-  ask(request: Request): void {
-    const caller = this.crew.anyone()
+  send(request: Request): void {
+    const caller = this.workers.randomCaller()
     request.attempts++
     request.inFlight++
-    const end = this.crew.begin()
+    const end = this.workers.begin()
     let isOver = false
     this.#send(request, caller, () => {
       if (isOver) return
@@ -86,26 +86,26 @@ export class Insistence<Request extends Insisted> {
   }
 
   #later(request: Request): void {
-    const { random, life, isWorking } = this.crew
-    if (!isWorking || request.attempts >= this.#attemptsMax) return
+    const { random, process, isRunning } = this.workers
+    if (!isRunning || request.attempts >= this.#attemptsMax) return
     if (isKnown(request) && random.below(2) === 0) return
-    life.timers.after(random.below(2_000), () => {
-      if (this.crew.isWorking) this.ask(request)
+    process.timers.after(random.below(2_000), () => {
+      if (this.workers.isRunning) this.send(request)
     })
   }
 
   /** That of the cluster, as far as a door knows; right again when all is calm. */
   #time(): number {
-    const { random, life, isWorking } = this.crew
-    if (isWorking) return life.clock.wall() + random.below(2 * SKEW_MS) - SKEW_MS
+    const { random, process, isRunning } = this.workers
+    if (isRunning) return process.clock.wall() + random.below(2 * SKEW_MS) - SKEW_MS
     let latest = 0
-    for (const { machine } of this.#cluster.nodes) {
-      for (const { state } of machine?.host.replicas() ?? []) latest = Math.max(latest, state.time)
+    for (const { server } of this.#cluster.nodes) {
+      for (const { state } of server?.host.replicas() ?? []) latest = Math.max(latest, state.time)
     }
     return latest
   }
 }
 
-export function isKnown({ answer, reused }: Insisted): boolean {
+export function isKnown({ answer, reused }: RetriedRequest): boolean {
   return answer !== undefined || reused
 }

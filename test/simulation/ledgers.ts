@@ -5,12 +5,12 @@ import type { Check } from '../../src/protocol/transaction.ts'
 import type { CallOperation, CallOutcome, Decision } from '../../src/routing/types.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
-import type { Life } from '../../src/simulation/world.ts'
-import { type Caller, clientCaller, GatewayCaller, judged, LOST } from './callers.ts'
+import type { Process } from '../../src/simulation/world.ts'
+import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from './callers.ts'
 import { type BankRead, checkBank, type Transfer } from './checkers/bank.ts'
 import { checkListAppend } from './checkers/list-append.ts'
 import type { Step, Transaction } from './checkers/transactions.ts'
-import { Fleeting } from './fleeting.ts'
+import { PresenceWorkloads } from './fleeting.ts'
 
 const TIMEOUT_MS = 4_000
 /** Of one caller, between two transactions: some runs are crowded. */
@@ -21,7 +21,7 @@ const ELEMENTS_MAX = 40
 const ACCOUNTS: readonly string[] = ['ann', 'bob', 'cyd', 'dee']
 
 /** What a strong read showed: what a later check of it needs. */
-interface Shown {
+interface KeyRead {
   readonly key: string
   readonly text: string
   /** 0: there was no such key. */
@@ -30,7 +30,7 @@ interface Shown {
   readonly absentSince: number
 }
 
-type Told = Decision | { readonly type: 'failed' | 'unknown' }
+type Completion = Decision | { readonly type: 'failed' | 'unknown' }
 
 /**
  * Goal: transactions over any keys, and plain reads and writes beside them, are as if done one
@@ -38,18 +38,18 @@ type Told = Decision | { readonly type: 'failed' | 'unknown' }
  * that transactions read and append to, judged by their dependencies; and transfers between
  * accounts, some guarded by what was read, some blind.
  */
-export class Ledgers {
+export class TransactionWorkload {
   readonly #cluster: SimulatedCluster
   readonly #callers: readonly Caller[]
   readonly #random: Random
-  readonly #life: Life
+  readonly #process: Process
   readonly #history: Transaction[] = []
   readonly #bank: (Transfer | BankRead)[] = []
   readonly #pauseMsMax: number
   readonly #lists: string[]
   /** So many of them are in use: the youngest. */
   readonly #listsMax: number
-  readonly #fleeting: Fleeting
+  readonly #presence: PresenceWorkloads
   #working = true
   #calls = 0
   #inFlight = 0
@@ -57,26 +57,29 @@ export class Ledgers {
 
   constructor(
     cluster: SimulatedCluster,
-    { random, life }: { readonly random: Random; readonly life: Life }
+    { random, process }: { readonly random: Random; readonly process: Process }
   ) {
-    const callers = [...cluster.clients.map(clientCaller), new GatewayCaller(cluster, life)]
+    const callers = [...cluster.clients.map(clientCaller), new HttpCaller(cluster, process)]
     this.#cluster = cluster
-    this.#callers = callers.map((caller) => judged(cluster, caller))
+    this.#callers = callers.map((caller) => withChecks(cluster, caller))
     this.#random = random
-    this.#life = life
+    this.#process = process
     this.#pauseMsMax = PAUSES_MS_MAX[random.below(2)] as number
     this.#listsMax = 2 + random.below(LISTS_MAX - 1)
     this.#lists = Array.from({ length: this.#listsMax }, (_, i) => `list${i}`)
-    this.#fleeting = new Fleeting(this.#callers, { random: random.fork('fleeting'), life })
+    this.#presence = new PresenceWorkloads(this.#callers, {
+      random: random.fork('fleeting'),
+      process
+    })
   }
 
   /** Calls made. */
   get calls(): number {
-    return this.#calls + this.#fleeting.calls
+    return this.#calls + this.#presence.calls
   }
 
   get inFlight(): number {
-    return this.#inFlight + this.#fleeting.inFlight
+    return this.#inFlight + this.#presence.inFlight
   }
 
   /** Transactions that were told to be committed, and to be aborted. */
@@ -87,11 +90,11 @@ export class Ledgers {
   }
 
   start(): void {
-    this.#fleeting.start()
+    this.#presence.start()
     for (const caller of this.#callers) {
       const next = (): void => {
-        this.#life.timers.after(this.#random.below(this.#pauseMsMax), () => {
-          if (this.#working) this.#do(caller, next)
+        this.#process.timers.after(this.#random.below(this.#pauseMsMax), () => {
+          if (this.#working) this.#step(caller, next)
         })
       }
       next()
@@ -101,7 +104,7 @@ export class Ledgers {
   /** Begins nothing more. */
   stop(): void {
     this.#working = false
-    this.#fleeting.stop()
+    this.#presence.stop()
   }
 
   /** Requires: stopped, nothing in flight, no faults. `inFlight` is 0 again when all was read. */
@@ -109,7 +112,7 @@ export class Ledgers {
     const [caller] = this.#callers as [Caller]
     for (const list of this.#lists) this.#readList(caller, list, () => {})
     this.#readBank(caller, true, () => {})
-    this.#fleeting.readAll()
+    this.#presence.readAll()
   }
 
   /** Throws Violation. Requires: `readAll`, and nothing in flight. */
@@ -124,10 +127,10 @@ export class Ledgers {
     const bank = { opening, closing: last.balances, isGuarded: false }
     const [fault] = checkBank(this.#bank, bank)
     if (fault !== undefined) throw new Violation(`the bank: ${fault.message}`)
-    this.#fleeting.check()
+    this.#presence.check()
   }
 
-  #do(caller: Caller, done: () => void): void {
+  #step(caller: Caller, done: () => void): void {
     const drawn = this.#random.below(12)
     if (drawn < 5) this.#transact(caller, done)
     else if (drawn < 6) this.#readList(caller, this.#list(), done)
@@ -141,38 +144,41 @@ export class Ledgers {
     const called = this.#now()
     const lists = this.#some(1 + this.#random.below(3), () => this.#list())
     const appended = lists.filter(() => this.#random.below(3) > 0)
-    this.#readAllOf(caller, lists, (shown) => {
-      if (shown === undefined) {
+    this.#readAllOf(caller, lists, (observed) => {
+      if (observed === undefined) {
         done()
         return
       }
       const elements = new Map(appended.map((list) => [list, `e${++this.#drawn}`]))
-      const steps: Step[] = shown.map(readStep)
+      const steps: Step[] = observed.map(readStep)
       for (const [key, element] of elements) steps.push({ type: 'append', key, element })
-      const writes = shown.flatMap((one): DataOperation[] => {
+      const writes = observed.flatMap((one): DataOperation[] => {
         const element = elements.get(one.key)
         if (element === undefined) return []
         const write = put(one.key, withElement(one.text, element))
         // What is deleted and begun anew is another key that looks the same.
         return this.#random.below(3) === 0 ? [{ type: 'delete', key: write.key }, write] : [write]
       })
-      const told = (end: Told): void => {
-        this.#note({ caller, called, steps }, end)
+      const completion = (end: Completion): void => {
+        this.#record({ caller, called, steps }, end)
         done()
       }
       // What is only read is validated by reading it again, in half of the cases.
-      const looks = writes.length === 0 && this.#random.below(2) === 0
-      if (looks) this.#lookAgain(caller, shown, told)
-      else this.#commit(caller, { checks: shown.map(unmoved), writes }, told)
+      const isReadOnly = writes.length === 0 && this.#random.below(2) === 0
+      if (isReadOnly) this.#validate(caller, observed, completion)
+      else this.#commit(caller, { checks: observed.map(revisionCheck), writes }, completion)
     })
   }
 
   /** A plain read of one list. */
   #readList(caller: Caller, list: string, done: () => void): void {
     const called = this.#now()
-    this.#read(caller, list, (shown) => {
-      if (shown !== undefined) {
-        this.#note({ caller, called, steps: [readStep(shown)] }, { type: 'committed', results: [] })
+    this.#read(caller, list, (observed) => {
+      if (observed !== undefined) {
+        this.#record(
+          { caller, called, steps: [readStep(observed)] },
+          { type: 'committed', results: [] }
+        )
       }
       done()
     })
@@ -181,19 +187,19 @@ export class Ledgers {
   /** A plain append to one list, by compare-and-set. */
   #append(caller: Caller, list: string, done: () => void): void {
     const called = this.#now()
-    this.#read(caller, list, (shown) => {
-      if (shown === undefined) {
+    this.#read(caller, list, (observed) => {
+      if (observed === undefined) {
         done()
         return
       }
       const element = `e${++this.#drawn}`
       const operation = {
-        ...put(list, withElement(shown.text, element)),
-        ifRevision: shown.revision
+        ...put(list, withElement(observed.text, element)),
+        ifRevision: observed.revision
       }
       this.#call(caller, { kind: 'mutate', operation }, (outcome) => {
-        const steps: Step[] = [readStep(shown), { type: 'append', key: list, element }]
-        this.#note({ caller, called, steps }, toldOfPut(outcome))
+        const steps: Step[] = [readStep(observed), { type: 'append', key: list, element }]
+        this.#record({ caller, called, steps }, completionOfPut(outcome))
         done()
       })
     })
@@ -208,8 +214,8 @@ export class Ledgers {
       return
     }
     const amount = 1 + this.#random.below(9)
-    const note = (told: Told): void => {
-      const outcome = outcomeOf(told)
+    const record = (completion: Completion): void => {
+      const outcome = outcomeOf(completion)
       const returned = outcome === 'unknown' ? undefined : this.#now()
       const transfer = { type: 'transfer', from, to, amount } as const
       this.#bank.push({ ...transfer, client: caller.name, called, returned, outcome })
@@ -217,65 +223,69 @@ export class Ledgers {
     }
     if (this.#random.below(2) === 0) {
       const writes = [increment(from, -amount), increment(to, amount)]
-      this.#commit(caller, { checks: [], writes }, note)
+      this.#commit(caller, { checks: [], writes }, record)
       return
     }
-    this.#readAllOf(caller, [from, to], (shown) => {
-      if (shown === undefined) {
+    this.#readAllOf(caller, [from, to], (observed) => {
+      if (observed === undefined) {
         done()
         return
       }
-      const writes = shown.map(({ key, text }) => {
+      const writes = observed.map(({ key, text }) => {
         return put(key, String(Number(text) + (key === from ? -amount : amount)))
       })
-      this.#commit(caller, { checks: shown.map(unmoved), writes }, note)
+      this.#commit(caller, { checks: observed.map(revisionCheck), writes }, record)
     })
   }
 
-  #readBank(caller: Caller, insists: boolean, done: () => void): void {
+  #readBank(caller: Caller, retries: boolean, done: () => void): void {
     const called = this.#now()
-    this.#readAllOf(caller, ACCOUNTS, (shown) => {
-      if (shown === undefined) {
+    this.#readAllOf(caller, ACCOUNTS, (observed) => {
+      if (observed === undefined) {
         done()
         return
       }
-      const balances = new Map(shown.map(({ key, text }) => [key, Number(text)]))
-      this.#lookAgain(caller, shown, (told) => {
-        if (told.type === 'committed') {
+      const balances = new Map(observed.map(({ key, text }) => [key, Number(text)]))
+      this.#validate(caller, observed, (completion) => {
+        if (completion.type === 'committed') {
           const read = { type: 'read', client: caller.name, called, returned: this.#now() } as const
           this.#bank.push({ ...read, outcome: 'ok', balances })
-        } else if (insists) this.#readBank(caller, insists, done)
-        if (!insists || told.type === 'committed') done()
+        } else if (retries) this.#readBank(caller, retries, done)
+        if (!retries || completion.type === 'committed') done()
       })
     })
   }
 
   /** The second collect: what did not move between two reads held at one moment between them. */
-  #lookAgain(caller: Caller, shown: readonly Shown[], told: (told: Told) => void): void {
-    const keys = shown.map(({ key }) => key)
+  #validate(
+    caller: Caller,
+    observed: readonly KeyRead[],
+    completion: (completion: Completion) => void
+  ): void {
+    const keys = observed.map(({ key }) => key)
     this.#readAllOf(caller, keys, (again) => {
       if (again === undefined) {
-        told({ type: 'failed' })
+        completion({ type: 'failed' })
         return
       }
-      const moved = shown.some((first, i) => {
-        const second = again[i] as Shown
+      const moved = observed.some((first, i) => {
+        const second = again[i] as KeyRead
         if (first.revision !== second.revision) return true
         return first.revision === 0 && second.absentSince > first.applied
       })
-      told(moved ? { type: 'aborted', why: 'moved' } : { type: 'committed', results: [] })
+      completion(moved ? { type: 'aborted', why: 'moved' } : { type: 'committed', results: [] })
     })
   }
 
   #commit(
     caller: Caller,
     work: { readonly checks: readonly Check[]; readonly writes: readonly DataOperation[] },
-    told: (told: Told) => void
+    completion: (completion: Completion) => void
   ): void {
     const inOrder = this.#random.below(4) === 0
     this.#call(caller, { kind: 'transact', inOrder, ...work }, (outcome) => {
-      if (!outcome.ok) told(toldOfFailure(outcome))
-      else if (outcome.kind === 'transact') told(outcome.decision)
+      if (!outcome.ok) completion(completionOfFailure(outcome))
+      else if (outcome.kind === 'transact') completion(outcome.decision)
       else throw new Violation(`a transaction was answered as ${outcome.kind}`)
     })
   }
@@ -284,21 +294,21 @@ export class Ledgers {
   #readAllOf(
     caller: Caller,
     keys: readonly string[],
-    done: (shown: readonly Shown[] | undefined) => void
+    done: (observed: readonly KeyRead[] | undefined) => void
   ): void {
-    const shown = new Map<string, Shown>()
+    const observed = new Map<string, KeyRead>()
     let left = keys.length
     for (const key of keys) {
       this.#read(caller, key, (one) => {
-        if (one !== undefined) shown.set(key, one)
+        if (one !== undefined) observed.set(key, one)
         if (--left > 0) return
-        const all = keys.flatMap((each) => shown.get(each) ?? [])
+        const all = keys.flatMap((each) => observed.get(each) ?? [])
         done(all.length === keys.length ? all : undefined)
       })
     }
   }
 
-  #read(caller: Caller, key: string, done: (shown: Shown | undefined) => void): void {
+  #read(caller: Caller, key: string, done: (observed: KeyRead | undefined) => void): void {
     const get = { kind: 'get', key: utf8(`ledger/${key}`), consistency: 'strong' } as const
     this.#call(caller, get, (outcome) => {
       if (!outcome.ok || outcome.kind !== 'get') done(undefined)
@@ -317,10 +327,10 @@ export class Ledgers {
       this.#inFlight--
       done(outcome)
     }
-    caller.call(operation, TIMEOUT_MS, end, () => end(LOST))
+    caller.call(operation, TIMEOUT_MS, end, () => end(KILLED))
   }
 
-  #note(
+  #record(
     {
       caller,
       called,
@@ -330,9 +340,9 @@ export class Ledgers {
       readonly called: number
       readonly steps: readonly Step[]
     },
-    told: Told
+    completion: Completion
   ): void {
-    const outcome = outcomeOf(told)
+    const outcome = outcomeOf(completion)
     const returned = outcome === 'unknown' ? undefined : this.#now()
     this.#history.push({ client: caller.name, called, returned, outcome, steps })
     for (const step of steps) {
@@ -360,7 +370,7 @@ export class Ledgers {
   }
 
   #now(): number {
-    return this.#cluster.world.now
+    return this.#cluster.sim.now
   }
 }
 
@@ -372,11 +382,11 @@ function increment(key: string, by: number): DataOperation {
   return { type: 'increment', key: utf8(`ledger/${key}`), by }
 }
 
-function unmoved({ key, revision }: Shown): Check {
+function revisionCheck({ key, revision }: KeyRead): Check {
   return { type: 'revision', key: utf8(`ledger/${key}`), revision }
 }
 
-function readStep({ key, text }: Shown): Step {
+function readStep({ key, text }: KeyRead): Step {
   return { type: 'read', key, elements: text === '' ? [] : text.split(' ') }
 }
 
@@ -384,17 +394,17 @@ function withElement(text: string, element: string): string {
   return text === '' ? element : `${text} ${element}`
 }
 
-function toldOfFailure({ failure }: CallOutcome & { ok: false }): Told {
+function completionOfFailure({ failure }: CallOutcome & { ok: false }): Completion {
   return { type: failure.outcome === 'unknown' ? 'unknown' : 'failed' }
 }
 
-function toldOfPut(outcome: CallOutcome): Told {
-  if (!outcome.ok) return toldOfFailure(outcome)
+function completionOfPut(outcome: CallOutcome): Completion {
+  if (!outcome.ok) return completionOfFailure(outcome)
   const isDone = outcome.kind === 'mutate' && outcome.result.type === 'written'
   return isDone ? { type: 'committed', results: [] } : { type: 'failed' }
 }
 
-function outcomeOf({ type }: Told): Transaction['outcome'] {
+function outcomeOf({ type }: Completion): Transaction['outcome'] {
   if (type === 'committed') return 'ok'
   return type === 'unknown' ? 'unknown' : 'failed'
 }

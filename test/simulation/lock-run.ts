@@ -20,14 +20,14 @@ const sum = { seeds: 0, broken: 0, faults: 0, calls: 0, simulatedMs: 0 }
 const from = Number(values.from)
 for (let seed = from; seed < from + Number(values.seeds); seed++) {
   if (performance.now() - began > Number(values.seconds) * 1_000) break
-  const { broken, faults, calls, simulatedMs } = runLockSeed(String(seed))
+  const { failure, faults, calls, simulatedMs } = runLockSeed(String(seed))
   sum.seeds++
   sum.faults += faults
   sum.calls += calls
   sum.simulatedMs += simulatedMs
-  if (broken === undefined) continue
+  if (failure === undefined) continue
   sum.broken++
-  console.log(`seed ${seed}: ${broken}`)
+  console.log(`seed ${seed}: ${failure}`)
 }
 console.log(JSON.stringify(sum))
 process.exitCode = sum.broken === 0 ? 0 : 1

@@ -4,7 +4,7 @@ import { encodeCommand } from '../../src/protocol/command.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 import { encodeBody } from '../../src/state/log-entry.ts'
 
 // Goal: the log of a node stays within its bound, whatever single groups do. Method: one group is
@@ -12,9 +12,9 @@ import { encodeBody } from '../../src/state/log-entry.ts'
 
 const LIMITS = { segmentBytes: 4_096, flushMs: 50, logBytesMax: 100_000 }
 
-function formed(seed: string, shape: { nodes: number; partitions: number; kept: number }) {
+function startCluster(seed: string, shape: { nodes: number; partitions: number; kept: number }) {
   const { nodes, partitions, kept } = shape
-  const cluster = new SimulatedCluster(new World(seed), {
+  const cluster = new SimulatedCluster(new Simulator(seed), {
     nodes,
     partitions,
     replicas: 3,
@@ -38,7 +38,7 @@ function putForEver(cluster: SimulatedCluster, key: string, pauseMs = 0): { coun
   const next = (): void =>
     put(client, key, () => {
       answered.count++
-      cluster.world.schedule(client.life, pauseMs, 'next put', next)
+      cluster.sim.schedule(client.process, pauseMs, 'next put', next)
     })
   next()
   return answered
@@ -49,12 +49,12 @@ function aPut(seq: number): Uint8Array {
   return encodeCommand({ session: 'ab'.repeat(16), seq, ackedUpTo: 0, knownApplied: 1, operation })
 }
 
-const logBytes = ({ machine }: SimulatedNode): number => machine?.services.log.bytes ?? 0
+const logBytes = ({ server }: SimulatedNode): number => server?.services.log.bytes ?? 0
 const oldest = ({ disk }: SimulatedNode): string | undefined =>
   disk.list().find((name) => name.endsWith('.segment'))
 
 test('groups that nobody writes to do not hold the log', () => {
-  const cluster = formed('idle groups', { nodes: 3, partitions: 1, kept: 10 })
+  const cluster = startCluster('idle groups', { nodes: 3, partitions: 1, kept: 10 })
   const before = cluster.nodes.map(oldest)
   const answered = putForEver(cluster, 'key')
   for (let i = 0; i < 10; i++) {
@@ -66,7 +66,7 @@ test('groups that nobody writes to do not hold the log', () => {
 })
 
 test('more entries are kept than the bound has room for', () => {
-  const cluster = formed('many kept', { nodes: 3, partitions: 2, kept: 1_000_000 })
+  const cluster = startCluster('many kept', { nodes: 3, partitions: 2, kept: 1_000_000 })
   putForEver(cluster, 'key')
   cluster.run(20_000)
   for (const node of cluster.nodes) {
@@ -77,12 +77,12 @@ test('more entries are kept than the bound has room for', () => {
 
 /** Its entries can be neither applied nor dropped, for as long as the others are away. */
 test('a group without a majority does not hold the log', () => {
-  const cluster = formed('stuck group', { nodes: 5, partitions: 16, kept: 10 })
-  const victim = cluster.nodes.find(({ machine }) => machine?.host.get(1)?.isLeader)
-  const stuck = victim?.machine?.host.get(1)
+  const cluster = startCluster('stuck group', { nodes: 5, partitions: 16, kept: 10 })
+  const victim = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
+  const stuck = victim?.server?.host.get(1)
   if (victim === undefined || stuck === undefined) throw new Error('group 1 has no leader')
   const others = cluster.nodes.filter(
-    (node) => node !== victim && node.machine?.host.get(1) !== undefined
+    (node) => node !== victim && node.server?.host.get(1) !== undefined
   )
   expect(others).toHaveLength(2)
   // A fifth of the bound, which no single turn moves.
@@ -98,7 +98,7 @@ test('a group without a majority does not hold the log', () => {
   }
   expect(Math.max(...answered.map(({ count }) => count))).toBeGreaterThan(1_000)
   expect(oldest(victim)).not.toBe(before)
-  expect(victim.machine?.services.flusher.truncator.movedBytes).toBeGreaterThan(20_000)
+  expect(victim.server?.services.flusher.truncator.movedBytes).toBeGreaterThan(20_000)
   const { lastIndex } = stuck.raft.status
   expect(lastIndex).toBeGreaterThanOrEqual(stuck.state.applied.index + 40)
   for (const other of others) other.boot()

@@ -3,7 +3,7 @@ import type { Random } from '../../src/platform/random.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import { type Life, World } from '../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../src/simulation/world.ts'
 
 // Goal: entries that the log writes once more are what they were, whoever is killed when. Method:
 // logs of tiny segments move entries all the time, needed or not, while nodes are killed right
@@ -20,10 +20,10 @@ const CHAOS_MS = 10_000
 const KEYS = 12
 
 class Run {
-  readonly world: World
+  readonly sim: Simulator
   readonly cluster: SimulatedCluster
   readonly #random: Random
-  readonly #life: Life
+  readonly #process: Process
   readonly #counts = new Map<string, { sure: number; maybe: number }>()
   #working = true
   #inFlight = 0
@@ -31,10 +31,10 @@ class Run {
   kills = 0
 
   constructor(seed: string) {
-    this.world = new World(seed)
-    this.#random = this.world.random.fork('moves')
-    this.#life = this.world.life('moves')
-    this.cluster = new SimulatedCluster(this.world, {
+    this.sim = new Simulator(seed)
+    this.#random = this.sim.random.fork('moves')
+    this.#process = this.sim.spawn('moves')
+    this.cluster = new SimulatedCluster(this.sim, {
       nodes: 5,
       partitions: 8,
       replicas: 3,
@@ -102,9 +102,9 @@ class Run {
   }
 
   #move(): void {
-    const { machine } = this.#node()
-    if (machine === undefined) return
-    const { log } = machine.services
+    const { server } = this.#node()
+    if (server === undefined) return
+    const { log } = server.services
     this.moved += log.moveOldest(this.#random.below(2) * 4_000, 1 + this.#random.below(2_000))
     if (this.#random.below(2) === 0) log.commit(() => {})
   }
@@ -112,7 +112,7 @@ class Run {
   #kill(): void {
     const node = this.#node()
     const power = this.#random.below(2) === 0
-    if (node.machine === undefined) return
+    if (node.server === undefined) return
     this.kills++
     node.killAfterChange(1 + this.#random.below(12), power, () =>
       this.#after(this.#random.below(1_500), () => revive(node))
@@ -121,7 +121,7 @@ class Run {
 
   /** Not of the life of a node: a kill would end it. */
   #after(ms: number, run: () => void): void {
-    this.world.schedule(this.#life, ms, 'moves', run)
+    this.sim.schedule(this.#process, ms, 'moves', run)
   }
 
   #every(msMax: number, run: () => void): void {
@@ -134,7 +134,7 @@ class Run {
 }
 
 function revive(node: SimulatedNode): void {
-  if (node.machine === undefined) node.boot()
+  if (node.server === undefined) node.boot()
 }
 
 test('moved entries survive kills at any change of a file', () => {

@@ -1,40 +1,40 @@
 import { readFileSync } from 'node:fs'
 import { filesUnder } from '../tidy/source.ts'
 
-const MARK = /\bprobe\('([^']+)'\)/g
+const PROBE = /\bprobe\('([^']+)'\)/g
 
 /** Every mark in `src`, in the order of files, as often as it stands there. */
-export function marksOf(folder = 'src'): string[] {
+export function listProbes(folder = 'src'): string[] {
   return filesUnder(folder)
     .filter((path) => path.endsWith('.ts'))
-    .flatMap((path) => [...readFileSync(path, 'utf8').matchAll(MARK)].map(([, name = '']) => name))
+    .flatMap((path) => [...readFileSync(path, 'utf8').matchAll(PROBE)].map(([, name = '']) => name))
 }
 
 /** How many seeds came by each mark. */
-export class MarkTally {
+export class ProbeCoverage {
   readonly #seeds = new Map<string, number>()
 
-  constructor(marks: readonly string[] = marksOf()) {
-    for (const mark of marks) this.#seeds.set(mark, 0)
+  constructor(probes: readonly string[] = listProbes()) {
+    for (const name of probes) this.#seeds.set(name, 0)
   }
 
   /** What one seed came by. */
-  add(marks: readonly string[]): void {
-    for (const mark of marks) this.#seeds.set(mark, (this.#seeds.get(mark) ?? 0) + 1)
+  add(probes: readonly string[]): void {
+    for (const name of probes) this.#seeds.set(name, (this.#seeds.get(name) ?? 0) + 1)
   }
 
-  get never(): string[] {
-    return [...this.#seeds].flatMap(([mark, seeds]) => (seeds === 0 ? [mark] : []))
+  get unreached(): string[] {
+    return [...this.#seeds].flatMap(([name, seeds]) => (seeds === 0 ? [name] : []))
   }
 
   /** In lines: how many were reached, which were not, and which hardly were. */
   report(): string[] {
-    const { never } = this
+    const { unreached } = this
     const rare = [...this.#seeds].filter(([, seeds]) => seeds > 0).sort((a, b) => a[1] - b[1])
     return [
-      `${this.#seeds.size - never.length} of ${this.#seeds.size} marks of rare paths reached`,
-      ...never.map((mark) => `  never: ${mark}`),
-      ...rare.slice(0, RAREST).map(([mark, seeds]) => `  by ${seeds} seeds: ${mark}`)
+      `${this.#seeds.size - unreached.length} of ${this.#seeds.size} marks of rare paths reached`,
+      ...unreached.map((name) => `  never: ${name}`),
+      ...rare.slice(0, RAREST).map(([name, seeds]) => `  by ${seeds} seeds: ${name}`)
     ]
   }
 }

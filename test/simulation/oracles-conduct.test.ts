@@ -3,13 +3,13 @@ import { utf8 } from '../../src/protocol/bytes.ts'
 import type { Replica } from '../../src/replication/replica.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 // Goal: the oracles of strong reads and of what a node does as a whole see the breach each is
 // there for. Method: as oracles.test.ts.
 
-function formed(seed: string): { cluster: SimulatedCluster; leader: SimulatedNode } {
-  const cluster = new SimulatedCluster(new World(`conduct ${seed}`), {
+function startCluster(seed: string): { cluster: SimulatedCluster; leader: SimulatedNode } {
+  const cluster = new SimulatedCluster(new Simulator(`conduct ${seed}`), {
     nodes: 3,
     replicas: 3,
     partitions: 1,
@@ -24,8 +24,8 @@ function formed(seed: string): { cluster: SimulatedCluster; leader: SimulatedNod
   return { cluster, leader }
 }
 
-function replicaOf({ machine }: SimulatedNode): Replica {
-  const replica = machine?.host.get(1)
+function replicaOf({ server }: SimulatedNode): Replica {
+  const replica = server?.host.get(1)
   if (replica === undefined) throw new Error('no replica')
   return replica
 }
@@ -40,53 +40,55 @@ function put(cluster: SimulatedCluster): void {
 }
 
 /** A strong read that comes to `node` now; the result serves it, when all have confirmed it. */
-function reading(cluster: SimulatedCluster, node: SimulatedNode): () => void {
-  const run = unconfirmed(cluster, node)
+function confirmedRead(cluster: SimulatedCluster, node: SimulatedNode): () => void {
+  const run = unconfirmedRead(cluster, node)
   return () => {
     confirm(cluster, node)
     run()
   }
 }
 
-function unconfirmed({ oracles }: SimulatedCluster, node: SimulatedNode): () => void {
+function unconfirmedRead({ invariants }: SimulatedCluster, node: SimulatedNode): () => void {
   const wait = { run: () => {}, fail: () => {}, isExpired: () => false }
-  return oracles.onlooker(node).wrapRead(replicaOf(node), wait).run
+  return invariants.observerOf(node).wrapRead(replicaOf(node), wait).run
 }
 
 /** All others say that they follow `node`. */
-function confirm({ nodes, oracles }: SimulatedCluster, node: SimulatedNode): void {
+function confirm({ nodes, invariants }: SimulatedCluster, node: SimulatedNode): void {
   const { group, id, raft } = replicaOf(node)
   for (const other of nodes) {
     const { id: to } = replicaOf(other)
-    const asked = { group, from: id, to, term: raft.currentTerm }
-    if (other !== node) oracles.onlooker(other).onConfirm(replicaOf(other), asked)
+    const request = { group, from: id, to, term: raft.currentTerm }
+    if (other !== node) invariants.observerOf(other).onConfirm(replicaOf(other), request)
   }
 }
 
 test('a strong read of one that does not have all that was committed', () => {
-  const { cluster, leader } = formed('behind')
+  const { cluster, leader } = startCluster('behind')
   const follower = cluster.nodes.find((node) => node !== leader) as SimulatedNode
   cluster.run(1_000)
-  follower.life?.pause(60_000)
-  const early = reading(cluster, follower)
+  follower.process?.pause(60_000)
+  const early = confirmedRead(cluster, follower)
   put(cluster)
   expect(early).not.toThrow()
-  expect(reading(cluster, follower)).toThrow(/serves a strong read at \d+, and \d+ was committed/)
-  expect(reading(cluster, leader)).not.toThrow()
+  expect(confirmedRead(cluster, follower)).toThrow(
+    /serves a strong read at \d+, and \d+ was committed/
+  )
+  expect(confirmedRead(cluster, leader)).not.toThrow()
 })
 
 test('a strong read that nobody confirmed since it came', () => {
-  const { cluster, leader } = formed('unconfirmed')
+  const { cluster, leader } = startCluster('unconfirmed')
   confirm(cluster, leader)
-  const read = unconfirmed(cluster, leader)
+  const read = unconfirmedRead(cluster, leader)
   expect(read).toThrow(/no majority has confirmed it since the read came/)
   confirm(cluster, leader)
   expect(read).not.toThrow()
 })
 
 test('a strong read that was confirmed may be served when its leader has fallen', () => {
-  const { cluster, leader } = formed('fallen')
-  const read = unconfirmed(cluster, leader)
+  const { cluster, leader } = startCluster('fallen')
+  const read = unconfirmedRead(cluster, leader)
   const { term } = replicaOf(leader).raft.status
   confirm(cluster, leader)
   replicaOf(leader).stepDown()
@@ -100,20 +102,20 @@ test('a strong read that was confirmed may be served when its leader has fallen'
 })
 
 test('a strong read of a leader whose successor leads already', () => {
-  const { cluster, leader } = formed('deposed')
-  leader.life?.pause(60_000)
-  const early = reading(cluster, leader)
+  const { cluster, leader } = startCluster('deposed')
+  leader.process?.pause(60_000)
+  const early = confirmedRead(cluster, leader)
   const successor = (): SimulatedNode | undefined =>
     cluster.nodes.find((node) => node !== leader && replicaOf(node).isLeader)
   expect(cluster.runTo(10_000, () => successor() !== undefined)).toBe(true)
   cluster.run(1)
   expect(early).not.toThrow()
-  expect(reading(cluster, leader)).toThrow(/had a leader when it came/)
+  expect(confirmedRead(cluster, leader)).toThrow(/had a leader when it came/)
 })
 
 test('a leader that does not mind a disk that hangs', () => {
-  const { cluster, leader } = formed('hung')
-  const host = leader.machine?.host
+  const { cluster, leader } = startCluster('hung')
+  const host = leader.server?.host
   if (host === undefined) throw new Error('no host')
   leader.disk.hangSyncs()
   host.tick = () => {
@@ -125,8 +127,8 @@ test('a leader that does not mind a disk that hangs', () => {
 })
 
 test('a node that goes back to an older map', () => {
-  const { cluster, leader } = formed('map')
-  const membership = leader.machine?.membership
+  const { cluster, leader } = startCluster('map')
+  const membership = leader.server?.membership
   const map = membership?.map
   if (membership === undefined || map === undefined) throw new Error('no map')
   membership.setMap({ ...map, epoch: map.epoch + 1 })
@@ -136,12 +138,12 @@ test('a node that goes back to an older map', () => {
 })
 
 test('entries applied before they are durable', () => {
-  const { cluster, leader } = formed('applied')
+  const { cluster, leader } = startCluster('applied')
   const replica = replicaOf(leader)
-  const onlooker = cluster.oracles.onlooker(leader)
+  const observer = cluster.invariants.observerOf(leader)
   const index = replica.raft.status.lastIndex + 1
   const entry = { index, term: replica.raft.currentTerm, kind: 'empty', data: utf8('') } as const
   const nothing = { messages: [], messagesAfterPersist: [], snapshotsNeeded: [], entries: [] }
   const ready = { ...nothing, reset: undefined, hardState: undefined, committed: [entry] }
-  expect(() => onlooker.onReady(replica, ready)).toThrow(/applies entry \d+ of term \d+/)
+  expect(() => observer.onReady(replica, ready)).toThrow(/applies entry \d+ of term \d+/)
 })

@@ -6,7 +6,7 @@ import type { Replica } from '../../src/replication/replica.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { SimulatedDisk } from '../../src/simulation/disk.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 import { decodeBody, encodeBody } from '../../src/state/log-entry.ts'
 
 // Goal: each oracle sees the breach it is there for. Method: a cluster that works, in which one
@@ -21,8 +21,8 @@ interface Formed {
 }
 
 /** Three nodes with one group, of whom one leads it and has answered a put. */
-function formed(seed: string): Formed {
-  const cluster = new SimulatedCluster(new World(`oracles ${seed}`), {
+function startCluster(seed: string): Formed {
+  const cluster = new SimulatedCluster(new Simulator(`oracles ${seed}`), {
     nodes: 3,
     replicas: 3,
     partitions: 1,
@@ -31,7 +31,7 @@ function formed(seed: string): Formed {
   })
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  expect(asked(cluster, 'put')).toBe(true)
+  expect(request(cluster, 'put')).toBe(true)
   cluster.run(1_000)
   const leader = cluster.nodes.find((node) => replicaOf(node).isLeader)
   const [a, b] = cluster.nodes.filter((node) => node !== leader)
@@ -39,14 +39,14 @@ function formed(seed: string): Formed {
   return { cluster, leader, followers: [a, b] }
 }
 
-function replicaOf({ machine }: SimulatedNode): Replica {
-  const replica = machine?.host.get(1)
+function replicaOf({ server }: SimulatedNode): Replica {
+  const replica = server?.host.get(1)
   if (replica === undefined) throw new Error('no replica')
   return replica
 }
 
 /** Whether the call was answered while the cluster ran for a while. */
-function asked(cluster: SimulatedCluster, type: 'put' | 'increment'): boolean {
+function request(cluster: SimulatedCluster, type: 'put' | 'increment'): boolean {
   let answered = false
   const operation =
     type === 'put'
@@ -60,7 +60,7 @@ function asked(cluster: SimulatedCluster, type: 'put' | 'increment'): boolean {
 }
 
 /** From now on each Ready of `replica` is what `change` makes of it. */
-function meddle({ raft }: Replica, change: (ready: Ready) => Ready): void {
+function patchReady({ raft }: Replica, change: (ready: Ready) => Ready): void {
   const take = raft.ready.bind(raft)
   raft.ready = () => {
     const ready = take()
@@ -79,50 +79,51 @@ function lieAboutSyncs({ disk }: SimulatedNode): void {
 }
 
 test('a cluster that keeps its promises is left alone', () => {
-  const { cluster } = formed('good')
-  for (let i = 0; i < 20; i++) expect(asked(cluster, i % 2 === 0 ? 'put' : 'increment')).toBe(true)
-  cluster.oracles.checkKept()
-  expect(cluster.oracles.entries).toBeGreaterThan(20)
-  expect(cluster.oracles.effects.counted('count')).toEqual(Array(10).fill(7))
+  const { cluster } = startCluster('good')
+  for (let i = 0; i < 20; i++)
+    expect(request(cluster, i % 2 === 0 ? 'put' : 'increment')).toBe(true)
+  cluster.invariants.checkDurable()
+  expect(cluster.invariants.entries).toBeGreaterThan(20)
+  expect(cluster.invariants.exactlyOnce.increments('count')).toEqual(Array(10).fill(7))
 })
 
 test('two leaders of one term', () => {
-  const { followers } = formed('two leaders')
+  const { followers } = startCluster('two leaders')
   const { raft, id } = replicaOf(followers[0])
   const { currentTerm: term, leader: to } = raft
   const message: Message = { type: 'heartbeat', from: id, to, term, commit: 0 }
-  expect(() => followers[0].machine?.host.send('node1', 1, message)).toThrow(/both lead term/)
+  expect(() => followers[0].server?.host.send('node1', 1, message)).toThrow(/both lead term/)
 })
 
 test('an entry that differs between two logs', () => {
-  const { cluster, followers } = formed('matching')
-  meddle(replicaOf(followers[1]), (ready) => ({
+  const { cluster, followers } = startCluster('matching')
+  patchReady(replicaOf(followers[1]), (ready) => ({
     ...ready,
     entries: ready.entries.map((entry) => ({ ...entry, data: utf8('rot') }))
   }))
-  expect(() => asked(cluster, 'put')).toThrow(/has another entry \d+ of term/)
+  expect(() => request(cluster, 'put')).toThrow(/has another entry \d+ of term/)
 })
 
 test('a log that goes on behind another entry than others have there', () => {
-  const { cluster, followers } = formed('matching before')
+  const { cluster, followers } = startCluster('matching before')
   const later = (entry: Entry): Entry => ({ ...entry, term: entry.term + 1 })
-  meddle(replicaOf(followers[0]), (ready) => ({ ...ready, entries: ready.entries.map(later) }))
-  meddle(replicaOf(followers[1]), (ready) => ({
+  patchReady(replicaOf(followers[0]), (ready) => ({ ...ready, entries: ready.entries.map(later) }))
+  patchReady(replicaOf(followers[1]), (ready) => ({
     ...ready,
     entries: ready.entries.map((entry) => ({ ...later(entry), index: entry.index + 1 }))
   }))
   expect(() => {
-    asked(cluster, 'put')
-    asked(cluster, 'put')
+    request(cluster, 'put')
+    request(cluster, 'put')
   }).toThrow(/others have that term from/)
 })
 
 test('a leader without what is committed', () => {
-  const { cluster, leader, followers } = formed('completeness')
+  const { cluster, leader, followers } = startCluster('completeness')
   const [behind, voter] = followers
   const replica = replicaOf(behind)
   replica.receive = () => {}
-  expect(asked(cluster, 'put')).toBe(true)
+  expect(request(cluster, 'put')).toBe(true)
   Reflect.deleteProperty(replica, 'receive')
   leader.kill()
   const { currentTerm } = replica.raft
@@ -137,17 +138,17 @@ test('a leader without what is committed', () => {
 })
 
 test('a committed entry that is dropped', () => {
-  const { cluster, leader, followers } = formed('dropped')
+  const { cluster, leader, followers } = startCluster('dropped')
   const [{ name }, victim] = followers
   const { raft } = replicaOf(leader)
   const replica = replicaOf(victim)
   const operation = { type: 'put', key, value: utf8('w') } as const
   cluster.clients[0]?.call({ kind: 'mutate', operation }, 2_000, () => {})
-  const isUntold = (): boolean => {
+  const isCommitUnknown = (): boolean => {
     const { lastIndex, commit } = replica.raft.status
     return lastIndex > commit && raft.commit === lastIndex
   }
-  for (let i = 0; !isUntold() && i < 10_000; i++) cluster.world.runUntil(cluster.world.now + 0.1)
+  for (let i = 0; !isCommitUnknown() && i < 10_000; i++) cluster.sim.runUntil(cluster.sim.now + 0.1)
   const { commit, currentTerm } = replica.raft
   const previousTerm = replica.raft.term(commit) ?? 0
   const entry: Entry = { index: commit + 1, term: currentTerm + 1, kind: 'empty', data: utf8('') }
@@ -167,70 +168,70 @@ test('a committed entry that is dropped', () => {
 })
 
 test('an entry that is applied and is not what was committed', () => {
-  const { cluster, followers } = formed('sequence')
-  meddle(replicaOf(followers[0]), (ready) => ({
+  const { cluster, followers } = startCluster('sequence')
+  patchReady(replicaOf(followers[0]), (ready) => ({
     ...ready,
     committed: ready.committed.map((entry) => ({ ...entry, data: encodeBody(0, []) }))
   }))
-  expect(() => asked(cluster, 'put')).toThrow(/applied another entry at/)
+  expect(() => request(cluster, 'put')).toThrow(/applied another entry at/)
 })
 
 test('an entry that is skipped, or comes twice', () => {
-  const { cluster, followers } = formed('skipped')
+  const { cluster, followers } = startCluster('skipped')
   const [node] = followers
   const replica = replicaOf(node)
   const { index } = replica.state.applied
-  for (let i = 0; i < 3; i++) expect(asked(cluster, 'put')).toBe(true)
-  const log = node.machine?.services.log
+  for (let i = 0; i < 3; i++) expect(request(cluster, 'put')).toBe(true)
+  const log = node.server?.services.log
   const last = replica.raft.commit
-  const onlooker = cluster.oracles.onlooker(node)
+  const observer = cluster.invariants.observerOf(node)
   for (const at of [index, last]) {
     const entries = log?.entries(1, at, at + 1, 1_000) ?? []
     expect(entries).toHaveLength(1)
-    expect(() => onlooker.onApplied(replica, entries)).toThrow(/applied entry \d+ behind \d+/)
+    expect(() => observer.onApplied(replica, entries)).toThrow(/applied entry \d+ behind \d+/)
   }
 })
 
 test('a state that is not what its entries made of it', () => {
-  const { cluster, followers } = formed('digest')
+  const { cluster, followers } = startCluster('digest')
   const { state } = replicaOf(followers[0])
   const apply = state.apply.bind(state)
-  state.apply = (index, term, body) => apply(index, term, again(body, 'rot'))
-  expect(() => asked(cluster, 'put')).toThrow(/the state of replica \d+ at \d+ is/)
+  state.apply = (index, term, body) => apply(index, term, withValue(body, 'rot'))
+  expect(() => request(cluster, 'put')).toThrow(/the state of replica \d+ at \d+ is/)
 })
 
 test('a state that nobody has to trust is not compared', () => {
-  const { cluster, followers } = formed('distrust')
-  cluster.oracles.distrust(followers[0].name)
+  const { cluster, followers } = startCluster('distrust')
+  cluster.invariants.markCorrupted(followers[0].name)
   const { state } = replicaOf(followers[0])
   const apply = state.apply.bind(state)
-  state.apply = (index, term, body) => apply(index, term, again(body, 'rot'))
-  expect(asked(cluster, 'put')).toBe(true)
+  state.apply = (index, term, body) => apply(index, term, withValue(body, 'rot'))
+  expect(request(cluster, 'put')).toBe(true)
 })
 
 test('an acknowledgement, or a vote, of what is not synced', () => {
-  const { cluster, leader, followers } = formed('acknowledged')
+  const { cluster, leader, followers } = startCluster('acknowledged')
   lieAboutSyncs(followers[0])
   followers[0].kill(false)
   followers[0].boot()
   expect(() => {
     cluster.run(3_000)
-    for (let i = 0; i < 10; i++) asked(cluster, 'put')
+    for (let i = 0; i < 10; i++) request(cluster, 'put')
   }).toThrow(/acknowledges entry \d+ .* and its disk has|votes for .* and its disk knows/)
-  expect(leader.machine).toBeDefined()
+  expect(leader.server).toBeDefined()
 })
 
 test('a committed entry that a majority does not have any more', () => {
-  const { cluster, followers } = formed('kept')
+  const { cluster, followers } = startCluster('kept')
   for (const { name, store } of followers) {
-    const disk = new SimulatedDisk(new World('empty'), name)
-    cluster.oracles.replaced({ name, disk, store })
+    const disk = new SimulatedDisk(new Simulator('empty'), name)
+    cluster.invariants.onDiskReplaced({ name, disk, store })
   }
   expect(() => cluster.run(2_000)).toThrow(/is durable on 1 of 3 voters only, not on/)
 })
 
 test('a command that counts twice, on all replicas alike', () => {
-  const { cluster } = formed('twice')
+  const { cluster } = startCluster('twice')
   for (const node of cluster.nodes) {
     const { state } = replicaOf(node)
     const apply = state.apply.bind(state)
@@ -244,39 +245,45 @@ test('a command that counts twice, on all replicas alike', () => {
       return answers.slice(0, commands.length)
     }
   }
-  expect(() => asked(cluster, 'increment')).toThrow(/counts 14 at \d+ under count, .* makes 7/)
+  expect(() => request(cluster, 'increment')).toThrow(/counts 14 at \d+ under count, .* makes 7/)
 })
 
 test('a node that goes on after its disk failed', () => {
-  const { cluster, leader } = formed('failed disk')
+  const { cluster, leader } = startCluster('failed disk')
   const { store } = leader
   const write = store.write.bind(store)
   store.write = (batch, done) => write(batch, () => done(undefined))
   store.failNextWrite()
-  asked(cluster, 'put')
+  request(cluster, 'put')
   expect(() => cluster.run(2_000)).toThrow(/lives on though its disk failed/)
 })
 
 test('answers from the future, and from before what was told', () => {
-  const { cluster } = formed('answers')
-  const { answers } = cluster.oracles
-  const { now } = cluster.world
+  const { cluster } = startCluster('answers')
+  const { answers } = cluster.invariants
+  const { now } = cluster.sim
   const applied = Math.max(...cluster.nodes.map((node) => replicaOf(node).state.applied.index))
-  const told = { session: 'a', kind: 'get', consistency: 'strong', group: 1, called: now } as const
-  expect(() => answers.told({ ...told, applied: applied + 1 }, now)).toThrow(/is committed/)
-  answers.told({ ...told, applied }, now)
-  const late = { ...told, applied: applied - 1 }
+  const result = {
+    session: 'a',
+    kind: 'get',
+    consistency: 'strong',
+    group: 1,
+    called: now
+  } as const
+  expect(() => answers.onAnswer({ ...result, applied: applied + 1 }, now)).toThrow(/is committed/)
+  answers.onAnswer({ ...result, applied }, now)
+  const late = { ...result, applied: applied - 1 }
   // Asked before the answer came: nothing was known yet.
-  answers.told(late, now + 1)
+  answers.onAnswer(late, now + 1)
   const next = { ...late, called: now + 2 }
-  expect(() => answers.told({ ...next, consistency: 'session' }, now + 3)).toThrow(/before of/)
-  expect(() => answers.told({ ...next, session: 'b' }, now + 3)).toThrow(/somebody before of/)
-  answers.told({ ...next, session: 'c', consistency: 'session' }, now + 3)
-  answers.told({ ...next, consistency: 'eventual' }, now + 3)
+  expect(() => answers.onAnswer({ ...next, consistency: 'session' }, now + 3)).toThrow(/before of/)
+  expect(() => answers.onAnswer({ ...next, session: 'b' }, now + 3)).toThrow(/somebody before of/)
+  answers.onAnswer({ ...next, session: 'c', consistency: 'session' }, now + 3)
+  answers.onAnswer({ ...next, consistency: 'eventual' }, now + 3)
 })
 
 /** The entry, with `value` in every put. */
-function again(body: Uint8Array, value: string): Uint8Array {
+function withValue(body: Uint8Array, value: string): Uint8Array {
   const { time, commands } = decodeBody(body)
   const changed = commands.map((bytes) => {
     const command = decodeCommand(bytes)

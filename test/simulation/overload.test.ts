@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import type { CallOutcome } from '../../src/routing/types.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 // Goal: far more callers than the disks can serve are told so at once, those who are let in are
 // served before their deadline, nothing that was answered is lost, and all is well right after.
@@ -18,13 +18,13 @@ interface Ended {
 }
 
 /** Callers who increment counters, half of them through clients, half through the nodes. */
-class Crowd {
+class Load {
   readonly ended: Ended[] = []
   readonly applied = new Map<string, { sure: number; unsure: number }>()
   inFlight = 0
   readonly #cluster: SimulatedCluster
   #isOver = false
-  #made = 0
+  #calls = 0
 
   constructor(cluster: SimulatedCluster, callers: number) {
     this.#cluster = cluster
@@ -44,21 +44,21 @@ class Crowd {
   #call(caller: number): void {
     if (this.#isOver) return
     this.inFlight++
-    const { world, clients, nodes } = this.#cluster
-    const key = `counter ${this.#made++ % KEYS}`
-    const began = world.now
+    const { sim, clients, nodes } = this.#cluster
+    const key = `counter ${this.#calls++ % KEYS}`
+    const began = sim.now
     const operation = { type: 'increment', key: utf8(key), by: 1 } as const
     const call = { kind: 'mutate', operation } as const
     const done = (outcome: CallOutcome): void => {
       this.inFlight--
       const code = outcome.ok ? '' : outcome.failure.code
-      this.ended.push({ code, ms: world.now - began })
+      this.ended.push({ code, ms: sim.now - began })
       this.#note(key, outcome)
       const again = (): void => this.#call(caller)
       const pause = code === '' ? 0 : PAUSE_MS
-      clients[0]?.life.timers.after(pause, again)
+      clients[0]?.process.timers.after(pause, again)
     }
-    const node = nodes[caller % nodes.length]?.machine
+    const node = nodes[caller % nodes.length]?.server
     if (caller % 2 === 0) clients[caller % clients.length]?.call(call, TIMEOUT_MS, done)
     else node?.localClient.call(call, { timeoutMs: TIMEOUT_MS }, done)
   }
@@ -71,9 +71,9 @@ class Crowd {
   }
 }
 
-function formed(seed: string): SimulatedCluster {
+function startCluster(seed: string): SimulatedCluster {
   const shape = { nodes: 3, replicas: 3, partitions: 8, clients: 3, limits: {} }
-  const cluster = new SimulatedCluster(new World(seed), shape)
+  const cluster = new SimulatedCluster(new Simulator(seed), shape)
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   cluster.run(6_000)
@@ -95,28 +95,28 @@ const at = (sorted: readonly number[], share: number): number =>
   sorted[Math.floor(sorted.length * share)] ?? Number.NaN
 
 test('ten times the load: refused at once, served in time, and well right after', () => {
-  const cluster = formed('overload')
+  const cluster = startCluster('overload')
   for (const { disk } of cluster.nodes) disk.syncDelayMs = 150
-  const crowd = new Crowd(cluster, 3_000)
+  const load = new Load(cluster, 3_000)
   cluster.run(4_000)
-  for (const { machine } of cluster.nodes) {
-    expect(machine?.requestHandler.inFlight).toBeLessThan(2_048)
+  for (const { server } of cluster.nodes) {
+    expect(server?.requestHandler.inFlight).toBeLessThan(2_048)
   }
-  crowd.stop()
-  expect(cluster.runTo(2 * TIMEOUT_MS, () => crowd.inFlight === 0)).toBe(true)
-  const served = crowd.times('')
-  const shed = crowd.times('overloaded')
+  load.stop()
+  expect(cluster.runTo(2 * TIMEOUT_MS, () => load.inFlight === 0)).toBe(true)
+  const served = load.times('')
+  const shed = load.times('overloaded')
   expect(served.length).toBeGreaterThan(2_000)
   expect(shed.length).toBeGreaterThan(2 * served.length)
   expect(at(shed, 0.5)).toBeLessThanOrEqual(50)
   expect(at(served, 0.9)).toBeLessThan(TIMEOUT_MS)
-  expect(crowd.ended.length - served.length - shed.length).toBeLessThan(served.length / 10)
+  expect(load.ended.length - served.length - shed.length).toBeLessThan(served.length / 10)
 
   for (const { disk } of cluster.nodes) disk.syncDelayMs = 0
   cluster.run(2_000)
   expect(cluster.isHealthy).toBe(true)
-  expect(cluster.crowded).toBeUndefined()
-  for (const [key, { sure, unsure }] of crowd.applied) {
+  expect(cluster.pendingRequests).toBeUndefined()
+  for (const [key, { sure, unsure }] of load.applied) {
     const value = read(cluster, key)
     expect(value, key).toBeGreaterThanOrEqual(sure)
     expect(value, key).toBeLessThanOrEqual(sure + unsure)
@@ -126,27 +126,27 @@ test('ten times the load: refused at once, served in time, and well right after'
 })
 
 test('a disk that stands still for a while is forgotten two seconds later', () => {
-  const cluster = formed('stall')
+  const cluster = startCluster('stall')
   const disks = (ms: number): void => {
     for (const { disk } of cluster.nodes) disk.syncDelayMs = ms
   }
   disks(50)
-  const crowd = new Crowd(cluster, 300)
+  const load = new Load(cluster, 300)
   cluster.run(500)
   disks(400)
   cluster.run(500)
   disks(50)
   cluster.run(2_000)
-  const before = crowd.ended.length
+  const before = load.ended.length
   cluster.run(300)
-  const codes = crowd.ended.slice(before).map(({ code }) => code)
+  const codes = load.ended.slice(before).map(({ code }) => code)
   expect(codes.length).toBeGreaterThan(300)
   expect(codes.filter((code) => code !== '')).toEqual([])
-  crowd.stop()
+  load.stop()
 })
 
 test('a partition that was full of clients is open again after a rest, though nobody wrote', () => {
-  const cluster = new SimulatedCluster(new World('crowded'), {
+  const cluster = new SimulatedCluster(new Simulator('crowded'), {
     nodes: 3,
     replicas: 3,
     partitions: 1,

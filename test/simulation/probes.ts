@@ -1,8 +1,8 @@
 import { utf8 } from '../../src/protocol/bytes.ts'
 import type { CallOperation } from '../../src/routing/types.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { clientCaller, GatewayCaller, judged } from './callers.ts'
-import { Crew, type Shell } from './crew.ts'
+import { clientCaller, HttpCaller, withChecks } from './callers.ts'
+import { Workers, type WorkloadDeps } from './crew.ts'
 
 const EVERY_MS = 25
 /** Short: who waits for a leader that is gone asks nothing new. */
@@ -15,45 +15,45 @@ const KEYS = 16
  * already. Method: many short calls from everywhere to all groups, judged by the oracle of answers
  * (by the index they stand on, so that any two calls to a group can tell of each other).
  */
-export class Probes {
-  readonly #crew: Crew
+export class StaleReadWorkload {
+  readonly #workers: Workers
 
-  constructor(cluster: SimulatedCluster, shell: Shell) {
+  constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {
     const clients = cluster.clients.map(clientCaller)
-    const gateway = new GatewayCaller(cluster, shell.life)
+    const http = new HttpCaller(cluster, deps.process)
     // Through the nodes as often as through clients: a deposed leader's own gateway trusts it last.
-    const callers = [...clients, ...clients.map(() => gateway)]
-    this.#crew = new Crew(
-      callers.map((caller) => judged(cluster, caller)),
-      shell
+    const callers = [...clients, ...clients.map(() => http)]
+    this.#workers = new Workers(
+      callers.map((caller) => withChecks(cluster, caller)),
+      deps
     )
   }
 
   /** Calls made. */
   get calls(): number {
-    return this.#crew.calls
+    return this.#workers.calls
   }
 
   get inFlight(): number {
-    return this.#crew.inFlight
+    return this.#workers.inFlight
   }
 
   start(): void {
-    this.#crew.every(EVERY_MS, () => this.#probe())
+    this.#workers.every(EVERY_MS, () => this.#call())
   }
 
   stop(): void {
-    this.#crew.isWorking = false
+    this.#workers.isRunning = false
   }
 
-  #probe(): void {
-    const { random } = this.#crew
-    const caller = this.#crew.anyone()
+  #call(): void {
+    const { random } = this.#workers
+    const caller = this.#workers.randomCaller()
     const key = utf8(`probe${random.below(KEYS)}`)
     const operation: CallOperation =
       random.below(4) === 0
         ? { kind: 'mutate', operation: { type: 'put', key, value: utf8('probed') } }
         : { kind: 'get', key, consistency: 'strong' }
-    this.#crew.call(caller, { operation, timeoutMs: TIMEOUT_MS }, () => {})
+    this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, () => {})
   }
 }

@@ -8,9 +8,9 @@ import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
 import type { Caller } from './callers.ts'
 import { checkPage, checkScan, type SeenPage, spanText, textOf } from './checkers/scans.ts'
-import { Crew, callersOf, type Shell } from './crew.ts'
+import { callersOf, Workers, type WorkloadDeps } from './crew.ts'
 import type { Shape } from './shape.ts'
-import { TrueKeys } from './true-keys.ts'
+import { KeyModel } from './true-keys.ts'
 
 const TIMEOUT_MS = 4_000
 const CHANGE_EVERY_MS = 60
@@ -29,51 +29,51 @@ export const RANGED: readonly string[] = Array.from({ length: KEYS }, (_, i) => 
  * transactions over groups, or ended by a ttl, and whoever leads. Method: changes and scans of few
  * keys; each page is held against what the entries of the group say at the index it stands on.
  */
-export class ScannedRanges {
-  readonly #crew: Crew
+export class ScanWorkload {
+  readonly #workers: Workers
   readonly #partitions: number
-  readonly #truth: TrueKeys
+  readonly #model: KeyModel
   #drawn = 0
 
-  constructor(cluster: SimulatedCluster, shell: Shell & { readonly shape: Shape }) {
-    this.#crew = new Crew(callersOf(cluster, shell.life), shell)
-    const { partitions, stateLimits } = shell.shape
+  constructor(cluster: SimulatedCluster, deps: WorkloadDeps & { readonly shape: Shape }) {
+    this.#workers = new Workers(callersOf(cluster, deps.process), deps)
+    const { partitions, stateLimits } = deps.shape
     this.#partitions = partitions
-    this.#truth = new TrueKeys(RANGED, partitions, stateLimits)
-    cluster.oracles.watch((replica, entries) => this.#truth.applied(replica, entries))
+    this.#model = new KeyModel(RANGED, partitions, stateLimits)
+    cluster.invariants.subscribe((replica, entries) => this.#model.applied(replica, entries))
   }
 
   /** Calls made. */
   get calls(): number {
-    return this.#crew.calls
+    return this.#workers.calls
   }
 
   get inFlight(): number {
-    return this.#crew.inFlight
+    return this.#workers.inFlight
   }
 
   start(): void {
-    this.#crew.every(CHANGE_EVERY_MS, () => this.#change())
-    this.#crew.every(SCAN_EVERY_MS, () => this.#scan(this.#crew.anyone()))
+    this.#workers.every(CHANGE_EVERY_MS, () => this.#change())
+    this.#workers.every(SCAN_EVERY_MS, () => this.#scan(this.#workers.randomCaller()))
   }
 
   /** Begins nothing more. */
   stop(): void {
-    this.#crew.isWorking = false
+    this.#workers.isRunning = false
   }
 
   /** One scan of everything. Requires: stopped, and no faults. */
   readAll(): void {
-    this.#scan(this.#crew.first, true)
+    this.#scan(this.#workers.first, true)
   }
 
   #key(): Uint8Array {
-    return utf8(this.#crew.oneOf(RANGED))
+    return utf8(this.#workers.oneOf(RANGED))
   }
 
   #change(): void {
-    const caller = this.#crew.anyone()
-    const count = this.#crew.random.below(3) === 0 ? 2 + this.#crew.random.below(3) : 1
+    const caller = this.#workers.randomCaller()
+    const count = this.#workers.random.below(3) === 0 ? 2 + this.#workers.random.below(3) : 1
     const keys = new Map(
       Array.from({ length: count }, () => this.#key()).map((key) => [textOf(key), key])
     )
@@ -82,46 +82,48 @@ export class ScannedRanges {
     const operation: CallOperation =
       count === 1
         ? { kind: 'mutate', operation: write }
-        : { kind: 'transact', checks: [], writes, inOrder: this.#crew.random.below(2) === 0 }
-    this.#crew.call(caller, { operation, timeoutMs: TIMEOUT_MS }, () => {})
+        : { kind: 'transact', checks: [], writes, inOrder: this.#workers.random.below(2) === 0 }
+    this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, () => {})
   }
 
   #write(key: Uint8Array): DataOperation {
-    const drawn = this.#crew.random.below(8)
+    const drawn = this.#workers.random.below(8)
     if (drawn < 2) return { type: 'delete', key }
-    const ttlMs = 1 + this.#crew.random.below(TTL_MS_MAX)
+    const ttlMs = 1 + this.#workers.random.below(TTL_MS_MAX)
     const ttl = drawn < 5 ? {} : { ttlMs }
     return { type: 'put', key, value: utf8(`v${++this.#drawn}`), ...ttl }
   }
 
   /** `mustEnd`: a failure is a breach. */
   #scan(caller: Caller, mustEnd = false): void {
-    const drawn = this.#crew.random.below(6)
+    const drawn = this.#workers.random.below(6)
     const consistency = drawn < 4 || mustEnd ? 'strong' : drawn < 5 ? 'session' : 'eventual'
-    const reverse = this.#crew.random.below(2) === 0
+    const reverse = this.#workers.random.below(2) === 0
     const span = mustEnd ? whole() : this.#span()
     const limit =
-      this.#crew.random.below(3) === 0 && !mustEnd ? 1 + this.#crew.random.below(8) : undefined
+      this.#workers.random.below(3) === 0 && !mustEnd
+        ? 1 + this.#workers.random.below(8)
+        : undefined
     const groups = Array.from({ length: this.#partitions }, (_, i) => groupOfPartition(i))
     const pages: SeenPage[] = []
     const keys: string[] = []
     const query = { groups, span, reverse, keysOnly: false, limit, consistency } as const
-    const stream = new ScanStream(this.#shell(caller, pages), query, { timeoutMs: TIMEOUT_MS })
-    const end = this.#crew.begin()
+    const stream = new ScanStream(this.#context(caller, pages), query, { timeoutMs: TIMEOUT_MS })
+    const end = this.#workers.begin()
     const next = (): void =>
       stream.next((batch: ScanBatch) => {
         if (batch.ok && batch.entries.length > 0) {
           for (const { key } of batch.entries) keys.push(textOf(key))
           // Some readers are slow, and some leave early.
-          if (this.#crew.random.below(20) > 0) {
-            this.#crew.life.timers.after(this.#crew.random.below(30), next)
+          if (this.#workers.random.below(20) > 0) {
+            this.#workers.process.timers.after(this.#workers.random.below(30), next)
             return
           }
           stream.stop()
         } else if (batch.ok && limit === undefined) {
           const seen = { groups, ...spanText(span), reverse, keys, pages }
-          const [wrong] = checkScan(seen)
-          if (wrong !== undefined) throw new Violation(`a scan: ${wrong}`)
+          const [violation] = checkScan(seen)
+          if (violation !== undefined) throw new Violation(`a scan: ${violation}`)
         } else if (!batch.ok && mustEnd) {
           throw new Violation(`a scan fails on a calm cluster: ${batch.failure.message}`)
         }
@@ -131,24 +133,27 @@ export class ScannedRanges {
   }
 
   #span(): KeySpan {
-    const start = this.#crew.random.below(3) === 0 ? utf8('') : this.#key()
-    const end = this.#crew.random.below(3) === 0 ? undefined : this.#key()
+    const start = this.#workers.random.below(3) === 0 ? utf8('') : this.#key()
+    const end = this.#workers.random.below(3) === 0 ? undefined : this.#key()
     return { start, end }
   }
 
   /** `caller`, whose every page is checked as it comes. */
-  #shell(caller: Caller, pages: SeenPage[]): ScanContext {
-    const { clock, timers } = this.#crew.life
+  #context(caller: Caller, pages: SeenPage[]): ScanContext {
+    const { clock, timers } = this.#workers.process
     return {
       clock,
       timers,
       call: (operation, { timeoutMs }, done) => {
-        const asked = { operation: this.#smaller(operation), timeoutMs }
-        return this.#crew.call(caller, asked, (outcome) => {
+        const request = { operation: this.#smaller(operation), timeoutMs }
+        return this.#workers.call(caller, request, (outcome) => {
           if (outcome.ok && outcome.kind === 'scan' && operation.kind === 'scan') {
             const page = seenPage(operation, outcome)
-            const [wrong] = checkPage(onlyRanged(page), this.#truth.at(page.group, page.applied))
-            if (wrong !== undefined) throw new Violation(wrong)
+            const [violation] = checkPage(
+              onlyRanged(page),
+              this.#model.at(page.group, page.applied)
+            )
+            if (violation !== undefined) throw new Violation(violation)
             pages.push(page)
           }
           done(outcome)
@@ -160,7 +165,7 @@ export class ScannedRanges {
   /** Of few keys only small pages are several. */
   #smaller(operation: CallOperation): CallOperation {
     if (operation.kind !== 'scan') return operation
-    const entriesMax = 1 + this.#crew.random.below(6)
+    const entriesMax = 1 + this.#workers.random.below(6)
     return { ...operation, scan: { ...operation.scan, entriesMax } }
   }
 }

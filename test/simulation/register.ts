@@ -7,25 +7,25 @@ import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Swarm } from '../../src/simulation/faults/swarm.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { Violation } from '../../src/simulation/violation.ts'
-import { type Life, World } from '../../src/simulation/world.ts'
-import { type Caller, clientCaller, GatewayCaller, judged } from './callers.ts'
+import { type Process, Simulator } from '../../src/simulation/world.ts'
+import { type Caller, clientCaller, HttpCaller, withChecks } from './callers.ts'
 import { checkLinearizable, type Operation } from './checkers/linearizable.ts'
 import { checkNearReads, type Near, type Seen } from './checkers/near-reads.ts'
 import type { Call } from './checkers/register.ts'
-import { ExpiringKeys } from './expiring.ts'
-import { Glances } from './glances.ts'
-import { Ledgers } from './ledgers.ts'
-import { comeAlive, comeToRest, settle } from './liveness.ts'
-import { Locksmiths } from './locksmiths.ts'
+import { TtlWorkload } from './expiring.ts'
+import { FollowerReadWorkload } from './glances.ts'
+import { TransactionWorkload } from './ledgers.ts'
+import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
+import { LockWorkload } from './locksmiths.ts'
 import { operationOf, outcomeOf } from './operations.ts'
-import { Probes } from './probes.ts'
-import { ScannedRanges } from './ranges.ts'
-import { RepeatedTransfers } from './repeated-transfers.ts'
-import { RepeatedIncrements } from './repeats.ts'
-import { GrowingSets } from './sets.ts'
-import { settleRepeats } from './settle-repeats.ts'
+import { StaleReadWorkload } from './probes.ts'
+import { ScanWorkload } from './ranges.ts'
+import { IdempotentTransferWorkload } from './repeated-transfers.ts'
+import { IdempotentIncrementWorkload } from './repeats.ts'
+import { SetWorkload } from './sets.ts'
+import { verifyIdempotentWorkload } from './settle-repeats.ts'
 import { drawShape, factsOf, type Shape } from './shape.ts'
-import { Watchers } from './watchers.ts'
+import { WatchWorkload } from './watchers.ts'
 
 /** What one seed did; equal in every run of the same code. */
 export interface SeedReport {
@@ -41,7 +41,7 @@ export interface SeedReport {
   /** Of what kind its cluster was. */
   readonly cluster: Readonly<Record<string, string>>
   /** What was broken, in words; undefined: nothing. */
-  readonly broken: string | undefined
+  readonly failure: string | undefined
 }
 
 const CHAOS_MS = 20_000
@@ -51,7 +51,7 @@ const HEALTHY_MS_MAX = 20_000
 const UNKNOWN_MAX = 12
 const TIMEOUT_MS = 4_000
 /** For a step of a transaction; as a node has it unless told otherwise. */
-const PATIENT_MS = 4_000
+const DEFAULT_STEP_MS = 4_000
 /** In which watches must be shown the last change. */
 const WATCHED_MS_MAX = 30_000
 /** Callers who will not wait give up within this time, or say so from the start. */
@@ -59,153 +59,157 @@ const IMPATIENT_MS_MAX = 300
 /** Claims of so much may rest on wall clocks, which some runs move. */
 const WALL_CLAIM_MS = 5_000
 /** Of ten operations so many are reads; of ten reads so many ask for less than `strong`. */
-const NEAR_OF_TEN = 6
+const FOLLOWER_READS_OF_TEN = 6
 
 /**
  * Goal: no history of single-key operations that is not linearizable, no replicas apart, and a
  * cluster that comes back to life. Method: a drawn cluster under drawn faults, clients with random
  * operations on few keys, then calm, then the checkers.
  */
-export function runRegisterSeed(seed: string, chaosMs = CHAOS_MS): SeedReport {
-  const world = new World(seed)
-  const run = new RegisterRun(world)
-  let broken: string | undefined
+export function runSeed(seed: string, chaosMs = CHAOS_MS): SeedReport {
+  const sim = new Simulator(seed)
+  const run = new SeedScenario(sim)
+  let failure: string | undefined
   try {
-    run.chaos(chaosMs)
-    run.calm()
+    run.runWithFaults(chaosMs)
+    run.recover()
     run.check()
   } catch (error) {
     if (!(error instanceof Error)) throw error
-    broken = error instanceof Violation ? error.message : (error.stack ?? error.message)
+    failure = error instanceof Violation ? error.message : (error.stack ?? error.message)
   }
   return {
     seed,
-    traceHash: world.traceHash,
-    simulatedMs: world.now,
-    events: world.events,
-    broken,
+    traceHash: sim.traceHash,
+    simulatedMs: sim.now,
+    events: sim.events,
+    failure,
     ...run.counts
   }
 }
 
-interface Asked {
+interface ReadOptions {
   readonly consistency?: Near['consistency']
 }
 
-class RegisterRun {
-  readonly #world: World
+class SeedScenario {
+  readonly #sim: Simulator
   readonly #random: Random
   readonly #cluster: SimulatedCluster
   readonly #swarm: Swarm
   /** Of the programs that call the clients: it outlives each of them. */
-  readonly #life: Life
+  readonly #process: Process
   readonly #keys: readonly string[]
   readonly #history: Seen[] = []
   readonly #shape: Shape
   /** No node is missing for good in the end. */
-  readonly #isWhole: boolean
+  readonly #keepsAllNodes: boolean
   /** Clients that can reach one node only, in one run of four. */
-  readonly #walled: readonly SimulatedClient[]
+  readonly #firewalled: readonly SimulatedClient[]
   /** One call in so many has a caller who will not wait; 0: none. */
   readonly #impatientEvery: number
   /** Each of these in half of the runs. */
-  readonly #repeats: RepeatedIncrements | undefined
-  readonly #transfers: RepeatedTransfers | undefined
-  readonly #probes: Probes | undefined
-  readonly #sets: GrowingSets | undefined
-  readonly #ledgers: Ledgers | undefined
-  readonly #expiring: ExpiringKeys | undefined
-  readonly #watchers: Watchers | undefined
-  readonly #ranges: ScannedRanges | undefined
-  readonly #glances: Glances | undefined
-  readonly #locksmiths: Locksmiths | undefined
+  readonly #increments: IdempotentIncrementWorkload | undefined
+  readonly #transfers: IdempotentTransferWorkload | undefined
+  readonly #staleReads: StaleReadWorkload | undefined
+  readonly #sets: SetWorkload | undefined
+  readonly #transactions: TransactionWorkload | undefined
+  readonly #expiring: TtlWorkload | undefined
+  readonly #watchers: WatchWorkload | undefined
+  readonly #scans: ScanWorkload | undefined
+  readonly #followerReads: FollowerReadWorkload | undefined
+  readonly #locks: LockWorkload | undefined
   #working = true
   #inFlight = 0
   #values = 0
   /** Changes of each key whose outcome nobody knows. */
   readonly #unknown = new Map<string, number>()
 
-  constructor(world: World) {
-    this.#world = world
-    this.#random = world.random.fork('register')
-    this.#life = world.life('callers')
+  constructor(sim: Simulator) {
+    this.#sim = sim
+    this.#random = sim.random.fork('register')
+    this.#process = sim.spawn('callers')
     const draw = <T>(...from: readonly T[]): T => from[this.#random.below(from.length)] as T
-    this.#shape = drawShape(world.random.fork('shape'))
-    this.#isWhole = world.random.fork('ending').below(2) === 0
-    this.#cluster = new SimulatedCluster(world, this.#shape)
-    this.#walled = this.#drawWalled()
+    this.#shape = drawShape(sim.random.fork('shape'))
+    this.#keepsAllNodes = sim.random.fork('ending').below(2) === 0
+    this.#cluster = new SimulatedCluster(sim, this.#shape)
+    this.#firewalled = this.#drawFirewalls()
     this.#swarm = new Swarm(this.#cluster)
     this.#impatientEvery = draw(0, 0, 2, 10)
-    const shell = { random: world.random.fork('repeats'), life: world.life('repeaters') }
-    this.#repeats =
-      shell.random.below(2) === 0 ? undefined : new RepeatedIncrements(this.#cluster, shell)
-    const bank = { random: world.random.fork('transfers'), life: world.life('bankers') }
+    const deps = { random: sim.random.fork('repeats'), process: sim.spawn('repeaters') }
+    this.#increments =
+      deps.random.below(2) === 0 ? undefined : new IdempotentIncrementWorkload(this.#cluster, deps)
+    const bank = { random: sim.random.fork('transfers'), process: sim.spawn('bankers') }
     // Where coordinators give up sooner than a message travels there and back, or a handful of
     // sessions has room, transactions are of unknown outcome again and again.
     const { limits, stateLimits } = this.#shape
-    const isFit =
-      (limits.stepMsMax ?? PATIENT_MS) >= PATIENT_MS && stateLimits.sessionsMax === undefined
+    const hasDefaultLimits =
+      (limits.stepMsMax ?? DEFAULT_STEP_MS) >= DEFAULT_STEP_MS &&
+      stateLimits.sessionsMax === undefined
     this.#transfers =
-      bank.random.below(2) === 0 || !isFit ? undefined : new RepeatedTransfers(this.#cluster, bank)
-    const probeShell = { random: world.random.fork('probes'), life: world.life('probes') }
-    this.#probes =
-      probeShell.random.below(2) === 0 ? undefined : new Probes(this.#cluster, probeShell)
-    const setShell = { random: world.random.fork('sets'), life: world.life('adders') }
-    this.#sets =
-      setShell.random.below(2) === 0 ? undefined : new GrowingSets(this.#cluster, setShell)
-    const ledgerShell = { random: world.random.fork('ledgers'), life: world.life('clerks') }
-    this.#ledgers =
-      ledgerShell.random.below(2) === 0 ? undefined : new Ledgers(this.#cluster, ledgerShell)
-    const endShell = { random: world.random.fork('expiring'), life: world.life('mourners') }
-    this.#expiring =
-      endShell.random.below(2) === 0 ? undefined : new ExpiringKeys(this.#cluster, endShell)
-    const watchShell = { random: world.random.fork('watchers'), life: world.life('watchers') }
-    this.#watchers =
-      watchShell.random.below(2) === 0 ? undefined : new Watchers(this.#cluster, watchShell)
-    const rangeShell = { random: world.random.fork('ranges'), life: world.life('scanners') }
-    this.#ranges =
-      rangeShell.random.below(2) === 0
+      bank.random.below(2) === 0 || !hasDefaultLimits
         ? undefined
-        : new ScannedRanges(this.#cluster, { ...rangeShell, shape: this.#shape })
-    this.#glances = this.#newGlances()
-    this.#locksmiths = this.#newLocksmiths()
+        : new IdempotentTransferWorkload(this.#cluster, bank)
+    const probeDeps = { random: sim.random.fork('probes'), process: sim.spawn('probes') }
+    this.#staleReads =
+      probeDeps.random.below(2) === 0 ? undefined : new StaleReadWorkload(this.#cluster, probeDeps)
+    const setDeps = { random: sim.random.fork('sets'), process: sim.spawn('adders') }
+    this.#sets = setDeps.random.below(2) === 0 ? undefined : new SetWorkload(this.#cluster, setDeps)
+    const ledgerDeps = { random: sim.random.fork('ledgers'), process: sim.spawn('clerks') }
+    this.#transactions =
+      ledgerDeps.random.below(2) === 0
+        ? undefined
+        : new TransactionWorkload(this.#cluster, ledgerDeps)
+    const endDeps = { random: sim.random.fork('expiring'), process: sim.spawn('mourners') }
+    this.#expiring =
+      endDeps.random.below(2) === 0 ? undefined : new TtlWorkload(this.#cluster, endDeps)
+    const watchDeps = { random: sim.random.fork('watchers'), process: sim.spawn('watchers') }
+    this.#watchers =
+      watchDeps.random.below(2) === 0 ? undefined : new WatchWorkload(this.#cluster, watchDeps)
+    const rangeDeps = { random: sim.random.fork('ranges'), process: sim.spawn('scanners') }
+    this.#scans =
+      rangeDeps.random.below(2) === 0
+        ? undefined
+        : new ScanWorkload(this.#cluster, { ...rangeDeps, shape: this.#shape })
+    this.#followerReads = this.#drawFollowerReads()
+    this.#locks = this.#drawLocks()
     this.#keys = Array.from({ length: 1 + this.#random.below(6) }, (_, i) => `key${i}`)
   }
 
-  #drawWalled(): readonly SimulatedClient[] {
-    const random = this.#world.random.fork('walls')
+  #drawFirewalls(): readonly SimulatedClient[] {
+    const random = this.#sim.random.fork('walls')
     if (random.below(4) > 0) return []
     const { clients, nodes } = this.#cluster
-    const walled = clients.filter(() => random.below(2) === 0)
-    for (const { name } of walled) this.#wallOff(name, nodes[random.below(nodes.length)])
-    return walled
+    const firewalled = clients.filter(() => random.below(2) === 0)
+    for (const { name } of firewalled) this.#restrictTo(name, nodes[random.below(nodes.length)])
+    return firewalled
   }
 
   /** From now on `client` reaches nobody but `node`. */
-  #wallOff(client: string, node: SimulatedNode | undefined): void {
+  #restrictTo(client: string, node: SimulatedNode | undefined): void {
     const others = this.#cluster.nodes.filter((other) => other !== node)
-    this.#cluster.network.wallOff(
+    this.#cluster.network.setFirewall(
       client,
       others.map(({ name }) => name)
     )
   }
 
-  #newGlances(): Glances | undefined {
-    const random = this.#world.random.fork('glances')
+  #drawFollowerReads(): FollowerReadWorkload | undefined {
+    const random = this.#sim.random.fork('glances')
     if (random.below(2) === 0) return undefined
-    const life = this.#world.life('glancers')
+    const process = this.#sim.spawn('glancers')
     const callers = [
       ...this.#cluster.clients.map(clientCaller),
-      new GatewayCaller(this.#cluster, life)
+      new HttpCaller(this.#cluster, process)
     ]
-    const judging = callers.map((caller) => judged(this.#cluster, caller))
-    return new Glances(judging, { random, life, now: () => this.#world.now })
+    const judging = callers.map((caller) => withChecks(this.#cluster, caller))
+    return new FollowerReadWorkload(judging, { random, process, now: () => this.#sim.now })
   }
 
-  #newLocksmiths(): Locksmiths | undefined {
-    const random = this.#world.random.fork('locksmiths')
+  #drawLocks(): LockWorkload | undefined {
+    const random = this.#sim.random.fork('locksmiths')
     if (random.below(2) === 0) return undefined
-    return new Locksmiths(this.#cluster, { random, life: this.#world.life('locksmiths') })
+    return new LockWorkload(this.#cluster, { random, process: this.#sim.spawn('locksmiths') })
   }
 
   get counts(): Pick<
@@ -214,25 +218,25 @@ class RegisterRun {
   > {
     const of = (type: string): number =>
       this.#history.filter(({ outcome }) => outcome.type === type).length
-    const gone = this.#cluster.nodes.filter(({ away }) => away !== undefined)
-    const lost = this.#cluster.nodes.filter((node) => node.lost !== undefined)
+    const gone = this.#cluster.nodes.filter(({ absence }) => absence !== undefined)
+    const lost = this.#cluster.nodes.filter((node) => node.diskLoss !== undefined)
     return {
       faults: this.#swarm.count,
       operations:
         this.#history.length +
-        (this.#repeats?.attempts ?? 0) +
+        (this.#increments?.attempts ?? 0) +
         (this.#transfers?.attempts ?? 0) +
         (this.#sets?.calls ?? 0) +
-        (this.#ledgers?.calls ?? 0) +
-        (this.#glances?.calls ?? 0) +
+        (this.#transactions?.calls ?? 0) +
+        (this.#followerReads?.calls ?? 0) +
         (this.#expiring?.calls ?? 0) +
-        (this.#locksmiths?.calls ?? 0) +
+        (this.#locks?.calls ?? 0) +
         (this.#watchers?.calls ?? 0) +
-        (this.#ranges?.calls ?? 0) +
-        (this.#probes?.calls ?? 0),
+        (this.#scans?.calls ?? 0) +
+        (this.#staleReads?.calls ?? 0),
       ok: of('ok'),
       unknown: of('unknown'),
-      entries: this.#cluster.oracles.entries,
+      entries: this.#cluster.invariants.entries,
       cluster: {
         ...factsOf(this.#shape, { gone: gone.length, lost: lost.length }),
         versions: this.#swarm.upgrades.isMixed ? 'two' : 'one'
@@ -240,23 +244,23 @@ class RegisterRun {
     }
   }
 
-  chaos(ms: number): void {
+  runWithFaults(ms: number): void {
     this.#cluster.boot()
     this.#fill(this.#cluster.clients[0] as SimulatedClient)
     for (const client of this.#cluster.clients) this.#work(this.#caller(client))
     if (this.#random.below(2) === 0) {
-      this.#work(judged(this.#cluster, new GatewayCaller(this.#cluster, this.#life)))
+      this.#work(withChecks(this.#cluster, new HttpCaller(this.#cluster, this.#process)))
     }
-    this.#repeats?.start()
+    this.#increments?.start()
     this.#transfers?.start()
     this.#sets?.start()
-    this.#ledgers?.start()
-    this.#glances?.start()
+    this.#transactions?.start()
+    this.#followerReads?.start()
     this.#expiring?.start()
-    this.#locksmiths?.start()
+    this.#locks?.start()
     this.#watchers?.start()
-    this.#ranges?.start()
-    this.#probes?.start()
+    this.#scans?.start()
+    this.#staleReads?.start()
     // A cluster that is being formed has to stand faults, too.
     if (this.#random.below(3) === 0) this.#swarm.startNow()
     else {
@@ -276,56 +280,56 @@ class RegisterRun {
   }
 
   /** With all faults over, everything must come to an end: elections, calls, differences. */
-  calm(): void {
+  recover(): void {
     const cluster = this.#cluster
     const { limits } = this.#shape
-    this.#swarm.stop(this.#isWhole)
+    this.#swarm.stop(this.#keepsAllNodes)
     // In steps shorter than a message takes there and back no transaction would ever end.
-    if ((limits.stepMsMax ?? PATIENT_MS) < PATIENT_MS) cluster.network.hurry()
+    if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
     // The node that a client could reach may be gone for good, or too old to send requests on.
-    for (const { name } of this.#walled) cluster.network.wallOff(name, [])
-    comeAlive(cluster, limits)
+    for (const { name } of this.#firewalled) cluster.network.setFirewall(name, [])
+    awaitRecovery(cluster, limits)
     this.#working = false
-    this.#repeats?.stop()
+    this.#increments?.stop()
     this.#transfers?.stop()
     this.#sets?.stop()
-    this.#ledgers?.stop()
-    this.#glances?.stop()
+    this.#transactions?.stop()
+    this.#followerReads?.stop()
     this.#expiring?.stop()
-    this.#locksmiths?.stop()
-    this.#ranges?.stop()
-    this.#probes?.stop()
+    this.#locks?.stop()
+    this.#scans?.stop()
+    this.#staleReads?.stop()
     settle(cluster, TIMEOUT_MS * 3, () => this.#unanswered)
     this.#sets?.readAll()
     this.#expiring?.readAll()
-    this.#locksmiths?.readAll()
-    this.#ranges?.readAll()
-    this.#ledgers?.readAll()
+    this.#locks?.readAll()
+    this.#scans?.readAll()
+    this.#transactions?.readAll()
     const [client] = cluster.clients
     const caller = this.#caller(client as SimulatedClient)
-    for (const repeats of [this.#repeats, this.#transfers]) {
-      if (repeats !== undefined) settleRepeats(cluster, caller, repeats, TIMEOUT_MS)
+    for (const repeats of [this.#increments, this.#transfers]) {
+      if (repeats !== undefined) verifyIdempotentWorkload(cluster, caller, repeats, TIMEOUT_MS)
     }
     for (const key of this.#keys) this.#call(caller, key, { type: 'get' })
     settle(cluster, TIMEOUT_MS * 4, () => this.#unanswered)
-    this.#watchers?.hurry()
+    this.#watchers?.catchUp()
     settle(cluster, WATCHED_MS_MAX, () => this.#watchers?.behind)
     this.#watchers?.stop()
     const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
-    comeToRest(cluster, logBytesMax + segmentBytes)
+    awaitQuiescence(cluster, logBytesMax + segmentBytes)
   }
 
   get #unanswered(): string | undefined {
-    const { inFlight = 0 } = this.#locksmiths ?? {}
-    const first = [this.#sets, this.#probes, this.#expiring, this.#ledgers]
-    const workloads = [...first, this.#ranges, this.#glances]
+    const { inFlight = 0 } = this.#locks ?? {}
+    const first = [this.#sets, this.#staleReads, this.#expiring, this.#transactions]
+    const workloads = [...first, this.#scans, this.#followerReads]
     const others = workloads.reduce((sum, workload) => sum + (workload?.inFlight ?? 0), inFlight)
     const calls = this.#inFlight + others
     return calls === 0 ? undefined : `${calls} calls have no answer`
   }
 
   #caller(client: SimulatedClient): Caller {
-    return judged(this.#cluster, clientCaller(client))
+    return withChecks(this.#cluster, clientCaller(client))
   }
 
   check(): void {
@@ -336,18 +340,18 @@ class RegisterRun {
     if (verdict.type !== 'linearizable') throw new Violation(verdict.message)
     const isMoved = this.#swarm.kinds.includes('clock-jump')
     const stalenessMsMax = isMoved ? WALL_CLAIM_MS : Number.POSITIVE_INFINITY
-    const [wrong] = checkNearReads(this.#history, { stalenessMsMax })
-    if (wrong !== undefined) throw new Violation(wrong)
+    const [violation] = checkNearReads(this.#history, { stalenessMsMax })
+    if (violation !== undefined) throw new Violation(violation)
     const last = this.#history.slice(-this.#keys.length)
     const unread = last.filter(({ outcome }) => outcome.type !== 'ok')
     if (unread.length > 0)
       throw new Violation(`${unread.length} last reads failed on a calm cluster`)
     this.#sets?.check()
-    this.#locksmiths?.check()
-    this.#ledgers?.check()
+    this.#locks?.check()
+    this.#transactions?.check()
     this.#watchers?.check()
     const rate = Math.min(1, ...this.#cluster.nodes.map(({ clockRate }) => clockRate))
-    this.#glances?.check({ rate, claimMsMax: stalenessMsMax })
+    this.#followerReads?.check({ rate, claimMsMax: stalenessMsMax })
     const isRate = this.#cluster.nodes.every(({ clockRate }) => clockRate === 1)
     // Released nodes, and all beside them, go by wall clocks.
     const isElapsed = !(isMoved && this.#swarm.upgrades.isMixed)
@@ -362,14 +366,14 @@ class RegisterRun {
       let left = this.#random.below(6) === 0 ? 2 + this.#random.below(3) : 1
       for (let i = left; i > 0; i--) {
         const call = this.#drawCall()
-        const near = call.type === 'get' ? this.#drawNear() : undefined
+        const near = call.type === 'get' ? this.#drawConsistency() : undefined
         this.#call(caller, key, { ...call, ...near }, () => {
           if (--left > 0) return
-          this.#world.schedule(this.#life, this.#random.below(200), 'next call', next)
+          this.#sim.schedule(this.#process, this.#random.below(200), 'next call', next)
         })
       }
     }
-    this.#world.schedule(this.#life, this.#random.below(500), 'first call', next)
+    this.#sim.schedule(this.#process, this.#random.below(500), 'first call', next)
   }
 
   #drawCall(): Call {
@@ -384,25 +388,30 @@ class RegisterRun {
     return { type: 'touch', ...condition }
   }
 
-  #drawNear(): Asked {
-    if (this.#random.below(10) >= NEAR_OF_TEN) return {}
+  #drawConsistency(): ReadOptions {
+    if (this.#random.below(10) >= FOLLOWER_READS_OF_TEN) return {}
     return { consistency: this.#random.below(2) === 0 ? 'session' : 'eventual' }
   }
 
-  #call(caller: Caller, key: string, asked: Call & Asked, done: () => void = () => {}): void {
-    const { consistency = 'strong', ...call } = asked
-    const called = this.#world.now
+  #call(
+    caller: Caller,
+    key: string,
+    request: Call & ReadOptions,
+    done: () => void = () => {}
+  ): void {
+    const { consistency = 'strong', ...call } = request
+    const called = this.#sim.now
     const { name, session } = caller
     this.#inFlight++
-    const end = (told: Operation['outcome'], stalenessMs = 0): void => {
+    const end = (result: Operation['outcome'], stalenessMs = 0): void => {
       this.#inFlight--
-      const isLost = told.type === 'unknown' && call.type !== 'get'
+      const isLost = result.type === 'unknown' && call.type !== 'get'
       if (isLost) this.#unknown.set(key, (this.#unknown.get(key) ?? 0) + 1)
-      const returned = told.type === 'unknown' ? undefined : this.#world.now
-      const seen = { client: name, session, key, called, returned, call, outcome: told }
+      const returned = result.type === 'unknown' ? undefined : this.#sim.now
+      const seen = { client: name, session, key, called, returned, call, outcome: result }
       const near = consistency === 'strong' ? {} : { near: { consistency, stalenessMs } }
       this.#history.push({ ...seen, ...near })
-      this.#world.trace(`${name} ${key} ${consistency} ${call.type} ${JSON.stringify(told)}`)
+      this.#sim.trace(`${name} ${key} ${consistency} ${call.type} ${JSON.stringify(result)}`)
       done()
     }
     const isImpatient =
@@ -422,6 +431,6 @@ class RegisterRun {
       (outcome) => end(outcomeOf(outcome), stalenessOf(outcome)),
       () => end({ type: 'unknown' })
     )
-    if (aborts) this.#world.schedule(caller.life, waitsMs, 'abort', cancel)
+    if (aborts) this.#sim.schedule(caller.process, waitsMs, 'abort', cancel)
   }
 }

@@ -7,7 +7,7 @@ import type { NodeServer } from '../../src/server/node.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { addressOf, type SimulatedNode } from '../../src/simulation/node.ts'
 import { releasedBuild } from '../processes/released.ts'
-import { ask, change, fill, formed, lost } from './steering.ts'
+import { awaitResult, fill, missingKeys, requestChange, startCluster } from './steering.ts'
 
 // Goal: the released build works beside this one. Method: its own nodes and clients, as they were
 // compiled then, in simulated clusters with nodes of this build.
@@ -30,14 +30,14 @@ async function load(module: (file: string) => string): Promise<Released> {
 
 /** Three nodes of the released build. */
 function formedThen(seed: string, { Node }: Released): SimulatedCluster {
-  const cluster = formed(seed, 3, 0, { version: 1, program: Node })
+  const cluster = startCluster(seed, 3, 0, { version: 1, program: Node })
   // What tells it from a node of this build that is only limited to version 1.
-  expect(cluster.nodes.map(({ machine }) => machine?.versions)).toEqual(Array(3).fill(undefined))
+  expect(cluster.nodes.map(({ server }) => server?.versions)).toEqual(Array(3).fill(undefined))
   return cluster
 }
 
 function replace(cluster: SimulatedCluster, node: SimulatedNode, program?: typeof NodeServer) {
-  node.kill(cluster.world.random.fork(`${cluster.world.now}`).below(2) === 0)
+  node.kill(cluster.sim.random.fork(`${cluster.sim.now}`).below(2) === 0)
   node.program = program
   node.version = undefined
   node.boot()
@@ -46,7 +46,7 @@ function replace(cluster: SimulatedCluster, node: SimulatedNode, program?: typeo
 
 /** Counts with a client of the released build; the result ends that and says what came of it. */
 function count(cluster: SimulatedCluster, { Driver }: Released): () => object {
-  const life = cluster.world.life('released client')
+  const life = cluster.sim.spawn('released client')
   const transport = cluster.network.endpoint(life, 'released', 'client', '')
   const seeds = cluster.nodes.map(({ name }) => addressOf(name))
   const driver = new Driver({ ...life, transport, seeds })
@@ -67,7 +67,7 @@ function count(cluster: SimulatedCluster, { Driver }: Released): () => object {
   return () => {
     isOver = true
     cluster.run(1_000)
-    const value = ask<string>(cluster, (done) =>
+    const value = awaitResult<string>(cluster, (done) =>
       driver.call({ kind: 'get', key, consistency: 'strong' }, { timeoutMs: 10_000 }, (outcome) => {
         const found = outcome.ok && outcome.kind === 'get' ? outcome.record?.value : undefined
         done(found === undefined ? 'none' : Buffer.from(found).toString())
@@ -86,13 +86,13 @@ test.skipIf(released === undefined)(
     const stop = count(cluster, then)
     for (const program of [undefined, then.Node, undefined]) {
       for (const node of cluster.nodes) replace(cluster, node, program)
-      expect(cluster.nodes[0]?.machine?.membership.map?.clusterVersion).toBe(1)
+      expect(cluster.nodes[0]?.server?.membership.map?.clusterVersion).toBe(1)
     }
-    expect(change(cluster, { type: 'upgrade', version: 2 })).toBe('')
+    expect(requestChange(cluster, { type: 'upgrade', version: 2 })).toBe('')
     cluster.run(5_000)
-    expect(cluster.nodes.map(({ machine }) => machine?.versions.cluster)).toEqual([2, 2, 2])
+    expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([2, 2, 2])
     expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
-    expect(lost(cluster, 20)).toEqual([])
+    expect(missingKeys(cluster, 20)).toEqual([])
     expect(cluster.divergence).toBe(undefined)
     expect(cluster.network.malformed).toEqual([])
 
@@ -105,13 +105,13 @@ test.skipIf(released === undefined)(
 
 test.skipIf(released === undefined)('a released node that leads is named by an upgrade', () => {
   const cluster = formedThen('old leader', released as Released)
-  const isLeader = ({ machine }: SimulatedNode): boolean =>
-    machine?.host.get(SYSTEM_GROUP)?.isLeader === true
+  const isLeader = ({ server }: SimulatedNode): boolean =>
+    server?.host.get(SYSTEM_GROUP)?.isLeader === true
   const leader = cluster.nodes.find(isLeader)
   for (const node of cluster.nodes) if (node !== leader) replace(cluster, node)
   expect(cluster.nodes.filter(isLeader)).toEqual([leader])
-  const driver = cluster.clients[0]?.driver as RequestRouter
-  const outcome = ask<PlacementStatusOutcome>(cluster, (done) =>
+  const driver = cluster.clients[0]?.router as RequestRouter
+  const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
     changeCluster(driver, { type: 'upgrade', version: 2 }, { timeoutMs: 10_000 }, done)
   )
   const message = expect.stringContaining(`node ${leader?.name} runs version 1`)

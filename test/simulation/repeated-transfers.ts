@@ -8,24 +8,24 @@ import type {
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
-import { type Caller, shellOf } from './callers.ts'
-import type { Shell } from './crew.ts'
-import { type Insisted, Insistence, isKnown, NOT_ASKED } from './insistence.ts'
+import { type Caller, contextOf } from './callers.ts'
+import type { WorkloadDeps } from './crew.ts'
+import { isKnown, type RetriedRequest, Retrier, UNSENT } from './insistence.ts'
 
 /** A transaction under an idempotency key, asked for by whoever likes, as often as they like. */
-interface Request extends Insisted {
+interface Request extends RetriedRequest {
   /** What its digest is made of. */
   readonly variant: number
-  readonly asked: TransactionRequest
+  readonly body: TransactionRequest
   answer: (TransactionOutcome & { readonly ok: true }) | undefined
   /** The answer as text. */
-  said: string | undefined
+  reported: string | undefined
   /** It was asked for when its fate was known and all was calm. */
   isConfirmed: boolean
 }
 
 const ACCOUNTS: readonly string[] = ['north', 'east', 'south', 'west']
-const MARKS: readonly string[] = ['mark0', 'mark1', 'mark2']
+const FLAGS: readonly string[] = ['mark0', 'mark1', 'mark2']
 /** What else is read and written, for the results that it gives. */
 const NOTES: readonly string[] = ['note0', 'note1']
 const ATTEMPTS_MAX = 5
@@ -40,46 +40,46 @@ const BEGIN_EVERY_MS = 750
  * a rival; after all faults each is sent until its fate is known, and the accounts must hold
  * exactly what the answers say.
  */
-export class RepeatedTransfers {
-  readonly #asking: Insistence<Request>
+export class IdempotentTransferWorkload {
+  readonly #retrier: Retrier<Request>
   #drawn = 0
 
-  constructor(cluster: SimulatedCluster, shell: Shell) {
-    this.#asking = new Insistence(
+  constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {
+    this.#retrier = new Retrier(
       cluster,
-      { ...shell, attemptsMax: ATTEMPTS_MAX },
+      { ...deps, attemptsMax: ATTEMPTS_MAX },
       (request, caller, done) => this.#send(request, caller, done)
     )
   }
 
   /** Requests sent. */
   get attempts(): number {
-    return this.#asking.crew.calls
+    return this.#retrier.workers.calls
   }
 
   start(): void {
-    this.#asking.crew.every(BEGIN_EVERY_MS, () => this.#begin())
+    this.#retrier.workers.every(BEGIN_EVERY_MS, () => this.#begin())
   }
 
   /** Asks for nothing new, and for all whose fate is not known until it is. */
   stop(): void {
-    this.#asking.crew.isWorking = false
+    this.#retrier.workers.isRunning = false
   }
 
   /** Whether every fate is known; asks again where it is not. Requires: stopped, and no faults. */
   get isSettled(): boolean {
-    const { requests, crew } = this.#asking
+    const { requests, workers } = this.#retrier
     // One at a time: where nobody waits long for anybody, two can end each other for ever.
-    if (crew.inFlight === 0) {
+    if (workers.inFlight === 0) {
       const next =
         requests.find((one) => !isKnown(one)) ?? requests.find(({ isConfirmed }) => !isConfirmed)
       if (next !== undefined) {
         // Once more when it is known: the last word must be the first one.
         next.isConfirmed = isKnown(next)
-        this.#asking.ask(next)
+        this.#retrier.send(next)
       }
     }
-    return crew.inFlight === 0 && requests.every(isKnown)
+    return workers.inFlight === 0 && requests.every(isKnown)
   }
 
   /** Keys whose last values `check` wants. */
@@ -89,11 +89,11 @@ export class RepeatedTransfers {
 
   /** Throws Violation. */
   check(read: (key: string) => Uint8Array | undefined): void {
-    this.#asking.checkRivals()
+    this.#retrier.checkRivals()
     const moved = new Map<string, number>()
-    for (const { asked, answer } of this.#asking.requests) {
+    for (const { body, answer } of this.#retrier.requests) {
       if (answer === undefined) continue
-      for (const step of answer.committed ? asked.steps : asked.otherwise) {
+      for (const step of answer.committed ? body.steps : body.otherwise) {
         if (step.type !== 'increment') continue
         const key = utf8Text(step.key) ?? ''
         moved.set(key, (moved.get(key) ?? 0) + step.by)
@@ -102,70 +102,71 @@ export class RepeatedTransfers {
     for (const key of this.keys) {
       const value = read(key)
       const final = value === undefined ? 0 : Number(utf8Text(value))
-      const said = moved.get(key) ?? 0
-      if (final !== said) throw new Violation(`${key} holds ${final}, and answers say ${said}`)
+      const reported = moved.get(key) ?? 0
+      if (final !== reported)
+        throw new Violation(`${key} holds ${final}, and answers say ${reported}`)
     }
   }
 
   #begin(): void {
-    const request = this.#draw(this.#asking.requests.length)
-    const isRivalled = this.#asking.crew.random.below(4) === 0
-    this.#asking.begin(request, isRivalled ? this.#draw(request.id) : undefined)
+    const request = this.#draw(this.#retrier.requests.length)
+    const isRivalled = this.#retrier.workers.random.below(4) === 0
+    this.#retrier.begin(request, isRivalled ? this.#draw(request.id) : undefined)
   }
 
   #draw(id: number): Request {
-    const asked = this.#drawAsked()
-    const none = { answer: undefined, said: undefined, isConfirmed: false }
-    return { ...NOT_ASKED, ...none, id, variant: this.#drawn++, asked }
+    const body = this.#drawBody()
+    const none = { answer: undefined, reported: undefined, isConfirmed: false }
+    return { ...UNSENT, ...none, id, variant: this.#drawn++, body }
   }
 
-  #drawAsked(): TransactionRequest {
+  #drawBody(): TransactionRequest {
     const any = (of: readonly string[]): Uint8Array =>
-      utf8(named(of[this.#asking.crew.random.below(of.length)] as string))
-    const by = 1 + this.#asking.crew.random.below(9)
+      utf8(named(of[this.#retrier.workers.random.below(of.length)] as string))
+    const by = 1 + this.#retrier.workers.random.below(9)
     const steps: TransactionStep[] = [
       { type: 'increment', key: any(ACCOUNTS), by: -by },
       { type: 'increment', key: any(ACCOUNTS), by }
     ]
-    const drawn = this.#asking.crew.random.below(4)
+    const drawn = this.#retrier.workers.random.below(4)
     if (drawn === 0) return { if: [], steps, otherwise: [] }
-    const mark = any(MARKS)
+    const flag = any(FLAGS)
     const fresh = drawn < 3
-    const check = { type: 'exists', key: mark, exists: !fresh } as const
-    const marked: TransactionStep = fresh
-      ? { type: 'put', key: mark, value: utf8(`m${this.#drawn}`) }
-      : { type: 'delete', key: mark }
+    const check = { type: 'exists', key: flag, exists: !fresh } as const
+    const toggle: TransactionStep = fresh
+      ? { type: 'put', key: flag, value: utf8(`m${this.#drawn}`) }
+      : { type: 'delete', key: flag }
     const otherwise: TransactionStep[] = [
-      { type: 'get', key: mark },
+      { type: 'get', key: flag },
       { type: 'get', key: any(ACCOUNTS) }
     ]
     // Of what is done otherwise half is written.
-    if (this.#asking.crew.random.below(2) === 0) {
+    if (this.#retrier.workers.random.below(2) === 0) {
       otherwise.push({ type: 'increment', key: any(ACCOUNTS), by: 100 })
     }
     const note = any(NOTES)
-    if (this.#asking.crew.random.below(2) === 0) steps.push({ type: 'get', key: note })
+    if (this.#retrier.workers.random.below(2) === 0) steps.push({ type: 'get', key: note })
     else steps.push({ type: 'put', key: note, value: utf8(`n${by}`) })
-    return { if: [check], steps: [...steps, marked, { type: 'get', key: mark }], otherwise }
+    return { if: [check], steps: [...steps, toggle, { type: 'get', key: flag }], otherwise }
   }
 
   #send(request: Request, caller: Caller, done: () => void): void {
-    const { id, variant, asked } = request
-    const { life, random } = this.#asking.crew
-    const once = {
+    const { id, variant, body } = request
+    const { process, random } = this.#retrier.workers
+    const idempotency = {
       key: utf8(`transfer ${id}`),
       digest: new Uint8Array(32).fill(variant & 0xff),
-      notAfter: this.#asking.notAfter
+      notAfter: this.#retrier.notAfter
     }
-    const shell = shellOf(caller, life, random)
-    runTransaction(shell, { ...asked, idempotency: once }, { timeoutMs: TIMEOUT_MS }, (outcome) => {
-      this.#judge(request, outcome)
+    const deps = contextOf(caller, process, random)
+    runTransaction(deps, { ...body, idempotency }, { timeoutMs: TIMEOUT_MS }, (outcome) => {
+      this.#checkOutcome(request, outcome)
       done()
     })
   }
 
-  #judge(request: Request, outcome: TransactionOutcome): void {
-    const { id, said, rival } = request
+  #checkOutcome(request: Request, outcome: TransactionOutcome): void {
+    const { id, reported, rival } = request
     if (!outcome.ok) {
       const { code } = outcome.failure
       if (code !== 'idempotency_reused') return
@@ -175,12 +176,12 @@ export class RepeatedTransfers {
       return
     }
     const text = textOf(outcome)
-    if (said !== undefined && said !== text) {
-      throw new Violation(`transfer ${id} was answered with ${said}, then with ${text}`)
+    if (reported !== undefined && reported !== text) {
+      throw new Violation(`transfer ${id} was answered with ${reported}, then with ${text}`)
     }
     if (request.reused) throw new Violation(`transfer ${id} was refused as reused, and ran`)
     if (rival?.answer !== undefined) throw new Violation(`transfer ${id} and its rival both ran`)
-    request.said = text
+    request.reported = text
     request.answer = outcome
   }
 }

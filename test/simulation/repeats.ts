@@ -6,17 +6,17 @@ import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
 import type { Caller } from './callers.ts'
 import { checkCounter, type Increment } from './checkers/counter.ts'
-import type { Shell } from './crew.ts'
-import { type Insisted, Insistence, isKnown, NOT_ASKED } from './insistence.ts'
+import type { WorkloadDeps } from './crew.ts'
+import { isKnown, type RetriedRequest, Retrier, UNSENT } from './insistence.ts'
 
 /** An increment under an idempotency key, asked for by whoever likes, as often as they like. */
-interface Request extends Insisted {
+interface Request extends RetriedRequest {
   readonly counter: string
   readonly by: number
   rival: Request | undefined
   answer: { readonly value: number; readonly revision: number } | undefined
   /** It goes where its key is changed without taking its idempotency key before. */
-  isBold: boolean
+  skipsClaim: boolean
 }
 
 const COUNTERS = ['count0', 'count1'] as const
@@ -30,97 +30,97 @@ const BEGIN_EVERY_MS = 500
  * several times by several callers, at once and later, some with a rival; after all faults each is
  * sent until its fate is known, and the counters must hold exactly what was counted.
  */
-export class RepeatedIncrements {
+export class IdempotentIncrementWorkload {
   readonly keys: readonly string[] = COUNTERS
-  readonly #asking: Insistence<Request>
+  readonly #retrier: Retrier<Request>
 
-  constructor(cluster: SimulatedCluster, shell: Shell) {
-    this.#asking = new Insistence(
+  constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {
+    this.#retrier = new Retrier(
       cluster,
-      { ...shell, attemptsMax: ATTEMPTS_MAX },
+      { ...deps, attemptsMax: ATTEMPTS_MAX },
       (request, caller, done) => this.#send(request, caller, done)
     )
   }
 
   /** Requests sent. */
   get attempts(): number {
-    return this.#asking.crew.calls
+    return this.#retrier.workers.calls
   }
 
   start(): void {
-    this.#asking.crew.every(BEGIN_EVERY_MS, () => this.#begin())
+    this.#retrier.workers.every(BEGIN_EVERY_MS, () => this.#begin())
   }
 
   /** Asks for nothing new, and for all whose fate is not known until it is. */
   stop(): void {
-    this.#asking.crew.isWorking = false
+    this.#retrier.workers.isRunning = false
   }
 
   /** Whether every fate is known; asks again where it is not. Requires: stopped, and no faults. */
   get isSettled(): boolean {
-    const { requests, crew } = this.#asking
+    const { requests, workers } = this.#retrier
     for (const request of requests) {
-      if (!isKnown(request) && request.inFlight === 0) this.#asking.ask(request)
+      if (!isKnown(request) && request.inFlight === 0) this.#retrier.send(request)
     }
-    return crew.inFlight === 0 && requests.every(isKnown)
+    return workers.inFlight === 0 && requests.every(isKnown)
   }
 
   /** The last values, as `read` finds them. Throws Violation. */
   check(read: (counter: string) => Uint8Array | undefined): void {
-    this.#asking.checkRivals()
+    this.#retrier.checkRivals()
     for (const counter of COUNTERS) {
       const value = read(counter)
       const final = value === undefined ? 0 : Number(utf8Text(value))
-      const asked = this.#asking.requests.filter((one) => one.counter === counter)
-      const wrong = checkCounter(asked.flatMap(increments), final)
-      if (wrong.length > 0) throw new Violation(`${counter}: ${wrong.join('; ')}`)
+      const body = this.#retrier.requests.filter((one) => one.counter === counter)
+      const violation = checkCounter(body.flatMap(increments), final)
+      if (violation.length > 0) throw new Violation(`${counter}: ${violation.join('; ')}`)
     }
   }
 
   #begin(): void {
-    const { crew, requests } = this.#asking
+    const { workers, requests } = this.#retrier
     const request = this.#draw(requests.length)
-    const rival = crew.random.below(4) === 0 ? this.#draw(request.id) : undefined
+    const rival = workers.random.below(4) === 0 ? this.#draw(request.id) : undefined
     const isSameCounter = rival?.counter === request.counter
     if (rival === undefined || (isSameCounter && rival.by === request.by)) {
-      this.#asking.begin(request)
+      this.#retrier.begin(request)
       return
     }
     // Of one partition, which alone decides between them then.
-    request.isBold = rival.isBold = isSameCounter && crew.random.below(2) === 0
-    this.#asking.begin(request, rival)
+    request.skipsClaim = rival.skipsClaim = isSameCounter && workers.random.below(2) === 0
+    this.#retrier.begin(request, rival)
   }
 
   #draw(id: number): Request {
-    const { crew } = this.#asking
-    const counter = crew.oneOf(COUNTERS)
-    return { ...NOT_ASKED, id, counter, by: 1 + crew.random.below(5), isBold: false }
+    const { workers } = this.#retrier
+    const counter = workers.oneOf(COUNTERS)
+    return { ...UNSENT, id, counter, by: 1 + workers.random.below(5), skipsClaim: false }
   }
 
   #send(request: Request, caller: Caller, done: () => void): void {
     const { id, counter, by } = request
     const end = (outcome: CallOutcome | undefined): void => {
-      if (outcome?.ok && outcome.kind === 'mutate') this.#judge(request, outcome.result)
+      if (outcome?.ok && outcome.kind === 'mutate') this.#checkOutcome(request, outcome.result)
       done()
     }
     const call: Parameters<typeof runOnce>[0]['call'] = (operation, { timeoutMs }, done) =>
       caller.call(operation, timeoutMs, done, () => end(undefined))
     const operation = { type: 'increment', key: utf8(counter), by } as const
-    const asked = {
-      repeatable: { key: utf8(`key ${id}`), notAfter: this.#asking.notAfter },
+    const body = {
+      repeatable: { key: utf8(`key ${id}`), notAfter: this.#retrier.notAfter },
       digest: new Uint8Array(32).fill(16 * COUNTERS.indexOf(counter as 'count0') + by),
       operation,
       timeoutMs: TIMEOUT_MS
     }
-    if (!request.isBold) {
-      runOnce({ call }, this.#asking.crew.life.clock, asked, end)
+    if (!request.skipsClaim) {
+      runOnce({ call }, this.#retrier.workers.process.clock, body, end)
       return
     }
-    const once = { ...asked.repeatable, digest: asked.digest }
-    call({ kind: 'mutate', operation: { type: 'once', idempotency: once, operation } }, asked, end)
+    const idempotency = { ...body.repeatable, digest: body.digest }
+    call({ kind: 'mutate', operation: { type: 'once', idempotency, operation } }, body, end)
   }
 
-  #judge(request: Request, result: Result): void {
+  #checkOutcome(request: Request, result: Result): void {
     const { id, answer, rival } = request
     if (result.type === 'counted') {
       const { value, revision } = result

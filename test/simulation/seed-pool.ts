@@ -11,16 +11,16 @@ export interface Seeds {
   readonly replayEvery: number
 }
 
-export interface Ran extends SeedAnswer {
+export interface SeedRun extends SeedAnswer {
   /** The second time. */
-  readonly again: boolean
+  readonly isReplay: boolean
 }
 
 interface Worker {
   readonly child: ChildProcess
   /** The last one of a pool that has but one only runs again what that one ran. */
   readonly takesNew: boolean
-  running: { readonly seed: string; readonly again: boolean } | undefined
+  running: { readonly seed: string; readonly isReplay: boolean } | undefined
 }
 
 const SCRIPT = fileURLToPath(new URL('./seed-worker.ts', import.meta.url))
@@ -28,15 +28,15 @@ const SCRIPT = fileURLToPath(new URL('./seed-worker.ts', import.meta.url))
 /** Runs seeds from, from + 1, …, each in one of a few processes. */
 export class SeedPool {
   readonly #seeds: Seeds
-  readonly #ran: (ran: Ran) => void
+  readonly #onRun: (onRun: SeedRun) => void
   readonly #workers: readonly Worker[]
   #replays: { readonly seed: string; readonly first: Worker }[] = []
   #next: number
 
   /** `ran` hears of each run, in the order they end. */
-  constructor(seeds: Seeds, ran: (ran: Ran) => void) {
+  constructor(seeds: Seeds, onRun: (onRun: SeedRun) => void) {
     this.#seeds = seeds
-    this.#ran = ran
+    this.#onRun = onRun
     this.#next = seeds.from
     this.#workers = Array.from({ length: Math.max(2, seeds.workers) }, (_, i) => ({
       child: fork(SCRIPT, { stdio: 'inherit' }),
@@ -70,9 +70,9 @@ export class SeedPool {
     const { running } = worker
     if (running === undefined) throw new Error('an answer that nobody asked for')
     worker.running = undefined
-    const { seed, again } = running
-    this.#ran({ ...answer, again })
-    if (!again && Number(seed) % this.#seeds.replayEvery === 0) {
+    const { seed, isReplay } = running
+    this.#onRun({ ...answer, isReplay })
+    if (!isReplay && Number(seed) % this.#seeds.replayEvery === 0) {
       this.#replays.push({ seed, first: worker })
     }
   }
@@ -94,10 +94,10 @@ export class SeedPool {
     const replay = this.#replays.find(({ first }) => first !== worker)
     if (replay !== undefined) {
       this.#replays = this.#replays.filter((one) => one !== replay)
-      return { seed: replay.seed, again: true }
+      return { seed: replay.seed, isReplay: true }
     }
     const { from, count } = this.#seeds
     if (!worker.takesNew || this.#next >= from + count) return undefined
-    return { seed: String(this.#next++), again: false }
+    return { seed: String(this.#next++), isReplay: false }
   }
 }

@@ -5,20 +5,20 @@ import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { Violation } from '../../src/simulation/violation.ts'
 import type { Caller } from './callers.ts'
 import { type Add, checkSet, type SetRead, wrongOf } from './checkers/set.ts'
-import { Crew, callersOf, type Shell } from './crew.ts'
+import { callersOf, Workers, type WorkloadDeps } from './crew.ts'
 
 const TIMEOUT_MS = 4_000
 /** Of an element, on average. */
 const ADD_EVERY_MS = 200
 const READ_EVERY_MS = 500
 /** Of a read while there are faults; the last one looks for all. */
-const ASKED_MAX = 6
+const KEYS_PER_READ_MAX = 6
 /** Updates of the list that met another one first. */
 const TRIES_MAX = 8
 const LIST = utf8('list')
 
 /** What a call came to: `conflict` and `failed` are sure to have done nothing. */
-type Told =
+type CallResult =
   | { readonly type: 'read'; readonly text: string; readonly revision: number }
   | { readonly type: 'written' | 'conflict' | 'failed' | 'unknown' }
 
@@ -28,40 +28,40 @@ type Told =
  * grow, one a key for each element, the other one list that many update by compare-and-set; read
  * under faults, and whole in the end.
  */
-export class GrowingSets {
-  readonly #crew: Crew
+export class SetWorkload {
+  readonly #workers: Workers
   readonly #adds: Add[] = []
   readonly #reads: SetRead[] = []
   readonly #listAdds: Add[] = []
   readonly #listReads: SetRead[] = []
   #drawn = 0
 
-  constructor(cluster: SimulatedCluster, shell: Shell) {
-    this.#crew = new Crew(callersOf(cluster, shell.life), shell)
+  constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {
+    this.#workers = new Workers(callersOf(cluster, deps.process), deps)
   }
 
   /** Calls made. */
   get calls(): number {
-    return this.#crew.calls
+    return this.#workers.calls
   }
 
   get inFlight(): number {
-    return this.#crew.inFlight
+    return this.#workers.inFlight
   }
 
   start(): void {
-    this.#crew.every(ADD_EVERY_MS, () => this.#add())
-    this.#crew.every(READ_EVERY_MS, () => this.#read())
+    this.#workers.every(ADD_EVERY_MS, () => this.#add())
+    this.#workers.every(READ_EVERY_MS, () => this.#read())
   }
 
   /** Adds nothing more. */
   stop(): void {
-    this.#crew.isWorking = false
+    this.#workers.isRunning = false
   }
 
   /** Looks for every element. Requires: stopped, nothing in flight, and no faults. */
   readAll(): void {
-    const { first } = this.#crew
+    const { first } = this.#workers
     const elements = [...new Set(this.#adds.map(({ element }) => element))]
     // A few at a time: a client takes only so many.
     const next = (): void => {
@@ -78,8 +78,8 @@ export class GrowingSets {
       ['keys', checkSet(this.#adds, this.#reads, 'keys')],
       ['a list', checkSet(this.#listAdds, this.#listReads, 'list')]
     ] as const) {
-      const [wrong] = wrongOf(verdict)
-      if (wrong !== undefined) throw new Violation(`the set of ${name}: ${wrong}`)
+      const [violation] = wrongOf(verdict)
+      if (violation !== undefined) throw new Violation(`the set of ${name}: ${violation}`)
       if (verdict.neverRead.length > 0) {
         throw new Violation(`the set of ${name} could not be read: ${verdict.neverRead[0]}`)
       }
@@ -88,13 +88,13 @@ export class GrowingSets {
 
   #add(): void {
     const element = `e${this.#drawn++}`
-    const caller = this.#crew.anyone()
-    const called = this.#crew.now
-    if (this.#crew.random.below(4) === 0) this.#append({ caller, element, called }, TRIES_MAX)
+    const caller = this.#workers.randomCaller()
+    const called = this.#workers.now
+    if (this.#workers.random.below(4) === 0) this.#append({ caller, element, called }, TRIES_MAX)
     else {
       const operation = { type: 'put', key: keyOf(element), value: utf8('here') } as const
-      this.#call(caller, mutation(operation), (told) => {
-        this.#adds.push(this.#ended({ caller, element, called }, told))
+      this.#call(caller, mutation(operation), (result) => {
+        this.#adds.push(this.#ended({ caller, element, called }, result))
       })
     }
   }
@@ -102,7 +102,7 @@ export class GrowingSets {
   /** Reads the list and puts it back with the element behind, if nobody else did meanwhile. */
   #append(adding: Adding, tries: number): void {
     const { caller, element } = adding
-    const end = (told: Told): void => void this.#listAdds.push(this.#ended(adding, told))
+    const end = (result: CallResult): void => void this.#listAdds.push(this.#ended(adding, result))
     this.#readList(caller, (list) => {
       if (list.type !== 'read') {
         end({ type: 'failed' })
@@ -111,47 +111,47 @@ export class GrowingSets {
       const text = list.text === '' ? element : `${list.text} ${element}`
       const { revision: ifRevision } = list
       const operation = { type: 'put', key: LIST, value: utf8(text), ifRevision } as const
-      this.#call(caller, mutation(operation), (told) => {
-        const again = told.type === 'conflict' && tries > 0 && this.#crew.isWorking
+      this.#call(caller, mutation(operation), (result) => {
+        const again = result.type === 'conflict' && tries > 0 && this.#workers.isRunning
         if (again) this.#append(adding, tries - 1)
-        else end(told)
+        else end(result)
       })
     })
   }
 
-  #ended({ caller, element, called }: Adding, { type }: Told): Add {
+  #ended({ caller, element, called }: Adding, { type }: CallResult): Add {
     const outcome = type === 'written' ? 'ok' : type === 'unknown' ? 'unknown' : 'failed'
-    const returned = outcome === 'unknown' ? undefined : this.#crew.now
+    const returned = outcome === 'unknown' ? undefined : this.#workers.now
     return { client: caller.name, element, called, returned, outcome }
   }
 
   #read(): void {
-    if (this.#crew.random.below(3) === 0) {
-      this.#readList(this.#crew.anyone(), () => {})
+    if (this.#workers.random.below(3) === 0) {
+      this.#readList(this.#workers.randomCaller(), () => {})
       return
     }
-    const count = Math.min(this.#drawn, 1 + this.#crew.random.below(ASKED_MAX))
-    const drawn = Array.from({ length: count }, () => `e${this.#crew.random.below(this.#drawn)}`)
-    this.#readKeys(this.#crew.anyone(), [...new Set(drawn)], () => {})
+    const count = Math.min(this.#drawn, 1 + this.#workers.random.below(KEYS_PER_READ_MAX))
+    const drawn = Array.from({ length: count }, () => `e${this.#workers.random.below(this.#drawn)}`)
+    this.#readKeys(this.#workers.randomCaller(), [...new Set(drawn)], () => {})
   }
 
   /** Each key is a get of its own; those that are not answered are not asked for. */
   #readKeys(caller: Caller, elements: readonly string[], done: () => void): void {
-    const called = this.#crew.now
-    const asked = new Set<string>()
-    const there: string[] = []
+    const called = this.#workers.now
+    const queried = new Set<string>()
+    const present: string[] = []
     let left = elements.length
     for (const element of elements) {
-      this.#call(caller, get(keyOf(element)), (told) => {
-        if (told.type === 'read') asked.add(element)
-        if (told.type === 'read' && told.revision > 0) there.push(element)
+      this.#call(caller, get(keyOf(element)), (result) => {
+        if (result.type === 'read') queried.add(element)
+        if (result.type === 'read' && result.revision > 0) present.push(element)
         if (--left > 0) return
         const read = {
           client: caller.name,
           called,
-          returned: this.#crew.now,
-          elements: there,
-          asked
+          returned: this.#workers.now,
+          elements: present,
+          asked: queried
         }
         this.#reads.push(read)
         done()
@@ -159,20 +159,20 @@ export class GrowingSets {
     }
   }
 
-  #readList(caller: Caller, done: (told: Told) => void): void {
-    const called = this.#crew.now
-    this.#call(caller, get(LIST), (told) => {
-      if (told.type === 'read') {
-        const elements = told.text === '' ? [] : told.text.split(' ')
-        this.#listReads.push({ client: caller.name, called, returned: this.#crew.now, elements })
+  #readList(caller: Caller, done: (result: CallResult) => void): void {
+    const called = this.#workers.now
+    this.#call(caller, get(LIST), (result) => {
+      if (result.type === 'read') {
+        const elements = result.text === '' ? [] : result.text.split(' ')
+        this.#listReads.push({ client: caller.name, called, returned: this.#workers.now, elements })
       }
-      done(told)
+      done(result)
     })
   }
 
-  #call(caller: Caller, operation: CallOperation, done: (told: Told) => void): void {
-    this.#crew.call(caller, { operation, timeoutMs: TIMEOUT_MS }, (outcome) => {
-      done(toldBy(outcome))
+  #call(caller: Caller, operation: CallOperation, done: (result: CallResult) => void): void {
+    this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, (outcome) => {
+      done(resultOf(outcome))
     })
   }
 }
@@ -189,7 +189,7 @@ const get = (key: Uint8Array): CallOperation => ({ kind: 'get', key, consistency
 
 const mutation = (operation: DataOperation): CallOperation => ({ kind: 'mutate', operation })
 
-function toldBy(outcome: CallOutcome): Told {
+function resultOf(outcome: CallOutcome): CallResult {
   if (!outcome.ok) return { type: outcome.failure.outcome === 'unknown' ? 'unknown' : 'failed' }
   if (outcome.kind === 'get') {
     const { record } = outcome

@@ -6,7 +6,7 @@ import type { Caller } from './callers.ts'
 import { settle } from './liveness.ts'
 
 /** Requests under idempotency keys, of which some have no answer yet. */
-export interface Repeats {
+export interface IdempotentWorkload {
   /** Whether every fate is known; asks again where it is not. */
   readonly isSettled: boolean
   /** What `check` wants the last values of. */
@@ -16,17 +16,17 @@ export interface Repeats {
 }
 
 /** Asks until all is known, then holds it against what is stored. Requires: a calm cluster. */
-export function settleRepeats(
+export function verifyIdempotentWorkload(
   cluster: SimulatedCluster,
   caller: Caller,
-  repeats: Repeats,
+  workload: IdempotentWorkload,
   timeoutMs: number
 ): void {
   // Transactions are asked for one after the other, each until its fate is known and once more.
   settle(cluster, timeoutMs * 15, () =>
-    repeats.isSettled ? undefined : 'what became of repeated requests is not known'
+    workload.isSettled ? undefined : 'what became of repeated requests is not known'
   )
-  const { keys } = repeats
+  const { keys } = workload
   const outcomes = new Map<string, CallOutcome | undefined>()
   for (const name of keys) {
     const operation = { kind: 'get', key: utf8(name), consistency: 'strong' } as const
@@ -34,7 +34,7 @@ export function settleRepeats(
     caller.call(operation, timeoutMs, keep, keep)
   }
   cluster.runTo(timeoutMs * 2, () => outcomes.size === keys.length)
-  repeats.check((name) => {
+  workload.check((name) => {
     const outcome = outcomes.get(name)
     if (outcome?.ok && outcome.kind === 'get') return outcome.record?.value
     throw new Violation(`${name} cannot be read on a calm cluster`)

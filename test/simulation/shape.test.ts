@@ -7,7 +7,7 @@ test('seeds draw every size of a cluster, as far as it can be', () => {
   const shapes = Array.from({ length: 2_000 }, () => drawShape(random))
   const seen = (of: (shape: (typeof shapes)[number]) => number): number[] =>
     [...new Set(shapes.map(of))].sort((a, b) => a - b)
-  expect(seen(({ nodes, later }) => nodes - later)).toEqual([1, 3, 5, 7])
+  expect(seen(({ nodes, spares }) => nodes - spares)).toEqual([1, 3, 5, 7])
   expect(seen(({ partitions }) => partitions)).toEqual([1, 2, 4, 8, 16, 32, 64])
   expect(seen(({ clients }) => clients)).toEqual([2, 3, 4, 5])
   const fixed = shapes.filter(({ moves }) => moves === undefined)
@@ -22,8 +22,8 @@ test('seeds draw every size of a cluster, as far as it can be', () => {
 test('where nodes come and go there are some to come', () => {
   const random = seededRandom('elastic')
   const shapes = Array.from({ length: 500 }, () => drawShape(random))
-  for (const { moves, later, replicas } of shapes) {
-    if (moves === undefined) expect(later).toBe(0)
-    else expect([later > 0, replicas >= 3]).toEqual([true, true])
+  for (const { moves, spares, replicas } of shapes) {
+    if (moves === undefined) expect(spares).toBe(0)
+    else expect([spares > 0, replicas >= 3]).toEqual([true, true])
   }
 })

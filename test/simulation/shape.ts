@@ -7,7 +7,7 @@ import type { StateLimits } from '../../src/state/state-machine.ts'
 export interface Shape {
   readonly nodes: number
   /** Of them, machines that are started later, if at all. */
-  readonly later: number
+  readonly spares: number
   readonly replicas: number
   readonly partitions: number
   readonly clients: number
@@ -24,21 +24,21 @@ export interface Shape {
 const MOVING_PARTITIONS_MAX = 8
 
 /** Per case of a seed: how often it is drawn, in shares of the sum. */
-type Shares = readonly (readonly [drawn: number, share: number])[]
+type Weights = readonly (readonly [drawn: number, share: number])[]
 
-const NODES: Shares = [
+const NODES: Weights = [
   [3, 10],
   [5, 5],
   [7, 1]
 ]
 /** As far as there are nodes for them. */
-const REPLICAS: Shares = [
+const REPLICAS: Weights = [
   [1, 2],
   [3, 10],
   [5, 4]
 ]
 /** Most clusters are small, so that there can be many of them. */
-const PARTITIONS: Shares = [
+const PARTITIONS: Weights = [
   [1, 8],
   [2, 8],
   [4, 7],
@@ -49,19 +49,20 @@ const PARTITIONS: Shares = [
 ]
 
 export function drawShape(random: Random): Shape {
-  const nodes = drawn(random, NODES)
+  const nodes = drawWeighted(random, NODES)
   const possible = REPLICAS.filter(([replicas]) => replicas <= nodes)
   const isTiny = random.below(2) === 0
   // Elections of a tenth of a second: more terms in the same time.
   const elections = random.below(4) === 0 ? { tickMs: 25, syncStallMs: 250 } : {}
-  const hasty = random.below(2) === 0 ? { ...elections, ...drawPatience(random) } : elections
+  const timing =
+    random.below(2) === 0 ? { ...elections, ...drawTransactionTimeouts(random) } : elections
   const shape = {
     nodes,
-    later: 0,
-    replicas: drawn(random, possible),
-    partitions: drawn(random, PARTITIONS),
+    spares: 0,
+    replicas: drawWeighted(random, possible),
+    partitions: drawWeighted(random, PARTITIONS),
     clients: 2 + random.below(4),
-    limits: isTiny ? { ...hasty, ...drawTiny(random) } : hasty,
+    limits: isTiny ? { ...timing, ...drawTiny(random) } : timing,
     stateLimits: isTiny && random.below(2) === 0 ? drawSessions(random) : {},
     isTiny,
     moves: undefined
@@ -72,12 +73,12 @@ export function drawShape(random: Random): Shape {
 
 /** Some begin as a single node. What moves costs time: there are fewer partitions than else. */
 function drawElastic(random: Random, shape: Shape): Shape {
-  const founders = random.below(6) === 0 ? 1 : Math.min(5, shape.nodes)
-  const later = 1 + random.below(3) + (founders === 1 ? 2 : 0)
+  const initialNodes = random.below(6) === 0 ? 1 : Math.min(5, shape.nodes)
+  const spares = 1 + random.below(3) + (initialNodes === 1 ? 2 : 0)
   return {
     ...shape,
-    nodes: founders + later,
-    later,
+    nodes: initialNodes + spares,
+    spares,
     replicas: Math.max(3, shape.replicas),
     replicasMin: random.below(3) === 0 ? 1 : 3,
     partitions: Math.min(MOVING_PARTITIONS_MAX, shape.partitions),
@@ -86,7 +87,7 @@ function drawElastic(random: Random, shape: Shape): Shape {
 }
 
 /** Those who wait for transactions end them while they run, and what is over is soon forgotten. */
-function drawPatience(random: Random): Partial<NodeLimits> {
+function drawTransactionTimeouts(random: Random): Partial<NodeLimits> {
   return {
     waitedForMsMax: 1 + random.below(2) * random.below(300),
     partAgeMsMax: 10 + random.below(500),
@@ -125,10 +126,10 @@ function drawTiny(random: Random): Partial<NodeLimits> {
   }
 }
 
-function drawn(random: Random, shares: Shares): number {
-  let left = random.below(shares.reduce((sum, [, share]) => sum + share, 0))
-  for (const [value, share] of shares) {
-    left -= share
+function drawWeighted(random: Random, weights: Weights): number {
+  let left = random.below(weights.reduce((sum, [, weight]) => sum + weight, 0))
+  for (const [value, weight] of weights) {
+    left -= weight
     if (left < 0) return value
   }
   throw new RangeError('no shares')
@@ -136,11 +137,11 @@ function drawn(random: Random, shares: Shares): number {
 
 /** What a summary tells of it; `gone`: nodes that were missing for good in the end. */
 export function factsOf(
-  { nodes, later, replicas, partitions, isTiny, moves }: Shape,
+  { nodes, spares, replicas, partitions, isTiny, moves }: Shape,
   { gone, lost }: { readonly gone: number; readonly lost: number }
 ): Readonly<Record<string, string>> {
   return {
-    nodes: String(nodes - later),
+    nodes: String(nodes - spares),
     members: moves === undefined ? 'fixed' : 'changing',
     replicas: String(replicas),
     partitions: String(partitions),

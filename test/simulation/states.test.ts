@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { World } from '../../src/simulation/world.ts'
-import { ask, change, fill, formed, isCalm } from './steering.ts'
+import { Simulator } from '../../src/simulation/world.ts'
+import { awaitResult, fill, hasNoMoves, requestChange, startCluster } from './steering.ts'
 
 // Goal: a state that takes long arrives, whatever interrupts it, and leaves the network to others.
 
@@ -14,19 +14,19 @@ const WHOLE_MS = (VALUES * VALUE_BYTES * 1_000) / RATE
 
 /** Three nodes and a fourth to join; a partition of them is large, and states travel slowly. */
 function slowlyMoving(seed: string): SimulatedCluster {
-  const cluster = formed(seed, 4, 1)
+  const cluster = startCluster(seed, 4, 1)
   for (let i = 0; i < VALUES; i++) {
     const value = new Uint8Array(VALUE_BYTES).fill(i)
     const operation = { type: 'put', key: utf8(`{large}${i}`), value } as const
-    const isKept = ask<boolean>(cluster, (done) =>
+    const isKept = awaitResult<boolean>(cluster, (done) =>
       cluster.clients[0]?.call({ kind: 'mutate', operation }, 10_000, ({ ok }) => done(ok))
     )
     expect(isKept).toBe(true)
   }
   const rate = { type: 'set', settings: { moveBytesPerSecond: RATE } } as const
-  expect(change(cluster, rate)).toBe('')
+  expect(requestChange(cluster, rate)).toBe('')
   // All of it moves, wherever it is: to a cluster of four copies.
-  expect(change(cluster, { type: 'set', settings: { replicas: 4 } })).toBe('')
+  expect(requestChange(cluster, { type: 'set', settings: { replicas: 4 } })).toBe('')
   cluster.nodes[3]?.boot()
   const isOnItsWay = (): boolean => receiving(cluster) === 1 && sent(cluster).sent >= 7
   expect(cluster.runTo(20_000, isOnItsWay)).toBe(true)
@@ -34,29 +34,29 @@ function slowlyMoving(seed: string): SimulatedCluster {
 }
 
 const receiving = ({ nodes }: SimulatedCluster): number =>
-  nodes[3]?.machine?.services.snapshots.inProgress.receiving ?? 0
+  nodes[3]?.server?.services.snapshots.inProgress.receiving ?? 0
 
 function sent({ nodes }: SimulatedCluster): { readonly sent: number; readonly failed: number } {
-  const all = nodes.flatMap(({ machine }) => machine?.services.snapshots.counts ?? [])
+  const all = nodes.flatMap(({ server }) => server?.services.snapshots.counts ?? [])
   const total = (of: 'sent' | 'failed'): number => all.reduce((sum, counts) => sum + counts[of], 0)
   return { sent: total('sent'), failed: total('failed') }
 }
 
 const hasArrived = (cluster: SimulatedCluster): boolean =>
-  receiving(cluster) === 0 && isCalm(cluster)
+  receiving(cluster) === 0 && hasNoMoves(cluster)
 
 test('a state takes the time that its rate gives it, and a changed rate holds at once', () => {
   const cluster = slowlyMoving('paced')
   expect(cluster.runTo(WHOLE_MS / 2, () => hasArrived(cluster))).toBe(false)
   const rate = { type: 'set', settings: { moveBytesPerSecond: 100 * RATE } } as const
-  expect(change(cluster, rate)).toBe('')
+  expect(requestChange(cluster, rate)).toBe('')
   expect(cluster.runTo(WHOLE_MS / 10, () => hasArrived(cluster))).toBe(true)
 })
 
 test('a state goes on where it was when a cut is over', () => {
   const cluster = slowlyMoving('resumed')
   cluster.run(WHOLE_MS / 2)
-  const heal = cluster.network.cut(['node4'], ['node1', 'node2', 'node3'])
+  const heal = cluster.network.partition(['node4'], ['node1', 'node2', 'node3'])
   cluster.run(30_000)
   heal()
   expect(cluster.runTo(WHOLE_MS * 0.75, () => hasArrived(cluster))).toBe(true)
@@ -76,7 +76,7 @@ test('who has lost what it had of a state is sent all of it', () => {
 })
 
 test('a node whose disk hangs keeps no other waiting for its states', () => {
-  const cluster = new SimulatedCluster(new World('hung'), {
+  const cluster = new SimulatedCluster(new Simulator('hung'), {
     nodes: 5,
     replicas: 5,
     partitions: 8,
@@ -90,10 +90,10 @@ test('a node whose disk hangs keeps no other waiting for its states', () => {
   sound?.kill()
   fill(cluster, 400)
   hung?.boot()
-  const receives = (): boolean => hung?.machine?.services.snapshots.inProgress.receiving !== 0
+  const receives = (): boolean => hung?.server?.services.snapshots.inProgress.receiving !== 0
   expect(cluster.runTo(10_000, receives)).toBe(true)
   hung?.disk.hangSyncs()
   sound?.boot()
-  const isWhole = (): boolean => sound?.machine?.services.snapshots.counts.received === 8
+  const isWhole = (): boolean => sound?.server?.services.snapshots.counts.received === 8
   expect(cluster.runTo(8_000, isWhole)).toBe(true)
 })

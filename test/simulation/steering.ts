@@ -3,21 +3,21 @@ import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 import type { OperatorChange } from '../../src/protocol/cluster-operation.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../src/protocol/ids.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 // What tests of a cluster that changes ask of it, one thing after the other.
 
 const PARTITIONS = 8
 
-export function formed(
+export function startCluster(
   seed: string,
   nodes: number,
   later: number,
   more: Partial<ClusterOptions> = {}
 ): SimulatedCluster {
-  const cluster = new SimulatedCluster(new World(seed), {
+  const cluster = new SimulatedCluster(new Simulator(seed), {
     nodes,
-    later,
+    spares: later,
     replicas: 3,
     partitions: PARTITIONS,
     clients: 1,
@@ -29,10 +29,13 @@ export function formed(
   return cluster
 }
 
-export function ask<T>(cluster: SimulatedCluster, run: (done: (answer: T) => void) => void): T {
+export function awaitResult<T>(
+  cluster: SimulatedCluster,
+  run: (done: (answer: T) => void) => void
+): T {
   let answer: T | undefined
-  run((given) => {
-    answer = given
+  run((result) => {
+    answer = result
   })
   cluster.runTo(20_000, () => answer !== undefined)
   if (answer === undefined) throw new Error('no answer')
@@ -42,18 +45,18 @@ export function ask<T>(cluster: SimulatedCluster, run: (done: (answer: T) => voi
 export function fill(cluster: SimulatedCluster, count: number): void {
   for (let i = 0; i < count; i++) {
     const operation = { type: 'put', key: utf8(`k${i}`), value: utf8(`v${i}`) } as const
-    const ok = ask<boolean>(cluster, (done) =>
+    const ok = awaitResult<boolean>(cluster, (done) =>
       cluster.clients[0]?.call({ kind: 'mutate', operation }, 10_000, (outcome) => done(outcome.ok))
     )
     expect(ok).toBe(true)
   }
 }
 
-export function lost(cluster: SimulatedCluster, count: number): string[] {
+export function missingKeys(cluster: SimulatedCluster, count: number): string[] {
   const missing: string[] = []
   for (let i = 0; i < count; i++) {
     const call = { kind: 'get', key: utf8(`k${i}`), consistency: 'strong' } as const
-    const value = ask<string>(cluster, (done) =>
+    const value = awaitResult<string>(cluster, (done) =>
       cluster.clients[0]?.call(call, 10_000, (outcome) => {
         const found = outcome.ok && outcome.kind === 'get' ? outcome.record?.value : undefined
         done(found === undefined ? 'nothing' : (utf8Text(found) ?? 'garbled'))
@@ -64,9 +67,9 @@ export function lost(cluster: SimulatedCluster, count: number): string[] {
   return missing
 }
 
-export function change(cluster: SimulatedCluster, wanted: OperatorChange): string {
-  const operation = { type: 'change-cluster', change: wanted } as const
-  return ask<string>(cluster, (done) =>
+export function requestChange(cluster: SimulatedCluster, request: OperatorChange): string {
+  const operation = { type: 'change-cluster', change: request } as const
+  return awaitResult<string>(cluster, (done) =>
     cluster.clients[0]?.call(
       { kind: 'mutate', group: SYSTEM_GROUP, operation },
       10_000,
@@ -81,12 +84,12 @@ export function change(cluster: SimulatedCluster, wanted: OperatorChange): strin
 }
 
 /** How many replicas of partitions each node really has; blank ones do not count. */
-export function held(cluster: SimulatedCluster): Record<NodeId, number> {
+export function replicaCounts(cluster: SimulatedCluster): Record<NodeId, number> {
   const counts: Record<NodeId, number> = {}
-  for (const { name, machine } of cluster.nodes) {
-    if (machine === undefined) continue
+  for (const { name, server } of cluster.nodes) {
+    if (server === undefined) continue
     let count = 0
-    for (const { group, state } of machine.host.replicas()) {
+    for (const { group, state } of server.host.replicas()) {
       if (group !== SYSTEM_GROUP && state.applied.index > 0) count++
     }
     counts[name] = count
@@ -94,7 +97,7 @@ export function held(cluster: SimulatedCluster): Record<NodeId, number> {
   return counts
 }
 
-export const isCalm = (cluster: SimulatedCluster): boolean =>
+export const hasNoMoves = (cluster: SimulatedCluster): boolean =>
   cluster.nodes.every(
-    ({ machine }) => machine === undefined || machine.placementLoop.report.moving.length === 0
+    ({ server }) => server === undefined || server.placementLoop.report.moving.length === 0
   )

@@ -6,7 +6,7 @@ import type { Recovery } from '../../src/server/data/recovery.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { openLog } from '../../src/storage/log.ts'
 import { readOnlyDisk } from '../../src/storage/log-recovery.ts'
-import { PARTITIONS, Remains } from './survivor.ts'
+import { PARTITIONS, RecoveryFixture } from './survivor.ts'
 
 // Transactions that write one value under two keys of two partitions are under way when a cluster
 // is lost. What has to be there afterwards is read off the log of the disk that is left, which the
@@ -44,55 +44,55 @@ function logsOf(disk: Disk): ReadonlyMap<GroupId, string> {
 }
 
 /** Loses all nodes in the middle of writes, and goes on from the disk of one of them. */
-export function trialOf(seed: string): Trial {
-  const remains = new Remains(seed)
-  const random = remains.world.random.fork('trial')
-  remains.boot(1, 2, 3)
-  const clients = [remains.client(1, 2, 3), remains.client(3, 2, 1)]
+export function runTrial(seed: string): Trial {
+  const fixture = new RecoveryFixture(seed)
+  const random = fixture.sim.random.fork('trial')
+  fixture.boot(1, 2, 3)
+  const clients = [fixture.client(1, 2, 3), fixture.client(3, 2, 1)]
   let count = 0
   const write = (client: SimulatedClient): void => {
     const value = utf8(`<${++count}>`)
     const keys = KEYS[random.below(PAIRS)] ?? ['', '']
     const next = (): void => {
-      client.life.timers.after(random.below(30), () => write(client))
+      client.process.timers.after(random.below(30), () => write(client))
     }
     const put = (key: string) => ({ type: 'put', key: utf8(key), value }) as const
     const writes = keys.map(put)
     client.call({ kind: 'transact', checks: [], writes, inOrder: false }, 5_000, next)
   }
   for (const client of clients) for (let i = 0; i < 2; i++) write(client)
-  remains.run(100 + random.below(1_200))
+  fixture.run(100 + random.below(1_200))
   const survivor = 1 + random.below(3)
   const name = `node${survivor}`
   const others = ['node1', 'node2', 'node3'].filter((other) => other !== name)
   const ways = random.below(4)
-  if (ways === 0) remains.network.cut([name], others)
-  if (ways === 1) remains.network.cut([name], others.slice(1), 'one')
-  if (ways === 2) remains.node(survivor).kill()
-  if (ways < 3) remains.run(random.below(3_000))
-  for (const client of clients) client.life.end()
-  for (const node of remains.nodes) node.kill()
-  const logs = logsOf(remains.node(survivor).disk)
-  const recovery = remains.recover(survivor)
+  if (ways === 0) fixture.network.partition([name], others)
+  if (ways === 1) fixture.network.partition([name], others.slice(1), 'one')
+  if (ways === 2) fixture.node(survivor).kill()
+  if (ways < 3) fixture.run(random.below(3_000))
+  for (const client of clients) client.process.end()
+  for (const node of fixture.nodes) node.kill()
+  const logs = logsOf(fixture.node(survivor).disk)
+  const recovery = fixture.recover(survivor)
   if (recovery instanceof Error) throw recovery
-  remains.boot(survivor)
-  return { recovery, faults: faultsIn(remains, remains.client(survivor), logs) }
+  fixture.boot(survivor)
+  return { recovery, faults: faultsIn(fixture, fixture.client(survivor), logs) }
 }
 
 function faultsIn(
-  remains: Remains,
+  fixture: RecoveryFixture,
   client: SimulatedClient,
   logs: ReadonlyMap<GroupId, string>
 ): readonly string[] {
   const faults: string[] = []
-  for (const { machine } of remains.nodes) {
-    for (const { group, state } of machine?.host.replicas() ?? []) {
+  for (const { server } of fixture.nodes) {
+    for (const { group, state } of server?.host.replicas() ?? []) {
       const { parts, records } = state.transactions.counts
       if (parts + records > 0) faults.push(`group ${group} has ${parts} parts, ${records} records`)
     }
   }
   for (const [first, second] of KEYS) {
-    const values = [remains.get(client, first), remains.get(client, second)] as const
+    const values = [fixture.get(client, first), fixture.get(client, second)] as const
     // Of two transactions one was later: its other part is missing on this disk, or was ignored.
     const hasSecond = values[1] === undefined || logs.get(groupOf(first))?.includes(values[1])
     const hasFirst = values[0] === undefined || logs.get(groupOf(second))?.includes(values[0])
@@ -100,7 +100,7 @@ function faultsIn(
       faults.push(`${first} is ${values[0]}, ${second} is ${values[1]}, and the log has both parts`)
     }
     for (const key of [first, second]) {
-      const written = remains.put(client, key, 'new')
+      const written = fixture.put(client, key, 'new')
       if (typeof written === 'string') faults.push(`${key} cannot be written: ${written}`)
     }
   }

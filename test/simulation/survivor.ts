@@ -5,7 +5,7 @@ import { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedDisk } from '../../src/simulation/disk.ts'
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
-import { runInLife, World } from '../../src/simulation/world.ts'
+import { runInProcess, Simulator } from '../../src/simulation/world.ts'
 
 // A cluster that loses its majority for good, and the one that is made of what is left. No oracle
 // watches it: a recovery breaks what they are there for, such as terms and indexes that go on.
@@ -13,8 +13,8 @@ import { runInLife, World } from '../../src/simulation/world.ts'
 export const PARTITIONS = 4
 const NAMES = ['node1', 'node2', 'node3', 'node4', 'node5']
 
-export class Remains {
-  readonly world: World
+export class RecoveryFixture {
+  readonly sim: Simulator
   readonly network: SimulatedNetwork
   readonly nodes: readonly SimulatedNode[]
   /** Why nodes ended by themselves. */
@@ -22,14 +22,14 @@ export class Remains {
   #clients = 0
 
   constructor(seed: string, replicas = 3) {
-    this.world = new World(seed)
-    this.network = new SimulatedNetwork(this.world)
+    this.sim = new Simulator(seed)
+    this.network = new SimulatedNetwork(this.sim)
     this.nodes = NAMES.map((name, i) => {
-      return new SimulatedNode(this.world, this.network, {
+      return new SimulatedNode(this.sim, this.network, {
         name,
         seeds: i === 0 ? [] : [addressOf('node1')],
-        neighbours: NAMES.filter((other) => other !== name).map(addressOf),
-        forming: { bootstrap: i === 0, expect: 3, partitions: PARTITIONS, replicas },
+        replacementSeeds: NAMES.filter((other) => other !== name).map(addressOf),
+        formation: { bootstrap: i === 0, expect: 3, partitions: PARTITIONS, replicas },
         limits: {},
         onFatal: (_, fault) => void this.ends.push(`${name}: ${fault.message}`)
       })
@@ -46,30 +46,30 @@ export class Remains {
   boot(...numbers: readonly number[]): void {
     for (const number of numbers) this.node(number).boot()
     const ready = (): boolean =>
-      numbers.every((n) => this.node(n).machine?.notReadyReasons.length === 0)
+      numbers.every((n) => this.node(n).server?.notReadyReasons.length === 0)
     if (!this.runTo(60_000, ready)) {
-      const why = numbers.map((n) => this.node(n).machine?.notReadyReasons ?? 'down')
+      const why = numbers.map((n) => this.node(n).server?.notReadyReasons ?? 'down')
       throw new Error(`not ready: ${JSON.stringify(why)}; ${this.ends.join('; ')}`)
     }
   }
 
   run(ms: number): void {
-    this.world.runUntil(this.world.now + ms)
+    this.sim.runUntil(this.sim.now + ms)
   }
 
   runTo(ms: number, holds: () => boolean): boolean {
-    return this.world.runWhile(this.world.now + ms, holds)
+    return this.sim.runWhile(this.sim.now + ms, holds)
   }
 
   client(...seeds: readonly number[]): SimulatedClient {
     const addresses = seeds.map((number) => addressOf(this.node(number).name))
-    return new SimulatedClient(this.world, this.network, `client${++this.#clients}`, addresses)
+    return new SimulatedClient(this.sim, this.network, `client${++this.#clients}`, addresses)
   }
 
   call(client: SimulatedClient, operation: CallOperation, timeoutMs = 10_000): CallOutcome {
     let outcome: CallOutcome | undefined
-    client.call(operation, timeoutMs, (given) => {
-      outcome = given
+    client.call(operation, timeoutMs, (result) => {
+      outcome = result
     })
     this.runTo(timeoutMs + 5_000, () => outcome !== undefined)
     if (outcome === undefined) throw new Error('no outcome')
@@ -96,21 +96,21 @@ export class Remains {
   /** Makes a new cluster of what node `number` has. Requires: it is down. */
   recover(number: number): Recovery | Error {
     const { disk, store, name } = this.node(number)
-    const life = this.world.life(`recovery of ${name} at ${this.world.now}`)
+    const process = this.sim.spawn(`recovery of ${name} at ${this.sim.now}`)
     const before = store.image()
-    const target = new SimulatedDisk(this.world, `new disk of ${name} at ${this.world.now}`)
-    store.attach(life)
-    target.attach(life)
+    const target = new SimulatedDisk(this.sim, `new disk of ${name} at ${this.sim.now}`)
+    store.attach(process)
+    target.attach(process)
     let result: Recovery | Error | undefined
-    runInLife(() => {
-      const { random } = life
-      recoverCluster({ disk, store, target, random }, (given) => {
-        result = given
+    runInProcess(() => {
+      const { random } = process
+      recoverCluster({ disk, store, target, random }, (outcome) => {
+        result = outcome
       })
     })
     this.runTo(60_000, () => result !== undefined)
-    life.end()
-    store.crash(life.random)
+    process.end()
+    store.crash(process.random)
     target.kill()
     if (result === undefined) throw new Error('the recovery does not end')
     if (result instanceof Error) store.restore(before)

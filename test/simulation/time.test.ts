@@ -5,15 +5,19 @@ import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import { CLOCK_KEY } from '../../src/server/data/node-records.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 // Goal: a key lives as long as its ttl says, whatever the wall clock of a node shows.
 
 const HOUR_MS = 3_600_000
 const YEAR_MS = 365 * 24 * HOUR_MS
 
-function formed(seed: string, nodes = 3, limits: ClusterOptions['limits'] = {}): SimulatedCluster {
-  const cluster = new SimulatedCluster(new World(seed), {
+function startCluster(
+  seed: string,
+  nodes = 3,
+  limits: ClusterOptions['limits'] = {}
+): SimulatedCluster {
+  const cluster = new SimulatedCluster(new Simulator(seed), {
     nodes,
     replicas: nodes,
     partitions: 1,
@@ -29,8 +33,8 @@ function formed(seed: string, nodes = 3, limits: ClusterOptions['limits'] = {}):
 
 function call(cluster: SimulatedCluster, operation: CallOperation): CallOutcome {
   let outcome: CallOutcome | undefined
-  cluster.clients[0]?.call(operation, 8_000, (told) => {
-    outcome = told
+  cluster.clients[0]?.call(operation, 8_000, (result) => {
+    outcome = result
   })
   cluster.runTo(10_000, () => outcome !== undefined)
   if (outcome === undefined) throw new Error('a call without an outcome')
@@ -50,7 +54,7 @@ function has(cluster: SimulatedCluster, key: string): boolean {
 }
 
 function leader({ nodes }: SimulatedCluster): SimulatedNode {
-  const found = nodes.find(({ machine }) => machine?.host.get(1)?.isLeader)
+  const found = nodes.find(({ server }) => server?.host.get(1)?.isLeader)
   if (found === undefined) throw new Error('nobody leads')
   return found
 }
@@ -80,7 +84,7 @@ test.each([
   [3, 'forward', HOUR_MS],
   [3, 'back', -HOUR_MS]
 ])('%i clocks set %s together change no ttl, now or later', (nodes, _, ms) => {
-  const cluster = formed('together', nodes)
+  const cluster = startCluster('together', nodes)
   put(cluster, 'session', 600_000)
   shiftAll(cluster, ms)
   expect(has(cluster, 'session')).toBe(true)
@@ -106,7 +110,7 @@ test.each([
 test.each([1, 3])(
   'clocks of %i nodes that are set while no process runs change nothing',
   (nodes) => {
-    const cluster = formed('while stopped', nodes)
+    const cluster = startCluster('while stopped', nodes)
     put(cluster, 'session', 600_000)
     cluster.run(2_000)
     for (const node of cluster.nodes) node.kill()
@@ -120,7 +124,7 @@ test.each([1, 3])(
 )
 
 test('a machine that starts with a wrong clock takes the time of the others', () => {
-  const cluster = formed('one machine')
+  const cluster = startCluster('one machine')
   put(cluster, 'session', 600_000)
   shiftAll(cluster, HOUR_MS)
   cluster.run(2_000)
@@ -138,7 +142,7 @@ test('a machine that starts with a wrong clock takes the time of the others', ()
 })
 
 test('two nodes that lost their note of the time expire nothing, with one beside them', () => {
-  const cluster = formed('lost notes', 5)
+  const cluster = startCluster('lost notes', 5)
   put(cluster, 'session', 600_000)
   shiftAll(cluster, HOUR_MS)
   cluster.run(2_000)
@@ -157,16 +161,16 @@ test('two nodes that lost their note of the time expire nothing, with one beside
 })
 
 const lastIndex = (cluster: SimulatedCluster): number =>
-  leader(cluster).machine?.host.get(1)?.raft.status.lastIndex ?? 0
+  leader(cluster).server?.host.get(1)?.raft.status.lastIndex ?? 0
 
 test('a leader whose clock is a year ahead for one write expires nothing', () => {
-  const cluster = formed('one write')
-  const { life } = leader(cluster)
+  const cluster = startCluster('one write')
+  const { process } = leader(cluster)
   put(cluster, 'hour', HOUR_MS)
-  life?.shiftWall(YEAR_MS)
+  process?.shiftWall(YEAR_MS)
   put(cluster, 'meanwhile')
   expect(has(cluster, 'hour')).toBe(true)
-  life?.shiftWall(-YEAR_MS)
+  process?.shiftWall(-YEAR_MS)
   expect(has(cluster, 'hour')).toBe(true)
   put(cluster, 'short', 1_000)
   expect(has(cluster, 'short')).toBe(true)
@@ -178,20 +182,20 @@ test.each([
   ['ahead', YEAR_MS],
   ['behind', -YEAR_MS]
 ])('a leader whose clock is a year %s serves on, and goes by elapsed time', (_, ms) => {
-  const cluster = formed('for long')
-  const wrong = leader(cluster)
+  const cluster = startCluster('for long')
+  const violation = leader(cluster)
   put(cluster, 'hour', HOUR_MS)
-  wrong.setClock(ms)
+  violation.setClock(ms)
   expectTimeGoesOn(cluster)
   cluster.run(20_000)
-  expect(leader(cluster)).toBe(wrong)
+  expect(leader(cluster)).toBe(violation)
   expect(has(cluster, 'hour')).toBe(true)
 })
 
 test('while all clocks differ, a leader serves by elapsed time', () => {
-  const cluster = formed('all differ')
+  const cluster = startCluster('all differ')
   put(cluster, 'hour', HOUR_MS)
-  cluster.nodes.forEach(({ life }, i) => void life?.shiftWall(i * YEAR_MS))
+  cluster.nodes.forEach(({ process }, i) => void process?.shiftWall(i * YEAR_MS))
   cluster.run(10_000)
   expect(has(cluster, 'hour')).toBe(true)
   put(cluster, 'short', 1_000)
@@ -201,13 +205,13 @@ test('while all clocks differ, a leader serves by elapsed time', () => {
 })
 
 test('a node that starts with a wrong clock expires nothing', () => {
-  const cluster = formed('wrong from the start')
+  const cluster = startCluster('wrong from the start')
   const node = leader(cluster)
   put(cluster, 'hour', HOUR_MS)
   node.kill()
   cluster.run(4_000)
   node.boot()
-  node.life?.shiftWall(YEAR_MS)
+  node.process?.shiftWall(YEAR_MS)
   cluster.run(10_000)
   put(cluster, 'short', 1_000)
   cluster.run(2_000)
@@ -216,7 +220,7 @@ test('a node that starts with a wrong clock expires nothing', () => {
 })
 
 test('clocks that are set back together neither expire keys nor keep them for ever', () => {
-  const cluster = formed('set back')
+  const cluster = startCluster('set back')
   put(cluster, 'hour', HOUR_MS)
   shiftAll(cluster, -YEAR_MS)
   cluster.run(10_000)
@@ -228,7 +232,7 @@ test('clocks that are set back together neither expire keys nor keep them for ev
 })
 
 test('after entries from the future, time goes on under every later leader', () => {
-  const cluster = formed('from the future')
+  const cluster = startCluster('from the future')
   shiftAll(cluster, YEAR_MS)
   cluster.run(3_000)
   put(cluster, 'hour', HOUR_MS)
@@ -248,7 +252,7 @@ test.each([
   [1, 'machines'],
   [3, 'machines']
 ])('time goes on while all of %i %s are down', (nodes, what) => {
-  const cluster = formed('down', nodes)
+  const cluster = startCluster('down', nodes)
   put(cluster, 'hour', HOUR_MS)
   put(cluster, 'year', YEAR_MS)
   for (const node of cluster.nodes) {
@@ -262,20 +266,20 @@ test.each([
 })
 
 test('a machine that was suspended, or stood still without knowing it, lets keys expire', () => {
-  const cluster = formed('suspended')
+  const cluster = startCluster('suspended')
   put(cluster, 'hour', HOUR_MS)
-  for (const { life } of cluster.nodes) life?.suspend(2 * HOUR_MS)
+  for (const { process } of cluster.nodes) process?.suspend(2 * HOUR_MS)
   cluster.run(2 * HOUR_MS)
   expect(cluster.runTo(30_000, () => cluster.isHealthy)).toBe(true)
   expect(has(cluster, 'hour')).toBe(false)
 })
 
 test('a pause of the leader, or of all, leaves the time right', () => {
-  const cluster = formed('pause')
+  const cluster = startCluster('pause')
   put(cluster, 'minute', 60_000)
-  leader(cluster).life?.pause(8_000)
+  leader(cluster).process?.pause(8_000)
   cluster.run(9_000)
-  for (const { life } of cluster.nodes) life?.pause(30_000)
+  for (const { process } of cluster.nodes) process?.pause(30_000)
   cluster.run(31_000)
   expect(cluster.runTo(10_000, () => cluster.isHealthy)).toBe(true)
   expect(has(cluster, 'minute')).toBe(true)
@@ -284,7 +288,7 @@ test('a pause of the leader, or of all, leaves the time right', () => {
 })
 
 test('a thousand reads of one expired key cost a few entries', () => {
-  const cluster = formed('a thousand reads')
+  const cluster = startCluster('a thousand reads')
   put(cluster, 'short', 500)
   cluster.run(1_000)
   const before = lastIndex(cluster)
@@ -301,15 +305,15 @@ test('a thousand reads of one expired key cost a few entries', () => {
 })
 
 test('a read that needs the time of an overloaded group is told so, and may come again', () => {
-  const cluster = formed('overloaded', 3, { uncommittedBytesMax: 100 })
+  const cluster = startCluster('overloaded', 3, { uncommittedBytesMax: 100 })
   put(cluster, 'short', 500)
-  const host = leader(cluster).machine?.host
+  const host = leader(cluster).server?.host
   const replica = host?.get(1)
   if (host === undefined || replica === undefined) throw new Error('nobody leads')
   // Nobody sweeps it: that, too, is an entry with the time.
   replica.state.expiries.soonest = Number.POSITIVE_INFINITY
   cluster.run(1_000)
-  const followers = cluster.nodes.filter(({ machine }) => machine?.host !== host)
+  const followers = cluster.nodes.filter(({ server }) => server?.host !== host)
   for (const { disk } of followers) disk.syncDelayMs = 500
   const operation = { type: 'put', key: utf8('large'), value: new Uint8Array(200) } as const
   cluster.clients[0]?.call({ kind: 'mutate', operation }, 4_000, () => {})

@@ -40,7 +40,7 @@ class PlainTable implements Table {
  * What some keys were at every index of their groups, by a state machine of its own that applies
  * each entry once, as soon as any replica does. It has no overlay, no store and no snapshots.
  */
-export class TrueKeys {
+export class KeyModel {
   readonly #groups = new Map<GroupId, Group>()
 
   /** `limits`: those of the cluster, for they decide what a command does. */

@@ -5,7 +5,7 @@ import type { DataOperation } from '../../src/protocol/key-operation.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
 import type { CallOperation } from '../../src/routing/types.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 // Goal: a transaction over several partitions waits for two syncs of logs, one after the other, and
 // one within a partition for one, as a put does. Method: how much longer calls take, in virtual
@@ -17,10 +17,10 @@ const LATENCY_MS = 50
 const SYNC_MS = 40
 const KEYS_MAX = 1_000
 
-function formed(seed: string): SimulatedCluster {
+function startCluster(seed: string): SimulatedCluster {
   const shape = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients: 1, limits: {} }
   const knobs = { latencyMs: [LATENCY_MS, LATENCY_MS] as const }
-  const cluster = new SimulatedCluster(new World(seed), { ...shape, knobs })
+  const cluster = new SimulatedCluster(new Simulator(seed), { ...shape, knobs })
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   cluster.run(6_000)
@@ -53,17 +53,17 @@ function keysOf(cluster: SimulatedCluster, count: number): string[] {
 
 function leaderOf(cluster: SimulatedCluster, partition: number): string {
   const group = groupOfPartition(partition)
-  const leads = cluster.nodes.find(({ machine }) => machine?.host.get(group)?.isLeader)
+  const leads = cluster.nodes.find(({ server }) => server?.host.get(group)?.isLeader)
   return leads?.name ?? ''
 }
 
 /** Milliseconds until the call has its answer. */
 function timed(cluster: SimulatedCluster, call: CallOperation): number {
-  const began = cluster.world.now
+  const began = cluster.sim.now
   let took: number | undefined
   cluster.clients[0]?.call(call, 10_000, (outcome) => {
     expect(outcome).toMatchObject({ ok: true })
-    took = cluster.world.now - began
+    took = cluster.sim.now - began
   })
   expect(cluster.runTo(10_000, () => took !== undefined)).toBe(true)
   // What the call left to do may hold the disks.
@@ -72,7 +72,7 @@ function timed(cluster: SimulatedCluster, call: CallOperation): number {
 }
 
 test.for([1, 2, 3])('syncs that a caller waits for, in run %i', (run) => {
-  const cluster = formed(`two syncs ${run}`)
+  const cluster = startCluster(`two syncs ${run}`)
   const keys = keysOf(cluster, 3)
   const calls: readonly (readonly [syncs: number, call: CallOperation])[] = [
     [1, single('{a}')],

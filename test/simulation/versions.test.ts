@@ -14,10 +14,10 @@ import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 import { encodeBody } from '../../src/state/log-entry.ts'
 import { RecordingLogger } from '../unit/server/heard-log.ts'
-import { ask, change, fill, formed, lost } from './steering.ts'
+import { awaitResult, fill, missingKeys, requestChange, startCluster } from './steering.ts'
 
 // Goal: nodes and clients of different versions work together as far as docs/wire-format.md says.
 
@@ -38,12 +38,12 @@ const MAP_REQUEST: Request = {
 }
 
 test('a client is answered in its own version by every later node, and one version ahead', () => {
-  const world = new World('clients of all versions')
-  const network = new SimulatedNetwork(world)
-  const node = new SimulatedNode(world, network, {
+  const sim = new Simulator('clients of all versions')
+  const network = new SimulatedNetwork(sim)
+  const node = new SimulatedNode(sim, network, {
     name: 'node1',
     seeds: [],
-    forming: { bootstrap: true, expect: 1, partitions: 4, replicas: 1 },
+    formation: { bootstrap: true, expect: 1, partitions: 4, replicas: 1 },
     version: 7,
     limits: {},
     onFatal: (_, fault) => {
@@ -51,10 +51,10 @@ test('a client is answered in its own version by every later node, and one versi
     }
   })
   node.boot()
-  world.runUntil(5_000)
-  const said = [1, 2, 6, 7, 8, 9].map((version) => {
-    const life = world.life(`client${version}`)
-    const transport = network.endpoint(life, life.name, 'client', '')
+  sim.runUntil(5_000)
+  const replies = [1, 2, 6, 7, 8, 9].map((version) => {
+    const process = sim.spawn(`client${version}`)
+    const transport = network.endpoint(process, process.name, 'client', '')
     const answers: unknown[] = []
     transport.start({
       hello: () => encodeHello({ ...CLIENT_HELLO, version }),
@@ -67,11 +67,11 @@ test('a client is answered in its own version by every later node, and one versi
       dialFailed: (_, reason) => answers.push(reason)
     })
     transport.dial(addressOf('node1'))
-    world.runUntil(world.now + 2_000)
+    sim.runUntil(sim.now + 2_000)
     return answers
   })
-  expect(said.slice(0, 5)).toEqual([1, 2, 6, 7, 7].map((version) => [version, 'a map']))
-  expect(said[5]).not.toContain('a map')
+  expect(replies.slice(0, 5)).toEqual([1, 2, 6, 7, 7].map((version) => [version, 'a map']))
+  expect(replies[5]).not.toContain('a map')
 })
 
 /** Starts `node` again with the program of `version`. */
@@ -103,25 +103,25 @@ function load(cluster: SimulatedCluster): () => { failed: readonly string[]; wri
   }
 }
 
-const versionOf = ({ machine }: SimulatedNode): number | undefined =>
-  machine?.membership.map?.clusterVersion
+const versionOf = ({ server }: SimulatedNode): number | undefined =>
+  server?.membership.map?.clusterVersion
 
 const UPGRADE = { type: 'upgrade', version: 2 } as const
 
 /** Of the system group. */
 const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined =>
-  nodes.find(({ machine }) => machine?.host.get(SYSTEM_GROUP)?.isLeader)
+  nodes.find(({ server }) => server?.host.get(SYSTEM_GROUP)?.isLeader)
 
 /** For the log itself: no check stands before that. */
-function upgradeEntry({ world }: SimulatedCluster): Uint8Array {
+function upgradeEntry({ sim }: SimulatedCluster): Uint8Array {
   const operation = { type: 'change-cluster', change: UPGRADE } as const
   const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
-  return encodeBody(world.now, [encodeCommand(command)])
+  return encodeBody(sim.now, [encodeCommand(command)])
 }
 
 test('a new cluster begins at the newest version that all its founders know', () => {
-  expect(formed('all new', 3, 0).nodes.map(versionOf)).toEqual([2, 2, 2])
-  const mixed = new SimulatedCluster(new World('one is old'), { ...SMALL, version: 1 })
+  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([2, 2, 2])
+  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 1 })
   for (const node of mixed.nodes.slice(0, 2)) node.version = undefined
   mixed.boot()
   expect(mixed.runTo(20_000, () => mixed.isHealthy)).toBe(true)
@@ -129,7 +129,7 @@ test('a new cluster begins at the newest version that all its founders know', ()
 })
 
 test('nodes go to the next version and back under load; only an upgrade puts it to use', () => {
-  const cluster = formed('there and back', 3, 0, { version: 1 })
+  const cluster = startCluster('there and back', 3, 0, { version: 1 })
   fill(cluster, 20)
   const stop = load(cluster)
   const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
@@ -141,26 +141,26 @@ test('nodes go to the next version and back under load; only an upgrade puts it 
   expect(cluster.nodes.map(versionOf)).toEqual([1, 1, 1])
   third.kill(false)
   cluster.run(1_000)
-  expect(change(cluster, UPGRADE)).toMatch(/stays at version 1.* node3 is down/)
+  expect(requestChange(cluster, UPGRADE)).toMatch(/stays at version 1.* node3 is down/)
   third.version = 1
   third.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  expect(change(cluster, UPGRADE)).toContain('node3 runs version 1')
+  expect(requestChange(cluster, UPGRADE)).toContain('node3 runs version 1')
   expect(cluster.nodes.map(versionOf)).toEqual([1, 1, 1])
   replace(cluster, third, 2)
-  expect([change(cluster, UPGRADE), change(cluster, UPGRADE)]).toEqual(['', ''])
+  expect([requestChange(cluster, UPGRADE), requestChange(cluster, UPGRADE)]).toEqual(['', ''])
   cluster.run(100)
   expect(cluster.nodes.map(versionOf)).toEqual([2, 2, 2])
   const { failed, written } = stop()
   expect(failed).toEqual([])
   expect(written).toBeGreaterThan(100)
-  expect(lost(cluster, 20)).toEqual([])
+  expect(missingKeys(cluster, 20)).toEqual([])
   expect(cluster.network.malformed).toEqual([])
-  third.lose('its program is too old for its data')
+  third.markDiskLost('its program is too old for its data')
   third.kill(false)
   third.version = 1
   third.boot()
-  expect([third.machine, third.fault?.message]).toEqual([
+  expect([third.server, third.fault?.message]).toEqual([
     undefined,
     expect.stringMatching(/version 2.*this one knows 1/)
   ])
@@ -168,11 +168,11 @@ test('nodes go to the next version and back under load; only an upgrade puts it 
 
 /** What a client of version 1 gets from the first node that it reaches. */
 function readByReleased(cluster: SimulatedCluster, name: string): readonly unknown[] {
-  const { clusterId = '', epoch = 0 } = cluster.nodes[0]?.machine?.membership.map ?? {}
+  const { clusterId = '', epoch = 0 } = cluster.nodes[0]?.server?.membership.map ?? {}
   const request = { ...MAP_REQUEST, kind: 'get', group: 1, clusterId, epoch } as const
   const body = utf8(name)
-  const life = cluster.world.life('released client')
-  const transport = cluster.network.endpoint(life, life.name, 'client', '')
+  const process = cluster.sim.spawn('released client')
+  const transport = cluster.network.endpoint(process, process.name, 'client', '')
   const answers: unknown[] = []
   transport.start({
     hello: () => encodeHello({ ...CLIENT_HELLO, version: 1 }),
@@ -192,9 +192,9 @@ function readByReleased(cluster: SimulatedCluster, name: string): readonly unkno
 }
 
 test('records get attributes once the cluster is upgraded, and old clients read them too', () => {
-  const cluster = formed('attributes', 3, 0, { version: 1, partitions: 1 })
+  const cluster = startCluster('attributes', 3, 0, { version: 1, partitions: 1 })
   const send = (operation: CallOperation): CallOutcome =>
-    ask(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
+    awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
   const write = (operation: DataOperation): CallOutcome => send({ kind: 'mutate', operation })
   const count = (name: string) => write({ type: 'increment', key: utf8(name), by: 1 })
   const attributesOf = (name: string): unknown => {
@@ -214,7 +214,7 @@ test('records get attributes once the cluster is upgraded, and old clients read 
   const page = { type: 'put', key: utf8('page'), value: utf8('p'), contentEncoding: 'br' } as const
   expect(write(page)).toMatchObject({ failure: { code: 'too_few_nodes' } })
 
-  expect(change(cluster, UPGRADE)).toBe('')
+  expect(requestChange(cluster, UPGRADE)).toBe('')
   cluster.run(100)
   expect(attributesOf('n')).toEqual([undefined, '3'])
   expect(count('n')).toMatchObject({ ok: true })
@@ -231,13 +231,13 @@ test('records get attributes once the cluster is upgraded, and old clients read 
 })
 
 test('an upgrade that an old node would have to decide names that node', () => {
-  const cluster = formed('old leader', 3, 0, { version: 1 })
+  const cluster = startCluster('old leader', 3, 0, { version: 1 })
   const leader = leaderOf(cluster)
   for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 2)
-  expect(leader?.machine?.host.get(SYSTEM_GROUP)?.isLeader).toBe(true)
+  expect(leader?.server?.host.get(SYSTEM_GROUP)?.isLeader).toBe(true)
   const [client] = cluster.clients
-  const outcome = ask<PlacementStatusOutcome>(cluster, (done) =>
-    changeCluster(client?.driver as RequestRouter, UPGRADE, { timeoutMs: 10_000 }, done)
+  const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
+    changeCluster(client?.router as RequestRouter, UPGRADE, { timeoutMs: 10_000 }, done)
   )
   expect(outcome).toMatchObject({
     failure: {
@@ -250,12 +250,12 @@ test('an upgrade that an old node would have to decide names that node', () => {
 
 test('a node that is too old for the cluster is refused, and both say why', () => {
   const log = new RecordingLogger()
-  const cluster = formed('too old', 4, 1, { logger: log })
+  const cluster = startCluster('too old', 4, 1, { logger: log })
   const late = cluster.nodes[3] as SimulatedNode
   late.version = 1
   late.boot()
   cluster.run(5_000)
-  expect(late.machine?.membership.isMember).toBe(false)
+  expect(late.server?.membership.isMember).toBe(false)
   const versions = /refused node runs version 1, and the cluster runs version 2/
   expect(log.of('peer refused')).toContainEqual({
     peer: 'node4',
@@ -268,23 +268,23 @@ test('a node that is too old for the cluster is refused, and both say why', () =
 })
 
 test('a node that goes back to the old program while the cluster is upgraded is refused', () => {
-  const cluster = formed('slips through', 3, 0, { version: 1 })
+  const cluster = startCluster('slips through', 3, 0, { version: 1 })
   for (const node of cluster.nodes) replace(cluster, node, 2)
   const [, , third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   // As if it went right after the leader had looked who runs what.
-  const group = leaderOf(cluster)?.machine?.host.get(SYSTEM_GROUP)
+  const group = leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)
   third.kill(false)
   third.version = 1
   expect(group?.raft.propose(upgradeEntry(cluster)).accepted).toBe(true)
   third.boot()
   cluster.run(5_000)
   expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([2, 2])
-  expect(third.machine?.notReadyReasons.join()).toContain('the cluster runs version 2')
+  expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 2')
 })
 
 test('a new format that is used too early ends links, and the network counts that', () => {
-  const cluster = formed('too early', 3, 0, { version: 1 })
-  leaderOf(cluster)?.machine?.host.get(SYSTEM_GROUP)?.raft.propose(upgradeEntry(cluster))
+  const cluster = startCluster('too early', 3, 0, { version: 1 })
+  leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)?.raft.propose(upgradeEntry(cluster))
   cluster.run(1_000)
   expect(cluster.network.malformed.length).toBeGreaterThan(0)
 })

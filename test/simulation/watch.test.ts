@@ -8,7 +8,7 @@ import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import type { NodeLimits } from '../../src/server/limits.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import { World } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/world.ts'
 
 // Goal: a watch keeps the six promises of docs/watch.md, told one by one; with leaders that die,
 // nodes without a history, and histories that are too short.
@@ -17,15 +17,15 @@ const PARTITIONS = 4
 /** Who has not heard from a leader for so long tells nothing. */
 const STALE_MS = 5_000
 
-class Watched {
+class WatchFixture {
   readonly cluster: SimulatedCluster
   readonly items: WatchItem[] = []
   watcher: Watcher
-  news = 0
+  notifications = 0
 
   constructor(seed: string, limits: Partial<NodeLimits> = {}) {
     const options = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients: 2, limits }
-    this.cluster = new SimulatedCluster(new World(seed), options)
+    this.cluster = new SimulatedCluster(new Simulator(seed), options)
     this.cluster.boot()
     expect(this.cluster.runTo(20_000, () => this.cluster.isHealthy)).toBe(true)
     this.cluster.run(2_000)
@@ -35,7 +35,7 @@ class Watched {
   /** Of all keys that begin with `a`. */
   watch(request: Partial<WatchSpec>): Watcher {
     this.watcher?.close()
-    const driver = this.cluster.clients[0]?.driver
+    const driver = this.cluster.clients[0]?.router
     if (driver === undefined) throw new Error('no client')
     const whole: WatchSpec = {
       span: spanOfPrefix(utf8('a')),
@@ -43,7 +43,7 @@ class Watched {
       timeoutMs: 5_000,
       ...request
     }
-    this.watcher = new Watcher(driver, whole, () => this.news++)
+    this.watcher = new Watcher(driver, whole, () => this.notifications++)
     this.watcher.start()
     return this.watcher
   }
@@ -74,14 +74,14 @@ class Watched {
   }
 
   leaderOf(group: number): SimulatedNode {
-    const node = this.cluster.nodes.find(({ machine }) => machine?.host.get(group)?.isLeader)
+    const node = this.cluster.nodes.find(({ server }) => server?.host.get(group)?.isLeader)
     if (node === undefined) throw new Error(`nobody leads ${group}`)
     return node
   }
 
   #end(operation: CallOperation): void {
     let outcome: CallOutcome | undefined
-    this.cluster.clients[1]?.driver.call(operation, { timeoutMs: 8_000 }, (end) => {
+    this.cluster.clients[1]?.router.call(operation, { timeoutMs: 8_000 }, (end) => {
       outcome = end
     })
     this.cluster.runTo(10_000, () => outcome !== undefined)
@@ -89,7 +89,7 @@ class Watched {
   }
 }
 
-const told = (items: readonly WatchItem[]): string[] =>
+const changesOf = (items: readonly WatchItem[]): string[] =>
   items.flatMap((item) => {
     if (item.type === 'progress') return []
     const { key, value, expired } = item.change
@@ -101,11 +101,11 @@ const cursorAfter = (items: readonly WatchItem[], index = items.length - 1): str
   items[index]?.cursor ?? ''
 
 test('ordered', () => {
-  const on = new Watched('ordered')
-  on.drain()
-  for (let i = 0; i < 5; i++) for (const key of ['a1', 'a2', 'b']) on.put(key, `${i}`)
-  on.write({ type: 'delete', key: utf8('a1') })
-  const all = told(on.drain())
+  const fixture = new WatchFixture('ordered')
+  fixture.drain()
+  for (let i = 0; i < 5; i++) for (const key of ['a1', 'a2', 'b']) fixture.put(key, `${i}`)
+  fixture.write({ type: 'delete', key: utf8('a1') })
+  const all = changesOf(fixture.drain())
   const of = (key: string): string[] => all.filter((line) => line.startsWith(key))
   expect(of('a1')).toEqual([0, 1, 2, 3, 4, 'deleted'].map((what) => `a1 ${what}`))
   expect(of('a2')).toEqual([0, 1, 2, 3, 4].map((what) => `a2 ${what}`))
@@ -113,169 +113,169 @@ test('ordered', () => {
 })
 
 test('unique and reliable: over the death of leaders each change comes once', () => {
-  const on = new Watched('unique')
-  on.drain()
-  const wanted: string[] = []
+  const fixture = new WatchFixture('unique')
+  fixture.drain()
+  const expected: string[] = []
   for (let round = 0; round < 6; round++) {
     for (let i = 0; i < 4; i++) {
-      on.put(`a${i}`, `${round}`)
-      wanted.push(`a${i} ${round}`)
+      fixture.put(`a${i}`, `${round}`)
+      expected.push(`a${i} ${round}`)
     }
-    const victim = on.leaderOf(1 + (round % PARTITIONS))
+    const victim = fixture.leaderOf(1 + (round % PARTITIONS))
     victim.kill()
-    on.drain(500)
+    fixture.drain(500)
     victim.boot()
   }
-  on.drain(8_000)
-  expect(told(on.items).sort()).toEqual(wanted.sort())
+  fixture.drain(8_000)
+  expect(changesOf(fixture.items).sort()).toEqual(expected.sort())
 })
 
 test('atomic: what a transaction changes in a partition comes together', () => {
-  const on = new Watched('atomic')
-  on.drain()
+  const fixture = new WatchFixture('atomic')
+  fixture.drain()
   const put = (key: string, value: string) =>
     ({ type: 'put', key: utf8(key), value: utf8(value) }) as const
-  on.transact([put('a{x}1', '1'), put('a{x}2', '2'), put('a{y}1', '3'), put('a{y}2', '4')])
-  const items = on.drain()
-  const all = told(items)
+  fixture.transact([put('a{x}1', '1'), put('a{x}2', '2'), put('a{y}1', '3'), put('a{y}2', '4')])
+  const items = fixture.drain()
+  const all = changesOf(items)
   expect(all.toSorted()).toEqual(['a{x}1 1', 'a{x}2 2', 'a{y}1 3', 'a{y}2 4'])
   expect(Math.abs(all.indexOf('a{x}1 1') - all.indexOf('a{x}2 2'))).toBe(1)
   const middle = items.findIndex((item) => item.type === 'change')
-  on.watch({ from: cursorAfter(items, middle) })
-  expect(told(on.drain())).toHaveLength(3)
+  fixture.watch({ from: cursorAfter(items, middle) })
+  expect(changesOf(fixture.drain())).toHaveLength(3)
 })
 
 test('resumable: from any cursor it goes on right behind it, also at other nodes', () => {
-  const on = new Watched('resumable')
-  on.drain()
-  for (let i = 0; i < 12; i++) on.put(`a${i % 3}`, `${i}`)
-  const items = on.drain()
-  const all = told(items)
+  const fixture = new WatchFixture('resumable')
+  fixture.drain()
+  for (let i = 0; i < 12; i++) fixture.put(`a${i % 3}`, `${i}`)
+  const items = fixture.drain()
+  const all = changesOf(items)
   const changes = items.filter((item) => item.type === 'change')
   for (const at of [0, 5, 11]) {
-    on.leaderOf(1 + (at % PARTITIONS)).kill()
-    on.watch({ from: cursorAfter(changes, at) })
-    const rest = told(on.drain(6_000))
+    fixture.leaderOf(1 + (at % PARTITIONS)).kill()
+    fixture.watch({ from: cursorAfter(changes, at) })
+    const rest = changesOf(fixture.drain(6_000))
     expect(rest.toSorted()).toEqual(all.slice(at + 1).toSorted())
-    for (const node of on.cluster.nodes) if (node.machine === undefined) node.boot()
-    on.cluster.runTo(20_000, () => on.cluster.isHealthy)
+    for (const node of fixture.cluster.nodes) if (node.server === undefined) node.boot()
+    fixture.cluster.runTo(20_000, () => fixture.cluster.isHealthy)
   }
 })
 
 test('bookmarkable: a progress comes at once, and again, and all before it was told', () => {
-  const on = new Watched('bookmarkable')
-  on.put('a1', 'before')
-  on.watch({})
-  expect(on.drain(3_000)).toEqual([{ type: 'progress', cursor: on.watcher.cursor }])
-  on.put('a1', 'after')
-  const later = on.drain(21_000)
-  expect(told(later)).toEqual(['a1 after'])
+  const fixture = new WatchFixture('bookmarkable')
+  fixture.put('a1', 'before')
+  fixture.watch({})
+  expect(fixture.drain(3_000)).toEqual([{ type: 'progress', cursor: fixture.watcher.cursor }])
+  fixture.put('a1', 'after')
+  const later = fixture.drain(21_000)
+  expect(changesOf(later)).toEqual(['a1 after'])
   expect(later.filter(({ type }) => type === 'progress').length).toBeGreaterThanOrEqual(2)
-  on.watch({ from: cursorAfter(later) })
-  expect(told(on.drain(3_000))).toEqual([])
+  fixture.watch({ from: cursorAfter(later) })
+  expect(changesOf(fixture.drain(3_000))).toEqual([])
 })
 
 test('an expired key that is written over is gone, and then there', () => {
-  const on = new Watched('expiry')
-  on.drain()
-  on.put('a', 'old', { ttlMs: 50 })
-  on.cluster.run(200)
-  on.put('a', 'new')
-  const items = on.drain()
-  expect(told(items)).toEqual(['a old', 'a expired', 'a new'])
+  const fixture = new WatchFixture('expiry')
+  fixture.drain()
+  fixture.put('a', 'old', { ttlMs: 50 })
+  fixture.cluster.run(200)
+  fixture.put('a', 'new')
+  const items = fixture.drain()
+  expect(changesOf(items)).toEqual(['a old', 'a expired', 'a new'])
   const revisions = items.flatMap((item) => (item.type === 'change' ? [item.change.revision] : []))
   expect(revisions).toEqual(revisions.toSorted((a, b) => a - b))
   expect(new Set(revisions).size).toBe(3)
 })
 
 test('what nobody remembers is compacted, and said so', () => {
-  const on = new Watched('compacted', { historyChangesMax: 3 })
-  const [first] = on.drain()
-  on.watcher.close()
-  for (let i = 0; i < 40; i++) on.put(`a${i}`, `${i}`)
-  on.watch({ from: first?.cursor ?? '' })
-  on.drain(8_000)
-  expect(on.watcher.failure?.code).toBe('compacted')
+  const fixture = new WatchFixture('compacted', { historyChangesMax: 3 })
+  const [first] = fixture.drain()
+  fixture.watcher.close()
+  for (let i = 0; i < 40; i++) fixture.put(`a${i}`, `${i}`)
+  fixture.watch({ from: first?.cursor ?? '' })
+  fixture.drain(8_000)
+  expect(fixture.watcher.failure?.code).toBe('compacted')
 })
 
 test.each([0, 1, 2])('so it is beside node %i, which is silent', (which) => {
-  const on = new Watched('silent', { historyChangesMax: 3 })
-  const [first] = on.drain()
-  on.watcher.close()
-  for (let i = 0; i < 40; i++) on.put(`a${i}`, `${i}`)
-  on.cluster.nodes[which]?.life?.pause(Number.POSITIVE_INFINITY)
-  on.cluster.run(2_000)
-  on.watch({ from: first?.cursor ?? '', timeoutMs: 4_000 })
-  on.drain(5_000)
-  expect(on.watcher.failure?.code).toBe('compacted')
+  const fixture = new WatchFixture('silent', { historyChangesMax: 3 })
+  const [first] = fixture.drain()
+  fixture.watcher.close()
+  for (let i = 0; i < 40; i++) fixture.put(`a${i}`, `${i}`)
+  fixture.cluster.nodes[which]?.process?.pause(Number.POSITIVE_INFINITY)
+  fixture.cluster.run(2_000)
+  fixture.watch({ from: first?.cursor ?? '', timeoutMs: 4_000 })
+  fixture.drain(5_000)
+  expect(fixture.watcher.failure?.code).toBe('compacted')
 })
 
 test('a node without the history sends a watcher to one that has it', () => {
-  const on = new Watched('history')
-  const [first] = on.drain()
-  on.watcher.close()
-  for (let i = 0; i < 8; i++) on.put(`a${i}`, `${i}`)
-  on.cluster.run(3_000)
-  for (const node of on.cluster.nodes.slice(0, 2)) {
+  const fixture = new WatchFixture('history')
+  const [first] = fixture.drain()
+  fixture.watcher.close()
+  for (let i = 0; i < 8; i++) fixture.put(`a${i}`, `${i}`)
+  fixture.cluster.run(3_000)
+  for (const node of fixture.cluster.nodes.slice(0, 2)) {
     node.kill()
     node.boot()
-    on.cluster.runTo(20_000, () => on.cluster.isHealthy)
+    fixture.cluster.runTo(20_000, () => fixture.cluster.isHealthy)
   }
-  on.cluster.run(3_000)
-  on.watch({ from: first?.cursor ?? '' })
-  expect(told(on.drain(6_000))).toHaveLength(8)
+  fixture.cluster.run(3_000)
+  fixture.watch({ from: first?.cursor ?? '' })
+  expect(changesOf(fixture.drain(6_000))).toHaveLength(8)
 })
 
 /**
  * Of three nodes the last alone remembers what a watch from `from` has to tell; the others are
  * down.
  */
-function rememberedByLast(name: string) {
-  const on = new Watched(name)
-  const [first] = on.drain(100)
-  on.watcher.close()
-  for (let i = 0; i < 8; i++) on.put(`a${i}`, `${i}`)
+function historyOnLastNode(name: string) {
+  const fixture = new WatchFixture(name)
+  const [first] = fixture.drain(100)
+  fixture.watcher.close()
+  for (let i = 0; i < 8; i++) fixture.put(`a${i}`, `${i}`)
   // What is in the log and not in the store yet is applied anew, and remembered, at the next start.
-  on.cluster.run(3_000)
-  const [one, two, last] = on.cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  fixture.cluster.run(3_000)
+  const [one, two, last] = fixture.cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   for (const node of [one, two]) node.kill()
   // Until then it tells what it knows without them.
-  on.cluster.run(STALE_MS)
-  const cutOff = () => on.cluster.network.cut([last.name], [one.name, two.name])
-  return { on, one, two, cutOff, from: first?.cursor ?? '', timeoutMs: 30_000 }
+  fixture.cluster.run(STALE_MS)
+  const cutOff = () => fixture.cluster.network.partition([last.name], [one.name, two.name])
+  return { on: fixture, one, two, cutOff, from: first?.cursor ?? '', timeoutMs: 30_000 }
 }
 
 test('who remembers and is cut off from its group is not waited for', () => {
-  const { on, one, two, cutOff, ...request } = rememberedByLast('cut-off')
+  const { on: fixture, one, two, cutOff, ...request } = historyOnLastNode('cut-off')
   cutOff()
   for (const node of [one, two]) node.boot()
-  on.watch(request)
-  on.drain(12_000)
-  expect(on.watcher.failure?.code).toBe('compacted')
+  fixture.watch(request)
+  fixture.drain(12_000)
+  expect(fixture.watcher.failure?.code).toBe('compacted')
 })
 
 test('who remembers is waited for while the group has no leader', () => {
-  const { on, one, two, cutOff, ...request } = rememberedByLast('leaderless')
+  const { on: fixture, one, two, cutOff, ...request } = historyOnLastNode('leaderless')
   const heal = cutOff()
   one.boot()
-  on.watch(request)
-  expect(on.drain(12_000)).toEqual([])
+  fixture.watch(request)
+  expect(fixture.drain(12_000)).toEqual([])
   heal()
   two.boot()
-  expect(told(on.drain(6_000))).toHaveLength(8)
+  expect(changesOf(fixture.drain(6_000))).toHaveLength(8)
 })
 
 test('one who reads slowly holds little, and misses nothing', () => {
-  const on = new Watched('slow')
-  on.drain()
+  const fixture = new WatchFixture('slow')
+  fixture.drain()
   const value = 'x'.repeat(50_000)
-  for (let i = 0; i < 60; i++) on.put(`a${i % 7}`, value)
-  on.cluster.run(5_000)
+  for (let i = 0; i < 60; i++) fixture.put(`a${i % 7}`, value)
+  fixture.cluster.run(5_000)
   let most = 0
-  const { requestHandler } = on.leaderOf(1).machine ?? {}
+  const { requestHandler } = fixture.leaderOf(1).server ?? {}
   most = Math.max(most, requestHandler?.inFlightBytes ?? 0)
   expect(most).toBeLessThan(100_000)
-  expect(told(on.drain(6_000))).toHaveLength(60)
+  expect(changesOf(fixture.drain(6_000))).toHaveLength(60)
 })
 
 test.each([
@@ -284,36 +284,36 @@ test.each([
   ['of a single partition', '1-$cluster-4-1_5'],
   ['no cursor at all', 'hello']
 ])('a cursor %s is refused', (_, text) => {
-  const on = new Watched('refused')
-  const id = on.cluster.clients[0]?.driver.view?.map.clusterId ?? ''
-  on.watch({ from: text.replace('$cluster', id.slice(0, 8)) })
-  on.drain(2_000)
-  expect(on.watcher.failure?.code).toBe('invalid_argument')
+  const fixture = new WatchFixture('refused')
+  const id = fixture.cluster.clients[0]?.router.view?.map.clusterId ?? ''
+  fixture.watch({ from: text.replace('$cluster', id.slice(0, 8)) })
+  fixture.drain(2_000)
+  expect(fixture.watcher.failure?.code).toBe('invalid_argument')
 })
 
 test('a cursor of what never was is refused, and not waited for', () => {
-  const on = new Watched('ahead')
-  on.drain()
-  const id = on.cluster.clients[0]?.driver.view?.map.clusterId ?? ''
-  for (const places of ['zzzzz.zzzzz.zzzzz.zzzzz', '0.0.0.zzzzz']) {
-    on.watch({ from: `1-${id.slice(0, 8)}-4-${places}` })
+  const fixture = new WatchFixture('ahead')
+  fixture.drain()
+  const id = fixture.cluster.clients[0]?.router.view?.map.clusterId ?? ''
+  for (const positions of ['zzzzz.zzzzz.zzzzz.zzzzz', '0.0.0.zzzzz']) {
+    fixture.watch({ from: `1-${id.slice(0, 8)}-4-${positions}` })
     // Nor is anything told before that.
-    expect(on.drain(4_000)).toEqual([])
-    expect(on.watcher.failure?.code).toBe('invalid_argument')
+    expect(fixture.drain(4_000)).toEqual([])
+    expect(fixture.watcher.failure?.code).toBe('invalid_argument')
   }
 })
 
 test('a cursor of more than a replica has is good as soon as it has it', () => {
-  const on = new Watched('behind')
-  on.put('a', 'first')
-  on.watch({})
-  on.drain()
+  const fixture = new WatchFixture('behind')
+  fixture.put('a', 'first')
+  fixture.watch({})
+  fixture.drain()
   // Only the partition of that key is at 1.
-  on.watch({ from: on.watcher.cursor.replace(/\b1(?=\.|$)/, '2') })
-  expect(on.drain(100)).toEqual([])
-  for (const value of ['second', 'third']) on.put('a', value)
+  fixture.watch({ from: fixture.watcher.cursor.replace(/\b1(?=\.|$)/, '2') })
+  expect(fixture.drain(100)).toEqual([])
+  for (const value of ['second', 'third']) fixture.put('a', value)
   // A follower applies a heartbeat later; a question that waits in vain takes two seconds.
-  const items = on.drain(500)
+  const items = fixture.drain(500)
   expect(items[0]?.type).toBe('progress')
-  expect(told(items)).toEqual(['a third'])
+  expect(changesOf(items)).toEqual(['a third'])
 })

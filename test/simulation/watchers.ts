@@ -15,9 +15,9 @@ import { type GroupId, groupOfPartition } from '../../src/protocol/ids.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
 import { keyAfter, spanOfPrefix } from '../../src/protocol/scan.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { ChangesOracle } from '../../src/simulation/invariants/changes.ts'
+import { ChangeInvariants } from '../../src/simulation/invariants/changes.ts'
 import { Violation } from '../../src/simulation/violation.ts'
-import type { Life } from '../../src/simulation/world.ts'
+import type { Process } from '../../src/simulation/world.ts'
 import { checkWatch, type SeenChange, type WatchRun } from './checkers/watch.ts'
 
 const TIMEOUT_MS = 4_000
@@ -26,15 +26,15 @@ const WATCHES_MAX = 3
 const BOOKMARKS_MAX = 30
 
 /** Somebody who may carry a watch: a client, or the gateway of a node. */
-interface Place {
-  readonly shell: WatchContext
+interface Host {
+  readonly context: WatchContext
   readonly preferredNode?: string
-  isHere(): boolean
+  isAlive(): boolean
 }
 
 /** What one watch was shown, from a beginning of its own on. */
-interface Course {
-  readonly froms: ReadonlyMap<GroupId, number>
+interface Stream {
+  readonly startPositions: ReadonlyMap<GroupId, number>
   readonly shown: Map<GroupId, SeenChange[]>
   cursor: string
   /** Cursors on the way, with how much of each group was shown then. */
@@ -47,19 +47,19 @@ interface Course {
  * had any more they are told so. Method: watches on keys, prefixes and everything, carried by
  * clients and nodes, that read at their own pace and move on with their last cursor.
  */
-export class Watchers {
-  readonly #watches: readonly OneWatch[]
+export class WatchWorkload {
+  readonly #watches: readonly CheckedWatch[]
 
   constructor(
     cluster: SimulatedCluster,
-    { random, life }: { readonly random: Random; readonly life: Life }
+    { random, process }: { readonly random: Random; readonly process: Process }
   ) {
-    const changes = new ChangesOracle(cluster.stateLimits)
-    cluster.oracles.changes = changes
+    const changes = new ChangeInvariants(cluster.stateLimits)
+    cluster.invariants.changes = changes
     const count = 1 + random.below(WATCHES_MAX)
     this.#watches = Array.from({ length: count }, (_, i) => {
       const own = random.fork(`watch-${i}`)
-      return new OneWatch(`watch ${i}`, { cluster, changes, random: own, life })
+      return new CheckedWatch(`watch ${i}`, { cluster, changes, random: own, process })
     })
   }
 
@@ -78,8 +78,8 @@ export class Watchers {
   }
 
   /** From now on they read whatever there is. */
-  hurry(): void {
-    for (const watch of this.#watches) watch.hurry()
+  catchUp(): void {
+    for (const watch of this.#watches) watch.catchUp()
   }
 
   stop(): void {
@@ -92,43 +92,43 @@ export class Watchers {
   }
 }
 
-interface Around {
+interface WatchDeps {
   readonly cluster: SimulatedCluster
-  readonly changes: ChangesOracle
+  readonly changes: ChangeInvariants
   readonly random: Random
-  readonly life: Life
+  readonly process: Process
 }
 
-class OneWatch {
+class CheckedWatch {
   count = 0
   readonly #name: string
-  readonly #around: Around
+  readonly #deps: WatchDeps
   /** Undefined: all keys that begin with the prefix. */
   readonly #key: string | undefined
   readonly #prefix: string
   readonly #paceMs: number
-  readonly #courses: Course[] = []
+  readonly #streams: Stream[] = []
   #watcher: Watcher | undefined
-  #place: Place | undefined
+  #host: Host | undefined
   #watched: WatchScope | undefined
-  #isHurried = false
+  #isCatchingUp = false
   #isStopped = false
 
-  constructor(name: string, around: Around) {
+  constructor(name: string, deps: WatchDeps) {
     this.#name = name
-    this.#around = around
-    const { random } = around
+    this.#deps = deps
+    const { random } = deps
     this.#key = random.below(4) === 0 ? 'key0' : undefined
     this.#prefix = ['', 'key', 'list', 'mortal', 'acc'][random.below(5)] as string
     this.#paceMs = [5, 50, 1_500][random.below(3)] as number
   }
 
   start(): void {
-    this.#later(this.#around.random.below(3_000))
+    this.#later(this.#deps.random.below(3_000))
   }
 
-  hurry(): void {
-    this.#isHurried = true
+  catchUp(): void {
+    this.#isCatchingUp = true
   }
 
   stop(): void {
@@ -139,14 +139,14 @@ class OneWatch {
 
   /** Only what matters to it counts: its cursor must have passed it. */
   get behind(): string | undefined {
-    const course = this.#courses.at(-1)
-    if (course === undefined) return `${this.#name} has not begun`
-    const { changes } = this.#around
-    const told = this.#toldAt(course.cursor)
-    for (const group of course.froms.keys()) {
+    const stream = this.#streams.at(-1)
+    if (stream === undefined) return `${this.#name} has not begun`
+    const { changes } = this.#deps
+    const positions = this.#positionsAt(stream.cursor)
+    for (const group of stream.startPositions.keys()) {
       const last = changes.of(group).findLast(({ key }) => this.#watches(key))
       const { position = 0 } = last ?? {}
-      const at = told.get(group)
+      const at = positions.get(group)
       if (at === undefined || at.position < position || at.count !== undefined) {
         return `${this.#name} is at ${at?.position} of group ${group}, which is at ${position}`
       }
@@ -155,14 +155,14 @@ class OneWatch {
   }
 
   check(): void {
-    const { changes } = this.#around
-    for (const [i, course] of this.#courses.entries()) {
-      const ends = [...course.bookmarks, { cursor: course.cursor, lengths: lengthsOf(course) }]
+    const { changes } = this.#deps
+    for (const [i, stream] of this.#streams.entries()) {
+      const ends = [...stream.bookmarks, { cursor: stream.cursor, lengths: lengthsOf(stream) }]
       for (const { cursor, lengths } of ends) {
-        const told = this.#toldAt(cursor)
-        const shown = [...course.froms].map(([group, from]) => {
-          const { position = 0, count } = told.get(group) ?? {}
-          const all = course.shown.get(group) ?? []
+        const positions = this.#positionsAt(cursor)
+        const shown = [...stream.startPositions].map(([group, from]) => {
+          const { position = 0, count } = positions.get(group) ?? {}
+          const all = stream.shown.get(group) ?? []
           const upTo = count === undefined ? position : position - 1
           return {
             group,
@@ -178,8 +178,8 @@ class OneWatch {
           shown
         }
         const committed = new Map(shown.map(({ group }) => [group, changes.of(group)]))
-        const [wrong] = checkWatch(run, committed)
-        if (wrong !== undefined) throw new Violation(wrong)
+        const [violation] = checkWatch(run, committed)
+        if (violation !== undefined) throw new Violation(violation)
       }
     }
   }
@@ -189,21 +189,25 @@ class OneWatch {
   }
 
   #later(ms: number): void {
-    this.#around.life.timers.after(ms, () => {
+    this.#deps.process.timers.after(ms, () => {
       if (this.#isStopped) return
-      this.#go()
-      const { random } = this.#around
-      this.#later(this.#isHurried ? 20 : 1 + random.below(this.#paceMs))
+      this.#poll()
+      const { random } = this.#deps
+      this.#later(this.#isCatchingUp ? 20 : 1 + random.below(this.#paceMs))
     })
   }
 
-  #go(): void {
-    const { random } = this.#around
-    const isLost = this.#place?.isHere() !== true
-    if (this.#watcher === undefined || isLost || random.below(this.#isHurried ? 500 : 60) === 0) {
+  #poll(): void {
+    const { random } = this.#deps
+    const isLost = this.#host?.isAlive() !== true
+    if (
+      this.#watcher === undefined ||
+      isLost ||
+      random.below(this.#isCatchingUp ? 500 : 60) === 0
+    ) {
       this.#move()
     }
-    const most = this.#isHurried ? Number.POSITIVE_INFINITY : 1 + random.below(20)
+    const most = this.#isCatchingUp ? Number.POSITIVE_INFINITY : 1 + random.below(20)
     for (let i = 0; i < most; i++) {
       const item = this.#watcher?.take()
       if (item === undefined) break
@@ -211,7 +215,7 @@ class OneWatch {
     }
     const failed = this.#watcher?.failure
     if (failed === undefined) return
-    this.#around.cluster.world.trace(`${this.#name} ${failed.code}`)
+    this.#deps.cluster.sim.trace(`${this.#name} ${failed.code}`)
     this.#watcher?.close()
     this.#watcher = undefined
     if (failed.code === 'compacted') this.#isFresh = true
@@ -227,14 +231,14 @@ class OneWatch {
   #move(): void {
     this.#watcher?.close()
     this.#watcher = undefined
-    const place = this.#draw()
-    const { view } = place?.shell ?? {}
-    if (place === undefined || view === undefined) return
-    this.#place = place
-    const from = this.#isFresh ? undefined : this.#courses.at(-1)?.cursor
-    const { preferredNode } = place
+    const host = this.#draw()
+    const { view } = host?.context ?? {}
+    if (host === undefined || view === undefined) return
+    this.#host = host
+    const from = this.#isFresh ? undefined : this.#streams.at(-1)?.cursor
+    const { preferredNode } = host
     const request: WatchSpec = {
-      ...this.#what(),
+      ...this.#scope(),
       timeoutMs: TIMEOUT_MS,
       ...(from === undefined ? {} : { from }),
       ...(preferredNode === undefined ? {} : { preferredNode })
@@ -242,11 +246,11 @@ class OneWatch {
     const { map } = view
     const groups = request.groupsOf(map.settings.partitions)
     this.#watched = { clusterId: map.clusterId, partitions: map.settings.partitions, groups }
-    this.#watcher = new Watcher(place.shell, request, () => {})
+    this.#watcher = new Watcher(host.context, request, () => {})
     this.#watcher.start()
   }
 
-  #what(): Pick<WatchSpec, 'span' | 'groupsOf'> {
+  #scope(): Pick<WatchSpec, 'span' | 'groupsOf'> {
     const key = this.#key
     if (key === undefined) {
       return {
@@ -261,65 +265,70 @@ class OneWatch {
     }
   }
 
-  #draw(): Place | undefined {
-    const { cluster, random } = this.#around
+  #draw(): Host | undefined {
+    const { cluster, random } = this.#deps
     const nodes = cluster.nodes.filter(
-      ({ machine, life, lost, away }) =>
-        machine?.membership.isMember && !life?.paused && lost === undefined && away === undefined
+      ({ server, process, diskLoss, absence }) =>
+        server?.membership.isMember &&
+        !process?.paused &&
+        diskLoss === undefined &&
+        absence === undefined
     )
     const node = random.below(3) === 0 ? nodes[random.below(nodes.length || 1)] : undefined
-    if (node?.machine !== undefined) {
-      const { machine } = node
-      const isHere = (): boolean => node.machine === machine && !node.machine.stopping
-      return { shell: machine.localClient, preferredNode: node.name, isHere }
+    if (node?.server !== undefined) {
+      const { server } = node
+      const isAlive = (): boolean => node.server === server && !node.server.stopping
+      return { context: server.localClient, preferredNode: node.name, isAlive }
     }
     const client = cluster.clients[random.below(cluster.clients.length)]
     if (client === undefined) return undefined
-    const { driver } = client
-    return { shell: driver, isHere: () => client.driver === driver }
+    const { router } = client
+    return { context: router, isAlive: () => client.router === router }
   }
 
   #take(item: WatchItem): void {
-    const { random, cluster } = this.#around
-    cluster.world.trace(`${this.#name} ${item.type} ${item.cursor}`)
+    const { random, cluster } = this.#deps
+    cluster.sim.trace(`${this.#name} ${item.type} ${item.cursor}`)
     if (this.#isFresh) {
       if (item.type !== 'progress') throw new Violation(`${this.#name}: a change came first`)
-      const told = this.#toldAt(item.cursor)
-      const froms = new Map([...told].map(([group, { position }]) => [group, position] as const))
+      const positions = this.#positionsAt(item.cursor)
+      const startPositions = new Map(
+        [...positions].map(([group, { position }]) => [group, position] as const)
+      )
       const { cursor } = item
-      this.#courses.push({ froms, shown: new Map(), cursor, bookmarks: [] })
+      this.#streams.push({ startPositions, shown: new Map(), cursor, bookmarks: [] })
       this.#isFresh = false
       return
     }
-    const course = this.#courses.at(-1) as Course
-    if (item.type === 'change') this.#show(course, item)
-    course.cursor = item.cursor
-    if (course.bookmarks.length < BOOKMARKS_MAX && random.below(20) === 0) {
-      course.bookmarks.push({ cursor: item.cursor, lengths: lengthsOf(course) })
+    const stream = this.#streams.at(-1) as Stream
+    if (item.type === 'change') this.#record(stream, item)
+    stream.cursor = item.cursor
+    if (stream.bookmarks.length < BOOKMARKS_MAX && random.below(20) === 0) {
+      stream.bookmarks.push({ cursor: item.cursor, lengths: lengthsOf(stream) })
     }
   }
 
-  #show(course: Course, { change }: Extract<WatchItem, { readonly type: 'change' }>): void {
+  #record(stream: Stream, { change }: Extract<WatchItem, { readonly type: 'change' }>): void {
     const { position, ordinal, revision, value, expired } = change
     const key = utf8Text(change.key) ?? ''
     const partitions = this.#watched?.partitions ?? 1
     const group = groupOfPartition(partitionOf(change.key, partitions))
-    const seen = course.shown.get(group) ?? []
-    course.shown.set(group, seen)
+    const seen = stream.shown.get(group) ?? []
+    stream.shown.set(group, seen)
     const text = value === undefined ? undefined : (utf8Text(value) ?? '')
     seen.push({ position, place: ordinal, key, revision, value: text, expired })
     this.count++
   }
 
-  #toldAt(cursor: string): ReadonlyMap<GroupId, WatchPosition> {
+  #positionsAt(cursor: string): ReadonlyMap<GroupId, WatchPosition> {
     const watched = this.#watched
     if (watched === undefined) return new Map()
-    const told = parseCursor(cursor, watched)
-    if (typeof told === 'string') throw new Violation(`${this.#name}: ${cursor}: ${told}`)
-    return told
+    const positions = parseCursor(cursor, watched)
+    if (typeof positions === 'string') throw new Violation(`${this.#name}: ${cursor}: ${positions}`)
+    return positions
   }
 }
 
-function lengthsOf({ shown }: Course): ReadonlyMap<GroupId, number> {
+function lengthsOf({ shown }: Stream): ReadonlyMap<GroupId, number> {
   return new Map([...shown].map(([group, changes]) => [group, changes.length] as const))
 }

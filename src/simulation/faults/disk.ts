@@ -3,21 +3,21 @@ import { DATA_PREFIX } from '../../state/row-keys.ts'
 import { subKeyOf } from '../../storage/store-keys.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { DiskImage } from '../disk.ts'
-import { knowsBetter, type Stretch, settledParts } from '../disk-state.ts'
+import { detectsRollback, type FileRange, verifiableRanges } from '../disk-state.ts'
 import type { SimulatedNode } from '../node.ts'
 import type { StoreImage } from '../state-store.ts'
 import { Violation } from '../violation.ts'
-import type { Life } from '../world.ts'
-import { between, canSpare, type Lasts, pick } from './fault.ts'
-import { revive } from './process.ts'
+import type { Process } from '../world.ts'
+import { between, canLose, type DurationRange, pick } from './fault.ts'
+import { restartIfDown } from './process.ts'
 
 /** What a disk recovers from: it gets room again. */
-const PASSING = ['full-disk'] as const
+const TRANSIENT = ['full-disk'] as const
 /**
  * What no node can make good: at most a minority of a group's replicas has it in a run, and the
  * others must get on without them.
  */
-const LASTING = [
+const PERMANENT = [
   'rot-log',
   'rot-log-awake',
   'cut-log',
@@ -29,7 +29,7 @@ const LASTING = [
   'wipe',
   'new-node'
 ] as const
-const NAMES = [...PASSING, ...LASTING] as const
+const NAMES = [...TRANSIENT, ...PERMANENT] as const
 export type DiskFaultName = (typeof NAMES)[number]
 /** What is done to the disk of a machine that is down, or taken out of it. */
 type AtRest = Exclude<
@@ -43,7 +43,7 @@ const MUST_REFUSE: ReadonlySet<DiskFaultName> = new Set(['rot-log', 'cut-log'])
 const PAUSE_MS = [200, 4_000] as const
 const FULL_MS = [200, 4_000] as const
 /** A disk is out of its machine so long. */
-const AWAY_MS = [50, 4_000] as const
+const DOWNTIME_MS = [50, 4_000] as const
 /** An image that is put back was taken so long before. */
 const IMAGE_AGE_MS = [1_500, 8_000] as const
 /** Of files that are written whole. */
@@ -60,16 +60,16 @@ export class DiskFaults {
   readonly counts = new Map<DiskFaultName, number>()
   readonly #cluster: SimulatedCluster
   readonly #random: Random
-  readonly #life: Life
+  readonly #process: Process
   readonly #undo = new Set<() => void>()
   #stopped = false
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster
-    this.#random = cluster.world.random.fork('disk faults')
-    this.#life = cluster.world.life('disk faults')
-    const has = this.#random.below(2) === 0
-    this.kinds = has ? NAMES.filter(() => this.#random.below(3) === 0) : []
+    this.#random = cluster.sim.random.fork('disk faults')
+    this.#process = cluster.sim.spawn('disk faults')
+    const isEnabled = this.#random.below(2) === 0
+    this.kinds = isEnabled ? NAMES.filter(() => this.#random.below(3) === 0) : []
   }
 
   /** Faults made so far. */
@@ -84,7 +84,7 @@ export class DiskFaults {
     this.#after(PAUSE_MS, 'next disk fault', () => {
       if (this.#stopped) return
       const name = pick(this.#random, this.kinds)
-      if (this.#strike(name)) this.#count(name)
+      if (this.#inject(name)) this.#count(name)
       this.start()
     })
   }
@@ -93,31 +93,33 @@ export class DiskFaults {
   stop(): void {
     this.#stopped = true
     for (const undo of [...this.#undo]) undo()
-    for (const { name, lost, machine } of this.#cluster.nodes) {
-      if (lost !== 'wipe' || [...(machine?.host.replicas() ?? [])].length === 0) continue
+    for (const { name, diskLoss, server } of this.#cluster.nodes) {
+      if (diskLoss !== 'wipe' || [...(server?.host.replicas() ?? [])].length === 0) continue
       throw new Violation(`${name} has replicas, and its disk was empty`)
     }
   }
 
   /** False: it was not made now. */
-  #strike(name: DiskFaultName): boolean {
-    const node = pick(this.#random, this.#cluster.sound)
+  #inject(name: DiskFaultName): boolean {
+    const node = pick(this.#random, this.#cluster.intactNodes)
     if (name === 'full-disk') return this.#fill(node)
-    if (!canSpare(this.#cluster, node)) return false
+    if (!canLose(this.#cluster, node)) return false
     switch (name) {
       case 'rot-log-awake':
-        return this.#damage(node, name, () => this.#rotLog(node, settledParts(node).noted))
+        return this.#damage(node, name, () =>
+          this.#corruptLog(node, verifiableRanges(node).recorded)
+        )
       case 'rot-store-awake':
         // A key that rots under a running node shows at its next start, not when it is read.
         return this.#damage(node, name, () =>
           node.store.damageTable(this.#random, ['value', 'unreadable'], isRecordOfKey)
         )
       case 'old-image':
-        return this.#putBackLater(node)
+        return this.#scheduleRollback(node)
       case 'new-node':
         node.kill()
         node.replace()
-        this.#later(AWAY_MS, () => revive(node))
+        this.#later(DOWNTIME_MS, () => restartIfDown(node))
         return true
       default:
         return this.#damageAtRest(node, name, () => this.#damageDown(node, name))
@@ -128,13 +130,13 @@ export class DiskFaults {
   #damageDown(node: SimulatedNode, name: AtRest): boolean {
     switch (name) {
       case 'rot-log':
-        return this.#rotSettledLog(node)
+        return this.#corruptDurableLog(node)
       case 'cut-log':
-        return this.#cutLog(node)
+        return this.#truncateLog(node)
       case 'rot-file':
-        return this.#rotFile(node)
+        return this.#corruptFile(node)
       case 'rot-store-log':
-        return this.#rotStoreLog(node)
+        return this.#corruptStoreLog(node)
       case 'rot-store':
         return node.store.damageTable(this.#random)
       case 'wipe':
@@ -150,68 +152,68 @@ export class DiskFaults {
 
   #fill(node: SimulatedNode): boolean {
     const { disk } = node
-    let held = 0
-    for (const bytes of disk.image().values()) held += bytes.length
-    disk.bytesMax = held + this.#random.below(4_096)
+    let usedBytes = 0
+    for (const bytes of disk.image().values()) usedBytes += bytes.length
+    disk.bytesMax = usedBytes + this.#random.below(4_096)
     this.#later(FULL_MS, () => {
       disk.bytesMax = Number.POSITIVE_INFINITY
-      revive(node)
+      restartIfDown(node)
     })
     return true
   }
 
   #damage(node: SimulatedNode, name: DiskFaultName, damage: () => boolean): boolean {
     const done = damage()
-    if (done) node.lose(name)
+    if (done) node.markDiskLost(name)
     return done
   }
 
   #damageAtRest(node: SimulatedNode, name: AtRest | 'old-image', damage: () => boolean): boolean {
     node.kill(this.#random.below(2) === 0)
     const done = this.#damage(node, name, damage)
-    this.#later(AWAY_MS, () => {
-      revive(node)
-      const isSeen = MUST_REFUSE.has(name)
-      if (done && isSeen && node.machine !== undefined) {
+    this.#later(DOWNTIME_MS, () => {
+      restartIfDown(node)
+      const mustRefuse = MUST_REFUSE.has(name)
+      if (done && mustRefuse && node.server !== undefined) {
         throw new Violation(`${node.name} starts on a damaged disk: ${name}`)
       }
     })
     return done
   }
 
-  #rotSettledLog(node: SimulatedNode): boolean {
-    const { noted, followed } = settledParts(node)
-    const isFollowed = followed.length > 0 && this.#random.below(2) === 0
-    return this.#rotLog(node, isFollowed ? followed : noted)
+  #corruptDurableLog(node: SimulatedNode): boolean {
+    const { recorded, unrecorded } = verifiableRanges(node)
+    const useUnrecorded = unrecorded.length > 0 && this.#random.below(2) === 0
+    return this.#corruptLog(node, useUnrecorded ? unrecorded : recorded)
   }
 
-  #rotLog(node: SimulatedNode, parts: readonly Stretch[]): boolean {
+  #corruptLog(node: SimulatedNode, parts: readonly FileRange[]): boolean {
     if (parts.length === 0) return false
     const { name, from, to } = pick(this.#random, parts)
     const at = from + this.#random.below(to - from)
-    if (this.#random.below(4) === 0) node.disk.spoil(name, at, at + 1)
+    if (this.#random.below(4) === 0) node.disk.corrupt(name, at, at + 1)
     else node.disk.flipBit(name, at * 8 + this.#random.below(8))
     return true
   }
 
-  #cutLog(node: SimulatedNode): boolean {
-    const { noted } = settledParts(node)
-    if (noted.length === 0) return false
-    const { name, to } = pick(this.#random, noted)
-    node.disk.cutAtRest(name, this.#random.below(to))
+  #truncateLog(node: SimulatedNode): boolean {
+    const { recorded } = verifiableRanges(node)
+    if (recorded.length === 0) return false
+    const { name, to } = pick(this.#random, recorded)
+    node.disk.truncateAtRest(name, this.#random.below(to))
     return true
   }
 
-  #rotFile({ disk }: SimulatedNode): boolean {
+  #corruptFile({ disk }: SimulatedNode): boolean {
     const name = pick(this.#random, SMALL_FILES)
     const size = disk.size(name)
     if (size <= 0) return false
-    if (this.#random.below(4) === 0) disk.cutAtRest(name, this.#random.below(size))
+    if (this.#random.below(4) === 0) disk.truncateAtRest(name, this.#random.below(size))
     else disk.flipBit(name, this.#random.below(size * 8))
     return true
   }
 
-  #rotStoreLog({ store }: SimulatedNode): boolean {
+  #corruptStoreLog({ store }: SimulatedNode): boolean {
     const log = this.#random.below(store.logSizes.length)
     const size = store.logSizes[log] ?? 0
     if (size === 0) return false
@@ -227,7 +229,7 @@ export class DiskFaults {
    * A copy of a running node's files, taken one after the other, is put in their place later: when
    * all others have durably seen more of that disk. Sooner nobody can tell, and it may do harm.
    */
-  #putBackLater(node: SimulatedNode): boolean {
+  #scheduleRollback(node: SimulatedNode): boolean {
     let store: StoreImage = node.store.image()
     let disk: DiskImage = node.disk.image()
     this.#after([0, 300], 'second half of an image', () => {
@@ -235,11 +237,11 @@ export class DiskFaults {
       else disk = node.disk.image()
     })
     this.#after(IMAGE_AGE_MS, 'put an image back', () => {
-      const { nodes, sound } = this.#cluster
-      if (this.#stopped || nodes.some(({ lost }) => lost !== undefined)) return
-      if (!sound.includes(node) || !canSpare(this.#cluster, node)) return
-      const others = sound.filter((other) => other !== node)
-      if (!others.every((other) => knowsBetter(other, disk))) return
+      const { nodes, intactNodes } = this.#cluster
+      if (this.#stopped || nodes.some(({ diskLoss }) => diskLoss !== undefined)) return
+      if (!intactNodes.includes(node) || !canLose(this.#cluster, node)) return
+      const others = intactNodes.filter((other) => other !== node)
+      if (!others.every((other) => detectsRollback(other, disk))) return
       this.#count('old-image')
       this.#damageAtRest(node, 'old-image', () => {
         node.disk.restore(disk)
@@ -251,7 +253,7 @@ export class DiskFaults {
   }
 
   /** Runs `undo` when the fault is over, or when all faults are. */
-  #later(ms: Lasts, undo: () => void): void {
+  #later(ms: DurationRange, undo: () => void): void {
     const once = (): void => {
       if (this.#undo.delete(once)) undo()
     }
@@ -259,8 +261,8 @@ export class DiskFaults {
     this.#after(ms, 'end of a disk fault', once)
   }
 
-  #after(lasts: Lasts, label: string, run: () => void): void {
-    this.#cluster.world.schedule(this.#life, between(this.#random, lasts), label, run)
+  #after(duration: DurationRange, label: string, run: () => void): void {
+    this.#cluster.sim.schedule(this.#process, between(this.#random, duration), label, run)
   }
 }
 

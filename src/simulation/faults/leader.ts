@@ -1,7 +1,7 @@
 import { unreachable } from '../../platform/assert.ts'
 import type { SimulatedNode } from '../node.ts'
-import { between, type FaultShell, type Lasts, pick } from './fault.ts'
-import { revive } from './process.ts'
+import { between, type DurationRange, type FaultContext, pick } from './fault.ts'
+import { restartIfDown } from './process.ts'
 
 /** Strikes those who lead: a cluster is most itself where its leaders change. */
 export const LEADER_FAULTS = [
@@ -14,7 +14,7 @@ export const LEADER_FAULTS = [
 ] as const
 export type LeaderFault = (typeof LEADER_FAULTS)[number]
 
-const LASTS: Readonly<Record<LeaderFault, Lasts>> = {
+const DURATIONS: Readonly<Record<LeaderFault, DurationRange>> = {
   'kill-leader': [20, 2_000],
   'pause-leader': [100, 4_000],
   'isolate-leader': [200, 4_000],
@@ -23,33 +23,35 @@ const LASTS: Readonly<Record<LeaderFault, Lasts>> = {
   'hunt-coordinators': [300, 4_000]
 }
 /** A stranded leader hears its successor for so long before its disk goes on, slowly at first. */
-const HEARS_MS: Lasts = [50, 800]
-const SLOW_MS: Lasts = [100, 1_000]
+const RECONNECTED_MS: DurationRange = [50, 800]
+const SLOW_MS: DurationRange = [100, 1_000]
 /** How often a hunt looks for new leaders: none may get far unseen. */
-const LOOK_MS = 4
+const POLL_MS = 4
 /** What a hunted leader has for its first steps. */
-const FIRST_STEPS_MS = 40
+const DELAY_MS_MAX = 40
 
-export function strikeLeader(shell: FaultShell, fault: LeaderFault): void {
+export function injectLeaderFault(context: FaultContext, fault: LeaderFault): void {
   if (fault === 'hunt-leaders' || fault === 'hunt-coordinators') {
-    hunt(shell, fault)
+    injectRepeatedly(context, fault)
     return
   }
-  const leaders = [...shell.cluster.nodes].filter(({ life }) => life?.paused === false).flatMap(led)
+  const leaders = [...context.cluster.nodes]
+    .filter(({ process }) => process?.paused === false)
+    .flatMap(leaderTargets)
   if (leaders.length === 0) return
-  const { node } = pick(shell.random, leaders)
+  const { node } = pick(context.random, leaders)
   switch (fault) {
     case 'kill-leader':
-      kill(shell, node)
+      kill(context, node)
       return
     case 'pause-leader':
-      node.life?.pause(between(shell.random, LASTS[fault]))
+      node.process?.pause(between(context.random, DURATIONS[fault]))
       return
     case 'isolate-leader':
-      isolate(shell, node)
+      isolate(context, node)
       return
     case 'strand-leader':
-      strand(shell, node)
+      isolateWithHungDisk(context, node)
       return
     default:
       unreachable(fault)
@@ -57,33 +59,36 @@ export function strikeLeader(shell: FaultShell, fault: LeaderFault): void {
 }
 
 /** A node at something that is easily broken off. */
-interface Quarry {
+interface Target {
   readonly node: SimulatedNode
   /** Never the same again. */
-  readonly at: string
+  readonly id: string
 }
 
-function led(node: SimulatedNode): Quarry[] {
-  const found: Quarry[] = []
-  for (const { group, raft } of node.machine?.host.replicas() ?? []) {
-    if (raft.isLeader) found.push({ node, at: `${group}/${raft.currentTerm}` })
+function leaderTargets(node: SimulatedNode): Target[] {
+  const found: Target[] = []
+  for (const { group, raft } of node.server?.host.replicas() ?? []) {
+    if (raft.isLeader) found.push({ node, id: `${group}/${raft.currentTerm}` })
   }
   return found
 }
 
-function kill({ random, later }: FaultShell, node: SimulatedNode): void {
-  if (node.machine === undefined) return
+function kill({ random, later }: FaultContext, node: SimulatedNode): void {
+  if (node.server === undefined) return
   node.kill(random.below(2) === 0)
-  later(LASTS['kill-leader'], 'kill-leader', () => revive(node))
+  later(DURATIONS['kill-leader'], 'kill-leader', () => restartIfDown(node))
 }
 
 /** From all other nodes, with some of the clients: they may go on to trust it. */
-function isolate({ cluster, random, later }: FaultShell, node: SimulatedNode): void {
+function isolate({ cluster, random, later }: FaultContext, node: SimulatedNode): void {
   const others = cluster.nodes.filter((other) => other !== node)
-  const besides = cluster.clients.filter(() => random.below(2) === 0)
-  const away = cluster.clients.filter((client) => !besides.includes(client))
-  const heal = cluster.network.cut(namesOf([node, ...besides]), namesOf([...others, ...away]))
-  later(LASTS['isolate-leader'], 'isolate-leader', heal)
+  const sameSide = cluster.clients.filter(() => random.below(2) === 0)
+  const otherSide = cluster.clients.filter((client) => !sameSide.includes(client))
+  const heal = cluster.network.partition(
+    namesOf([node, ...sameSide]),
+    namesOf([...others, ...otherSide])
+  )
+  later(DURATIONS['isolate-leader'], 'isolate-leader', heal)
 }
 
 /**
@@ -91,14 +96,14 @@ function isolate({ cluster, random, later }: FaultShell, node: SimulatedNode): v
  * others have been heard again for a while: they overwrite what the leader of before still waits
  * to see durable.
  */
-function strand({ cluster, random, later }: FaultShell, node: SimulatedNode): void {
+function isolateWithHungDisk({ cluster, random, later }: FaultContext, node: SimulatedNode): void {
   const { disk } = node
   const others = cluster.nodes.filter((other) => other !== node)
-  const heal = cluster.network.cut([node.name], namesOf(others))
+  const heal = cluster.network.partition([node.name], namesOf(others))
   disk.hangSyncs()
-  later(LASTS['strand-leader'], 'strand-leader', () => {
+  later(DURATIONS['strand-leader'], 'strand-leader', () => {
     heal()
-    later(HEARS_MS, 'stranded disk', () => {
+    later(RECONNECTED_MS, 'stranded disk', () => {
       disk.syncDelayMs = between(random, SLOW_MS)
       disk.resumeSyncs()
       later(SLOW_MS, 'slow disk', () => {
@@ -111,10 +116,10 @@ function strand({ cluster, random, later }: FaultShell, node: SimulatedNode): vo
 const namesOf = (all: readonly { readonly name: string }[]): string[] => all.map(({ name }) => name)
 
 /** Between the steps of transactions. */
-function coordinating(node: SimulatedNode): Quarry[] {
-  const { coordinator } = node.machine?.transactions ?? {}
+function coordinatorTargets(node: SimulatedNode): Target[] {
+  const { coordinator } = node.server?.transactions ?? {}
   if (coordinator === undefined || coordinator.running === 0) return []
-  return [{ node, at: `${node.life?.name} ${coordinator.counts.started}` }]
+  return [{ node, id: `${node.process?.name} ${coordinator.counts.started}` }]
 }
 
 /**
@@ -122,28 +127,32 @@ function coordinating(node: SimulatedNode): Quarry[] {
  * disks or on one, under several terms of several leaders (Raft paper, figure 8). Or coordinators,
  * so that every step of a transaction is the last one now and then.
  */
-function hunt(shell: FaultShell, fault: 'hunt-leaders' | 'hunt-coordinators'): void {
-  const { cluster, random, later } = shell
-  const [find, spared] = fault === 'hunt-leaders' ? [led, 1] : [coordinating, 2]
-  const newcomers = (): Quarry[] =>
-    cluster.nodes.flatMap(find).filter(({ at }) => !seen.has(at) && seen.add(at))
+function injectRepeatedly(
+  context: FaultContext,
+  fault: 'hunt-leaders' | 'hunt-coordinators'
+): void {
+  const { cluster, random, later } = context
+  const [find, skippedOfThree] =
+    fault === 'hunt-leaders' ? [leaderTargets, 1] : [coordinatorTargets, 2]
+  const newTargets = (): Target[] =>
+    cluster.nodes.flatMap(find).filter(({ id }) => !seen.has(id) && seen.add(id))
   const seen = new Set<string>()
   // Those who lead already are past their first steps.
-  newcomers()
+  newTargets()
   let over = false
-  const look = (): void => {
+  const poll = (): void => {
     if (over) return
-    for (const { node } of newcomers()) {
-      if (random.below(3) < spared) continue
-      const strike = random.below(2) === 0 ? kill : isolate
-      later([0, FIRST_STEPS_MS], 'first steps', () => {
-        if (!over) strike(shell, node)
+    for (const { node } of newTargets()) {
+      if (random.below(3) < skippedOfThree) continue
+      const inject = random.below(2) === 0 ? kill : isolate
+      later([0, DELAY_MS_MAX], 'first steps', () => {
+        if (!over) inject(context, node)
       })
     }
-    later([LOOK_MS, LOOK_MS], 'look for leaders', look)
+    later([POLL_MS, POLL_MS], 'look for leaders', poll)
   }
-  later(LASTS[fault], fault, () => {
+  later(DURATIONS[fault], fault, () => {
     over = true
   })
-  look()
+  poll()
 }

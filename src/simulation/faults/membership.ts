@@ -5,8 +5,8 @@ import type { OperatorChange } from '../../protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../protocol/ids.ts'
 import { candidateNodes } from '../../state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
-import type { Life } from '../world.ts'
-import { between, canSpare, type Lasts, pick } from './fault.ts'
+import type { Process } from '../world.ts'
+import { between, canLose, type DurationRange, pick } from './fault.ts'
 
 const NAMES = [
   /** A machine that was never started joins, or one whose node was removed, with an empty disk. */
@@ -19,27 +19,27 @@ const NAMES = [
   'replicas',
   'moves'
 ] as const
-export type MigrationName = (typeof NAMES)[number]
+export type MembershipFault = (typeof NAMES)[number]
 
-const PAUSE_MS: Lasts = [100, 3_000]
+const PAUSE_MS: DurationRange = [100, 3_000]
 const TIMEOUT_MS = 3_000
 const REPLICAS_MAX = 5
 const MOVES: readonly number[] = [1, 3, 8]
 
 /** Nodes come and go, by chance, as the operators of a cluster and its machines have it. */
-export class Migrations {
+export class MembershipFaults {
   /** How often each was begun. */
-  readonly counts = new Map<MigrationName, number>()
+  readonly counts = new Map<MembershipFault, number>()
   readonly #cluster: SimulatedCluster
   readonly #random: Random
-  readonly #life: Life
-  readonly #names: readonly MigrationName[]
+  readonly #process: Process
+  readonly #names: readonly MembershipFault[]
   #stopped = false
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster
-    this.#random = cluster.world.random.fork('migrations')
-    this.#life = cluster.world.life('migrations')
+    this.#random = cluster.sim.random.fork('migrations')
+    this.#process = cluster.sim.spawn('migrations')
     const names = cluster.isElastic ? NAMES.filter(() => this.#random.below(3) > 0) : []
     this.#names = names.length > 0 ? names : NAMES.slice(0, cluster.isElastic ? 1 : 0)
   }
@@ -53,7 +53,7 @@ export class Migrations {
   start(): void {
     if (this.#names.length === 0) return
     const pauseMs = between(this.#random, PAUSE_MS)
-    this.#cluster.world.schedule(this.#life, pauseMs, 'next migration', () => {
+    this.#cluster.sim.schedule(this.#process, pauseMs, 'next migration', () => {
       if (this.#stopped) return
       const name = pick(this.#random, this.#names)
       if (this.#begin(name)) this.counts.set(name, (this.counts.get(name) ?? 0) + 1)
@@ -66,7 +66,7 @@ export class Migrations {
   }
 
   /** False: nothing is there for it now. */
-  #begin(name: MigrationName): boolean {
+  #begin(name: MembershipFault): boolean {
     switch (name) {
       case 'join':
         return this.#join()
@@ -75,14 +75,17 @@ export class Migrations {
       case 'drain':
       case 'undrain':
       case 'remove':
-        return this.#ask((map) => ({ type: name, node: pick(this.#random, map.nodes).id }))
+        return this.#requestChange((map) => ({
+          type: name,
+          node: pick(this.#random, map.nodes).id
+        }))
       case 'replicas': {
         const { replicasMin } = this.#cluster
         const value = replicasMin + this.#random.below(REPLICAS_MAX - replicasMin + 1)
-        return this.#ask(() => ({ type: 'set', settings: { replicas: value } }))
+        return this.#requestChange(() => ({ type: 'set', settings: { replicas: value } }))
       }
       case 'moves':
-        return this.#ask(() => {
+        return this.#requestChange(() => {
           return { type: 'set', settings: { movesMax: pick(this.#random, MOVES) } }
         })
       default:
@@ -92,32 +95,32 @@ export class Migrations {
 
   #join(): boolean {
     const { nodes } = this.#cluster
-    const idle = nodes.filter(({ boots, away }) => boots === 0 || away !== undefined)
+    const idle = nodes.filter(({ boots, absence }) => boots === 0 || absence !== undefined)
     if (idle.length === 0) return false
     const node = pick(this.#random, idle)
-    if (node.away !== undefined) node.replace()
+    if (node.absence !== undefined) node.replace()
     node.boot()
     return true
   }
 
   /** Whoever stays has to be enough for all replicas, or nobody would take over what it had. */
   #lose(): boolean {
-    const node = pick(this.#random, this.#cluster.sound)
+    const node = pick(this.#random, this.#cluster.intactNodes)
     const map = newestMap(this.#cluster)
-    const homes = candidateNodes(map?.nodes ?? [])
-    if (map === undefined || homes.length <= map.settings.replicas) return false
-    if (!canSpare(this.#cluster, node)) return false
-    node.leave('dead')
+    const candidates = candidateNodes(map?.nodes ?? [])
+    if (map === undefined || candidates.length <= map.settings.replicas) return false
+    if (!canLose(this.#cluster, node)) return false
+    node.markAbsent('dead')
     node.kill(this.#random.below(2) === 0)
     return true
   }
 
   /** By way of a client; what comes of it, the map shows. */
-  #ask(draw: (map: ClusterMap) => OperatorChange): boolean {
+  #requestChange(draw: (map: ClusterMap) => OperatorChange): boolean {
     const map = newestMap(this.#cluster)
     if (map === undefined) return false
     const operation = { type: 'change-cluster', change: draw(map) } as const
-    this.#cluster.world.trace(JSON.stringify(operation.change))
+    this.#cluster.sim.trace(JSON.stringify(operation.change))
     const client = pick(this.#random, this.#cluster.clients)
     client.call({ kind: 'mutate', group: SYSTEM_GROUP, operation }, TIMEOUT_MS, () => {})
     return true
@@ -125,10 +128,10 @@ export class Migrations {
 }
 
 /** The latest that any node goes by. */
-export function newestMap({ sound }: SimulatedCluster): ClusterMap | undefined {
+export function newestMap({ intactNodes }: SimulatedCluster): ClusterMap | undefined {
   let newest: ClusterMap | undefined
-  for (const { machine } of sound) {
-    const map = machine?.membership.map
+  for (const { server } of intactNodes) {
+    const map = server?.membership.map
     if (map !== undefined && map.epoch > (newest?.epoch ?? 0)) newest = map
   }
   return newest

@@ -1,6 +1,6 @@
 import { unreachable } from '../../platform/assert.ts'
-import { SPREADS } from '../network.ts'
-import { between, type FaultShell, type Lasts, pick, shuffled } from './fault.ts'
+import { DISTRIBUTIONS } from '../network.ts'
+import { between, type DurationRange, type FaultContext, pick, shuffled } from './fault.ts'
 
 export const NETWORK_FAULTS = [
   'cut',
@@ -16,7 +16,7 @@ export const NETWORK_FAULTS = [
 ] as const
 export type NetworkFault = (typeof NETWORK_FAULTS)[number]
 
-const LASTS: Readonly<Record<NetworkFault, Lasts>> = {
+const DURATIONS: Readonly<Record<NetworkFault, DurationRange>> = {
   cut: [200, 6_000],
   'cut-one-way': [200, 6_000],
   isolate: [200, 6_000],
@@ -33,50 +33,50 @@ const FLAPS_MAX = 8
 const SLOWNESS_MAX = 50
 
 /** How bad the network is all the time: drawn once a run, within pitfalls §5.1's bounds. */
-export function drawKnobs({ cluster, random }: FaultShell): void {
+export function drawKnobs({ cluster, random }: FaultContext): void {
   const { knobs } = cluster.network
   const share = (most: number): number =>
     random.below(2) === 0 ? 0 : (random.below(1_000) / 1_000) * most
   knobs.loss = share(0.3)
   knobs.duplicate = share(0.5)
   knobs.reorder = share(0.3)
-  knobs.ghosts = random.below(4) === 0 ? share(random.below(2) === 0 ? 0.05 : 0.3) : 0
+  knobs.replay = random.below(4) === 0 ? share(random.below(2) === 0 ? 0.05 : 0.3) : 0
   const slowest = 1 + random.below(random.below(4) === 0 ? 60 : 8)
   knobs.latencyMs = [0.05, slowest]
-  knobs.spread = pick(random, SPREADS)
+  knobs.distribution = pick(random, DISTRIBUTIONS)
 }
 
-export function strikeNetwork(shell: FaultShell, fault: NetworkFault): void {
-  const { cluster, random } = shell
+export function injectNetworkFault(context: FaultContext, fault: NetworkFault): void {
+  const { cluster, random } = context
   const { network } = cluster
   const [a, b] = shuffled(random, cluster.nodes)
   if (a === undefined || b === undefined) return
   switch (fault) {
     case 'cut':
     case 'cut-one-way': {
-      const [here, there] = split(shell)
+      const [here, there] = split(context)
       const ways = fault === 'cut' ? 'both' : 'one'
-      shell.later(LASTS[fault], fault, network.cut(here, there, ways))
+      context.later(DURATIONS[fault], fault, network.partition(here, there, ways))
       return
     }
     case 'isolate':
-      isolate(shell)
+      isolate(context)
       return
     case 'ring':
-      ring(shell)
+      ring(context)
       return
     case 'flap':
-      flap(shell, a.name, b.name, 1 + random.below(FLAPS_MAX))
+      flap(context, a.name, b.name, 1 + random.below(FLAPS_MAX))
       return
     case 'clog':
-      network.clog(a.name, b.name, between(random, LASTS.clog))
+      network.clog(a.name, b.name, between(random, DURATIONS.clog))
       return
     case 'swizzle':
-      swizzle(shell)
+      swizzle(context)
       return
     case 'slow-link': {
       const times = 2 + random.below(SLOWNESS_MAX)
-      shell.later(LASTS[fault], fault, network.slow(a.name, b.name, times))
+      context.later(DURATIONS[fault], fault, network.slow(a.name, b.name, times))
       return
     }
     case 'reset':
@@ -89,7 +89,7 @@ export function strikeNetwork(shell: FaultShell, fault: NetworkFault): void {
 }
 
 /** Clients stand on either side, too. */
-function split({ cluster, random }: FaultShell): [string[], string[]] {
+function split({ cluster, random }: FaultContext): [string[], string[]] {
   const { nodes, clients } = cluster
   const here: string[] = []
   const there: string[] = []
@@ -98,10 +98,10 @@ function split({ cluster, random }: FaultShell): [string[], string[]] {
 }
 
 /** One node alone: mostly one that leads. Its clients may still reach it. */
-function isolate(shell: FaultShell): void {
-  const { cluster, random } = shell
-  const leads = cluster.nodes.filter(({ machine }) => {
-    for (const replica of machine?.host.replicas() ?? []) if (replica.isLeader) return true
+function isolate(context: FaultContext): void {
+  const { cluster, random } = context
+  const leads = cluster.nodes.filter(({ server }) => {
+    for (const replica of server?.host.replicas() ?? []) if (replica.isLeader) return true
     return false
   })
   const from = leads.length > 0 && random.below(4) > 0 ? leads : cluster.nodes
@@ -109,14 +109,16 @@ function isolate(shell: FaultShell): void {
   const others = cluster.nodes.map((node) => node.name).filter((other) => other !== name)
   const { network } = cluster
   const ways = random.below(2) === 0 ? 'both' : 'one'
-  const isDeaf = random.below(2) === 0
-  const heal = isDeaf ? network.cut(others, [name], ways) : network.cut([name], others, ways)
-  shell.later(LASTS.isolate, 'isolate', heal)
+  const dropsInbound = random.below(2) === 0
+  const heal = dropsInbound
+    ? network.partition(others, [name], ways)
+    : network.partition([name], others, ways)
+  context.later(DURATIONS.isolate, 'isolate', heal)
 }
 
 /** Each node reaches only its neighbours: of five, everybody has a majority, nobody the same. */
-function ring(shell: FaultShell): void {
-  const { cluster, random } = shell
+function ring(context: FaultContext): void {
+  const { cluster, random } = context
   const circle = shuffled(random, cluster.nodes).map(({ name }) => name)
   const count = circle.length
   // Of three, a ring is whole: they make a chain.
@@ -126,20 +128,21 @@ function ring(shell: FaultShell): void {
     for (let j = i + 1; j < count; j++) {
       const apart = isChain ? j - i : Math.min(j - i, count - (j - i))
       const [a, b] = [circle[i] as string, circle[j] as string]
-      if (apart > 1) heals.push(cluster.network.cut([a], [b]))
+      if (apart > 1) heals.push(cluster.network.partition([a], [b]))
     }
   }
-  shell.later(LASTS.ring, 'ring', () => {
+  context.later(DURATIONS.ring, 'ring', () => {
     for (const heal of heals) heal()
   })
 }
 
 /** A link that comes and goes. */
-function flap(shell: FaultShell, a: string, b: string, times: number): void {
-  const heal = shell.cluster.network.cut([a], [b])
-  shell.later(LASTS.flap, 'flap', () => {
+function flap(context: FaultContext, a: string, b: string, times: number): void {
+  const heal = context.cluster.network.partition([a], [b])
+  context.later(DURATIONS.flap, 'flap', () => {
     heal()
-    if (times > 1) shell.later(LASTS.flap, 'between flaps', () => flap(shell, a, b, times - 1))
+    if (times > 1)
+      context.later(DURATIONS.flap, 'between flaps', () => flap(context, a, b, times - 1))
   })
 }
 
@@ -147,11 +150,11 @@ function flap(shell: FaultShell, a: string, b: string, times: number): void {
  * Clogs the links of some nodes one after the other, and lets go in another order: whoever is let
  * go first speaks of a world that the others have not seen yet (FoundationDB's swizzle-clogging).
  */
-function swizzle({ cluster, random }: FaultShell): void {
+function swizzle({ cluster, random }: FaultContext): void {
   const { nodes, network } = cluster
   const some = shuffled(random, nodes).slice(0, 1 + random.below(nodes.length))
   for (const { name } of some) {
-    const ms = between(random, LASTS.swizzle)
+    const ms = between(random, DURATIONS.swizzle)
     for (const other of nodes) {
       if (other.name === name) continue
       network.clog(name, other.name, ms)

@@ -2,7 +2,7 @@ import { unreachable } from '../../platform/assert.ts'
 import type { Random } from '../../platform/random.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { SimulatedNode } from '../node.ts'
-import { between, canSpare, type FaultShell, type Lasts, pick, shuffled } from './fault.ts'
+import { between, canLose, type DurationRange, type FaultContext, pick, shuffled } from './fault.ts'
 
 export const PROCESS_FAULTS = [
   'kill',
@@ -19,7 +19,7 @@ export const PROCESS_FAULTS = [
 ] as const
 export type ProcessFault = (typeof PROCESS_FAULTS)[number]
 
-const LASTS: Readonly<Record<ProcessFault, Lasts>> = {
+const DURATIONS: Readonly<Record<ProcessFault, DurationRange>> = {
   kill: [50, 4_000],
   'kill-all': [50, 3_000],
   'kill-at-change': [50, 4_000],
@@ -39,45 +39,45 @@ const JUMP_MS_MIN = 1_000
 const JUMPS_MS_MAX = [10_000, 7_200_000] as const
 /** Parts per million: crystals are off by up to so much; one clock of a run may be far off. */
 const DRIFT_PPM_MAX = 200
-const FAR_OFF = 0.1
+const LARGE_DRIFT = 0.1
 
 /** Clocks that are wrong all the time: drawn once a run. */
-export function drawClocks({ cluster, random }: FaultShell): void {
+export function drawClocks({ cluster, random }: FaultContext): void {
   if (random.below(2) === 0) return
   for (const node of cluster.nodes) {
     node.clockRate = 1 + (random.below(2 * DRIFT_PPM_MAX + 1) - DRIFT_PPM_MAX) / 1e6
   }
   if (random.below(3) > 0) return
-  pick(random, cluster.nodes).clockRate = random.below(2) === 0 ? 1 - FAR_OFF : 1 + FAR_OFF
+  pick(random, cluster.nodes).clockRate = random.below(2) === 0 ? 1 - LARGE_DRIFT : 1 + LARGE_DRIFT
 }
 
-export function strikeProcess(
-  shell: FaultShell,
+export function injectProcessFault(
+  context: FaultContext,
   fault: ProcessFault,
-  node: SimulatedNode = pick(shell.random, shell.cluster.nodes)
+  node: SimulatedNode = pick(context.random, context.cluster.nodes)
 ): void {
-  const { cluster, random } = shell
+  const { cluster, random } = context
   switch (fault) {
     case 'kill':
     case 'kill-at-change':
     case 'stop':
-      end(shell, node, fault)
+      end(context, node, fault)
       return
     case 'move-http':
       // A new map follows, which some will miss.
       node.http = `http://${node.name}:${random.below(0x1_0000)}`
-      end(shell, node, fault)
+      end(context, node, fault)
       return
     case 'kill-all':
-      for (const each of cluster.nodes) end(shell, each, fault)
+      for (const each of cluster.nodes) end(context, each, fault)
       return
     case 'pause':
     case 'pause-long':
-      node.life?.pause(between(random, LASTS[fault]))
+      node.process?.pause(between(random, DURATIONS[fault]))
       return
     case 'slow-process': {
       const costMs = (1 + random.below(EVENT_MS_MAX * 20)) / 20
-      node.life?.slow(costMs, between(random, LASTS[fault]))
+      node.process?.slow(costMs, between(random, DURATIONS[fault]))
       return
     }
     case 'clock-jump': {
@@ -95,7 +95,7 @@ export function strikeProcess(
       pick(random, cluster.clients).restart()
       return
     case 'pause-client':
-      pick(random, cluster.clients).life.pause(between(random, LASTS[fault]))
+      pick(random, cluster.clients).process.pause(between(random, DURATIONS[fault]))
       return
     default:
       unreachable(fault)
@@ -103,51 +103,51 @@ export function strikeProcess(
 }
 
 function end(
-  shell: FaultShell,
+  context: FaultContext,
   node: SimulatedNode,
   fault: 'kill' | 'kill-all' | 'kill-at-change' | 'stop' | 'move-http'
 ): void {
-  if (node.machine === undefined) return
-  const power = shell.random.below(2) === 0
-  const reviveLater = (): void => shell.later(LASTS[fault], fault, () => revive(node))
+  if (node.server === undefined) return
+  const powerLoss = context.random.below(2) === 0
+  const restartLater = (): void => context.later(DURATIONS[fault], fault, () => restartIfDown(node))
   switch (fault) {
     case 'stop':
       node.stop()
-      shell.later(LASTS[fault], fault, () => {
+      context.later(DURATIONS[fault], fault, () => {
         // As a process that takes too long to stop is killed.
-        if (node.machine?.stopping) node.kill(power)
-        revive(node)
+        if (node.server?.stopping) node.kill(powerLoss)
+        restartIfDown(node)
       })
       return
     case 'kill-at-change':
-      node.killAfterChange(1 + shell.random.below(20), power, reviveLater)
+      node.killAfterChange(1 + context.random.below(20), powerLoss, restartLater)
       return
     default:
-      node.kill(power)
-      reviveLater()
+      node.kill(powerLoss)
+      restartLater()
   }
 }
 
-export function revive(node: SimulatedNode): void {
-  if (node.machine === undefined && node.isDue) node.boot()
+export function restartIfDown(node: SimulatedNode): void {
+  if (node.server === undefined && node.shouldRun) node.boot()
 }
 
 /** How a node is missing for good, though its disk is sound. */
 export const ABSENCES = ['dead', 'paused', 'cut-off', 'deaf', 'mute', 'hung-disk'] as const
 /** Those whom the others miss: of whoever hears or speaks yet nobody knows that it is of no use. */
-const SILENT: readonly Blow[] = ['dead', 'paused', 'cut-off']
-export type Blow = (typeof ABSENCES)[number]
+const DETECTABLE: readonly PermanentFault[] = ['dead', 'paused', 'cut-off']
+export type PermanentFault = (typeof ABSENCES)[number]
 
 /**
  * Takes nodes away for good, by chance, never so many that a group is left without a majority of
  * its replicas, the lost ones not counted: what is left must live on as if they had never been.
  */
-export function takeAway(cluster: SimulatedCluster, random: Random): void {
-  for (const node of shuffled(random, cluster.sound)) {
-    if (random.below(3) === 0 || !canSpare(cluster, node)) continue
-    const absence = pick(random, cluster.isElastic ? SILENT : ABSENCES)
-    node.leave(absence)
-    cluster.world.trace(`${node.name} ${absence}`)
+export function injectPermanentFaults(cluster: SimulatedCluster, random: Random): void {
+  for (const node of shuffled(random, cluster.intactNodes)) {
+    if (random.below(3) === 0 || !canLose(cluster, node)) continue
+    const absence = pick(random, cluster.isElastic ? DETECTABLE : ABSENCES)
+    node.markAbsent(absence)
+    cluster.sim.trace(`${node.name} ${absence}`)
     begin(cluster, random, node, absence)
   }
 }
@@ -156,7 +156,7 @@ function begin(
   { network, nodes, clients }: SimulatedCluster,
   random: Random,
   node: SimulatedNode,
-  absence: Blow
+  absence: PermanentFault
 ): void {
   const { name } = node
   const others = nodes.filter((other) => other !== node).map((other) => other.name)
@@ -167,16 +167,16 @@ function begin(
       node.kill(random.below(2) === 0)
       return
     case 'paused':
-      node.life?.pause(Number.POSITIVE_INFINITY)
+      node.process?.pause(Number.POSITIVE_INFINITY)
       return
     case 'cut-off':
-      network.cut([name], [...others, ...outside])
+      network.partition([name], [...others, ...outside])
       return
     case 'deaf':
-      network.cut([...others, ...outside], [name], 'one')
+      network.partition([...others, ...outside], [name], 'one')
       return
     case 'mute':
-      network.cut([name], [...others, ...outside], 'one')
+      network.partition([name], [...others, ...outside], 'one')
       return
     case 'hung-disk':
       node.disk.hangSyncs()

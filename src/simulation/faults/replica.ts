@@ -2,7 +2,7 @@ import { unreachable } from '../../platform/assert.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { NodeServer } from '../../server/node.ts'
 import type { SimulatedNode } from '../node.ts'
-import { type FaultShell, type Lasts, pick } from './fault.ts'
+import { type DurationRange, type FaultContext, pick } from './fault.ts'
 
 /** Nothing that is broken: what a node does anyway, at a time when it has no reason to. */
 export const REPLICA_FAULTS = [
@@ -18,17 +18,17 @@ export type ReplicaFault = (typeof REPLICA_FAULTS)[number]
 /** In a race: what a sync takes at most, of the log and of the state, and for how long. */
 const LOG_SYNC_MS_MAX = 1_000
 const STATE_SYNC_MS_MAX = 300
-const SLOW_MS: Lasts = [500, 3_000]
+const SLOW_MS: DurationRange = [500, 3_000]
 /** How often a race looks whether the follower is behind. */
-const LOOK_MS = 5
+const POLL_MS = 5
 
-export function strikeReplica(shell: FaultShell, fault: ReplicaFault): void {
-  const { cluster, random } = shell
+export function injectReplicaFault(context: FaultContext, fault: ReplicaFault): void {
+  const { cluster, random } = context
   const node = pick(random, cluster.nodes)
-  const { machine, life } = node
-  if (machine === undefined || machine.stopping || life?.paused) return
-  const { flusher, snapshots } = machine.services
-  const replicas = [...machine.host.replicas()]
+  const { server, process } = node
+  if (server === undefined || server.stopping || process?.paused) return
+  const { flusher, snapshots } = server.services
+  const replicas = [...server.host.replicas()]
   if (replicas.length === 0) return
   const led = replicas.filter((replica) => replica.isLeader)
   const replica = pick(random, led.length > 0 && fault !== 'false-alarm' ? led : replicas)
@@ -40,7 +40,7 @@ export function strikeReplica(shell: FaultShell, fault: ReplicaFault): void {
       if (replica.isLeader) snapshots.request(replica, othersOf(replica))
       return
     case 'race-snapshots':
-      raceSnapshots(shell, node)
+      raceSnapshots(context, node)
       return
     case 'transfer':
       if (replica.isLeader && othersOf(replica).length > 0) {
@@ -62,7 +62,7 @@ export function strikeReplica(shell: FaultShell, fault: ReplicaFault): void {
  * A node on a slow disk is sent states whenever it is behind, while its log brings it the same:
  * whichever of both is there first, the other one comes into the middle of it.
  */
-function raceSnapshots({ cluster, random, later }: FaultShell, node: SimulatedNode): void {
+function raceSnapshots({ cluster, random, later }: FaultContext, node: SimulatedNode): void {
   const { disk, store } = node
   disk.syncDelayMs = random.below(LOG_SYNC_MS_MAX)
   store.delayMs = random.below(STATE_SYNC_MS_MAX)
@@ -72,23 +72,23 @@ function raceSnapshots({ cluster, random, later }: FaultShell, node: SimulatedNo
     disk.syncDelayMs = store.delayMs = 0
   })
   let left = random.below(3)
-  const look = (): void => {
+  const poll = (): void => {
     if (over) return
-    if (left > 0 && provoke(node)) left--
-    for (const { machine, life } of cluster.nodes) {
-      if (machine !== undefined && !machine.stopping && !life?.paused) sendState(machine, node)
+    if (left > 0 && forceElection(node)) left--
+    for (const { server, process } of cluster.nodes) {
+      if (server !== undefined && !server.stopping && !process?.paused) sendSnapshot(server, node)
     }
-    later([LOOK_MS, LOOK_MS], 'look for who is behind', look)
+    later([POLL_MS, POLL_MS], 'look for who is behind', poll)
   }
-  look()
+  poll()
 }
 
 /** `by` sends the state of a group it leads, if `to` is behind in one. */
-function sendState({ host, services }: NodeServer, to: SimulatedNode): void {
+function sendSnapshot({ host, services }: NodeServer, to: SimulatedNode): void {
   const { flusher, snapshots } = services
   if (flusher.busy || snapshots.inProgress.sending > 0) return
   for (const replica of host.replicas()) {
-    const copy = to.machine?.host.get(replica.group)
+    const copy = to.server?.host.get(replica.group)
     if (!replica.isLeader || copy === undefined) continue
     if (copy.state.applied.index >= replica.state.applied.index) continue
     flusher.flush(() => snapshots.request(replica, [copy.id]))
@@ -97,8 +97,8 @@ function sendState({ host, services }: NodeServer, to: SimulatedNode): void {
 }
 
 /** A hand-over of old comes to a replica that is being given a state: it campaigns meanwhile. */
-function provoke({ machine }: SimulatedNode): boolean {
-  for (const replica of machine?.host.replicas() ?? []) {
+function forceElection({ server }: SimulatedNode): boolean {
+  for (const replica of server?.host.replicas() ?? []) {
     const { id: to, raft, leaderNode } = replica
     const { leader: from, currentTerm: term } = raft
     if (!replica.installing || leaderNode === undefined) continue

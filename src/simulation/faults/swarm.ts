@@ -2,71 +2,65 @@ import { unreachable } from '../../platform/assert.ts'
 import type { Random } from '../../platform/random.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { SimulatedNode } from '../node.ts'
-import type { Life } from '../world.ts'
+import type { Process } from '../world.ts'
 import { DiskFaults } from './disk.ts'
-import { between, type FaultShell, type Lasts, pick } from './fault.ts'
-import { LEADER_FAULTS, type LeaderFault, strikeLeader } from './leader.ts'
-import { Migrations } from './membership.ts'
-import { drawKnobs, NETWORK_FAULTS, type NetworkFault, strikeNetwork } from './network.ts'
+import { between, type DurationRange, type FaultContext, pick } from './fault.ts'
+import { injectLeaderFault, LEADER_FAULTS, type LeaderFault } from './leader.ts'
+import { MembershipFaults } from './membership.ts'
+import { drawKnobs, injectNetworkFault, NETWORK_FAULTS, type NetworkFault } from './network.ts'
 import {
   drawClocks,
+  injectPermanentFaults,
+  injectProcessFault,
   PROCESS_FAULTS,
   type ProcessFault,
-  revive,
-  strikeProcess,
-  takeAway
+  restartIfDown
 } from './process.ts'
-import { STEP_FAULTS, type StepFault, strikeStep } from './protocol-step.ts'
-import { REPLICA_FAULTS, type ReplicaFault, strikeReplica } from './replica.ts'
+import { injectStepFault, STEP_FAULTS, type StepFault } from './protocol-step.ts'
+import { injectReplicaFault, REPLICA_FAULTS, type ReplicaFault } from './replica.ts'
 import { Upgrades } from './upgrades.ts'
 
-const DISK_TROUBLES = ['slow-disk', 'hang-disk', 'fail-append', 'fail-sync', 'fail-store'] as const
-type DiskTrouble = (typeof DISK_TROUBLES)[number]
+const IO_FAULTS = ['slow-disk', 'hang-disk', 'fail-append', 'fail-sync', 'fail-store'] as const
+type IoFault = (typeof IO_FAULTS)[number]
 
-export type Fault =
-  | ProcessFault
-  | NetworkFault
-  | LeaderFault
-  | StepFault
-  | ReplicaFault
-  | DiskTrouble
+export type Fault = ProcessFault | NetworkFault | LeaderFault | StepFault | ReplicaFault | IoFault
 
 interface Kind {
   readonly fault: Fault
-  readonly strike: (shell: FaultShell) => void
+  readonly inject: (context: FaultContext) => void
 }
 
 const KINDS: readonly Kind[] = [
   ...PROCESS_FAULTS.map((fault) => ({
     fault,
-    strike: (shell: FaultShell) => strikeProcess(shell, fault)
+    inject: (context: FaultContext) => injectProcessFault(context, fault)
   })),
   ...NETWORK_FAULTS.map((fault) => ({
     fault,
-    strike: (shell: FaultShell) => strikeNetwork(shell, fault)
+    inject: (context: FaultContext) => injectNetworkFault(context, fault)
   })),
   ...LEADER_FAULTS.map((fault) => ({
     fault,
-    strike: (shell: FaultShell) => strikeLeader(shell, fault)
+    inject: (context: FaultContext) => injectLeaderFault(context, fault)
   })),
   ...STEP_FAULTS.map((fault) => ({
     fault,
-    strike: (shell: FaultShell) => strikeStep(shell, fault)
+    inject: (context: FaultContext) => injectStepFault(context, fault)
   })),
   ...REPLICA_FAULTS.map((fault) => ({
     fault,
-    strike: (shell: FaultShell) => strikeReplica(shell, fault)
+    inject: (context: FaultContext) => injectReplicaFault(context, fault)
   })),
-  ...DISK_TROUBLES.map((fault) => ({
+  ...IO_FAULTS.map((fault) => ({
     fault,
-    strike: (shell: FaultShell) => strikeDisk(shell, fault)
+    inject: (context: FaultContext) => injectIoFault(context, fault)
   }))
 ]
 
 /** How long a disk's trouble lasts. */
-const TROUBLE_LASTS: Lasts = [200, 5_000]
+const IO_FAULT_MS: DurationRange = [200, 5_000]
 /** A process that would sleep for longer when all faults are over is killed instead. */
-const SLEEP_MS_MAX = 5_000
+const PAUSE_MS_MAX = 5_000
 
 /**
  * Draws, per seed, which faults happen and how often, and makes them happen (swarm testing: Groce
@@ -75,36 +69,36 @@ const SLEEP_MS_MAX = 5_000
  */
 export class Swarm {
   readonly disks: DiskFaults
-  readonly migrations: Migrations
+  readonly membership: MembershipFaults
   readonly upgrades: Upgrades
   readonly #kinds: readonly Kind[]
   readonly #cluster: SimulatedCluster
   readonly #random: Random
-  readonly #life: Life
-  readonly #pauseMs: Lasts
-  readonly #shell: FaultShell
+  readonly #process: Process
+  readonly #pauseMs: DurationRange
+  readonly #context: FaultContext
   readonly #undo = new Set<() => void>()
   #count = 0
   #stopped = false
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster
-    this.#random = cluster.world.random.fork('swarm')
-    this.#life = cluster.world.life('swarm')
-    this.#shell = {
+    this.#random = cluster.sim.random.fork('swarm')
+    this.#process = cluster.sim.spawn('swarm')
+    this.#context = {
       cluster,
       random: this.#random,
-      later: (lasts, label, undo) => this.#later(lasts, label, undo)
+      later: (duration, label, undo) => this.#later(duration, label, undo)
     }
     const oneIn = 2 + this.#random.below(4)
     const kinds = KINDS.filter(() => this.#random.below(oneIn) === 0)
     this.#kinds = kinds.length > 0 ? kinds : KINDS.slice(0, 1)
     const busy = 50 + this.#random.below(pick(this.#random, [400, 2_000]))
     this.#pauseMs = [busy, busy * 3]
-    drawKnobs(this.#shell)
-    drawClocks(this.#shell)
+    drawKnobs(this.#context)
+    drawClocks(this.#context)
     this.disks = new DiskFaults(cluster)
-    this.migrations = new Migrations(cluster)
+    this.membership = new MembershipFaults(cluster)
     this.upgrades = new Upgrades(cluster)
   }
 
@@ -115,13 +109,13 @@ export class Swarm {
 
   /** Faults made so far. */
   get count(): number {
-    return this.#count + this.disks.count + this.migrations.count + this.upgrades.count
+    return this.#count + this.disks.count + this.membership.count + this.upgrades.count
   }
 
   start(): void {
     this.#next(between(this.#random, this.#pauseMs))
     this.disks.start()
-    this.migrations.start()
+    this.membership.start()
     this.upgrades.start()
   }
 
@@ -129,23 +123,23 @@ export class Swarm {
   startNow(): void {
     for (let burst = this.#random.below(4); burst >= 0; burst--) {
       const kind = pick(this.#random, this.#kinds)
-      this.#cluster.world.schedule(this.#life, this.#random.below(300), 'early fault', () =>
-        this.#strike(kind)
+      this.#cluster.sim.schedule(this.#process, this.#random.below(300), 'early fault', () =>
+        this.#inject(kind)
       )
     }
     // Joining is a few changes of small files: each of them may be the last one of its life.
     for (const node of this.#cluster.nodes) {
       if (this.#random.below(4) > 0) continue
       this.#count++
-      strikeProcess(this.#shell, 'kill-at-change', node)
+      injectProcessFault(this.#context, 'kill-at-change', node)
     }
     this.start()
   }
 
   #next(delayMs: number): void {
-    this.#cluster.world.schedule(this.#life, delayMs, 'next fault', () => {
+    this.#cluster.sim.schedule(this.#process, delayMs, 'next fault', () => {
       if (this.#stopped) return
-      this.#strike(pick(this.#random, this.#kinds))
+      this.#inject(pick(this.#random, this.#kinds))
       this.#next(between(this.#random, this.#pauseMs))
     })
   }
@@ -154,33 +148,33 @@ export class Swarm {
    * Ends all faults: from now on the network is calm, and every node runs. Not `whole`: but those
    * that go for good now, of a cluster that is formed.
    */
-  stop(whole = true): void {
+  stop(keepAllNodes = true): void {
     this.#stopped = true
     for (const undo of [...this.#undo]) undo()
     this.disks.stop()
-    this.migrations.stop()
+    this.membership.stop()
     this.upgrades.stop()
     const { knobs } = this.#cluster.network
     knobs.loss = 0
     knobs.duplicate = 0
     knobs.reorder = 0
-    knobs.ghosts = 0
+    knobs.replay = 0
     for (const node of this.#cluster.nodes) {
       node.disk.dieAfter(Number.POSITIVE_INFINITY, () => {})
-      node.life?.slow(0, 0)
-      if (node.life?.sleeps(SLEEP_MS_MAX)) node.kill()
-      revive(node)
+      node.process?.slow(0, 0)
+      if (node.process?.isPausedFor(PAUSE_MS_MAX)) node.kill()
+      restartIfDown(node)
     }
-    if (!whole) takeAway(this.#cluster, this.#random)
+    if (!keepAllNodes) injectPermanentFaults(this.#cluster, this.#random)
   }
 
-  #strike({ fault, strike }: Kind): void {
+  #inject({ fault, inject }: Kind): void {
     this.#count++
-    this.#cluster.world.trace(fault)
-    strike(this.#shell)
+    this.#cluster.sim.trace(fault)
+    inject(this.#context)
   }
 
-  #later(lasts: Lasts, label: string, undo: () => void): void {
+  #later(duration: DurationRange, label: string, undo: () => void): void {
     if (this.#stopped) {
       undo()
       return
@@ -189,26 +183,26 @@ export class Swarm {
       if (this.#undo.delete(once)) undo()
     }
     this.#undo.add(once)
-    const ms = between(this.#random, lasts)
-    this.#cluster.world.schedule(this.#life, ms, `end ${label}`, once)
+    const ms = between(this.#random, duration)
+    this.#cluster.sim.schedule(this.#process, ms, `end ${label}`, once)
   }
 }
 
 /** A failed write or sync must end the node; it is booted when the fault is over. */
-function strikeDisk(shell: FaultShell, fault: DiskTrouble): void {
-  const { cluster, random } = shell
+function injectIoFault(context: FaultContext, fault: IoFault): void {
+  const { cluster, random } = context
   const node = pick(random, cluster.nodes)
   const { disk, store } = node
   switch (fault) {
     case 'slow-disk':
       disk.syncDelayMs = store.delayMs = random.below(3_000)
-      shell.later(TROUBLE_LASTS, fault, () => {
+      context.later(IO_FAULT_MS, fault, () => {
         disk.syncDelayMs = store.delayMs = 0
       })
       return
     case 'hang-disk':
       disk.hangSyncs()
-      shell.later(TROUBLE_LASTS, fault, () => disk.resumeSyncs())
+      context.later(IO_FAULT_MS, fault, () => disk.resumeSyncs())
       return
     case 'fail-append':
       disk.failNextAppend()
@@ -222,11 +216,11 @@ function strikeDisk(shell: FaultShell, fault: DiskTrouble): void {
     default:
       unreachable(fault)
   }
-  shell.later(TROUBLE_LASTS, fault, () => mend(node))
+  context.later(IO_FAULT_MS, fault, () => repair(node))
 }
 
-function mend(node: SimulatedNode): void {
+function repair(node: SimulatedNode): void {
   node.disk.clearFailures()
   node.store.clearFailures()
-  revive(node)
+  restartIfDown(node)
 }

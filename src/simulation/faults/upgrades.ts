@@ -2,11 +2,11 @@ import type { Random } from '../../platform/random.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../protocol/ids.ts'
 import type { SimulatedCluster } from '../cluster.ts'
-import type { Life } from '../world.ts'
-import { between, type Lasts, pick } from './fault.ts'
+import type { Process } from '../world.ts'
+import { between, type DurationRange, pick } from './fault.ts'
 import { newestMap } from './membership.ts'
 
-const PAUSE_MS: Lasts = [100, 4_000]
+const PAUSE_MS: DurationRange = [100, 4_000]
 const TIMEOUT_MS = 3_000
 /** One run in so many begins with the version before. */
 const ONE_IN = 4
@@ -23,13 +23,13 @@ export class Upgrades {
   count = 0
   readonly #cluster: SimulatedCluster
   readonly #random: Random
-  readonly #life: Life
+  readonly #process: Process
   #stopped: boolean
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster
-    this.#random = cluster.world.random.fork('upgrades')
-    this.#life = cluster.world.life('upgrades')
+    this.#random = cluster.sim.random.fork('upgrades')
+    this.#process = cluster.sim.spawn('upgrades')
     this.isMixed = this.#random.below(ONE_IN) === 0
     this.#stopped = !this.isMixed
     if (!this.isMixed) return
@@ -38,13 +38,18 @@ export class Upgrades {
 
   start(): void {
     if (this.#stopped) return
-    this.#cluster.world.schedule(this.#life, between(this.#random, PAUSE_MS), 'next update', () => {
-      if (this.#stopped) return
-      this.count++
-      if (this.#random.below(4) === 0) this.#upgrade()
-      else this.#replace()
-      this.start()
-    })
+    this.#cluster.sim.schedule(
+      this.#process,
+      between(this.#random, PAUSE_MS),
+      'next update',
+      () => {
+        if (this.#stopped) return
+        this.count++
+        if (this.#random.below(4) === 0) this.#upgrade()
+        else this.#replace()
+        this.start()
+      }
+    )
   }
 
   stop(): void {
@@ -59,13 +64,13 @@ export class Upgrades {
     if (newestMap(this.#cluster) === undefined) return
     const node = pick(this.#random, this.#cluster.nodes)
     node.version = this.#random.below(4) === 0 ? PROTOCOL_VERSION - 1 : PROTOCOL_VERSION
-    if (node.machine === undefined || node.machine.versions.own === node.version) return
+    if (node.server === undefined || node.server.versions.own === node.version) return
     node.kill(false)
     node.boot()
   }
 
   #upgrade(): void {
-    const { clients, nodes, world } = this.#cluster
+    const { clients, nodes, sim } = this.#cluster
     // Whoever is started from now on must not be older than what the cluster may become.
     if (!nodes.every(({ version }) => version === PROTOCOL_VERSION)) return
     const operation = {
@@ -73,7 +78,7 @@ export class Upgrades {
       change: { type: 'upgrade', version: PROTOCOL_VERSION }
     } as const
     this.#stopped = true
-    world.trace('upgrade')
+    sim.trace('upgrade')
     const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
     pick(this.#random, clients).call(call, TIMEOUT_MS, (outcome) => {
       const isRefused = !outcome.ok && outcome.failure.outcome === 'not_applied'

@@ -3,20 +3,20 @@ import type { Entry, Index, Message, Ready } from '../../raft/types.ts'
 import type { ReplicaObserver } from '../../replication/ports.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { SimulatedNode } from '../node.ts'
-import { AnswersOracle } from './answers.ts'
-import type { ChangesOracle } from './changes.ts'
-import { CommitsOracle } from './commits.ts'
-import { DurabilityOracle, type Media } from './durability.ts'
-import { EffectsOracle } from './exactly-once.ts'
-import { LocksOracle } from './locks.ts'
-import { MembersOracle } from './members.ts'
-import { ConductOracle } from './process-behaviour.ts'
-import { ReadsOracle } from './reads.ts'
-import { TermsOracle } from './terms.ts'
-import { TransactionsOracle } from './transactions.ts'
+import { AnswerInvariants } from './answers.ts'
+import type { ChangeInvariants } from './changes.ts'
+import { CommitInvariants } from './commits.ts'
+import { DurabilityInvariants, type NodeStorage } from './durability.ts'
+import { ExactlyOnceInvariants } from './exactly-once.ts'
+import { LockInvariants } from './locks.ts'
+import { MembershipInvariants } from './members.ts'
+import { ProcessInvariants } from './process-behaviour.ts'
+import { ReadInvariants } from './reads.ts'
+import { TermInvariants } from './terms.ts'
+import { TransactionInvariants } from './transactions.ts'
 
 /** What is kept on a majority is looked at so often, in virtual ms, besides at every commit. */
-const KEPT_MS = 1_000
+const DURABILITY_CHECK_MS = 1_000
 
 /**
  * Sees the true state of all nodes at once, as they act, and throws Violation the moment a promise
@@ -40,27 +40,27 @@ const KEPT_MS = 1_000
  *   - a node whose disk failed ends, one whose disk hangs does not lead, and none goes back to an
  *     older map (oracle-conduct.ts)
  */
-export class Oracles {
-  readonly answers: AnswersOracle
-  readonly effects = new EffectsOracle()
+export class Invariants {
+  readonly answers: AnswerInvariants
+  readonly exactlyOnce = new ExactlyOnceInvariants()
   /** Where watches are looked at; set before anything is applied. */
-  changes: ChangesOracle | undefined
-  readonly transactions = new TransactionsOracle()
-  readonly #locks = new LocksOracle()
-  readonly #terms = new TermsOracle()
-  readonly #commits: CommitsOracle
-  readonly #durability = new DurabilityOracle()
-  readonly #members = new MembersOracle(this.#durability)
-  readonly #reads: ReadsOracle
-  readonly #conduct = new ConductOracle()
-  readonly #unsound = new Set<NodeId>()
-  #keptAt = 0
-  readonly #watchers: ReplicaObserver['onApplied'][] = []
+  changes: ChangeInvariants | undefined
+  readonly transactions = new TransactionInvariants()
+  readonly #locks = new LockInvariants()
+  readonly #terms = new TermInvariants()
+  readonly #commits: CommitInvariants
+  readonly #durability = new DurabilityInvariants()
+  readonly #members = new MembershipInvariants(this.#durability)
+  readonly #reads: ReadInvariants
+  readonly #behaviour = new ProcessInvariants()
+  readonly #corrupted = new Set<NodeId>()
+  #nextDurabilityCheck = 0
+  readonly #listeners: ReplicaObserver['onApplied'][] = []
 
   constructor() {
-    this.#commits = new CommitsOracle(this.#terms)
-    this.answers = new AnswersOracle(this.#commits)
-    this.#reads = new ReadsOracle(this.#terms, this.#commits, this.#members)
+    this.#commits = new CommitInvariants(this.#terms)
+    this.answers = new AnswerInvariants(this.#commits)
+    this.#reads = new ReadInvariants(this.#terms, this.#commits, this.#members)
   }
 
   /** Entries that are committed. */
@@ -69,33 +69,33 @@ export class Oracles {
   }
 
   /** Shows `watcher` all that replicas apply from now on. */
-  watch(watcher: ReplicaObserver['onApplied']): void {
-    this.#watchers.push(watcher)
+  subscribe(listener: ReplicaObserver['onApplied']): void {
+    this.#listeners.push(listener)
   }
 
   /** For a new life of `node`. */
-  onlooker(node: Media): ReplicaObserver {
-    this.#durability.opened(node)
+  observerOf(node: NodeStorage): ReplicaObserver {
+    this.#durability.onOpened(node)
     return {
       onOpened: (replica) => {
-        this.#commits.opened(replica)
-        this.#members.opened(node.name, replica, !this.#durability.isLost(node.name))
+        this.#commits.onOpened(replica)
+        this.#members.onOpened(node.name, replica, !this.#durability.isLost(node.name))
       },
-      onEvent: (replica, passage) => {
-        if (passage === 'leave') this.#members.leaves(replica)
+      onEvent: (replica, event) => {
+        if (event === 'leave') this.#members.onRemoved(replica)
       },
-      onReady: (replica, ready) => this.#obeys(node.name, replica, ready),
-      wrapRead: (replica, read) => this.#reads.watched(replica, read),
-      wrapResolver: (inquiries) => this.transactions.inquires(inquiries),
-      onConfirm: (replica, asked) => this.#reads.confirms(replica, asked),
-      onSend: (group, message) => this.#sends(node.name, group, message),
+      onReady: (replica, ready) => this.#onReady(node.name, replica, ready),
+      wrapRead: (replica, read) => this.#reads.wrapRead(replica, read),
+      wrapResolver: (resolver) => this.transactions.wrapResolver(resolver),
+      onConfirm: (replica, request) => this.#reads.onConfirm(replica, request),
+      onSend: (group, message) => this.#onSend(node.name, group, message),
       onExecuted: (replica, entry, answers) => {
-        const isSound = !this.#unsound.has(node.name)
-        this.transactions.ran(replica, entry, { answers, isSound })
-        this.effects.ran(replica, entry, answers)
-        if (isSound) this.#locks.ran(replica, entry, answers)
+        const isIntact = !this.#corrupted.has(node.name)
+        this.transactions.onExecuted(replica, entry, { answers, isIntact })
+        this.exactlyOnce.onExecuted(replica, entry, answers)
+        if (isIntact) this.#locks.onExecuted(replica, entry, answers)
       },
-      onApplied: (replica, entries) => this.#applied(node.name, replica, entries)
+      onApplied: (replica, entries) => this.#onApplied(node.name, replica, entries)
     }
   }
 
@@ -103,67 +103,67 @@ export class Oracles {
    * To be called when the state that `node` holds may differ from what its entries say, by a fault
    * that its disk cannot be blamed for: its states are no longer compared.
    */
-  distrust(node: NodeId): void {
-    this.#unsound.add(node)
+  markCorrupted(node: NodeId): void {
+    this.#corrupted.add(node)
   }
 
   /** To be called when `node` lost what it promised to keep, by damage or another disk. */
-  lost(node: NodeId): void {
-    this.#durability.lost(node)
+  markDiskLost(node: NodeId): void {
+    this.#durability.markDiskLost(node)
   }
 
   /** To be called when the files of `node` were changed by something else than the node. */
-  replaced(node: Media): void {
-    this.#durability.opened(node)
+  onDiskReplaced(node: NodeStorage): void {
+    this.#durability.onOpened(node)
   }
 
   /** To be called after every step; `now` in virtual ms. */
   check(nodes: readonly SimulatedNode[], now: number): void {
-    for (const node of nodes) this.#conduct.check(node, now)
-    if (now < this.#keptAt) return
-    this.#keptAt = now + KEPT_MS
-    this.checkKept()
+    for (const node of nodes) this.#behaviour.check(node, now)
+    if (now < this.#nextDurabilityCheck) return
+    this.#nextDurabilityCheck = now + DURABILITY_CHECK_MS
+    this.checkDurable()
   }
 
   /** Everything committed must be on the disks of a majority, now. */
-  checkKept(): void {
+  checkDurable(): void {
     for (const [group, { terms }] of this.#commits.all()) {
       const { last, lastTerm } = terms
       if (last === 1) continue
-      const configurations = this.#members.inForce(group)
-      this.#durability.checkKept({ group, index: last, term: lastTerm, configurations })
+      const configurations = this.#members.activeConfigurations(group)
+      this.#durability.checkDurable({ group, index: last, term: lastTerm, configurations })
     }
   }
 
-  #obeys(node: NodeId, replica: Replica, ready: Ready): void {
+  #onReady(node: NodeId, replica: Replica, ready: Ready): void {
     const { group, raft } = replica
-    this.#members.obeys(replica, ready)
-    const committed = this.#commits.obeys(replica, ready)
+    this.#members.onReady(replica, ready)
+    const committed = this.#commits.onReady(replica, ready)
     const { terms } = this.#commits.of(group)
     const termAt = (index: Index): number => raft.term(index) ?? terms.at(index) ?? 0
-    this.#durability.obeys(ready, termAt)
+    this.#durability.onReady(ready, termAt)
     const last = ready.committed.at(-1)
-    if (last !== undefined) this.#durability.applies(node, group, last)
+    if (last !== undefined) this.#durability.checkApply(node, group, last)
     if (committed === 0) return
     const term = terms.at(committed) ?? 0
-    const configurations = this.#members.inForce(group)
-    this.#durability.checkKept({ group, index: committed, term, configurations })
-    this.#members.committed(group, committed, terms)
+    const configurations = this.#members.activeConfigurations(group)
+    this.#durability.checkDurable({ group, index: committed, term, configurations })
+    this.#members.onCommitted(group, committed, terms)
   }
 
-  #sends(node: NodeId, group: GroupId, message: Message): void {
+  #onSend(node: NodeId, group: GroupId, message: Message): void {
     const { type, term, from } = message
-    if (type === 'append' || type === 'heartbeat') this.#terms.leads(group, term, from)
-    this.#durability.sends(node, group, message)
+    if (type === 'append' || type === 'heartbeat') this.#terms.onLeader(group, term, from)
+    this.#durability.onSend(node, group, message)
     const isPromise = type === 'append-reply' || type === 'vote-reply' || type === 'vote'
-    if (isPromise) this.#members.promises(group, from, term)
+    if (isPromise) this.#members.onPromise(group, from, term)
   }
 
-  #applied(node: NodeId, replica: Replica, entries: readonly Entry[]): void {
-    const isSound = !this.#unsound.has(node)
-    this.#commits.applied(replica, entries, isSound)
-    this.effects.applied(replica, isSound)
-    this.changes?.applied(replica, entries)
-    for (const watcher of this.#watchers) watcher(replica, entries)
+  #onApplied(node: NodeId, replica: Replica, entries: readonly Entry[]): void {
+    const isIntact = !this.#corrupted.has(node)
+    this.#commits.onApplied(replica, entries, isIntact)
+    this.exactlyOnce.onApplied(replica, isIntact)
+    this.changes?.onApplied(replica, entries)
+    for (const listener of this.#listeners) listener(replica, entries)
   }
 }

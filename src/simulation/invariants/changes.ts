@@ -22,7 +22,7 @@ export interface CommittedChange {
 }
 
 /** What stands under a key's row after a write to it. */
-interface Stood {
+interface RowWrite {
   readonly at: Uint8Array
   readonly record: Uint8Array | undefined
 }
@@ -30,9 +30,9 @@ interface Stood {
 const NO_ROWS = { sessions: [], transactions: [], locks: [] } as const
 
 /** A table that notes what is done to keys. */
-class NotingTable implements Table {
+class RecordingTable implements Table {
   readonly #rows = new Map<string, Uint8Array>()
-  writes: Stood[] = []
+  writes: RowWrite[] = []
 
   get(key: Uint8Array): Uint8Array | undefined {
     return this.#rows.get(nameOf(key))
@@ -47,17 +47,17 @@ class NotingTable implements Table {
 
 /** A group once more, from its entries alone. */
 interface Shadow {
-  readonly table: NotingTable
+  readonly table: RecordingTable
   readonly state: StateMachine
   readonly changes: CommittedChange[]
-  told: KeyChange[]
+  reported: KeyChange[]
 }
 
 /**
  * All changes of all keys, from the entries as they are applied for the first time: what watches
  * are held against. What the state tells must be what it does to its table, no more and no less.
  */
-export class ChangesOracle {
+export class ChangeInvariants {
   readonly #shadows = new Map<GroupId, Shadow>()
   readonly #limits: Partial<StateLimits> | undefined
 
@@ -75,38 +75,38 @@ export class ChangesOracle {
     return this.#shadows.keys()
   }
 
-  applied({ group }: Replica, entries: readonly Entry[]): void {
+  onApplied({ group }: Replica, entries: readonly Entry[]): void {
     if (group === SYSTEM_GROUP) return
     const shadow = this.#shadowOf(group)
     for (const { index, term, kind, data } of entries) {
       if (index !== shadow.state.applied.index + 1) continue
       if (kind === 'command') shadow.state.apply(index, term, data)
       else shadow.state.skip(index, term)
-      this.#take(group, shadow)
+      this.#collect(group, shadow)
     }
   }
 
   #shadowOf(group: GroupId): Shadow {
     const known = this.#shadows.get(group)
     if (known !== undefined) return known
-    const table = new NotingTable()
+    const table = new RecordingTable()
     const options = { group, table, limits: this.#limits }
     const state = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
-    const shadow: Shadow = { table, state, changes: [], told: [] }
-    state.listener = (change) => shadow.told.push(change)
+    const shadow: Shadow = { table, state, changes: [], reported: [] }
+    state.listener = (change) => shadow.reported.push(change)
     state.begin({ index: 1, term: 1 }, new Uint8Array(0))
     this.#shadows.set(group, shadow)
     return shadow
   }
 
-  #take(group: GroupId, shadow: Shadow): void {
-    const { table, told, changes } = shadow
+  #collect(group: GroupId, shadow: Shadow): void {
+    const { table, reported, changes } = shadow
     const { writes } = table
     table.writes = []
-    shadow.told = []
+    shadow.reported = []
     // An expiry that is written over is a change, and no write of its own.
-    const written = told.filter((one, i) => {
-      const next = told[i + 1]
+    const written = reported.filter((one, i) => {
+      const next = reported[i + 1]
       return !(
         one.expired &&
         next?.position === one.position &&
@@ -120,17 +120,20 @@ export class ChangesOracle {
     if (!isSame || written.length !== writes.length) {
       throw new Violation(`group ${group}: ${writes.length} writes, told are ${written.length}`)
     }
-    for (const change of told) {
+    for (const change of reported) {
       const last = changes.at(-1)
       if (last !== undefined && change.position < last.position) {
         throw new Violation(`group ${group}: position ${change.position} after ${last.position}`)
       }
-      changes.push(committed(change, last))
+      changes.push(toCommittedChange(change, last))
     }
   }
 }
 
-function committed(change: KeyChange, before: CommittedChange | undefined): CommittedChange {
+function toCommittedChange(
+  change: KeyChange,
+  before: CommittedChange | undefined
+): CommittedChange {
   const { position, revision, expired } = change
   const value = changedRecord(change)?.value
   return {

@@ -4,7 +4,7 @@ import type { Replica } from '../../replication/replica.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'
-import type { TermsOracle } from './terms.ts'
+import type { TermInvariants } from './terms.ts'
 
 /** Where every group begins: see open-replicas.ts. */
 const FIRST = { index: 1, term: 1 } as const
@@ -14,7 +14,7 @@ export interface Committed {
   /** Terms of the entries, by index. */
   readonly terms: TermList
   /** By index: a term in which it was committed, or a later one. */
-  readonly knownIn: Term[]
+  readonly commitTerms: Term[]
 }
 
 /** What is known of one life of one replica. */
@@ -23,9 +23,9 @@ interface View {
   readonly log: TermList
   /** Agreed upon with `Committed` up to here. */
   checked: Index
-  ledIn: Term
+  leaderTerm: Term
   /** What it knew to be committed when it began to lead. */
-  ledFrom: Index
+  commitAtElection: Index
   state: StateMachine
   applied: Index
 }
@@ -35,15 +35,15 @@ interface View {
  * figure 3): what one replica knows to be committed is in the log of every later leader, no replica
  * drops it again, and everybody applies just that, in that order, with one and the same result.
  */
-export class CommitsOracle {
-  readonly #terms: TermsOracle
+export class CommitInvariants {
+  readonly #terms: TermInvariants
   readonly #committed = new Map<GroupId, Committed>()
   readonly #views = new WeakMap<Replica, View>()
   /** By group and index: the state there. */
   readonly #digests = new Map<GroupId, Map<Index, string>>()
   #entries = 0
 
-  constructor(terms: TermsOracle) {
+  constructor(terms: TermInvariants) {
     this.#terms = terms
   }
 
@@ -59,30 +59,37 @@ export class CommitsOracle {
   of(group: GroupId): Committed {
     let found = this.#committed.get(group)
     if (found === undefined) {
-      found = { terms: new TermList(FIRST.index, FIRST.term), knownIn: [0, 0] }
+      found = { terms: new TermList(FIRST.index, FIRST.term), commitTerms: [0, 0] }
       this.#committed.set(group, found)
     }
     return found
   }
 
-  opened(replica: Replica): void {
+  onOpened(replica: Replica): void {
     const { raft, state } = replica
     const { firstIndex, lastIndex } = raft.status
-    const mark = firstIndex - 1
-    const markTerm = raft.term(mark) ?? 0
-    const log = new TermList(mark, markTerm)
+    const snapshotIndex = firstIndex - 1
+    const snapshotTerm = raft.term(snapshotIndex) ?? 0
+    const log = new TermList(snapshotIndex, snapshotTerm)
     for (let i = firstIndex; i <= lastIndex; i++) log.put(i, raft.term(i) ?? 0)
     const applied = state.applied.index
-    this.#views.set(replica, { log, checked: mark, ledIn: 0, ledFrom: 0, state, applied })
-    this.#checkMark(replica, mark, markTerm)
+    this.#views.set(replica, {
+      log,
+      checked: snapshotIndex,
+      leaderTerm: 0,
+      commitAtElection: 0,
+      state,
+      applied
+    })
+    this.#checkSnapshot(replica, snapshotIndex, snapshotTerm)
   }
 
   /** Returns the highest index that is now known to be committed for the first time, or 0. */
-  obeys(replica: Replica, { reset, entries }: Ready): Index {
+  onReady(replica: Replica, { reset, entries }: Ready): Index {
     const view = this.#viewOf(replica)
     const { log } = view
     if (reset !== undefined) {
-      this.#checkMark(replica, reset.index, reset.term)
+      this.#checkSnapshot(replica, reset.index, reset.term)
       this.#checkDropped(replica, view, reset.index + 1)
       log.reset(reset.index, reset.term)
       view.checked = Math.max(view.checked, reset.index)
@@ -92,22 +99,22 @@ export class CommitsOracle {
       this.#checkDropped(replica, view, first.index)
     }
     for (const entry of entries) {
-      this.#terms.appended(replica, entry, log.at(entry.index - 1) ?? 0)
+      this.#terms.onAppended(replica, entry, log.at(entry.index - 1) ?? 0)
       log.put(entry.index, entry.term)
     }
     const { isLeader, currentTerm } = replica.raft
-    if (isLeader && view.ledIn !== currentTerm) {
-      view.ledIn = currentTerm
-      view.ledFrom = replica.raft.commit
-      this.#terms.leads(replica.group, currentTerm, replica.id)
+    if (isLeader && view.leaderTerm !== currentTerm) {
+      view.leaderTerm = currentTerm
+      view.commitAtElection = replica.raft.commit
+      this.#terms.onLeader(replica.group, currentTerm, replica.id)
       this.#checkComplete(replica, view)
     }
-    if (isLeader) checkCounted(replica, view)
-    return this.#learn(replica, view)
+    if (isLeader) checkCommitTerm(replica, view)
+    return this.#recordCommits(replica, view)
   }
 
   /** `isSound`: nothing but its entries can have made its state. */
-  applied(replica: Replica, entries: readonly Entry[], isSound: boolean): void {
+  onApplied(replica: Replica, entries: readonly Entry[], isIntact: boolean): void {
     const view = this.#viewOf(replica)
     const { group, id, state } = replica
     const { terms } = this.of(group)
@@ -137,7 +144,7 @@ export class CommitsOracle {
           `${view.applied}`
       )
     }
-    if (isSound) this.#checkDigest(replica)
+    if (isIntact) this.#checkDigest(replica)
   }
 
   #viewOf(replica: Replica): View {
@@ -147,7 +154,7 @@ export class CommitsOracle {
   }
 
   /** State replaced the log up to here: that must be committed. */
-  #checkMark({ group, id }: Replica, index: Index, term: Term): void {
+  #checkSnapshot({ group, id }: Replica, index: Index, term: Term): void {
     // One that joins its group knows nothing yet.
     if (index === 0 && term === 0) return
     const committed = this.of(group).terms.at(index)
@@ -168,22 +175,22 @@ export class CommitsOracle {
     }
   }
 
-  #checkComplete({ group, id, raft }: Replica, { log, ledIn }: View): void {
-    const { terms, knownIn } = this.of(group)
+  #checkComplete({ group, id, raft }: Replica, { log, leaderTerm }: View): void {
+    const { terms, commitTerms } = this.of(group)
     for (let i = log.base; i <= terms.last; i++) {
-      if ((knownIn[i] as Term) >= ledIn || raft.term(i) === terms.at(i)) continue
+      if ((commitTerms[i] as Term) >= leaderTerm || raft.term(i) === terms.at(i)) continue
       // Compacted away: `log` still knows of it.
       if (i < raft.status.firstIndex && log.at(i) === terms.at(i)) continue
       throw new Violation(
-        `group ${group}: replica ${id} leads term ${ledIn} without the committed entry ${i}`
+        `group ${group}: replica ${id} leads term ${leaderTerm} without the committed entry ${i}`
       )
     }
   }
 
-  #learn(replica: Replica, view: View): Index {
+  #recordCommits(replica: Replica, view: View): Index {
     const { group, id, raft } = replica
     const { commit, currentTerm } = raft
-    const { terms, knownIn } = this.of(group)
+    const { terms, commitTerms } = this.of(group)
     const before = terms.last
     for (let i = view.checked + 1; i <= commit; i++) {
       const term = view.log.at(i)
@@ -198,7 +205,7 @@ export class CommitsOracle {
         throw new Violation(`group ${group}: replica ${id} committed ${i} and does not have it`)
       }
       terms.put(i, term)
-      knownIn.push(currentTerm)
+      commitTerms.push(currentTerm)
       this.#entries++
     }
     view.checked = Math.max(view.checked, commit)
@@ -224,13 +231,16 @@ export class CommitsOracle {
 }
 
 /** A leader counts entries of its own term only (Raft paper, figure 2, and why in figure 8). */
-function checkCounted({ group, id, raft, state }: Replica, { ledFrom, ledIn }: View): void {
+function checkCommitTerm(
+  { group, id, raft, state }: Replica,
+  { commitAtElection, leaderTerm }: View
+): void {
   const { commit } = raft
   // A snapshot that lands in a leader brings a state that is there before anything is applied.
   if (commit <= state.applied.index) return
-  if (commit <= ledFrom || raft.term(commit) === ledIn) return
+  if (commit <= commitAtElection || raft.term(commit) === leaderTerm) return
   throw new Violation(
-    `group ${group}: replica ${id} leads term ${ledIn} and commits ${commit} by counting, which ` +
+    `group ${group}: replica ${id} leads term ${leaderTerm} and commits ${commit} by counting, which ` +
       `is of term ${raft.term(commit)}`
   )
 }

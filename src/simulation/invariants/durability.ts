@@ -20,14 +20,14 @@ import { Violation } from '../violation.ts'
 type Reply = Extract<Message, { type: 'append-reply' }>
 
 /** What of a node a power cut cannot take. */
-export interface Media {
+export interface NodeStorage {
   readonly name: NodeId
   readonly disk: SimulatedDisk
   readonly store: SimulatedStore
 }
 
 /** What a group is to have kept, and those that may be its members. */
-export interface Kept {
+export interface CommittedEntry {
   readonly group: GroupId
   readonly index: Index
   readonly term: Term
@@ -40,24 +40,24 @@ export interface Kept {
  * on the disk of whoever sends them, committed entries on those of a majority, and what was cut
  * from a log is in the store. One vote per term, over all lives of a replica.
  */
-export class DurabilityOracle {
+export class DurabilityInvariants {
   readonly #logs = new Map<NodeId, DurableLog>()
   readonly #votes = new Map<string, ReplicaId>()
   /** What an acknowledgement says is durable: the term of the last entry it speaks of. */
-  readonly #promised = new WeakMap<Message, Term>()
+  readonly #acknowledgedTerms = new WeakMap<Message, Term>()
   /** Nodes whose disks were damaged or replaced: nothing they promised is on them for sure. */
   readonly #lost = new Set<NodeId>()
 
   /** A new life of the node, or another disk in its place: what it has must be read anew. */
-  opened({ name, disk, store }: Media): void {
-    const onCut = (group: GroupId, mark: SnapshotMetadata): void => {
-      if (!this.#lost.has(name)) checkCut(name, store, group, mark)
+  onOpened({ name, disk, store }: NodeStorage): void {
+    const onCompact = (group: GroupId, snapshot: SnapshotMetadata): void => {
+      if (!this.#lost.has(name)) checkCompaction(name, store, group, snapshot)
     }
-    this.#logs.set(name, new DurableLog(disk, onCut))
+    this.#logs.set(name, new DurableLog(disk, onCompact))
   }
 
   /** The disk of `name` is not what the node left: a majority has to do without it. */
-  lost(name: NodeId): void {
+  markDiskLost(name: NodeId): void {
     this.#lost.add(name)
   }
 
@@ -66,20 +66,20 @@ export class DurabilityOracle {
   }
 
   /** Notes what is about to be promised; `termAt`: of the replica's own log. */
-  obeys({ messages, messagesAfterPersist }: Ready, termAt: (index: Index) => Term): void {
+  onReady({ messages, messagesAfterPersist }: Ready, termAt: (index: Index) => Term): void {
     for (const list of [messages, messagesAfterPersist]) {
       for (const message of list) {
         if (message.type !== 'append-reply' || message.rejected) continue
-        this.#promised.set(message, termAt(message.index))
+        this.#acknowledgedTerms.set(message, termAt(message.index))
       }
     }
   }
 
   /** `name` applies entries up to this one: so a state is never flushed ahead of its log. */
-  applies(name: NodeId, group: GroupId, { index, term }: Entry): void {
+  checkApply(name: NodeId, group: GroupId, { index, term }: Entry): void {
     if (this.#lost.has(name)) return
     const durable = this.#logs.get(name)?.group(group)
-    if (holds(durable, index, term)) return
+    if (hasEntry(durable, index, term)) return
     throw new Violation(
       `group ${group}: ${name} applies entry ${index} of term ${term}, and its disk has entries ` +
         `up to ${durable?.log.last}, term ${durable?.log.at(index)} there`
@@ -87,18 +87,18 @@ export class DurabilityOracle {
   }
 
   /** `message` leaves the node `name`. */
-  sends(name: NodeId, group: GroupId, message: Message): void {
+  onSend(name: NodeId, group: GroupId, message: Message): void {
     if (this.#lost.has(name)) return
     switch (message.type) {
       case 'vote':
-        this.#vote(name, group, { ...message, to: message.from })
+        this.#checkVote(name, group, { ...message, to: message.from })
         return
       case 'vote-reply':
-        if (!message.rejected) this.#vote(name, group, message)
+        if (!message.rejected) this.#checkVote(name, group, message)
         return
       case 'append-reply': {
-        const term = this.#promised.get(message)
-        if (term !== undefined) this.#acknowledge(name, group, message, term)
+        const term = this.#acknowledgedTerms.get(message)
+        if (term !== undefined) this.#checkAcknowledgement(name, group, message, term)
         return
       }
       default:
@@ -107,12 +107,12 @@ export class DurabilityOracle {
 
   /** Whether the disk of `node` has that entry, or state that stands for it, or had it. */
   has(node: NodeId, group: GroupId, { index, term }: Pick<Entry, 'index' | 'term'>): boolean {
-    return this.#lost.has(node) || holds(this.#logs.get(node)?.group(group), index, term)
+    return this.#lost.has(node) || hasEntry(this.#logs.get(node)?.group(group), index, term)
   }
 
   /** Throws unless a majority of the voters has the entry. */
-  checkKept({ group, index, term, configurations }: Kept): void {
-    const told = configurations.map(({ members }) => {
+  checkDurable({ group, index, term, configurations }: CommittedEntry): void {
+    const shortfalls = configurations.map(({ members }) => {
       const voters = members.filter(({ voter }) => voter)
       const without = voters.filter(({ node }) => !this.has(node, group, { index, term }))
       const have = voters.length - without.length
@@ -120,12 +120,12 @@ export class DurabilityOracle {
       const names = without.map(({ node }) => node).join(', ')
       return `on ${have} of ${voters.length} voters only, not on ${names}`
     })
-    if (told.includes(undefined)) return
+    if (shortfalls.includes(undefined)) return
     const entry = `the committed entry ${index} of term ${term}`
-    throw new Violation(`group ${group}: ${entry} is durable ${told.join('; ')}`)
+    throw new Violation(`group ${group}: ${entry} is durable ${shortfalls.join('; ')}`)
   }
 
-  #vote(
+  #checkVote(
     name: NodeId,
     group: GroupId,
     { from, to, term }: Pick<Message, 'from' | 'to' | 'term'>
@@ -148,10 +148,10 @@ export class DurabilityOracle {
     )
   }
 
-  #acknowledge(name: NodeId, group: GroupId, message: Reply, term: Term): void {
+  #checkAcknowledgement(name: NodeId, group: GroupId, message: Reply, term: Term): void {
     const { index } = message
     const durable = this.#logs.get(name)?.group(group)
-    if (holds(durable, index, term)) return
+    if (hasEntry(durable, index, term)) return
     // It left that term for good, and a later leader, elected by a majority that did not have the
     // entry when it voted, replaced it: nobody can commit it by this word any more.
     if (durable !== undefined && durable.hardState.term > message.term) return
@@ -162,23 +162,23 @@ export class DurabilityOracle {
   }
 }
 
-function holds(durable: DurableGroup | undefined, index: Index, term: Term): boolean {
+function hasEntry(durable: DurableGroup | undefined, index: Index, term: Term): boolean {
   if (durable === undefined) return false
   const { log } = durable
   return index < log.base || log.at(index) === term
 }
 
 /** The log was cut at `mark`: what stood there must be in the store by now. */
-function checkCut(
+function checkCompaction(
   name: NodeId,
   store: SimulatedStore,
   group: GroupId,
-  mark: SnapshotMetadata
+  snapshot: SnapshotMetadata
 ): void {
   const stored = storedIndex(store, group)
-  if (stored >= mark.index) return
+  if (stored >= snapshot.index) return
   throw new Violation(
-    `group ${group}: ${name} cut its log at ${mark.index}, and its store has the state of ${stored}`
+    `group ${group}: ${name} cut its log at ${snapshot.index}, and its store has the state of ${stored}`
   )
 }
 

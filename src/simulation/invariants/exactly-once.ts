@@ -9,25 +9,25 @@ import type { ApplyResult } from '../../state/state-machine.ts'
 import { Violation } from '../violation.ts'
 
 /** What is known of one session in one group. */
-interface Known {
+interface SessionModel {
   ackedUpTo: number
   readonly seen: Set<number>
 }
 
 /** A key that nothing but unconditional increments has ever touched. */
-interface Tally {
+interface Counter {
   readonly key: Uint8Array
   /** Ascending: where the log stood, and what had been counted by then. */
   readonly totals: (readonly [index: Index, total: number])[]
   /** What was counted, in its order. */
-  readonly counted: number[]
+  readonly increments: number[]
 }
 
 interface GroupEffects {
   applied: Index
-  readonly sessions: Map<SessionId, Known>
+  readonly sessions: Map<SessionId, SessionModel>
   /** Undefined: the key was also changed in another way. */
-  readonly tallies: Map<string, Tally | undefined>
+  readonly counters: Map<string, Counter | undefined>
 }
 
 /**
@@ -38,13 +38,13 @@ interface GroupEffects {
  * Its model of a session is the whole promise: a number counts the first time it comes, unless the
  * session has said that it is done with it, or the copy was sent back: then it must never count.
  */
-export class EffectsOracle {
+export class ExactlyOnceInvariants {
   readonly #groups = new Map<GroupId, GroupEffects>()
   /** Keys that entries spoke of which a replica ran, and has not told to be applied yet. */
   readonly #touched = new WeakMap<Replica, Set<string>>()
 
   /** `replica` ran `entry`, and its commands were answered so. */
-  ran(replica: Replica, entry: Entry, answers: readonly ApplyResult[]): void {
+  onExecuted(replica: Replica, entry: Entry, answers: readonly ApplyResult[]): void {
     if (replica.group === SYSTEM_GROUP || entry.kind !== 'command') return
     const touched = this.#touched.get(replica) ?? new Set()
     this.#touched.set(replica, touched)
@@ -54,22 +54,22 @@ export class EffectsOracle {
   /**
    * All that `replica` ran is applied. `isSound`: nothing but its entries can have made its state.
    */
-  applied(replica: Replica, isSound: boolean): void {
+  onApplied(replica: Replica, isIntact: boolean): void {
     const touched = this.#touched.get(replica)
     this.#touched.delete(replica)
     // The state is that of the last of them.
-    if (!isSound || touched === undefined) return
+    if (!isIntact || touched === undefined) return
     const effects = this.#of(replica.group)
     for (const key of touched) {
-      const tally = effects.tallies.get(key)
-      if (tally !== undefined) check(replica, tally)
+      const counter = effects.counters.get(key)
+      if (counter !== undefined) check(replica, counter)
     }
   }
 
   /** All that was ever counted on `key`, in order; undefined if it is no mere counter. */
-  counted(key: string): readonly number[] | undefined {
-    for (const { tallies } of this.#groups.values()) {
-      if (tallies.has(key)) return tallies.get(key)?.counted
+  increments(key: string): readonly number[] | undefined {
+    for (const { counters } of this.#groups.values()) {
+      if (counters.has(key)) return counters.get(key)?.increments
     }
     return []
   }
@@ -77,7 +77,7 @@ export class EffectsOracle {
   #of(group: GroupId): GroupEffects {
     let found = this.#groups.get(group)
     if (found === undefined) {
-      found = { applied: 0, sessions: new Map(), tallies: new Map() }
+      found = { applied: 0, sessions: new Map(), counters: new Map() }
       this.#groups.set(group, found)
     }
     return found
@@ -96,19 +96,19 @@ export class EffectsOracle {
     effects.applied = Math.max(effects.applied, index)
     for (const [i, bytes] of decodeBody(data).commands.entries()) {
       const command = decodeCommand(bytes)
-      const isFirst = isNew && takes(effects.sessions, command, answers[i])
+      const isFirst = isNew && takesEffect(effects.sessions, command, answers[i])
       const operation = changeOf(command)
       if (operation === undefined) continue
       const key = textOf(operation.key)
-      if (isFirst) count(effects.tallies, key, command, index)
+      if (isFirst) count(effects.counters, key, command, index)
       touched.add(key)
     }
   }
 }
 
 /** Whether this copy of the command is the one that counts. */
-function takes(
-  sessions: Map<SessionId, Known>,
+function takesEffect(
+  sessions: Map<SessionId, SessionModel>,
   { session, seq, ackedUpTo }: Command,
   answer: ApplyResult | undefined
 ): boolean {
@@ -128,21 +128,22 @@ function takes(
 }
 
 function count(
-  tallies: Map<string, Tally | undefined>,
+  counters: Map<string, Counter | undefined>,
   key: string,
   { operation }: Command,
   index: Index
 ): void {
-  const isMere = operation.type === 'increment' && operation.ifRevision === undefined
-  if (!isMere) {
-    tallies.set(key, undefined)
+  const isPlainIncrement = operation.type === 'increment' && operation.ifRevision === undefined
+  if (!isPlainIncrement) {
+    counters.set(key, undefined)
     return
   }
-  if (!tallies.has(key)) tallies.set(key, { key: operation.key.slice(), totals: [], counted: [] })
-  const tally = tallies.get(key)
-  if (tally === undefined) return
-  tally.counted.push(operation.by)
-  tally.totals.push([index, (tally.totals.at(-1)?.[1] ?? 0) + operation.by])
+  if (!counters.has(key))
+    counters.set(key, { key: operation.key.slice(), totals: [], increments: [] })
+  const counter = counters.get(key)
+  if (counter === undefined) return
+  counter.increments.push(operation.by)
+  counter.totals.push([index, (counter.totals.at(-1)?.[1] ?? 0) + operation.by])
 }
 
 /** The change of a key that a command is, or carries. */
@@ -160,16 +161,16 @@ function changeOf({ operation }: Command): DataOperation | undefined {
   }
 }
 
-function check({ group, id, state }: Replica, { key, totals }: Tally): void {
+function check({ group, id, state }: Replica, { key, totals }: Counter): void {
   const { index } = state.applied
   let at = totals.length - 1
   while (at >= 0 && (totals[at]?.[0] ?? 0) > index) at--
   const expected = totals[at]?.[1] ?? 0
   const record = state.read(key)
-  const held = record === undefined ? 0 : Number(utf8Text(record.value))
-  if (held === expected) return
+  const actual = record === undefined ? 0 : Number(utf8Text(record.value))
+  if (actual === expected) return
   throw new Violation(
-    `group ${group}: replica ${id} counts ${held} at ${index} under ${textOf(key)}, and what was ` +
+    `group ${group}: replica ${id} counts ${actual} at ${index} under ${textOf(key)}, and what was ` +
       `asked for makes ${expected}`
   )
 }

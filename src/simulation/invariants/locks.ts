@@ -10,7 +10,7 @@ import { lockText, transactionName } from '../../state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../state/state-machine.ts'
 import { Violation } from '../violation.ts'
 
-interface SeenPlace {
+interface EntryState {
   readonly ticket: number
   readonly token: number
   readonly shared: boolean
@@ -18,30 +18,36 @@ interface SeenPlace {
   readonly renewals: number
 }
 
-interface SeenLock {
+interface LockState {
   readonly lock: LockName | undefined
   readonly token: number
   /** The transaction that relies on it. */
-  readonly keeper: string | undefined
-  readonly holders: readonly SeenPlace[]
-  readonly queue: readonly SeenPlace[]
+  readonly dependent: string | undefined
+  readonly holders: readonly EntryState[]
+  readonly queue: readonly EntryState[]
 }
 
 /** A replica, as far as it is looked at. */
-interface Seen {
+interface ReplicaState {
   readonly group: GroupId
   readonly state: Pick<StateMachine, 'counter' | 'locks' | 'transactions'>
 }
 
 /** What one entry left to the next. */
-interface Before {
-  readonly locks: ReadonlyMap<string, SeenLock>
+interface PreviousState {
+  readonly locks: ReadonlyMap<string, LockState>
   readonly counter: number
 }
 
-const NOBODY: SeenLock = { lock: undefined, token: 0, keeper: undefined, holders: [], queue: [] }
+const FREE_LOCK: LockState = {
+  lock: undefined,
+  token: 0,
+  dependent: undefined,
+  holders: [],
+  queue: []
+}
 /** Owners with it are of one acquire each: they must never have two places. */
-export const SINGLE = 'once '
+export const UNIQUE_OWNER_PREFIX = 'once '
 
 /**
  * Locks at every point of apply, on each replica (docs/locks.md): one holder or several who share;
@@ -49,104 +55,112 @@ export const SINGLE = 'once '
  * nobody touches a key under somebody else's guard. Compares each lock before an entry with the
  * same lock after it.
  */
-export class LocksOracle {
-  readonly #before = new WeakMap<object, Before>()
+export class LockInvariants {
+  readonly #before = new WeakMap<object, PreviousState>()
 
   /** `replica` ran this entry just now. */
-  ran({ group, state }: Seen, { data, kind, index }: Entry, answers: readonly ApplyResult[]): void {
+  onExecuted(
+    { group, state }: ReplicaState,
+    { data, kind, index }: Entry,
+    answers: readonly ApplyResult[]
+  ): void {
     if (kind !== 'command') return
     const { locks, transactions } = state
     const before = this.#before.get(locks)
     const { holders, waiters } = locks.counts
     const { counter } = state
     if (before === undefined && holders + waiters === 0) return
-    const after = new Map<string, SeenLock>()
-    const keeperOf = (lock: LockName): string | undefined => {
-      const keeper = transactions.blockerOfLock(lock)
-      return keeper === undefined ? undefined : transactionName(keeper)
+    const after = new Map<string, LockState>()
+    const dependentOf = (lock: LockName): string | undefined => {
+      const dependent = transactions.blockerOfLock(lock)
+      return dependent === undefined ? undefined : transactionName(dependent)
     }
     for (const [lock] of locks.entries()) {
-      if (!after.has(lock.name)) after.set(lock.name, seen(lock, keeperOf(lock)))
+      if (!after.has(lock.name)) after.set(lock.name, copyLock(lock, dependentOf(lock)))
     }
     this.#before.set(locks, { locks: after, counter })
-    const ran = { index, data, answers }
-    const ill =
-      illOf(before?.locks, after, { entry: data, keeperOf }) ??
-      staleFence(before?.locks, after, ran) ??
-      (before && trespass(before.locks, after, { ...ran, counter: before.counter }))
-    if (ill !== undefined) throw new Violation(`group ${group}, entry ${index}: ${ill}`)
+    const execution = { index, data, answers }
+    const problem =
+      findProblem(before?.locks, after, { entry: data, dependentOf }) ??
+      staleFence(before?.locks, after, execution) ??
+      (before && lockBypass(before.locks, after, { ...execution, counter: before.counter }))
+    if (problem !== undefined) throw new Violation(`group ${group}, entry ${index}: ${problem}`)
   }
 }
 
-function seen(lock: LockRecord, keeper: string | undefined): SeenLock {
+function copyLock(lock: LockRecord, dependent: string | undefined): LockState {
   const { token, holders, queue } = lock
-  const copies = (places: readonly LockEntry[]) => places.map((place) => ({ ...place }))
-  return { lock, token, keeper, holders: copies(holders), queue: copies(queue) }
+  const copies = (slots: readonly LockEntry[]) => slots.map((slot) => ({ ...slot }))
+  return { lock, token, dependent, holders: copies(holders), queue: copies(queue) }
 }
 
-function illOf(
-  before: ReadonlyMap<string, SeenLock> | undefined,
-  after: ReadonlyMap<string, SeenLock>,
+function findProblem(
+  before: ReadonlyMap<string, LockState> | undefined,
+  after: ReadonlyMap<string, LockState>,
   {
     entry,
-    keeperOf
+    dependentOf
   }: {
     readonly entry: Uint8Array
-    readonly keeperOf: (lock: LockName) => string | undefined
+    readonly dependentOf: (lock: LockName) => string | undefined
   }
 ): string | undefined {
   for (const lock of after.values()) {
-    const ill = illNow(lock)
-    if (ill !== undefined) return ill
+    const problem = stateProblem(lock)
+    if (problem !== undefined) return problem
   }
   // Nobody looked at the state that this one was opened with.
   if (before === undefined) return undefined
-  let ends: Ends | undefined
+  let removals: Removals | undefined
   for (const name of new Set([...before.keys(), ...after.keys()])) {
-    const [was, is] = [before.get(name) ?? NOBODY, after.get(name) ?? NOBODY]
-    const ill = illStep(was, is)
-    if (ill !== undefined) return ill
-    for (const place of [...was.holders, ...was.queue]) {
-      if ([...is.holders, ...is.queue].some(({ ticket }) => ticket === place.ticket)) continue
-      const { lock, keeper } = was
-      const isKept = lock !== undefined && keeper !== undefined && keeperOf(lock) === keeper
-      if (place.token > 0 && isKept)
-        return `token ${place.token} is gone, and ${keeper} relies on it`
-      ends ??= endsIn(entry)
-      const wrong = ends.wrongEnd(place, was)
-      if (wrong !== undefined) return wrong
+    const [previous, current] = [before.get(name) ?? FREE_LOCK, after.get(name) ?? FREE_LOCK]
+    const problem = transitionProblem(previous, current)
+    if (problem !== undefined) return problem
+    for (const slot of [...previous.holders, ...previous.queue]) {
+      if ([...current.holders, ...current.queue].some(({ ticket }) => ticket === slot.ticket))
+        continue
+      const { lock, dependent } = previous
+      const isPinned =
+        lock !== undefined && dependent !== undefined && dependentOf(lock) === dependent
+      if (slot.token > 0 && isPinned)
+        return `token ${slot.token} is gone, and ${dependent} relies on it`
+      removals ??= removalsIn(entry)
+      const violation = removals.problemWith(slot, previous)
+      if (violation !== undefined) return violation
     }
   }
   return undefined
 }
 
 /** What is wrong with one lock as it is. */
-export function illNow({ token, holders, queue }: SeenLock): string | undefined {
+export function stateProblem({ token, holders, queue }: LockState): string | undefined {
   if (holders.length > 1 && holders.some(({ shared }) => !shared)) {
     return `${holders.length} hold a lock that not all of them share`
   }
   if (holders.length === 0) return `${queue.length} wait for a lock that nobody holds`
-  const tokens = holders.map((place) => place.token)
+  const tokens = holders.map((slot) => slot.token)
   if (!isAscending(tokens) || tokens.some((one) => one > token)) {
     return `tokens ${tokens.join(', ')} of one lock, and ${token} was the last`
   }
   const tickets = queue.map(({ ticket }) => ticket)
   if (!isAscending(tickets)) return `tickets ${tickets.join(', ')} wait in this order`
   const owners = [...holders, ...queue].map(({ owner }) => owner)
-  const twice = owners.find((owner, i) => owner.startsWith(SINGLE) && owners.indexOf(owner) !== i)
+  const twice = owners.find(
+    (owner, i) => owner.startsWith(UNIQUE_OWNER_PREFIX) && owners.indexOf(owner) !== i
+  )
   return twice === undefined ? undefined : `${twice} has two places at one lock`
 }
 
 /** What an entry did wrong to one lock. */
-export function illStep(was: SeenLock, is: SeenLock): string | undefined {
-  const known = new Set(was.holders.map(({ ticket }) => ticket))
-  for (const { ticket, token, shared } of is.holders) {
+export function transitionProblem(previous: LockState, current: LockState): string | undefined {
+  const known = new Set(previous.holders.map(({ ticket }) => ticket))
+  for (const { ticket, token, shared } of current.holders) {
     if (known.has(ticket)) continue
-    if (token <= was.token) return `token ${token} after ${was.token}`
+    if (token <= previous.token) return `token ${token} after ${previous.token}`
     // Behind an exclusive one nobody comes in; behind those who share, whoever else shares does.
-    const passed = is.queue.find((other) => other.ticket < ticket)
-    if (passed !== undefined) {
-      return `${shared ? 'shared ' : ''}ticket ${ticket} overtook ${passed.ticket}`
+    const overtaken = current.queue.find((other) => other.ticket < ticket)
+    if (overtaken !== undefined) {
+      return `${shared ? 'shared ' : ''}ticket ${ticket} overtook ${overtaken.ticket}`
     }
   }
   return undefined
@@ -154,8 +168,8 @@ export function illStep(was: SeenLock, is: SeenLock): string | undefined {
 
 /** Something that happened under a fence whose lock was not held with its token. */
 function staleFence(
-  before: ReadonlyMap<string, SeenLock> | undefined,
-  after: ReadonlyMap<string, SeenLock>,
+  before: ReadonlyMap<string, LockState> | undefined,
+  after: ReadonlyMap<string, LockState>,
   {
     index,
     data,
@@ -171,7 +185,7 @@ function staleFence(
     for (const { token, ...lock } of fencesOf(operation)) {
       const name = lockText(lock)
       const holders = [before, after].flatMap((at) => at.get(name)?.holders ?? [])
-      if (holders.some((place) => place.token === token)) continue
+      if (holders.some((slot) => slot.token === token)) continue
       return `a fence of token ${token} let through what it had to stop`
     }
   }
@@ -196,36 +210,36 @@ function locksOf(work: Work | undefined): readonly LockCheck[] {
 }
 
 /** What an entry says of the ends of places. */
-interface Ends {
-  wrongEnd(place: SeenPlace, of: SeenLock): string | undefined
+interface Removals {
+  problemWith(slot: EntryState, of: LockState): string | undefined
 }
 
-function endsIn(entry: Uint8Array): Ends {
+function removalsIn(entry: Uint8Array): Removals {
   const commands = decodeBody(entry).commands.map(decodeCommand)
   const operations = commands.map(({ operation }) => operation)
   return {
-    wrongEnd: (place, of) => {
-      const asked = operations.some((operation) => givesUp(operation, place))
-      if (asked || commands.some((command) => spends(command, of))) return undefined
-      const number = place.token > 0 ? place.token : place.ticket
+    problemWith: (slot, of) => {
+      const isReleased = operations.some((operation) => releases(operation, slot))
+      if (isReleased || commands.some((command) => releasesOnCommit(command, of))) return undefined
+      const number = slot.token > 0 ? slot.token : slot.ticket
       const expiries = operations
         .flatMap((operation) => (operation.type === 'expire' ? operation.entries : []))
         .filter((expiry) => expiry.number === number)
       if (expiries.length === 0) return `place ${number} is gone, and nobody gave it up`
-      if (expiries.some(({ renewals }) => renewals >= place.renewals)) return undefined
-      return `place ${number} expired after ${place.renewals} renewals, as if it were fewer`
+      if (expiries.some(({ renewals }) => renewals >= slot.renewals)) return undefined
+      return `place ${number} expired after ${slot.renewals} renewals, as if it were fewer`
     }
   }
 }
 
-function givesUp(operation: Operation, { ticket, token }: SeenPlace): boolean {
+function releases(operation: Operation, { ticket, token }: EntryState): boolean {
   if (operation.type === 'leave') return operation.ticket === ticket
   // One that waited before may have been granted in the same entry; its token is not known here.
   return operation.type === 'release' && (operation.token === token || token === 0)
 }
 
 /** Whether it may end a guard, which ends with what it was for; one that is shared does not. */
-function spends(command: Command, { lock, keeper, holders }: SeenLock): boolean {
+function releasesOnCommit(command: Command, { lock, dependent, holders }: LockState): boolean {
   if (lock?.guard !== true || holders[0]?.shared !== false) return false
   const { operation } = command
   if (operation.type === 'transact') {
@@ -235,7 +249,7 @@ function spends(command: Command, { lock, keeper, holders }: SeenLock): boolean 
   }
   const commits =
     operation.type === 'commit' || (operation.type === 'resolve' && operation.committed)
-  return commits && transactionName(command) === keeper
+  return commits && transactionName(command) === dependent
 }
 
 function isAscending(numbers: readonly number[]): boolean {
@@ -245,34 +259,38 @@ function isAscending(numbers: readonly number[]): boolean {
 /** A lock as it is seen: by lockText, who holds it. */
 type Holders = ReadonlyMap<string, { readonly holders: readonly { readonly token: number }[] }>
 
-interface Ran extends Pick<Entry, 'index' | 'data'> {
+interface Execution extends Pick<Entry, 'index' | 'data'> {
   readonly answers: readonly ApplyResult[]
   /** Of the group, before the entry. */
   readonly counter: number
 }
 
 /** A key that was changed or relied on, and the guards of it that were shown. */
-interface Touch {
+interface KeyAccess {
   readonly key: Uint8Array
-  readonly shown: readonly number[]
+  readonly tokens: readonly number[]
 }
 
 /**
  * Something that an entry did to a key while somebody else held its guard from before that entry to
  * after it.
  */
-export function trespass(before: Holders, after: Holders, ran: Ran): string | undefined {
-  const { commands } = decodeBody(ran.data)
-  for (const [i, answer] of ran.answers.entries()) {
+export function lockBypass(
+  before: Holders,
+  after: Holders,
+  execution: Execution
+): string | undefined {
+  const { commands } = decodeBody(execution.data)
+  for (const [i, answer] of execution.answers.entries()) {
     if (answer.type !== 'result') continue
     const { operation } = decodeCommand(commands[i] as Uint8Array)
-    for (const { key, shown } of touched(operation, answer.result, ran)) {
+    for (const { key, tokens } of accessesOf(operation, answer.result, execution)) {
       const name = lockText({ guard: true, key })
-      const is = after.get(name)?.holders ?? []
+      const current = after.get(name)?.holders ?? []
       const held = (before.get(name)?.holders ?? [])
         .map(({ token }) => token)
-        .filter((token) => is.some((holder) => holder.token === token))
-      if (held.length === 0 || held.some((token) => shown.includes(token))) continue
+        .filter((token) => current.some((holder) => holder.token === token))
+      if (held.length === 0 || held.some((token) => tokens.includes(token))) continue
       return `${operation.type} did something to a key under guard ${held[0]}`
     }
   }
@@ -280,40 +298,40 @@ export function trespass(before: Holders, after: Holders, ran: Ran): string | un
 }
 
 /** What `operation` did now: a copy of what was done before has the answer of then. */
-function touched(
+function accessesOf(
   operation: Operation,
   result: Result,
-  { index, counter }: Pick<Ran, 'index' | 'counter'>
-): readonly Touch[] {
+  { index, counter }: Pick<Execution, 'index' | 'counter'>
+): readonly KeyAccess[] {
   switch (operation.type) {
     case 'put':
     case 'delete':
     case 'increment':
     case 'touch':
       return 'revision' in result && result.revision > counter
-        ? [{ key: operation.key, shown: [] }]
+        ? [{ key: operation.key, tokens: [] }]
         : []
     case 'once':
-      return touched(operation.operation, result, { index, counter })
+      return accessesOf(operation.operation, result, { index, counter })
     case 'transact':
       return happenedAt(result) === index && operation.parts.length === 1
-        ? operation.parts.flatMap(touchedBy)
+        ? operation.parts.flatMap(accessesOfWork)
         : []
     case 'create':
     case 'prepare':
-      return happenedAt(result) === index ? touchedBy(operation.work) : []
+      return happenedAt(result) === index ? accessesOfWork(operation.work) : []
     default:
       return []
   }
 }
 
-function touchedBy({ checks, writes }: Work): readonly Touch[] {
-  const shown = checks.flatMap((check) => (check.type === 'lock' && check.guard ? [check] : []))
+function accessesOfWork({ checks, writes }: Work): readonly KeyAccess[] {
+  const tokens = checks.flatMap((check) => (check.type === 'lock' && check.guard ? [check] : []))
   const keys = [...checks.filter(({ type }) => type !== 'lock'), ...writes].map(({ key }) => key)
   return keys.map((key) => {
     const name = lockText({ guard: true, key })
-    const own = shown.filter((check) => lockText(check) === name).map(({ token }) => token)
-    return { key, shown: own }
+    const own = tokens.filter((check) => lockText(check) === name).map(({ token }) => token)
+    return { key, tokens: own }
   })
 }
 

@@ -4,7 +4,7 @@ import type { Configuration, Entry, Index, Ready, Term } from '../../raft/types.
 import type { Replica } from '../../replication/replica.ts'
 import type { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'
-import type { DurabilityOracle } from './durability.ts'
+import type { DurabilityInvariants } from './durability.ts'
 
 interface Appended {
   readonly index: Index
@@ -18,22 +18,22 @@ interface Appended {
  * a replica goes only when its group has agreed to do without it, and never comes back, nor does
  * any other under its id.
  */
-export class MembersOracle {
-  readonly #durability: DurabilityOracle
+export class MembershipInvariants {
+  readonly #durability: DurabilityInvariants
   /** Those that may be in force: the latest committed one, and behind it what is not yet. */
   readonly #groups = new Map<GroupId, readonly Appended[]>()
   /** All that anybody ever appended, in that order. */
   readonly #appended = new Map<GroupId, Configuration[]>()
-  readonly #homes = new Map<string, NodeId>()
+  readonly #nodes = new Map<string, NodeId>()
   /** The latest term in which a replica promised anything. */
   readonly #promised = new Map<string, Term>()
 
-  constructor(durability: DurabilityOracle) {
+  constructor(durability: DurabilityInvariants) {
     this.#durability = durability
   }
 
   /** Of `group`, as far as anybody has them. */
-  inForce(group: GroupId): readonly Configuration[] {
+  activeConfigurations(group: GroupId): readonly Configuration[] {
     return this.#of(group).map(({ configuration }) => configuration)
   }
 
@@ -47,14 +47,14 @@ export class MembersOracle {
   }
 
   /** `isSound`: the disk of `node` is what its last life left. */
-  opened(node: NodeId, { group, id, raft }: Replica, isSound: boolean): void {
+  onOpened(node: NodeId, { group, id, raft }: Replica, isIntact: boolean): void {
     const key = `${group}/${id}`
-    const home = this.#homes.get(key) ?? node
-    if (home !== node)
-      throw new Violation(`group ${group}: replica ${id} is on ${home} and ${node}`)
-    this.#homes.set(key, node)
+    const firstNode = this.#nodes.get(key) ?? node
+    if (firstNode !== node)
+      throw new Violation(`group ${group}: replica ${id} is on ${firstNode} and ${node}`)
+    this.#nodes.set(key, node)
     const promised = this.#promised.get(key) ?? 0
-    if (isSound && raft.currentTerm < promised) {
+    if (isIntact && raft.currentTerm < promised) {
       throw new Violation(
         `group ${group}: replica ${id} begins anew on ${node}, and has promised in term ${promised}`
       )
@@ -66,13 +66,13 @@ export class MembersOracle {
   }
 
   /** `replica` gave its word in `term`: it must know of that for as long as it lives. */
-  promises(group: GroupId, replica: ReplicaId, term: Term): void {
+  onPromise(group: GroupId, replica: ReplicaId, term: Term): void {
     const key = `${group}/${replica}`
     if ((this.#promised.get(key) ?? 0) < term) this.#promised.set(key, term)
   }
 
   /** Before anything of `ready` has happened. */
-  obeys(replica: Replica, { entries }: Ready): void {
+  onReady(replica: Replica, { entries }: Ready): void {
     for (const entry of entries) {
       if (entry.kind !== 'configuration') continue
       const configuration = decodeConfiguration(entry.data)
@@ -93,7 +93,7 @@ export class MembersOracle {
   }
 
   /** Everything of `group` up to `index` is committed, with `terms`. */
-  committed(group: GroupId, index: Index, terms: TermList): void {
+  onCommitted(group: GroupId, index: Index, terms: TermList): void {
     const known = this.#of(group)
     const [first, ...later] = known
     if (first === undefined || later.length === 0) return
@@ -109,8 +109,8 @@ export class MembersOracle {
   }
 
   /** `replica` leaves its node for good. */
-  leaves({ group, id }: Replica): void {
-    for (const { members } of this.inForce(group)) {
+  onRemoved({ group, id }: Replica): void {
+    for (const { members } of this.activeConfigurations(group)) {
       if (!members.some(({ replica, voter }) => voter && replica === id)) continue
       throw new Violation(`group ${group}: replica ${id} goes, and has a vote`)
     }
@@ -122,22 +122,25 @@ export class MembersOracle {
 
   #checkChange({ group, id, raft }: Replica, { index }: Entry, next: Configuration): void {
     const before = raft.snapshotMetadataAt(index - 1)?.configuration ?? { members: [] }
-    const voted = votersOf(before)
-    const votes = votersOf(next)
-    const came = next.members.filter(({ replica, voter }) => voter && !voted.has(replica))
-    const gone = [...voted].filter((replica) => !votes.has(replica))
-    const who = `group ${group}: replica ${id}`
+    const oldVoters = votersOf(before)
+    const newVoters = votersOf(next)
+    const added = next.members.filter(({ replica, voter }) => voter && !oldVoters.has(replica))
+    const removed = [...oldVoters].filter((replica) => !newVoters.has(replica))
+    const prefix = `group ${group}: replica ${id}`
     if (!raft.committedInTerm) {
-      throw new Violation(`${who} changes members before it has committed in its term`)
+      throw new Violation(`${prefix} changes members before it has committed in its term`)
     }
-    if (came.length + gone.length > 1) {
-      throw new Violation(`${who} changes ${came.length + gone.length} voters at once`)
+    if (added.length + removed.length > 1) {
+      throw new Violation(`${prefix} changes ${added.length + removed.length} voters at once`)
     }
     const known = this.#of(group).filter((one) => one.index < index && isIn(raft, one))
-    const made = Math.max(raft.status.firstIndex - 1, ...known.map((one) => one.index))
-    for (const { node, replica } of came) {
-      if (this.#durability.has(node, group, { index: made, term: raft.term(made) ?? 0 })) continue
-      throw new Violation(`${who} gives ${replica} a vote, which has not heard that it is a member`)
+    const addedAt = Math.max(raft.status.firstIndex - 1, ...known.map((one) => one.index))
+    for (const { node, replica } of added) {
+      if (this.#durability.has(node, group, { index: addedAt, term: raft.term(addedAt) ?? 0 }))
+        continue
+      throw new Violation(
+        `${prefix} gives ${replica} a vote, which has not heard that it is a member`
+      )
     }
   }
 }

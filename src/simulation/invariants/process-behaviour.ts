@@ -6,10 +6,10 @@ import { Violation } from '../violation.ts'
 /** A sync that takes so long hangs: twice what a node waits for one. */
 const HUNG_MS = 2_000
 /** A node notices it with its next ticks, also one that was elected just now. */
-const NOTICED_MS_MAX = 500
+const STEP_DOWN_MS_MAX = 500
 
 /** What a node as a whole must do, or never does. */
-export class ConductOracle {
+export class ProcessInvariants {
   /** By store: the newest map that its node went by. */
   readonly #epochs = new Map<StoreId, number>()
   /** Who leads on a disk that hangs, and since when. */
@@ -25,25 +25,25 @@ export class ConductOracle {
   /**
    * Its heartbeats would keep others from leading, and it can commit nothing (hashicorp/raft#503).
    */
-  #checkHungDisk({ name, life, machine }: SimulatedNode, now: number): void {
-    const isAwake = life !== undefined && !life.paused && !life.busy
-    const leads = isAwake && machine !== undefined && ledOnHungDisk(machine.host)
+  #checkHungDisk({ name, process, server }: SimulatedNode, now: number): void {
+    const isAwake = process !== undefined && !process.paused && !process.busy
+    const leads = isAwake && server !== undefined && ledOnHungDisk(server.host)
     if (!leads) {
       this.#hung.delete(name)
       return
     }
     const since = this.#hung.get(name)
     if (since === undefined) this.#hung.set(name, now)
-    else if (now - since > NOTICED_MS_MAX) {
+    else if (now - since > STEP_DOWN_MS_MAX) {
       throw new Violation(`${name} leads on, and its disk has hung for ${HUNG_MS} ms and more`)
     }
   }
 
   /** A map that is older than one that it went by names places that are no longer right. */
-  #checkMap({ name, machine, lost }: SimulatedNode): void {
+  #checkMap({ name, server, diskLoss }: SimulatedNode): void {
     // Whoever is no member yet keeps none.
-    if (machine === undefined || lost !== undefined || !machine.membership.isMember) return
-    const { map, identity } = machine.membership
+    if (server === undefined || diskLoss !== undefined || !server.membership.isMember) return
+    const { map, identity } = server.membership
     const { storeId } = identity
     const epoch = map?.epoch ?? 0
     const before = this.#epochs.get(storeId) ?? 0
@@ -55,9 +55,9 @@ export class ConductOracle {
 }
 
 /** A disk that failed cannot be trusted with anything more (design §6): the process must end. */
-function checkDisk({ name, life, machine, disk, store }: SimulatedNode): void {
-  if (life === undefined || machine?.stopping) return
-  if (disk.failedLife === life || store.failedLife === life) {
+function checkDisk({ name, process, server, disk, store }: SimulatedNode): void {
+  if (process === undefined || server?.stopping) return
+  if (disk.failedProcess === process || store.failedProcess === process) {
     throw new Violation(`${name} lives on though its disk failed`)
   }
 }

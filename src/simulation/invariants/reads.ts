@@ -5,14 +5,14 @@ import type { Configuration, Term } from '../../raft/types.ts'
 import type { PendingRead } from '../../replication/read-index.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { Violation } from '../violation.ts'
-import type { CommitsOracle } from './commits.ts'
-import type { MembersOracle } from './members.ts'
-import type { TermsOracle } from './terms.ts'
+import type { CommitInvariants } from './commits.ts'
+import type { MembershipInvariants } from './members.ts'
+import type { TermInvariants } from './terms.ts'
 
-interface Served {
+interface ServedRead {
   readonly term: Term
   /** The moment at which the read did. */
-  readonly came: number
+  readonly arrivedAt: number
   /** Those that the group has had since. */
   readonly configurations: readonly Configuration[]
 }
@@ -25,29 +25,29 @@ interface Served {
  * no write that a caller was told of, so it sees each moment in which a stale answer would have
  * been possible.
  */
-export class ReadsOracle {
-  readonly #terms: TermsOracle
-  readonly #commits: CommitsOracle
-  readonly #members: MembersOracle
+export class ReadInvariants {
+  readonly #terms: TermInvariants
+  readonly #commits: CommitInvariants
+  readonly #members: MembershipInvariants
   /** By group and term: when each replica last confirmed who leads then. */
   readonly #confirmed = new Map<string, Map<ReplicaId, number>>()
   /** Counts what comes, to tell what came first. */
   #moment = 0
 
-  constructor(terms: TermsOracle, commits: CommitsOracle, members: MembersOracle) {
+  constructor(terms: TermInvariants, commits: CommitInvariants, members: MembershipInvariants) {
     this.#terms = terms
     this.#commits = commits
     this.#members = members
   }
 
   /** `read` came to `replica` now; what is returned takes its place. */
-  watched(replica: Replica, read: PendingRead): PendingRead {
+  wrapRead(replica: Replica, read: PendingRead): PendingRead {
     const { group } = replica
     // Once confirmed it may be served by a leader that has fallen meanwhile.
     const term = replica.raft.currentTerm
     const newest = this.#terms.newest(group)
     const committed = this.#commits.of(group).terms.last
-    const came = ++this.#moment
+    const arrivedAt = ++this.#moment
     const { configuration } = replica.raft
     const count = this.#members.count(group)
     return {
@@ -66,7 +66,7 @@ export class ReadsOracle {
           )
         }
         const configurations = [configuration, ...this.#members.since(group, count)]
-        this.#checkConfirmed(replica, { term, came, configurations })
+        this.#checkConfirmed(replica, { term, arrivedAt, configurations })
         read.run()
       },
       fail: () => read.fail(),
@@ -75,7 +75,7 @@ export class ReadsOracle {
   }
 
   /** `replica` says that it follows the leader of `asked.term`. */
-  confirms({ group, id }: Replica, { term }: ConfirmGroup): void {
+  onConfirm({ group, id }: Replica, { term }: ConfirmGroup): void {
     const key = `${group}/${term}`
     let confirmed = this.#confirmed.get(key)
     if (confirmed === undefined) {
@@ -85,10 +85,10 @@ export class ReadsOracle {
     confirmed.set(id, ++this.#moment)
   }
 
-  #checkConfirmed({ group, id }: Replica, { term, came, configurations }: Served): void {
+  #checkConfirmed({ group, id }: Replica, { term, arrivedAt, configurations }: ServedRead): void {
     const confirmed = this.#confirmed.get(`${group}/${term}`)
     const hasConfirmed = (voter: ReplicaId): boolean =>
-      voter === id || (confirmed?.get(voter) ?? 0) > came
+      voter === id || (confirmed?.get(voter) ?? 0) > arrivedAt
     for (const { members } of configurations) {
       const voters = members.flatMap(({ replica, voter }) => (voter ? [replica] : []))
       if (isMajority(voters, hasConfirmed)) return

@@ -15,7 +15,7 @@ interface Run {
  * Election safety and log matching (Raft paper, figure 3). A leader only appends, so the entries of
  * one term are one run; two logs that agree on a run's place and content agree on all before it.
  */
-export class TermsOracle {
+export class TermInvariants {
   readonly #leaders = new Map<GroupId, Map<Term, ReplicaId>>()
   readonly #newest = new Map<GroupId, Term>()
   readonly #runs = new Map<GroupId, Map<Term, Run>>()
@@ -26,7 +26,7 @@ export class TermsOracle {
   }
 
   /** `replica` does what only the leader of `term` does. */
-  leads(group: GroupId, term: Term, replica: ReplicaId): void {
+  onLeader(group: GroupId, term: Term, replica: ReplicaId): void {
     const leaders = ofGroup(this.#leaders, group)
     const leader = leaders.get(term)
     if (leader === undefined) {
@@ -40,7 +40,7 @@ export class TermsOracle {
   }
 
   /** `replica` has `entry` in its log, behind one of term `before`. */
-  appended({ group, id }: Replica, entry: Entry, before: Term): void {
+  onAppended({ group, id }: Replica, entry: Entry, before: Term): void {
     const { index, term } = entry
     const runs = ofGroup(this.#runs, group)
     const run = runs.get(term)

@@ -18,7 +18,7 @@ import { Violation } from '../violation.ts'
 type Decision = 'committed' | 'aborted'
 
 /** What is known of one transaction over several groups. */
-interface Known {
+interface TransactionState {
   readonly name: string
   decision: Decision | undefined
   /** Its anchor said that it knows nothing of it: then it never will. */
@@ -28,14 +28,14 @@ interface Known {
 }
 
 /** A replica, as far as it is looked at. */
-interface Seen {
+interface ReplicaState {
   readonly group: GroupId
   readonly state: Pick<StateMachine, 'counter' | 'lookup'>
 }
 
 /** One command that a replica ran, the first of all. */
-interface Ran {
-  readonly replica: Seen
+interface ExecutedCommand {
+  readonly replica: ReplicaState
   readonly parts: Parts
   readonly command: Command
   readonly result: Result
@@ -55,103 +55,103 @@ type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperatio
  * transaction relies on stands when it commits; what became of it can be found. Seen by what the
  * commands answered to the first replica that ran them, so at the first wrong step.
  */
-export class TransactionsOracle {
+export class TransactionInvariants {
   readonly keys = new KeyHistories()
   readonly #groups = new Map<GroupId, Parts>()
-  readonly #known = new Map<string, Known>()
+  readonly #transactions = new Map<string, TransactionState>()
   /** A replica with another state than it should have ran ahead: nothing is claimed any more. */
-  #isBlind = false
+  #isDisabled = false
 
   /** `replica` ran this entry, and its commands answered this. `isSound`: see EffectsOracle. */
-  ran(
-    replica: Seen,
+  onExecuted(
+    replica: ReplicaState,
     { index, kind, data }: Entry,
-    { answers, isSound }: { readonly answers: readonly ApplyResult[]; readonly isSound: boolean }
+    { answers, isIntact }: { readonly answers: readonly ApplyResult[]; readonly isIntact: boolean }
   ): void {
     const { group, state } = replica
     const parts = this.#partsOf(group)
-    if (group === SYSTEM_GROUP || index <= parts.ran) return
-    parts.ran = index
-    if (!isSound) this.#isBlind = true
+    if (group === SYSTEM_GROUP || index <= parts.checkedIndex) return
+    parts.checkedIndex = index
+    if (!isIntact) this.#isDisabled = true
     const before = parts.counter
     parts.counter = state.counter
-    if (this.#isBlind || kind !== 'command') return
+    if (this.#isDisabled || kind !== 'command') return
     const { commands } = decodeBody(data)
     answers.forEach((answer, i) => {
       if (answer.type !== 'result') return
       const command = decodeCommand(commands[i] as Uint8Array)
       const isFollowed = commands.slice(i + 1).some((next) => sessionOf(next) !== command.session)
-      this.#ran({ replica, parts, command, result: answer.result, before, isFollowed })
+      this.#checkStep({ replica, parts, command, result: answer.result, before, isFollowed })
     })
   }
 
   /** A moment to begin a read at. */
-  asks(): number {
+  beginRead(): number {
     return this.keys.now()
   }
 
   /** A caller was shown this by strong reads, as what stood at one moment after `asked`. */
-  shown(shown: Parameters<KeyHistories['shown']>[0], asked: number): void {
-    if (!this.#isBlind) this.keys.shown(shown, asked)
+  checkRead(checkRead: Parameters<KeyHistories['checkRead']>[0], startedAt: number): void {
+    if (!this.#isDisabled) this.keys.checkRead(checkRead, startedAt)
   }
 
   /** A caller was told what became of its transaction. */
-  told(id: TransactionId, decision: Decision): void {
-    const known = this.#of(id)
-    if (this.#isBlind || known.decision === decision) return
-    if (decision === 'aborted' && known.decision === undefined) known.decision = 'aborted'
-    else fail(known, `its caller is told that it is ${decision}, and it is ${wordOf(known)}`)
+  onOutcome(id: TransactionId, decision: Decision): void {
+    const txn = this.#of(id)
+    if (this.#isDisabled || txn.decision === decision) return
+    if (decision === 'aborted' && txn.decision === undefined) txn.decision = 'aborted'
+    else fail(txn, `its caller is told that it is ${decision}, and it is ${statusOf(txn)}`)
   }
 
   /** Whoever asks is told what was decided when it asked, or since. */
-  inquires(inquiries: IntentResolver): IntentResolver {
+  wrapResolver(resolver: IntentResolver): IntentResolver {
     return {
-      pushAfterMs: inquiries.pushAfterMs,
-      push: (ref, group) => inquiries.push(ref, group),
-      queryStatus: (ref, hear) => {
-        const known = this.#of(ref)
-        const before = known.decision
-        inquiries.queryStatus(ref, (fate) => {
-          if (!this.#isBlind) checkFate(known, fate, before)
-          hear(fate)
+      pushAfterMs: resolver.pushAfterMs,
+      push: (ref, group) => resolver.push(ref, group),
+      queryStatus: (ref, done) => {
+        const txn = this.#of(ref)
+        const before = txn.decision
+        resolver.queryStatus(ref, (status) => {
+          if (!this.#isDisabled) checkStatus(txn, status, before)
+          done(status)
         })
       }
     }
   }
 
-  #ran(ran: Ran): void {
-    const { operation } = ran.command
+  #checkStep(step: ExecutedCommand): void {
+    const { operation } = step.command
     switch (operation.type) {
       case 'put':
       case 'delete':
       case 'increment':
       case 'touch':
-        this.#changed(ran, operation)
+        this.#onWrite(step, operation)
         return
       case 'once':
-        this.#changed(ran, operation.operation)
+        this.#onWrite(step, operation.operation)
         return
       case 'transact':
-        this.#transacted(ran, operation)
+        this.#onTransact(step, operation)
         return
       case 'create':
-        this.#created(ran, operation)
+        this.#onCreate(step, operation)
         return
       case 'prepare':
-        if (ran.result.type === 'prepared') this.#prepared(ran, operation.work, ran.result.vote)
-        else if (ran.result.type === 'aborted') ran.parts.end(transactionName(ran.command))
+        if (step.result.type === 'prepared') this.#onPrepare(step, operation.work, step.result.vote)
+        else if (step.result.type === 'aborted') step.parts.end(transactionName(step.command))
         return
       case 'commit':
-        this.#committed(ran)
+        this.#onCommit(step)
         return
       case 'abort':
-        this.#aborted(ran)
+        this.#onAbort(step)
         return
       case 'resolve':
-        this.#resolved(ran, operation)
+        this.#onResolve(step, operation)
         return
       case 'forget':
-        for (const id of operation.transactions) this.#forgotten(id)
+        for (const id of operation.transactions) this.#onForget(id)
         return
       default:
         return
@@ -159,48 +159,51 @@ export class TransactionsOracle {
   }
 
   /** A change of one key, unless `ran` is a copy that was answered as the first one. */
-  #changed({ parts, command, result, before }: Ran, operation: DataOperation): void {
+  #onWrite({ parts, command, result, before }: ExecutedCommand, operation: DataOperation): void {
     const change = changeOf(operation, result as KeyResult)
     if (change === undefined || change.revision <= before) return
     if (this.keys.isKnown(change)) return
     const part: Part = { checks: [], changes: [change], written: new Set([change.key]) }
     this.#checkFree(parts, transactionName(command), part)
-    this.keys.changed(part.changes)
+    this.keys.record(part.changes)
   }
 
   /** All of it in one group. */
-  #transacted({ parts, command, result, before }: Ran, operation: Of<'transact'>): void {
-    const known = this.#of(command)
+  #onTransact(
+    { parts, command, result, before }: ExecutedCommand,
+    operation: Of<'transact'>
+  ): void {
+    const txn = this.#of(command)
     const [work] = operation.parts
     if (result.type !== 'transacted' || work === undefined) {
-      this.#heard(known, result)
+      this.#onAnchorResult(txn, result)
       return
     }
     const part = partOf(work, result.votes[0]?.results ?? [])
     const isCopy = part.changes.some(({ revision }) => revision <= before)
-    if (isCopy || known.decision === 'committed') return
-    if (known.decision === 'aborted') fail(known, 'is committed, and was aborted')
-    known.decision = 'committed'
-    this.#checkFree(parts, known.name, part)
-    this.#takesEffect(known, [part])
+    if (isCopy || txn.decision === 'committed') return
+    if (txn.decision === 'aborted') fail(txn, 'is committed, and was aborted')
+    txn.decision = 'committed'
+    this.#checkFree(parts, txn.name, part)
+    this.#applyParts(txn, [part])
   }
 
-  #created(ran: Ran, { others, work }: Of<'create'>): void {
-    const known = this.#of(ran.command)
-    if (ran.result.type !== 'prepared') {
-      this.#heard(known, ran.result)
+  #onCreate(step: ExecutedCommand, { others, work }: Of<'create'>): void {
+    const txn = this.#of(step.command)
+    if (step.result.type !== 'prepared') {
+      this.#onAnchorResult(txn, step.result)
       return
     }
-    if (known.decision !== undefined) fail(known, `is created, and was ${known.decision}`)
-    if (known.isGone) fail(known, 'is created, and its anchor had said that it is gone')
-    known.anchor = ran.replica.group
-    known.others = others
-    this.#prepared(ran, work, ran.result.vote)
+    if (txn.decision !== undefined) fail(txn, `is created, and was ${txn.decision}`)
+    if (txn.isGone) fail(txn, 'is created, and its anchor had said that it is gone')
+    txn.anchor = step.replica.group
+    txn.others = others
+    this.#onPrepare(step, work, step.result.vote)
   }
 
-  #prepared({ parts, command }: Ran, work: Work, vote: Vote): void {
+  #onPrepare({ parts, command }: ExecutedCommand, work: Work, vote: Vote): void {
     const name = transactionName(command)
-    if (parts.isOver(name)) {
+    if (parts.isFinished(name)) {
       fail(this.#of(command), `is prepared in group ${parts.group}, and was over there`)
     }
     if (parts.get(name) !== undefined) return
@@ -209,87 +212,87 @@ export class TransactionsOracle {
     parts.open(name, part)
   }
 
-  #committed(ran: Ran): void {
-    const { parts, command, result } = ran
-    const known = this.#of(command)
-    if (result.type !== 'transacted' || known.decision !== undefined) {
-      this.#heard(known, result)
+  #onCommit(step: ExecutedCommand): void {
+    const { parts, command, result } = step
+    const txn = this.#of(command)
+    if (result.type !== 'transacted' || txn.decision !== undefined) {
+      this.#onAnchorResult(txn, result)
       return
     }
-    const groups = [parts, ...known.others.map((group) => this.#partsOf(group))]
+    const groups = [parts, ...txn.others.map((group) => this.#partsOf(group))]
     const all = groups.map((each) => {
-      const part = each.get(known.name)
-      return part ?? fail(known, `is committed without its part in group ${each.group}`)
+      const part = each.get(txn.name)
+      return part ?? fail(txn, `is committed without its part in group ${each.group}`)
     })
-    known.decision = 'committed'
-    parts.end(known.name)
-    this.#takesEffect(known, all)
-    checkKept(ran, known)
+    txn.decision = 'committed'
+    parts.end(txn.name)
+    this.#applyParts(txn, all)
+    checkOutcomeStored(step, txn)
   }
 
-  #aborted(ran: Ran): void {
-    const { parts, command, result } = ran
-    const known = this.#of(command)
-    this.#heard(known, result)
-    if (result.type === 'gone') known.isGone = true
-    else if (decisionIn(result) !== undefined && !parts.isOver(known.name)) {
-      parts.end(known.name)
-      checkKept(ran, known)
+  #onAbort(step: ExecutedCommand): void {
+    const { parts, command, result } = step
+    const txn = this.#of(command)
+    this.#onAnchorResult(txn, result)
+    if (result.type === 'gone') txn.isGone = true
+    else if (decisionIn(result) !== undefined && !parts.isFinished(txn.name)) {
+      parts.end(txn.name)
+      checkOutcomeStored(step, txn)
     }
   }
 
-  #resolved(ran: Ran, { committed }: Of<'resolve'>): void {
-    const { replica, parts, command } = ran
-    const known = this.#of(command)
-    const isDecided = committed ? known.decision === 'committed' : known.decision === 'aborted'
+  #onResolve(step: ExecutedCommand, { committed }: Of<'resolve'>): void {
+    const { replica, parts, command } = step
+    const txn = this.#of(command)
+    const isDecided = committed ? txn.decision === 'committed' : txn.decision === 'aborted'
     // Where its anchor knows nothing of it any more, all that is there is a late copy.
-    const isLate = !committed && known.isGone && parts.get(known.name) === undefined
-    const isUnknown = !committed && known.isGone && known.decision === undefined
+    const isLate = !committed && txn.isGone && parts.get(txn.name) === undefined
+    const isUnknown = !committed && txn.isGone && txn.decision === undefined
     if (!(isDecided || isLate || isUnknown)) {
       const word = committed ? 'committed' : 'aborted'
-      fail(known, `is resolved in group ${parts.group} as ${word}, and it is ${wordOf(known)}`)
+      fail(txn, `is resolved in group ${parts.group} as ${word}, and it is ${statusOf(txn)}`)
     }
-    if (parts.get(known.name) !== undefined) {
-      parts.end(known.name)
-      checkKept(ran, known)
-    } else if (isKept(replica, command)) parts.end(known.name)
+    if (parts.get(txn.name) !== undefined) {
+      parts.end(txn.name)
+      checkOutcomeStored(step, txn)
+    } else if (isOutcomeStored(replica, command)) parts.end(txn.name)
   }
 
-  #forgotten(id: TransactionId): void {
-    const known = this.#of(id)
+  #onForget(id: TransactionId): void {
+    const txn = this.#of(id)
     // Of what was aborted nobody has to know: that is what those hear who ask later.
-    if (known.decision !== 'committed') return
-    for (const group of known.others) {
-      if (this.#partsOf(group).get(known.name) === undefined) continue
-      fail(known, `is forgotten, and is not resolved in group ${group}`)
+    if (txn.decision !== 'committed') return
+    for (const group of txn.others) {
+      if (this.#partsOf(group).get(txn.name) === undefined) continue
+      fail(txn, `is forgotten, and is not resolved in group ${group}`)
     }
   }
 
   /** Something that its anchor says of it. */
-  #heard(known: Known, result: Result): void {
+  #onAnchorResult(txn: TransactionState, result: Result): void {
     const decision = decisionIn(result)
     if (decision === undefined) return
-    known.decision ??= decision === 'aborted' ? 'aborted' : undefined
-    if (known.decision !== decision) {
-      fail(known, `is said to be ${decision} by its anchor, and it is ${wordOf(known)}`)
+    txn.decision ??= decision === 'aborted' ? 'aborted' : undefined
+    if (txn.decision !== decision) {
+      fail(txn, `is said to be ${decision} by its anchor, and it is ${statusOf(txn)}`)
     }
   }
 
-  #takesEffect(known: Known, parts: readonly Part[]): void {
+  #applyParts(txn: TransactionState, parts: readonly Part[]): void {
     for (const { key, holds } of parts.flatMap(({ checks }) => checks)) {
       const revision = this.keys.revisionOf(key)
       if (revision === undefined || holds(revision)) continue
-      fail(known, `is committed, and what it relies on does not hold: ${key} has ${revision}`)
+      fail(txn, `is committed, and what it relies on does not hold: ${key} has ${revision}`)
     }
-    this.keys.changed(parts.flatMap(({ changes }) => changes))
+    this.keys.record(parts.flatMap(({ changes }) => changes))
   }
 
   #checkFree(parts: Parts, name: string, part: Part): void {
-    const rival = parts.rivalOf(name, part)
-    if (rival === undefined) return
+    const conflict = parts.conflictOf(name, part)
+    if (conflict === undefined) return
     const keys = [...part.written, ...part.checks.map(({ key }) => key)].join(', ')
     throw new Violation(
-      `group ${parts.group}: ${name} takes ${keys}, of which transaction ${rival} holds some`
+      `group ${parts.group}: ${name} takes ${keys}, of which transaction ${conflict} holds some`
     )
   }
 
@@ -302,33 +305,40 @@ export class TransactionsOracle {
     return parts
   }
 
-  #of(id: TransactionId): Known {
+  #of(id: TransactionId): TransactionState {
     const name = transactionName(id)
-    let known = this.#known.get(name)
-    if (known === undefined) {
-      known = { name, decision: undefined, isGone: false, anchor: undefined, others: [] }
-      this.#known.set(name, known)
+    let txn = this.#transactions.get(name)
+    if (txn === undefined) {
+      txn = { name, decision: undefined, isGone: false, anchor: undefined, others: [] }
+      this.#transactions.set(name, txn)
     }
-    return known
+    return txn
   }
 }
 
-function checkFate(known: Known, fate: TransactionStatus, before: Decision | undefined): void {
-  const isTrue = fate === 'pending' ? before === undefined : fate === known.decision
-  if (fate === 'unknown' || isTrue) return
-  fail(known, `is said to be ${fate} to a read, and it is ${wordOf(known)}`)
+function checkStatus(
+  txn: TransactionState,
+  status: TransactionStatus,
+  before: Decision | undefined
+): void {
+  const isTrue = status === 'pending' ? before === undefined : status === txn.decision
+  if (status === 'unknown' || isTrue) return
+  fail(txn, `is said to be ${status} to a read, and it is ${statusOf(txn)}`)
 }
 
 /**
  * Whoever asks again, or comes late, must find what became of it. Asked of the entry that decides:
  * later ones may give the place of its session to another, and then its copies do not run.
  */
-function checkKept({ replica, command, isFollowed }: Ran, known: Known): void {
-  if (isFollowed || isKept(replica, command)) return
-  fail(known, `is ${wordOf(known)}, and group ${replica.group} does not remember`)
+function checkOutcomeStored(
+  { replica, command, isFollowed }: ExecutedCommand,
+  txn: TransactionState
+): void {
+  if (isFollowed || isOutcomeStored(replica, command)) return
+  fail(txn, `is ${statusOf(txn)}, and group ${replica.group} does not remember`)
 }
 
-const isKept = ({ state }: Seen, { session, seq }: TransactionId): boolean =>
+const isOutcomeStored = ({ state }: ReplicaState, { session, seq }: TransactionId): boolean =>
   state.lookup(session, seq) !== undefined
 
 function decisionIn(result: Result): Decision | undefined {
@@ -347,9 +357,10 @@ function decisionIn(result: Result): Decision | undefined {
   }
 }
 
-const wordOf = ({ decision, isGone }: Known): string => decision ?? (isGone ? 'gone' : 'undecided')
+const statusOf = ({ decision, isGone }: TransactionState): string =>
+  decision ?? (isGone ? 'gone' : 'undecided')
 
-function fail({ name }: Known, what: string): never {
+function fail({ name }: TransactionState, what: string): never {
   throw new Violation(`transaction ${name} ${what}`)
 }
 
@@ -371,20 +382,20 @@ export interface Part {
 /** What the transactions of one group hold there. */
 export class Parts {
   /** Entries up to here have been looked at. */
-  ran: Index = 0
+  checkedIndex: Index = 0
   /** Where the counter of revisions stood then. */
   counter = 0
   readonly group: GroupId
   readonly #open = new Map<string, Part>()
   /** Refused, or decided here. */
-  readonly #over = new Set<string>()
+  readonly #finished = new Set<string>()
 
   constructor(group: GroupId) {
     this.group = group
   }
 
-  isOver(name: string): boolean {
-    return this.#over.has(name)
+  isFinished(name: string): boolean {
+    return this.#finished.has(name)
   }
 
   get(name: string): Part | undefined {
@@ -397,11 +408,11 @@ export class Parts {
 
   end(name: string): void {
     this.#open.delete(name)
-    this.#over.add(name)
+    this.#finished.add(name)
   }
 
   /** Another transaction that holds a key which `part` relies on or changes. */
-  rivalOf(name: string, { checks, written }: Part): string | undefined {
+  conflictOf(name: string, { checks, written }: Part): string | undefined {
     for (const [other, held] of this.#open) {
       if (other === name) continue
       for (const { key } of checks) if (held.written.has(key)) return other
@@ -440,11 +451,11 @@ export function changeOf(operation: DataOperation, result: KeyResult): KeyChange
     case 'written':
     case 'counted': {
       const { revision } = result
-      const isFading = 'ttlMs' in operation && operation.ttlMs !== undefined
-      return { key, revision, isThere: true, isFading }
+      const hasTtl = 'ttlMs' in operation && operation.ttlMs !== undefined
+      return { key, revision, exists: true, hasTtl }
     }
     case 'deleted':
-      return { key, revision: result.revision, isThere: false, isFading: false }
+      return { key, revision: result.revision, exists: false, hasTtl: false }
     default:
       return undefined
   }
@@ -467,22 +478,22 @@ interface Version {
   readonly at: number
   /** That of its record or, where it is gone, of what deleted it; 0: it never was. */
   readonly revision: number
-  readonly isThere: boolean
+  readonly exists: boolean
 }
 
 /** What a change left under a key. */
 export interface KeyChange {
   readonly key: string
   readonly revision: number
-  readonly isThere: boolean
+  readonly exists: boolean
   /** It may be over by the time alone: of such a key nothing is claimed. */
-  readonly isFading: boolean
+  readonly hasTtl: boolean
 }
 
 /** Of one read: the revision it showed; 0: there is no such key. */
-export type Shown = readonly [key: string, revision: number]
+export type KeyRead = readonly [key: string, revision: number]
 
-const NEVER: Version = { at: 0, revision: 0, isThere: false }
+const NEVER: Version = { at: 0, revision: 0, exists: false }
 
 /**
  * What each key was and when: from the moment on at which the first replica applied what made it
@@ -491,7 +502,7 @@ const NEVER: Version = { at: 0, revision: 0, isThere: false }
  */
 export class KeyHistories {
   readonly #versions = new Map<string, Version[]>()
-  readonly #fading = new Set<string>()
+  readonly #withTtl = new Set<string>()
   #moment = 0
 
   /** A moment later than all before. */
@@ -500,16 +511,16 @@ export class KeyHistories {
   }
 
   /** All of it became so at one moment. */
-  changed(changes: readonly KeyChange[]): void {
+  record(changes: readonly KeyChange[]): void {
     const at = this.now()
-    for (const { key, revision, isThere, isFading } of changes) {
-      if (isFading) this.#fading.add(key)
+    for (const { key, revision, exists, hasTtl } of changes) {
+      if (hasTtl) this.#withTtl.add(key)
       const versions = this.#of(key)
       const before = (versions.at(-1) as Version).revision
       if (revision <= before) {
         throw new Violation(`${key} has revision ${revision} now, and had ${before} before`)
       }
-      versions.push({ at, revision, isThere })
+      versions.push({ at, revision, exists })
     }
   }
 
@@ -520,43 +531,45 @@ export class KeyHistories {
 
   /** The revision of `key` now; 0: there is none. Undefined: nothing is claimed of it. */
   revisionOf(key: string): number | undefined {
-    if (this.#fading.has(key)) return undefined
-    const { revision, isThere } = this.#of(key).at(-1) as Version
-    return isThere ? revision : 0
+    if (this.#withTtl.has(key)) return undefined
+    const { revision, exists } = this.#of(key).at(-1) as Version
+    return exists ? revision : 0
   }
 
   /** Somebody who had asked at `asked` is shown this, as what stood at one moment. */
-  shown(shown: readonly Shown[], asked: number): void {
-    const claimed = shown.filter(([key]) => !this.#fading.has(key))
-    const spans = claimed.map((one) => this.#spansOf(one, asked))
-    const starts = [asked, ...spans.flatMap((some) => some.map(([from]) => from))]
+  checkRead(checkRead: readonly KeyRead[], startedAt: number): void {
+    const checked = checkRead.filter(([key]) => !this.#withTtl.has(key))
+    const spans = checked.map((one) => this.#spansOf(one, startedAt))
+    const starts = [startedAt, ...spans.flatMap((some) => some.map(([from]) => from))]
     const isWithin = (moment: number): boolean =>
       spans.every((some) => some.some(([from, to]) => from <= moment && moment < to))
     if (starts.some(isWithin)) return
-    const [alone] = claimed.filter((_, i) => spans[i]?.length === 0)
-    if (alone !== undefined) throw new Violation(this.#accusation(alone))
-    const all = claimed.map(([key, revision]) => `${key} at ${revision}`).join(', ')
+    const [alone] = checked.filter((_, i) => spans[i]?.length === 0)
+    if (alone !== undefined) throw new Violation(this.#describeBadRead(alone))
+    const all = checked.map(([key, revision]) => `${key} at ${revision}`).join(', ')
     throw new Violation(
       `a snapshot shows ${all}, which never stood together since it was asked for`
     )
   }
 
   /** When, from `asked` on, the key was what is shown. */
-  #spansOf([key, revision]: Shown, asked: number): (readonly [from: number, to: number])[] {
+  #spansOf([key, revision]: KeyRead, startedAt: number): (readonly [from: number, to: number])[] {
     const versions = this.#of(key)
     return versions.flatMap((version, i) => {
       const to = versions[i + 1]?.at ?? Number.POSITIVE_INFINITY
-      const is = version.isThere ? version.revision : 0
-      return is === revision && to > asked ? [[Math.max(version.at, asked), to] as const] : []
+      const is = version.exists ? version.revision : 0
+      return is === revision && to > startedAt
+        ? [[Math.max(version.at, startedAt), to] as const]
+        : []
     })
   }
 
-  #accusation([key, revision]: Shown): string {
+  #describeBadRead([key, revision]: KeyRead): string {
     const versions = this.#of(key)
     const what = revision === 0 ? 'nothing' : `revision ${revision}`
-    const was = versions.some((one) => (one.isThere ? one.revision : 0) === revision)
+    const was = versions.some((one) => (one.exists ? one.revision : 0) === revision)
     const now = versions.at(-1) as Version
-    const last = `${now.isThere ? 'revision' : 'deleted as'} ${now.revision}`
+    const last = `${now.exists ? 'revision' : 'deleted as'} ${now.revision}`
     return was
       ? `a strong read shows ${what} under ${key}, which was over when it was asked for (${last})`
       : `a strong read shows ${what} under ${key}, which nobody has committed (${last})`

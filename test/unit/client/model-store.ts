@@ -10,7 +10,7 @@ import type { ReadRecord } from '../../../src/protocol/read.ts'
 import type { AbortReason, KeyResult } from '../../../src/protocol/result.ts'
 import type { TransactionRef } from '../../../src/protocol/transaction.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import { type Life, World } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/world.ts'
 import { canonicalInteger } from '../../../src/state/keys.ts'
 import { ModelLocks } from './model-locks.ts'
 
@@ -40,9 +40,9 @@ const ABORTS: readonly AbortReason[] = ['blocked', 'ended', 'overloaded']
  * effect at one moment of virtual time between its beginning and its answer. All states are kept.
  */
 export class ModelStore implements CallContext {
-  readonly sim: World
+  readonly sim: Simulator
   readonly random: Random
-  readonly process: Life
+  readonly process: Process
   readonly clock: CallContext['clock']
   readonly timers: CallContext['timers']
   readonly turns = new Turns()
@@ -70,12 +70,12 @@ export class ModelStore implements CallContext {
   #nextExpiry = 0
   readonly #random: Random
   /** Goes on while the client is paused. */
-  readonly #server: Life
+  readonly #server: Process
 
   constructor(seed: string) {
-    this.sim = new World(seed)
-    this.#server = this.sim.life('store')
-    this.process = this.sim.life('client')
+    this.sim = new Simulator(seed)
+    this.#server = this.sim.spawn('store')
+    this.process = this.sim.spawn('client')
     this.clock = this.process.clock
     this.timers = this.process.timers
     this.random = this.sim.random.fork('client')
@@ -160,7 +160,7 @@ export class ModelStore implements CallContext {
     this.#deliver(this.process, run)
   }
 
-  #deliver(to: Life, run: () => void): void {
+  #deliver(to: Process, run: () => void): void {
     this.sim.schedule(to, this.#random.below(this.latencyMs * 10) / 10, 'store', run)
   }
 

@@ -19,7 +19,7 @@ import {
 } from '../../../src/protocol/request.ts'
 import { type Result, writeResult } from '../../../src/protocol/result.ts'
 import { RequestRouter } from '../../../src/routing/driver.ts'
-import { type Life, World } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/world.ts'
 import type { Transport, TransportHandlers } from '../../../src/transport/transport.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 
@@ -36,8 +36,8 @@ interface Stored {
 /** One model node behind a transport in virtual time, and a driver that talks to it. */
 export class OneNode implements Transport {
   readonly self = 'client1'
-  readonly sim = new World('one node')
-  readonly process: Life = this.sim.life('client')
+  readonly sim = new Simulator('one node')
+  readonly process: Process = this.sim.spawn('client')
   readonly driver: RequestRouter
   readonly requests: Request[] = []
   readonly closed: string[] = []

@@ -5,7 +5,7 @@ import { compareBytes, utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import type { ScanEntry } from '../../../src/protocol/scan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 
 /** The initial admission limit of a node (server/admission-control.ts). */
 const PAGES_MAX = 256
@@ -13,8 +13,8 @@ const GROUPS = 4_096
 
 /** A node that leads `GROUPS` groups, each with a key of its own. */
 class Node {
-  readonly sim = new World('pages')
-  readonly process = this.sim.life('client')
+  readonly sim = new Simulator('pages')
+  readonly process = this.sim.spawn('client')
   /** Page requests of other clients that occupy the node. */
   others = 0
   inFlight = 0

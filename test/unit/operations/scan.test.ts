@@ -10,13 +10,13 @@ import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import type { ScanEntry, ScanPage, ScanRequest } from '../../../src/protocol/scan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import { type Life, World } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/world.ts'
 
 // The model groups reply after random delays, with pages of random length.
 
 class Groups {
-  readonly sim: World
-  readonly process: Life
+  readonly sim: Simulator
+  readonly process: Process
   readonly keys: readonly (readonly string[])[]
   readonly inFlight = new Map<number, number>()
   calls = 0
@@ -24,11 +24,11 @@ class Groups {
   /** The number of upcoming calls to reject as overloaded. */
   rejections = 0
   failed = false
-  readonly #random: World['random']
+  readonly #random: Simulator['random']
 
   constructor(seed: string, groups: number) {
-    this.sim = new World(seed)
-    this.process = this.sim.life('client')
+    this.sim = new Simulator(seed)
+    this.process = this.sim.spawn('client')
     this.#random = this.sim.random.fork('groups')
     const all = Array.from({ length: groups }, (): string[] => [])
     const count = this.#random.below(120)

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { RateLimiter } from '../../../src/replication/snapshot-sender.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 
 const PIECE = 1_000
 
@@ -8,10 +8,10 @@ const PIECE = 1_000
 class Senders {
   bytesPerSecond = 100_000
   readonly sent: number[]
-  readonly #sim = new World('pace')
+  readonly #sim = new Simulator('pace')
 
   constructor(count: number) {
-    const { clock, timers } = this.#sim.life('sender')
+    const { clock, timers } = this.#sim.spawn('sender')
     const limiter = new RateLimiter({ clock, timers, bytesPerSecond: () => this.bytesPerSecond })
     this.sent = Array.from({ length: count }, () => 0)
     const send = (sender: number): void => {

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { Replica } from '../../../src/replication/replica.ts'
 import { RateLimiter, SnapshotSender } from '../../../src/replication/snapshot-sender.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import type { StateEntry } from '../../../src/storage/write-back-cache.ts'
 import { Runner } from '../state/fixture.ts'
 
@@ -12,10 +12,10 @@ const TRANSFER = 7
 /** The replica that leads the only partition of a cluster. */
 function leader(): Replica {
   const shape = { nodes: 3, partitions: 1, replicas: 3, clients: 1, limits: {} }
-  const cluster = new SimulatedCluster(new World('sender'), shape)
+  const cluster = new SimulatedCluster(new Simulator('sender'), shape)
   cluster.boot()
   const led = (): Replica | undefined =>
-    cluster.nodes.flatMap(({ machine }) => machine?.host.get(1) ?? []).find((one) => one.isLeader)
+    cluster.nodes.flatMap(({ server }) => server?.host.get(1) ?? []).find((one) => one.isLeader)
   expect(cluster.runTo(20_000, () => led() !== undefined)).toBe(true)
   return led() as Replica
 }
@@ -27,7 +27,7 @@ function records(): StateEntry[] {
 }
 
 function unlimitedRate(): RateLimiter {
-  const { clock, timers } = new World('pace').life('pace')
+  const { clock, timers } = new Simulator('pace').spawn('pace')
   return new RateLimiter({ clock, timers, bytesPerSecond: () => Number.MAX_SAFE_INTEGER })
 }
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { ClientMachine } from '../../../src/routing/request-router.ts'
 import type { ClientEffect, ClientInput } from '../../../src/routing/types.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { ModelCluster, NODES } from './model-cluster.ts'
 
 type Failure = (ClientInput & { type: 'dial-failed' })['failure']
@@ -15,7 +15,7 @@ class Dialler {
   now = 0
 
   constructor(seeds: readonly string[], answers: Readonly<Record<string, Failure>>) {
-    this.machine = new ClientMachine({ random: new World('rejection').random, seeds })
+    this.machine = new ClientMachine({ random: new Simulator('rejection').random, seeds })
     this.#answers = answers
   }
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { LatencyTracker } from '../../../src/routing/latency.ts'
 import { ClientMachine } from '../../../src/routing/request-router.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { type ModelCluster, NODES } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 
@@ -45,7 +45,7 @@ test('with equal latencies, a client picks a random node and stays there', () =>
 })
 
 test('requests in flight are balanced over nodes with equal latency', () => {
-  const random = new World('spread').random
+  const random = new Simulator('spread').random
   const latencies = new LatencyTracker()
   for (const node of NODES) latencies.record(node, 1, 0)
   const inFlight = new Map<string | undefined, number>()
@@ -186,7 +186,7 @@ test("the caller's minApplied replaces the session of the router", () => {
 })
 
 test('a router inside a node reads locally first, then from another node', () => {
-  const sim = new World('inside')
+  const sim = new Simulator('inside')
   const machine = new ClientMachine({ random: sim.random, seeds: [], self: 'nodeB' })
   const { view } = warmCluster().machine
   if (view === undefined) throw new Error('no map')

@@ -13,7 +13,7 @@ import type {
   ClientInput,
   ClientOptions
 } from '../../../src/routing/types.ts'
-import { type Life, World } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/world.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 import { ModelGroup } from './model-group.ts'
 
@@ -50,7 +50,7 @@ export const NO_FAULTS: Faults = {
 
 /** Runs a router against model nodes in virtual time. */
 export class ModelCluster {
-  readonly sim: World
+  readonly sim: Simulator
   readonly machine: ClientMachine
   readonly groups: readonly ModelGroup[]
   readonly sent: { readonly node: NodeId; readonly request: Request }[] = []
@@ -74,7 +74,7 @@ export class ModelCluster {
   onSend: (request: Request) => void = () => {}
   epoch = 1
   wakes = 0
-  readonly #process: Life
+  readonly #process: Process
   readonly #random: Random
   /** The id of the current link to each node. */
   readonly #links = new Map<NodeId, number>()
@@ -83,8 +83,8 @@ export class ModelCluster {
   #stopAlarm: () => void = () => {}
 
   constructor(seed: string, options: Partial<ClientOptions> = {}) {
-    this.sim = new World(seed)
-    this.#process = this.sim.life('client')
+    this.sim = new Simulator(seed)
+    this.#process = this.sim.spawn('client')
     this.#random = this.sim.random.fork('chance')
     const groups: ModelGroup[] = []
     for (const group of [0, 1, 2]) groups.push(new ModelGroup(NODES[group % 3] as NodeId, groups))

@@ -4,7 +4,7 @@ import type { NodeId } from '../../../src/protocol/ids.ts'
 import type { Reply } from '../../../src/protocol/request.ts'
 import { ClientMachine } from '../../../src/routing/request-router.ts'
 import { Throttle } from '../../../src/routing/throttle.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { type ModelCluster, NO_FAULTS } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 
@@ -218,12 +218,12 @@ test('shedMs predicts throttling, and admitted calls bypass it', () => {
 })
 
 test('nothing is throttled before the map is known', () => {
-  const machine = new ClientMachine({ random: new World('mapless').random, seeds: [] })
+  const machine = new ClientMachine({ random: new Simulator('mapless').random, seeds: [] })
   expect(machine.shedMs('get', utf8('key'), 0)).toBe(0)
 })
 
 test('the wait is 50 to 100% of the time that the node requested', () => {
-  const throttle = new Throttle(new World('throttle').random)
+  const throttle = new Throttle(new Simulator('throttle').random)
   const waits = Array.from({ length: 200 }, (_, i) => {
     throttle.onRejected(`node ${i}`, 'get', 50, 1_000)
     return throttle.waitMs(`node ${i}`, 'get', 1_000)
@@ -238,7 +238,7 @@ test('the wait is 50 to 100% of the time that the node requested', () => {
 })
 
 test('an overloaded node is sent little more than it accepts', () => {
-  const throttle = new Throttle(new World('surplus').random)
+  const throttle = new Throttle(new Simulator('surplus').random)
   throttle.onRejected('node', 'mutate', 100, 0)
   let sent = 0
   let answered = 0
@@ -259,7 +259,7 @@ test('an overloaded node is sent little more than it accepts', () => {
 })
 
 test('after the wait, the rate ramps up fully in just over a second', () => {
-  const throttle = new Throttle(new World('opening').random)
+  const throttle = new Throttle(new Simulator('opening').random)
   const sentIn = (from: number, calls: number): number => {
     let sent = 0
     for (let i = 0; i < calls; i++) {

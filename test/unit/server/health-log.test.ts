@@ -13,12 +13,12 @@ class Fixture {
 
   constructor(seed: string) {
     this.logged = new LoggedCluster(seed, { slowMs: 0 })
-    for (const { machine, life } of this.logged.cluster.nodes) {
-      if (machine === undefined || life === undefined) throw new Error('a node is down')
+    for (const { server, process } of this.logged.cluster.nodes) {
+      if (server === undefined || process === undefined) throw new Error('a node is down')
       const log = new RecordingLogger()
-      const healthLog = new HealthLog(machine, log, life.clock)
+      const healthLog = new HealthLog(server, log, process.clock)
       this.logs.push(log)
-      this.#ticks.push(() => life.alive && healthLog.tick())
+      this.#ticks.push(() => process.alive && healthLog.tick())
     }
   }
 
@@ -53,7 +53,7 @@ test('the old and the new leader both log a leader change', () => {
   fixture.run(2)
   const [first] = fixture.logged.cluster.nodes
   const before = fixture.logs.map((log) => log.lines.length)
-  const led = [...(first?.machine?.host.replicas() ?? [])].filter(({ isLeader }) => isLeader)
+  const led = [...(first?.server?.host.replicas() ?? [])].filter(({ isLeader }) => isLeader)
   expect(led.length).toBeGreaterThan(0)
   for (const replica of led) replica.stepDown()
   fixture.run(10)
@@ -65,7 +65,7 @@ test('the old and the new leader both log a leader change', () => {
 test('logs when partitions lose and regain their leader', () => {
   const fixture = new Fixture('no majority')
   fixture.run(2)
-  for (const i of [1, 2]) fixture.logged.cluster.nodes[i]?.life?.pause(30_000)
+  for (const i of [1, 2]) fixture.logged.cluster.nodes[i]?.process?.pause(30_000)
   fixture.run(20)
   const [warning, ...more] = fixture.log(0).of('partitions without a leader')
   expect(warning).toMatchObject({ groups: [0, 1, 2], count: 3 })
@@ -107,12 +107,12 @@ test('logs a slow disk and its recovery', () => {
 test('logs clock skew on the skewed node only', () => {
   const fixture = new Fixture('clock')
   fixture.run(3)
-  fixture.logged.cluster.nodes[1]?.life?.shiftWall(3_000)
+  fixture.logged.cluster.nodes[1]?.process?.shiftWall(3_000)
   fixture.run(15)
   const [fields] = fixture.log(1).of('clock differs from the other nodes')
   expect(Number(fields?.offsetMs)).toBeGreaterThan(2_500)
   expect(fixture.log(0).of('clock differs from the other nodes')).toEqual([])
-  fixture.logged.cluster.nodes[1]?.life?.shiftWall(-3_000)
+  fixture.logged.cluster.nodes[1]?.process?.shiftWall(-3_000)
   fixture.run(15)
   expect(fixture.log(1).of('clock matches the other nodes again')).toHaveLength(1)
 })
@@ -120,8 +120,8 @@ test('logs clock skew on the skewed node only', () => {
 test('logs the number of shed requests', () => {
   const fixture = new Fixture('shed')
   fixture.run(2)
-  const { machine } = fixture.logged.cluster.nodes[0] ?? {}
-  if (machine !== undefined) machine.requestLog.shed += 7
+  const { server } = fixture.logged.cluster.nodes[0] ?? {}
+  if (server !== undefined) server.requestLog.shed += 7
   fixture.run(1)
   expect(fixture.log(0).of('rejecting requests, node overloaded')).toMatchObject([{ refused: 7 }])
   fixture.run(5)

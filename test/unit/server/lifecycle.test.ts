@@ -8,14 +8,14 @@ import { SimulatedDisk } from '../../../src/simulation/disk.ts'
 import { SimulatedNetwork } from '../../../src/simulation/network.ts'
 import { addressOf } from '../../../src/simulation/node.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import type { Transport } from '../../../src/transport/transport.ts'
 
 // Goal: however a node ends, it releases its resources and `stop` resolves.
 
 /** A cluster of one node on a simulated disk, as `startNode` puts it together. */
 class SingleNode {
-  readonly sim = new World('life')
+  readonly sim = new Simulator('life')
   readonly disk = new SimulatedDisk(this.sim, 'node')
   readonly store = new SimulatedStore(this.sim, 'node')
   readonly server: NodeServer
@@ -23,7 +23,7 @@ class SingleNode {
   readonly events: string[] = []
 
   constructor() {
-    const process = this.sim.life('node')
+    const process = this.sim.spawn('node')
     const { clock, timers, random } = process
     this.disk.attach(process)
     this.store.attach(process)

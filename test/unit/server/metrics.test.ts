@@ -6,7 +6,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { NODE_METRICS } from '../../../src/server/metrics.ts'
 import { collectReplicaStats } from '../../../src/server/replica-metrics.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { DiskCounts } from '../../../src/storage/disk-metrics.ts'
 import { parseMetrics, type Scrape, total } from '../http/metrics-parser.ts'
 
@@ -36,7 +36,7 @@ test('names follow the Prometheus conventions', () => {
 
 /** Runs a workload on three nodes and scrapes each node. */
 function scrapes(puts: number, gets: number): Scrape[] {
-  const sim = new World('metrics')
+  const sim = new Simulator('metrics')
   const shape = { nodes: 3, replicas: 3, partitions: 4, clients: 1, limits: {} }
   const cluster = new SimulatedCluster(sim, shape)
   cluster.boot()
@@ -52,16 +52,16 @@ function scrapes(puts: number, gets: number): Scrape[] {
   for (let i = 0; i < gets; i++) {
     client?.call({ kind: 'get', key, consistency: 'strong' }, 5_000, done)
   }
-  const notAfter = (client?.life.clock.wall() ?? 0) + 60_000
+  const notAfter = (client?.process.clock.wall() ?? 0) + 60_000
   const once = { key, digest: new Uint8Array(32), notAfter }
   client?.call({ kind: 'mutate', operation: { type: 'claim', idempotency: once } }, 5_000, done)
   expect(cluster.runTo(20_000, () => left === 0)).toBe(true)
   cluster.run(3_000)
-  return cluster.nodes.map(({ machine }) => {
-    if (machine === undefined) throw new Error('a node is down')
+  return cluster.nodes.map(({ server }) => {
+    if (server === undefined) throw new Error('a node is down')
     const source = {
-      server: machine,
-      groups: collectReplicaStats(machine.host),
+      server,
+      groups: collectReplicaStats(server.host),
       traffic: [],
       logLinesDropped: 0,
       disk: new DiskCounts()

@@ -7,7 +7,7 @@ import type { ReplyContent } from '../../../src/replication/commands.ts'
 import type { NodeServer } from '../../../src/server/node.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import type { StateLimits } from '../../../src/state/state-machine.ts'
 
 // Goal: only nodes may send internal commands. Otherwise a client could decide the transactions of
@@ -36,11 +36,11 @@ interface Fixture {
 
 function formCluster(stateLimits: Partial<StateLimits> = {}): Fixture {
   const shape = { nodes: 3, replicas: 3, partitions: 2, clients: 1, limits: {}, stateLimits }
-  const cluster = new SimulatedCluster(new World('door'), shape)
+  const cluster = new SimulatedCluster(new Simulator('door'), shape)
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  const isLeader = ({ machine }: SimulatedNode): boolean =>
-    machine?.host.get(GROUP)?.isLeader === true
+  const isLeader = ({ server }: SimulatedNode): boolean =>
+    server?.host.get(GROUP)?.isLeader === true
   const leader = cluster.nodes.find(isLeader)
   const other = cluster.nodes.find((node) => !isLeader(node))
   if (leader === undefined || other === undefined) throw new Error('the group has no leader')
@@ -48,9 +48,9 @@ function formCluster(stateLimits: Partial<StateLimits> = {}): Fixture {
 }
 
 /** The first command of `session`. */
-function firstRequest(session: string, operation: Operation, { machine }: SimulatedNode): Request {
-  const map = machine?.view()?.map
-  const knownApplied = machine?.host.get(GROUP)?.state.applied.index ?? 0
+function firstRequest(session: string, operation: Operation, { server }: SimulatedNode): Request {
+  const map = server?.view()?.map
+  const knownApplied = server?.host.get(GROUP)?.state.applied.index ?? 0
   const command = { session, seq: 1, ackedUpTo: 0, knownApplied, operation }
   return {
     id: 1,
@@ -72,7 +72,7 @@ function answerTo(operation: Operation, from: 'a client' | 'a node'): ReplyConte
   const { cluster, leader, other } = formCluster()
   const request = firstRequest(SESSION, operation, leader)
   let reply: ReplyContent | undefined
-  leader.machine?.requestHandler.handle(
+  leader.server?.requestHandler.handle(
     from === 'a node' ? other.name : 'stranger',
     request,
     (answer) => {
@@ -97,7 +97,7 @@ test.each(STEPS)('admits $type from a node', (operation) => {
 
 test('rejects a request that needs a cluster upgrade, and names the command', () => {
   const { leader } = formCluster()
-  const { membership, requestHandler } = leader.machine as NodeServer
+  const { membership, requestHandler } = leader.server as NodeServer
   const request = { ...firstRequest(SESSION, PUT, leader), kind: 'get' } as const
   membership.setMap({ ...(membership.map as ClusterMap), clusterVersion: 0 })
   const answers: ReplyContent[] = []
@@ -108,7 +108,7 @@ test('rejects a request that needs a cluster upgrade, and names the command', ()
 
 test('answers wrong_epoch if the sender may have seen a newer upgrade', () => {
   const { leader } = formCluster()
-  const { membership, requestHandler } = leader.machine as NodeServer
+  const { membership, requestHandler } = leader.server as NodeServer
   membership.setMap({ ...(membership.map as ClusterMap), clusterVersion: 1 })
   const request = firstRequest(SESSION, { ...PUT, contentEncoding: 'gzip' }, leader)
   const answers: string[] = []
@@ -131,7 +131,7 @@ test('clients cannot use up the sessions reserved for nodes', () => {
   const write = (from: string, number: number): string => {
     let code = 'no answer'
     const session = number.toString(16).padStart(32, '0')
-    leader.machine?.requestHandler.handle(from, firstRequest(session, PUT, leader), (answer) => {
+    leader.server?.requestHandler.handle(from, firstRequest(session, PUT, leader), (answer) => {
       code = answer.code
     })
     cluster.run(100)

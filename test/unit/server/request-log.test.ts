@@ -39,8 +39,8 @@ test('a slow local disk shows up in syncMs', () => {
 test('slow followers show up in restMs', () => {
   const logged = new LoggedCluster('slow followers', { slowMs: 100 })
   const group = groupOfPartition(partitionOf(utf8('key'), 2))
-  for (const { disk, machine } of logged.cluster.nodes) {
-    disk.syncDelayMs = machine?.host.get(group)?.isLeader ? 0 : 300
+  for (const { disk, server } of logged.cluster.nodes) {
+    disk.syncDelayMs = server?.host.get(group)?.isLeader ? 0 : 300
   }
   logged.put('key')
   const [fields] = logged.log.of('slow request')

@@ -12,16 +12,16 @@ import {
   UnusableData
 } from '../../../src/server/data/identity.ts'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { SETTINGS } from '../state/cluster-maps.ts'
 
 // Goal: corrupted identity and map files are rejected. Method: flip every bit, and truncate at
 // every length.
 
 function emptyDisk(): SimulatedDisk {
-  const sim = new World('small files')
+  const sim = new Simulator('small files')
   const disk = new SimulatedDisk(sim, 'a')
-  disk.attach(sim.life('life'))
+  disk.attach(sim.spawn('life'))
   return disk
 }
 
@@ -76,7 +76,7 @@ function acceptedCorruptions(disk: SimulatedDisk, name: string, read: () => void
     attempt(bit)
   }
   for (let length = 0; length < bytes.length; length++) {
-    disk.cutAtRest(name, length)
+    disk.truncateAtRest(name, length)
     attempt(-length)
   }
   return found

@@ -1,7 +1,7 @@
 import { expect } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { RecordingLogger } from './heard-log.ts'
 
 export interface LoggedClusterOptions {
@@ -16,7 +16,7 @@ export class LoggedCluster {
 
   constructor(seed: string, { slowMs, debug = false }: LoggedClusterOptions) {
     this.log = new RecordingLogger(debug)
-    this.cluster = new SimulatedCluster(new World(seed), {
+    this.cluster = new SimulatedCluster(new Simulator(seed), {
       nodes: 3,
       replicas: 3,
       partitions: 2,

@@ -4,62 +4,62 @@ import { seededRandom } from '../../../src/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import {
   appendTo,
-  CUT_OUTCOMES,
-  type CutOutcome,
+  applyPowerLoss,
   contentOf,
-  cutPower,
+  durableFile,
   emptyFile,
-  SimulatedDisk,
-  wholeFile
+  POWER_LOSS_OUTCOMES,
+  type PowerLossOutcome,
+  SimulatedDisk
 } from '../../../src/simulation/disk.ts'
-import { type Life, LifeOver, World } from '../../../src/simulation/world.ts'
+import { type Process, ProcessKilled, Simulator } from '../../../src/simulation/world.ts'
 
-interface Machine {
-  world: World
+interface Fixture {
+  sim: Simulator
   disk: SimulatedDisk
-  life: Life
+  process: Process
 }
 
-function machine(): Machine {
-  const world = new World('disk')
-  const disk = new SimulatedDisk(world, 'a', { syncMs: [1, 2] })
-  const life = world.life('life')
-  disk.attach(life)
-  return { world, disk, life }
+function setUp(): Fixture {
+  const sim = new Simulator('disk')
+  const disk = new SimulatedDisk(sim, 'a', { syncMs: [1, 2] })
+  const process = sim.spawn('life')
+  disk.attach(process)
+  return { sim, disk, process }
 }
 
 const contents = (disk: SimulatedDisk): string[] =>
   disk.list().map((name) => `${name}=${utf8Text(disk.read(name, 0, 10_000)) ?? ''}`)
 
 /** All outcomes that 200 crashes of the machine which `prepare` makes can have. */
-function outcomes(prepare: (made: Machine) => void): Set<string> {
+function outcomes(prepare: (fixture: Fixture) => void): Set<string> {
   const seen = new Set<string>()
   for (let seed = 0; seed < 200; seed++) {
-    const made = machine()
-    prepare(made)
-    made.life.end()
-    made.disk.crash(seededRandom(String(seed)))
-    seen.add(contents(made.disk).join(' '))
+    const fixture = setUp()
+    prepare(fixture)
+    fixture.process.end()
+    fixture.disk.crash(seededRandom(String(seed)))
+    seen.add(contents(fixture.disk).join(' '))
   }
   return seen
 }
 
-const synced = ({ world, disk }: Machine, text: string): void => {
+const synced = ({ sim, disk }: Fixture, text: string): void => {
   const file = disk.open('a')
   file.append(utf8(text))
   file.sync(() => {})
   disk.syncDirectory(() => {})
-  world.runUntil(world.now + 10)
+  sim.runUntil(sim.now + 10)
 }
 
 test('what was synced survives every power cut', () => {
-  expect([...outcomes((made) => synced(made, 'safe'))]).toEqual(['a=safe'])
+  expect([...outcomes((fixture) => synced(fixture, 'safe'))]).toEqual(['a=safe'])
 })
 
 test('what was not synced may stay, go, or stay in part', () => {
-  const seen = outcomes((made) => {
-    synced(made, 'safe')
-    made.disk.open('a').append(utf8('1234'))
+  const seen = outcomes((fixture) => {
+    synced(fixture, 'safe')
+    fixture.disk.open('a').append(utf8('1234'))
   })
   expect(seen).toContain('a=safe1234')
   expect(seen).toContain('a=safe')
@@ -68,9 +68,9 @@ test('what was not synced may stay, go, or stay in part', () => {
 })
 
 test('sectors reach the disk in any order', () => {
-  const seen = outcomes((made) => {
-    synced(made, 'safe')
-    made.disk.open('a').append(utf8('x'.repeat(1200)))
+  const seen = outcomes((fixture) => {
+    synced(fixture, 'safe')
+    fixture.disk.open('a').append(utf8('x'.repeat(1200)))
   })
   const reordered = [...seen].some((text) => /^a=safe\0+x+/.test(text))
   expect(reordered).toBe(true)
@@ -83,26 +83,26 @@ test('a sync under way promises nothing; bytes appended after it began are not i
     file.sync(() => {})
   })
   expect(under).toContain('')
-  const after = outcomes(({ world, disk }) => {
+  const after = outcomes(({ sim, disk }) => {
     const file = disk.open('a')
     disk.syncDirectory(() => {})
     file.append(utf8('1'))
     file.sync(() => {})
     file.append(utf8('2'))
-    world.runUntil(10)
+    sim.runUntil(10)
   })
   expect(after).toContain('a=1')
   expect(after).toContain('a=12')
 })
 
 test('files made and removed without a directory sync come and go', () => {
-  const made = outcomes(({ world, disk }) => {
+  const fixture = outcomes(({ sim, disk }) => {
     const file = disk.open('a')
     file.append(utf8('1'))
     file.sync(() => {})
-    world.runUntil(10)
+    sim.runUntil(10)
   })
-  expect([...made].sort()).toEqual(['', 'a=1'])
+  expect([...fixture].sort()).toEqual(['', 'a=1'])
   const removed = outcomes((it) => {
     synced(it, 'safe')
     it.disk.remove('a')
@@ -111,18 +111,18 @@ test('files made and removed without a directory sync come and go', () => {
 })
 
 test('after a failed sync the next one succeeds, and the bytes are lost all the same', () => {
-  const seen = outcomes(({ world, disk }) => {
+  const seen = outcomes(({ sim, disk }) => {
     const faults: unknown[] = []
     const file = disk.open('a')
     file.append(utf8('1'))
     disk.syncDirectory(() => {})
-    world.runUntil(10)
+    sim.runUntil(10)
     disk.failNextSync()
     file.sync((fault) => faults.push(fault))
-    world.runUntil(20)
+    sim.runUntil(20)
     file.append(utf8('2'))
     file.sync((fault) => faults.push(fault))
-    world.runUntil(30)
+    sim.runUntil(30)
     expect(faults.map((fault) => fault !== undefined)).toEqual([true, false])
     expect(contents(disk)).toEqual(['a=12'])
   })
@@ -130,51 +130,55 @@ test('after a failed sync the next one succeeds, and the bytes are lost all the 
 })
 
 test('settling writes again what a failed sync lost', () => {
-  const seen = outcomes(({ world, disk }) => {
+  const seen = outcomes(({ sim, disk }) => {
     const file = disk.open('a')
     file.append(utf8('1'))
     disk.failNextSync()
     file.sync(() => {})
-    world.runUntil(10)
+    sim.runUntil(10)
     disk.kill()
-    disk.attach(world.life('next'))
+    disk.attach(sim.spawn('next'))
     disk.settle('a', 0)
   })
   expect([...seen]).toEqual(['a=1'])
 })
 
 test('a hanging disk takes syncs and ends them when it comes back', () => {
-  const { world, disk } = machine()
+  const { sim, disk } = setUp()
   const done: string[] = []
   const file = disk.open('a')
   disk.hangSyncs()
   file.sync(() => done.push('file'))
-  world.runUntil(100)
+  sim.runUntil(100)
   expect(done).toEqual([])
   disk.resumeSyncs()
-  world.runUntil(200)
+  sim.runUntil(200)
   expect(done).toEqual(['file'])
 })
 
 test('a dead process hears of no sync', () => {
-  const { world, disk, life } = machine()
+  const { sim, disk, process } = setUp()
   const done: string[] = []
   disk.open('a').sync(() => done.push('file'))
-  life.end()
+  process.end()
   disk.kill()
-  world.runUntil(100)
+  sim.runUntil(100)
   expect(done).toEqual([])
 })
 
 /** What each outcome of a power cut leaves of `unsynced` bytes behind `synced` ones, of many. */
-function cuts(outcome: CutOutcome, synced: string, unsynced: string): Set<string> {
+function powerLossResults(
+  outcome: PowerLossOutcome,
+  synced: string,
+  unsynced: string
+): Set<string> {
   const seen = new Set<string>()
   for (let seed = 0; seed < 300; seed++) {
     const file = emptyFile()
     appendTo(file, utf8(synced))
     file.durable = file.length
     for (const record of unsynced.split('|')) appendTo(file, utf8(record))
-    cutPower(file, seededRandom(`${outcome} ${seed}`), outcome)
+    applyPowerLoss(file, seededRandom(`${outcome} ${seed}`), outcome)
     expect(file.durable).toBe(file.length)
     const text = utf8Text(contentOf(file)) ?? ''
     expect(text.startsWith(synced)).toBe(true)
@@ -183,9 +187,9 @@ function cuts(outcome: CutOutcome, synced: string, unsynced: string): Set<string
   return seen
 }
 
-test.each(CUT_OUTCOMES)('a power cut leaves what was synced: %s', (outcome) => {
+test.each(POWER_LOSS_OUTCOMES)('a power cut leaves what was synced: %s', (outcome) => {
   const sectors = 'x'.repeat(600)
-  const seen = cuts(outcome, 'safe', `${sectors}|last`)
+  const seen = powerLossResults(outcome, 'safe', `${sectors}|last`)
   const whole = `safe${sectors}last`
   const all = [...seen]
   switch (outcome) {
@@ -218,9 +222,9 @@ test.each(CUT_OUTCOMES)('a power cut leaves what was synced: %s', (outcome) => {
 })
 
 test('a power cut does nothing to a file of which all is synced', () => {
-  for (const outcome of CUT_OUTCOMES) {
-    const file = wholeFile(utf8('safe'))
-    cutPower(file, seededRandom(outcome), outcome)
+  for (const outcome of POWER_LOSS_OUTCOMES) {
+    const file = durableFile(utf8('safe'))
+    applyPowerLoss(file, seededRandom(outcome), outcome)
     expect(contentOf(file)).toEqual(utf8('safe'))
   }
 })
@@ -229,7 +233,7 @@ test('a file renamed into place can vanish, and the old one return, until it is 
   const seen = outcomes(({ disk }) => {
     disk.replace('a', utf8('old'))
     disk.dieAfter(1, () => {})
-    expect(() => disk.replace('a', utf8('new'))).toThrow(LifeOver)
+    expect(() => disk.replace('a', utf8('new'))).toThrow(ProcessKilled)
   })
   expect([...seen].sort()).toEqual(['a=new', 'a=old'])
   const done = outcomes(({ disk }) => {
@@ -240,44 +244,44 @@ test('a file renamed into place can vanish, and the old one return, until it is 
 })
 
 test('a sync within a call can fail, and then promises nothing', () => {
-  const seen = outcomes(({ disk, life }) => {
+  const seen = outcomes(({ disk, process }) => {
     disk.replace('a', utf8('old'))
     disk.failNextSync()
     expect(() => disk.replace('a', utf8('new'))).toThrow(DiskFault)
-    expect(disk.failedLife).toBe(life)
+    expect(disk.failedProcess).toBe(process)
     expect(contents(disk)).toEqual(['a=new'])
   })
   expect([...seen].sort()).toEqual(['a=new', 'a=old'])
 })
 
 test('a slow disk holds up what waits for its sync within a call', () => {
-  const { world, disk, life } = machine()
+  const { sim, disk, process } = setUp()
   const done: number[] = []
-  life.timers.after(10, () => {
+  process.timers.after(10, () => {
     disk.syncDelayMs = 500
     disk.replace('a', utf8('1'))
-    life.timers.soon(() => done.push(world.now))
+    process.timers.soon(() => done.push(sim.now))
   })
-  world.runUntil(1_000)
+  sim.runUntil(1_000)
   expect(done).toEqual([510])
 })
 
 test('a full disk takes nothing of an append, which may be tried again', () => {
-  const { disk } = machine()
+  const { disk } = setUp()
   const file = disk.open('a')
   file.append(utf8('12345'))
   disk.bytesMax = 8
   expect(() => file.append(utf8('6789'))).toThrow(DiskFault)
-  expect(disk.failedLife).toBeUndefined()
+  expect(disk.failedProcess).toBeUndefined()
   disk.bytesMax = 100
   file.append(utf8('6789'))
   expect(contents(disk)[0]).toBe('a=123456789')
 })
 
 test('a disk can be put back as it was, and shows nothing that came later', () => {
-  const made = machine()
-  const { world, disk } = made
-  synced(made, 'old')
+  const fixture = setUp()
+  const { sim, disk } = fixture
+  synced(fixture, 'old')
   const image = disk.image()
   disk.open('a').append(utf8(' and new'))
   disk.open('b').append(utf8('more'))
@@ -287,7 +291,7 @@ test('a disk can be put back as it was, and shows nothing that came later', () =
   expect(contents(disk)).toEqual(['a=old'])
   disk.crash(seededRandom('after'))
   expect(contents(disk)).toEqual(['a=old'])
-  disk.attach(world.life('next'))
-  disk.cutAtRest('a', 1)
+  disk.attach(sim.spawn('next'))
+  disk.truncateAtRest('a', 1)
   expect(contents(disk)).toEqual(['a=o'])
 })

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
-import { drawDelay, SPREADS } from '../../../src/simulation/network.ts'
+import { DISTRIBUTIONS, drawDelay } from '../../../src/simulation/network.ts'
 
-const drawn = (spread: (typeof SPREADS)[number]): number[] => {
+const drawn = (spread: (typeof DISTRIBUTIONS)[number]): number[] => {
   const random = seededRandom(spread)
   return Array.from({ length: 10_000 }, () => drawDelay([10, 110], spread, random)).sort(
     (a, b) => a - b
@@ -10,7 +10,7 @@ const drawn = (spread: (typeof SPREADS)[number]): number[] => {
 }
 
 test('every delay is within its bounds', () => {
-  for (const spread of SPREADS) {
+  for (const spread of DISTRIBUTIONS) {
     const delays = drawn(spread)
     expect(delays[0]).toBeGreaterThanOrEqual(10)
     expect(delays.at(-1)).toBeLessThanOrEqual(110)
@@ -18,7 +18,7 @@ test('every delay is within its bounds', () => {
 })
 
 test('even delays are even, tails thin out, spikes are rare and long', () => {
-  const at = (spread: (typeof SPREADS)[number], share: number): number =>
+  const at = (spread: (typeof DISTRIBUTIONS)[number], share: number): number =>
     Math.round(drawn(spread)[Math.floor(share * 10_000)] ?? 0)
   expect(
     [0.1, 0.5, 0.9].map((share) => Math.abs(at('even', share) - (10 + share * 100)) < 3)

@@ -2,17 +2,17 @@ import { expect, test } from 'vitest'
 import { concatBytes } from '../../../src/protocol/bytes.ts'
 import { encodeFrame, FRAME } from '../../../src/protocol/frame.ts'
 import { encodeRequest } from '../../../src/protocol/request.ts'
-import { numbers, send, Town } from './town.ts'
+import { NetworkFixture, numbers, send } from './town.ts'
 
 test('a reset midway delivers a part of what was sent at one moment, and no more', () => {
   const counts = new Set<number>()
   for (let seed = 0; seed < 40; seed++) {
-    const town = new Town(`midway ${seed}`)
-    const [a, b] = [town.process('a'), town.process('b')]
-    town.link(a, b)
+    const net = new NetworkFixture(`midway ${seed}`)
+    const [a, b] = [net.peer('a'), net.peer('b')]
+    net.link(a, b)
     for (let i = 0; i < 4; i++) send(a, b, i)
-    town.network.reset('a', 'b', true)
-    town.run(1_000)
+    net.network.reset('a', 'b', true)
+    net.run(1_000)
     counts.add(b.recorder.frames.length)
     expect(numbers(b)).toEqual([0, 1, 2, 3].slice(0, b.recorder.frames.length))
     expect([a.recorder.downs.length, b.recorder.downs.length]).toEqual([1, 1])
@@ -23,42 +23,42 @@ test('a reset midway delivers a part of what was sent at one moment, and no more
 test('what a process sent last may come when its next life is already there', () => {
   let late = 0
   for (let seed = 0; seed < 60; seed++) {
-    const town = new Town(`late ${seed}`)
-    const [a, b] = [town.process('a'), town.process('b')]
-    town.link(a, b)
+    const net = new NetworkFixture(`late ${seed}`)
+    const [a, b] = [net.peer('a'), net.peer('b')]
+    net.link(a, b)
     send(a, b, 1)
-    town.kill(a)
-    town.restart(a)
-    town.run(20)
-    const isUntold = b.recorder.frames.length + b.recorder.downs.length === 0
-    town.run(4_000)
-    if (isUntold) late += b.recorder.frames.length
+    net.kill(a)
+    net.restart(a)
+    net.run(20)
+    const isUnaware = b.recorder.frames.length + b.recorder.downs.length === 0
+    net.run(4_000)
+    if (isUnaware) late += b.recorder.frames.length
     expect(b.recorder.links.size).toBe(0)
   }
   expect(late).toBeGreaterThan(5)
 })
 
 test('a slow link is slow one way, until it is not', () => {
-  const town = new Town('slow link')
-  const [a, b] = [town.process('a'), town.process('b')]
-  town.link(a, b)
-  const mend = town.network.slow('a', 'b', 1_000)
+  const net = new NetworkFixture('slow link')
+  const [a, b] = [net.peer('a'), net.peer('b')]
+  net.link(a, b)
+  const restore = net.network.slow('a', 'b', 1_000)
   send(a, b, 1)
   send(b, a, 2)
-  town.run(20)
+  net.run(20)
   expect([b.recorder.frames.length, a.recorder.frames.length]).toEqual([0, 1])
-  town.run(1_000)
-  mend()
+  net.run(1_000)
+  restore()
   send(a, b, 3)
-  town.run(20)
+  net.run(20)
   expect(numbers(b)).toEqual([1, 3])
 })
 
 test('frames of old come again, by whatever link stands then, and only where they may', () => {
-  const town = new Town('ghosts')
-  town.network.knobs.ghosts = 1
-  const [a, b] = [town.process('a'), town.process('b')]
-  town.link(a, b)
+  const net = new NetworkFixture('ghosts')
+  net.network.knobs.replay = 1
+  const [a, b] = [net.peer('a'), net.peer('b')]
+  net.link(a, b)
   const raft = concatBytes(encodeFrame([FRAME.raft, 1]))
   const read = {
     id: 1,
@@ -75,26 +75,26 @@ test('frames of old come again, by whatever link stands then, and only where the
   } as const
   a.recorder.transport.send('b', [raft])
   a.recorder.transport.send('b', encodeRequest(read))
-  town.run(100)
+  net.run(100)
   expect(b.recorder.frames).toHaveLength(2)
-  for (const process of [a, b]) {
-    town.kill(process)
-    town.restart(process)
+  for (const peer of [a, b]) {
+    net.kill(peer)
+    net.restart(peer)
   }
-  town.run(10)
-  town.link(a, b)
-  town.run(30_000)
+  net.run(10)
+  net.link(a, b)
+  net.run(30_000)
   expect(b.recorder.frames.map((received) => received.frame)).toEqual([raft])
 })
 
 test('what replicas said of old is not heard once all faults are over', () => {
-  const town = new Town('laid ghosts')
-  town.network.knobs.ghosts = 1
-  const [a, b] = [town.process('a'), town.process('b')]
-  town.link(a, b)
+  const net = new NetworkFixture('laid ghosts')
+  net.network.knobs.replay = 1
+  const [a, b] = [net.peer('a'), net.peer('b')]
+  net.link(a, b)
   a.recorder.transport.send('b', [concatBytes(encodeFrame([FRAME.raft, 1]))])
-  town.run(100)
-  town.network.knobs.ghosts = 0
-  town.run(30_000)
+  net.run(100)
+  net.network.knobs.replay = 0
+  net.run(30_000)
   expect(b.recorder.frames).toHaveLength(1)
 })

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { IntegrityCheck } from '../../../src/state/integrity-check.ts'
 import { decodeRecord } from '../../../src/state/keys.ts'
 import { DATA_PREFIX, EXPIRY_PREFIX, readExpiryKey } from '../../../src/state/row-keys.ts'
@@ -32,7 +32,7 @@ const sweep = (...names: string[]) => ({ type: 'sweep', keys: names.map(utf8) })
 
 test('the expiry index matches the records after every kind of change', () => {
   const runner = new Runner()
-  const random = new World('expiries').random.fork('changes')
+  const random = new Simulator('expiries').random.fork('changes')
   for (let step = 0; step < 3_000; step++) {
     const name = `k${random.below(12)}`
     const ttl = random.below(2) === 0 ? {} : { ttlMs: 1 + random.below(400) }

@@ -1,14 +1,14 @@
 import { expect, test } from 'vitest'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { DiskCounts, meteredDisk } from '../../../src/storage/disk-metrics.ts'
 import { openLog } from '../../../src/storage/log.ts'
 import { entries, snapshotAt } from './log-harness.ts'
 
 test('a metered disk counts the syncs of a log and keeps its data', () => {
-  const sim = new World('metered')
+  const sim = new Simulator('metered')
   const below = new SimulatedDisk(sim, 'disk', { syncMs: [4, 4] })
-  const proc = sim.life('first')
+  const proc = sim.spawn('first')
   below.attach(proc)
   const counts = new DiskCounts()
   const disk = meteredDisk(below, proc.clock, counts)

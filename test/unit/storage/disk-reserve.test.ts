@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { DiskFault } from '../../../src/platform/disk.ts'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { DiskReserve, releaseAll, releaseToStart } from '../../../src/storage/disk-reserve.ts'
 
 const WHOLE = 160 * 1024
@@ -9,9 +9,9 @@ const PIECE = WHOLE / 32
 const randomBytes = (length: number): Uint8Array => new Uint8Array(length).fill(7)
 
 function setUp(bytesMax = WHOLE): { disk: SimulatedDisk; reserve: DiskReserve } {
-  const sim = new World('reserve')
+  const sim = new Simulator('reserve')
   const disk = new SimulatedDisk(sim, 'disk')
-  disk.attach(sim.life('first'))
+  disk.attach(sim.spawn('first'))
   return { disk, reserve: new DiskReserve(disk, { bytesMax, randomBytes }) }
 }
 
@@ -112,7 +112,7 @@ test('writes use the reserve if the disk has less space than it reports', () => 
   const wrapped = reserve.wrapDisk()
   const file = wrapped.open('log')
   disk.bytesMax = WHOLE + 1_000
-  disk.missingBytes = 1e9
+  disk.overreportedBytes = 1e9
   for (let i = 0; i < 20; i++) file.append(new Uint8Array(100))
   wrapped.replace('map', new Uint8Array(100))
   expect(disk.size('log')).toBe(2_000)
@@ -125,7 +125,7 @@ test('writes use the reserve if the disk has less space than it reports', () => 
 test('filling stops if the disk has less space than it reports', () => {
   const { disk, reserve } = setUp()
   disk.bytesMax = 2.5 * PIECE
-  disk.missingBytes = 1e9
+  disk.overreportedBytes = 1e9
   for (let i = 0; i < 5; i++) reserve.fill()
   expect([reserve.reservedBytes, disk.list().length]).toEqual([2 * PIECE, 2])
   expect(reserve.missingBytes).toBe(1e9 + PIECE / 2)
@@ -138,7 +138,7 @@ test('the next process learns of an exit for lack of space', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
   disk.bytesMax = WHOLE
-  disk.missingBytes = 1e9
+  disk.overreportedBytes = 1e9
   reserve.releaseForRestart()
   const next = new DiskReserve(disk, { bytesMax: WHOLE, randomBytes })
   expect([next.reservedBytes, next.ranOutOfSpace, next.missingBytes]).toEqual([0, true, 1e9])

@@ -2,23 +2,23 @@ import type { DiskFault } from '../../../src/platform/disk.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import type { Entry, SnapshotMetadata } from '../../../src/raft/types.ts'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { type Life, World } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/world.ts'
 import { type NodeLog, openLog } from '../../../src/storage/log.ts'
 
 /** A log on a simulated disk that can lose power. */
 export class LogHarness {
-  readonly sim: World
+  readonly sim: Simulator
   readonly disk: SimulatedDisk
   readonly #segmentBytes: number
-  #process: Life
+  #process: Process
   #restarts = 0
   log: NodeLog
 
   constructor(seed: string, segmentBytes = 4096) {
-    this.sim = new World(seed)
+    this.sim = new Simulator(seed)
     this.disk = new SimulatedDisk(this.sim, 'disk')
     this.#segmentBytes = segmentBytes
-    this.#process = this.sim.life('process 0')
+    this.#process = this.sim.spawn('process 0')
     this.disk.attach(this.#process)
     this.log = openLog(this.disk, { segmentBytes })
   }
@@ -38,7 +38,7 @@ export class LogHarness {
 
   reopen(): void {
     this.#process.end()
-    this.#process = this.sim.life(`process ${++this.#restarts}`)
+    this.#process = this.sim.spawn(`process ${++this.#restarts}`)
     this.disk.attach(this.#process)
     this.log = openLog(this.disk, { segmentBytes: this.#segmentBytes })
   }

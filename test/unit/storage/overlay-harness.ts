@@ -1,22 +1,22 @@
 import type { DiskFault } from '../../../src/platform/disk.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
-import { type Life, World } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/world.ts'
 import { type StateEntry, WriteBackCache } from '../../../src/storage/write-back-cache.ts'
 
 /** A write-back cache on a simulated store that can lose power. */
 export class CacheHarness {
-  readonly sim: World
+  readonly sim: Simulator
   readonly store: SimulatedStore
   readonly faults: DiskFault[] = []
   cache: WriteBackCache
-  #process: Life
+  #process: Process
   #restarts = 0
 
   constructor(seed: string) {
-    this.sim = new World(seed)
+    this.sim = new Simulator(seed)
     this.store = new SimulatedStore(this.sim, 'store')
-    this.#process = this.sim.life('process 0')
+    this.#process = this.sim.spawn('process 0')
     this.store.attach(this.#process)
     this.cache = this.#open()
   }
@@ -24,7 +24,7 @@ export class CacheHarness {
   crash(): void {
     this.#process.end()
     this.store.crash(this.sim.random.fork(`crash ${this.#restarts}`))
-    this.#process = this.sim.life(`process ${++this.#restarts}`)
+    this.#process = this.sim.spawn(`process ${++this.#restarts}`)
     this.store.attach(this.#process)
     this.cache = this.#open()
   }

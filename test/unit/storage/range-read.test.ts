@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { PAGE_BYTES } from '../../../src/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import type { RangePage } from '../../../src/storage/range-read.ts'
 import { CacheHarness } from './overlay-harness.ts'
 
@@ -13,7 +13,7 @@ const keyOf = (n: number): string => `k${String(n).padStart(2, '0')}`
 test('a range read shows the state at the time of the call', () => {
   for (let seed = 0; seed < 60; seed++) {
     const harness = new CacheHarness(`cut ${seed}`)
-    const random = new World(`cut ${seed}`).random.fork('changes')
+    const random = new Simulator(`cut ${seed}`).random.fork('changes')
     const model = new Map<string, string>()
     let flushing = false
     let checked = 0

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { StateWrite } from '../../../src/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { CompactionScheduler } from '../../../src/storage/store-cleanup.ts'
 import { stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
 
@@ -11,9 +11,9 @@ const deleted = (group: number, ...keys: string[]): StateWrite[] =>
   keys.map((key) => ({ key: at(group, key), value: undefined }))
 
 function setUp() {
-  const sim = new World('reclaimer')
+  const sim = new Simulator('reclaimer')
   const store = new SimulatedStore(sim, 'store')
-  store.attach(sim.life('first'))
+  store.attach(sim.spawn('first'))
   const ranges: string[] = []
   const watched = {
     get: store.get.bind(store),

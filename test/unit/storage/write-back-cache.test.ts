@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { PROTOCOL_VERSION } from '../../../src/protocol/handshake.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
-import { World } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/world.ts'
 import { StoreNewer } from '../../../src/storage/errors.ts'
 import { staleMarkerKey, stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
 import {
@@ -289,9 +289,9 @@ test('a stale marker on the current generation is damage and deletes nothing', (
 })
 
 test('a corrupt record is never returned', () => {
-  const sim = new World('rotten record')
+  const sim = new Simulator('rotten record')
   const store = new SimulatedStore(sim, 'store')
-  store.attach(sim.life('life'))
+  store.attach(sim.spawn('life'))
   const isIntact = (key: Uint8Array, record: Uint8Array): boolean => key.length === record.length
   const cache = new WriteBackCache(store, { onFault: () => {}, isIntact })
   const write = (record: string): void => {

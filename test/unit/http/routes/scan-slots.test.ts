@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { ScanSlots } from '../../../../src/http/routes/scans.ts'
 import type { Cancel } from '../../../../src/platform/clock.ts'
-import { World } from '../../../../src/simulation/world.ts'
+import { Simulator } from '../../../../src/simulation/world.ts'
 
 // Goal: of more wide scans than a node can serve in their time, as many end as would one by one.
 
@@ -9,8 +9,8 @@ const WORK_MS = 1_000
 
 /** A node that reads for all active scans in turn: two of them take twice as long. */
 class Scene {
-  readonly world = new World('slots')
-  readonly life = this.world.life('node')
+  readonly world = new Simulator('slots')
+  readonly life = this.world.spawn('node')
   readonly slots = new ScanSlots(this.life.clock, this.life.timers)
   readonly ended: string[] = []
   readonly #active = new Map<string, { leftMs: number; done: () => void }>()

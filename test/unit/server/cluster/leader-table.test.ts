@@ -5,7 +5,7 @@ import { partitionOf } from '../../../../src/protocol/partitioning.ts'
 import { LeaderTable } from '../../../../src/server/cluster/leader-table.ts'
 import { SimulatedCluster } from '../../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../../src/simulation/node.ts'
-import { World } from '../../../../src/simulation/world.ts'
+import { Simulator } from '../../../../src/simulation/world.ts'
 import { RecordingLogger } from '../heard-log.ts'
 
 // Goal: the local client uses the leaders that its node knows, instead of trying nodes that may
@@ -20,7 +20,7 @@ function formCluster(seed: string): {
   log: RecordingLogger
 } {
   const log = new RecordingLogger(true)
-  const cluster = new SimulatedCluster(new World(seed), {
+  const cluster = new SimulatedCluster(new Simulator(seed), {
     nodes: 3,
     partitions: PARTITIONS,
     replicas: 3,
@@ -36,22 +36,22 @@ function formCluster(seed: string): {
 
 const groupOf = (key: string): number => groupOfPartition(partitionOf(utf8(key), PARTITIONS))
 
-function put({ machine }: SimulatedNode, key: string, done = (): void => {}): void {
+function put({ server }: SimulatedNode, key: string, done = (): void => {}): void {
   const operation = { type: 'put', key: utf8(key), value: utf8('value') } as const
-  machine?.localClient.call({ kind: 'mutate', operation }, { timeoutMs: 20_000 }, done)
+  server?.localClient.call({ kind: 'mutate', operation }, { timeoutMs: 20_000 }, done)
 }
 
 test('a call for a partition that the node leads stays local', () => {
   const { cluster, nodes } = formCluster('own')
   const [node, ...others] = nodes as [SimulatedNode, ...SimulatedNode[]]
-  const isOwn = (key: string): boolean => node.machine?.host.get(groupOf(key))?.isLeader === true
+  const isOwn = (key: string): boolean => node.server?.host.get(groupOf(key))?.isLeader === true
   const own = KEYS.filter(isOwn)
   expect(new Set(own.map(groupOf)).size).toBeGreaterThan(3)
   // A request sent to another node would now hang.
-  for (const { life } of others) life?.pause(5_000)
+  for (const { process } of others) process?.pause(5_000)
   for (const key of own) put(node, key)
   cluster.run(50)
-  expect(node.machine?.requestHandler.inFlight).toBe(own.length)
+  expect(node.server?.requestHandler.inFlight).toBe(own.length)
 })
 
 test('a call for another partition goes directly to its leader', () => {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { PeerLinks } from '../../../../src/server/cluster/peer-links.ts'
-import { World } from '../../../../src/simulation/world.ts'
+import { Simulator } from '../../../../src/simulation/world.ts'
 import type { DialFailure, Transport } from '../../../../src/transport/transport.ts'
 
 // Goal: a node identifies its seeds and dials a missing member often enough.
@@ -25,7 +25,7 @@ function createPeerLinks(seeds: readonly string[], failure: DialFailure) {
   }
   const peerLinks = new PeerLinks(transport, {
     seeds,
-    random: new World('mesh').random,
+    random: new Simulator('mesh').random,
     onProcessExit: () => {},
     isEligible: () => true,
     verifiesSeeds: () => true

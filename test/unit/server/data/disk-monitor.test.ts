@@ -4,7 +4,7 @@ import { DiskMonitor } from '../../../../src/server/data/disk-monitor.ts'
 import { NODE_LIMITS } from '../../../../src/server/limits.ts'
 import { SimulatedDisk } from '../../../../src/simulation/disk.ts'
 import { SimulatedStore } from '../../../../src/simulation/state-store.ts'
-import { World } from '../../../../src/simulation/world.ts'
+import { Simulator } from '../../../../src/simulation/world.ts'
 
 // Goal: the disk level follows the free space, with hysteresis.
 
@@ -18,10 +18,10 @@ const LIMITS = {
 }
 
 function openMonitor(reserve = MIB) {
-  const sim = new World('room')
+  const sim = new Simulator('room')
   const disk = new SimulatedDisk(sim, 'disk')
   const store = new SimulatedStore(sim, 'store')
-  const process = sim.life('first')
+  const process = sim.spawn('first')
   disk.attach(process)
   store.attach(process)
   const faults: Error[] = []

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import type { Message } from '../../../../src/raft/types.ts'
 import { SimulatedDisk } from '../../../../src/simulation/disk.ts'
-import { DurabilityOracle } from '../../../../src/simulation/invariants/durability.ts'
+import { DurabilityInvariants } from '../../../../src/simulation/invariants/durability.ts'
 import { SimulatedStore } from '../../../../src/simulation/state-store.ts'
-import { World } from '../../../../src/simulation/world.ts'
+import { Simulator } from '../../../../src/simulation/world.ts'
 import { type NodeLog, openLog } from '../../../../src/storage/log.ts'
 
 // Goal: what the oracle calls durable is what a power cut leaves. Method: the real log on a
@@ -19,31 +19,31 @@ const configuration = {
 const entry = (index: number, term = 1) =>
   ({ index, term, kind: 'command', data: new Uint8Array(100) }) as const
 
-interface Machine {
-  readonly world: World
+interface Fixture {
+  readonly sim: Simulator
   readonly log: NodeLog
-  readonly oracle: DurabilityOracle
+  readonly invariants: DurabilityInvariants
   readonly disk: SimulatedDisk
   sync(): void
 }
 
-function machine(segmentBytes = 64 * 1024): Machine {
-  const world = new World('durability')
-  const disk = new SimulatedDisk(world, 'a')
-  const store = new SimulatedStore(world, 'a')
-  const life = world.life('life')
-  disk.attach(life)
-  store.attach(life)
+function setUp(segmentBytes = 64 * 1024): Fixture {
+  const sim = new Simulator('durability')
+  const disk = new SimulatedDisk(sim, 'a')
+  const store = new SimulatedStore(sim, 'a')
+  const process = sim.spawn('life')
+  disk.attach(process)
+  store.attach(process)
   const log = openLog(disk, { segmentBytes })
-  const oracle = new DurabilityOracle()
-  oracle.opened({ name: 'a', disk, store })
+  const invariants = new DurabilityInvariants()
+  invariants.onOpened({ name: 'a', disk, store })
   const sync = (): void => {
     log.commit(() => {})
-    world.runUntil(world.now + 100)
+    sim.runUntil(sim.now + 100)
   }
   log.create(1, 1, { index: 1, term: 1, configuration }, { term: 1, vote: 0 })
   sync()
-  return { world, log, oracle, disk, sync }
+  return { sim, log, invariants, disk, sync }
 }
 
 const vote = (to: number, term: number): Message => ({
@@ -54,92 +54,94 @@ const vote = (to: number, term: number): Message => ({
   rejected: false
 })
 
-function acknowledged({ oracle }: Machine, index: number, term = 1): () => void {
+function acknowledged({ invariants }: Fixture, index: number, term = 1): () => void {
   const hints = { hintIndex: 0, hintTerm: 0 }
   const reply = { type: 'append-reply', from: 1, to: 2, term, rejected: false, index } as const
   const message: Message = { ...reply, ...hints }
   const none = { reset: undefined, hardState: undefined, entries: [], committed: [] }
   const ready = { ...none, snapshotsNeeded: [], messages: [], messagesAfterPersist: [message] }
-  oracle.obeys(ready, () => term)
-  return () => oracle.sends('a', 1, message)
+  invariants.onReady(ready, () => term)
+  return () => invariants.onSend('a', 1, message)
 }
 
 test('a vote counts once it is synced, and once a term', () => {
-  const { log, oracle, sync } = machine()
+  const { log, invariants, sync } = setUp()
   log.setHardState(1, { term: 5, vote: 2 })
   log.commit(() => {})
-  expect(() => oracle.sends('a', 1, vote(2, 5))).toThrow(/its disk knows only of term 1/)
+  expect(() => invariants.onSend('a', 1, vote(2, 5))).toThrow(/its disk knows only of term 1/)
   sync()
-  oracle.sends('a', 1, vote(2, 5))
+  invariants.onSend('a', 1, vote(2, 5))
   log.setHardState(1, { term: 5, vote: 3 })
   sync()
-  expect(() => oracle.sends('a', 1, vote(3, 5))).toThrow(/votes for 2 and for 3 in term 5/)
+  expect(() => invariants.onSend('a', 1, vote(3, 5))).toThrow(/votes for 2 and for 3 in term 5/)
   log.setHardState(1, { term: 6, vote: 1 })
   sync()
-  const asks = { type: 'vote', from: 1, to: 3, term: 6, lastIndex: 1, lastTerm: 1 } as const
-  oracle.sends('a', 1, { ...asks, transfer: false })
-  expect(() => oracle.sends('a', 1, vote(3, 6))).toThrow(/votes for 1 and for 3 in term 6/)
+  const request = { type: 'vote', from: 1, to: 3, term: 6, lastIndex: 1, lastTerm: 1 } as const
+  invariants.onSend('a', 1, { ...request, transfer: false })
+  expect(() => invariants.onSend('a', 1, vote(3, 6))).toThrow(/votes for 1 and for 3 in term 6/)
 })
 
 test('an acknowledgement counts once its entries are synced', () => {
-  const made = machine()
-  made.log.append(1, [entry(2), entry(3)])
-  made.log.commit(() => {})
-  expect(acknowledged(made, 3)).toThrow(/acknowledges entry 3 of term 1, .* entries up to 1/)
-  made.sync()
-  acknowledged(made, 3)()
-  expect(acknowledged(made, 3, 2)).toThrow(/acknowledges entry 3 of term 2/)
-  expect(acknowledged(made, 4)).toThrow(/entries up to 3/)
+  const fixture = setUp()
+  fixture.log.append(1, [entry(2), entry(3)])
+  fixture.log.commit(() => {})
+  expect(acknowledged(fixture, 3)).toThrow(/acknowledges entry 3 of term 1, .* entries up to 1/)
+  fixture.sync()
+  acknowledged(fixture, 3)()
+  expect(acknowledged(fixture, 3, 2)).toThrow(/acknowledges entry 3 of term 2/)
+  expect(acknowledged(fixture, 4)).toThrow(/entries up to 3/)
 })
 
 test('what was overwritten is not there any more', () => {
-  const made = machine()
-  made.log.append(1, [entry(2), entry(3), entry(4)])
-  made.log.append(1, [entry(3, 2)])
-  made.sync()
-  acknowledged(made, 3, 2)()
-  expect(acknowledged(made, 4)).toThrow(/entries up to 3/)
+  const fixture = setUp()
+  fixture.log.append(1, [entry(2), entry(3), entry(4)])
+  fixture.log.append(1, [entry(3, 2)])
+  fixture.sync()
+  acknowledged(fixture, 3, 2)()
+  expect(acknowledged(fixture, 4)).toThrow(/entries up to 3/)
 })
 
 test('bytes whose sync failed are not durable, whatever later syncs say', () => {
-  const made = machine()
-  made.log.append(1, [entry(2)])
-  made.disk.failNextSync()
-  made.sync()
-  const { disk, world } = made
+  const fixture = setUp()
+  fixture.log.append(1, [entry(2)])
+  fixture.disk.failNextSync()
+  fixture.sync()
+  const { disk, sim } = fixture
   const file = disk.open(disk.list()[0] ?? '')
   file.sync(() => {})
-  world.runUntil(world.now + 100)
-  expect(acknowledged(made, 2)).toThrow(/entries up to 1/)
+  sim.runUntil(sim.now + 100)
+  expect(acknowledged(fixture, 2)).toThrow(/entries up to 1/)
 })
 
 test('it follows the log over segments, and begins anew where some are gone', () => {
-  const made = machine(300)
-  const { log, oracle, sync } = made
+  const fixture = setUp(300)
+  const { log, invariants, sync } = fixture
   for (let i = 2; i < 20; i++) {
     log.append(1, [entry(i)])
     sync()
-    if (i % 5 === 0) acknowledged(made, i)()
+    if (i % 5 === 0) acknowledged(fixture, i)()
   }
-  const kept = {
+  const committed = {
     group: 1,
     term: 1,
     configurations: [{ members: configuration.members.slice(0, 1) }]
   }
-  oracle.checkKept({ ...kept, index: 19 })
-  expect(() => oracle.checkKept({ ...kept, index: 20 })).toThrow(/0 of 1/)
+  invariants.checkDurable({ ...committed, index: 19 })
+  expect(() => invariants.checkDurable({ ...committed, index: 20 })).toThrow(/0 of 1/)
 })
 
 test('a log that is cut before the state is in the store', () => {
-  const made = machine()
-  made.log.append(1, [entry(2), entry(3)])
-  made.log.compact(1, { index: 2, term: 1, configuration })
-  made.sync()
-  expect(acknowledged(made, 3)).toThrow(/a cut its log at 2, and its store has the state of 0/)
+  const fixture = setUp()
+  fixture.log.append(1, [entry(2), entry(3)])
+  fixture.log.compact(1, { index: 2, term: 1, configuration })
+  fixture.sync()
+  expect(acknowledged(fixture, 3)).toThrow(/a cut its log at 2, and its store has the state of 0/)
 })
 
 test('a committed entry that too few have', () => {
-  const { oracle } = machine()
-  const kept = { group: 1, index: 1, term: 1, configurations: [configuration] }
-  expect(() => oracle.checkKept(kept)).toThrow(/durable on 1 of 3 voters only, not on b, c/)
+  const { invariants } = setUp()
+  const committed = { group: 1, index: 1, term: 1, configurations: [configuration] }
+  expect(() => invariants.checkDurable(committed)).toThrow(
+    /durable on 1 of 3 voters only, not on b, c/
+  )
 })

@@ -4,7 +4,7 @@ import { encodeCommand, type Operation } from '../../../../src/protocol/command.
 import type { DataOperation } from '../../../../src/protocol/key-operation.ts'
 import type { KeyResult, Result } from '../../../../src/protocol/result.ts'
 import type { Check } from '../../../../src/protocol/transaction.ts'
-import { TransactionsOracle } from '../../../../src/simulation/invariants/transactions.ts'
+import { TransactionInvariants } from '../../../../src/simulation/invariants/transactions.ts'
 import { encodeBody } from '../../../../src/state/log-entry.ts'
 import type { ApplyResult } from '../../../../src/state/state-machine.ts'
 
@@ -20,7 +20,7 @@ const COMMIT = { type: 'commit', term: 1, votes: [] } as const
 const ABORTED: Result = { type: 'ended', committed: false }
 const FORGET = { type: 'forget', transactions: [ID] } as const
 
-let oracle: TransactionsOracle
+let invariants: TransactionInvariants
 let isKept: boolean
 let counters: Map<number, number>
 let sequence: number
@@ -28,7 +28,7 @@ let sequence: number
 let draws: number
 
 beforeEach(() => {
-  oracle = new TransactionsOracle()
+  invariants = new TransactionInvariants()
   isKept = true
   counters = new Map()
   sequence = 100
@@ -46,11 +46,11 @@ function run(
   counters.set(group, number + draws)
   const command = encodeCommand({ session: SESSION, seq, ackedUpTo: 0, knownApplied: 0, operation })
   const entry = { index: number, term: 1, kind: 'command', data: encodeBody(0, [command]) } as const
-  const told = typeof result === 'function' ? result(number) : result
-  const kept: ApplyResult = { type: 'result', result: told }
+  const actual = typeof result === 'function' ? result(number) : result
+  const kept: ApplyResult = { type: 'result', result: actual }
   const lookup = (): ApplyResult | undefined => (isKept ? kept : undefined)
   const state = { counter: number + draws, lookup: lookup as never }
-  oracle.ran({ group, state }, entry, { answers: [kept], isSound: true })
+  invariants.onExecuted({ group, state }, entry, { answers: [kept], isIntact: true })
 }
 
 const put = (key: string): DataOperation => ({ type: 'put', key: utf8(key), value: utf8('v') })
@@ -88,20 +88,20 @@ test('a transaction that is committed, resolved and forgotten', () => {
   create([absent('c')])
   prepare()
   prepare()
-  const asked = oracle.asks()
-  oracle.shown([['a', 0]], asked)
+  const startedAt = invariants.beginRead()
+  invariants.checkRead([['a', 0]], startedAt)
   commit()
   resolve(true)
   resolve(true)
   forget()
   plainPut(OTHER, 'b')
-  oracle.told(ID, 'committed')
-  oracle.shown(
+  invariants.onOutcome(ID, 'committed')
+  invariants.checkRead(
     [
       ['a', 1],
       ['b', 5]
     ],
-    asked
+    startedAt
   )
 })
 
@@ -114,7 +114,7 @@ test('one that is aborted, and a copy of its CREATE that comes late', () => {
     { type: 'create', others: [OTHER], work: { checks: [], writes: [put('a')] } },
     ABORTED
   )
-  oracle.told(ID, 'aborted')
+  invariants.onOutcome(ID, 'aborted')
 })
 
 test('COMMIT without a part', () => {
@@ -127,7 +127,7 @@ test('COMMIT behind ABORT, and ABORT behind COMMIT', () => {
   prepare()
   run(ANCHOR, ABORT, ABORTED)
   expect(commit).toThrow(/is said to be committed by its anchor, and it is aborted/)
-  oracle = new TransactionsOracle()
+  invariants = new TransactionInvariants()
   counters.clear()
   create()
   prepare()
@@ -138,17 +138,17 @@ test('COMMIT behind ABORT, and ABORT behind COMMIT', () => {
 test('a caller who is told something else', () => {
   create()
   prepare()
-  expect(() => oracle.told(ID, 'committed')).toThrow(
+  expect(() => invariants.onOutcome(ID, 'committed')).toThrow(
     /told that it is committed, and it is undecided/
   )
-  oracle.told(ID, 'aborted')
+  invariants.onOutcome(ID, 'aborted')
   expect(commit).toThrow(/is said to be committed by its anchor, and it is aborted/)
 })
 
 test('CREATE behind a tombstone, and behind `gone`', () => {
   run(ANCHOR, ABORT, ABORTED)
   expect(() => create()).toThrow(/is created, and was aborted/)
-  oracle = new TransactionsOracle()
+  invariants = new TransactionInvariants()
   counters.clear()
   run(ANCHOR, ABORT, { type: 'gone' })
   expect(() => create()).toThrow(/is created, and its anchor had said that it is gone/)
@@ -158,7 +158,7 @@ test('PREPARE behind RESOLVE, and behind a refusal', () => {
   run(ANCHOR, ABORT, ABORTED)
   resolve(false)
   expect(() => prepare()).toThrow(/is prepared in group 7, and was over there/)
-  oracle = new TransactionsOracle()
+  invariants = new TransactionInvariants()
   counters.clear()
   const work = { checks: [], writes: [put('b')] }
   const operation = { type: 'prepare', anchor: ANCHOR, anchorKnownApplied: 0, work } as const
@@ -212,27 +212,31 @@ test('COMMIT on what does not hold', () => {
 test('a read of what is not committed, and of what was over', () => {
   create()
   prepare()
-  expect(() => oracle.shown([['a', 1]], oracle.asks())).toThrow(/which nobody has committed/)
+  expect(() => invariants.checkRead([['a', 1]], invariants.beginRead())).toThrow(
+    /which nobody has committed/
+  )
   commit()
-  oracle.shown([['a', 1]], oracle.asks())
-  expect(() => oracle.shown([['b', 0]], oracle.asks())).toThrow(/nothing under b, which was over/)
+  invariants.checkRead([['a', 1]], invariants.beginRead())
+  expect(() => invariants.checkRead([['b', 0]], invariants.beginRead())).toThrow(
+    /nothing under b, which was over/
+  )
 })
 
 test('commands that draw several numbers, and copies of them', () => {
   draws = 2
   plainPut(ANCHOR, 'a')
-  const asked = oracle.asks()
+  const startedAt = invariants.beginRead()
   run(ANCHOR, put('a'), written(1), sequence)
-  oracle.shown([['a', 1]], asked)
+  invariants.checkRead([['a', 1]], startedAt)
   plainPut(ANCHOR, 'a')
-  oracle.shown([['a', 7]], oracle.asks())
+  invariants.checkRead([['a', 7]], invariants.beginRead())
 })
 
 test('a replica with another state than it should have is not believed', () => {
   const state = { counter: 1, lookup: () => undefined }
   const data = encodeBody(0, [])
   const entry = { index: 1, term: 1, kind: 'command', data } as const
-  oracle.ran({ group: ANCHOR, state }, entry, { answers: [], isSound: false })
+  invariants.onExecuted({ group: ANCHOR, state }, entry, { answers: [], isIntact: false })
   counters.set(ANCHOR, 1)
   isKept = false
   run(ANCHOR, ABORT, ABORTED)
