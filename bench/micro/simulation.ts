@@ -3,7 +3,7 @@ import { assert } from '../../src/platform/assert.ts'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import type { SimulatedClient } from '../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { Simulator } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/simulator.ts'
 import { rounded } from '../rig/figures.ts'
 import type { Section } from './measure.ts'
 

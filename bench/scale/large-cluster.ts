@@ -3,7 +3,7 @@ import { utf8 } from '../../src/protocol/bytes.ts'
 import type { OperatorChange } from '../../src/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../src/protocol/ids.ts'
 import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { Simulator } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/simulator.ts'
 import { rounded } from '../rig/figures.ts'
 
 /** What one node sends per second. Frames to one peer in one event-loop turn share a write. */

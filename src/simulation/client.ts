@@ -2,7 +2,7 @@ import type { Cancel } from '../platform/clock.ts'
 import { RequestRouter } from '../routing/driver.ts'
 import type { CallOperation, CallOutcome } from '../routing/types.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { Process, Simulator } from './world.ts'
+import type { Process, Simulator } from './simulator.ts'
 
 /** A client program in a process of its own: the real client's machine and driver. */
 export class SimulatedClient {

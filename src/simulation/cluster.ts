@@ -15,8 +15,8 @@ import { Invariants } from './invariants/all.ts'
 import { type NetworkKnobs, SimulatedNetwork } from './network.ts'
 import { addressOf, SimulatedNode } from './node.ts'
 import { ProtocolSteps } from './protocol-steps.ts'
+import type { Simulator } from './simulator.ts'
 import { Violation } from './violation.ts'
-import type { Simulator } from './world.ts'
 
 export interface ClusterOptions {
   readonly nodes: number

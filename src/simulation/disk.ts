@@ -1,7 +1,7 @@
 import { assert } from '../platform/assert.ts'
 import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../platform/disk.ts'
 import type { Random } from '../platform/random.ts'
-import { type Process, ProcessKilled, type Simulator } from './world.ts'
+import { type Process, ProcessKilled, type Simulator } from './simulator.ts'
 
 export interface SimulatedDiskOptions {
   /** Shortest and longest time of a sync, in milliseconds. Default 0.1 and 2. */

@@ -11,7 +11,7 @@ import type {
   TransportHandlers
 } from '../transport/transport.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { Process } from './world.ts'
+import type { Process } from './simulator.ts'
 
 /**
  * `pending`: its process has not heard yet that the link is up. `over`: it holds the link no more.

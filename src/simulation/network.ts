@@ -6,7 +6,7 @@ import { decodeFrame, FRAME } from '../protocol/frame.ts'
 import { decodeRequest, encodeRequest } from '../protocol/request.ts'
 import type { Channel, PeerId, Transport } from '../transport/transport.ts'
 import { SimulatedEndpoint, type SimulatedLink } from './network-link.ts'
-import type { Process, Simulator } from './world.ts'
+import type { Process, Simulator } from './simulator.ts'
 
 /** How badly the network behaves. May change at any time; it holds for what is sent afterwards. */
 export interface NetworkKnobs {

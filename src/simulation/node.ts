@@ -9,8 +9,8 @@ import type { StateLimits } from '../state/state-machine.ts'
 import { SimulatedDisk } from './disk.ts'
 import type { PermanentFault } from './faults/process.ts'
 import type { SimulatedNetwork } from './network.ts'
+import { type Process, runInProcess, type Simulator } from './simulator.ts'
 import { SimulatedStore } from './state-store.ts'
-import { type Process, runInProcess, type Simulator } from './world.ts'
 
 export interface SimulatedNodeOptions {
   /** Its PeerId: letters and digits. */

@@ -8,7 +8,7 @@ import {
   type StateView,
   type StateWrite
 } from '../platform/state-store.ts'
-import type { Process, Simulator } from './world.ts'
+import type { Process, Simulator } from './simulator.ts'
 
 export interface SimulatedStoreOptions {
   /** Shortest and longest time of a write or a page, in milliseconds. Default 0.1 and 2. */

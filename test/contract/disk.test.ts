@@ -3,7 +3,7 @@ import os from 'node:os'
 import path from 'node:path'
 import { afterAll, describe } from 'vitest'
 import { SimulatedDisk } from '../../src/simulation/disk.ts'
-import { Simulator } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/simulator.ts'
 import { openFiles } from '../../src/storage/files.ts'
 import { type DiskHarness, diskContract } from './disk.contract.ts'
 

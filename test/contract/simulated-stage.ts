@@ -1,5 +1,5 @@
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
-import { type Process, Simulator } from '../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../src/simulation/simulator.ts'
 import type { PeerId, Transport } from '../../src/transport/transport.ts'
 import type { TransportStage } from './transport-harness.ts'
 

@@ -1,7 +1,7 @@
 import { assert } from '../../src/platform/assert.ts'
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
-import { Simulator } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/simulator.ts'
 
 /**
  * Three nodes whose logs are short, so that one who was away needs a snapshot. Nobody watches them:

@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util'
 import { loadHash } from '../../src/protocol/partitioning.ts'
-import { runLockSeed } from '../simulation/lock-seed.ts'
-import { runSeed } from '../simulation/register.ts'
+import { runLockSeed } from '../simulation/harness/lock-seed.ts'
+import { runSeed } from '../simulation/harness/seed.ts'
 
 await loadHash()
 

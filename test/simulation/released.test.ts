@@ -7,7 +7,7 @@ import type { NodeServer } from '../../src/server/node.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { addressOf, type SimulatedNode } from '../../src/simulation/node.ts'
 import { releasedBuild } from '../processes/released.ts'
-import { awaitResult, fill, missingKeys, requestChange, startCluster } from './steering.ts'
+import { awaitResult, fill, missingKeys, requestChange, startCluster } from './harness/cluster.ts'
 
 // Goal: the released build works beside this one. Method: its own nodes and clients, as they were
 // compiled then, in simulated clusters with nodes of this build.

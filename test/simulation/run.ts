@@ -2,9 +2,9 @@ import { parseArgs } from 'node:util'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { reportFacts } from '../report/facts.ts'
 import { spreadLines, spreadOf } from '../report/spread.ts'
-import { ProbeCoverage } from './marks.ts'
-import { runSeed, type SeedReport } from './register.ts'
-import { SeedPool, type SeedRun } from './seed-pool.ts'
+import { ProbeCoverage } from './harness/probe-coverage.ts'
+import { runSeed, type SeedReport } from './harness/seed.ts'
+import { SeedPool, type SeedRun } from './harness/seed-pool.ts'
 
 await loadHash()
 

@@ -5,7 +5,7 @@ import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import { CLOCK_KEY } from '../../src/server/data/node-records.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import { Simulator } from '../../src/simulation/world.ts'
+import { Simulator } from '../../src/simulation/simulator.ts'
 
 // Goal: a key lives as long as its ttl says, whatever the wall clock of a node shows.
 

@@ -5,7 +5,7 @@ import type { OperatorChange } from '../../protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../protocol/ids.ts'
 import { candidateNodes } from '../../state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
-import type { Process } from '../world.ts'
+import type { Process } from '../simulator.ts'
 import { between, canLose, type DurationRange, pick } from './fault.ts'
 
 const NAMES = [

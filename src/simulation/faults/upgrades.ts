@@ -2,7 +2,7 @@ import type { Random } from '../../platform/random.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../protocol/ids.ts'
 import type { SimulatedCluster } from '../cluster.ts'
-import type { Process } from '../world.ts'
+import type { Process } from '../simulator.ts'
 import { between, type DurationRange, pick } from './fault.ts'
 import { newestMap } from './membership.ts'
 

@@ -10,7 +10,7 @@ import type { ReadRecord } from '../../../src/protocol/read.ts'
 import type { AbortReason, KeyResult } from '../../../src/protocol/result.ts'
 import type { TransactionRef } from '../../../src/protocol/transaction.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import { type Process, Simulator } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import { canonicalInteger } from '../../../src/state/keys.ts'
 import { ModelLocks } from './model-locks.ts'
 

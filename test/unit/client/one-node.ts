@@ -19,7 +19,7 @@ import {
 } from '../../../src/protocol/request.ts'
 import { type Result, writeResult } from '../../../src/protocol/result.ts'
 import { RequestRouter } from '../../../src/routing/driver.ts'
-import { type Process, Simulator } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import type { Transport, TransportHandlers } from '../../../src/transport/transport.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 

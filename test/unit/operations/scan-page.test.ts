@@ -5,7 +5,7 @@ import { compareBytes, utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import type { ScanEntry } from '../../../src/protocol/scan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 
 /** The initial admission limit of a node (server/admission-control.ts). */
 const PAGES_MAX = 256

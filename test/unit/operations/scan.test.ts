@@ -10,7 +10,7 @@ import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import type { ScanEntry, ScanPage, ScanRequest } from '../../../src/protocol/scan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import { type Process, Simulator } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 
 // The model groups reply after random delays, with pages of random length.
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { RateLimiter } from '../../../src/replication/snapshot-sender.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 
 const PIECE = 1_000
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { ClientMachine } from '../../../src/routing/request-router.ts'
 import type { ClientEffect, ClientInput } from '../../../src/routing/types.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { ModelCluster, NODES } from './model-cluster.ts'
 
 type Failure = (ClientInput & { type: 'dial-failed' })['failure']

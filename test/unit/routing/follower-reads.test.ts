@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { LatencyTracker } from '../../../src/routing/latency.ts'
 import { ClientMachine } from '../../../src/routing/request-router.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { type ModelCluster, NODES } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 

@@ -13,7 +13,7 @@ import type {
   ClientInput,
   ClientOptions
 } from '../../../src/routing/types.ts'
-import { type Process, Simulator } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 import { ModelGroup } from './model-group.ts'
 

@@ -4,7 +4,7 @@ import type { NodeId } from '../../../src/protocol/ids.ts'
 import type { Reply } from '../../../src/protocol/request.ts'
 import { ClientMachine } from '../../../src/routing/request-router.ts'
 import { Throttle } from '../../../src/routing/throttle.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { type ModelCluster, NO_FAULTS } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 

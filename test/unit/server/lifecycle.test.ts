@@ -7,8 +7,8 @@ import { NodeServer } from '../../../src/server/node.ts'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
 import { SimulatedNetwork } from '../../../src/simulation/network.ts'
 import { addressOf } from '../../../src/simulation/node.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
 import type { Transport } from '../../../src/transport/transport.ts'
 
 // Goal: however a node ends, it releases its resources and `stop` resolves.

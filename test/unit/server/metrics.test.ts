@@ -6,7 +6,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { NODE_METRICS } from '../../../src/server/metrics.ts'
 import { collectReplicaStats } from '../../../src/server/replica-metrics.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { DiskCounts } from '../../../src/storage/disk-metrics.ts'
 import { parseMetrics, type Scrape, total } from '../http/metrics-parser.ts'
 

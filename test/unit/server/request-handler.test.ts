@@ -7,7 +7,7 @@ import type { ReplyContent } from '../../../src/replication/commands.ts'
 import type { NodeServer } from '../../../src/server/node.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import type { StateLimits } from '../../../src/state/state-machine.ts'
 
 // Goal: only nodes may send internal commands. Otherwise a client could decide the transactions of

@@ -12,7 +12,7 @@ import {
   UnusableData
 } from '../../../src/server/data/identity.ts'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { SETTINGS } from '../state/cluster-maps.ts'
 
 // Goal: corrupted identity and map files are rejected. Method: flip every bit, and truncate at

@@ -1,7 +1,7 @@
 import { expect } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { RecordingLogger } from './heard-log.ts'
 
 export interface LoggedClusterOptions {

@@ -12,7 +12,7 @@ import {
   type PowerLossOutcome,
   SimulatedDisk
 } from '../../../src/simulation/disk.ts'
-import { type Process, ProcessKilled, Simulator } from '../../../src/simulation/world.ts'
+import { type Process, ProcessKilled, Simulator } from '../../../src/simulation/simulator.ts'
 
 interface Fixture {
   sim: Simulator

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { Random } from '../../../src/platform/random.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
-import { NetworkFixture, numbers, type Peer, send } from './town.ts'
+import { NetworkFixture, numbers, type Peer, send } from './network-fixture.ts'
 
 test('a cut swallows frames, then ends the link on both sides, and dials are unreachable', () => {
   const net = new NetworkFixture('cut')

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { IntegrityCheck } from '../../../src/state/integrity-check.ts'
 import { decodeRecord } from '../../../src/state/keys.ts'
 import { DATA_PREFIX, EXPIRY_PREFIX, readExpiryKey } from '../../../src/state/row-keys.ts'

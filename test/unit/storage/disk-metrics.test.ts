@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { DiskCounts, meteredDisk } from '../../../src/storage/disk-metrics.ts'
 import { openLog } from '../../../src/storage/log.ts'
 import { entries, snapshotAt } from './log-harness.ts'

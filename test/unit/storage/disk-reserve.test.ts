@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { DiskFault } from '../../../src/platform/disk.ts'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { DiskReserve, releaseAll, releaseToStart } from '../../../src/storage/disk-reserve.ts'
 
 const WHOLE = 160 * 1024

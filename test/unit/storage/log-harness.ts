@@ -2,7 +2,7 @@ import type { DiskFault } from '../../../src/platform/disk.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import type { Entry, SnapshotMetadata } from '../../../src/raft/types.ts'
 import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { type Process, Simulator } from '../../../src/simulation/world.ts'
+import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import { type NodeLog, openLog } from '../../../src/storage/log.ts'
 
 /** A log on a simulated disk that can lose power. */

@@ -1,7 +1,7 @@
 import type { DiskFault } from '../../../src/platform/disk.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
-import { type Process, Simulator } from '../../../src/simulation/world.ts'
 import { type StateEntry, WriteBackCache } from '../../../src/storage/write-back-cache.ts'
 
 /** A write-back cache on a simulated store that can lose power. */

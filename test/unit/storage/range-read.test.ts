@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { PAGE_BYTES } from '../../../src/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import type { RangePage } from '../../../src/storage/range-read.ts'
 import { CacheHarness } from './overlay-harness.ts'
 

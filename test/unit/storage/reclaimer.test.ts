@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import type { StateWrite } from '../../../src/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
 import { CompactionScheduler } from '../../../src/storage/store-cleanup.ts'
 import { stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
 

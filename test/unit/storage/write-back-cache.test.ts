@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { PROTOCOL_VERSION } from '../../../src/protocol/handshake.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
-import { Simulator } from '../../../src/simulation/world.ts'
 import { StoreNewer } from '../../../src/storage/errors.ts'
 import { staleMarkerKey, stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
 import {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { ScanSlots } from '../../../../src/http/routes/scans.ts'
 import type { Cancel } from '../../../../src/platform/clock.ts'
-import { Simulator } from '../../../../src/simulation/world.ts'
+import { Simulator } from '../../../../src/simulation/simulator.ts'
 
 // Goal: of more wide scans than a node can serve in their time, as many end as would one by one.
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { PeerLinks } from '../../../../src/server/cluster/peer-links.ts'
-import { Simulator } from '../../../../src/simulation/world.ts'
+import { Simulator } from '../../../../src/simulation/simulator.ts'
 import type { DialFailure, Transport } from '../../../../src/transport/transport.ts'
 
 // Goal: a node identifies its seeds and dials a missing member often enough.

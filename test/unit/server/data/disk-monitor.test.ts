@@ -3,8 +3,8 @@ import { DiskFault } from '../../../../src/platform/disk.ts'
 import { DiskMonitor } from '../../../../src/server/data/disk-monitor.ts'
 import { NODE_LIMITS } from '../../../../src/server/limits.ts'
 import { SimulatedDisk } from '../../../../src/simulation/disk.ts'
+import { Simulator } from '../../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../src/simulation/state-store.ts'
-import { Simulator } from '../../../../src/simulation/world.ts'
 
 // Goal: the disk level follows the free space, with hysteresis.
 

@@ -10,7 +10,7 @@ import { drawClocks, injectProcessFault } from '../../../../src/simulation/fault
 import { injectReplicaFault } from '../../../../src/simulation/faults/replica.ts'
 import { Swarm } from '../../../../src/simulation/faults/swarm.ts'
 import type { SimulatedNode } from '../../../../src/simulation/node.ts'
-import { Simulator } from '../../../../src/simulation/world.ts'
+import { Simulator } from '../../../../src/simulation/simulator.ts'
 
 interface Fixture extends FaultContext {
   /** Ends every fault that lasts. */

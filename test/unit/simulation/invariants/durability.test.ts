@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import type { Message } from '../../../../src/raft/types.ts'
 import { SimulatedDisk } from '../../../../src/simulation/disk.ts'
 import { DurabilityInvariants } from '../../../../src/simulation/invariants/durability.ts'
+import { Simulator } from '../../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../src/simulation/state-store.ts'
-import { Simulator } from '../../../../src/simulation/world.ts'
 import { type NodeLog, openLog } from '../../../../src/storage/log.ts'
 
 // Goal: what the oracle calls durable is what a power cut leaves. Method: the real log on a

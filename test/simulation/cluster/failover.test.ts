@@ -1,0 +1,64 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+
+// Goal: what a node led is led again before an election timeout is over (it is 1,100 ms at least),
+// whether the node was killed or stopped, and at whatever moment. Method: messages as slow as on a
+// busy machine, a few writes so that logs differ, and the virtual time until each group is led.
+
+const ENDS = 30
+const GROUPS = 17
+const WRITE_EVERY_MS = 20
+const LED_MS_MAX = 900
+
+function startCluster(seed: string): SimulatedCluster {
+  const knobs = { latencyMs: [1, 15] as const, lateCloseMs: [1, 30] as const }
+  const shape = { nodes: 3, replicas: 3, partitions: GROUPS - 1, clients: 1, limits: {}, knobs }
+  const cluster = new SimulatedCluster(new Simulator(seed), shape)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  return cluster
+}
+
+function keepWriting({ sim, clients }: SimulatedCluster): void {
+  const { timers } = sim.spawn('writer')
+  const write = (n: number): void => {
+    const operation = { type: 'put', key: utf8(`key ${n % 500}`), value: utf8(`${n}`) } as const
+    clients[0]?.call({ kind: 'mutate', operation }, 5_000, () => {})
+    timers.after(WRITE_EVERY_MS, () => write(n + 1))
+  }
+  write(0)
+}
+
+/** Every group is led by another node than `gone`, in a term that can commit. */
+function isLedWithout(cluster: SimulatedCluster, gone: SimulatedNode): boolean {
+  const led = new Set<number>()
+  for (const node of cluster.nodes) {
+    if (node === gone) continue
+    for (const { group, isLeader, raft } of node.server?.host.replicas() ?? []) {
+      if (isLeader && raft.committedInTerm) led.add(group)
+    }
+  }
+  return led.size === GROUPS
+}
+
+test.for(['killed', 'stopped'])('what a %s node led is led again soon', (how) => {
+  const cluster = startCluster(`failover ${how}`)
+  const { sim } = cluster
+  const moments = sim.random.fork('moments')
+  keepWriting(cluster)
+  for (let i = 0; i < ENDS; i++) {
+    cluster.run(1_000 + moments.below(1_000))
+    const node = cluster.nodes[i % 3] as SimulatedNode
+    const began = sim.now
+    if (how === 'killed') node.kill(false)
+    else node.server?.stop(() => node.kill(false))
+    expect(cluster.runTo(LED_MS_MAX, () => isLedWithout(cluster, node))).toBe(true)
+    expect(sim.now - began).toBeLessThan(LED_MS_MAX)
+    cluster.run(1_000)
+    node.boot()
+    expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  }
+})

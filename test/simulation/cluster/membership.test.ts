@@ -1,0 +1,186 @@
+import { expect, test } from 'vitest'
+import { groupOfPartition, type NodeId } from '../../../src/protocol/ids.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+import {
+  fill,
+  hasNoMoves,
+  missingKeys,
+  replicaCounts,
+  requestChange,
+  startCluster
+} from '../harness/cluster.ts'
+
+// Goal: nodes join, leave and die, their replicas move, and nothing that was written is lost.
+
+const FIRST_PARTITION = groupOfPartition(0)
+
+test('a node that joins gets its share, and all is still there', () => {
+  const cluster = startCluster('joins', 4, 1)
+  fill(cluster, 40)
+  cluster.nodes[3]?.boot()
+  cluster.run(60_000)
+  expect(hasNoMoves(cluster)).toBe(true)
+  expect(replicaCounts(cluster)).toEqual({ node1: 6, node2: 6, node3: 6, node4: 6 })
+  expect(missingKeys(cluster, 40)).toEqual([])
+  expect(cluster.divergence).toBe(undefined)
+})
+
+test('a node is emptied before it is let go', () => {
+  const cluster = startCluster('drains', 4, 0)
+  fill(cluster, 40)
+  expect(requestChange(cluster, { type: 'remove', node: 'node2' })).toBe('')
+  cluster.run(60_000)
+  expect(replicaCounts(cluster)).toMatchObject({ node1: 8, node3: 8, node4: 8 })
+  expect(missingKeys(cluster, 40)).toEqual([])
+  expect(requestChange(cluster, { type: 'drain', node: 'node3' })).toContain('too_few_nodes')
+})
+
+test('a node that was removed ends, and does not start again', () => {
+  const cluster = startCluster('removes', 4, 0)
+  fill(cluster, 10)
+  const node = cluster.nodes[1]
+  expect(requestChange(cluster, { type: 'remove', node: 'node2' })).toBe('')
+  expect(cluster.runTo(60_000, () => node?.server === undefined)).toBe(true)
+  expect(node?.fault?.message).toContain('was removed from the cluster')
+  node?.boot()
+  expect(node?.server).toBe(undefined)
+  expect(node?.fault?.message).toContain('was removed from the cluster')
+})
+
+test('a node that was removed while it was away is told when it comes back', () => {
+  const cluster = startCluster('removes the absent', 4, 0)
+  const [, node] = cluster.nodes
+  node?.kill(false)
+  expect(requestChange(cluster, { type: 'remove', node: 'node2' })).toBe('')
+  cluster.run(60_000)
+  node?.boot()
+  expect(cluster.runTo(10_000, () => node?.server === undefined)).toBe(true)
+  expect(node?.fault?.message).toContain('was removed from the cluster')
+})
+
+test('one node becomes three, then five, and the system group with them', () => {
+  const cluster = startCluster('grows', 5, 4)
+  fill(cluster, 20)
+  for (const node of cluster.nodes.slice(1, 3)) node.boot()
+  cluster.run(40_000)
+  expect(replicaCounts(cluster)).toEqual({ node1: 8, node2: 8, node3: 8 })
+  for (const node of cluster.nodes.slice(3)) node.boot()
+  cluster.run(60_000)
+  expect(hasNoMoves(cluster)).toBe(true)
+  const shares = Object.values(replicaCounts(cluster)).sort()
+  expect([shares[0], shares[4]]).toEqual([4, 6])
+  const replicas = cluster.nodes.filter(({ server }) => server?.host.get(0) !== undefined)
+  expect(replicas.length).toBe(5)
+  expect(missingKeys(cluster, 20)).toEqual([])
+})
+
+test('a replica that was found damaged is made anew on its node', () => {
+  const cluster = startCluster('renews', 3, 0)
+  fill(cluster, 20)
+  const host = cluster.nodes[0]?.server?.host
+  const before = host?.get(3)
+  before?.markDamaged('planted')
+  cluster.run(30_000)
+  const after = host?.get(3)
+  expect(after?.id).toBeGreaterThan(before?.id ?? 0)
+  expect(after?.isReadable).toBe(true)
+  expect(missingKeys(cluster, 20)).toEqual([])
+  expect(cluster.divergence).toBe(undefined)
+})
+
+test('a node that is silent for too long is replaced, and takes part again when it is back', () => {
+  const cluster = startCluster('gives up', 4, 0)
+  fill(cluster, 20)
+  const set = { type: 'set', settings: { replaceAfterMs: 10_000 } } as const
+  expect(requestChange(cluster, set)).toBe('')
+  cluster.nodes[2]?.kill()
+  cluster.run(60_000)
+  expect(replicaCounts(cluster)).toEqual({ node1: 8, node2: 8, node4: 8 })
+  expect(missingKeys(cluster, 20)).toEqual([])
+  cluster.nodes[2]?.boot()
+  cluster.run(90_000)
+  expect(replicaCounts(cluster)).toEqual({ node1: 6, node2: 6, node3: 6, node4: 6 })
+  expect(missingKeys(cluster, 20)).toEqual([])
+})
+
+test('a node that nobody can take the place of is waited for', () => {
+  const cluster = startCluster('waits', 3, 0)
+  const set = { type: 'set', settings: { replaceAfterMs: 10_000 } } as const
+  expect(requestChange(cluster, set)).toBe('')
+  cluster.nodes[2]?.kill()
+  cluster.run(60_000)
+  const map = cluster.nodes[0]?.server?.membership.map
+  expect(map?.nodes.map(({ state }) => state)).toEqual(['up', 'up', 'up'])
+  expect(map?.placements.every(({ members }) => members.length === 3)).toBe(true)
+})
+
+test('moves to a node that dies for good are turned elsewhere', () => {
+  const cluster = startCluster('turns', 5, 1)
+  fill(cluster, 20)
+  const set = { type: 'set', settings: { replaceAfterMs: 10_000 } } as const
+  expect(requestChange(cluster, set)).toBe('')
+  const joiner = cluster.nodes[4]
+  joiner?.boot()
+  const isPlaced = (): boolean => {
+    const { placements = [] } = cluster.nodes[0]?.server?.membership.map ?? {}
+    return placements.some(({ members }) => members.some(({ node }) => node === joiner?.name))
+  }
+  expect(cluster.runTo(20_000, isPlaced)).toBe(true)
+  joiner?.kill()
+  cluster.run(60_000)
+  expect(isPlaced()).toBe(false)
+  expect(hasNoMoves(cluster)).toBe(true)
+  expect(missingKeys(cluster, 20)).toEqual([])
+})
+
+test('a replica that its group left behind is told by nodes it is not placed on', () => {
+  const shape = { nodes: 3, replicas: 1, partitions: 1, clients: 1, limits: {} }
+  const cluster = new SimulatedCluster(new Simulator('left behind'), shape)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  const on = (node: NodeId) =>
+    cluster.nodes.find(({ name }) => name === node)?.server?.host.get(FIRST_PARTITION)
+  const replicas = (node: NodeId): number | undefined => on(node)?.raft.configuration.members.length
+  const isPlacedOn = (node: NodeId): boolean => {
+    const { placements = [] } = cluster.nodes[0]?.server?.membership.map ?? {}
+    return placements.at(-1)?.members[0]?.node === node
+  }
+  const send = (to: NodeId, from: NodeId): void => {
+    expect(requestChange(cluster, { type: 'undrain', node: to })).toBe('')
+    expect(requestChange(cluster, { type: 'drain', node: from })).toBe('')
+  }
+  const home = 'node1'
+  const away = 'node3'
+  expect(isPlacedOn(home)).toBe(true)
+  expect(requestChange(cluster, { type: 'drain', node: 'node2' })).toBe('')
+  send(away, home)
+  expect(cluster.runTo(20_000, () => replicas(away) === 2)).toBe(true)
+  send(home, away)
+  const isBack = (): boolean => isPlacedOn(home) && on(home)?.raft.committedInTerm === true
+  expect(cluster.runTo(20_000, isBack)).toBe(true)
+  const heal = cluster.network.partition([home], [away])
+  expect(cluster.runTo(20_000, () => replicas(home) === 1)).toBe(true)
+  expect(replicas(away)).toBe(2)
+  send(away, home)
+  expect(cluster.runTo(20_000, () => isPlacedOn(away))).toBe(true)
+  heal()
+  cluster.run(30_000)
+  expect(replicaCounts(cluster)).toEqual({ node1: 0, node2: 0, node3: 1 })
+})
+
+test('a node may be told to stop at any moment after it came', () => {
+  for (let ms = 0; ms < 1_500; ms += 50) {
+    const cluster = startCluster(`stops after ${ms}`, 4, 1)
+    fill(cluster, 10)
+    const late = cluster.nodes[3] as SimulatedNode
+    // Whatever reads is still at it when the store closes.
+    late.store.delayMs = 20
+    late.boot()
+    cluster.run(ms)
+    late.stop()
+    expect(cluster.runTo(20_000, () => late.server === undefined)).toBe(true)
+    expect(late.fault).toBe(undefined)
+  }
+})

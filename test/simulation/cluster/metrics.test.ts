@@ -1,0 +1,96 @@
+import { expect, test } from 'vitest'
+import { metricsText } from '../../../src/http/metrics.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { CallOperation } from '../../../src/routing/types.ts'
+import { NODE_METRICS } from '../../../src/server/metrics.ts'
+import { collectReplicaStats } from '../../../src/server/replica-metrics.ts'
+import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { DiskCounts } from '../../../src/storage/disk-metrics.ts'
+import { fallen, parseMetrics, type Scrape, total } from '../../unit/http/metrics-parser.ts'
+import {
+  awaitResult,
+  hasNoMoves,
+  replicaCounts,
+  requestChange,
+  startCluster
+} from '../harness/cluster.ts'
+
+// Goal: no counter of a node falls while its process lives, whatever becomes of its replicas:
+// Prometheus takes a counter that fell for one that began at 0 again, and adds all of it once more.
+
+/** Locks and keys in all partitions, all of which expire. */
+function load(cluster: SimulatedCluster, round: number): void {
+  const call = (operation: CallOperation): void => {
+    const failed = awaitResult<string>(cluster, (done) =>
+      cluster.clients[0]?.call(operation, 10_000, (outcome) => {
+        done(outcome.ok ? '' : outcome.failure.message)
+      })
+    )
+    expect(failed).toBe('')
+  }
+  for (let i = 0; i < 30; i++) {
+    const key = utf8(`${round}-${i}`)
+    const how = { guard: false, shared: false, wait: true, ttlMs: 1_000, owner: 'test' }
+    call({ kind: 'lock', operation: { type: 'acquire', key, ...how } })
+    call({ kind: 'mutate', operation: { type: 'put', key, value: key, ttlMs: 500 } })
+  }
+  cluster.run(5_000)
+}
+
+/** The last scrape of each process, and what fell since the first. */
+class Scraper {
+  readonly #cluster: SimulatedCluster
+  readonly #last = new Map<object, Scrape>()
+
+  constructor(cluster: SimulatedCluster) {
+    this.#cluster = cluster
+  }
+
+  scrape(): string[] {
+    return this.#cluster.nodes.flatMap(({ name, server }) => {
+      if (server === undefined) return []
+      const groups = collectReplicaStats(server.host)
+      const own = { disk: new DiskCounts(), logLinesDropped: 0 }
+      const source = { server, groups, traffic: [], ...own }
+      const next = parseMetrics(metricsText(NODE_METRICS, source))
+      const before = this.#last.get(server)
+      this.#last.set(server, next)
+      return before === undefined ? [] : fallen(before, next).map((what) => `${name} ${what}`)
+    })
+  }
+
+  sum(name: string): number {
+    return [...this.#last.values()].reduce((sum, scrape) => sum + total(scrape, name), 0)
+  }
+}
+
+test('no counter falls when replicas move, leaders change and states come by snapshot', () => {
+  const cluster = startCluster('counters', 5, 2)
+  const scraper = new Scraper(cluster)
+  load(cluster, 0)
+  expect(scraper.scrape()).toEqual([])
+  for (const name of ['keys_expired', 'lock_grants', 'lock_expirations']) {
+    expect(scraper.sum(`keymesh_${name}_total`), name).toBeGreaterThanOrEqual(30)
+  }
+
+  const before = replicaCounts(cluster).node1 ?? 0
+  for (const node of cluster.nodes.slice(3)) node.boot()
+  const moved = (): boolean => (replicaCounts(cluster).node1 ?? 0) < before && hasNoMoves(cluster)
+  expect(cluster.runTo(60_000, moved)).toBe(true)
+  expect(scraper.scrape()).toEqual([])
+
+  for (const { server } of cluster.nodes) {
+    for (const replica of server?.host.replicas() ?? []) if (replica.isLeader) replica.stepDown()
+  }
+  load(cluster, 1)
+  expect(scraper.scrape()).toEqual([])
+
+  // One that was away gets other states in the place of its own, and the links are made again.
+  cluster.nodes[1]?.kill(false)
+  load(cluster, 2)
+  expect(scraper.scrape()).toEqual([])
+  cluster.nodes[1]?.boot()
+  expect(requestChange(cluster, { type: 'drain', node: 'node3' })).toBe('')
+  expect(cluster.runTo(60_000, () => replicaCounts(cluster).node3 === 0)).toBe(true)
+  expect(scraper.scrape()).toEqual([])
+})

@@ -1,0 +1,51 @@
+import { expect, test } from 'vitest'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+
+// Goal: a node is ready when it can serve something. What is lost elsewhere, or refused by a few,
+// takes no node out of a load balancer.
+
+function startCluster(seed: string, nodes: number): SimulatedCluster {
+  const cluster = new SimulatedCluster(new Simulator(seed), {
+    nodes,
+    partitions: 16,
+    replicas: 3,
+    clients: 0,
+    limits: {}
+  })
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  return cluster
+}
+
+test('a node starts again and is ready though some partitions have lost their majority', () => {
+  const cluster = startCluster('lost majority', 5)
+  const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  for (const node of [first, second, third]) node.kill()
+  third.boot()
+  cluster.run(10_000)
+  expect(third.server?.notReadyReasons.join()).toMatch(/^\d+ partitions have had no leader yet$/)
+  const isReady = (): boolean => third.server?.notReadyReasons.length === 0
+  expect(cluster.runTo(30_000, isReady)).toBe(true)
+})
+
+test('a node that is alone leads nothing, and is never ready', () => {
+  const cluster = startCluster('alone', 3)
+  const [first, ...others] = cluster.nodes as [SimulatedNode, ...SimulatedNode[]]
+  for (const node of cluster.nodes) node.kill()
+  first.boot()
+  cluster.run(60_000)
+  expect(first.server?.notReadyReasons).toHaveLength(1)
+  for (const node of others) node.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+})
+
+test('one of several nodes that refuse this one is no reason, a majority is', () => {
+  const cluster = startCluster('refused', 3)
+  const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  first.server?.linkLog.onRefusedBy(second.name, 'unknown_node')
+  expect(first.server?.notReadyReasons).toEqual([])
+  first.server?.linkLog.onRefusedBy(third.name, 'unknown_node')
+  expect(first.server?.notReadyReasons).toHaveLength(2)
+})

@@ -1,0 +1,252 @@
+import { expect, test } from 'vitest'
+import { COUNTER } from '../../../src/protocol/attributes.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { ClusterMap } from '../../../src/protocol/cluster-map.ts'
+import { groupOfPartition } from '../../../src/protocol/ids.ts'
+import { partitionOf } from '../../../src/protocol/partitioning.ts'
+import { encodeWatchQuery } from '../../../src/protocol/watch.ts'
+import { saveMap } from '../../../src/server/data/identity.ts'
+import { NUMBERS_PER_CLUSTER, type Recovery } from '../../../src/server/data/recovery.ts'
+import type { SimulatedClient } from '../../../src/simulation/client.ts'
+import { groupOfStateKey } from '../../../src/storage/store-keys.ts'
+import { PARTITIONS, RecoveryFixture } from '../harness/recovery-fixture.ts'
+import { runTrial } from '../harness/recovery-trial.ts'
+
+// Goal: what one disk has of a cluster goes on in a new one, and nothing that the old cluster gave
+// out after the last entry of that disk is valid there.
+
+function recover(fixture: RecoveryFixture, number: number): Recovery {
+  const result = fixture.recover(number)
+  if (result instanceof Error) throw result
+  return result
+}
+
+test('what was acknowledged with the survivor is there, and the new cluster grows', () => {
+  const fixture = new RecoveryFixture('grows again')
+  fixture.boot(1, 2, 3)
+  const old = fixture.client(1, 2, 3)
+  for (let i = 0; i < 40; i++) expect(fixture.put(old, `k${i}`, `v${i}`)).toBeGreaterThan(0)
+  fixture.run(100)
+  for (const node of fixture.nodes) node.kill()
+  const { before, map, partitions, transactions } = recover(fixture, 2)
+  expect(map.clusterId).not.toBe(before)
+  expect(map.nodes.map(({ id }) => id)).toEqual(['node2'])
+  expect(partitions.map(({ lost }) => lost)).toEqual(Array(PARTITIONS).fill(undefined))
+  expect(partitions.reduce((sum, { keys }) => sum + keys, 0)).toBe(40)
+  expect(transactions).toEqual({ committed: 0, aborted: 0, incomplete: 0 })
+  fixture.boot(2)
+  const client = fixture.client(2)
+  for (let i = 0; i < 40; i++) expect(fixture.get(client, `k${i}`)).toBe(`v${i}`)
+  expect(fixture.put(client, 'k1', 'new')).toBeGreaterThan(NUMBERS_PER_CLUSTER)
+  for (const number of [4, 5]) fixture.node(number).wipe()
+  fixture.boot(4, 5)
+  fixture.run(60_000)
+  for (const number of [2, 4, 5]) {
+    expect(fixture.node(number).server?.host.get(1)?.raft.configuration.members.length).toBe(3)
+  }
+  fixture.node(2).kill()
+  expect(fixture.get(fixture.client(4, 5), 'k1')).toBe('new')
+  expect(fixture.ends).toEqual([])
+})
+
+test('counters stay counters, also where the disk has the map from before the upgrade', () => {
+  const fixture = new RecoveryFixture('counters')
+  fixture.boot(1, 2, 3)
+  const increment = { type: 'increment', key: utf8('n'), by: 3 } as const
+  const old = fixture.client(1, 2, 3)
+  expect(fixture.call(old, { kind: 'mutate', operation: increment })).toMatchObject({ ok: true })
+  fixture.run(100)
+  const { disk, server } = fixture.node(2)
+  const map = server?.membership.map as ClusterMap
+  expect(map.clusterVersion).toBe(2)
+  saveMap(disk, { ...map, clusterVersion: 1 })
+  for (const node of fixture.nodes) node.kill()
+  expect(recover(fixture, 2).map.clusterVersion).toBe(2)
+  fixture.boot(2)
+  const read = { kind: 'get', key: increment.key, consistency: 'strong' } as const
+  expect(fixture.call(fixture.client(2), read)).toMatchObject({
+    record: { value: utf8('3'), attributes: COUNTER }
+  })
+})
+
+const JOB = { guard: false, key: utf8('job') } as const
+
+/** Its token. */
+function lock(fixture: RecoveryFixture, client: SimulatedClient): number {
+  const acquire = { shared: false, wait: false, ttlMs: 60_000, owner: '' } as const
+  const operation = { type: 'acquire', ...JOB, ...acquire } as const
+  const outcome = fixture.call(client, { kind: 'lock', operation })
+  if (!outcome.ok || outcome.kind !== 'lock') throw new Error('no lock')
+  return outcome.result.type === 'granted' ? outcome.result.token : 0
+}
+
+function unlock(fixture: RecoveryFixture, client: SimulatedClient, token: number): void {
+  const operation = { type: 'release', ...JOB, token } as const
+  expect(fixture.call(client, { kind: 'lock', operation })).toMatchObject({ ok: true })
+}
+
+/** What becomes of a write that is to happen only while the lock is held with `token`. */
+function fenced(fixture: RecoveryFixture, client: SimulatedClient, token: number): string {
+  const checks = [{ type: 'lock', ...JOB, token }] as const
+  const writes = [{ type: 'put', key: JOB.key, value: utf8(`by ${token}`) }] as const
+  const outcome = fixture.call(client, { kind: 'transact', checks, writes, inOrder: false })
+  if (!outcome.ok) return outcome.failure.code
+  if (outcome.kind !== 'transact') return outcome.kind
+  return outcome.decision.type === 'aborted' ? outcome.decision.why : outcome.decision.type
+}
+
+test('tokens, revisions and positions given out after its last entry are refused', () => {
+  const fixture = new RecoveryFixture('given out later')
+  fixture.boot(1, 2, 3)
+  expect(fixture.put(fixture.client(2, 3), 'job', 'before')).toBeGreaterThan(0)
+  fixture.run(2_000)
+  fixture.network.partition(['node1'], ['node2', 'node3'])
+  const old = fixture.client(2, 3)
+  const token = lock(fixture, old)
+  expect(fenced(fixture, old, token)).toBe('committed')
+  const revision = Number(fixture.put(old, 'job', 'after'))
+  expect(token).toBeGreaterThan(0)
+  expect(revision).toBeGreaterThan(token)
+  for (const node of fixture.nodes) node.kill()
+  recover(fixture, 1)
+  fixture.boot(1)
+  const client = fixture.client(1)
+  expect(fixture.get(client, 'job')).toBe('before')
+  const group = groupOfPartition(partitionOf(JOB.key, PARTITIONS))
+  const query = { span: { start: utf8('') }, bytesMax: 1_000, holdMs: 0 }
+  const positions = [{ group, after: revision }]
+  const watch = { kind: 'watch', node: 'node1', group } as const
+  const encoded = encodeWatchQuery({
+    ...query,
+    span: { start: utf8(''), end: undefined },
+    positions
+  })
+  const result = fixture.call(client, { ...watch, query: encoded })
+  expect(result).toMatchObject({ pages: [{ verdict: 'compacted' }] })
+  // As many numbers as the old cluster gave out, and more.
+  for (let i = 0; i < 10; i++) {
+    const mine = lock(fixture, client)
+    expect(mine).toBeGreaterThan(token)
+    expect(fenced(fixture, client, token)).toBe('fenced')
+    expect(fenced(fixture, client, mine)).toBe('committed')
+    unlock(fixture, client, mine)
+    expect(fixture.put(client, 'job', 'stale', revision)).toBe('conflict')
+  }
+})
+
+test('clients and nodes of the old cluster are refused, and nothing of theirs gets in', () => {
+  const fixture = new RecoveryFixture('come back')
+  fixture.boot(1, 2, 3)
+  const old = fixture.client(1, 2, 3)
+  expect(fixture.put(old, 'key', 'old')).toBeGreaterThan(0)
+  fixture.run(2_000)
+  for (const node of fixture.nodes) node.kill()
+  const { before, map } = recover(fixture, 1)
+  fixture.boot(1)
+  expect(fixture.put(old, 'key', 'by an old client')).not.toBeTypeOf('number')
+  fixture.node(2).boot()
+  fixture.run(10_000)
+  expect(fixture.node(2).server?.notReadyReasons).not.toEqual([])
+  // Two were not lost at all: they are the majority of the old cluster, and go on as that.
+  fixture.boot(3)
+  fixture.run(10_000)
+  const clusters = [1, 2, 3].map((n) => fixture.node(n).server?.membership.map?.clusterId)
+  expect(clusters).toEqual([map.clusterId, before, before])
+  expect(fixture.node(1).server?.membership.map?.nodes.length).toBe(1)
+  expect(fixture.ends).toEqual([])
+  const client = fixture.client(1)
+  expect(fixture.get(client, 'key')).toBe('old')
+  expect(fixture.put(client, 'key', 'new')).toBeGreaterThan(NUMBERS_PER_CLUSTER)
+})
+
+test('partitions without a replica on the disk begin empty, one recovery after the other', () => {
+  const fixture = new RecoveryFixture('lost partitions', 1)
+  fixture.boot(1, 2, 3)
+  const old = fixture.client(1, 2, 3)
+  const keys = Array.from({ length: 20 }, (_, i) => `k${i}`)
+  for (const key of keys) expect(fixture.put(old, key, 'old')).toBeGreaterThan(0)
+  fixture.run(100)
+  for (const node of fixture.nodes) node.kill()
+  let before = 0
+  for (let round = 1; round <= 3; round++) {
+    const { partitions } = recover(fixture, 3)
+    const lost = new Set(partitions.flatMap((one) => (one.lost === undefined ? [] : one.partition)))
+    // The first new cluster has all of them, though some have no keys.
+    expect([round, lost.size > 0 && lost.size < PARTITIONS]).toEqual([round, round === 1])
+    fixture.boot(3)
+    const client = fixture.client(3)
+    for (const key of keys) {
+      const isLost = lost.has(partitionOf(utf8(key), PARTITIONS))
+      const expected = round > 1 ? `in ${round - 1}` : isLost ? undefined : 'old'
+      expect(fixture.get(client, key)).toBe(expected)
+      const revision = Number(fixture.put(client, key, `in ${round}`))
+      expect(Math.floor(revision / NUMBERS_PER_CLUSTER)).toBe(round)
+      expect(revision).toBeGreaterThan(before)
+    }
+    before = round * NUMBERS_PER_CLUSTER
+    fixture.node(3).kill()
+  }
+})
+
+test('a partition whose state is damaged is lost alone, one that differed is kept', () => {
+  const fixture = new RecoveryFixture('damaged')
+  fixture.boot(1, 2, 3)
+  const old = fixture.client(1, 2, 3)
+  for (let i = 0; i < 20; i++) expect(fixture.put(old, `k${i}`, 'value')).toBeGreaterThan(0)
+  fixture.run(3_000)
+  const survivor = fixture.node(1)
+  survivor.server?.host.get(2)?.markDamaged('planted')
+  survivor.server?.maps.markDamaged(2)
+  for (const node of fixture.nodes) node.kill()
+  const random = fixture.sim.random.fork('rot')
+  // Opened once more, it has everything in tables.
+  survivor.store.attach(fixture.sim.spawn('rot'))
+  survivor.store.crash(random)
+  const isInFirst = (key: Uint8Array): boolean => groupOfStateKey(key) === 1
+  expect(survivor.store.damageTable(random, ['value'], isInFirst)).toBe(true)
+  const { partitions } = recover(fixture, 1)
+  expect(partitions.map(({ lost = '', differed }) => [lost, differed])).toEqual([
+    [expect.stringMatching(/its state on this disk is damaged/), false],
+    ['', true],
+    ['', false],
+    ['', false]
+  ])
+  fixture.boot(1)
+  const client = fixture.client(1)
+  expect(fixture.put(client, 'k1', 'new')).toBeGreaterThan(NUMBERS_PER_CLUSTER)
+})
+
+test('what is no disk of a member, or has a damaged log, is refused with the cause', () => {
+  const fixture = new RecoveryFixture('refused')
+  const refused = (number: number): string => {
+    const result = fixture.recover(number)
+    return result instanceof Error ? result.message : 'recovered'
+  }
+  expect(refused(1)).toMatch(/not the data directory of a node/)
+  fixture.node(4).boot()
+  fixture.run(1_000)
+  fixture.node(4).kill(false)
+  expect(refused(4)).toMatch(/belongs to no cluster/)
+  fixture.boot(1, 2, 3)
+  fixture.run(5_000)
+  for (const node of fixture.nodes) node.kill()
+  const { disk } = fixture.node(1)
+  const segment = disk.list().find((name) => name.endsWith('.segment')) ?? ''
+  disk.flipBit(segment, 400)
+  const before = disk.image()
+  expect(refused(1)).toMatch(/is damaged at byte/)
+  expect(disk.image()).toEqual(before)
+  expect(refused(2)).toBe('recovered')
+})
+
+test('no transaction is half there where the disk has all of it, and no key stays held', () => {
+  const resolved = { committed: 0, aborted: 0 }
+  for (let i = 0; i < 5; i++) {
+    const { recovery, faults } = runTrial(`pairs ${i}`)
+    expect([i, ...faults]).toEqual([i])
+    resolved.committed += recovery.transactions.committed
+    resolved.aborted += recovery.transactions.aborted
+  }
+  expect(resolved.committed).toBeGreaterThan(0)
+  expect(resolved.aborted).toBeGreaterThan(0)
+})

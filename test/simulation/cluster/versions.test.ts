@@ -1,0 +1,293 @@
+import { expect, test } from 'vitest'
+import {
+  changeCluster,
+  type PlacementStatusOutcome
+} from '../../../src/operations/cluster-admin.ts'
+import { COUNTER } from '../../../src/protocol/attributes.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { encodeCommand } from '../../../src/protocol/command.ts'
+import { decodeFrame } from '../../../src/protocol/frame.ts'
+import { CLIENT_HELLO, decodeHello, encodeHello } from '../../../src/protocol/handshake.ts'
+import { SYSTEM_GROUP } from '../../../src/protocol/ids.ts'
+import type { DataOperation } from '../../../src/protocol/key-operation.ts'
+import { decodeRead } from '../../../src/protocol/read.ts'
+import { decodeReply, encodeRequest, type Request } from '../../../src/protocol/request.ts'
+import type { RequestRouter } from '../../../src/routing/driver.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { SimulatedNetwork } from '../../../src/simulation/network.ts'
+import { addressOf, SimulatedNode } from '../../../src/simulation/node.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+import { encodeBody } from '../../../src/state/log-entry.ts'
+import { RecordingLogger } from '../../unit/server/heard-log.ts'
+import { awaitResult, fill, missingKeys, requestChange, startCluster } from '../harness/cluster.ts'
+
+// Goal: nodes and clients of different versions work together as far as docs/wire-format.md says.
+
+const SMALL = { nodes: 3, replicas: 3, partitions: 4, clients: 1, limits: {} }
+
+const MAP_REQUEST: Request = {
+  id: 1,
+  kind: 'map',
+  clusterId: '',
+  group: 0,
+  epoch: 0,
+  timeoutMs: 1_000,
+  consistency: 'strong',
+  minApplied: 0,
+  principal: '',
+  trace: '',
+  body: new Uint8Array(0)
+}
+
+test('a client is answered in its own version by every later node, and one version ahead', () => {
+  const sim = new Simulator('clients of all versions')
+  const network = new SimulatedNetwork(sim)
+  const node = new SimulatedNode(sim, network, {
+    name: 'node1',
+    seeds: [],
+    formation: { bootstrap: true, expect: 1, partitions: 4, replicas: 1 },
+    version: 7,
+    limits: {},
+    onFatal: (_, fault) => {
+      throw fault
+    }
+  })
+  node.boot()
+  sim.runUntil(5_000)
+  const replies = [1, 2, 6, 7, 8, 9].map((version) => {
+    const process = sim.spawn(`client${version}`)
+    const transport = network.endpoint(process, process.name, 'client', '')
+    const answers: unknown[] = []
+    transport.start({
+      hello: () => encodeHello({ ...CLIENT_HELLO, version }),
+      up: ({ peer, hello }) => {
+        answers.push(decodeHello(hello).version)
+        transport.send(peer, encodeRequest(MAP_REQUEST))
+      },
+      frame: (_, frame) => answers.push(decodeFrame(frame).head[2] === 0 ? 'a map' : 'no map'),
+      down: (_, reason) => answers.push(reason),
+      dialFailed: (_, reason) => answers.push(reason)
+    })
+    transport.dial(addressOf('node1'))
+    sim.runUntil(sim.now + 2_000)
+    return answers
+  })
+  expect(replies.slice(0, 5)).toEqual([1, 2, 6, 7, 7].map((version) => [version, 'a map']))
+  expect(replies[5]).not.toContain('a map')
+})
+
+/** Starts `node` again with the program of `version`. */
+function replace(cluster: SimulatedCluster, node: SimulatedNode, version: number): void {
+  node.kill(false)
+  node.version = version
+  node.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+}
+
+/** Puts, one after the other, until `stop`, which returns what failed and how many did not. */
+function load(cluster: SimulatedCluster): () => { failed: readonly string[]; written: number } {
+  const failed: string[] = []
+  let written = 0
+  let isOver = false
+  const next = (i: number): void => {
+    const operation = { type: 'put', key: utf8(`load${i}`), value: utf8(`${i}`) } as const
+    cluster.clients[0]?.call({ kind: 'mutate', operation }, 10_000, (outcome) => {
+      if (outcome.ok) written++
+      else failed.push(outcome.failure.message)
+      if (!isOver) next(i + 1)
+    })
+  }
+  next(0)
+  return () => {
+    isOver = true
+    cluster.run(1_000)
+    return { failed, written }
+  }
+}
+
+const versionOf = ({ server }: SimulatedNode): number | undefined =>
+  server?.membership.map?.clusterVersion
+
+const UPGRADE = { type: 'upgrade', version: 2 } as const
+
+/** Of the system group. */
+const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined =>
+  nodes.find(({ server }) => server?.host.get(SYSTEM_GROUP)?.isLeader)
+
+/** For the log itself: no check stands before that. */
+function upgradeEntry({ sim }: SimulatedCluster): Uint8Array {
+  const operation = { type: 'change-cluster', change: UPGRADE } as const
+  const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
+  return encodeBody(sim.now, [encodeCommand(command)])
+}
+
+test('a new cluster begins at the newest version that all its founders know', () => {
+  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([2, 2, 2])
+  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 1 })
+  for (const node of mixed.nodes.slice(0, 2)) node.version = undefined
+  mixed.boot()
+  expect(mixed.runTo(20_000, () => mixed.isHealthy)).toBe(true)
+  expect(mixed.nodes.map(versionOf)).toEqual([1, 1, 1])
+})
+
+test('nodes go to the next version and back under load; only an upgrade puts it to use', () => {
+  const cluster = startCluster('there and back', 3, 0, { version: 1 })
+  fill(cluster, 20)
+  const stop = load(cluster)
+  const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  replace(cluster, first, 2)
+  replace(cluster, second, 2)
+  replace(cluster, second, 1)
+  replace(cluster, first, 1)
+  for (const node of cluster.nodes) replace(cluster, node, 2)
+  expect(cluster.nodes.map(versionOf)).toEqual([1, 1, 1])
+  third.kill(false)
+  cluster.run(1_000)
+  expect(requestChange(cluster, UPGRADE)).toMatch(/stays at version 1.* node3 is down/)
+  third.version = 1
+  third.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  expect(requestChange(cluster, UPGRADE)).toContain('node3 runs version 1')
+  expect(cluster.nodes.map(versionOf)).toEqual([1, 1, 1])
+  replace(cluster, third, 2)
+  expect([requestChange(cluster, UPGRADE), requestChange(cluster, UPGRADE)]).toEqual(['', ''])
+  cluster.run(100)
+  expect(cluster.nodes.map(versionOf)).toEqual([2, 2, 2])
+  const { failed, written } = stop()
+  expect(failed).toEqual([])
+  expect(written).toBeGreaterThan(100)
+  expect(missingKeys(cluster, 20)).toEqual([])
+  expect(cluster.network.malformed).toEqual([])
+  third.markDiskLost('its program is too old for its data')
+  third.kill(false)
+  third.version = 1
+  third.boot()
+  expect([third.server, third.fault?.message]).toEqual([
+    undefined,
+    expect.stringMatching(/version 2.*this one knows 1/)
+  ])
+})
+
+/** What a client of version 1 gets from the first node that it reaches. */
+function readByReleased(cluster: SimulatedCluster, name: string): readonly unknown[] {
+  const { clusterId = '', epoch = 0 } = cluster.nodes[0]?.server?.membership.map ?? {}
+  const request = { ...MAP_REQUEST, kind: 'get', group: 1, clusterId, epoch } as const
+  const body = utf8(name)
+  const process = cluster.sim.spawn('released client')
+  const transport = cluster.network.endpoint(process, process.name, 'client', '')
+  const answers: unknown[] = []
+  transport.start({
+    hello: () => encodeHello({ ...CLIENT_HELLO, version: 1 }),
+    up: ({ peer }) => {
+      transport.send(peer, encodeRequest({ ...request, consistency: 'eventual', body }))
+    },
+    frame: (_, frame) => {
+      const { head, body: answer } = decodeFrame(frame)
+      answers.push(decodeRead(decodeReply(head, answer).body))
+    },
+    down: (_, reason) => answers.push(reason),
+    dialFailed: (_, reason) => answers.push(reason)
+  })
+  transport.dial(addressOf('node1'))
+  cluster.run(2_000)
+  return answers
+}
+
+test('records get attributes once the cluster is upgraded, and old clients read them too', () => {
+  const cluster = startCluster('attributes', 3, 0, { version: 1, partitions: 1 })
+  const send = (operation: CallOperation): CallOutcome =>
+    awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
+  const write = (operation: DataOperation): CallOutcome => send({ kind: 'mutate', operation })
+  const count = (name: string) => write({ type: 'increment', key: utf8(name), by: 1 })
+  const attributesOf = (name: string): unknown => {
+    const outcome = send({ kind: 'get', key: utf8(name), consistency: 'strong' })
+    if (!outcome.ok || outcome.kind !== 'get' || outcome.record === undefined) return outcome
+    return [outcome.record.attributes, utf8Text(outcome.record.value)]
+  }
+  expect(count('n')).toMatchObject({ ok: true })
+  const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  replace(cluster, first, 2)
+  replace(cluster, second, 2)
+  expect(count('n')).toMatchObject({ ok: true })
+  expect(attributesOf('n')).toEqual([undefined, '2'])
+  replace(cluster, third, 2)
+  expect(count('n')).toMatchObject({ ok: true })
+  expect(attributesOf('n')).toEqual([undefined, '3'])
+  const page = { type: 'put', key: utf8('page'), value: utf8('p'), contentEncoding: 'br' } as const
+  expect(write(page)).toMatchObject({ failure: { code: 'too_few_nodes' } })
+
+  expect(requestChange(cluster, UPGRADE)).toBe('')
+  cluster.run(100)
+  expect(attributesOf('n')).toEqual([undefined, '3'])
+  expect(count('n')).toMatchObject({ ok: true })
+  expect(write(page)).toMatchObject({ ok: true })
+  expect(attributesOf('n')).toEqual([COUNTER, '4'])
+  expect(attributesOf('page')).toEqual([{ contentEncoding: 'br' }, 'p'])
+  // The log is replayed, and whoever lost its disk gets a snapshot.
+  for (const node of [first, second, third]) replace(cluster, node, 2)
+  expect(attributesOf('n')).toEqual([COUNTER, '4'])
+  expect(cluster.network.malformed).toEqual([])
+  expect(readByReleased(cluster, 'n')).toEqual([
+    { record: { value: utf8('4'), revision: expect.any(Number) } }
+  ])
+})
+
+test('an upgrade that an old node would have to decide names that node', () => {
+  const cluster = startCluster('old leader', 3, 0, { version: 1 })
+  const leader = leaderOf(cluster)
+  for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 2)
+  expect(leader?.server?.host.get(SYSTEM_GROUP)?.isLeader).toBe(true)
+  const [client] = cluster.clients
+  const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
+    changeCluster(client?.router as RequestRouter, UPGRADE, { timeoutMs: 10_000 }, done)
+  )
+  expect(outcome).toMatchObject({
+    failure: {
+      code: 'too_few_nodes',
+      message: expect.stringContaining(`node ${leader?.name} runs version 1`)
+    }
+  })
+  expect(cluster.network.malformed).toEqual([])
+})
+
+test('a node that is too old for the cluster is refused, and both say why', () => {
+  const log = new RecordingLogger()
+  const cluster = startCluster('too old', 4, 1, { logger: log })
+  const late = cluster.nodes[3] as SimulatedNode
+  late.version = 1
+  late.boot()
+  cluster.run(5_000)
+  expect(late.server?.membership.isMember).toBe(false)
+  const versions = /refused node runs version 1, and the cluster runs version 2/
+  expect(log.of('peer refused')).toContainEqual({
+    peer: 'node4',
+    reason: expect.stringMatching(versions)
+  })
+  expect(log.of('refused by peer')).toContainEqual({
+    by: expect.anything(),
+    reason: expect.stringMatching(versions)
+  })
+})
+
+test('a node that goes back to the old program while the cluster is upgraded is refused', () => {
+  const cluster = startCluster('slips through', 3, 0, { version: 1 })
+  for (const node of cluster.nodes) replace(cluster, node, 2)
+  const [, , third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  // As if it went right after the leader had looked who runs what.
+  const group = leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)
+  third.kill(false)
+  third.version = 1
+  expect(group?.raft.propose(upgradeEntry(cluster)).accepted).toBe(true)
+  third.boot()
+  cluster.run(5_000)
+  expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([2, 2])
+  expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 2')
+})
+
+test('a new format that is used too early ends links, and the network counts that', () => {
+  const cluster = startCluster('too early', 3, 0, { version: 1 })
+  leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)?.raft.propose(upgradeEntry(cluster))
+  cluster.run(1_000)
+  expect(cluster.network.malformed.length).toBeGreaterThan(0)
+})

@@ -1,0 +1,87 @@
+import { NODE_LIMITS } from '../../../src/server/limits.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { Swarm } from '../../../src/simulation/faults/swarm.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+import { Violation } from '../../../src/simulation/violation.ts'
+import { BURST_MS_MAX, ContentionWorkload } from '../workloads/contention.ts'
+import { LockWorkload } from '../workloads/locks.ts'
+import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
+import { drawShape, type Shape } from './shape.ts'
+
+export interface LockSeedReport {
+  readonly seed: string
+  readonly simulatedMs: number
+  readonly faults: number
+  readonly calls: number
+  /** What was broken, in words; undefined: nothing. */
+  readonly failure: string | undefined
+}
+
+const CHAOS_MS = 12_000
+const HEALTHY_MS_MAX = 20_000
+const SETTLED_MS_MAX = 20_000
+/** For a step of a transaction; as a node has it unless told otherwise. */
+const DEFAULT_STEP_MS = 4_000
+
+/**
+ * Nothing but locks, and those who guard keys: a drawn cluster of few partitions under drawn
+ * faults, so that many more seeds of them fit into an hour than of runs that do everything.
+ */
+export function runLockSeed(seed: string): LockSeedReport {
+  const sim = new Simulator(`locks ${seed}`)
+  const shape = drawShape(sim.random.fork('shape'))
+  // Three nodes that stay: those that come and go are for the runs that do everything.
+  const three = { nodes: 3, spares: 0, moves: undefined, replicas: 3, replicasMin: 3 }
+  const few = { ...shape, ...three, partitions: Math.min(2, shape.partitions) }
+  const cluster = new SimulatedCluster(sim, few)
+  const swarm = new Swarm(cluster)
+  const deps = { random: sim.random.fork('locksmiths'), process: sim.spawn('locksmiths') }
+  const locks = new LockWorkload(cluster, deps)
+  const contentionDeps = { random: sim.random.fork('rush'), process: sim.spawn('rush') }
+  const contention = new ContentionWorkload(cluster, contentionDeps)
+  let failure: string | undefined
+  try {
+    cluster.boot()
+    cluster.runTo(HEALTHY_MS_MAX, () => cluster.isHealthy)
+    locks.start()
+    contention.start()
+    swarm.start()
+    cluster.run(CHAOS_MS)
+    swarm.stop(true)
+    awaitRecovery(cluster, few.limits)
+    locks.stop()
+    contention.stop()
+    const busy = (): string | undefined => {
+      const inFlight = locks.inFlight + contention.inFlight
+      return inFlight === 0 ? undefined : `${inFlight} are not done with their locks`
+    }
+    settle(cluster, SETTLED_MS_MAX, busy)
+    if (hasDefaultLimits(few)) contention.burst()
+    settle(cluster, BURST_MS_MAX, busy)
+    locks.readAll()
+    contention.readAll()
+    settle(cluster, SETTLED_MS_MAX, busy)
+    const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...few.limits }
+    awaitQuiescence(cluster, logBytesMax + segmentBytes)
+    locks.check()
+    contention.check()
+  } catch (error) {
+    if (!(error instanceof Error)) throw error
+    failure = error instanceof Violation ? error.message : (error.stack ?? error.message)
+  }
+  return {
+    seed,
+    simulatedMs: sim.now,
+    faults: swarm.count,
+    calls: locks.calls + contention.calls,
+    failure
+  }
+}
+
+/** Else coordinators give up before they can hear, or a handful of sessions is all there is. */
+function hasDefaultLimits({ limits, stateLimits }: Shape): boolean {
+  return (
+    (limits.stepMsMax ?? DEFAULT_STEP_MS) >= DEFAULT_STEP_MS &&
+    stateLimits.sessionsMax === undefined
+  )
+}

@@ -1,0 +1,120 @@
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+import { type Recovery, recoverCluster } from '../../../src/server/data/recovery.ts'
+import { SimulatedClient } from '../../../src/simulation/client.ts'
+import { SimulatedDisk } from '../../../src/simulation/disk.ts'
+import { SimulatedNetwork } from '../../../src/simulation/network.ts'
+import { addressOf, SimulatedNode } from '../../../src/simulation/node.ts'
+import { runInProcess, Simulator } from '../../../src/simulation/simulator.ts'
+
+// A cluster that loses its majority for good, and the one that is made of what is left. No oracle
+// watches it: a recovery breaks what they are there for, such as terms and indexes that go on.
+
+export const PARTITIONS = 4
+const NAMES = ['node1', 'node2', 'node3', 'node4', 'node5']
+
+export class RecoveryFixture {
+  readonly sim: Simulator
+  readonly network: SimulatedNetwork
+  readonly nodes: readonly SimulatedNode[]
+  /** Why nodes ended by themselves. */
+  readonly ends: string[] = []
+  #clients = 0
+
+  constructor(seed: string, replicas = 3) {
+    this.sim = new Simulator(seed)
+    this.network = new SimulatedNetwork(this.sim)
+    this.nodes = NAMES.map((name, i) => {
+      return new SimulatedNode(this.sim, this.network, {
+        name,
+        seeds: i === 0 ? [] : [addressOf('node1')],
+        replacementSeeds: NAMES.filter((other) => other !== name).map(addressOf),
+        formation: { bootstrap: i === 0, expect: 3, partitions: PARTITIONS, replicas },
+        limits: {},
+        onFatal: (_, fault) => void this.ends.push(`${name}: ${fault.message}`)
+      })
+    })
+  }
+
+  node(number: number): SimulatedNode {
+    const node = this.nodes[number - 1]
+    if (node === undefined) throw new Error(`no node ${number}`)
+    return node
+  }
+
+  /** Starts these, and waits until each replica of theirs has a leader. */
+  boot(...numbers: readonly number[]): void {
+    for (const number of numbers) this.node(number).boot()
+    const ready = (): boolean =>
+      numbers.every((n) => this.node(n).server?.notReadyReasons.length === 0)
+    if (!this.runTo(60_000, ready)) {
+      const why = numbers.map((n) => this.node(n).server?.notReadyReasons ?? 'down')
+      throw new Error(`not ready: ${JSON.stringify(why)}; ${this.ends.join('; ')}`)
+    }
+  }
+
+  run(ms: number): void {
+    this.sim.runUntil(this.sim.now + ms)
+  }
+
+  runTo(ms: number, holds: () => boolean): boolean {
+    return this.sim.runWhile(this.sim.now + ms, holds)
+  }
+
+  client(...seeds: readonly number[]): SimulatedClient {
+    const addresses = seeds.map((number) => addressOf(this.node(number).name))
+    return new SimulatedClient(this.sim, this.network, `client${++this.#clients}`, addresses)
+  }
+
+  call(client: SimulatedClient, operation: CallOperation, timeoutMs = 10_000): CallOutcome {
+    let outcome: CallOutcome | undefined
+    client.call(operation, timeoutMs, (result) => {
+      outcome = result
+    })
+    this.runTo(timeoutMs + 5_000, () => outcome !== undefined)
+    if (outcome === undefined) throw new Error('no outcome')
+    return outcome
+  }
+
+  /** The value under `key`; undefined: there is none. */
+  get(client: SimulatedClient, key: string): string | undefined {
+    const outcome = this.call(client, { kind: 'get', key: utf8(key), consistency: 'strong' })
+    if (!outcome.ok || outcome.kind !== 'get') throw new Error(`cannot read ${key}`)
+    return outcome.record === undefined ? undefined : utf8Text(outcome.record.value)
+  }
+
+  /** Its revision. */
+  put(client: SimulatedClient, key: string, value: string, ifRevision?: number): number | string {
+    const condition = ifRevision === undefined ? {} : { ifRevision }
+    const operation = { type: 'put', key: utf8(key), value: utf8(value), ...condition } as const
+    const outcome = this.call(client, { kind: 'mutate', operation })
+    if (!outcome.ok) return outcome.failure.code
+    if (outcome.kind !== 'mutate') return outcome.kind
+    return outcome.result.type === 'written' ? outcome.result.revision : outcome.result.type
+  }
+
+  /** Makes a new cluster of what node `number` has. Requires: it is down. */
+  recover(number: number): Recovery | Error {
+    const { disk, store, name } = this.node(number)
+    const process = this.sim.spawn(`recovery of ${name} at ${this.sim.now}`)
+    const before = store.image()
+    const target = new SimulatedDisk(this.sim, `new disk of ${name} at ${this.sim.now}`)
+    store.attach(process)
+    target.attach(process)
+    let result: Recovery | Error | undefined
+    runInProcess(() => {
+      const { random } = process
+      recoverCluster({ disk, store, target, random }, (outcome) => {
+        result = outcome
+      })
+    })
+    this.runTo(60_000, () => result !== undefined)
+    process.end()
+    store.crash(process.random)
+    target.kill()
+    if (result === undefined) throw new Error('the recovery does not end')
+    if (result instanceof Error) store.restore(before)
+    else disk.restore(target.image())
+    return result
+  }
+}

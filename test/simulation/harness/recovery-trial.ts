@@ -1,0 +1,108 @@
+import type { Disk } from '../../../src/platform/disk.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { type GroupId, groupOfPartition } from '../../../src/protocol/ids.ts'
+import { partitionOf } from '../../../src/protocol/partitioning.ts'
+import type { Recovery } from '../../../src/server/data/recovery.ts'
+import type { SimulatedClient } from '../../../src/simulation/client.ts'
+import { openLog } from '../../../src/storage/log.ts'
+import { readOnlyDisk } from '../../../src/storage/log-recovery.ts'
+import { PARTITIONS, RecoveryFixture } from './recovery-fixture.ts'
+
+// Transactions that write one value under two keys of two partitions are under way when a cluster
+// is lost. What has to be there afterwards is read off the log of the disk that is left, which the
+// recovery is not asked about.
+
+const PAIRS = 6
+const groupOf = (key: string): GroupId => groupOfPartition(partitionOf(utf8(key), PARTITIONS))
+
+/** Two keys each, of two partitions. */
+const KEYS: readonly (readonly [string, string])[] = Array.from({ length: PAIRS }, (_, i) => {
+  const first = `a${i}`
+  for (let n = 0; ; n++) {
+    const second = `b${i}-${n}`
+    if (groupOf(second) !== groupOf(first)) return [first, second]
+  }
+})
+
+export interface Trial {
+  readonly recovery: Recovery
+  /** Each a broken promise. */
+  readonly faults: readonly string[]
+}
+
+/** Text of all entries that the disk has of each group. */
+function logsOf(disk: Disk): ReadonlyMap<GroupId, string> {
+  const log = openLog(readOnlyDisk(disk))
+  return new Map(
+    log.groups().flatMap(({ group, replica, start: { snapshot, lastIndex, stable } }) => {
+      if (replica === 0 || lastIndex === snapshot.index) return []
+      const entries = stable.entries(snapshot.index + 1, lastIndex + 1, Number.POSITIVE_INFINITY)
+      const text = entries.map(({ data }) => Buffer.from(data).toString('latin1')).join('\n')
+      return [[group, text] as const]
+    })
+  )
+}
+
+/** Loses all nodes in the middle of writes, and goes on from the disk of one of them. */
+export function runTrial(seed: string): Trial {
+  const fixture = new RecoveryFixture(seed)
+  const random = fixture.sim.random.fork('trial')
+  fixture.boot(1, 2, 3)
+  const clients = [fixture.client(1, 2, 3), fixture.client(3, 2, 1)]
+  let count = 0
+  const write = (client: SimulatedClient): void => {
+    const value = utf8(`<${++count}>`)
+    const keys = KEYS[random.below(PAIRS)] ?? ['', '']
+    const next = (): void => {
+      client.process.timers.after(random.below(30), () => write(client))
+    }
+    const put = (key: string) => ({ type: 'put', key: utf8(key), value }) as const
+    const writes = keys.map(put)
+    client.call({ kind: 'transact', checks: [], writes, inOrder: false }, 5_000, next)
+  }
+  for (const client of clients) for (let i = 0; i < 2; i++) write(client)
+  fixture.run(100 + random.below(1_200))
+  const survivor = 1 + random.below(3)
+  const name = `node${survivor}`
+  const others = ['node1', 'node2', 'node3'].filter((other) => other !== name)
+  const ways = random.below(4)
+  if (ways === 0) fixture.network.partition([name], others)
+  if (ways === 1) fixture.network.partition([name], others.slice(1), 'one')
+  if (ways === 2) fixture.node(survivor).kill()
+  if (ways < 3) fixture.run(random.below(3_000))
+  for (const client of clients) client.process.end()
+  for (const node of fixture.nodes) node.kill()
+  const logs = logsOf(fixture.node(survivor).disk)
+  const recovery = fixture.recover(survivor)
+  if (recovery instanceof Error) throw recovery
+  fixture.boot(survivor)
+  return { recovery, faults: faultsIn(fixture, fixture.client(survivor), logs) }
+}
+
+function faultsIn(
+  fixture: RecoveryFixture,
+  client: SimulatedClient,
+  logs: ReadonlyMap<GroupId, string>
+): readonly string[] {
+  const faults: string[] = []
+  for (const { server } of fixture.nodes) {
+    for (const { group, state } of server?.host.replicas() ?? []) {
+      const { parts, records } = state.transactions.counts
+      if (parts + records > 0) faults.push(`group ${group} has ${parts} parts, ${records} records`)
+    }
+  }
+  for (const [first, second] of KEYS) {
+    const values = [fixture.get(client, first), fixture.get(client, second)] as const
+    // Of two transactions one was later: its other part is missing on this disk, or was ignored.
+    const hasSecond = values[1] === undefined || logs.get(groupOf(first))?.includes(values[1])
+    const hasFirst = values[0] === undefined || logs.get(groupOf(second))?.includes(values[0])
+    if (values[0] !== values[1] && hasFirst && hasSecond) {
+      faults.push(`${first} is ${values[0]}, ${second} is ${values[1]}, and the log has both parts`)
+    }
+    for (const key of [first, second]) {
+      const written = fixture.put(client, key, 'new')
+      if (typeof written === 'string') faults.push(`${key} cannot be written: ${written}`)
+    }
+  }
+  return faults
+}

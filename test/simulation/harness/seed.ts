@@ -1,0 +1,436 @@
+import type { Random } from '../../../src/platform/random.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { CallOutcome } from '../../../src/routing/types.ts'
+import { NODE_LIMITS } from '../../../src/server/limits.ts'
+import type { SimulatedClient } from '../../../src/simulation/client.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { Swarm } from '../../../src/simulation/faults/swarm.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
+import { Violation } from '../../../src/simulation/violation.ts'
+import { checkLinearizable, type Operation } from '../checkers/linearizable.ts'
+import { checkNearReads, type Near, type Seen } from '../checkers/near-reads.ts'
+import type { Call } from '../checkers/register.ts'
+import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
+import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
+import { IdempotentTransferWorkload } from '../workloads/idempotent-transfers.ts'
+import { LockWorkload } from '../workloads/locks.ts'
+import { ScanWorkload } from '../workloads/scans.ts'
+import { SetWorkload } from '../workloads/sets.ts'
+import { StaleReadWorkload } from '../workloads/stale-reads.ts'
+import { TransactionWorkload } from '../workloads/transactions.ts'
+import { TtlWorkload } from '../workloads/ttl.ts'
+import { verifyIdempotentWorkload } from '../workloads/verify-idempotent.ts'
+import { WatchWorkload } from '../workloads/watches.ts'
+import { type Caller, clientCaller, HttpCaller, withChecks } from './callers.ts'
+import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
+import { operationOf, outcomeOf } from './operations.ts'
+import { drawShape, factsOf, type Shape } from './shape.ts'
+
+/** What one seed did; equal in every run of the same code. */
+export interface SeedReport {
+  readonly seed: string
+  readonly traceHash: string
+  readonly simulatedMs: number
+  readonly events: number
+  readonly faults: number
+  readonly operations: number
+  readonly ok: number
+  readonly unknown: number
+  readonly entries: number
+  /** Of what kind its cluster was. */
+  readonly cluster: Readonly<Record<string, string>>
+  /** What was broken, in words; undefined: nothing. */
+  readonly failure: string | undefined
+}
+
+const CHAOS_MS = 20_000
+/** What a cluster has to be formed before the faults begin. */
+const HEALTHY_MS_MAX = 20_000
+/** Of impatient callers, per key: the orders to look at double with each. */
+const UNKNOWN_MAX = 12
+const TIMEOUT_MS = 4_000
+/** For a step of a transaction; as a node has it unless told otherwise. */
+const DEFAULT_STEP_MS = 4_000
+/** In which watches must be shown the last change. */
+const WATCHED_MS_MAX = 30_000
+/** Callers who will not wait give up within this time, or say so from the start. */
+const IMPATIENT_MS_MAX = 300
+/** Claims of so much may rest on wall clocks, which some runs move. */
+const WALL_CLAIM_MS = 5_000
+/** Of ten operations so many are reads; of ten reads so many ask for less than `strong`. */
+const FOLLOWER_READS_OF_TEN = 6
+
+/**
+ * Goal: no history of single-key operations that is not linearizable, no replicas apart, and a
+ * cluster that comes back to life. Method: a drawn cluster under drawn faults, clients with random
+ * operations on few keys, then calm, then the checkers.
+ */
+export function runSeed(seed: string, chaosMs = CHAOS_MS): SeedReport {
+  const sim = new Simulator(seed)
+  const run = new SeedScenario(sim)
+  let failure: string | undefined
+  try {
+    run.runWithFaults(chaosMs)
+    run.recover()
+    run.check()
+  } catch (error) {
+    if (!(error instanceof Error)) throw error
+    failure = error instanceof Violation ? error.message : (error.stack ?? error.message)
+  }
+  return {
+    seed,
+    traceHash: sim.traceHash,
+    simulatedMs: sim.now,
+    events: sim.events,
+    failure,
+    ...run.counts
+  }
+}
+
+interface ReadOptions {
+  readonly consistency?: Near['consistency']
+}
+
+class SeedScenario {
+  readonly #sim: Simulator
+  readonly #random: Random
+  readonly #cluster: SimulatedCluster
+  readonly #swarm: Swarm
+  /** Of the programs that call the clients: it outlives each of them. */
+  readonly #process: Process
+  readonly #keys: readonly string[]
+  readonly #history: Seen[] = []
+  readonly #shape: Shape
+  /** No node is missing for good in the end. */
+  readonly #keepsAllNodes: boolean
+  /** Clients that can reach one node only, in one run of four. */
+  readonly #firewalled: readonly SimulatedClient[]
+  /** One call in so many has a caller who will not wait; 0: none. */
+  readonly #impatientEvery: number
+  /** Each of these in half of the runs. */
+  readonly #increments: IdempotentIncrementWorkload | undefined
+  readonly #transfers: IdempotentTransferWorkload | undefined
+  readonly #staleReads: StaleReadWorkload | undefined
+  readonly #sets: SetWorkload | undefined
+  readonly #transactions: TransactionWorkload | undefined
+  readonly #expiring: TtlWorkload | undefined
+  readonly #watchers: WatchWorkload | undefined
+  readonly #scans: ScanWorkload | undefined
+  readonly #followerReads: FollowerReadWorkload | undefined
+  readonly #locks: LockWorkload | undefined
+  #working = true
+  #inFlight = 0
+  #values = 0
+  /** Changes of each key whose outcome nobody knows. */
+  readonly #unknown = new Map<string, number>()
+
+  constructor(sim: Simulator) {
+    this.#sim = sim
+    this.#random = sim.random.fork('register')
+    this.#process = sim.spawn('callers')
+    const draw = <T>(...from: readonly T[]): T => from[this.#random.below(from.length)] as T
+    this.#shape = drawShape(sim.random.fork('shape'))
+    this.#keepsAllNodes = sim.random.fork('ending').below(2) === 0
+    this.#cluster = new SimulatedCluster(sim, this.#shape)
+    this.#firewalled = this.#drawFirewalls()
+    this.#swarm = new Swarm(this.#cluster)
+    this.#impatientEvery = draw(0, 0, 2, 10)
+    const deps = { random: sim.random.fork('repeats'), process: sim.spawn('repeaters') }
+    this.#increments =
+      deps.random.below(2) === 0 ? undefined : new IdempotentIncrementWorkload(this.#cluster, deps)
+    const bank = { random: sim.random.fork('transfers'), process: sim.spawn('bankers') }
+    // Where coordinators give up sooner than a message travels there and back, or a handful of
+    // sessions has room, transactions are of unknown outcome again and again.
+    const { limits, stateLimits } = this.#shape
+    const hasDefaultLimits =
+      (limits.stepMsMax ?? DEFAULT_STEP_MS) >= DEFAULT_STEP_MS &&
+      stateLimits.sessionsMax === undefined
+    this.#transfers =
+      bank.random.below(2) === 0 || !hasDefaultLimits
+        ? undefined
+        : new IdempotentTransferWorkload(this.#cluster, bank)
+    const probeDeps = { random: sim.random.fork('probes'), process: sim.spawn('probes') }
+    this.#staleReads =
+      probeDeps.random.below(2) === 0 ? undefined : new StaleReadWorkload(this.#cluster, probeDeps)
+    const setDeps = { random: sim.random.fork('sets'), process: sim.spawn('adders') }
+    this.#sets = setDeps.random.below(2) === 0 ? undefined : new SetWorkload(this.#cluster, setDeps)
+    const ledgerDeps = { random: sim.random.fork('ledgers'), process: sim.spawn('clerks') }
+    this.#transactions =
+      ledgerDeps.random.below(2) === 0
+        ? undefined
+        : new TransactionWorkload(this.#cluster, ledgerDeps)
+    const endDeps = { random: sim.random.fork('expiring'), process: sim.spawn('mourners') }
+    this.#expiring =
+      endDeps.random.below(2) === 0 ? undefined : new TtlWorkload(this.#cluster, endDeps)
+    const watchDeps = { random: sim.random.fork('watchers'), process: sim.spawn('watchers') }
+    this.#watchers =
+      watchDeps.random.below(2) === 0 ? undefined : new WatchWorkload(this.#cluster, watchDeps)
+    const rangeDeps = { random: sim.random.fork('ranges'), process: sim.spawn('scanners') }
+    this.#scans =
+      rangeDeps.random.below(2) === 0
+        ? undefined
+        : new ScanWorkload(this.#cluster, { ...rangeDeps, shape: this.#shape })
+    this.#followerReads = this.#drawFollowerReads()
+    this.#locks = this.#drawLocks()
+    this.#keys = Array.from({ length: 1 + this.#random.below(6) }, (_, i) => `key${i}`)
+  }
+
+  #drawFirewalls(): readonly SimulatedClient[] {
+    const random = this.#sim.random.fork('walls')
+    if (random.below(4) > 0) return []
+    const { clients, nodes } = this.#cluster
+    const firewalled = clients.filter(() => random.below(2) === 0)
+    for (const { name } of firewalled) this.#restrictTo(name, nodes[random.below(nodes.length)])
+    return firewalled
+  }
+
+  /** From now on `client` reaches nobody but `node`. */
+  #restrictTo(client: string, node: SimulatedNode | undefined): void {
+    const others = this.#cluster.nodes.filter((other) => other !== node)
+    this.#cluster.network.setFirewall(
+      client,
+      others.map(({ name }) => name)
+    )
+  }
+
+  #drawFollowerReads(): FollowerReadWorkload | undefined {
+    const random = this.#sim.random.fork('glances')
+    if (random.below(2) === 0) return undefined
+    const process = this.#sim.spawn('glancers')
+    const callers = [
+      ...this.#cluster.clients.map(clientCaller),
+      new HttpCaller(this.#cluster, process)
+    ]
+    const judging = callers.map((caller) => withChecks(this.#cluster, caller))
+    return new FollowerReadWorkload(judging, { random, process, now: () => this.#sim.now })
+  }
+
+  #drawLocks(): LockWorkload | undefined {
+    const random = this.#sim.random.fork('locksmiths')
+    if (random.below(2) === 0) return undefined
+    return new LockWorkload(this.#cluster, { random, process: this.#sim.spawn('locksmiths') })
+  }
+
+  get counts(): Pick<
+    SeedReport,
+    'faults' | 'operations' | 'ok' | 'unknown' | 'entries' | 'cluster'
+  > {
+    const of = (type: string): number =>
+      this.#history.filter(({ outcome }) => outcome.type === type).length
+    const gone = this.#cluster.nodes.filter(({ absence }) => absence !== undefined)
+    const lost = this.#cluster.nodes.filter((node) => node.diskLoss !== undefined)
+    return {
+      faults: this.#swarm.count,
+      operations:
+        this.#history.length +
+        (this.#increments?.attempts ?? 0) +
+        (this.#transfers?.attempts ?? 0) +
+        (this.#sets?.calls ?? 0) +
+        (this.#transactions?.calls ?? 0) +
+        (this.#followerReads?.calls ?? 0) +
+        (this.#expiring?.calls ?? 0) +
+        (this.#locks?.calls ?? 0) +
+        (this.#watchers?.calls ?? 0) +
+        (this.#scans?.calls ?? 0) +
+        (this.#staleReads?.calls ?? 0),
+      ok: of('ok'),
+      unknown: of('unknown'),
+      entries: this.#cluster.invariants.entries,
+      cluster: {
+        ...factsOf(this.#shape, { gone: gone.length, lost: lost.length }),
+        versions: this.#swarm.upgrades.isMixed ? 'two' : 'one'
+      }
+    }
+  }
+
+  runWithFaults(ms: number): void {
+    this.#cluster.boot()
+    this.#fill(this.#cluster.clients[0] as SimulatedClient)
+    for (const client of this.#cluster.clients) this.#work(this.#caller(client))
+    if (this.#random.below(2) === 0) {
+      this.#work(withChecks(this.#cluster, new HttpCaller(this.#cluster, this.#process)))
+    }
+    this.#increments?.start()
+    this.#transfers?.start()
+    this.#sets?.start()
+    this.#transactions?.start()
+    this.#followerReads?.start()
+    this.#expiring?.start()
+    this.#locks?.start()
+    this.#watchers?.start()
+    this.#scans?.start()
+    this.#staleReads?.start()
+    // A cluster that is being formed has to stand faults, too.
+    if (this.#random.below(3) === 0) this.#swarm.startNow()
+    else {
+      this.#cluster.runTo(HEALTHY_MS_MAX, () => this.#cluster.isHealthy)
+      this.#swarm.start()
+    }
+    this.#cluster.run(ms)
+  }
+
+  /** Keys that nobody reads or writes again: so that a snapshot has many chunks. */
+  #fill(client: SimulatedClient): void {
+    const count = this.#random.below(2) === 0 ? 0 : 10 + this.#random.below(100)
+    for (let i = 0; i < count; i++) {
+      const operation = { type: 'put', key: utf8(`filler${i}`), value: utf8(`${i}`) } as const
+      client.call({ kind: 'mutate', operation }, TIMEOUT_MS, () => {})
+    }
+  }
+
+  /** With all faults over, everything must come to an end: elections, calls, differences. */
+  recover(): void {
+    const cluster = this.#cluster
+    const { limits } = this.#shape
+    this.#swarm.stop(this.#keepsAllNodes)
+    // In steps shorter than a message takes there and back no transaction would ever end.
+    if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
+    // The node that a client could reach may be gone for good, or too old to send requests on.
+    for (const { name } of this.#firewalled) cluster.network.setFirewall(name, [])
+    awaitRecovery(cluster, limits)
+    this.#working = false
+    this.#increments?.stop()
+    this.#transfers?.stop()
+    this.#sets?.stop()
+    this.#transactions?.stop()
+    this.#followerReads?.stop()
+    this.#expiring?.stop()
+    this.#locks?.stop()
+    this.#scans?.stop()
+    this.#staleReads?.stop()
+    settle(cluster, TIMEOUT_MS * 3, () => this.#unanswered)
+    this.#sets?.readAll()
+    this.#expiring?.readAll()
+    this.#locks?.readAll()
+    this.#scans?.readAll()
+    this.#transactions?.readAll()
+    const [client] = cluster.clients
+    const caller = this.#caller(client as SimulatedClient)
+    for (const repeats of [this.#increments, this.#transfers]) {
+      if (repeats !== undefined) verifyIdempotentWorkload(cluster, caller, repeats, TIMEOUT_MS)
+    }
+    for (const key of this.#keys) this.#call(caller, key, { type: 'get' })
+    settle(cluster, TIMEOUT_MS * 4, () => this.#unanswered)
+    this.#watchers?.catchUp()
+    settle(cluster, WATCHED_MS_MAX, () => this.#watchers?.behind)
+    this.#watchers?.stop()
+    const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
+    awaitQuiescence(cluster, logBytesMax + segmentBytes)
+  }
+
+  get #unanswered(): string | undefined {
+    const { inFlight = 0 } = this.#locks ?? {}
+    const first = [this.#sets, this.#staleReads, this.#expiring, this.#transactions]
+    const workloads = [...first, this.#scans, this.#followerReads]
+    const others = workloads.reduce((sum, workload) => sum + (workload?.inFlight ?? 0), inFlight)
+    const calls = this.#inFlight + others
+    return calls === 0 ? undefined : `${calls} calls have no answer`
+  }
+
+  #caller(client: SimulatedClient): Caller {
+    return withChecks(this.#cluster, clientCaller(client))
+  }
+
+  check(): void {
+    const [garbled] = this.#cluster.network.malformed
+    if (garbled !== undefined) throw new Violation(`a node could not read a frame: ${garbled}`)
+    const strong = this.#history.filter(({ near }) => near === undefined)
+    const verdict = checkLinearizable(strong)
+    if (verdict.type !== 'linearizable') throw new Violation(verdict.message)
+    const isMoved = this.#swarm.kinds.includes('clock-jump')
+    const stalenessMsMax = isMoved ? WALL_CLAIM_MS : Number.POSITIVE_INFINITY
+    const [violation] = checkNearReads(this.#history, { stalenessMsMax })
+    if (violation !== undefined) throw new Violation(violation)
+    const last = this.#history.slice(-this.#keys.length)
+    const unread = last.filter(({ outcome }) => outcome.type !== 'ok')
+    if (unread.length > 0)
+      throw new Violation(`${unread.length} last reads failed on a calm cluster`)
+    this.#sets?.check()
+    this.#locks?.check()
+    this.#transactions?.check()
+    this.#watchers?.check()
+    const rate = Math.min(1, ...this.#cluster.nodes.map(({ clockRate }) => clockRate))
+    this.#followerReads?.check({ rate, claimMsMax: stalenessMsMax })
+    const isRate = this.#cluster.nodes.every(({ clockRate }) => clockRate === 1)
+    // Released nodes, and all beside them, go by wall clocks.
+    const isElapsed = !(isMoved && this.#swarm.upgrades.isMixed)
+    this.#expiring?.check(isRate && isElapsed)
+  }
+
+  #work(caller: Caller): void {
+    const next = (): void => {
+      if (!this.#working) return
+      const key = this.#keys[this.#random.below(this.#keys.length)] as string
+      // What is asked at once becomes one entry, and must count as if it were not.
+      let left = this.#random.below(6) === 0 ? 2 + this.#random.below(3) : 1
+      for (let i = left; i > 0; i--) {
+        const call = this.#drawCall()
+        const near = call.type === 'get' ? this.#drawConsistency() : undefined
+        this.#call(caller, key, { ...call, ...near }, () => {
+          if (--left > 0) return
+          this.#sim.schedule(this.#process, this.#random.below(200), 'next call', next)
+        })
+      }
+    }
+    this.#sim.schedule(this.#process, this.#random.below(500), 'first call', next)
+  }
+
+  #drawCall(): Call {
+    const condition =
+      this.#random.below(4) === 0 ? { ifRevision: this.#random.below(this.#values + 1) } : {}
+    const drawn = this.#random.below(11)
+    if (drawn < 4) return { type: 'get' }
+    if (drawn < 7) return { type: 'put', value: `v${++this.#values}`, ...condition }
+    if (drawn < 8) return { type: 'put', value: String(this.#random.below(100)), ...condition }
+    if (drawn < 9) return { type: 'increment', by: 1 + this.#random.below(3) }
+    if (drawn < 10) return { type: 'delete', ...condition }
+    return { type: 'touch', ...condition }
+  }
+
+  #drawConsistency(): ReadOptions {
+    if (this.#random.below(10) >= FOLLOWER_READS_OF_TEN) return {}
+    return { consistency: this.#random.below(2) === 0 ? 'session' : 'eventual' }
+  }
+
+  #call(
+    caller: Caller,
+    key: string,
+    request: Call & ReadOptions,
+    done: () => void = () => {}
+  ): void {
+    const { consistency = 'strong', ...call } = request
+    const called = this.#sim.now
+    const { name, session } = caller
+    this.#inFlight++
+    const end = (result: Operation['outcome'], stalenessMs = 0): void => {
+      this.#inFlight--
+      const isLost = result.type === 'unknown' && call.type !== 'get'
+      if (isLost) this.#unknown.set(key, (this.#unknown.get(key) ?? 0) + 1)
+      const returned = result.type === 'unknown' ? undefined : this.#sim.now
+      const seen = { client: name, session, key, called, returned, call, outcome: result }
+      const near = consistency === 'strong' ? {} : { near: { consistency, stalenessMs } }
+      this.#history.push({ ...seen, ...near })
+      this.#sim.trace(`${name} ${key} ${consistency} ${call.type} ${JSON.stringify(result)}`)
+      done()
+    }
+    const isImpatient =
+      this.#working &&
+      this.#impatientEvery > 0 &&
+      this.#random.below(this.#impatientEvery) === 0 &&
+      (call.type === 'get' || (this.#unknown.get(key) ?? 0) < UNKNOWN_MAX)
+    const waitsMs = isImpatient ? 1 + this.#random.below(IMPATIENT_MS_MAX) : TIMEOUT_MS
+    const aborts = isImpatient && this.#random.below(2) === 0
+    // What a slow clock measures takes longer than it says.
+    const slowest = Math.min(1, ...this.#cluster.nodes.map(({ clockRate }) => clockRate))
+    const stalenessOf = (outcome: CallOutcome): number =>
+      outcome.ok && outcome.kind === 'get' ? outcome.stalenessMs / slowest : 0
+    const cancel = caller.call(
+      operationOf(key, call, consistency),
+      aborts ? TIMEOUT_MS : waitsMs,
+      (outcome) => end(outcomeOf(outcome), stalenessOf(outcome)),
+      () => end({ type: 'unknown' })
+    )
+    if (aborts) this.#sim.schedule(caller.process, waitsMs, 'abort', cancel)
+  }
+}

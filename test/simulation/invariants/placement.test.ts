@@ -1,0 +1,62 @@
+import { expect, test } from 'vitest'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { MembershipFaults } from '../../../src/simulation/faults/membership.ts'
+import { placementProblem } from '../../../src/simulation/invariants/placement.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+import { requestChange } from '../harness/cluster.ts'
+
+/** Three nodes with four partitions, and two machines more. */
+function startCluster(seed: string): SimulatedCluster {
+  const cluster = new SimulatedCluster(new Simulator(`settlement ${seed}`), {
+    nodes: 5,
+    spares: 2,
+    replicas: 3,
+    partitions: 4,
+    clients: 1,
+    limits: {},
+    moves: { replaceAfterMs: 10_000 }
+  })
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => placementProblem(cluster) === undefined)).toBe(true)
+  return cluster
+}
+
+test('what is not where it should be in the end is told, until it is', () => {
+  const cluster = startCluster('told')
+  const problems = new Set<string>()
+  const isSettled = (): boolean => {
+    const problem = placementProblem(cluster)
+    if (problem !== undefined)
+      problems.add(/planned|knows|missing|removing/.exec(problem)?.[0] ?? problem)
+    return problem === undefined
+  }
+  const settles = (): void => {
+    expect(cluster.runTo(5_000, () => !isSettled())).toBe(true)
+    expect(cluster.runTo(60_000, isSettled)).toBe(true)
+  }
+  cluster.nodes[3]?.boot()
+  settles()
+  expect(requestChange(cluster, { type: 'remove', node: 'node1' })).toBe('')
+  settles()
+  cluster.nodes[4]?.boot()
+  settles()
+  const dead = cluster.nodes[2]
+  dead?.markAbsent('dead')
+  dead?.kill()
+  settles()
+  expect([...problems].sort()).toEqual(['knows', 'missing', 'planned', 'removing'])
+})
+
+test('every kind of migration is drawn, and the cluster comes to rest after them', () => {
+  const seen = new Set<string>()
+  for (let seed = 0; seed < 12 && seen.size < 7; seed++) {
+    const cluster = startCluster(`drawn ${seed}`)
+    const membership = new MembershipFaults(cluster)
+    membership.start()
+    cluster.run(20_000)
+    membership.stop()
+    expect(cluster.runTo(120_000, () => placementProblem(cluster) === undefined)).toBe(true)
+    for (const name of membership.counts.keys()) seen.add(name)
+  }
+  expect(seen.size).toBe(7)
+})

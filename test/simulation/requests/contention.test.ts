@@ -1,0 +1,100 @@
+import { expect, test } from 'vitest'
+import { runTransaction } from '../../../src/operations/transaction.ts'
+import type {
+  TransactionOutcome,
+  TransactionStep
+} from '../../../src/operations/transaction-steps.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { partitionOf } from '../../../src/protocol/partitioning.ts'
+import type { CallOperation } from '../../../src/routing/types.ts'
+import type { SimulatedClient } from '../../../src/simulation/client.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+
+// Goal: whatever others do to its keys, a transaction gets through, and soon. Method: crowds of
+// clients on a calm cluster, in virtual time.
+
+const A = utf8('a')
+const B = utf8('b')
+const PARTITIONS = 8
+/** What a thousand may take all together. */
+const TOTAL_MS_MAX = 60_000
+const LATENCY_MS_MAX = 1_000
+
+function startCluster(seed: string, clients: number): SimulatedCluster {
+  expect(partitionOf(A, PARTITIONS)).not.toBe(partitionOf(B, PARTITIONS))
+  const shape = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients, limits: {} }
+  const cluster = new SimulatedCluster(new Simulator(seed), shape)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  return cluster
+}
+
+function run(
+  { router }: SimulatedClient,
+  steps: readonly TransactionStep[],
+  done: (outcome: TransactionOutcome) => void
+): void {
+  runTransaction(router, { if: [], steps, otherwise: [] }, { timeoutMs: TOTAL_MS_MAX }, done)
+}
+
+const WRITE: CallOperation = {
+  kind: 'mutate',
+  operation: { type: 'put', key: A, value: utf8('0') }
+}
+/** Reads both keys, and changes both by what it read. */
+const BOTH = [A, B].flatMap((key): TransactionStep[] => [
+  { type: 'get', key },
+  { type: 'increment', key, by: 1 }
+])
+
+test('a thousand of fifty clients read and write the same two keys, and all commit', () => {
+  const cluster = startCluster('a thousand', 50)
+  const outcomes: TransactionOutcome[] = []
+  for (const client of cluster.clients) {
+    for (let i = 0; i < 20; i++) run(client, BOTH, (outcome) => outcomes.push(outcome))
+  }
+  expect(cluster.runTo(TOTAL_MS_MAX, () => outcomes.length === 1_000)).toBe(true)
+  expect(outcomes.filter(({ ok }) => !ok)).toEqual([])
+  const seen = outcomes.map((outcome) => {
+    const [first] = outcome.ok ? outcome.results : []
+    return first?.type === 'got' && first.record ? Number(utf8Text(first.record.value)) : 0
+  })
+  expect(seen.sort((a, b) => a - b)).toEqual(Array.from(seen, (_, i) => i))
+})
+
+test('who relies on a key that others write without a pause gets through', () => {
+  const cluster = startCluster('without a pause', 6)
+  const [reader, ...writers] = cluster.clients as [SimulatedClient, ...SimulatedClient[]]
+  const write = (client: SimulatedClient): void => {
+    client.call(WRITE, TOTAL_MS_MAX, () => write(client))
+  }
+  for (const client of writers) for (let i = 0; i < 4; i++) write(client)
+  cluster.run(1_000)
+  const steps: TransactionStep[] = [
+    { type: 'get', key: A },
+    { type: 'increment', key: B, by: 1 }
+  ]
+  for (let i = 0; i < 5; i++) {
+    let isDone = false
+    run(reader, steps, ({ ok }) => {
+      isDone = ok
+    })
+    expect(cluster.runTo(LATENCY_MS_MAX, () => isDone)).toBe(true)
+  }
+})
+
+test('nor is a plain write kept out by a crowd of transactions', () => {
+  const cluster = startCluster('a plain write', 12)
+  const [writer, ...others] = cluster.clients as [SimulatedClient, ...SimulatedClient[]]
+  const change = (client: SimulatedClient): void => run(client, BOTH, () => change(client))
+  for (const client of others) change(client)
+  cluster.run(1_000)
+  for (let i = 0; i < 5; i++) {
+    let isDone = false
+    writer.call(WRITE, TOTAL_MS_MAX, ({ ok }) => {
+      isDone = ok
+    })
+    expect(cluster.runTo(LATENCY_MS_MAX, () => isDone)).toBe(true)
+  }
+})

@@ -1,0 +1,256 @@
+import { expect, test } from 'vitest'
+import { changeCluster, fetchPlacementStatus } from '../../../src/operations/cluster-admin.ts'
+import { runTransaction } from '../../../src/operations/transaction.ts'
+import type { TransactionOutcome } from '../../../src/operations/transaction-steps.ts'
+import { Watcher, type WatchItem } from '../../../src/operations/watcher.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { CLIENT_HELLO, encodeHello } from '../../../src/protocol/handshake.ts'
+import { groupOfPartition } from '../../../src/protocol/ids.ts'
+import type { LockResult } from '../../../src/protocol/lock.ts'
+import { spanOfPrefix } from '../../../src/protocol/scan.ts'
+import { RequestRouter } from '../../../src/routing/driver.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+import type { SimulatedClient } from '../../../src/simulation/client.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { addressOf } from '../../../src/simulation/node.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+import type { TransportHandlers } from '../../../src/transport/transport.ts'
+
+// Goal: a client that can dial one node only is served by all of them, in every way there is.
+
+const PARTITIONS = 8
+const KEYS = Array.from({ length: 24 }, (_, i) => utf8(`key${i}`))
+const nameOf = (key: Uint8Array): string => utf8Text(key) ?? ''
+const TIMEOUT_MS = 4_000
+
+interface Fixture {
+  readonly cluster: SimulatedCluster
+  readonly client: SimulatedClient
+  readonly others: readonly string[]
+}
+
+/** Of five nodes, which keep three replicas each, the client reaches the first. */
+function setUp(seed: string): Fixture {
+  const options = { nodes: 5, replicas: 3, partitions: PARTITIONS, clients: 1, limits: {} }
+  const cluster = new SimulatedCluster(new Simulator(seed), options)
+  const client = cluster.clients[0] as SimulatedClient
+  const others = cluster.nodes.slice(1).map(({ name }) => name)
+  cluster.network.setFirewall(client.name, others)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  cluster.run(3_000)
+  return { cluster, client, others }
+}
+
+function call({ cluster, client }: Fixture, operation: CallOperation): CallOutcome & { ok: true } {
+  let outcome: CallOutcome | undefined
+  client.call(operation, TIMEOUT_MS, (result) => {
+    outcome = result
+  })
+  cluster.runTo(2 * TIMEOUT_MS, () => outcome !== undefined)
+  if (outcome?.ok !== true) throw new Error(`not done: ${JSON.stringify(outcome)}`)
+  return outcome
+}
+
+const put = (key: Uint8Array, value: string): CallOperation => {
+  return { kind: 'mutate', operation: { type: 'put', key, value: utf8(value) } }
+}
+
+test('reads of each consistency, writes, scans and positions of all partitions', () => {
+  const fixture = setUp('keys')
+  for (const [i, key] of KEYS.entries()) call(fixture, put(key, `${i}`))
+  for (const consistency of ['strong', 'session', 'eventual'] as const) {
+    for (const [i, key] of KEYS.entries()) {
+      const read = call(fixture, { kind: 'get', key, consistency })
+      expect(read.kind === 'get' && read.record && utf8Text(read.record.value)).toBe(`${i}`)
+    }
+  }
+  let found = 0
+  for (let partition = 0; partition < PARTITIONS; partition++) {
+    const group = groupOfPartition(partition)
+    const size = { entriesMax: 100, bytesMax: 10_000 }
+    const scan = { ...spanOfPrefix(utf8('key')), reverse: false, keysOnly: true, ...size }
+    for (const consistency of ['strong', 'session', 'eventual'] as const) {
+      const page = call(fixture, { kind: 'scan', group, scan, consistency })
+      if (page.kind === 'scan') found += page.page.entries.length
+    }
+    expect(call(fixture, { kind: 'position', group }).kind).toBe('position')
+  }
+  expect(found).toBe(3 * KEYS.length)
+})
+
+test('transactions over several partitions, and what became of them', () => {
+  const fixture = setUp('transactions')
+  const { cluster, client } = fixture
+  const steps = KEYS.slice(0, 6).map((key) => ({ type: 'increment', key, by: 1 }) as const)
+  const request = { if: [], steps, otherwise: [] }
+  for (let i = 1; i <= 3; i++) {
+    let outcome: TransactionOutcome | undefined
+    runTransaction(client.router, request, { timeoutMs: TIMEOUT_MS }, (result) => {
+      outcome = result
+    })
+    expect(cluster.runTo(TIMEOUT_MS, () => outcome !== undefined)).toBe(true)
+    if (outcome?.ok !== true || outcome.id === undefined) throw new Error(JSON.stringify(outcome))
+    expect(outcome.results).toHaveLength(steps.length)
+    expect(call(fixture, { kind: 'outcome', of: outcome.id })).toMatchObject({ kind: 'outcome' })
+  }
+  const read = call(fixture, { kind: 'get', key: KEYS[0] as Uint8Array, consistency: 'strong' })
+  expect(read.kind === 'get' && read.record && utf8Text(read.record.value)).toBe('3')
+})
+
+test('a lock is granted to whoever waits, as soon as it is free', () => {
+  const { cluster, client } = setUp('locks')
+  const { router } = client
+  const locks = router.turns.locksOf(router)
+  const grants = new Map<string, number>()
+  const lockOptions = { guard: false, shared: false, ttlMs: 1_000, waitMs: 10_000 }
+  for (const key of KEYS.slice(0, 8)) {
+    for (const owner of ['first', 'second']) {
+      const options = { timeoutMs: TIMEOUT_MS }
+      locks.acquire({ ...lockOptions, key, owner }, options, (outcome) => {
+        if (!outcome.ok) throw new Error(outcome.failure.message)
+        grants.set(`${nameOf(key)} ${owner}`, cluster.sim.now)
+      })
+    }
+  }
+  // Nobody keeps the first ones alive: the others get theirs when the ttl is over.
+  expect(cluster.runTo(6_000, () => grants.size === 16)).toBe(true)
+})
+
+test('a watch shows the changes of all partitions at once', () => {
+  const fixture = setUp('watch')
+  const { cluster, client } = fixture
+  const shown: string[] = []
+  const groupsOf = (partitions: number): number[] =>
+    Array.from({ length: partitions }, (_, i) => groupOfPartition(i))
+  const request = { span: spanOfPrefix(utf8('key')), groupsOf, timeoutMs: TIMEOUT_MS }
+  const watcher = new Watcher(client.router, request, () => {
+    for (let item: WatchItem | undefined; ; ) {
+      item = watcher.take()
+      if (item === undefined) break
+      if (item.type === 'change') shown.push(nameOf(item.change.key))
+    }
+  })
+  watcher.start()
+  cluster.run(TIMEOUT_MS)
+  expect(watcher.failure).toBeUndefined()
+  for (const key of KEYS) {
+    call(fixture, put(key, 'changed'))
+    const { length } = shown
+    expect(cluster.runTo(500, () => shown.length > length - 1 && shown.includes(nameOf(key)))).toBe(
+      true
+    )
+  }
+  expect(new Set(shown).size).toBe(KEYS.length)
+  expect(shown).toHaveLength(KEYS.length)
+  watcher.close()
+})
+
+test('an operator sees the cluster and changes it', () => {
+  const { cluster, client } = setUp('steer')
+  const outcomes: unknown[] = []
+  const options = { timeoutMs: TIMEOUT_MS }
+  const done = (outcome: unknown): void => void outcomes.push(outcome)
+  fetchPlacementStatus(client.router, options, done)
+  changeCluster(client.router, { type: 'set', settings: { movesMax: 3 } }, options, done)
+  expect(cluster.runTo(TIMEOUT_MS, () => outcomes.length === 2)).toBe(true)
+  expect(outcomes).toMatchObject([{ ok: true }, { ok: true }])
+})
+
+test('a call that is given up is dropped by both nodes', () => {
+  const fixture = setUp('given up')
+  const { cluster, client } = fixture
+  const shape = { shared: false, guard: false, wait: true, ttlMs: 60_000 }
+  const cancels = KEYS.map((key) => {
+    const lock = (owner: string): LockResult => {
+      const outcome = call(fixture, {
+        kind: 'lock',
+        operation: { type: 'acquire', key, ...shape, owner }
+      })
+      if (outcome.kind !== 'lock') throw new Error(outcome.kind)
+      return outcome.result
+    }
+    lock('first')
+    const queued = lock('second')
+    if (queued.type !== 'waiting') throw new Error(queued.type)
+    const awaitGrant = { kind: 'await-grant', guard: false, key, number: queued.ticket } as const
+    return client.router.call(awaitGrant, { timeoutMs: 60_000 }, () => {})
+  })
+  cluster.run(500)
+  const [first, ...others] = cluster.nodes
+  const waiting = (): number =>
+    others.reduce((sum, { server }) => sum + (server?.requestHandler.inFlight ?? 0), 0)
+  expect(first?.server?.forwarder.size).toBeGreaterThan(5)
+  expect(waiting()).toBe(first?.server?.forwarder.size)
+  for (const cancel of cancels) cancel()
+  cluster.run(50)
+  expect(first?.server?.forwarder.size).toBe(0)
+  expect(waiting()).toBe(0)
+})
+
+test('a direct way is taken as soon as there is one', () => {
+  const fixture = setUp('opened')
+  const { cluster, client } = fixture
+  for (const key of KEYS) call(fixture, put(key, '1'))
+  cluster.network.setFirewall(client.name, [])
+  for (let second = 0; second < 14; second++) {
+    for (const key of KEYS) call(fixture, put(key, '2'))
+    cluster.run(1_000)
+  }
+  const relayed = cluster.nodes[0]?.server?.forwarder.sent
+  expect(relayed).toBeGreaterThan(0)
+  for (const key of KEYS) call(fixture, put(key, '3'))
+  expect(cluster.nodes[0]?.server?.forwarder.sent).toBe(relayed)
+})
+
+test('what only nodes may ask for is refused on the way, too', () => {
+  const { cluster, client } = setUp('refused')
+  const outcomes: CallOutcome[] = []
+  for (const key of KEYS) {
+    const operation = {
+      type: 'expire',
+      entries: [{ guard: false, key, number: 1, renewals: 0 }]
+    } as const
+    client.call({ kind: 'mutate', operation }, 5_000, (result) => outcomes.push(result))
+  }
+  cluster.runTo(6_000, () => outcomes.length === KEYS.length)
+  const answers = outcomes.map((outcome) => (outcome.ok ? 'ok' : outcome.failure.message))
+  expect(new Set(answers)).toEqual(new Set(['only nodes ask for that']))
+})
+
+test('a client of version 1 is served for the partitions that its node keeps', () => {
+  const options = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients: 0, limits: {} }
+  const cluster = new SimulatedCluster(new Simulator('old client'), options)
+  const { sim, network } = cluster
+  network.setFirewall('old', ['node2', 'node3'])
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  const process = sim.spawn('old')
+  const { clock, timers, random } = process
+  const endpoint = network.endpoint(process, 'old', 'client', '')
+  const start = (handlers: TransportHandlers): void => {
+    const hello = (): Uint8Array => encodeHello({ ...CLIENT_HELLO, version: 1 })
+    endpoint.start({ ...handlers, hello })
+  }
+  const transport = new Proxy(endpoint, {
+    get: (target, name) => (name === 'start' ? start : Reflect.get(target, name).bind?.(target))
+  })
+  const seeds = [addressOf('node1')]
+  const driver = new RequestRouter({ transport, clock, timers, random, seeds })
+  driver.start(() => {})
+  const tookMs: number[] = []
+  for (let round = 0; round < 2; round++) {
+    for (const key of KEYS) {
+      let outcome: CallOutcome | undefined
+      const began = sim.now
+      driver.call(put(key, 'old'), { timeoutMs: TIMEOUT_MS }, (result) => {
+        outcome = result
+      })
+      cluster.runTo(TIMEOUT_MS, () => outcome !== undefined)
+      expect(outcome).toMatchObject({ ok: true })
+      tookMs.push(sim.now - began)
+    }
+  }
+  // Only the first request for each leader waits until its address is given up.
+  expect(tookMs.filter((ms) => ms > 300).length).toBeLessThanOrEqual(4)
+})

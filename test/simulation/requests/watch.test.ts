@@ -1,0 +1,319 @@
+import { expect, test } from 'vitest'
+import { Watcher, type WatchItem, type WatchSpec } from '../../../src/operations/watcher.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { groupOfPartition } from '../../../src/protocol/ids.ts'
+import type { DataOperation } from '../../../src/protocol/key-operation.ts'
+import { spanOfPrefix } from '../../../src/protocol/scan.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+import type { NodeLimits } from '../../../src/server/limits.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+
+// Goal: a watch keeps the six promises of docs/watch.md, told one by one; with leaders that die,
+// nodes without a history, and histories that are too short.
+
+const PARTITIONS = 4
+/** Who has not heard from a leader for so long tells nothing. */
+const STALE_MS = 5_000
+
+class WatchFixture {
+  readonly cluster: SimulatedCluster
+  readonly items: WatchItem[] = []
+  watcher: Watcher
+  notifications = 0
+
+  constructor(seed: string, limits: Partial<NodeLimits> = {}) {
+    const options = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients: 2, limits }
+    this.cluster = new SimulatedCluster(new Simulator(seed), options)
+    this.cluster.boot()
+    expect(this.cluster.runTo(20_000, () => this.cluster.isHealthy)).toBe(true)
+    this.cluster.run(2_000)
+    this.watcher = this.watch({})
+  }
+
+  /** Of all keys that begin with `a`. */
+  watch(request: Partial<WatchSpec>): Watcher {
+    this.watcher?.close()
+    const driver = this.cluster.clients[0]?.router
+    if (driver === undefined) throw new Error('no client')
+    const whole: WatchSpec = {
+      span: spanOfPrefix(utf8('a')),
+      groupsOf: (count) => Array.from({ length: count }, (_, i) => groupOfPartition(i)),
+      timeoutMs: 5_000,
+      ...request
+    }
+    this.watcher = new Watcher(driver, whole, () => this.notifications++)
+    this.watcher.start()
+    return this.watcher
+  }
+
+  /** All there is to take, until `ms` bring nothing more. */
+  drain(ms = 4_000): readonly WatchItem[] {
+    const fresh: WatchItem[] = []
+    this.cluster.runTo(ms, () => {
+      for (let item = this.watcher.take(); item !== undefined; item = this.watcher.take()) {
+        fresh.push(item)
+      }
+      return this.watcher.failure !== undefined
+    })
+    this.items.push(...fresh)
+    return fresh
+  }
+
+  write(operation: DataOperation): void {
+    this.#end({ kind: 'mutate', operation })
+  }
+
+  put(key: string, value: string, more: { ttlMs?: number } = {}): void {
+    this.write({ type: 'put', key: utf8(key), value: utf8(value), ...more })
+  }
+
+  transact(writes: readonly DataOperation[]): void {
+    this.#end({ kind: 'transact', checks: [], writes, inOrder: false })
+  }
+
+  leaderOf(group: number): SimulatedNode {
+    const node = this.cluster.nodes.find(({ server }) => server?.host.get(group)?.isLeader)
+    if (node === undefined) throw new Error(`nobody leads ${group}`)
+    return node
+  }
+
+  #end(operation: CallOperation): void {
+    let outcome: CallOutcome | undefined
+    this.cluster.clients[1]?.router.call(operation, { timeoutMs: 8_000 }, (end) => {
+      outcome = end
+    })
+    this.cluster.runTo(10_000, () => outcome !== undefined)
+    if (!outcome?.ok) throw new Error(`not done: ${JSON.stringify(outcome)}`)
+  }
+}
+
+const changesOf = (items: readonly WatchItem[]): string[] =>
+  items.flatMap((item) => {
+    if (item.type === 'progress') return []
+    const { key, value, expired } = item.change
+    const what = value === undefined ? (expired ? 'expired' : 'deleted') : utf8Text(value)
+    return [`${utf8Text(key)} ${what}`]
+  })
+
+const cursorAfter = (items: readonly WatchItem[], index = items.length - 1): string =>
+  items[index]?.cursor ?? ''
+
+test('ordered', () => {
+  const fixture = new WatchFixture('ordered')
+  fixture.drain()
+  for (let i = 0; i < 5; i++) for (const key of ['a1', 'a2', 'b']) fixture.put(key, `${i}`)
+  fixture.write({ type: 'delete', key: utf8('a1') })
+  const all = changesOf(fixture.drain())
+  const of = (key: string): string[] => all.filter((line) => line.startsWith(key))
+  expect(of('a1')).toEqual([0, 1, 2, 3, 4, 'deleted'].map((what) => `a1 ${what}`))
+  expect(of('a2')).toEqual([0, 1, 2, 3, 4].map((what) => `a2 ${what}`))
+  expect(of('b')).toEqual([])
+})
+
+test('unique and reliable: over the death of leaders each change comes once', () => {
+  const fixture = new WatchFixture('unique')
+  fixture.drain()
+  const expected: string[] = []
+  for (let round = 0; round < 6; round++) {
+    for (let i = 0; i < 4; i++) {
+      fixture.put(`a${i}`, `${round}`)
+      expected.push(`a${i} ${round}`)
+    }
+    const victim = fixture.leaderOf(1 + (round % PARTITIONS))
+    victim.kill()
+    fixture.drain(500)
+    victim.boot()
+  }
+  fixture.drain(8_000)
+  expect(changesOf(fixture.items).sort()).toEqual(expected.sort())
+})
+
+test('atomic: what a transaction changes in a partition comes together', () => {
+  const fixture = new WatchFixture('atomic')
+  fixture.drain()
+  const put = (key: string, value: string) =>
+    ({ type: 'put', key: utf8(key), value: utf8(value) }) as const
+  fixture.transact([put('a{x}1', '1'), put('a{x}2', '2'), put('a{y}1', '3'), put('a{y}2', '4')])
+  const items = fixture.drain()
+  const all = changesOf(items)
+  expect(all.toSorted()).toEqual(['a{x}1 1', 'a{x}2 2', 'a{y}1 3', 'a{y}2 4'])
+  expect(Math.abs(all.indexOf('a{x}1 1') - all.indexOf('a{x}2 2'))).toBe(1)
+  const middle = items.findIndex((item) => item.type === 'change')
+  fixture.watch({ from: cursorAfter(items, middle) })
+  expect(changesOf(fixture.drain())).toHaveLength(3)
+})
+
+test('resumable: from any cursor it goes on right behind it, also at other nodes', () => {
+  const fixture = new WatchFixture('resumable')
+  fixture.drain()
+  for (let i = 0; i < 12; i++) fixture.put(`a${i % 3}`, `${i}`)
+  const items = fixture.drain()
+  const all = changesOf(items)
+  const changes = items.filter((item) => item.type === 'change')
+  for (const at of [0, 5, 11]) {
+    fixture.leaderOf(1 + (at % PARTITIONS)).kill()
+    fixture.watch({ from: cursorAfter(changes, at) })
+    const rest = changesOf(fixture.drain(6_000))
+    expect(rest.toSorted()).toEqual(all.slice(at + 1).toSorted())
+    for (const node of fixture.cluster.nodes) if (node.server === undefined) node.boot()
+    fixture.cluster.runTo(20_000, () => fixture.cluster.isHealthy)
+  }
+})
+
+test('bookmarkable: a progress comes at once, and again, and all before it was told', () => {
+  const fixture = new WatchFixture('bookmarkable')
+  fixture.put('a1', 'before')
+  fixture.watch({})
+  expect(fixture.drain(3_000)).toEqual([{ type: 'progress', cursor: fixture.watcher.cursor }])
+  fixture.put('a1', 'after')
+  const later = fixture.drain(21_000)
+  expect(changesOf(later)).toEqual(['a1 after'])
+  expect(later.filter(({ type }) => type === 'progress').length).toBeGreaterThanOrEqual(2)
+  fixture.watch({ from: cursorAfter(later) })
+  expect(changesOf(fixture.drain(3_000))).toEqual([])
+})
+
+test('an expired key that is written over is gone, and then there', () => {
+  const fixture = new WatchFixture('expiry')
+  fixture.drain()
+  fixture.put('a', 'old', { ttlMs: 50 })
+  fixture.cluster.run(200)
+  fixture.put('a', 'new')
+  const items = fixture.drain()
+  expect(changesOf(items)).toEqual(['a old', 'a expired', 'a new'])
+  const revisions = items.flatMap((item) => (item.type === 'change' ? [item.change.revision] : []))
+  expect(revisions).toEqual(revisions.toSorted((a, b) => a - b))
+  expect(new Set(revisions).size).toBe(3)
+})
+
+test('what nobody remembers is compacted, and said so', () => {
+  const fixture = new WatchFixture('compacted', { historyChangesMax: 3 })
+  const [first] = fixture.drain()
+  fixture.watcher.close()
+  for (let i = 0; i < 40; i++) fixture.put(`a${i}`, `${i}`)
+  fixture.watch({ from: first?.cursor ?? '' })
+  fixture.drain(8_000)
+  expect(fixture.watcher.failure?.code).toBe('compacted')
+})
+
+test.each([0, 1, 2])('so it is beside node %i, which is silent', (which) => {
+  const fixture = new WatchFixture('silent', { historyChangesMax: 3 })
+  const [first] = fixture.drain()
+  fixture.watcher.close()
+  for (let i = 0; i < 40; i++) fixture.put(`a${i}`, `${i}`)
+  fixture.cluster.nodes[which]?.process?.pause(Number.POSITIVE_INFINITY)
+  fixture.cluster.run(2_000)
+  fixture.watch({ from: first?.cursor ?? '', timeoutMs: 4_000 })
+  fixture.drain(5_000)
+  expect(fixture.watcher.failure?.code).toBe('compacted')
+})
+
+test('a node without the history sends a watcher to one that has it', () => {
+  const fixture = new WatchFixture('history')
+  const [first] = fixture.drain()
+  fixture.watcher.close()
+  for (let i = 0; i < 8; i++) fixture.put(`a${i}`, `${i}`)
+  fixture.cluster.run(3_000)
+  for (const node of fixture.cluster.nodes.slice(0, 2)) {
+    node.kill()
+    node.boot()
+    fixture.cluster.runTo(20_000, () => fixture.cluster.isHealthy)
+  }
+  fixture.cluster.run(3_000)
+  fixture.watch({ from: first?.cursor ?? '' })
+  expect(changesOf(fixture.drain(6_000))).toHaveLength(8)
+})
+
+/**
+ * Of three nodes the last alone remembers what a watch from `from` has to tell; the others are
+ * down.
+ */
+function historyOnLastNode(name: string) {
+  const fixture = new WatchFixture(name)
+  const [first] = fixture.drain(100)
+  fixture.watcher.close()
+  for (let i = 0; i < 8; i++) fixture.put(`a${i}`, `${i}`)
+  // What is in the log and not in the store yet is applied anew, and remembered, at the next start.
+  fixture.cluster.run(3_000)
+  const [one, two, last] = fixture.cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  for (const node of [one, two]) node.kill()
+  // Until then it tells what it knows without them.
+  fixture.cluster.run(STALE_MS)
+  const cutOff = () => fixture.cluster.network.partition([last.name], [one.name, two.name])
+  return { on: fixture, one, two, cutOff, from: first?.cursor ?? '', timeoutMs: 30_000 }
+}
+
+test('who remembers and is cut off from its group is not waited for', () => {
+  const { on: fixture, one, two, cutOff, ...request } = historyOnLastNode('cut-off')
+  cutOff()
+  for (const node of [one, two]) node.boot()
+  fixture.watch(request)
+  fixture.drain(12_000)
+  expect(fixture.watcher.failure?.code).toBe('compacted')
+})
+
+test('who remembers is waited for while the group has no leader', () => {
+  const { on: fixture, one, two, cutOff, ...request } = historyOnLastNode('leaderless')
+  const heal = cutOff()
+  one.boot()
+  fixture.watch(request)
+  expect(fixture.drain(12_000)).toEqual([])
+  heal()
+  two.boot()
+  expect(changesOf(fixture.drain(6_000))).toHaveLength(8)
+})
+
+test('one who reads slowly holds little, and misses nothing', () => {
+  const fixture = new WatchFixture('slow')
+  fixture.drain()
+  const value = 'x'.repeat(50_000)
+  for (let i = 0; i < 60; i++) fixture.put(`a${i % 7}`, value)
+  fixture.cluster.run(5_000)
+  let most = 0
+  const { requestHandler } = fixture.leaderOf(1).server ?? {}
+  most = Math.max(most, requestHandler?.inFlightBytes ?? 0)
+  expect(most).toBeLessThan(100_000)
+  expect(changesOf(fixture.drain(6_000))).toHaveLength(60)
+})
+
+test.each([
+  ['of another cluster', '1-00000000-4-1.1.1.1'],
+  ['of other partitions', '1-$cluster-8-1.1.1.1.1.1.1.1'],
+  ['of a single partition', '1-$cluster-4-1_5'],
+  ['no cursor at all', 'hello']
+])('a cursor %s is refused', (_, text) => {
+  const fixture = new WatchFixture('refused')
+  const id = fixture.cluster.clients[0]?.router.view?.map.clusterId ?? ''
+  fixture.watch({ from: text.replace('$cluster', id.slice(0, 8)) })
+  fixture.drain(2_000)
+  expect(fixture.watcher.failure?.code).toBe('invalid_argument')
+})
+
+test('a cursor of what never was is refused, and not waited for', () => {
+  const fixture = new WatchFixture('ahead')
+  fixture.drain()
+  const id = fixture.cluster.clients[0]?.router.view?.map.clusterId ?? ''
+  for (const positions of ['zzzzz.zzzzz.zzzzz.zzzzz', '0.0.0.zzzzz']) {
+    fixture.watch({ from: `1-${id.slice(0, 8)}-4-${positions}` })
+    // Nor is anything told before that.
+    expect(fixture.drain(4_000)).toEqual([])
+    expect(fixture.watcher.failure?.code).toBe('invalid_argument')
+  }
+})
+
+test('a cursor of more than a replica has is good as soon as it has it', () => {
+  const fixture = new WatchFixture('behind')
+  fixture.put('a', 'first')
+  fixture.watch({})
+  fixture.drain()
+  // Only the partition of that key is at 1.
+  fixture.watch({ from: fixture.watcher.cursor.replace(/\b1(?=\.|$)/, '2') })
+  expect(fixture.drain(100)).toEqual([])
+  for (const value of ['second', 'third']) fixture.put('a', value)
+  // A follower applies a heartbeat later; a question that waits in vain takes two seconds.
+  const items = fixture.drain(500)
+  expect(items[0]?.type).toBe('progress')
+  expect(changesOf(items)).toEqual(['a third'])
+})

@@ -1,0 +1,139 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { decodeCommand, encodeCommand } from '../../../src/protocol/command.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+import { decodeBody, encodeBody } from '../../../src/state/log-entry.ts'
+
+// Goal: a replica whose state is not what its entries made of it stops serving, the others go on,
+// and it is made anew. Method: let one replica's state machine apply something else.
+
+const key = utf8('key')
+
+function startCluster(seed: string): SimulatedCluster {
+  const cluster = new SimulatedCluster(new Simulator(seed), {
+    nodes: 3,
+    replicas: 3,
+    partitions: 1,
+    clients: 1,
+    limits: {}
+  })
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  return cluster
+}
+
+function read(cluster: SimulatedCluster): string | undefined {
+  let value: Uint8Array | undefined
+  let done = false
+  cluster.clients[0]?.call({ kind: 'get', key, consistency: 'strong' }, 4_000, (outcome) => {
+    done = true
+    if (outcome.ok && outcome.kind === 'get') value = outcome.record?.value
+  })
+  cluster.runTo(10_000, () => done)
+  cluster.run(100)
+  return value === undefined ? undefined : Buffer.from(value).toString()
+}
+
+function put(cluster: SimulatedCluster, value: string): boolean {
+  let written = false
+  const operation = { type: 'put', key, value: utf8(value) } as const
+  cluster.clients[0]?.call({ kind: 'mutate', operation }, 4_000, (outcome) => {
+    written = outcome.ok && outcome.kind === 'mutate' && outcome.result.type === 'written'
+  })
+  cluster.runTo(10_000, () => written)
+  return written
+}
+
+/**
+ * From now on this replica writes `value` whatever a put says: an apply that is not deterministic.
+ */
+function corrupt(cluster: SimulatedCluster, at: number, value: string): void {
+  const node = cluster.nodes[at]
+  const state = node?.server?.host.get(1)?.state
+  if (node === undefined || state === undefined) throw new Error('no replica to spoil')
+  cluster.invariants.markCorrupted(node.name)
+  const apply = state.apply.bind(state)
+  state.apply = (index, term, body) => {
+    const { time, commands } = decodeBody(body)
+    return apply(
+      index,
+      term,
+      encodeBody(
+        time,
+        commands.map((one) => withValue(one, value))
+      )
+    )
+  }
+}
+
+function withValue(bytes: Uint8Array, value: string): Uint8Array {
+  const command = decodeCommand(bytes)
+  const { operation } = command
+  if (operation.type !== 'put') return bytes
+  return encodeCommand({ ...command, operation: { ...operation, value: utf8(value) } })
+}
+
+const damaged = (cluster: SimulatedCluster): (string | undefined)[] =>
+  cluster.nodes.map(({ server }) => server?.host.get(1)?.damage)
+
+test('replicas that hold the same are left alone', () => {
+  const cluster = startCluster('same')
+  expect(put(cluster, 'a')).toBe(true)
+  cluster.run(30_000)
+  expect(damaged(cluster)).toEqual([undefined, undefined, undefined])
+})
+
+test('the one replica that differs stops, says so, and is made anew while others serve on', () => {
+  const cluster = startCluster('one differs')
+  expect(put(cluster, 'a')).toBe(true)
+  corrupt(cluster, 1, 'rot')
+  expect(put(cluster, 'b')).toBe(true)
+  expect(cluster.runTo(40_000, () => damaged(cluster)[1] !== undefined)).toBe(true)
+  const [first, second, third] = damaged(cluster)
+  expect([first, third]).toEqual([undefined, undefined])
+  expect(second).toContain('a majority')
+  const server = cluster.nodes[1]?.server
+  // It serves the other partitions, and this one through the others.
+  expect(server?.notReadyReasons).toEqual([])
+  expect(server?.host.get(1)?.isLeader).toBe(false)
+  expect(put(cluster, 'c')).toBe(true)
+  const isRebuilt = (): boolean => server?.host.get(1)?.isReadable === true
+  expect(cluster.runTo(40_000, isRebuilt)).toBe(true)
+})
+
+test('a damaged replica never leads or reads again, though preferred and rebooted', () => {
+  const cluster = startCluster('preferred differs')
+  cluster.run(10_000)
+  const at = cluster.nodes.findIndex(({ server }) => server?.host.get(1)?.isLeader)
+  const node = cluster.nodes[at]
+  const corrupted = node?.server?.host.get(1)
+  expect(node?.name).toBe(corrupted?.locations.placement.members[0]?.node)
+  expect(put(cluster, 'a')).toBe(true)
+  corrupt(cluster, at, 'rot')
+  expect(put(cluster, 'b')).toBe(true)
+  expect(cluster.runTo(30_000, () => node?.server?.host.get(1)?.damage !== undefined)).toBe(true)
+  node?.kill()
+  cluster.run(1_000)
+  node?.boot()
+  expect(put(cluster, 'c')).toBe(true)
+  const until = cluster.sim.now + 30_000
+  while (cluster.sim.now < until) {
+    expect(read(cluster)).toBe('c')
+    const replica = node?.server?.host.get(1)
+    if (replica?.id === corrupted?.id) expect(replica?.isLeader).toBe(false)
+  }
+  // One that was made anew in its place may.
+  expect(node?.server?.host.get(1)?.isLeader).toBe(true)
+})
+
+test('when nobody has a majority, nobody serves', () => {
+  const cluster = startCluster('all differ')
+  expect(put(cluster, 'a')).toBe(true)
+  corrupt(cluster, 1, 'rot')
+  corrupt(cluster, 2, 'other rot')
+  expect(put(cluster, 'b')).toBe(true)
+  cluster.run(40_000)
+  for (const reason of damaged(cluster)) expect(reason).toBeDefined()
+  expect(put(cluster, 'c')).toBe(false)
+})

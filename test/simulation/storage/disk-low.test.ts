@@ -1,0 +1,202 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { DiskLevel } from '../../../src/protocol/limits.ts'
+import type { CallOutcome } from '../../../src/routing/types.ts'
+import type { SimulatedClient } from '../../../src/simulation/client.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+
+// Goal: a disk that runs full costs nothing but writes. Nobody's process ends, reads go on, votes
+// are given, the log gives room back, writes are refused for sure and at once where a majority has
+// no room, and all of it ends when there is room again, without a restart.
+
+const KIB = 1_024
+const LIMITS = {
+  segmentBytes: 4 * KIB,
+  logBytesMax: 64 * KIB,
+  flushMs: 100,
+  logEntriesKept: 1_000,
+  diskReserveBytes: 64 * KIB,
+  diskLowBytes: 128 * KIB,
+  diskFullBytes: 32 * KIB
+}
+const AMPLE_BYTES = 1_024 * KIB
+
+function startCluster(seed: string, nodes = 3): SimulatedCluster {
+  const cluster = new SimulatedCluster(new Simulator(seed), {
+    nodes,
+    partitions: 4,
+    replicas: 3,
+    clients: 1,
+    limits: LIMITS
+  })
+  for (const node of cluster.nodes) setFreeBytes(node, AMPLE_BYTES)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  const whole = (): boolean =>
+    cluster.nodes.every(
+      ({ server }) => server?.diskMonitor.reserve.reservedBytes === LIMITS.diskReserveBytes
+    )
+  expect(cluster.runTo(10_000, whole)).toBe(true)
+  return cluster
+}
+
+/** Whatever else is on the disk leaves `bytes`, of which the node may have a reserve already. */
+function setFreeBytes({ disk, store }: SimulatedNode, bytes: number): void {
+  disk.bytesMax = store.bytesMax = Number.POSITIVE_INFINITY
+  disk.bytesMax = bytes + usedBy(disk)
+  store.bytesMax = bytes + usedBy(store)
+}
+
+function usedBy(of: SimulatedNode['disk'] | SimulatedNode['store']): number {
+  const before = of.bytesMax
+  of.bytesMax = 1e9
+  const used = 1e9 - of.space().freeBytes
+  of.bytesMax = before
+  return used
+}
+
+const levelOf = ({ server }: SimulatedNode): DiskLevel | undefined => server?.diskMonitor.level
+const leaderCount = ({ server }: SimulatedNode): number =>
+  [...(server?.host.replicas() ?? [])].filter(({ isLeader }) => isLeader).length
+
+type RequestKind = 'put' | 'delete' | 'get'
+
+/** Calls, and runs the world until there is an answer; tells it, and how long it took. */
+function request(cluster: SimulatedCluster, kind: RequestKind, key: string): [string, number] {
+  const client = cluster.clients[0] as SimulatedClient
+  let result: string | undefined
+  const done = (outcome: CallOutcome): void => {
+    result = outcome.ok ? 'ok' : `${outcome.failure.code} ${outcome.failure.outcome}`
+  }
+  const at = utf8(key)
+  if (kind === 'get') client.call({ kind: 'get', key: at, consistency: 'strong' }, 4_000, done)
+  else {
+    const value = utf8('x'.repeat(500))
+    const operation =
+      kind === 'put' ? ({ type: 'put', key: at, value } as const) : { type: kind, key: at }
+    client.call({ kind: 'mutate', operation }, 4_000, done)
+  }
+  const began = cluster.sim.now
+  expect(cluster.runTo(6_000, () => result !== undefined)).toBe(true)
+  return [result ?? '', cluster.sim.now - began]
+}
+
+const KEYS = Array.from({ length: 12 }, (_, i) => `key${i}`)
+const answers = (cluster: SimulatedCluster, kind: RequestKind): Set<string> =>
+  new Set(KEYS.map((key) => request(cluster, kind, key)[0]))
+
+test('a node whose disk is low hands over, and leads again when it has room', () => {
+  const cluster = startCluster('one low')
+  const [node, ...others] = cluster.nodes as [SimulatedNode, ...SimulatedNode[]]
+  expect(cluster.runTo(10_000, () => leaderCount(node) > 0)).toBe(true)
+  const { process } = node
+  setFreeBytes(node, 100 * KIB)
+  expect(cluster.runTo(2_000, () => leaderCount(node) === 0)).toBe(true)
+  expect(levelOf(node)).toBe('low')
+  // It serves reads and deletes, and writes through the others.
+  expect(node.server?.notReadyReasons).toEqual([])
+  expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
+  expect(answers(cluster, 'get')).toEqual(new Set(['ok']))
+  const seenBy = (other: SimulatedNode) => other.server?.view()?.low
+  for (const other of others) expect(seenBy(other)).toEqual([node.name])
+  cluster.run(3_000)
+  expect(leaderCount(node)).toBe(0)
+  setFreeBytes(node, AMPLE_BYTES)
+  expect(cluster.runTo(10_000, () => leaderCount(node) > 0)).toBe(true)
+  expect(node.process).toBe(process)
+  expect(others.map(seenBy)).toEqual([[], []])
+})
+
+test('with all disks low writes are refused at once, and deletes and reads go on', () => {
+  const cluster = startCluster('all low')
+  expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
+  const processes = cluster.nodes.map(({ process }) => process)
+  for (const node of cluster.nodes) setFreeBytes(node, 100 * KIB)
+  expect(cluster.runTo(3_000, () => cluster.nodes.every((node) => levelOf(node) === 'low'))).toBe(
+    true
+  )
+  // Each of them has to hear of the others.
+  cluster.run(1_500)
+  for (const key of KEYS) {
+    const [result, tookMs] = request(cluster, 'put', key)
+    expect(result).toBe('unavailable not_applied')
+    expect(tookMs).toBeLessThan(200)
+  }
+  expect(answers(cluster, 'get')).toEqual(new Set(['ok']))
+  expect(answers(cluster, 'delete')).toEqual(new Set(['ok']))
+  for (const node of cluster.nodes) setFreeBytes(node, AMPLE_BYTES)
+  expect(cluster.runTo(5_000, () => cluster.isHealthy)).toBe(true)
+  // As above: a node is well by itself before the others hear of it.
+  cluster.run(1_500)
+  expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
+  expect(cluster.nodes.map(({ process }) => process)).toEqual(processes)
+})
+
+test('others fill all disks in one moment: nobody ends, somebody leads, reads are answered', () => {
+  const cluster = startCluster('filled')
+  expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
+  const client = cluster.clients[0] as SimulatedClient
+  // Writes are on their way in that moment.
+  for (const key of KEYS) {
+    const operation = { type: 'put', key: utf8(key), value: utf8('y'.repeat(900)) } as const
+    client.call({ kind: 'mutate', operation }, 4_000, () => {})
+  }
+  cluster.run(1)
+  for (const node of cluster.nodes) setFreeBytes(node, 0)
+  cluster.run(2_000)
+  expect(cluster.nodes.map(levelOf)).toEqual(['full', 'full', 'full'])
+  for (const { server } of cluster.nodes) {
+    expect(server?.diskMonitor.reserve.reservedBytes).toBeLessThan(LIMITS.diskReserveBytes)
+  }
+  expect(answers(cluster, 'put')).toEqual(new Set(['unavailable not_applied']))
+  expect(answers(cluster, 'delete')).toEqual(new Set(['unavailable not_applied']))
+  const [first, ...others] = cluster.nodes as [SimulatedNode, ...SimulatedNode[]]
+  const processes = others.map(({ process }) => process)
+  first.kill(false)
+  const isLed = (group: number): boolean =>
+    others.some(({ server }) => server?.host.get(group)?.raft.committedInTerm)
+  expect(cluster.runTo(10_000, () => [0, 1, 2, 3, 4].every(isLed))).toBe(true)
+  expect(answers(cluster, 'get')).toEqual(new Set(['ok']))
+  // It starts on a full disk, too.
+  first.boot()
+  cluster.run(30_000)
+  expect(answers(cluster, 'get')).toEqual(new Set(['ok']))
+  for (const node of cluster.nodes) setFreeBytes(node, AMPLE_BYTES)
+  expect(cluster.runTo(5_000, () => cluster.isHealthy)).toBe(true)
+  expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
+  expect(others.map(({ process }) => process)).toEqual(processes)
+  const { diskReserveBytes } = LIMITS
+  const isWhole = (): boolean =>
+    cluster.nodes.every(
+      ({ server }) => server?.diskMonitor.reserve.reservedBytes === diskReserveBytes
+    )
+  expect(cluster.runTo(10_000, isWhole)).toBe(true)
+})
+
+test('a follower on a full disk takes no more, and catches up when it has room', () => {
+  const cluster = startCluster('full follower')
+  const [node] = cluster.nodes as [SimulatedNode]
+  const { process } = node
+  setFreeBytes(node, 10 * KIB)
+  expect(cluster.runTo(3_000, () => levelOf(node) === 'full' && leaderCount(node) === 0)).toBe(true)
+  const before = usedBy(node.disk)
+  for (let i = 0; i < 30; i++) expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
+  expect(usedBy(node.disk)).toBeLessThan(before + 4 * KIB)
+  expect(cluster.divergence).toBeDefined()
+  setFreeBytes(node, AMPLE_BYTES)
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  expect(cluster.runTo(20_000, () => cluster.divergence === undefined)).toBe(true)
+  expect(node.process).toBe(process)
+})
+
+test('a low disk gives back what the log kept for others', () => {
+  const cluster = startCluster('trimmed')
+  for (let i = 0; i < 12; i++) expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
+  const logs = (): number[] =>
+    cluster.nodes.map(({ server }) => server?.services.log.bytes ?? Number.NaN)
+  expect(Math.min(...logs())).toBeGreaterThan(30 * KIB)
+  for (const node of cluster.nodes) setFreeBytes(node, 80 * KIB)
+  expect(cluster.runTo(3_000, () => Math.max(...logs()) < 3 * LIMITS.segmentBytes)).toBe(true)
+})

@@ -1,0 +1,105 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { SimulatedClient } from '../../../src/simulation/client.ts'
+import { type ClusterOptions, SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+import { replicaCounts, requestChange } from '../harness/cluster.ts'
+
+// Goal: a store that takes less than the log, or is slow, costs writes and no more.
+
+function startCluster(
+  name: string,
+  options: Partial<ClusterOptions> & Pick<ClusterOptions, 'limits'>
+): SimulatedCluster {
+  const shape = { nodes: 3, replicas: 3, partitions: 4, clients: 1, ...options }
+  const cluster = new SimulatedCluster(new Simulator(name), shape)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  return cluster
+}
+
+interface Load {
+  readonly bytes: number
+  readonly concurrency?: number
+  readonly count?: number
+}
+
+interface Counts {
+  ok: number
+  refused: number
+}
+
+/** Puts so many values of `bytes` one after the other, `lanes` at a time. */
+function load(
+  cluster: SimulatedCluster,
+  { bytes, concurrency = 1, count = Number.POSITIVE_INFINITY }: Load
+): Counts {
+  const client = cluster.clients[0] as SimulatedClient
+  const counts = { ok: 0, refused: 0 }
+  let next = 0
+  const put = (): void => {
+    if (next >= count) return
+    const key = utf8(`${bytes}-${next++}`)
+    const operation = { type: 'put', key, value: new Uint8Array(bytes) } as const
+    client.call({ kind: 'mutate', operation }, 5_000, (outcome) => {
+      if (outcome.ok) counts.ok++
+      else counts.refused++
+      cluster.sim.schedule(client.process, 40, 'next', put)
+    })
+  }
+  for (let i = 0; i < concurrency; i++) put()
+  return counts
+}
+
+/** From now on a batch takes as long as its bytes need. */
+function throttle({ store }: SimulatedNode, bytesPerMs: number): void {
+  const write = store.write.bind(store)
+  store.write = (batch, done) => {
+    const bytes = batch.reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0)
+    store.delayMs = bytes / bytesPerMs
+    write(batch, done)
+    store.delayMs = 0
+  }
+}
+
+test('memory for what the store has not taken yet is bounded: more is refused', () => {
+  const unflushedBytesMax = 300_000
+  const cluster = startCluster('debt', { limits: { unflushedBytesMax } })
+  for (const node of cluster.nodes) throttle(node, 100)
+  const counts = load(cluster, { bytes: 3_000, concurrency: 4 })
+  let most = 0
+  for (let i = 0; i < 120; i++) {
+    cluster.run(500)
+    for (const { server } of cluster.nodes) {
+      most = Math.max(most, server?.services.flusher.unflushedBytes ?? 0)
+    }
+  }
+  expect(most).toBeGreaterThan(unflushedBytesMax)
+  expect(most).toBeLessThan(3 * unflushedBytesMax)
+  expect(counts.refused).toBeGreaterThan(0)
+  expect(counts.ok).toBeGreaterThan(500)
+})
+
+test('states travel though each flush takes longer than the time between two', () => {
+  const cluster = startCluster('slow', { nodes: 4, partitions: 8, limits: { logEntriesKept: 10 } })
+  load(cluster, { bytes: 500 })
+  for (const { store } of cluster.nodes) store.delayMs = 1_100
+  cluster.run(5_000)
+  expect(requestChange(cluster, { type: 'drain', node: 'node2' })).toBe('')
+  expect(cluster.runTo(120_000, () => replicaCounts(cluster).node2 === 0)).toBe(true)
+})
+
+test('a state that travels for longer than the log keeps arrives', () => {
+  const small = { appendBytesMax: 1_000, inflightAppendsMax: 2 }
+  const log = { segmentBytes: 4_096, logBytesMax: 180_000, logEntriesKept: 10, flushMs: 100 }
+  const limits = { ...log, ...small }
+  const moves = { moveBytesPerSecond: 64 * 1024 }
+  const cluster = startCluster('long', { nodes: 4, partitions: 1, limits, moves })
+  const counts = load(cluster, { bytes: 20_000, count: 50 })
+  expect(cluster.runTo(60_000, () => counts.ok === 50)).toBe(true)
+  load(cluster, { bytes: 500 })
+  const [node] = Object.entries(replicaCounts(cluster)).find(([, groups]) => groups === 1) ?? ['']
+  expect(requestChange(cluster, { type: 'drain', node })).toBe('')
+  expect(cluster.runTo(240_000, () => replicaCounts(cluster)[node] === 0)).toBe(true)
+})

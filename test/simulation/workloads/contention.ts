@@ -1,0 +1,188 @@
+import type { CallContext } from '../../../src/operations/retry-loop.ts'
+import { runTransaction } from '../../../src/operations/transaction.ts'
+import type { StepResult, TransactionStep } from '../../../src/operations/transaction-steps.ts'
+import type { Random } from '../../../src/platform/random.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import type { Failure } from '../../../src/protocol/errors.ts'
+import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { Process } from '../../../src/simulation/simulator.ts'
+import { Violation } from '../../../src/simulation/violation.ts'
+import { checkCounter, type Increment } from '../checkers/counter.ts'
+
+const KEYS = ['rush/a', 'rush/b', 'rush/c'] as const
+const PAUSE_MS_MAX = 400
+const AT_ONCE_MAX = 4
+const TIMEOUT_MS = 4_000
+/** What a rush on a calm cluster may take, and how many of each carrier are in it. */
+export const BURST_MS_MAX = 20_000
+const BURST_PER_CONTEXT = 3
+
+type Completion =
+  | { readonly results: readonly StepResult[] }
+  | { readonly failed: Pick<Failure, 'code' | 'message' | 'outcome'> }
+
+const DEAD = {
+  code: 'unknown_outcome',
+  message: 'its process died',
+  outcome: 'unknown'
+} as const
+
+/**
+ * Goal: of all who change the same few keys at once, by what they read or with plain writes, in
+ * many clients and through many nodes, everybody gets through; each change counts once; and who
+ * dies in the middle of it keeps nobody from his keys for long. Method: the library's own
+ * transactions, as they are in the processes that run them, die and are paused.
+ */
+export class ContentionWorkload {
+  calls = 0
+  inFlight = 0
+  readonly #cluster: SimulatedCluster
+  readonly #random: Random
+  readonly #process: Process
+  readonly #added = new Map<string, Increment[]>(KEYS.map((key) => [key, []]))
+  readonly #last = new Map<string, number>()
+  #burstFailure: string | undefined
+  #working = true
+
+  constructor(
+    cluster: SimulatedCluster,
+    { random, process }: { readonly random: Random; readonly process: Process }
+  ) {
+    this.#cluster = cluster
+    this.#random = random
+    this.#process = process
+  }
+
+  start(): void {
+    this.#process.timers.after(this.#random.below(PAUSE_MS_MAX), () => {
+      if (!this.#working) return
+      const contexts = this.#contexts
+      const context = contexts[this.#random.below(Math.max(1, contexts.length))]
+      for (let i = this.#random.below(AT_ONCE_MAX); context !== undefined && i >= 0; i--) {
+        this.#change(context, TIMEOUT_MS, () => {})
+      }
+      this.start()
+    })
+  }
+
+  stop(): void {
+    this.#working = false
+  }
+
+  /**
+   * All at once, and everybody must get through. Requires: stopped, nothing in flight, no faults,
+   * and coordinators that wait for as long as messages take.
+   */
+  burst(): void {
+    for (const context of this.#contexts) {
+      for (let i = 0; i < BURST_PER_CONTEXT; i++) {
+        this.#change(context, BURST_MS_MAX, (end) => {
+          if ('failed' in end) this.#burstFailure ??= `${end.failed.code}, ${end.failed.message}`
+        })
+      }
+    }
+  }
+
+  /** Requires: nothing in flight, no faults. */
+  readAll(): void {
+    const [context] = this.#contexts
+    if (context === undefined) throw new Violation('nobody can read what came of the rush')
+    for (const key of KEYS) {
+      this.#run(context, [{ type: 'get', key: utf8(key) }], BURST_MS_MAX, (end) => {
+        const [got] = 'results' in end ? end.results : []
+        if (got?.type !== 'got') return
+        const text = got.record === undefined ? '0' : utf8Text(got.record.value)
+        this.#last.set(key, Number(text))
+      })
+    }
+  }
+
+  /** Throws Violation. Requires: `readAll`, and nothing in flight. */
+  check(): void {
+    if (this.#burstFailure !== undefined)
+      throw new Violation(`a rush on a calm cluster: ${this.#burstFailure}`)
+    for (const [key, added] of this.#added) {
+      const last = this.#last.get(key)
+      if (last === undefined) throw new Violation(`${key} cannot be read on a calm cluster`)
+      const [violation] = checkCounter(added, last)
+      if (violation !== undefined) throw new Violation(`${key}: ${violation}`)
+    }
+  }
+
+  /** Everybody who runs transactions, in the lives they have now. */
+  get #contexts(): readonly CallContext[] {
+    const localClients = this.#cluster.intactNodes.flatMap(({ server, process }) => {
+      return server === undefined || process?.paused ? [] : [server.localClient]
+    })
+    return [...this.#cluster.clients.map(({ router }) => router), ...localClients]
+  }
+
+  /** Most read two keys and write both; some write one without a look. */
+  #change(context: CallContext, timeoutMs: number, done: (end: Completion) => void): void {
+    const first = this.#random.below(KEYS.length)
+    const second = (first + 1 + this.#random.below(KEYS.length - 1)) % KEYS.length
+    const names = [KEYS[first] as string, KEYS[second] as string]
+    if (this.#random.below(4) === 0) {
+      this.#touch(context, names[0] as string, timeoutMs, done)
+      return
+    }
+    const gets = names.map((name) => ({ type: 'get', key: utf8(name) }) as const)
+    const adds = names.map((name) => ({ type: 'increment', key: utf8(name), by: 1 }) as const)
+    this.#run(context, [...gets, ...adds], timeoutMs, (end) => {
+      const counted = 'results' in end ? end.results.slice(gets.length) : []
+      for (const [i, name] of names.entries()) {
+        const outcome = outcomeOf(end, counted[i])
+        this.#added.get(name)?.push({ client: 'somebody', by: 1, outcome })
+      }
+      done(end)
+    })
+  }
+
+  #touch(
+    context: CallContext,
+    name: string,
+    timeoutMs: number,
+    done: (end: Completion) => void
+  ): void {
+    const operation = { type: 'touch', key: utf8(name) } as const
+    const end = this.#begin(timeoutMs, done)
+    context.call({ kind: 'mutate', operation }, { timeoutMs }, (outcome) => {
+      end(outcome.ok ? { results: [] } : { failed: outcome.failure })
+    })
+  }
+
+  #run(
+    context: CallContext,
+    steps: readonly TransactionStep[],
+    timeoutMs: number,
+    done: (end: Completion) => void
+  ): void {
+    const end = this.#begin(timeoutMs, done)
+    runTransaction(context, { if: [], steps, otherwise: [] }, { timeoutMs }, (outcome) => {
+      end(outcome.ok ? { results: outcome.results } : { failed: outcome.failure })
+    })
+  }
+
+  /** Something that ends once; if its process dies, it is over when nobody would wait any more. */
+  #begin(timeoutMs: number, done: (end: Completion) => void): (end: Completion) => void {
+    this.calls++
+    this.inFlight++
+    let isOver = false
+    const end = (result: Completion): void => {
+      if (isOver) return
+      isOver = true
+      stopTimer()
+      this.inFlight--
+      done(result)
+    }
+    const stopTimer = this.#process.timers.after(2 * timeoutMs, () => end({ failed: DEAD }))
+    return end
+  }
+}
+
+function outcomeOf(end: Completion, result: StepResult | undefined): Increment['outcome'] {
+  if ('failed' in end) return { type: end.failed.outcome === 'unknown' ? 'unknown' : 'failed' }
+  if (result?.type !== 'counted') throw new Violation(`an increment answered ${result?.type}`)
+  const { value, revision } = result
+  return { type: 'ok', answer: { type: 'counted', value, revision } }
+}

@@ -1,0 +1,165 @@
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import type { Consistency } from '../../../src/protocol/request.ts'
+import type { CallOutcome } from '../../../src/routing/types.ts'
+import { Violation } from '../../../src/simulation/violation.ts'
+import type { Caller } from '../harness/callers.ts'
+import { Workers, type WorkloadDeps } from '../harness/workers.ts'
+
+const TIMEOUT_MS = 4_000
+const PAUSE_MS_MAX = 250
+/** Two lists that grow together, in partitions of their own where there are as many. */
+const LISTS: readonly string[] = ['glance/left', 'glance/right']
+/** Then both begin anew: what comes later is looked for in vain. */
+const ELEMENTS_MAX = 60
+
+interface Added {
+  readonly element: string
+  readonly session: string
+  /** When its writer was told. */
+  readonly at: number
+}
+
+/** A read that asked for less than all there is. */
+interface FollowerRead {
+  readonly list: string
+  readonly consistency: 'session' | 'eventual'
+  readonly session: string
+  readonly called: number
+  readonly stalenessMs: number
+  readonly elements: readonly string[]
+}
+
+/**
+ * Goal: `session` and `eventual` reads keep their promises beside transactions: a session sees what
+ * it committed, and an answer is no older than it says, whatever intents stand in its way. Method:
+ * transactions that append to two lists, and reads of the nearest replica.
+ */
+export class FollowerReadWorkload {
+  readonly #workers: Workers
+  readonly #now: () => number
+  readonly #added: Added[] = []
+  readonly #reads: FollowerRead[] = []
+  #drawn = 0
+
+  constructor(callers: readonly Caller[], deps: WorkloadDeps & { readonly now: () => number }) {
+    this.#workers = new Workers(callers, deps)
+    this.#now = deps.now
+  }
+
+  /** Calls made. */
+  get calls(): number {
+    return this.#workers.calls
+  }
+
+  get inFlight(): number {
+    return this.#workers.inFlight
+  }
+
+  start(): void {
+    this.#workers.loop({ pauseMsMax: PAUSE_MS_MAX }, (caller, done) => this.#step(caller, done))
+  }
+
+  stop(): void {
+    this.#workers.isRunning = false
+  }
+
+  /**
+   * Throws Violation. `rate`: that of the slowest clock; claims of `claimMsMax` and more rest on
+   * clocks that somebody set.
+   */
+  check({ rate, claimMsMax }: { readonly rate: number; readonly claimMsMax: number }): void {
+    for (const read of this.#reads) {
+      const { consistency, session, called, list } = read
+      const ageMs = read.stalenessMs / rate
+      if (consistency === 'eventual' && read.stalenessMs >= claimMsMax) continue
+      const required = this.#added.filter((one) =>
+        consistency === 'session'
+          ? one.session === session && one.at < called
+          : one.at < called - ageMs
+      )
+      const missed = required.find(({ element }) => !read.elements.includes(element))
+      if (missed === undefined) continue
+      const claim = consistency === 'session' ? '' : ` that is said to be ${ageMs} ms old`
+      throw new Violation(
+        `a glance at ${list}: the ${consistency} read of ${session} at ${called}${claim} lacks ` +
+          `${missed.element}, which ${missed.session} was told of at ${missed.at}`
+      )
+    }
+  }
+
+  #step(caller: Caller, done: () => void): void {
+    const drawn = this.#workers.random.below(6)
+    if (drawn < 2 && this.#drawn < ELEMENTS_MAX) this.#append(caller, done)
+    else this.#followerRead(caller, drawn < 4 ? 'session' : 'eventual', done)
+  }
+
+  /** To both lists, or to none. */
+  #append(caller: Caller, done: () => void): void {
+    const { session } = caller
+    const element = `e${++this.#drawn}`
+    this.#readBoth(caller, (lists) => {
+      if (lists === undefined) {
+        done()
+        return
+      }
+      const checks = lists.map(({ list, revision }) => {
+        return { type: 'revision', key: utf8(list), revision } as const
+      })
+      const writes = lists.map(({ list, text }) => {
+        return { type: 'put', key: utf8(list), value: utf8(`${text}${element} `) } as const
+      })
+      const operation = { kind: 'transact', checks, writes, inOrder: false } as const
+      this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, (outcome) => {
+        const isDone = outcome.ok && outcome.kind === 'transact'
+        if (isDone && outcome.decision.type === 'committed') {
+          this.#added.push({ element, session, at: this.#now() })
+        }
+        done()
+      })
+    })
+  }
+
+  #readBoth(
+    caller: Caller,
+    done: (lists: readonly { list: string; text: string; revision: number }[] | undefined) => void
+  ): void {
+    const lists: { list: string; text: string; revision: number }[] = []
+    let left = LISTS.length
+    for (const list of LISTS) {
+      this.#get(caller, list, 'strong', (outcome) => {
+        if (outcome.ok && outcome.kind === 'get') {
+          const { record } = outcome
+          const text = record === undefined ? '' : (utf8Text(record.value) ?? '')
+          lists.push({ list, text, revision: record?.revision ?? 0 })
+        }
+        if (--left === 0) done(lists.length === LISTS.length ? lists : undefined)
+      })
+    }
+  }
+
+  #followerRead(caller: Caller, consistency: FollowerRead['consistency'], done: () => void): void {
+    const { session } = caller
+    const called = this.#now()
+    const list = this.#workers.oneOf(LISTS)
+    this.#get(caller, list, consistency, (outcome) => {
+      // What one life of a client asked, another does not hear.
+      if (outcome.ok && outcome.kind === 'get' && caller.session === session) {
+        const { record, stalenessMs } = outcome
+        const text = record === undefined ? '' : (utf8Text(record.value) ?? '')
+        const elements = text.split(' ')
+        this.#reads.push({ list, consistency, session, called, stalenessMs, elements })
+      }
+      done()
+    })
+  }
+
+  #get(
+    caller: Caller,
+    list: string,
+    consistency: Consistency,
+    done: (outcome: CallOutcome) => void
+  ): void {
+    const operation = { kind: 'get', key: utf8(list), consistency } as const
+    this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, done)
+  }
+}

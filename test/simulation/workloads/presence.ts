@@ -1,0 +1,46 @@
+import type { Random } from '../../../src/platform/random.ts'
+import type { Process } from '../../../src/simulation/simulator.ts'
+import type { Caller } from '../harness/callers.ts'
+import { CoinWorkload } from './coin.ts'
+import { WriteSkewWorkload } from './write-skew.ts'
+
+/** What comes and goes by transactions: a coin in some runs, lamps in others, or both. */
+export class PresenceWorkloads {
+  readonly #all: readonly (CoinWorkload | WriteSkewWorkload)[]
+
+  constructor(
+    callers: readonly Caller[],
+    { random, process }: { readonly random: Random; readonly process: Process }
+  ) {
+    const drawn = random.below(3)
+    const coin = new CoinWorkload(callers, { random: random.fork('coin'), process })
+    const writeSkew = new WriteSkewWorkload(callers, { random: random.fork('lamps'), process })
+    this.#all = [...(drawn === 0 ? [] : [coin]), ...(drawn === 1 ? [] : [writeSkew])]
+  }
+
+  get calls(): number {
+    return this.#all.reduce((sum, { calls }) => sum + calls, 0)
+  }
+
+  get inFlight(): number {
+    return this.#all.reduce((sum, { inFlight }) => sum + inFlight, 0)
+  }
+
+  start(): void {
+    for (const one of this.#all) one.start()
+  }
+
+  stop(): void {
+    for (const one of this.#all) one.stop()
+  }
+
+  /** Requires: stopped, nothing in flight, no faults. */
+  readAll(): void {
+    for (const one of this.#all) one.readAll()
+  }
+
+  /** Throws Violation. Requires: `readAll`, and nothing in flight. */
+  check(): void {
+    for (const one of this.#all) one.check()
+  }
+}

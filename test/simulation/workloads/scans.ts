@@ -1,0 +1,189 @@
+import { type ScanBatch, type ScanContext, ScanStream } from '../../../src/operations/scan.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { groupOfPartition } from '../../../src/protocol/ids.ts'
+import type { DataOperation } from '../../../src/protocol/key-operation.ts'
+import type { KeySpan } from '../../../src/protocol/scan.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { Violation } from '../../../src/simulation/violation.ts'
+import { checkPage, checkScan, type SeenPage, spanText, textOf } from '../checkers/scans.ts'
+import type { Caller } from '../harness/callers.ts'
+import type { Shape } from '../harness/shape.ts'
+import { callersOf, Workers, type WorkloadDeps } from '../harness/workers.ts'
+import { KeyModel } from './key-model.ts'
+
+const TIMEOUT_MS = 4_000
+const CHANGE_EVERY_MS = 60
+const SCAN_EVERY_MS = 250
+const TTL_MS_MAX = 2_000
+const KEYS = 24
+
+/** Keys that lie between those of others. */
+export const RANGED: readonly string[] = Array.from({ length: KEYS }, (_, i) => {
+  return `range${String(i).padStart(2, '0')}`
+})
+
+/**
+ * Goal: a page shows all that stood in its group at one moment, and nothing else; pages follow each
+ * other without gaps, and a scan merges them in order; whatever is written meanwhile, singly, by
+ * transactions over groups, or ended by a ttl, and whoever leads. Method: changes and scans of few
+ * keys; each page is held against what the entries of the group say at the index it stands on.
+ */
+export class ScanWorkload {
+  readonly #workers: Workers
+  readonly #partitions: number
+  readonly #model: KeyModel
+  #drawn = 0
+
+  constructor(cluster: SimulatedCluster, deps: WorkloadDeps & { readonly shape: Shape }) {
+    this.#workers = new Workers(callersOf(cluster, deps.process), deps)
+    const { partitions, stateLimits } = deps.shape
+    this.#partitions = partitions
+    this.#model = new KeyModel(RANGED, partitions, stateLimits)
+    cluster.invariants.subscribe((replica, entries) => this.#model.applied(replica, entries))
+  }
+
+  /** Calls made. */
+  get calls(): number {
+    return this.#workers.calls
+  }
+
+  get inFlight(): number {
+    return this.#workers.inFlight
+  }
+
+  start(): void {
+    this.#workers.every(CHANGE_EVERY_MS, () => this.#change())
+    this.#workers.every(SCAN_EVERY_MS, () => this.#scan(this.#workers.randomCaller()))
+  }
+
+  /** Begins nothing more. */
+  stop(): void {
+    this.#workers.isRunning = false
+  }
+
+  /** One scan of everything. Requires: stopped, and no faults. */
+  readAll(): void {
+    this.#scan(this.#workers.first, true)
+  }
+
+  #key(): Uint8Array {
+    return utf8(this.#workers.oneOf(RANGED))
+  }
+
+  #change(): void {
+    const caller = this.#workers.randomCaller()
+    const count = this.#workers.random.below(3) === 0 ? 2 + this.#workers.random.below(3) : 1
+    const keys = new Map(
+      Array.from({ length: count }, () => this.#key()).map((key) => [textOf(key), key])
+    )
+    const writes = [...keys.values()].map((key) => this.#write(key))
+    const [write] = writes as [DataOperation]
+    const operation: CallOperation =
+      count === 1
+        ? { kind: 'mutate', operation: write }
+        : { kind: 'transact', checks: [], writes, inOrder: this.#workers.random.below(2) === 0 }
+    this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, () => {})
+  }
+
+  #write(key: Uint8Array): DataOperation {
+    const drawn = this.#workers.random.below(8)
+    if (drawn < 2) return { type: 'delete', key }
+    const ttlMs = 1 + this.#workers.random.below(TTL_MS_MAX)
+    const ttl = drawn < 5 ? {} : { ttlMs }
+    return { type: 'put', key, value: utf8(`v${++this.#drawn}`), ...ttl }
+  }
+
+  /** `mustEnd`: a failure is a breach. */
+  #scan(caller: Caller, mustEnd = false): void {
+    const drawn = this.#workers.random.below(6)
+    const consistency = drawn < 4 || mustEnd ? 'strong' : drawn < 5 ? 'session' : 'eventual'
+    const reverse = this.#workers.random.below(2) === 0
+    const span = mustEnd ? whole() : this.#span()
+    const limit =
+      this.#workers.random.below(3) === 0 && !mustEnd
+        ? 1 + this.#workers.random.below(8)
+        : undefined
+    const groups = Array.from({ length: this.#partitions }, (_, i) => groupOfPartition(i))
+    const pages: SeenPage[] = []
+    const keys: string[] = []
+    const query = { groups, span, reverse, keysOnly: false, limit, consistency } as const
+    const stream = new ScanStream(this.#context(caller, pages), query, { timeoutMs: TIMEOUT_MS })
+    const end = this.#workers.begin()
+    const next = (): void =>
+      stream.next((batch: ScanBatch) => {
+        if (batch.ok && batch.entries.length > 0) {
+          for (const { key } of batch.entries) keys.push(textOf(key))
+          // Some readers are slow, and some leave early.
+          if (this.#workers.random.below(20) > 0) {
+            this.#workers.process.timers.after(this.#workers.random.below(30), next)
+            return
+          }
+          stream.stop()
+        } else if (batch.ok && limit === undefined) {
+          const seen = { groups, ...spanText(span), reverse, keys, pages }
+          const [violation] = checkScan(seen)
+          if (violation !== undefined) throw new Violation(`a scan: ${violation}`)
+        } else if (!batch.ok && mustEnd) {
+          throw new Violation(`a scan fails on a calm cluster: ${batch.failure.message}`)
+        }
+        end()
+      })
+    next()
+  }
+
+  #span(): KeySpan {
+    const start = this.#workers.random.below(3) === 0 ? utf8('') : this.#key()
+    const end = this.#workers.random.below(3) === 0 ? undefined : this.#key()
+    return { start, end }
+  }
+
+  /** `caller`, whose every page is checked as it comes. */
+  #context(caller: Caller, pages: SeenPage[]): ScanContext {
+    const { clock, timers } = this.#workers.process
+    return {
+      clock,
+      timers,
+      call: (operation, { timeoutMs }, done) => {
+        const request = { operation: this.#smaller(operation), timeoutMs }
+        return this.#workers.call(caller, request, (outcome) => {
+          if (outcome.ok && outcome.kind === 'scan' && operation.kind === 'scan') {
+            const page = seenPage(operation, outcome)
+            const [violation] = checkPage(
+              onlyRanged(page),
+              this.#model.at(page.group, page.applied)
+            )
+            if (violation !== undefined) throw new Violation(violation)
+            pages.push(page)
+          }
+          done(outcome)
+        })
+      }
+    }
+  }
+
+  /** Of few keys only small pages are several. */
+  #smaller(operation: CallOperation): CallOperation {
+    if (operation.kind !== 'scan') return operation
+    const entriesMax = 1 + this.#workers.random.below(6)
+    return { ...operation, scan: { ...operation.scan, entriesMax } }
+  }
+}
+
+/** Without the keys of others, of which nothing is known. */
+function onlyRanged(page: SeenPage): SeenPage {
+  return { ...page, entries: page.entries.filter(([key]) => key.startsWith('range')) }
+}
+
+function whole(): KeySpan {
+  return { start: utf8('range'), end: utf8('rangf') }
+}
+
+function seenPage(
+  { scan, consistency }: Extract<CallOperation, { readonly kind: 'scan' }>,
+  { group, applied, page }: Extract<CallOutcome, { readonly kind: 'scan' }>
+): SeenPage {
+  const entries = page.entries.map(({ key, revision }) => [textOf(key), revision] as const)
+  const next = page.next && textOf(page.next)
+  return { group, applied, consistency, ...spanText(scan), reverse: scan.reverse, entries, next }
+}

@@ -1,0 +1,99 @@
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { Violation } from '../../../src/simulation/violation.ts'
+import { checkExpiry, type Mortal, type MortalRead } from '../checkers/expiry.ts'
+import type { Caller } from '../harness/callers.ts'
+import { callersOf, Workers, type WorkloadDeps } from '../harness/workers.ts'
+
+const TIMEOUT_MS = 4_000
+const PUT_EVERY_MS = 150
+const READ_EVERY_MS = 40
+/** Reads look at so many of the newest keys: most of them end while they are looked at. */
+const WATCHED_MAX = 12
+const TTL_MS_MAX = 2_500
+
+/**
+ * Goal: a key with a ttl is there until that is over and not after it, and never comes back,
+ * whoever leads and whatever became of clocks. Method: keys that are put once, with short ttls, and
+ * read again and again around their end, by callers of which some keep to one node and some do not.
+ */
+export class TtlWorkload {
+  readonly #cluster: SimulatedCluster
+  readonly #workers: Workers
+  readonly #keys: Mortal[] = []
+  readonly #reads: MortalRead[] = []
+  #drawn = 0
+
+  constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {
+    this.#cluster = cluster
+    this.#workers = new Workers(callersOf(cluster, deps.process), deps)
+  }
+
+  /** Calls made. */
+  get calls(): number {
+    return this.#workers.calls
+  }
+
+  get inFlight(): number {
+    return this.#workers.inFlight
+  }
+
+  start(): void {
+    this.#workers.every(PUT_EVERY_MS, () => this.#put())
+    this.#workers.every(READ_EVERY_MS, () => this.#read())
+  }
+
+  /** Puts nothing more. */
+  stop(): void {
+    this.#workers.isRunning = false
+  }
+
+  /** Looks for the keys that were watched last. Requires: stopped. */
+  readAll(): void {
+    const { first } = this.#workers
+    for (const { key } of this.#keys.slice(-WATCHED_MAX)) this.#get(first, key, 'strong')
+  }
+
+  /** Throws Violation. `isTimeRight`: as checkExpiry takes it. Requires: nothing in flight. */
+  check(isTimeRight: boolean): void {
+    const [violation] = checkExpiry(this.#keys, this.#reads, isTimeRight)
+    if (violation !== undefined) throw new Violation(`a key with a ttl: ${violation}`)
+  }
+
+  #put(): void {
+    const caller = this.#workers.randomCaller()
+    const { session } = caller
+    const key = `mortal${this.#drawn++}`
+    const ttlMs = 1 + this.#workers.random.below(TTL_MS_MAX)
+    const operation = { type: 'put', key: utf8(key), value: utf8('here'), ttlMs } as const
+    const called = this.#cluster.sim.now
+    this.#call(caller, { kind: 'mutate', operation }, (outcome) => {
+      if (!outcome.ok) return
+      this.#keys.push({ key, session, ttlMs, called, returned: this.#cluster.sim.now })
+    })
+  }
+
+  #read(): void {
+    const watched = this.#keys.slice(-WATCHED_MAX)
+    const entry = watched[this.#workers.random.below(watched.length || 1)]
+    if (entry === undefined) return
+    const consistency = this.#workers.random.below(3) === 0 ? 'session' : 'strong'
+    this.#get(this.#workers.randomCaller(), entry.key, consistency)
+  }
+
+  #get(caller: Caller, key: string, consistency: MortalRead['consistency']): void {
+    const { session } = caller
+    const called = this.#cluster.sim.now
+    this.#call(caller, { kind: 'get', key: utf8(key), consistency }, (outcome) => {
+      if (!outcome.ok || outcome.kind !== 'get') return
+      const { now: returned } = this.#cluster.sim
+      const isThere = outcome.record !== undefined
+      this.#reads.push({ key, session, consistency, called, returned, isThere })
+    })
+  }
+
+  #call(caller: Caller, operation: CallOperation, done: (outcome: CallOutcome) => void): void {
+    this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, done)
+  }
+}

@@ -1,0 +1,334 @@
+import {
+  parseCursor,
+  type WatchPosition,
+  type WatchScope
+} from '../../../src/operations/watch-cursor.ts'
+import {
+  type WatchContext,
+  Watcher,
+  type WatchItem,
+  type WatchSpec
+} from '../../../src/operations/watcher.ts'
+import type { Random } from '../../../src/platform/random.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { type GroupId, groupOfPartition } from '../../../src/protocol/ids.ts'
+import { partitionOf } from '../../../src/protocol/partitioning.ts'
+import { keyAfter, spanOfPrefix } from '../../../src/protocol/scan.ts'
+import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { ChangeInvariants } from '../../../src/simulation/invariants/changes.ts'
+import type { Process } from '../../../src/simulation/simulator.ts'
+import { Violation } from '../../../src/simulation/violation.ts'
+import { checkWatch, type SeenChange, type WatchRun } from '../checkers/watch.ts'
+
+const TIMEOUT_MS = 4_000
+const WATCHES_MAX = 3
+/** Bookmarks of one watch that are looked at. */
+const BOOKMARKS_MAX = 30
+
+/** Somebody who may carry a watch: a client, or the gateway of a node. */
+interface Host {
+  readonly context: WatchContext
+  readonly preferredNode?: string
+  isAlive(): boolean
+}
+
+/** What one watch was shown, from a beginning of its own on. */
+interface Stream {
+  readonly startPositions: ReadonlyMap<GroupId, number>
+  readonly shown: Map<GroupId, SeenChange[]>
+  cursor: string
+  /** Cursors on the way, with how much of each group was shown then. */
+  readonly bookmarks: { readonly cursor: string; readonly lengths: ReadonlyMap<GroupId, number> }[]
+}
+
+/**
+ * Goal: whatever watches are shown is what the entries of each group did, in their order, none left
+ * out and none twice; over the deaths of nodes and clients, from any cursor, and if it is not to be
+ * had any more they are told so. Method: watches on keys, prefixes and everything, carried by
+ * clients and nodes, that read at their own pace and move on with their last cursor.
+ */
+export class WatchWorkload {
+  readonly #watches: readonly CheckedWatch[]
+
+  constructor(
+    cluster: SimulatedCluster,
+    { random, process }: { readonly random: Random; readonly process: Process }
+  ) {
+    const changes = new ChangeInvariants(cluster.stateLimits)
+    cluster.invariants.changes = changes
+    const count = 1 + random.below(WATCHES_MAX)
+    this.#watches = Array.from({ length: count }, (_, i) => {
+      const own = random.fork(`watch-${i}`)
+      return new CheckedWatch(`watch ${i}`, { cluster, changes, random: own, process })
+    })
+  }
+
+  /** Changes shown. */
+  get calls(): number {
+    return this.#watches.reduce((sum, watch) => sum + watch.count, 0)
+  }
+
+  start(): void {
+    for (const watch of this.#watches) watch.start()
+  }
+
+  /** Whether all have been shown everything; else who has not, in words. */
+  get behind(): string | undefined {
+    return this.#watches.map((watch) => watch.behind).find((found) => found !== undefined)
+  }
+
+  /** From now on they read whatever there is. */
+  catchUp(): void {
+    for (const watch of this.#watches) watch.catchUp()
+  }
+
+  stop(): void {
+    for (const watch of this.#watches) watch.stop()
+  }
+
+  /** Throws Violation. */
+  check(): void {
+    for (const watch of this.#watches) watch.check()
+  }
+}
+
+interface WatchDeps {
+  readonly cluster: SimulatedCluster
+  readonly changes: ChangeInvariants
+  readonly random: Random
+  readonly process: Process
+}
+
+class CheckedWatch {
+  count = 0
+  readonly #name: string
+  readonly #deps: WatchDeps
+  /** Undefined: all keys that begin with the prefix. */
+  readonly #key: string | undefined
+  readonly #prefix: string
+  readonly #paceMs: number
+  readonly #streams: Stream[] = []
+  #watcher: Watcher | undefined
+  #host: Host | undefined
+  #watched: WatchScope | undefined
+  #isCatchingUp = false
+  #isStopped = false
+
+  constructor(name: string, deps: WatchDeps) {
+    this.#name = name
+    this.#deps = deps
+    const { random } = deps
+    this.#key = random.below(4) === 0 ? 'key0' : undefined
+    this.#prefix = ['', 'key', 'list', 'mortal', 'acc'][random.below(5)] as string
+    this.#paceMs = [5, 50, 1_500][random.below(3)] as number
+  }
+
+  start(): void {
+    this.#later(this.#deps.random.below(3_000))
+  }
+
+  catchUp(): void {
+    this.#isCatchingUp = true
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#watcher?.close()
+    this.#watcher = undefined
+  }
+
+  /** Only what matters to it counts: its cursor must have passed it. */
+  get behind(): string | undefined {
+    const stream = this.#streams.at(-1)
+    if (stream === undefined) return `${this.#name} has not begun`
+    const { changes } = this.#deps
+    const positions = this.#positionsAt(stream.cursor)
+    for (const group of stream.startPositions.keys()) {
+      const last = changes.of(group).findLast(({ key }) => this.#watches(key))
+      const { position = 0 } = last ?? {}
+      const at = positions.get(group)
+      if (at === undefined || at.position < position || at.count !== undefined) {
+        return `${this.#name} is at ${at?.position} of group ${group}, which is at ${position}`
+      }
+    }
+    return undefined
+  }
+
+  check(): void {
+    const { changes } = this.#deps
+    for (const [i, stream] of this.#streams.entries()) {
+      const ends = [...stream.bookmarks, { cursor: stream.cursor, lengths: lengthsOf(stream) }]
+      for (const { cursor, lengths } of ends) {
+        const positions = this.#positionsAt(cursor)
+        const shown = [...stream.startPositions].map(([group, from]) => {
+          const { position = 0, count } = positions.get(group) ?? {}
+          const all = stream.shown.get(group) ?? []
+          const upTo = count === undefined ? position : position - 1
+          return {
+            group,
+            from,
+            changes: all.slice(0, lengths.get(group) ?? 0),
+            upTo,
+            partly: count ?? 0
+          }
+        })
+        const run: WatchRun = {
+          name: `${this.#name}.${i}`,
+          watches: (key) => this.#watches(key),
+          shown
+        }
+        const committed = new Map(shown.map(({ group }) => [group, changes.of(group)]))
+        const [violation] = checkWatch(run, committed)
+        if (violation !== undefined) throw new Violation(violation)
+      }
+    }
+  }
+
+  #watches(key: string): boolean {
+    return this.#key === undefined ? key.startsWith(this.#prefix) : key === this.#key
+  }
+
+  #later(ms: number): void {
+    this.#deps.process.timers.after(ms, () => {
+      if (this.#isStopped) return
+      this.#poll()
+      const { random } = this.#deps
+      this.#later(this.#isCatchingUp ? 20 : 1 + random.below(this.#paceMs))
+    })
+  }
+
+  #poll(): void {
+    const { random } = this.#deps
+    const isLost = this.#host?.isAlive() !== true
+    if (
+      this.#watcher === undefined ||
+      isLost ||
+      random.below(this.#isCatchingUp ? 500 : 60) === 0
+    ) {
+      this.#move()
+    }
+    const most = this.#isCatchingUp ? Number.POSITIVE_INFINITY : 1 + random.below(20)
+    for (let i = 0; i < most; i++) {
+      const item = this.#watcher?.take()
+      if (item === undefined) break
+      this.#take(item)
+    }
+    const failed = this.#watcher?.failure
+    if (failed === undefined) return
+    this.#deps.cluster.sim.trace(`${this.#name} ${failed.code}`)
+    this.#watcher?.close()
+    this.#watcher = undefined
+    if (failed.code === 'compacted') this.#isFresh = true
+    else if (failed.code === 'invalid_argument') {
+      throw new Violation(`${this.#name}: its own cursor is refused: ${failed.message}`)
+    }
+  }
+
+  /** It begins anew: what was between is lost, and it was told so. */
+  #isFresh = true
+
+  /** Goes on somewhere else, from where it stands. */
+  #move(): void {
+    this.#watcher?.close()
+    this.#watcher = undefined
+    const host = this.#draw()
+    const { view } = host?.context ?? {}
+    if (host === undefined || view === undefined) return
+    this.#host = host
+    const from = this.#isFresh ? undefined : this.#streams.at(-1)?.cursor
+    const { preferredNode } = host
+    const request: WatchSpec = {
+      ...this.#scope(),
+      timeoutMs: TIMEOUT_MS,
+      ...(from === undefined ? {} : { from }),
+      ...(preferredNode === undefined ? {} : { preferredNode })
+    }
+    const { map } = view
+    const groups = request.groupsOf(map.settings.partitions)
+    this.#watched = { clusterId: map.clusterId, partitions: map.settings.partitions, groups }
+    this.#watcher = new Watcher(host.context, request, () => {})
+    this.#watcher.start()
+  }
+
+  #scope(): Pick<WatchSpec, 'span' | 'groupsOf'> {
+    const key = this.#key
+    if (key === undefined) {
+      return {
+        span: spanOfPrefix(utf8(this.#prefix)),
+        groupsOf: (count) => Array.from({ length: count }, (_, i) => groupOfPartition(i))
+      }
+    }
+    const start = utf8(key)
+    return {
+      span: { start, end: keyAfter(start) },
+      groupsOf: (count) => [groupOfPartition(partitionOf(start, count))]
+    }
+  }
+
+  #draw(): Host | undefined {
+    const { cluster, random } = this.#deps
+    const nodes = cluster.nodes.filter(
+      ({ server, process, diskLoss, absence }) =>
+        server?.membership.isMember &&
+        !process?.paused &&
+        diskLoss === undefined &&
+        absence === undefined
+    )
+    const node = random.below(3) === 0 ? nodes[random.below(nodes.length || 1)] : undefined
+    if (node?.server !== undefined) {
+      const { server } = node
+      const isAlive = (): boolean => node.server === server && !node.server.stopping
+      return { context: server.localClient, preferredNode: node.name, isAlive }
+    }
+    const client = cluster.clients[random.below(cluster.clients.length)]
+    if (client === undefined) return undefined
+    const { router } = client
+    return { context: router, isAlive: () => client.router === router }
+  }
+
+  #take(item: WatchItem): void {
+    const { random, cluster } = this.#deps
+    cluster.sim.trace(`${this.#name} ${item.type} ${item.cursor}`)
+    if (this.#isFresh) {
+      if (item.type !== 'progress') throw new Violation(`${this.#name}: a change came first`)
+      const positions = this.#positionsAt(item.cursor)
+      const startPositions = new Map(
+        [...positions].map(([group, { position }]) => [group, position] as const)
+      )
+      const { cursor } = item
+      this.#streams.push({ startPositions, shown: new Map(), cursor, bookmarks: [] })
+      this.#isFresh = false
+      return
+    }
+    const stream = this.#streams.at(-1) as Stream
+    if (item.type === 'change') this.#record(stream, item)
+    stream.cursor = item.cursor
+    if (stream.bookmarks.length < BOOKMARKS_MAX && random.below(20) === 0) {
+      stream.bookmarks.push({ cursor: item.cursor, lengths: lengthsOf(stream) })
+    }
+  }
+
+  #record(stream: Stream, { change }: Extract<WatchItem, { readonly type: 'change' }>): void {
+    const { position, ordinal, revision, value, expired } = change
+    const key = utf8Text(change.key) ?? ''
+    const partitions = this.#watched?.partitions ?? 1
+    const group = groupOfPartition(partitionOf(change.key, partitions))
+    const seen = stream.shown.get(group) ?? []
+    stream.shown.set(group, seen)
+    const text = value === undefined ? undefined : (utf8Text(value) ?? '')
+    seen.push({ position, place: ordinal, key, revision, value: text, expired })
+    this.count++
+  }
+
+  #positionsAt(cursor: string): ReadonlyMap<GroupId, WatchPosition> {
+    const watched = this.#watched
+    if (watched === undefined) return new Map()
+    const positions = parseCursor(cursor, watched)
+    if (typeof positions === 'string') throw new Violation(`${this.#name}: ${cursor}: ${positions}`)
+    return positions
+  }
+}
+
+function lengthsOf({ shown }: Stream): ReadonlyMap<GroupId, number> {
+  return new Map([...shown].map(([group, changes]) => [group, changes.length] as const))
+}

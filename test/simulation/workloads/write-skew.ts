@@ -1,0 +1,113 @@
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { DataOperation } from '../../../src/protocol/key-operation.ts'
+import type { Check } from '../../../src/protocol/transaction.ts'
+import { Violation } from '../../../src/simulation/violation.ts'
+import { type Caller, contextOf, readCheckedSnapshot } from '../harness/callers.ts'
+import { Workers, type WorkloadDeps } from '../harness/workers.ts'
+
+const TIMEOUT_MS = 2_000
+/** Short: transactions have to meet within the few milliseconds that one takes. */
+const PAUSE_MS_MAX = 20
+const TTL_MS_MAX = 300
+const FLAGS: readonly Uint8Array[] = ['lamp/left', 'lamp/right'].map(utf8)
+
+/**
+ * Goal: what a transaction only checks stays so until it is decided. Method: of two lamps one is
+ * lit only where the other is out, which two transactions may find at once; nobody may ever see
+ * both lit.
+ */
+export class WriteSkewWorkload {
+  readonly #workers: Workers
+  #violation: string | undefined
+  /** In some runs lamps go out by themselves. */
+  readonly #hasTtl: boolean
+
+  constructor(callers: readonly Caller[], deps: WorkloadDeps) {
+    this.#workers = new Workers(callers, deps)
+    this.#hasTtl = deps.random.below(4) === 0
+  }
+
+  /** Calls made. */
+  get calls(): number {
+    return this.#workers.calls
+  }
+
+  get inFlight(): number {
+    return this.#workers.inFlight
+  }
+
+  start(): void {
+    this.#workers.loop({ pauseMsMax: PAUSE_MS_MAX, concurrency: 2 }, (caller, done) => {
+      this.#step(caller, done)
+    })
+  }
+
+  stop(): void {
+    this.#workers.isRunning = false
+  }
+
+  /** Requires: stopped, nothing in flight, no faults. */
+  readAll(): void {
+    this.#read(this.#workers.first, () => {})
+  }
+
+  /** Throws Violation. */
+  check(): void {
+    if (this.#violation !== undefined) throw new Violation(`the lamps: ${this.#violation}`)
+  }
+
+  #step(caller: Caller, done: () => void): void {
+    const drawn = this.#workers.random.below(6)
+    const own = this.#workers.random.below(2)
+    if (drawn < 1) this.#read(caller, done)
+    else if (drawn < 4) this.#set(caller, own, done)
+    else this.#call(caller, { checks: [], writes: [this.#clear(own)] }, done)
+  }
+
+  #set(caller: Caller, own: number, done: () => void): void {
+    const [key, other] = [FLAGS[own] as Uint8Array, FLAGS[1 - own] as Uint8Array]
+    const check: Check =
+      this.#workers.random.below(2) === 0
+        ? { type: 'exists', key: other, exists: false }
+        : { type: 'revision', key: other, revision: 0 }
+    const ttl = this.#hasTtl ? { ttlMs: 1 + this.#workers.random.below(TTL_MS_MAX) } : {}
+    const put = { type: 'put', key, value: utf8(caller.name), ...ttl } as const
+    const writes: DataOperation[] = [put]
+    // In any partition: so that some other node coordinates it, and the parts come in any order.
+    const extraKey = utf8(`lamp/${caller.name} ${this.#workers.random.below(4)}`)
+    if (this.#workers.random.below(2) === 0)
+      writes.push({ type: 'increment', key: extraKey, by: 1 })
+    this.#call(caller, { checks: [check], writes }, done)
+  }
+
+  #clear(own: number): DataOperation {
+    return { type: 'delete', key: FLAGS[own] as Uint8Array }
+  }
+
+  #read(caller: Caller, done: () => void): void {
+    const { now: called, process, random } = this.#workers
+    const end = this.#workers.begin()
+    readCheckedSnapshot(
+      caller,
+      contextOf(caller, process, random),
+      { keys: FLAGS, timeoutMs: TIMEOUT_MS },
+      (read) => {
+        end()
+        if (read.ok && read.records.every((record) => record !== undefined)) {
+          this.#violation ??= `${caller.name} sees both lit at ${called}`
+        }
+        done()
+      }
+    )
+  }
+
+  #call(
+    caller: Caller,
+    work: { readonly checks: readonly Check[]; readonly writes: readonly DataOperation[] },
+    done: () => void
+  ): void {
+    const inOrder = this.#workers.random.below(4) === 0
+    const operation = { kind: 'transact', inOrder, ...work } as const
+    this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, done)
+  }
+}

@@ -1,0 +1,67 @@
+import { expect, test } from 'vitest'
+import { seededRandom } from '../../../../src/platform/random.ts'
+import { SimulatedCluster } from '../../../../src/simulation/cluster.ts'
+import { ABSENCES, injectPermanentFaults } from '../../../../src/simulation/faults/process.ts'
+import { Simulator } from '../../../../src/simulation/simulator.ts'
+
+function startCluster(nodes: number, replicas: number, partitions: number): SimulatedCluster {
+  const sim = new Simulator(`${nodes} ${replicas} ${partitions}`)
+  const shape = { nodes, replicas, partitions, clients: 2, limits: {} }
+  const cluster = new SimulatedCluster(sim, shape)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  return cluster
+}
+
+/** Per group, its nodes. */
+function holders(cluster: SimulatedCluster): string[][] {
+  const { placements = [] } = cluster.nodes[0]?.server?.membership.map ?? {}
+  return placements.map(({ members }) => members.map(({ node }) => node))
+}
+
+test('whoever goes for good leaves each group a majority of its replicas', () => {
+  for (const [nodes, replicas] of [
+    [3, 3],
+    [5, 3],
+    [7, 5],
+    [7, 3]
+  ] as const) {
+    const groups = holders(startCluster(nodes, replicas, 4))
+    const counts = new Set<number>()
+    for (let seed = 0; seed < 5; seed++) {
+      const cluster = startCluster(nodes, replicas, 4)
+      injectPermanentFaults(cluster, seededRandom(`${seed}`))
+      const there = new Set(cluster.intactNodes.map(({ name }) => name))
+      counts.add(nodes - there.size)
+      for (const group of groups) {
+        const left = group.filter((node) => there.has(node)).length
+        expect(left * 2).toBeGreaterThan(group.length)
+      }
+    }
+    expect(Math.max(...counts)).toBeGreaterThanOrEqual(replicas === 5 ? 2 : 1)
+  }
+})
+
+test('the only replica of a partition stays, and so does who stands in for a lost disk', () => {
+  const single = startCluster(5, 1, 4)
+  const needed = new Set(holders(single).slice(1).flat())
+  injectPermanentFaults(single, seededRandom('single'))
+  for (const { name, absence } of single.nodes)
+    if (needed.has(name)) expect(absence).toBeUndefined()
+
+  const struck = startCluster(3, 3, 1)
+  struck.nodes[2]?.markDiskLost('wipe')
+  for (let seed = 0; seed < 10; seed++) injectPermanentFaults(struck, seededRandom(`${seed}`))
+  expect(struck.intactNodes.map(({ name }) => name)).toEqual(['node1', 'node2'])
+})
+
+test('every way of being gone is drawn, and the rest lives on without those that are', () => {
+  const seen = new Set<string>()
+  for (let seed = 0; seed < 100 && seen.size < ABSENCES.length; seed++) {
+    const cluster = startCluster(3, 3, 1)
+    injectPermanentFaults(cluster, seededRandom(`way ${seed}`))
+    for (const { absence } of cluster.nodes) if (absence !== undefined) seen.add(absence)
+    expect(cluster.runTo(20_000, () => cluster.leadershipProblem === undefined)).toBe(true)
+  }
+  expect([...seen].sort()).toEqual([...ABSENCES].sort())
+})
