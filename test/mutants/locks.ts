@@ -129,8 +129,8 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/transactions.ts',
-        from: "if (isLockedByOthers(this.#locks, { checks, writes }, ownLocks)) return 'guarded'",
-        to: "if (isLockedByOthers(this.#locks, { checks: [], writes: [] }, ownLocks)) return 'guarded'"
+        from: 'if (isLockedByOthers(this.#locks, { checks, writes }, ownLocks))',
+        to: 'if (isLockedByOthers(this.#locks, { checks: [], writes: [] }, ownLocks))'
       }
     ]
   }

@@ -25,8 +25,8 @@ export const STATE_MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/state/state-machine.ts',
-        from: 'apply(index: Index, term: Term, body: Uint8Array): readonly ApplyResult[] {',
-        to: 'apply(index: Index, term: Term, body: Uint8Array, now: number): readonly ApplyResult[] {'
+        from: 'term: Term, body: Uint8Array): readonly ApplyResult[] {',
+        to: 'term: Term, body: Uint8Array, now: number): readonly ApplyResult[] {'
       },
       {
         file: 'src/state/state-machine.ts',

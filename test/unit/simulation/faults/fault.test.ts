@@ -187,7 +187,7 @@ test('a stranded leader waits for syncs of entries that its successor overwrites
   fixture.undo()
   expect(neighbours(fixture).flat()).toHaveLength(6)
   cluster.run(1_000)
-  expect(probes).toContain('raft: overwrites what is not durable yet')
+  expect(probes).toContain('raft: truncates the log while a write is pending')
   expect(alone?.server?.host.syncAgeMs).toBeGreaterThan(4_000)
   fixture.undo()
   fixture.undo()
@@ -206,7 +206,7 @@ test('a slow node is sent states while its log brings it the same', () => {
   const probes = recordProbes()
   const rare = [
     'replication: an obsolete incoming snapshot is aborted',
-    'raft: a snapshot lands inside of the log'
+    'raft: a snapshot matches an entry in the log'
   ]
   // Which of both comes first is a matter of luck.
   for (let seed = 0; seed < 32 && !rare.every((probe) => probes.has(probe)); seed++) {
