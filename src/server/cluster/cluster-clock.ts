@@ -17,6 +17,8 @@ interface Reading {
   readonly time: number
   readonly wall: number
   readonly isKnown: boolean
+  /** A node of version 1 has no cluster time and uses its wall clock. */
+  readonly isVersion1: boolean
   silentTicks: number
 }
 
@@ -25,8 +27,16 @@ export interface ReportedTime {
   readonly isKnown: boolean
 }
 
-/** `time` is cluster time, `wall` the wall clock. */
-type ClockKind = 'time' | 'wall'
+/** The offsets of the other nodes, each list in ascending order. */
+interface SortedReadings {
+  readonly wall: readonly number[]
+  /** The times of nodes that know the cluster time. */
+  readonly known: readonly number[]
+  /** `known`, and the times of nodes of version 1. */
+  readonly voting: readonly number[]
+  /** The times of all nodes, except unconfirmed ones that precede the stored time. */
+  readonly plausible: readonly number[]
+}
 
 /** The cluster time with which a process starts. */
 export interface InitialTime {
@@ -37,25 +47,26 @@ export interface InitialTime {
   readonly isGuess?: boolean
   /** The disk has no stored cluster time, and `time` is taken from the wall clock. */
   readonly isNew?: boolean
+  /** The stored cluster time. Set only after a reboot, when `time` depends on the wall clock. */
+  readonly beforeReboot?: number
 }
 
 /**
  * This node's estimate of cluster time, by which keys expire. It starts from the wall clock and
  * then advances by elapsed time, so stepping wall clocks neither shortens nor extends a TTL. A node
- * that is far from the median of all nodes adopts the median. Nodes that never knew the cluster
- * time count only if no node knows it, and then need a majority: two new machines with the same
- * wrong clock cannot outvote an existing member.
+ * that is far from the median of all nodes adopts the median.
+ *
+ * After a reboot or on a new disk, a node has only its wall clock and does not know the cluster
+ * time. It learns the time from a node that knows it. If there is none, a rebooted node compares
+ * its clock with at least one other, and a new node needs a majority. Otherwise new nodes would
+ * copy a single wrong clock and then outvote the correct ones.
  */
 export class ClusterClock implements TrustedClock {
   readonly #clock: Clock
   readonly #readings = new Map<NodeId, Reading>()
   readonly #nodeCount: () => number
-  /** The readings in ascending order. `known` has only nodes that know the cluster time. */
-  #others: Readonly<Record<ClockKind | 'known', readonly number[]>> = {
-    time: [],
-    wall: [],
-    known: []
-  }
+  #others: SortedReadings = { wall: [], known: [], voting: [], plausible: [] }
+  readonly #beforeReboot: number | undefined
   /** Cluster time minus the monotonic clock. */
   #offset: number
   /** The wall clock minus the monotonic clock, as last read. */
@@ -73,7 +84,8 @@ export class ClusterClock implements TrustedClock {
   ) {
     this.#clock = clock
     this.#nodeCount = nodeCount
-    this.#isKnown = start.isNew !== true
+    this.#isKnown = start.isNew !== true && start.beforeReboot === undefined
+    this.#beforeReboot = start.beforeReboot
     this.#wallOffset = clock.wall() - clock.monotonic()
     this.#offset = start.time - clock.monotonic()
     this.#stepMs = start.stepMs
@@ -84,21 +96,21 @@ export class ClusterClock implements TrustedClock {
     return this.#isGuess
   }
 
-  /** Whether this node has learned the cluster time, or agreed on one with a majority. */
+  /** Whether this node has learned the cluster time, or agreed on one with others. */
   get isKnown(): boolean {
     return this.#isKnown
   }
 
-  /** Nodes of version 1 report only their wall clock, which is also their cluster time. */
-  onReport(
-    node: NodeId,
-    wall: number,
-    reported: ReportedTime = { time: wall, isKnown: true }
-  ): void {
+  /** `reported` is undefined for a node of version 1. */
+  onReport(node: NodeId, wall: number, reported?: ReportedTime): void {
     const monotonic = this.#clock.monotonic()
-    const { time, isKnown } = reported
-    const reading = { time: time - monotonic, wall: wall - monotonic, isKnown, silentTicks: 0 }
-    this.#readings.set(node, reading)
+    this.#readings.set(node, {
+      time: (reported?.time ?? wall) - monotonic,
+      wall: wall - monotonic,
+      isKnown: reported?.isKnown === true,
+      isVersion1: reported === undefined,
+      silentTicks: 0
+    })
     this.#sort()
   }
 
@@ -160,8 +172,9 @@ export class ClusterClock implements TrustedClock {
     const median = this.#agreedTime()
     const isSkewed = median !== undefined && !this.isReliable
     this.#skewedTicks = isSkewed ? this.#skewedTicks + 1 : 0
-    if (this.isReliable) this.#isKnown = true
-    if (this.isReliable && this.#others.time.length > 0) this.#isGuess = false
+    const hasPeers = this.#others.plausible.length > 0
+    if (this.isReliable && (hasPeers || this.#nodeCount() === 1)) this.#isKnown = true
+    if (this.isReliable && hasPeers) this.#isGuess = false
     if (!isSkewed || this.#skewedTicks < CORRECTION_DELAY_TICKS) return
     probe('node: adopts the median cluster time')
     this.#correctionMs += median - this.#offset
@@ -182,20 +195,26 @@ export class ClusterClock implements TrustedClock {
     return adjustments
   }
 
-  /** The median among nodes that know the cluster time or, if none does, among a majority. */
   #agreedTime(): number | undefined {
-    const { known, time } = this.#others
-    if (this.#isKnown) return agreedMedian(known, this.#offset)
+    const { known, voting, plausible } = this.#others
+    if (this.#isKnown) return agreedMedian(voting, this.#offset)
     if (known.length > 0) return agreedMedian(known.slice(1), known[0] as number)
-    return agreedMedian(time, this.#offset, this.#nodeCount())
+    // Nodes of version 1 do not wait for a majority, so nodes that run beside them do not either.
+    const needsMajority = this.#beforeReboot === undefined && voting.length === 0
+    return agreedMedian(plausible, this.#offset, needsMajority ? this.#nodeCount() : 0)
   }
 
   #sort(): void {
-    const readings = [...this.#readings.values()]
-    const sorted = (kind: ClockKind, source = readings): readonly number[] =>
-      source.map((reading) => reading[kind]).sort((a, b) => a - b)
-    const known = readings.filter(({ isKnown }) => isKnown)
-    this.#others = { time: sorted('time'), wall: sorted('wall'), known: sorted('time', known) }
+    const readings = [...this.#readings.values()].sort((a, b) => a.time - b.time)
+    const times = (counts: (reading: Reading) => boolean): number[] =>
+      readings.filter(counts).map(({ time }) => time)
+    const earliest = (this.#beforeReboot ?? 0) - SKEW_MS_MAX - this.#clock.monotonic()
+    this.#others = {
+      wall: readings.map(({ wall }) => wall).sort((a, b) => a - b),
+      known: times(({ isKnown }) => isKnown),
+      voting: times(({ isKnown, isVersion1 }) => isKnown || isVersion1),
+      plausible: times(({ time, isKnown }) => isKnown || time >= earliest)
+    }
   }
 }
 

@@ -71,7 +71,8 @@ function extrapolate(stored: ClockSample, now: ClockSample): InitialTime {
   const isSameBoot = stored.boot !== 0 && stored.boot === now.boot && now.bootMs >= stored.bootMs
   // The cluster has already reached the stored time, so never start before it.
   if (!isSameBoot) {
-    return { time: Math.max(stored.time, byWall), stepMs: 0, isGuess: byWall < stored.time }
+    const time = Math.max(stored.time, byWall)
+    return { time, stepMs: 0, isGuess: byWall < stored.time, beforeReboot: stored.time }
   }
   const byBoot = stored.time + now.bootMs - stored.bootMs
   const stepMs = byWall - byBoot

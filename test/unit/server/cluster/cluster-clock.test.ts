@@ -239,3 +239,21 @@ test('if all nodes are new, a majority determines the time', () => {
   clock.tick()
   expect(clock.isKnown).toBe(true)
 })
+
+test('a rebooted node ignores a clock that is before its stored time', () => {
+  const start = { time: START, stepMs: 0, beforeReboot: START - HOUR_MS }
+  const clock = new ClusterClock({ monotonic: () => 0, wall: () => START }, start, () => 3)
+  clock.onReport('n0', 1_000, { time: 1_000, isKnown: false })
+  for (let i = 0; i < 4; i++) clock.tick()
+  expect([clock.now(), clock.isKnown]).toEqual([START, false])
+  clock.onReport('n1', START, { time: START, isKnown: false })
+  clock.tick()
+  expect([clock.now(), clock.isKnown]).toEqual([START, true])
+})
+
+test('an updated node does not adopt the fast clock of one node of version 1', () => {
+  const { clock } = newNode(0)
+  clock.onReport('old', START + HOUR_MS)
+  for (let i = 0; i < 4; i++) clock.tick()
+  expect([clock.now(), clock.agreed()]).toEqual([START, START])
+})

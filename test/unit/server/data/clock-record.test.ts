@@ -66,7 +66,12 @@ test('measures downtime by the wall clock after a reboot', () => {
   machine.process(HOUR_MS)
   machine.run(60_000)
   machine.boot = { id: 8, uptimeAtStartMs: 0 }
-  expect(machine.start()).toEqual({ time: START + 65_000, stepMs: 0, isGuess: false })
+  expect(machine.start()).toEqual({
+    time: START + 65_000,
+    stepMs: 0,
+    isGuess: false,
+    beforeReboot: START + 5_000
+  })
   // The same applies if a container resets the uptime or the boot id is unknown.
   machine.boot = { id: 7, uptimeAtStartMs: -machine.running }
   expect(machine.start().time).toBe(START + 65_000)
@@ -79,7 +84,12 @@ test('never starts before the stored time', () => {
   machine.process(0)
   machine.boot = { id: 8, uptimeAtStartMs: 0 }
   machine.wall = 1_000
-  expect(machine.start()).toEqual({ time: START + 5_000, stepMs: 0, isGuess: true })
+  expect(machine.start()).toEqual({
+    time: START + 5_000,
+    stepMs: 0,
+    isGuess: true,
+    beforeReboot: START + 5_000
+  })
 })
 
 test('Linux provides a boot id and the uptime', ({ skip }) => {
