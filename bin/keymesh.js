@@ -1,26 +1,26 @@
 #!/usr/bin/env node
-// Plain JavaScript that any Node.js can read, so that an old one can say why it will not do.
+// Plain JavaScript without recent syntax, so that an old Node.js can print the version error.
 import { existsSync } from 'node:fs'
 
 const main = new URL('../dist/cli/main.js', import.meta.url)
 const [major, minor] = process.versions.node.split('.').map(Number)
 if (major < 22 || (major === 22 && minor < 12)) {
-  refuse(`keymesh needs Node.js 22.12 or newer; this is ${process.versions.node}`)
+  fail(`keymesh needs Node.js 22.12 or newer; this is ${process.versions.node}`)
 } else if (!existsSync(main)) {
-  refuse('keymesh is not built yet: run `npm run build`')
+  fail('keymesh is not built yet: run `npm run build`')
 } else {
-  // A node that is told to stop before its program is read has nothing to finish.
+  // While its modules load, a node has nothing to shut down. start.ts replaces these listeners.
   const isNode = ['start', 'dev'].includes(process.argv[2])
-  const end = () => process.exit(0)
-  if (isNode) process.on('SIGTERM', end).on('SIGINT', end)
-  // What `nohup` did is undone by Node.js, for every command.
+  const exit = () => process.exit(0)
+  if (isNode) process.on('SIGTERM', exit).on('SIGINT', exit)
+  // Node.js resets the SIGHUP disposition that `nohup` has set.
   const { ignoresHangUp, nodeIgnoresHangUp } = await import(new URL('hang-up.js', main).href)
   if (isNode ? nodeIgnoresHangUp() : ignoresHangUp()) process.on('SIGHUP', () => {})
-  else if (isNode) process.on('SIGHUP', end)
+  else if (isNode) process.on('SIGHUP', exit)
   await import(main.href)
 }
 
-function refuse(reason) {
+function fail(reason) {
   process.stderr.write(`${reason}\n`)
   process.exitCode = 2
 }

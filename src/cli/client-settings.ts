@@ -12,44 +12,44 @@ import {
   type Sources
 } from './settings.ts'
 
-export const JSON_OUTPUT = flag('json', 'one line of JSON on stdout, errors too')
+export const JSON_OUTPUT = flag('json', 'print results and errors as JSON on standard output')
 
-/** What every command that talks to a cluster can be told. */
+/** Settings of every command that connects to a cluster. */
 export const CLIENT_SETTINGS: readonly Setting[] = [
-  list('seed', 'MULTIADDR', 'a node to find the cluster through (default /ip4/127.0.0.1/tcp/7101)'),
+  list('seed', 'ADDRESS', 'node to connect to, as HOST:PORT or multiaddr (default 127.0.0.1:7101)'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
-  duration('timeout', 'for connecting, and again for the call, as 500ms, 10s, 5m (default 5s)'),
-  flag('noWait', 'fail at once if no node can be reached, in place of trying until --timeout'),
+  duration('timeout', 'time limit for connecting and for each request, up to 10m (default 5s)'),
+  flag('noWait', 'fail immediately if no node is reachable, instead of retrying until --timeout'),
   JSON_OUTPUT
 ]
 
-/** Of commands that read values. */
 export const CONSISTENCY = choice(
   'consistency',
   ['strong', 'session', 'eventual'],
-  'how new the answer must be (default strong)'
+  'how up to date the read must be (default strong)'
 )
 
-/** How a command reaches its cluster. */
 export interface ConnectionSettings {
-  /** Undefined: the client's own default. */
+  /** Undefined selects the default seed of the client library. */
   readonly seeds: readonly string[] | undefined
   readonly clusterKey: string | undefined
   readonly timeoutMs: number
-  /** It tries again until `timeoutMs` while no node can be reached. */
+  /** Whether to retry until `timeoutMs` while no node is reachable. */
   readonly waits: boolean
-  /** Nothing but the answer is written: a program reads it. */
+  /** Suppresses notices on standard error; set by `--json`. */
   readonly isQuiet: boolean
 }
 
-/** Reads the files that `given` names. Throws InvalidOptions. */
+/** Also reads the cluster key file. Throws InvalidOptions. */
 export function readConnectionSettings(
   values: SettingValues,
   sources: Sources
 ): ConnectionSettings {
   const timeoutMs = (values.get('timeout') as number | undefined) ?? TIMEOUT_MS_DEFAULT
   if (!(timeoutMs >= 1 && timeoutMs <= TIMEOUT_MS_MAX)) {
-    throw new InvalidOptions(`timeout: must be from 1ms to ${TIMEOUT_MS_MAX / 60_000}m`)
+    throw new InvalidOptions(
+      `--timeout: must be from 1ms to ${TIMEOUT_MS_MAX / 60_000}m, not ${timeoutMs}ms`
+    )
   }
   return {
     seeds: values.get('seed') as readonly string[] | undefined,

@@ -24,29 +24,31 @@ import {
 } from './settings.ts'
 
 interface CommandSpec {
-  /** Words: `cluster nodes` is a command of the group `cluster`. */
+  /** One word, or a group and a word, as in `cluster nodes`. */
   readonly name: string
-  /** Each with what it means; one that may be left out is in brackets. */
+  /** The positional arguments. Optional ones are in brackets. */
   readonly args: readonly (readonly [name: string, help: string])[]
   readonly summary: string
+  /** Wrapped at 80 columns. Indented lines are preformatted. */
+  readonly description: string
   readonly options: OptionSpec
-  /** Lines of the help that show it at work. */
+  /** Shell commands, each with an optional `#` comment. */
   readonly examples: readonly string[]
 }
 
-/** A command that asks a cluster something, and ends. */
+/** A command that connects to a cluster. */
 export interface ClientCommand extends CommandSpec {
   readonly kind: 'client'
   run(invocation: Invocation): Promise<CommandResult | StreamedResult>
 }
 
-/** A command that goes on until it is stopped, and says by itself what there is to say. */
+/** A command that runs a node until it is stopped, and prints its own output. */
 export interface NodeCommand extends CommandSpec {
   readonly kind: 'node'
   run(values: SettingValues, sources: Sources): Promise<void>
 }
 
-/** A command that works on this machine alone, and ends. */
+/** A command that works on local files only. */
 export interface LocalCommand extends CommandSpec {
   readonly kind: 'local'
   run(values: SettingValues): Promise<CommandResult>
@@ -54,20 +56,19 @@ export interface LocalCommand extends CommandSpec {
 
 export type CliCommand = ClientCommand | NodeCommand | LocalCommand
 
-/** What any command may find in a configuration file: they share one. */
 const CONFIG_FILE_SETTINGS: readonly Setting[] = [
   ...START_SETTINGS,
   ...CLIENT_SETTINGS,
   CONSISTENCY
 ]
 
-const BASE64URL = flag('base64url', 'KEY is base64url: for keys that are not UTF-8')
-const IF_REVISION = count('ifRevision', 'R', 'only if the key is at revision R; 0: if it is absent')
-const PREFIX = setting('prefix', 'P', 'all keys that begin with it')
-const ANY_PREFIX = anyText('prefix', 'P', 'all keys that begin with it; may be empty')
-const KEY = ['KEY', 'text, or base64url with --base64url'] as const
+const BASE64URL = flag('base64url', 'read keys as unpadded base64url, for binary keys')
+const IF_REVISION = count('ifRevision', 'R', 'only if the key is at revision R (0: absent)')
+const PREFIX = setting('prefix', 'P', 'delete all keys that begin with P (not atomic)')
+const ANY_PREFIX = anyText('prefix', 'P', 'select keys that begin with P, which may be empty')
+const KEY = ['KEY', 'the key, 1 to 4096 bytes'] as const
 
-/** Undefined: a file that it reads is not there yet. Throws InvalidOptions. */
+/** Returns undefined if `read` fails because a file does not exist yet. */
 function unlessMissing<T>(read: () => T): T | undefined {
   try {
     return read()
@@ -77,16 +78,19 @@ function unlessMissing<T>(read: () => T): T | undefined {
   }
 }
 
-// Each loads what it needs when it is called: the parts of a node must not slow a `get` down.
+// Each command imports its implementation when it runs, so that `get` does not load the server.
 const start: NodeCommand = {
   kind: 'node',
   name: 'start',
   args: [],
   summary: 'run a node',
+  description: `Runs a node until SIGINT or SIGTERM, and prints a line that begins with "ready:"
+when it serves requests. A new node needs --bootstrap or --seed. Exits with 1
+after a failure that a restart may fix, and with 2 if an operator must act.`,
   options: { settings: START_SETTINGS, flags: [], fileSettings: CONFIG_FILE_SETTINGS },
   examples: [
-    'keymesh start --bootstrap                          a cluster of one, on this machine',
-    'keymesh start --seed /ip4/10.0.0.1/tcp/7101 …      one node more for the cluster there'
+    'keymesh start --bootstrap  # form a new cluster',
+    'keymesh start --data node2 --listen 127.0.0.1:7102 --http off --seed 127.0.0.1:7101'
   ],
   run: async (values, sources) => {
     const readNode = (): NodeOptions => {
@@ -104,27 +108,25 @@ const dev: NodeCommand = {
   kind: 'node',
   name: 'dev',
   args: [],
-  summary: 'run a store for development on this machine, and show how to use it',
+  summary: 'run a local cluster for development',
+  description: `Runs a cluster on the loopback interface until Ctrl-C, and prints commands to
+try. The data is kept between runs.`,
   options: {
     settings: [
       DATA,
       HTTP,
-      { ...LOG_LEVEL, help: 'of the log on stderr (default warn)' },
+      { ...LOG_LEVEL, help: 'lowest level to log on standard error (default warn)' },
       JSON_OUTPUT
     ],
     flags: [
-      count('nodes', 'N', 'nodes of the cluster, up to 9 (default 1, or those that have data)'),
-      setting(
-        'listen',
-        'HOST:PORT',
-        'where clients find the first node (default port 7101, or free)'
-      )
+      count('nodes', 'N', 'number of nodes, 1 to 9 (default: as in the last run, or 1)'),
+      setting('listen', 'HOST:PORT', 'client address of node 1 (default: port 7101 if free)')
     ],
     fileSettings: CONFIG_FILE_SETTINGS
   },
   examples: [
-    'keymesh dev                  one node; its data is in ./keymesh-data',
-    'keymesh dev --nodes 3        end one of them, and the others go on'
+    'keymesh dev            # one node, with its data in ./keymesh-data',
+    'keymesh dev --nodes 3  # keeps serving if you kill a node'
   ],
   run: async (values) => (await import('./node/dev.ts')).dev(values)
 }
@@ -133,21 +135,22 @@ const recover: LocalCommand = {
   kind: 'local',
   name: 'recover',
   args: [],
-  summary: 'make a new cluster of one data directory, when the majority of the old one is lost',
+  summary: 'rebuild a cluster that has lost its majority',
+  description: `Turns the data directory of a stopped node into a new single-node cluster.
+Writes that did not reach this node are lost, so use it only if the majority of
+the nodes cannot come back. The old data is kept in DIR/before-recovery-N. Exits
+with 1, and changes nothing, if --accept-data-loss is needed.`,
   options: {
     settings: [DATA, JSON_OUTPUT],
     flags: [
-      flag('dryRun', 'tell what would come of it, and change nothing'),
-      flag('acceptDataLoss', 'partitions that the directory cannot give back begin empty')
+      flag('dryRun', 'print the report without changing anything'),
+      flag('acceptDataLoss', 'recover even if some partitions are missing or damaged')
     ],
     fileSettings: CONFIG_FILE_SETTINGS
   },
   examples: [
-    'keymesh recover --data /var/lib/keymesh --dry-run     what is left, and what may be missing',
-    'keymesh recover --data /var/lib/keymesh',
-    '',
-    'For a cluster whose majority is lost for good: while it may come back, wait for it. The node',
-    'must be stopped. The old data is kept beside the new one.'
+    'keymesh recover --data /var/lib/keymesh --dry-run  # show what would be lost',
+    'keymesh recover --data /var/lib/keymesh'
   ],
   run: async (values) => (await import('./node/recover.ts')).recover(values)
 }
@@ -156,11 +159,12 @@ const get: ClientCommand = {
   kind: 'client',
   name: 'get',
   args: [KEY],
-  summary: 'write the value of a key to standard output',
+  summary: 'print the value of a key',
+  description: 'Prints the value byte for byte. Exits with 1 if the key does not exist.',
   options: options([...CLIENT_SETTINGS, CONSISTENCY], [BASE64URL]),
   examples: [
-    'keymesh get user:1                the value, byte for byte',
-    'keymesh get user:1 --json         with its revision, and expiresIn if it has a ttl'
+    'keymesh get user:1',
+    'keymesh get user:1 --json  # with its revision and remaining TTL'
   ],
   run: async (invocation) => (await import('./keys/get-put-delete.ts')).get(invocation)
 }
@@ -168,19 +172,20 @@ const get: ClientCommand = {
 const put: ClientCommand = {
   kind: 'client',
   name: 'put',
-  args: [KEY, ['VALUE', 'text; - for standard input, up to 1 MiB']],
+  args: [KEY, ['VALUE', 'the value, up to 1 MiB; - reads standard input']],
   summary: 'write a value',
+  description: 'Writes a value and prints its revision. Exits with 1 if a condition fails.',
   options: options(CLIENT_SETTINGS, [
-    duration('ttl', 'the key expires after it, as 500ms, 10s, 5m, 2h, 1d'),
+    duration('ttl', 'expire the key after TIME (default: never)'),
     IF_REVISION,
-    flag('ifAbsent', 'only if there is no such key'),
+    flag('ifAbsent', 'only if the key does not exist'),
     BASE64URL
   ]),
   examples: [
     'keymesh put user:1 Ada',
     'keymesh put logo - < logo.png',
     'keymesh put job mine --if-absent --ttl 10s',
-    'keymesh put -- -key -value        words that begin with - come after --'
+    'keymesh put -- -key -value  # arguments that begin with - go after --'
   ],
   run: async (invocation) => (await import('./keys/get-put-delete.ts')).put(invocation)
 }
@@ -189,12 +194,13 @@ const remove: ClientCommand = {
   kind: 'client',
   name: 'delete',
   args: [['[KEY]', KEY[1]]],
-  summary: 'delete a key, or all that begin with a prefix',
+  summary: 'delete a key, or all keys with a prefix',
+  description: 'Deletes KEY, or all keys with a prefix. Exits with 1 if nothing was deleted.',
   options: options(CLIENT_SETTINGS, [PREFIX, IF_REVISION, BASE64URL]),
   examples: [
     'keymesh delete user:1',
     'keymesh delete user:1 --if-revision 17',
-    'keymesh delete --prefix user:     one after the other, not at one moment'
+    'keymesh delete --prefix user:'
   ],
   run: async (invocation) => (await import('./keys/get-put-delete.ts')).remove(invocation)
 }
@@ -203,23 +209,26 @@ const scan: ClientCommand = {
   kind: 'client',
   name: 'scan',
   args: [],
-  summary: 'list keys in the order of their bytes',
+  summary: 'list keys and values in byte order',
+  description: `Prints one line per key in byte order: the key, a tab and the value. Text with
+control characters is quoted, and binary data is shown by its length; --json
+prints both exactly. A scan is not a snapshot.`,
   options: options(
     [...CLIENT_SETTINGS, CONSISTENCY],
     [
       ANY_PREFIX,
-      anyText('start', 'KEY', 'that key and those after it'),
-      setting('end', 'KEY', 'those before that key'),
-      count('limit', 'N', 'so many at most'),
-      flag('keysOnly', 'without their values'),
-      flag('reverse', 'from the last to the first'),
-      flag('base64url', 'keys are base64url, in options and answers')
+      anyText('start', 'KEY', 'lower bound of the range (inclusive)'),
+      setting('end', 'KEY', 'upper bound of the range (exclusive)'),
+      count('limit', 'N', 'print at most N entries'),
+      flag('keysOnly', 'omit the values'),
+      flag('reverse', 'list in descending order'),
+      flag('base64url', 'read and print keys as unpadded base64url')
     ]
   ),
   examples: [
     'keymesh scan --prefix user: --limit 10',
     'keymesh scan --start 2026-01 --end 2026-02 --keys-only',
-    'keymesh scan --reverse --limit 1 --json          the last key of all'
+    'keymesh scan --reverse --limit 1 --json  # the last key'
   ],
   run: async (invocation) => (await import('./keys/scan.ts')).scan(invocation)
 }
@@ -227,17 +236,20 @@ const scan: ClientCommand = {
 const watch: ClientCommand = {
   kind: 'client',
   name: 'watch',
-  args: [['[KEY]', 'the one key; or --prefix']],
-  summary: 'tell every change of a key, or of keys with a prefix, as it happens',
+  args: [['[KEY]', 'the key to watch, unless --prefix is given']],
+  summary: 'print changes of a key or prefix as they happen',
+  description: `Prints one line per change until Ctrl-C: put, delete or expired, then the key
+and any new value, separated by tabs. Exits with 1 if the cursor of --from is
+too old.`,
   options: options(CLIENT_SETTINGS, [
     ANY_PREFIX,
-    setting('from', 'CURSOR', 'go on behind the change with this cursor: see --json'),
-    flag('base64url', 'keys are base64url, in options and answers')
+    setting('from', 'CURSOR', 'resume after the event with this cursor, as printed by --json'),
+    flag('base64url', 'read and print keys as unpadded base64url')
   ]),
   examples: [
     'keymesh watch user:1',
-    "keymesh watch --prefix ''                         all keys",
-    'keymesh watch --prefix user: --json               a line of JSON each, with its cursor'
+    "keymesh watch --prefix ''            # all keys",
+    'keymesh watch --prefix user: --json  # with revisions and cursors'
   ],
   run: async (invocation) => (await import('./keys/watch.ts')).watch(invocation)
 }
@@ -245,39 +257,31 @@ const watch: ClientCommand = {
 const txn: ClientCommand = {
   kind: 'client',
   name: 'txn',
-  args: [['[FILE]', 'what to do, in lines or JSON; - or nothing: standard input']],
-  summary: 'read and write several keys at one moment: all of it or nothing',
+  args: [['[FILE]', 'file with the transaction (default: standard input)']],
+  summary: 'read and write several keys atomically',
+  description: `Runs a transaction atomically. Each line is a condition, an operation or else:
+
+  if KEY revision R          KEY is at revision R (0: absent)
+  if KEY exists              KEY exists
+  if KEY absent              KEY does not exist
+  if KEY = VALUE             KEY has this value
+  if KEY lock TOKEN          the lock of KEY is held with this token
+  put KEY VALUE [ttl TIME]   write a value
+  delete KEY                 delete a key
+  get KEY                    read a key, including the earlier writes
+  increment KEY [BY]         add BY (default 1) to a counter
+  else                       if a condition fails, run the lines below instead
+
+Quote words that contain spaces: "…" supports JSON escapes, and '…' has none. A
+comment begins with #. Input that begins with { is read as the JSON body of POST
+/v1/txn. Exits with 1 if a condition fails.`,
   options: options(CLIENT_SETTINGS, [
-    setting('id', 'ID', 'run nothing: tell what became of the transaction ID'),
-    flag('base64url', 'every KEY is base64url: for keys that are not UTF-8')
+    setting('id', 'ID', 'print the state of the earlier transaction ID instead'),
+    flag('base64url', 'read and print keys as unpadded base64url')
   ]),
   examples: [
-    "printf 'put a 1\\nput b 2' | keymesh txn         both or neither",
-    'keymesh txn transfer.txt                         with a file of lines as these:',
-    '',
-    '  # Take the seat if it is free, else tell who has it. Conditions come first.',
-    '  if seat:12A absent',
-    '  if balance:ada = 100',
-    "  put seat:12A 'Ada L.' ttl 15m                # quotes around what has spaces",
-    '  increment balance:ada -100',
-    '  delete waiting:ada',
-    '  else',
-    '  get seat:12A',
-    '',
-    'Lines, each one condition or operation:',
-    '  if KEY revision R         0: only if there is no such key',
-    '  if KEY exists',
-    '  if KEY absent',
-    '  if KEY = VALUE',
-    '  if KEY lock TOKEN         the lock of KEY is held with this token',
-    '  put KEY VALUE [ttl TIME]',
-    '  delete KEY',
-    '  get KEY                   with what earlier lines did',
-    '  increment KEY [BY]        by 1 unless given',
-    '  else                      what comes after it runs if a condition does not hold',
-    '  "…" has the escapes of JSON, \'…\' has none; # begins a comment.',
-    '  Or the JSON of POST /v1/txn: {"if":[…],"ops":[…],"else":[…]}.',
-    '  Exit code 1: a condition does not hold, and what stands after else was run.'
+    "printf 'put a 1\\nput b 2' | keymesh txn  # writes both keys or neither",
+    "printf 'if seat absent\\nput seat Ada ttl 15m\\nelse\\nget seat' | keymesh txn"
   ],
   run: async (invocation) => (await import('./keys/txn.ts')).txn(invocation)
 }
@@ -285,22 +289,22 @@ const txn: ClientCommand = {
 const lock: ClientCommand = {
   kind: 'client',
   name: 'lock',
-  args: [KEY, ['[COMMAND...]', 'what to run while the lock is held, after --']],
-  summary: 'run a command while a lock is held',
+  args: [KEY, ['[COMMAND...]', 'the command and its arguments, after --']],
+  summary: 'run a command while holding a lock',
+  description: `Acquires the lock of KEY, runs COMMAND, and releases the lock. COMMAND gets
+KEYMESH_LOCK_KEY and KEYMESH_LOCK_TOKEN in its environment, to fence its writes
+with. Signals are forwarded to COMMAND, and it gets SIGTERM if the lock is lost.
+Exits with the exit code of COMMAND, or with 1 if --wait runs out.`,
   options: options(CLIENT_SETTINGS, [
-    duration('ttl', 'the lock is free so long after this command vanished (default 10s)'),
-    duration('wait', 'how long to wait for it; 0s: not at all (default: for ever)'),
-    flag('shared', 'beside others who share it'),
-    setting('owner', 'TEXT', 'who holds it, for others to see (default: host and pid)'),
+    duration('ttl', 'time until the lock expires if keymesh stops renewing it (default 10s)'),
+    duration('wait', 'how long to wait for the lock; 0s fails immediately (default: no limit)'),
+    flag('shared', 'take a shared lock, which excludes only exclusive holders'),
+    setting('owner', 'TEXT', 'label that other clients see (default: host name and pid)'),
     BASE64URL
   ]),
   examples: [
-    'keymesh lock backup -- ./backup.sh          one at a time in the whole cluster',
-    'keymesh lock backup --wait 0s -- ./backup.sh || echo somebody is at it',
-    '',
-    'COMMAND has KEYMESH_LOCK_KEY and KEYMESH_LOCK_TOKEN in its environment: what it writes to',
-    'the store under that fence is refused once the lock is another’s. If the lock is lost it',
-    'gets SIGTERM. The exit code is that of COMMAND; 1 if the lock was not got.'
+    'keymesh lock backup -- ./backup.sh            # one backup at a time',
+    'keymesh lock backup --wait 0s -- ./backup.sh  # skip if one is running'
   ],
   run: async (invocation) => (await import('./keys/lock.ts')).lock(invocation)
 }
@@ -309,12 +313,12 @@ const status: ClientCommand = {
   kind: 'client',
   name: 'status',
   args: [],
-  summary: 'tell whether the cluster is there and whole',
+  summary: 'show the health of the cluster',
+  description: `Reports the cluster as healthy, degraded (a node is down, a disk is almost full
+or replicas are missing) or unavailable (a partition has no leader). Exits with
+1 if it is unavailable, and with 3 if no node responds.`,
   options: options(CLIENT_SETTINGS, []),
-  examples: [
-    'keymesh status || alert           1 if a partition has no leader, 3 if nobody answers',
-    'keymesh status --json'
-  ],
+  examples: ['keymesh status', 'keymesh status --json'],
   run: async (invocation) => (await import('./cluster/status.ts')).status(invocation)
 }
 
@@ -322,9 +326,10 @@ const nodes: ClientCommand = {
   kind: 'client',
   name: 'cluster nodes',
   args: [],
-  summary: 'list the nodes, as the one that answers sees them',
+  summary: 'list the nodes',
+  description: 'Lists the state, load and addresses of each node, as one node sees them.',
   options: options(CLIENT_SETTINGS, []),
-  examples: ['keymesh cluster nodes', 'keymesh cluster nodes --json    with whole ids'],
+  examples: ['keymesh cluster nodes', 'keymesh cluster nodes --json  # with full ids'],
   run: async (invocation) => (await import('./cluster/status.ts')).nodes(invocation)
 }
 
@@ -332,29 +337,32 @@ const partitions: ClientCommand = {
   kind: 'client',
   name: 'cluster partitions',
   args: [],
-  summary: 'list the partitions with their leaders and replicas',
+  summary: 'list the partitions and their replicas',
+  description: 'Lists the state, leader and replicas of each partition.',
   options: options(CLIENT_SETTINGS, []),
-  examples: ['keymesh cluster partitions', 'keymesh cluster partitions --json    with whole ids'],
+  examples: ['keymesh cluster partitions', 'keymesh cluster partitions --json  # with full ids'],
   run: async (invocation) => (await import('./cluster/status.ts')).partitions(invocation)
 }
 
-const WAIT = flag('wait', 'tell how far it is, and end when all has moved')
-const NODE = ['NODE', 'its id, or the end of it that the tables show, or its host name'] as const
+const WAIT = flag('wait', 'print progress until all moves have finished')
+const NODE = ['NODE', 'node id, id suffix as in `cluster nodes`, or host name'] as const
 
 const plan: ClientCommand = {
   kind: 'client',
   name: 'cluster plan',
   args: [],
-  summary: 'tell which replicas move, or would if the cluster were changed',
+  summary: 'show pending moves, or preview a change',
+  description: `Shows the replica moves that are running or waiting. With options, shows the
+moves that a change would cause, or why it would be rejected. Changes nothing.`,
   options: options(CLIENT_SETTINGS, [
-    list('drain', 'NODE', 'as if NODE were drained'),
-    list('remove', 'NODE', 'as if NODE were removed'),
-    count('replicas', 'N', 'as if N replicas were wanted')
+    list('drain', 'NODE', 'preview draining NODE'),
+    list('remove', 'NODE', 'preview removing NODE'),
+    count('replicas', 'N', 'preview a replication factor of N')
   ]),
   examples: [
-    'keymesh cluster plan                          what moves now, and what waits',
-    'keymesh cluster plan --remove 3fGh7KqW        what would, and whether it may',
-    'keymesh cluster plan --replicas 5 --json      partition by partition'
+    'keymesh cluster plan',
+    'keymesh cluster plan --remove 3fGh7KqW',
+    'keymesh cluster plan --replicas 5 --json  # lists every move'
   ],
   run: async (invocation) => (await import('./cluster/plan.ts')).plan(invocation)
 }
@@ -363,9 +371,11 @@ const drain: ClientCommand = {
   kind: 'client',
   name: 'cluster drain',
   args: [NODE],
-  summary: 'move everything off a node that stays: before a repair, say',
+  summary: 'move all replicas off a node',
+  description: `Moves all replicas off a node, for example before maintenance. The node stays a
+member. Exits with 1 if too few nodes would remain.`,
   options: options(CLIENT_SETTINGS, [WAIT]),
-  examples: ['keymesh cluster drain 3fGh7KqW --wait && ssh node-3 reboot'],
+  examples: ['keymesh cluster drain 3fGh7KqW --wait'],
   run: async (invocation) => (await import('./cluster/change.ts')).changeNode('drain', invocation)
 }
 
@@ -373,7 +383,8 @@ const undrain: ClientCommand = {
   kind: 'client',
   name: 'cluster undrain',
   args: [NODE],
-  summary: 'let a node have replicas again that was to be drained or removed',
+  summary: 'allow replicas on a drained node again',
+  description: 'Reverts a drain or an unfinished removal, so that the node gets replicas again.',
   options: options(CLIENT_SETTINGS, [WAIT]),
   examples: ['keymesh cluster undrain 3fGh7KqW'],
   run: async (invocation) => (await import('./cluster/change.ts')).changeNode('undrain', invocation)
@@ -383,11 +394,11 @@ const removeNode: ClientCommand = {
   kind: 'client',
   name: 'cluster remove',
   args: [NODE],
-  summary: 'move everything off a node, then let it go for good',
+  summary: 'remove a node permanently',
+  description: `Moves all replicas off a node, then removes it from the cluster permanently. The
+node may be down. Exits with 1 if too few nodes would remain.`,
   options: options(CLIENT_SETTINGS, [WAIT]),
-  examples: [
-    'keymesh cluster remove 3fGh7KqW --wait        a node that is dead goes in the same way'
-  ],
+  examples: ['keymesh cluster remove 3fGh7KqW --wait'],
   run: async (invocation) => (await import('./cluster/change.ts')).changeNode('remove', invocation)
 }
 
@@ -395,17 +406,22 @@ const set: ClientCommand = {
   kind: 'client',
   name: 'cluster set',
   args: [
-    ['[NAME]', 'replicas, replace-after, moves or move-rate; without it all are told'],
-    ['[VALUE]', 'as 5, 10m or 32MiB']
+    ['[NAME]', 'the setting to change; without it, all settings are listed'],
+    ['[VALUE]', 'the new value']
   ],
-  summary: 'change a setting of the cluster',
+  summary: 'show or change cluster settings',
+  description: `Changes a setting of the whole cluster, or lists the current values:
+
+  replicas N           replicas of each partition
+  replace-after TIME   downtime after which the replicas of a node are replaced
+  moves N              partitions that move at the same time
+  move-rate SIZE       bytes per second that each node sends for moves`,
   options: options(CLIENT_SETTINGS, [WAIT]),
   examples: [
-    'keymesh cluster set                           what is set',
+    'keymesh cluster set',
     'keymesh cluster set replicas 5 --wait',
-    'keymesh cluster set replace-after 30m         a silent node keeps its replicas for so long',
-    'keymesh cluster set moves 2                   partitions that move at a time',
-    'keymesh cluster set move-rate 8MiB            a second, from each node'
+    'keymesh cluster set replace-after 30m',
+    'keymesh cluster set move-rate 8MiB'
   ],
   run: async (invocation) => (await import('./cluster/set.ts')).set(invocation)
 }
@@ -414,16 +430,20 @@ const upgrade: ClientCommand = {
   kind: 'client',
   name: 'cluster upgrade',
   args: [],
-  summary: 'allow what a new version brought, once all nodes run it',
+  summary: 'finish a rolling upgrade',
+  description: `Enables the features of a new version after all nodes run it. Afterwards, nodes
+cannot be downgraded. Exits with 1 if a node is down or too old.`,
   options: options(CLIENT_SETTINGS, []),
-  examples: ['keymesh cluster upgrade    from then on no node can run the version before'],
+  examples: ['keymesh cluster upgrade'],
   run: async (invocation) => (await import('./cluster/change.ts')).upgrade(invocation)
 }
 
-/** First words of commands of two words. */
-export const GROUPS: Readonly<Record<string, string>> = { cluster: 'look at the cluster, steer it' }
+/** The summary of each command group. */
+export const GROUPS: Readonly<Record<string, string>> = {
+  cluster: 'inspect and change the cluster'
+}
 
-/** In the order of the help. */
+/** In the order in which the help lists them. */
 export const COMMANDS: readonly CliCommand[] = [
   dev,
   start,

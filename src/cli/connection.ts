@@ -6,10 +6,7 @@ import type { RequestRouter } from '../routing/driver.ts'
 import type { ConnectionSettings } from './client-settings.ts'
 import { printMessage } from './output.ts'
 
-/**
- * Connects, has `work` do its call with the options it is given, and closes. Rejects with
- * KeyMeshError, or with the reason of `signal`.
- */
+/** Connects, runs `work` and closes. Rejects with KeyMeshError or `signal.reason`. */
 export async function withClient<T>(
   connection: ConnectionSettings,
   signal: AbortSignal,
@@ -20,7 +17,7 @@ export async function withClient<T>(
   return await work(kv, { signal })
 }
 
-/** The same, with the calls as they are below that. */
+/** Like `withClient`, for requests that the public API does not offer. */
 export async function withRouter<T>(
   connection: ConnectionSettings,
   signal: AbortSignal,
@@ -34,7 +31,7 @@ export async function withRouter<T>(
   }
 }
 
-/** The cluster as the node that answers first sees it. */
+/** Returns the cluster view of the first node that responds. */
 export async function fetchView(
   connection: ConnectionSettings,
   signal: AbortSignal
@@ -42,13 +39,13 @@ export async function fetchView(
   const { router } = await open(connection, signal)
   const { view } = router
   await new Promise<void>((resolve) => router.close(resolve))
-  if (view === undefined) throw new TypeError('an open client has a view')
+  if (view === undefined) throw new TypeError('the connected client has no cluster view')
   return view
 }
 
 async function open(connection: ConnectionSettings, signal: AbortSignal) {
   const { seeds, clusterKey, timeoutMs, waits, isQuiet } = connection
-  // libp2p is most of what a command loads: not before what is wrong with its line was told.
+  // Loading libp2p dominates the start-up time, so usage errors are reported before it.
   const { openClient } = await import('../client/connect.ts')
   const options = {
     ...(seeds === undefined ? {} : { seeds }),
@@ -60,11 +57,11 @@ async function open(connection: ConnectionSettings, signal: AbortSignal) {
   if (isQuiet) return await openClient(options, {})
   return await openClient(options, {
     onWaiting: (situation) => {
-      printMessage(`waiting for the cluster (${situation}); --no-wait fails at once`)
+      printMessage(`waiting for the cluster (${situation}); use --no-wait to fail immediately`)
     },
     onOutOfReach: (addresses) => {
       const list = addresses.join('; ')
-      printMessage(`requests for some nodes go through others; these cannot be dialled: ${list}`)
+      printMessage(`some nodes cannot be dialled, so other nodes forward requests to them: ${list}`)
     }
   })
 }

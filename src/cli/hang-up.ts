@@ -5,23 +5,23 @@ import { isatty } from 'node:tty'
 const SIGHUP_BIT = 1n
 
 /**
- * Whether this process was started to ignore SIGHUP, as by `nohup`. Node.js restores the default of
- * every signal before any program runs, so that only traces of it are left: shells put the program
- * that they start into `_`, and whatever ignores a signal passes that on to its children.
+ * Whether this process was started with SIGHUP ignored, as `nohup` does. Node.js resets all signal
+ * dispositions at start-up, so the answer is inferred from `$_`, where shells record the program
+ * they ran, and from the signals that the parent ignores. bin/keymesh.js imports this by name.
  */
 export function ignoresHangUp(): boolean {
   return /(^|\/)nohup$/.test(process.env._ ?? '') || parentIgnoresHangUp()
 }
 
 /**
- * The same for a node. Some shells leave no trace of `nohup`; but it leaves no terminal to its
- * program either, and without one SIGHUP does not mean that a terminal was closed.
+ * A node also ignores SIGHUP if it has no terminal: some shells do not set `$_`, but `nohup` always
+ * redirects the standard streams away from the terminal. bin/keymesh.js imports this by name.
  */
 export function nodeIgnoresHangUp(): boolean {
   return ignoresHangUp() || ![0, 1, 2].some((descriptor) => isatty(descriptor))
 }
 
-/** Known on Linux only. */
+/** Always false on systems without /proc. */
 function parentIgnoresHangUp(): boolean {
   try {
     const status = readFileSync(`/proc/${process.ppid}/status`, 'utf8')

@@ -10,28 +10,28 @@ import { InvalidOptions } from '../server/options.ts'
 
 const NO_PREFIX = new Uint8Array(0)
 
-/** The bytes that the KEY of a command names. Throws InvalidOptions or KeyMeshError. */
+/** Throws InvalidOptions or KeyMeshError. */
 export function parseKey(text: string, isBase64url: boolean): Uint8Array {
   const bytes = isBase64url
     ? parseBase64url(text)
-    : argumentBytes('KEY', text, 'name it by --base64url')
+    : argumentBytes('KEY', text, 'use --base64url for binary keys')
   return checkKey(NO_PREFIX, bytes)
 }
 
-/** The bytes that an option names, of which a key may be made. */
+/** Parses a prefix or range bound, which unlike a key may be empty. */
 export function parseKeyPart(name: string, text: string, isBase64url: boolean): Uint8Array {
   return isBase64url
     ? parseBase64url(text, name)
-    : argumentBytes(name, text, 'give it by --base64url')
+    : argumentBytes(name, text, 'use --base64url for binary keys')
 }
 
 /**
- * The UTF-8 of an argument. Node.js has put U+FFFD where the bytes of a command line were not
- * UTF-8: what was meant is lost, and another key or value must not be written in its place.
+ * Encodes an argument as UTF-8. Rejects U+FFFD, because Node.js substitutes it for invalid bytes on
+ * the command line, and a different key or value would be written silently.
  */
 export function argumentBytes(name: string, text: string, advice: string): Uint8Array {
   if (!text.includes('\ufffd') && text.isWellFormed()) return utf8(text)
-  throw new InvalidOptions(`${name}: is not UTF-8, or has the character U+FFFD; ${advice}`)
+  throw new InvalidOptions(`${name}: is not UTF-8, or contains the character U+FFFD; ${advice}`)
 }
 
 function parseBase64url(text: string, name = 'KEY'): Uint8Array {
@@ -40,10 +40,7 @@ function parseBase64url(text: string, name = 'KEY'): Uint8Array {
   throw new InvalidOptions(`${name}: ${JSON.stringify(text)} is not base64url without padding`)
 }
 
-/**
- * One text for each sequence of bytes: no padding, and no bits left over that are not 0. Undefined:
- * `text` is none.
- */
+/** Returns undefined unless `text` is canonical: no padding, and all unused bits zero. */
 export function decodeBase64url(text: string): Uint8Array | undefined {
   const bytes = Buffer.from(text, 'base64url')
   return bytes.toString('base64url') === text ? new Uint8Array(bytes) : undefined
@@ -51,23 +48,22 @@ export function decodeBase64url(text: string): Uint8Array | undefined {
 
 const STDIN = 0
 
-/** All of standard input. Rejects with `too_large` as soon as it is more than a value may have. */
 export function readStdinValue(signal: AbortSignal): Promise<Uint8Array> {
   return readStdin(signal, { bytesMax: VALUE_BYTES_MAX, subject: 'a value' })
 }
 
-/** How much may come, and of what, for messages. */
+/** `subject` names the input in error messages, for example "a value". */
 export interface SizeLimit {
   readonly bytesMax: number
   readonly subject: string
 }
 
-/** The same for anything else. */
+/** Reads to the end. Rejects with `too_large` as soon as the limit is exceeded. */
 export async function readStdin(signal: AbortSignal, limit: SizeLimit): Promise<Uint8Array> {
   signal.throwIfAborted()
-  // Node.js takes a directory for an empty file: the value would be lost without a word.
+  // Node.js reads a directory as an empty file, which would silently store an empty value.
   if (fstatSync(STDIN).isDirectory()) {
-    throw new InvalidOptions('standard input is a directory: give a file or a pipe')
+    throw new InvalidOptions('standard input is a directory; use a file or a pipe')
   }
   const parts: Uint8Array[] = []
   let length = 0
@@ -87,7 +83,7 @@ export async function readStdin(signal: AbortSignal, limit: SizeLimit): Promise<
   return concatBytes(parts)
 }
 
-/** The same of a file. Throws InvalidOptions or KeyMeshError. */
+/** Throws InvalidOptions or KeyMeshError. */
 export function readInputFile(file: string, limit: SizeLimit): Uint8Array {
   try {
     if (statSync(file).size <= limit.bytesMax) return readFileSync(file)
@@ -99,6 +95,6 @@ export function readInputFile(file: string, limit: SizeLimit): Uint8Array {
 }
 
 function tooLarge(source: string, { bytesMax, subject }: SizeLimit): Error {
-  const message = `${source} is over ${bytesMax} bytes, the most ${subject} may have`
+  const message = `${source} has more than ${bytesMax} bytes, the maximum for ${subject}`
   return errorOf(failure('too_large', message))
 }

@@ -3,7 +3,7 @@ import { escapeControls } from './table.ts'
 
 export interface LogEntry {
   readonly level: LogLevel
-  /** Unix, ms. */
+  /** Milliseconds since the Unix epoch. */
   readonly time: number
   readonly event: string
   readonly fields: Readonly<Record<string, unknown>>
@@ -19,14 +19,14 @@ const COLORS: Readonly<Record<LogLevel, number>> = {
   trace: 2
 }
 const LEVEL_COLUMNS = 5
-/** Above it a duration is shown in seconds. */
+/** Longer durations are shown in seconds. */
 const SHORT_MS_MAX = 10_000
-/** Fields that are sentences: their names would add nothing. */
+/** These fields hold sentences, so they are printed without their names. */
 const UNLABELLED_FIELDS: ReadonlySet<string> = new Set(['reason', 'advice'])
 
 /**
- * A line of the log for people: `21:30:05 INFO  listening: p2p /ip4/…, http http://…`. Only the
- * lines of a stack follow it, and they are indented: no text in `fields` can look like a line.
+ * Formats an entry for a terminal: `21:30:05 INFO  listening: p2p /ip4/…, http http://…`. Control
+ * characters are escaped and stack frames are indented, so no field can forge a log line.
  */
 export function formatLogEntry(
   { level, time, event, fields }: LogEntry,
@@ -39,7 +39,8 @@ export function formatLogEntry(
   const details = parts.length === 0 ? '' : `: ${parts.join(', ')}`
   const frames = typeof stack === 'string' ? stack.split('\n').slice(1) : []
   const lines = [`${formatTime(time)} ${levelLabel} ${escapeControls(event)}${details}`]
-  return `${[...lines, ...frames.map((frame) => `    ${escapeControls(frame.trim())}`)].join('\n')}\n`
+  for (const frame of frames) lines.push(`    ${escapeControls(frame.trim())}`)
+  return `${lines.join('\n')}\n`
 }
 
 function formatTime(time: number): string {
@@ -67,6 +68,6 @@ function formatValue(value: unknown): string {
   if (Array.isArray(value)) return value.length === 0 ? 'none' : value.map(formatValue).join(' ')
   if (typeof value === 'bigint') return String(value)
   if (typeof value !== 'string') return escapeControls(JSON.stringify(value) ?? String(value))
-  // In quotes where it could be taken for another field.
+  // Quote text that could be mistaken for several fields.
   return /^[^\s,"]+$/.test(value) ? escapeControls(value) : escapeControls(JSON.stringify(value))
 }

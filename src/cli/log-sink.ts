@@ -4,39 +4,38 @@ import process from 'node:process'
 import { isatty } from 'node:tty'
 import { formatLogEntry } from './log-format.ts'
 
-/** Lines that the reader does not take wait; the oldest of more than this are dropped. */
+/** When more output than this is buffered, the oldest lines are dropped. */
 const BUFFERED_BYTES_MAX = 256 * 1024
 const RETRY_MS = 100
-/** At the end of the process a reader has this long to take something, */
+/** The flush at exit stops when the reader has made no progress for this long. */
 const END_IDLE_MS = 500
-/** and this long to take everything. */
+/** The total time limit of the flush at exit. */
 const END_MS_MAX = 3_000
 const END_POLL_MS = 10
 
 export interface LogSinkOptions {
   /**
-   * Writes without waiting. Returns how many bytes were taken; throws EAGAIN while the reader is
-   * behind, and anything else where it is gone or a disk is full.
+   * Writes without blocking and returns the number of bytes written. Throws EAGAIN while the pipe
+   * is full, and other errors if the reader has exited or the disk is full.
    */
   readonly write: (bytes: Uint8Array) => number
-  /** The line that stands where `lines` were dropped. */
   readonly formatDropNotice: (lines: number) => string
-  /** Calls `run` after `ms`, unless the process has ended by then. */
+  /** Calls `run` after `ms`, without keeping the process alive. */
   readonly schedule: (run: () => void, ms: number) => void
 }
 
-/** `later`: the reader is behind. `refused`: nobody takes anything, as with a full disk. */
+/** `later` means EAGAIN. `refused` means any other write error, such as a full disk. */
 type FlushResult = 'all' | 'later' | 'refused'
 
 /**
- * Writes lines, and never waits for whoever reads them: a node must go on when its log is not read.
- * The latest lines are kept and written as soon as they are taken again.
+ * Writes lines without blocking, because a node must keep running when its log is not being read.
+ * The newest lines are buffered until the reader catches up.
  */
 export class LogSink {
   readonly #options: LogSinkOptions
   readonly #buffer: Buffer[] = []
   #bufferedBytes = 0
-  /** The first of `#waiting` is the rest of a line: its beginning is written. */
+  /** Whether the first buffer is the remainder of a partly written line. */
   #isPartial = false
   #dropped = 0
   #unreported = 0
@@ -58,10 +57,7 @@ export class LogSink {
     this.#retryLater()
   }
 
-  /**
-   * Before the process ends, as nothing runs afterwards: waits for the reader as long as it reads,
-   * three seconds at most.
-   */
+  /** Flushes at process exit. Blocks while the reader makes progress, up to END_MS_MAX. */
   end(): void {
     const deadline = performance.now() + END_MS_MAX
     let idleDeadline = 0
@@ -109,7 +105,7 @@ export class LogSink {
     }
   }
 
-  /** The latest line stays, however long it is: it may say why the process ends. */
+  /** Always keeps the newest line, which may explain why the process exits. */
   #dropOldest(): void {
     const first = this.#isPartial ? 1 : 0
     let count = 0
@@ -139,7 +135,7 @@ type Descriptor = 1 | 2
 
 const sinks = new Map<Descriptor, LogSink>()
 
-/** Lines to standard output (1) or standard error (2), for which this process never waits. */
+/** Returns the shared sink for standard output (1) or standard error (2). */
 export function sinkFor(descriptor: Descriptor): LogSink {
   const existing = sinks.get(descriptor)
   if (existing !== undefined) return existing
@@ -153,7 +149,7 @@ export function sinkFor(descriptor: Descriptor): LogSink {
   return sink
 }
 
-/** In the form of the log, which is where so much is written. */
+/** The notice is formatted as a log entry, since only the log can fill the buffer. */
 function dropNoticeFormatter(isTerminal: boolean): (lines: number) => string {
   const event = 'log lines were dropped'
   return (lines) => {
@@ -164,9 +160,8 @@ function dropNoticeFormatter(isTerminal: boolean): (lines: number) => string {
 }
 
 /**
- * A write that takes what there is space for. Whether writes wait is a property of the open pipe or
- * terminal, which other processes use, too: a shell, or a command that was started from here. So it
- * is opened once more for this process where that is possible.
+ * O_NONBLOCK belongs to the open file description, which is shared with the shell and with child
+ * processes. To leave them unaffected, the pipe or terminal is reopened if possible.
  */
 function nonBlockingWriter(descriptor: Descriptor): (bytes: Uint8Array) => number {
   if (fstatSync(descriptor).isFile() || process.platform === 'win32') {
@@ -185,7 +180,7 @@ function nonBlockingWriter(descriptor: Descriptor): (bytes: Uint8Array) => numbe
   }
 }
 
-/** Undefined for sockets, for what belongs to another user, and where there is no /proc. */
+/** Returns undefined for sockets, for files of another user, and on systems without /proc. */
 function reopen(descriptor: Descriptor): number | undefined {
   const { O_WRONLY, O_NONBLOCK, O_NOCTTY } = constants
   try {
@@ -195,7 +190,7 @@ function reopen(descriptor: Descriptor): number | undefined {
   }
 }
 
-/** What libuv knows of it: Node.js has no other way to change the mode of a descriptor. */
+/** The libuv handle is the only way to change the blocking mode of a descriptor in Node.js. */
 function streamOf(descriptor: Descriptor): {
   readonly _handle?: { setBlocking?(on: boolean): number } | null
 } {

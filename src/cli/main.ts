@@ -9,11 +9,11 @@ import { buildProgram } from './program.ts'
 import { EXIT } from './result.ts'
 import { isMissingFile, resolveSettings, type Sources } from './settings.ts'
 
-/** What is known of a run when it fails. */
+/** The state that error reporting depends on. */
 interface RunState {
-  /** Guessed at first: the line itself may be what is wrong. */
+  /** Guessed from argv until parsing succeeds, so that usage errors can be JSON too. */
   json: boolean
-  /** Once there is something to give up. */
+  /** Set when a client command starts. */
   signal: AbortSignal | undefined
   isNode: boolean
 }
@@ -67,15 +67,15 @@ async function reportError(error: unknown, state: RunState): Promise<number> {
   const interrupted: unknown = signal?.reason
   if (!(interrupted instanceof Interrupted)) {
     const exitCode = await printFailure(error, json)
-    // A node whose configuration file comes later can start then; 2 says that it never can.
+    // Exit code 1 lets a supervisor retry, since the file may appear later; 2 is permanent.
     return isNode && isMissingFile(error) ? 1 : exitCode
   }
-  // What may have been written is worth a line, also to somebody in a hurry.
+  // Other errors are still printed: an interrupted write may have been applied.
   if (error !== interrupted) await printFailure(error, json)
   return interrupted.exitCode
 }
 
-/** Of `start`, standard output is for the line that says it is ready. */
+/** Always false for `start`, whose standard output is reserved for the `ready:` line. */
 function wantsJson(): boolean {
   const [command, ...rest] = process.argv.slice(2)
   if (command === 'start') return false
@@ -94,27 +94,26 @@ function readVersion(): string {
   return version
 }
 
-/** By the custom of shells: 128 and the number of the signal. */
+/** 128 plus the signal number, as in shells. */
 const SIGNAL_EXIT_CODES = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const
-/** After a signal, a reader of standard output that takes nothing for so long is not waited for. */
+/** After a signal, the process exits if standard output makes no progress for this long. */
 const UNREAD_MS_MAX = 500
 
-/** Whoever runs the command wants it to end. */
 export class Interrupted extends Error {
   override readonly name = 'Interrupted'
   readonly exitCode: number
 
   constructor(signal: keyof typeof SIGNAL_EXIT_CODES) {
-    super(`ended by ${signal}`)
+    super(`interrupted by ${signal}`)
     this.exitCode = SIGNAL_EXIT_CODES[signal]
   }
 }
 
-/** Aborted with Interrupted by the first such signal; another ends the process at once. */
+/** The first signal aborts the result with Interrupted. Repeating it kills the process. */
 export function abortOnSignals(): AbortSignal {
   const controller = new AbortController()
   for (const name of Object.keys(SIGNAL_EXIT_CODES) as (keyof typeof SIGNAL_EXIT_CODES)[]) {
-    // Listened to in bin/keymesh.js.
+    // bin/keymesh.js has installed the listener that ignores SIGHUP.
     if (name === 'SIGHUP' && ignoresHangUp()) continue
     process.once(name, () => {
       controller.abort(new Interrupted(name))
@@ -124,7 +123,7 @@ export function abortOnSignals(): AbortSignal {
   return controller.signal
 }
 
-/** Output that nobody reads would keep the process from ending. */
+/** Pending output to a stalled reader would otherwise keep the process alive. */
 function exitIfStdoutStalls(exitCode: number): void {
   let previousBytes = Number.POSITIVE_INFINITY
   setInterval(() => {

@@ -6,7 +6,7 @@ import { escapeControls } from './table.ts'
 
 const LINE_END = 0x0a
 
-/** Tells `answer` on standard output; the result is the exit code. */
+/** Returns the exit code. */
 export async function printResult(
   result: CommandResult | StreamedResult,
   json: boolean
@@ -21,13 +21,13 @@ export async function printResult(
   return result.exitCode
 }
 
-/** A value as it is; a terminal gets a line end after it, so that the prompt has its own line. */
+/** Appends a missing newline on a terminal, so that the prompt starts on its own line. */
 export function plainBytes(value: Uint8Array, isTerminal: boolean): Uint8Array {
   if (!isTerminal || value.length === 0 || value.at(-1) === LINE_END) return value
   return concatBytes([value, Uint8Array.of(LINE_END)])
 }
 
-/** Tells why a command failed; the result is the exit code. */
+/** Returns the exit code. */
 export async function printFailure(error: unknown, json: boolean): Promise<number> {
   if (error instanceof OutputError) {
     printMessage(error.message)
@@ -36,7 +36,7 @@ export async function printFailure(error: unknown, json: boolean): Promise<numbe
   const failure = toCommandFailure(error)
   if (failure === undefined) {
     const detail = error instanceof Error ? error.stack : String(error)
-    sinkFor(2).write(`keymesh: a fault of this command; please report it\n${detail}\n`)
+    sinkFor(2).write(`keymesh: internal error; please report it\n${detail}\n`)
     return EXIT.fault
   }
   if (!json) {
@@ -51,33 +51,33 @@ export async function printFailure(error: unknown, json: boolean): Promise<numbe
   }
 }
 
-/** Standard output takes no more: a full disk, most often. */
+/** Writing to standard output failed, usually because the disk is full. */
 export class OutputError extends Error {
   override readonly name = 'Unwritable'
 }
 
-/** One line to a person. */
+/** Prints `keymesh: MESSAGE` as one line on standard error. */
 export function printMessage(message: string): void {
   sinkFor(2).write(`keymesh: ${escapeControls(message.replace(/\s*\n\s*/g, ' '))}\n`)
 }
 
 /**
- * To standard output. Resolves with true once it left, or with false once it is clear that the
- * reader went away, as in `| head -1`: it has what it wanted. Rejects with Unwritable.
+ * Resolves with false if the reader has closed the pipe, as `| head -1` does, and otherwise with
+ * true. Rejects with OutputError.
  */
 export function writeStdout(out: string | Uint8Array): Promise<boolean> {
   return new Promise((resolve, reject) => {
     process.stdout.write(out, (cause: NodeJS.ErrnoException | null | undefined) => {
       if (cause === undefined || cause === null) resolve(true)
       else if (cause.code === 'EPIPE') resolve(false)
-      else reject(new OutputError(`cannot write the answer: ${cause.message}`, { cause }))
+      else reject(new OutputError(`cannot write to standard output: ${cause.message}`, { cause }))
     })
   })
 }
 
 /**
- * What cannot be written must not end the process with an exception: of an answer, whoever writes
- * it hears by itself; and a complaint that nobody reads is no reason for another one.
+ * Keeps write errors from becoming uncaught exceptions. `writeStdout` gets them through its
+ * callback, and errors on standard error cannot be reported anywhere.
  */
 export function ignoreOutputErrors(): void {
   process.stdout.on('error', () => {})

@@ -2,9 +2,8 @@ import { Command, type CommanderError, Option } from 'commander'
 import { InvalidOptions } from '../server/options.ts'
 import { CLIENT_SETTINGS } from './client-settings.ts'
 import type { CliCommand } from './commands.ts'
-import { kebab, type Setting, type Sources } from './settings.ts'
+import { CONFIG, kebab, type Setting, type Sources } from './settings.ts'
 
-/** Runs `command` with its words and flags. */
 export type Runner = (
   command: CliCommand,
   args: readonly string[],
@@ -12,17 +11,22 @@ export type Runner = (
 ) => Promise<void>
 
 const SETTINGS_HELP = `
-Every option is also KEYMESH_ + its name in the environment, as KEYMESH_CLUSTER_KEY_FILE, and a name
-in the JSON file of --config. KEYMESH_CLUSTER_KEY holds the key itself. Flags beat the environment,
-which beats the file.`
+Settings can also come from the environment (--cluster-key-file is
+KEYMESH_CLUSTER_KEY_FILE) or from the --config file ("clusterKeyFile"). Flags
+override the environment, which overrides the file. KEYMESH_CLUSTER_KEY holds
+the key itself. A TIME needs a unit, as in 500ms, 10s, 5m, 1h30m or 7d.`
 const EXIT_CODES_HELP = `
-Exit codes: 0 done, 1 no (absent, a condition that does not hold, a status with partitions that have
-no leader), 2 wrong use, 3 unavailable, or others are at it all the time, 4 a write whose outcome is
-unknown.`
+Exit codes:
+  0   success
+  1   negative answer, such as a missing key or a failed condition
+  2   invalid arguments or settings
+  3   the cluster is unavailable or too busy
+  4   a write may or may not have been applied; read the key to find out
+  70  internal error or local I/O error`
 
 /**
- * The command line as a whole. Parsing it throws InvalidOptions where it makes no sense, and
- * CommanderError where help was shown: with exit code 0 if it was asked for.
+ * Builds the parser. Parsing throws InvalidOptions for a usage error, and CommanderError after
+ * printing the help (with exit code 0 if the user requested it).
  */
 export function buildProgram(
   {
@@ -32,14 +36,15 @@ export function buildProgram(
   version: string,
   run: Runner
 ): Command {
-  const program = new Command('keymesh').description('A distributed key-value store.')
+  const program = new Command('keymesh')
+  program.description('A distributed key-value store. Run "keymesh dev" to try it.')
   program.version(version).enablePositionalOptions()
-  // What is wrong is told by whoever catches the error, as text or as JSON.
+  // main.ts prints errors itself, as text or JSON.
   program.configureOutput({ outputError: () => {} }).exitOverride(usageErrorHandler(program))
-  addOptions(program, CLIENT_SETTINGS)
+  addSettings(program, CLIENT_SETTINGS)
   program.addHelpText('after', `${SETTINGS_HELP}\n${EXIT_CODES_HELP}`)
   for (const [name, summary] of Object.entries(groups)) {
-    addOptions(addSubcommand(program, name).description(summary), CLIENT_SETTINGS)
+    addSettings(addSubcommand(program, name).description(summary), CLIENT_SETTINGS)
   }
   for (const command of commands) addCommand(program, command, run)
   return program
@@ -49,19 +54,16 @@ function addCommand(program: Command, command: CliCommand, run: Runner): void {
   const names = command.name.split(' ')
   const group = names.length === 1 ? undefined : names[0]
   const parent = program.commands.find((candidate) => candidate.name() === group) ?? program
-  const subcommand = addSubcommand(parent, names.at(-1) as string).description(command.summary)
+  const subcommand = addSubcommand(parent, names.at(-1) as string)
+  subcommand.summary(command.summary).description(command.description)
   for (const [name, help] of command.args) {
     subcommand.argument(name.startsWith('[') ? name : `<${name}>`, help)
   }
   const { flags, settings } = command.options
-  addOptions(subcommand, [...flags, ...settings])
-  const flagNames = flags.map(({ name }) => `--${kebab(name)}`).join(', ')
-  const except = flagNames === '' ? '' : `\nNot so ${flagNames}: they are for one call.`
-  const examples = `\nExamples:\n${command.examples.map((line) => `  ${line}`).join('\n')}\n`
-  subcommand.addHelpText(
-    'after',
-    `${examples}${SETTINGS_HELP}${except}${command.kind === 'node' ? '' : `\n${EXIT_CODES_HELP}`}`
-  )
+  for (const flag of flags) subcommand.addOption(toOption(flag))
+  addSettings(subcommand, settings)
+  const examples = command.examples.map((line) => `  ${line}\n`).join('')
+  subcommand.addHelpText('after', `\nExamples:\n${examples}${SETTINGS_HELP}`)
   subcommand.action(async () => {
     await run(command, subcommand.args, collectFlags(subcommand))
   })
@@ -72,24 +74,26 @@ function addSubcommand(parent: Command, name: string): Command {
   return command.exitOverride(usageErrorHandler(command))
 }
 
-function addOptions(command: Command, settings: readonly Setting[]): void {
-  for (const { name, kind, value = '', help, choices } of settings) {
-    const choiceList = choices === undefined ? '' : ` [${choices.join('|')}]`
-    const flags = `--${kebab(name)}${kind === 'switch' ? choiceList : ` <${value}>`}`
-    const option = new Option(flags, help)
-    // To commander --no-wait would be the opposite of --wait, which is another option.
-    option.negate = false
-    if (kind === 'list') option.argParser(appendItem)
-    command.addOption(option)
+function addSettings(command: Command, settings: readonly Setting[]): void {
+  for (const setting of [...settings, CONFIG]) {
+    command.addOption(toOption(setting).helpGroup('Settings:'))
   }
-  command.option('--config <FILE>', 'JSON file of settings, by their names in camelCase')
+}
+
+function toOption({ name, kind, value = '', help, choices }: Setting): Option {
+  const choiceList = choices === undefined ? '' : ` [${choices.join('|')}]`
+  const flags = `--${kebab(name)}${kind === 'switch' ? choiceList : ` <${value}>`}`
+  const option = new Option(flags, kind === 'choice' ? `${help}: ${choices?.join(', ')}` : help)
+  // Commander would treat --no-wait as the negation of --wait, which is an unrelated option.
+  option.negate = false
+  return kind === 'list' ? option.argParser(appendItem) : option
 }
 
 function appendItem(item: string, before: readonly string[] | undefined): readonly string[] {
   return [...(before ?? []), item]
 }
 
-/** Those before the name of the command count, too; those after it are stronger. */
+/** Includes flags that precede the command name; flags after the name take precedence. */
 function collectFlags(command: Command): Sources['flags'] {
   const outer = command.parent === null ? {} : collectFlags(command.parent)
   return { ...outer, ...command.opts() }
@@ -101,7 +105,7 @@ function usageErrorHandler(command: Command): (error: CommanderError) => never {
     const problem = error.message.replace(/^error: /, '').replace(/\.?\s*$/, '')
     const dashes =
       error.code === 'commander.unknownOption' && command.registeredArguments.length > 0
-        ? 'words that begin with - come after --, '
+        ? 'put -- before arguments that begin with -, or '
         : ''
     throw new InvalidOptions(`${problem}; ${dashes}see ${fullName(command)} --help`)
   }

@@ -4,45 +4,40 @@ import { InvalidOptions } from '../server/options.ts'
 import type { ConnectionSettings } from './client-settings.ts'
 import type { SettingValues } from './settings.ts'
 
-/** What a command ends with; docs/command-line.md is about them. */
 export const EXIT = {
   done: 0,
-  /**
-   * Absent, a condition that does not hold, a lock that others have, a status with partitions that
-   * have no leader.
-   */
+  /** A negative answer, such as a missing key or a failed condition. Never used for a fault. */
   no: 1,
   usage: 2,
   unavailable: 3,
-  /** A write that may or may not have happened. */
+  /** A write may or may not have been applied. */
   unknown: 4,
-  /** A fault of the command itself, or of where it writes to. */
+  /** An internal error or a local I/O error (EX_SOFTWARE in sysexits.h). */
   fault: 70
 } as const
 
-/** What a command has to say: one form for machines, one for people. Only one of them is made. */
+/** The output of a command. `--json` selects which of the two forms is built. */
 export interface CommandResult {
   json(): unknown
-  /** Text gets a line end; bytes are told as they are. */
+  /** Text is printed with a trailing newline; bytes are printed unchanged. */
   plain(): string | Uint8Array
   readonly exitCode: number
 }
 
-/** It was all told while it came. */
+/** The result of a command that has already printed its output. */
 export interface StreamedResult {
-  readonly type: 'told'
+  readonly type: 'streamed'
   readonly exitCode: number
 }
 
-/** A command that could not do what it was asked. */
 export interface CommandFailure {
   readonly exitCode: number
   readonly message: string
-  /** As HTTP answers it. */
+  /** Has the same form as an error body of the HTTP API. */
   readonly json: { readonly error: Readonly<Record<string, unknown>> }
 }
 
-/** Undefined: nobody expected `error`, it is a fault. */
+/** Returns undefined for an unexpected error, which indicates a bug. */
 export function toCommandFailure(error: unknown): CommandFailure | undefined {
   if (error instanceof InvalidOptions) {
     const { message } = error
@@ -86,12 +81,11 @@ function exitCodeOf({ code, outcome }: KeyMeshError): number {
   }
 }
 
-/** A command as it was called. */
 export interface Invocation {
-  /** The words that are no options, as many as the command takes. */
+  /** The positional arguments. */
   readonly args: readonly string[]
   readonly values: SettingValues
   readonly connection: ConnectionSettings
-  /** Aborted when the caller wants the command to end. */
+  /** Aborted by SIGINT, SIGTERM or SIGHUP. */
   readonly signal: AbortSignal
 }

@@ -5,23 +5,23 @@ import { InvalidOptions } from '../server/options.ts'
 import { parseDuration } from './units.ts'
 
 const CONFIG_BYTES_MAX = 1024 * 1024
-/** A bearer token travels in a header. */
+/** A bearer token must fit into an HTTP header. */
 const SECRET_BYTES_MAX = 16 * 1024
+
+export const CONFIG = path('config', 'FILE', 'JSON file with settings, named in camelCase')
 
 type SettingKind = 'text' | 'list' | 'count' | 'switch' | 'choice' | 'duration'
 
-/** Something a command can be told, by a flag at least. */
 export interface Setting {
-  /** As in the configuration file; the flag is the same in kebab-case. */
+  /** The camelCase name used in the configuration file. The flag is its kebab-case form. */
   readonly name: string
   readonly kind: SettingKind
-  /** What stands after the flag in the help. */
+  /** The placeholder after the flag in the help, such as FILE. */
   readonly value?: string
   readonly help: string
   readonly choices?: readonly string[]
-  /** Nothing at all, or space alone, says something, too. */
+  /** Allows an empty or blank value. */
   readonly mayBeEmpty?: true
-  /** It names a file or a directory. */
   readonly isPath?: true
 }
 
@@ -29,25 +29,24 @@ export interface Setting {
 export type SettingValue = string | readonly string[] | boolean | number
 export type SettingValues = ReadonlyMap<string, SettingValue>
 
-/** Where settings come from, the strongest first. `flags` by their camelCase names. */
+/** `flags` is keyed by camelCase names. */
 export interface Sources {
   readonly flags: Readonly<Record<string, unknown>>
   readonly environment: Readonly<Record<string, string | undefined>>
-  /** Takes a line for the operator. */
   readonly warn?: (message: string) => void
 }
 
-/** What a command can be told. */
+/** The options that a command accepts. */
 export interface OptionSpec {
-  /** By a flag, the environment, or the file of `--config`. */
+  /** May come from a flag, the environment or the configuration file. */
   readonly settings: readonly Setting[]
-  /** By a flag only: what is meant for one call must not come from a forgotten variable. */
+  /** May come only from a flag, so that a forgotten variable cannot change what a write does. */
   readonly flags: readonly Setting[]
-  /** Everything such a file may name, as other commands read it, too. */
+  /** Everything that the configuration file may contain; all commands share one file. */
   readonly fileSettings: readonly Setting[]
 }
 
-/** Flags beat environment beats the file of `--config`. Throws InvalidOptions. */
+/** Flags override the environment, which overrides the `--config` file. Throws InvalidOptions. */
 export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValues {
   const { flags, environment, warn } = sources
   const settings = [...spec.settings, ...spec.flags]
@@ -69,7 +68,7 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
         : variable !== undefined && variable !== ''
           ? [variable, variableOf(name)]
           : [fromFile.get(name), `${name} in ${path}`]
-    // What is for one call may be a part of a key, or text for others: it stays as it is.
+    // Flag-only values are not trimmed, because they may be part of a key.
     const isText = typeof value === 'string' && !isFlagOnly
     const parsed = parseValue(
       setting,
@@ -81,11 +80,9 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
   return values
 }
 
-const CONFIG: Setting = { name: 'config', kind: 'text', help: '', isPath: true }
-
 /**
- * A setting without what env files, editors and shells leave around it: white space, a carriage
- * return, quotes. A file or directory that exists under the literal name is what is meant.
+ * Removes surrounding white space and quotes, which env files and editors often leave in a value. A
+ * path that exists under the untrimmed name is kept, with a warning.
  */
 function trimSetting(
   { name, isPath }: Setting,
@@ -105,7 +102,7 @@ function trimSetting(
   return text
 }
 
-/** The value in the form of its kind; text is what flags and environment bring. */
+/** Converts a value to the type of its setting. Flags and variables arrive as strings. */
 function parseValue(setting: Setting, value: unknown, source: string): SettingValue | undefined {
   if (value === undefined) return undefined
   const problem = findTypeProblem(setting, value)
@@ -127,7 +124,7 @@ function parseValue(setting: Setting, value: unknown, source: string): SettingVa
   }
 }
 
-/** Why `value` cannot be one of its kind, from its type alone; undefined if it may be. */
+/** Returns an error message if `value` has the wrong type for the setting. */
 function findTypeProblem(setting: Setting, value: unknown): string | undefined {
   const { kind, choices, mayBeEmpty } = setting
   const isText = typeof value === 'string'
@@ -141,11 +138,13 @@ function findTypeProblem(setting: Setting, value: unknown): string | undefined {
       if (isText) return undefined
       return Array.isArray(value) && value.every((item) => typeof item === 'string')
         ? undefined
-        : 'must be text or a list of texts'
+        : 'must be text or a list of strings'
     case 'count':
       return isText || typeof value === 'number' ? undefined : 'must be a number'
     case 'duration':
-      return isText || typeof value === 'number' ? undefined : 'must be a time'
+      return isText || typeof value === 'number'
+        ? undefined
+        : 'must be a duration such as "10s", or a number of milliseconds'
     case 'choice':
       return isText && choices?.includes(value)
         ? undefined
@@ -156,7 +155,7 @@ function findTypeProblem(setting: Setting, value: unknown): string | undefined {
   }
 }
 
-/** JSON has numbers and booleans of its own: text in their place is a mistake. */
+/** In a JSON file, numbers and booleans must not be quoted. */
 function findJsonTypeProblem(setting: Setting, value: unknown): string | undefined {
   if (typeof value === 'string') {
     if (setting.kind === 'count') return 'must be a number'
@@ -169,14 +168,19 @@ function findJsonTypeProblem(setting: Setting, value: unknown): string | undefin
 
 function parseCount(text: string, source: string): number {
   const count = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
-  return Number.isSafeInteger(count) ? count : fail(`${source}: not a whole number: ${text}`)
+  return Number.isSafeInteger(count)
+    ? count
+    : fail(`${source}: must be a whole number, not ${text}`)
 }
 
 function parseTime(text: string, source: string): number {
-  return parseDuration(text) ?? fail(`${source}: not a time as in 500ms, 10s, 5m or 1h30m: ${text}`)
+  return (
+    parseDuration(text) ??
+    fail(`${source}: must be a duration such as 500ms, 10s, 5m or 1h30m, not ${text}`)
+  )
 }
 
-/** What stands in `file`: only names in `known`, each with a value of its kind. */
+/** Rejects unknown names and values of the wrong type. */
 function readConfigFile(
   file: string,
   fileSettings: readonly Setting[]
@@ -194,7 +198,7 @@ function readConfigFile(
   return new Map(Object.entries(value))
 }
 
-/** A flag names a file; the environment may hold the key itself. */
+/** Reads the key from the key file or from KEYMESH_CLUSTER_KEY. The flag takes precedence. */
 export function readClusterKey(
   values: SettingValues,
   { flags, environment }: Sources
@@ -202,13 +206,13 @@ export function readClusterKey(
   const key = environment.KEYMESH_CLUSTER_KEY
   if (flags.clusterKeyFile === undefined && key !== undefined && key !== '') {
     if ((environment.KEYMESH_CLUSTER_KEY_FILE ?? '') === '') return key.trim()
-    fail('give either KEYMESH_CLUSTER_KEY or KEYMESH_CLUSTER_KEY_FILE')
+    fail('set either KEYMESH_CLUSTER_KEY or KEYMESH_CLUSTER_KEY_FILE, not both')
   }
   const file = values.get('clusterKeyFile') as string | undefined
   return file === undefined ? undefined : readSecret('cluster-key-file', file)
 }
 
-/** The cause of InvalidOptions where a file does not exist or is empty: both may change. */
+/** The `cause` of InvalidOptions for a missing or empty file, which may be written later. */
 class MissingFile extends Error {
   override readonly name = 'MissingFile'
 }
@@ -216,7 +220,7 @@ class MissingFile extends Error {
 export const isMissingFile = (error: unknown): boolean =>
   error instanceof InvalidOptions && error.cause instanceof MissingFile
 
-/** The one line of a file. Throws InvalidOptions. */
+/** Returns the trimmed content of the file. Throws InvalidOptions. */
 export function readSecret(name: string, file: string): string {
   const text = readTextFile(name, file, SECRET_BYTES_MAX).trim()
   if (text === '') {
@@ -249,7 +253,6 @@ export function variableOf(name: string): string {
   return `KEYMESH_${kebab(name).replace(/-/g, '_').toUpperCase()}`
 }
 
-/** A file or a directory. */
 export function path(name: string, value: string, help: string): Setting {
   return { ...setting(name, value, help), isPath: true }
 }
@@ -258,7 +261,7 @@ export function setting(name: string, value: string, help: string): Setting {
   return { name, kind: 'text', value, help }
 }
 
-/** Any text: the beginning of keys, for example. */
+/** A text setting that may be empty, such as a key prefix. */
 export function anyText(name: string, value: string, help: string): Setting {
   return { ...setting(name, value, help), mayBeEmpty: true }
 }
@@ -276,10 +279,10 @@ export function duration(name: string, help: string): Setting {
 }
 
 export function choice(name: string, choices: readonly string[], help: string): Setting {
-  return { name, kind: 'choice', value: choices.join('|'), help, choices }
+  return { name, kind: 'choice', value: 'LEVEL', help, choices }
 }
 
-/** `choices`: what it can be beside on and off, as text after the flag. */
+/** A boolean switch. `choices` lists other values that it accepts, as in `--bootstrap auto`. */
 export function flag(name: string, help: string, choices?: readonly string[]): Setting {
   return { name, kind: 'switch', help, ...(choices === undefined ? {} : { choices }) }
 }
@@ -288,16 +291,15 @@ function fail(message: string): never {
   throw new InvalidOptions(message)
 }
 
-/** How long a pipe may take to say all of it. */
 const PIPE_MS_MAX = 5_000
 const PIPE_POLL_MS = 20
 
 /**
- * A file that is small, whole; a pipe, too, as shells make them for what a command says. Throws an
- * Error that says why it cannot be read: it may have no end, or say nothing.
+ * Reads a whole file or pipe, such as `<(command)`. Throws if it exceeds `bytesMax`, or if the pipe
+ * is still open after `pipeMsMax`.
  */
 export function readSmallFile(file: string, bytesMax: number, pipeMsMax = PIPE_MS_MAX): Uint8Array {
-  // Else the open of a pipe that nobody writes to would never return.
+  // Without O_NONBLOCK, opening a FIFO that has no writer would block forever.
   const descriptor = fs.openSync(file, fs.constants.O_RDONLY | fs.constants.O_NONBLOCK)
   try {
     const bytes = new Uint8Array(bytesMax + 1)
@@ -307,12 +309,12 @@ export function readSmallFile(file: string, bytesMax: number, pipeMsMax = PIPE_M
       const read = readSome(descriptor, bytes.subarray(length))
       if (read === 0) return bytes.subarray(0, length)
       if (read === 'later' && performance.now() >= deadline) {
-        throw new Error(`it has no end after ${pipeMsMax} ms`)
+        throw new Error(`the pipe is still open after ${pipeMsMax} ms`)
       }
       if (read === 'later') sleepSync()
       else length += read
     }
-    throw new Error(`it is over ${bytesMax} bytes`)
+    throw new Error(`the file has more than ${bytesMax} bytes`)
   } finally {
     fs.closeSync(descriptor)
   }
@@ -327,24 +329,19 @@ function readSome(descriptor: number, into: Uint8Array): number | 'later' {
   }
 }
 
-/** Nothing else runs yet that it could hold up. */
+/** Blocking is harmless here, because settings are read before anything else runs. */
 function sleepSync(): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, PIPE_POLL_MS)
 }
 
-// Text files that people write: UTF-8, with or without a byte order mark.
-
-/**
- * The text of a file, without its byte order mark. Throws InvalidOptions for another encoding, with
- * the place of the first byte that is not UTF-8.
- */
+/** Decodes UTF-8 without its byte order mark. Throws InvalidOptions for other encodings. */
 export function decodeTextFile(bytes: Uint8Array, source: string): string {
   const fault = findEncodingError(bytes)
   if (fault !== undefined) throw new InvalidOptions(`${source} ${fault}; save it as UTF-8`)
   return stripByteOrderMark(utf8Text(bytes) ?? '')
 }
 
-/** Reads JSON. Throws InvalidOptions with the line, the column and the cause. */
+/** Throws InvalidOptions with the line and column of a syntax error. */
 export function parseJson(text: string, source: string): unknown {
   const fault = findJsonError(text)
   if (fault !== undefined) throw new InvalidOptions(`${source} ${fault}`)

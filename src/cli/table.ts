@@ -8,8 +8,8 @@ export interface Column<R> {
 const GAP = '  '
 
 /**
- * Columns side by side without lines or colours, as `awk` and eyes like them: a row is one line
- * unless a cell has several; numbers stand to the right; what is empty is a dash.
+ * Formats columns without borders or colours, so that `awk` can split them. Numbers are aligned to
+ * the right, and empty cells are shown as a dash.
  */
 export function formatTable<R>(columns: readonly Column<R>[], rows: readonly R[]): string {
   const headers = columns.map(({ header }) => header)
@@ -26,7 +26,7 @@ export function formatTable<R>(columns: readonly Column<R>[], rows: readonly R[]
   return lines.map((line) => line.map(pad).join(GAP).trimEnd()).join('\n')
 }
 
-/** As many lines as the tallest cell of `row` has. */
+/** Splits a row with multi-line cells into output lines. */
 function rowLines(row: readonly (string | number)[]): string[][] {
   const cells = row.map((cell) => (cell === '' ? '-' : String(cell)).split('\n'))
   const height = Math.max(...cells.map(({ length }) => length))
@@ -34,11 +34,11 @@ function rowLines(row: readonly (string | number)[]): string[][] {
 }
 
 const ASCII = /^[\x20-\x7e]*$/
-/** What terminals show over two columns: East Asian scripts, full-width forms, pictures. */
+/** Characters that take two terminal columns: East Asian scripts, full-width forms and emoji. */
 const WIDE = /[\p{sc=Han}\p{sc=Hangul}\p{sc=Hira}\p{sc=Kana}\p{EPres}\u3000-\u303f\uff01-\uff5e]/gu
 const COMBINING_MARK = /\p{Mark}/gu
 
-/** Columns of a terminal that `text` takes. */
+/** The width of `text` in terminal columns. */
 function widthOf(text: string): number {
   if (ASCII.test(text)) return text.length
   const wide = text.match(WIDE)?.length ?? 0
@@ -46,10 +46,10 @@ function widthOf(text: string): number {
   return [...text].length + wide - marks
 }
 
-/** Of keys and values in a table; what is longer is cut there, and whole with --json. */
+/** Longer keys and values are truncated in tables, but not in `--json` output. */
 const CELL_LENGTH_MAX = 60
 
-/** A word as `txn` reads it: plain where that is clear, else in quotes; bytes by their number. */
+/** Formats a key or value as one word, quoted if necessary. Binary data is shown by its length. */
 export function formatCell(bytes: Uint8Array): string {
   const text = jsonBytes(bytes)
   if (typeof text !== 'string') return `(${bytes.length} bytes)`
@@ -57,17 +57,17 @@ export function formatCell(bytes: Uint8Array): string {
   return word.length <= CELL_LENGTH_MAX ? word : `${word.slice(0, CELL_LENGTH_MAX)}…`
 }
 
-/** All of it in one line that no terminal obeys: as it is where it can be, else in quotes. */
+/** Like `formatCell`, but never truncates, and does not quote text just for its spaces. */
 export function formatBytes(bytes: Uint8Array): string {
   const text = jsonBytes(bytes)
   if (typeof text !== 'string') return `(${bytes.length} bytes)`
   return /^[^"\p{Cc}\p{Cf}\u2028\u2029]*$/u.test(text) ? text : quote(text)
 }
 
-/** JSON leaves characters as they are that a terminal obeys. */
+/** `JSON.stringify` alone leaves some control characters unescaped. */
 const quote = (text: string): string => escapeControls(JSON.stringify(text))
 
-/** `text` in one line, with escapes in place of all that a terminal obeys. */
+/** Escapes line breaks and all characters that a terminal would interpret. */
 export function escapeControls(text: string): string {
   return text.replace(
     /[\p{Cc}\p{Cf}\u2028\u2029]/gu,

@@ -1,4 +1,4 @@
-// Times and sizes as people write them.
+// Parses and formats durations and sizes.
 
 const TIMES = [
   ['d', 86_400_000],
@@ -13,12 +13,12 @@ const SIZES = [
   ['KiB', 1024]
 ] as const
 
-/** By the letter before `iB` or `B`. */
+/** The index of a unit prefix is its exponent. */
 const POWERS = ['', 'k', 'm', 'g', 't']
 
 /**
- * Bytes of a text such as `64KiB`, `1.5GiB` or `32MB`, which is 32,000,000; undefined if it is
- * none. `32M` is none: to some it means 32MB, to others 32MiB.
+ * Parses a size such as `64KiB`, `1.5GiB` or `32MB` (32,000,000) into bytes. Returns undefined for
+ * invalid text, including the ambiguous `32M`.
  */
 export function parseSize(text: string): number | undefined {
   const [, digits, letter = '', binary] =
@@ -29,24 +29,22 @@ export function parseSize(text: string): number | undefined {
   return Number.isSafeInteger(size) ? size : undefined
 }
 
-/** As sizeBytes reads it, where that is exact; else bytes. */
+/** Uses the largest unit that divides the size exactly. */
 export function formatSize(bytes: number): string {
   return formatExact(bytes, SIZES) ?? `${bytes} bytes`
 }
 
-/** As durationMs reads it. */
+/** The inverse of `parseDuration`. */
 export function formatDuration(ms: number): string {
   return formatExact(ms, TIMES) ?? `${ms}ms`
 }
 
-/** For people who watch: two digits say enough. */
 export function formatRoundedSize(bytes: number): string {
   const [unit, size] = SIZES.find(([, unitSize]) => bytes >= unitSize) ?? ['KiB', 1024]
   const count = bytes / size
   return `${count < 10 ? count.toFixed(1) : Math.round(count)} ${unit}`
 }
 
-/** Likewise. */
 export function formatRoundedDuration(ms: number): string {
   const [unit, size] = TIMES.find(([, unitSize]) => ms >= 2 * unitSize) ?? ['s', 1_000]
   return `${Math.max(1, Math.round(ms / size))}${unit}`
@@ -65,8 +63,8 @@ const UNIT_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as c
 const PART = /(\d{1,12}(?:\.\d{1,6})?)\s*(ms|s|m|h|d)\s*/y
 
 /**
- * Milliseconds of a text such as `500ms`, `1.5h` or `1h30m`, the largest unit first; undefined if
- * it is none. A number without a unit is none: to some it means seconds, to others ms.
+ * Parses a duration such as `500ms`, `1.5h` or `1h30m` (largest unit first) into milliseconds.
+ * Returns undefined for invalid text, including a number without a unit, which is ambiguous.
  */
 export function parseDuration(text: string): number | undefined {
   let ms = 0

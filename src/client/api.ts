@@ -1,119 +1,128 @@
 /// <reference lib="esnext.disposable" preserve="true" />
-/** Strings stand for their UTF-8 bytes. 1 to 4,096 bytes, the prefixes of namespaces included. */
+/**
+ * A key of 1 to 4,096 bytes, including any namespace prefix. Strings are encoded as UTF-8. Keys
+ * that contain the same `{tag}` are stored in the same partition.
+ */
 export type Key = string | Uint8Array
-/** As in `/ip4/127.0.0.1/tcp/7101`, with or without `/p2p/ID`. */
+/** A node address: `HOST:PORT`, or a multiaddr such as `/ip4/127.0.0.1/tcp/7101[/p2p/ID]`. */
 export type Multiaddr = string
 
 /**
- * How values become bytes and back. `encode` may throw; it is told as `invalid_argument`. What
- * `decode` throws is told as UndecodableError. Both get arrays that are theirs to keep.
+ * Converts values to bytes and back. An exception from `encode` is reported as `invalid_argument`,
+ * and one from `decode` as `UndecodableError`. A codec may keep the arrays it receives or returns.
  */
 export interface Codec<V> {
   encode(value: V): Uint8Array
   decode(bytes: Uint8Array): V
-  /**
-   * What a value reads as that `increment` wrote. Without it `decode` gets the decimal digits.
-   */
+  /** Converts a counter written by `increment`. If omitted, `decode` gets its decimal digits. */
   decodeCounter?(value: number): V
 }
 
 /**
- * - `strong`: linearizable.
- * - `session`: sees this client's own writes and never goes back in time.
- * - `eventual`: whatever the nearest replica has, also with no majority alive.
+ * How up to date a read must be.
+ * - `strong`: sees every write acknowledged before the read began (linearizable).
+ * - `session`: sees this client's own writes, and never an older state than an earlier read.
+ * - `eventual`: reads the nearest replica, which may be stale; works without a majority.
  */
 export type Consistency = 'strong' | 'session' | 'eventual'
 
-/** What every call takes. Names that are not listed are refused. */
+/** Options of every request. Unknown option names are rejected with `invalid_argument`. */
 export interface CallOptions {
-  /** Gives the call up. What already went to the log may still be applied: see the docs. */
+  /**
+   * Cancels the call, which then rejects with `signal.reason`, or with `UnknownOutcomeError` if a
+   * write was already sent and may still be applied.
+   */
   signal?: AbortSignal
-  /** Milliseconds. Default: that of `connect`. */
+  /** Time limit in milliseconds, at most 600,000. Defaults to the `timeout` of `connect`. */
   timeout?: number
 }
 
-/** What reads take. */
+/** Options of `get`, `getEntry`, `getMany` and `has`. */
 export interface ReadOptions extends CallOptions {
-  /** Default: that of `connect`. */
+  /** Defaults to the `consistency` of `connect`. */
   consistency?: Consistency
 }
 
-/** What makes a write conditional. */
+/** Makes a write a compare-and-swap. */
 export interface Condition {
-  /** Only if the key has this revision; 0: only if there is no such key. Never `undefined`. */
+  /**
+   * Writes only if the key is at this revision, and otherwise rejects with `ConflictError`. Use 0
+   * to require that the key does not exist. An explicit `undefined` is rejected.
+   */
   ifRevision?: number
 }
 
-/** What writes take; `increment` and `touch` refuse `ttl`. */
+/** Options of `put`, and, except for `ttl`, of `increment` and `touch`. */
 export interface PutOptions extends CallOptions, Condition {
-  /** Milliseconds the key shall live. Without it the key has no expiry, whatever it had before. */
+  /** Milliseconds until the key expires. A `put` without `ttl` removes any previous expiry. */
   ttl?: number
-  /** Only while this lock is held with this token, or it rejects with `fenced`. */
+  /** Writes only while this lock is held, and otherwise rejects with `fenced`. */
   fence?: Fence
 }
 
-/** What `delete` takes. */
+/** Options of `delete`. */
 export interface DeleteOptions extends CallOptions, Condition {
-  /** Only while this lock is held with this token, or it rejects with `fenced`. */
+  /** Deletes only while this lock is held, and otherwise rejects with `fenced`. */
   fence?: Fence
 }
 
 /**
- * Names a lock as it was granted once. A Lock is one; its key is then that of its own namespace.
+ * Identifies one grant of a lock. A `Lock` works as a fence in any namespace. The key of a plain `{
+ * key, token }` object is relative to the namespace that it is passed to.
  */
 export interface Fence {
   readonly key: Key
-  /** Of one lock, larger with every grant, for ever. */
+  /** The fencing token, which increases with every grant of the lock. */
   readonly token: number
 }
 
-/** A key as it was read. Its arrays are the reader's own. */
+/** A key with its value and metadata. The caller may keep or modify its arrays. */
 export interface Entry<V> {
-  /** As text; exact only if the key is UTF-8. */
+  /** The key decoded as UTF-8, without the namespace prefix. Use `keyBytes` for binary keys. */
   readonly key: string
   readonly keyBytes: Uint8Array
   readonly value: V
-  /** Larger after every change of the key; see `ifRevision`. */
+  /** Increases with every change of the key. Pass it as `ifRevision` for a compare-and-swap. */
   readonly revision: number
-  /** Milliseconds it had left when it was read; absent: it does not expire. */
+  /** Remaining time to live in milliseconds when the key was read; absent if it has no TTL. */
   readonly expiresIn?: number
 }
 
-/** A key that a scan with `keysOnly` found. Its array is the reader's own. */
+/** An entry without its value, as returned by a scan with `keysOnly`. */
 export type KeyEntry = Omit<Entry<never>, 'value'>
 
-/** Which keys: those that all of it names. Bytes are compared, not characters. */
+/** Selects the keys that satisfy all given bounds. Keys are compared as bytes. */
 export interface Range {
-  /** Those that begin with it. */
+  /** Selects keys that begin with this prefix. */
   prefix?: Key
-  /** This one and those after it. */
+  /** Inclusive lower bound. */
   start?: Key
-  /** Those before it. */
+  /** Exclusive upper bound. */
   end?: Key
 }
 
-/** What `scan` takes. `timeout` is for each step to the cluster, however long the whole takes. */
+/** Options of `scan`. `timeout` applies to each request, not to the whole scan. */
 export interface ScanOptions extends Range, ReadOptions {
-  /** So many at most. */
+  /** Maximum number of entries. Default: no limit. */
   limit?: number
-  /** From the last key to the first. */
+  /** Returns the keys in descending order. */
   reverse?: boolean
-  /** Without values: they are not sent. */
+  /** Omits the values, so that they are not transferred. */
   keysOnly?: boolean
 }
 
-/** What `watch` takes beside what it is about. */
+/** The options of `watch` that do not select keys. */
 export interface Watching {
-  /** Goes on behind the change or progress that bore this cursor. Absent: begins now. */
+  /** Resumes after the event that had this `cursor`. By default, the watch starts now. */
   from?: string
-  /** Ends the watch: who reads it is told `signal.reason`. */
+  /** Stops the watch; the iterator then rejects with `signal.reason`. */
   signal?: AbortSignal
 }
 
-/** What `watch` takes: a range as `scan` does, without one all keys; or one key. */
+/** Options of `watch`: either one `key` or a range. With neither, all keys are watched. */
 export type WatchOptions = (Range | { key: Key }) & Watching
 
-/** What a watch tells. `cursor`: a watch `from` it goes on behind this. */
+/** An event of a watch. Pass its `cursor` as `from` to resume after it. */
 export type Change<V> =
   | {
       readonly type: 'put'
@@ -128,49 +137,49 @@ export type Change<V> =
       readonly key: string
       readonly keyBytes: Uint8Array
       readonly revision: number
-      /** Its ttl was over. */
+      /** True if the key was deleted because its TTL ran out. */
       readonly expired: boolean
       readonly cursor: string
     }
-  /** Everything up to here was told. */
+  /** All changes up to this cursor have been delivered. */
   | { readonly type: 'progress'; readonly cursor: string }
 
-/** A write that is on the disks of a majority. */
+/** The result of `put` or `touch`. The write is on disk on a majority of the replicas. */
 export interface Written {
-  /** The one the key has now. */
+  /** The new revision of the key. */
   readonly revision: number
 }
 
-/** The key is gone, if it was there. */
+/** The result of `delete`. */
 export interface Deleted {
   readonly existed: boolean
-  /** Of the deletion; absent if there was nothing to delete. */
+  /** The revision of the deletion; absent if the key did not exist. */
   readonly revision?: number
 }
 
-/** A counter after its increment. */
+/** The result of `increment`: the new value and revision of the counter. */
 export interface Counted {
   readonly value: number
   readonly revision: number
 }
 
-/** One write of a `batch` or `txn`. */
+/** A write in a `batch` or `txn`. `ttl` is in milliseconds, and `by` defaults to 1. */
 export type Op<V> =
   | { put: Key; value: V; ttl?: number }
   | { delete: Key }
   | { increment: Key; by?: number }
 
-/** What must hold for a `txn` to run. Revision 0: there is no such key. */
+/** A condition of a `txn`. Revision 0 means that the key does not exist. */
 export type Check<V> =
   | { key: Key; revision: number }
   | { key: Key; exists: boolean }
   | { key: Key; value: V }
   | { lock: Key; token: number }
 
-/** One step of a `txn`. A `get` shows what the steps before it left. */
+/** An operation in a `txn`. A `get` sees the writes that precede it. */
 export type TxnOp<V> = Op<V> | { get: Key }
 
-/** What a step answers. */
+/** The result type of the operation `O` in a `batch` or `txn`. */
 export type ResultOf<O, V> = O extends { get: Key }
   ? Entry<V> | undefined
   : O extends { increment: Key }
@@ -179,35 +188,44 @@ export type ResultOf<O, V> = O extends { get: Key }
       ? Deleted
       : Written
 
-/** What `lock` takes. */
+/** Options of `lock`. */
 export interface LockOptions extends CallOptions {
-  /** Milliseconds after which it is free if this client vanishes: 100 to a day. Default 10,000. */
+  /**
+   * Milliseconds after which the lock expires if this client stops renewing it, for example after a
+   * crash. From 100 to 86,400,000 (one day). Default: 10,000.
+   */
   ttl?: number
   /**
-   * Milliseconds to stand in line while others hold it; 0: not at all, Infinity: for ever. Default
-   * 5,000. `timeout` comes on top: it is for the answers of the cluster.
+   * Milliseconds to wait while others hold the lock: 0 fails immediately, and `Infinity` waits
+   * indefinitely. This time does not count towards `timeout`. Default: 5,000.
    */
   wait?: number
-  /** Beside others who share it, and never beside one who does not. */
+  /** Acquires a shared (read) lock, which excludes only exclusive holders. Default: false. */
   shared?: boolean
-  /** Tells others who holds it: up to 128 bytes. */
+  /** A label of up to 128 bytes that other clients see as `LockedError.owner`. */
   owner?: string
   /**
-   * A lock that is held on this very key: this is another handle of it, at once, and it is released
-   * with the last one. No other option of a lock goes with it.
+   * Re-enters a lock that is already held on the same key. The lock is released with its last
+   * handle. Cannot be combined with `ttl`, `wait`, `shared` or `owner`.
    */
   within?: Lock
 }
 
-/** A lock that is held, and kept alive until it is released or lost. Disposing releases it. */
+/** A held lock, which the client renews until it is released or lost. Supports `await using`. */
 export interface Lock extends AsyncDisposable, Fence {
-  /** Aborted with `lock_lost` before anybody else can be granted the lock; not by `release`. */
+  /**
+   * Aborted when the lock is lost (`lock_lost`) or the client closes (`closed`), but not by
+   * `release`. A paused process may notice too late, so pass the lock as `fence` to writes.
+   */
   readonly signal: AbortSignal
-  /** Rejects with `lock_lost` if it was lost before. Disposing does the same, and never rejects. */
+  /** Releases the lock. Rejects with `lock_lost` if it was already lost; disposal does not. */
   release(): Promise<void>
 }
 
-/** `committed`: whether the checks held. `failed`: indexes of all those that did not. */
+/**
+ * The result of `txn`. If all conditions held, `committed` is true and `results` belongs to `ops`.
+ * Otherwise `failed` lists the indexes of the failed conditions and `results` belongs to `else`.
+ */
 export type TxnResult<O extends readonly unknown[], E extends readonly unknown[], V> =
   | { readonly committed: true; readonly results: { [I in keyof O]: ResultOf<O[I], V> } }
   | {
@@ -217,109 +235,153 @@ export type TxnResult<O extends readonly unknown[], E extends readonly unknown[]
     }
 
 /**
- * One attempt at a transaction, as its callback sees it. Reads see its own writes, and the same
- * again when repeated; nothing is written before the callback ends. After that it throws `closed`.
+ * One attempt of `kv.transaction`. Reads are repeatable and see the attempt's own writes. Writes
+ * are buffered until the callback returns. After that, reads and writes fail with `closed`.
  */
 export interface Tx<V = unknown> {
+  /** Reads a value, or undefined if the key does not exist. */
   get<T extends V = V>(key: Key): Promise<T | undefined>
-  /** Revision 0: what this transaction writes itself. */
+  /** Like `get`, with metadata. A key written by this attempt has revision 0. */
   getEntry<T extends V = V>(key: Key): Promise<Entry<T> | undefined>
+  /** Reads several keys concurrently, and returns their values in order. */
   getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]>
+  /** Writes a value at the commit. `ttl` is in milliseconds. */
   put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void
+  /** Deletes a key at the commit. */
   delete(key: Key): void
-  /** Whether the key holds a number is known when it is read, or at the commit. */
+  /** Adds `by` (default 1) to a counter at the commit, without reading it first. */
   increment(key: Key, by?: number): void
-  /** Commits only while this lock is held with this token, or rejects with `fenced`. */
+  /** Makes the transaction reject with `fenced` unless the lock is still held at the commit. */
   require(lock: Fence): void
-  /** The same transaction, as if each key began with `prefix`. */
+  /** Returns a view of this transaction that prepends `prefix` to every key. */
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Tx<W>
-  /** Aborted when the call's own signal is, or its time is over. */
+  /** Aborted when the transaction is cancelled or times out. */
   readonly signal: AbortSignal
-  /** 1 for the first. */
+  /** The number of this attempt, starting at 1. */
   readonly attempt: number
 }
 
-/** A connection to a cluster, or a view of one (`namespace`). Every failure is a KeyMeshError. */
+/**
+ * A client of a cluster, or a namespace of one. It supports concurrent calls, so connect once and
+ * share it. Calls reject with `KeyMeshError`, whose `code` is listed in docs/errors.md.
+ */
 export interface KeyMesh<V = unknown> extends AsyncDisposable {
-  /** Undefined: there is no such key. `T` is your claim; nothing checks it. */
+  /** Reads a value, or undefined if the key does not exist. `T` is not checked at run time. */
   get<T extends V = V>(key: Key, options?: ReadOptions): Promise<T | undefined>
-  /** As `get`, with revision and what is left of its ttl. */
+  /** Like `get`, but also returns the revision and the remaining TTL. */
   getEntry<T extends V = V>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined>
-  /** In the order of `keys`; with `strong` all of them as they were at one moment. */
+  /** Reads values in the order of `keys`. With `strong` consistency, they form one snapshot. */
   getMany<T extends V = V>(keys: readonly Key[], options?: ReadOptions): Promise<(T | undefined)[]>
-  /** Whether the key exists; its value is not decoded. */
+  /** Checks whether the key exists, without decoding its value. */
   has(key: Key, options?: ReadOptions): Promise<boolean>
-  /** Rejects with ConflictError if `ifRevision` does not hold; nothing is written then. */
+  /**
+   * Writes a value of up to 1 MiB when encoded, and resolves when a majority has it on disk. The
+   * client retries until `timeout`, and the write is applied at most once.
+   * @example
+   * await kv.put('session:9', { user: 2 }, { ttl: 30_000, ifRevision: 0 })
+   */
   put<T extends V>(key: Key, value: T, options?: PutOptions): Promise<Written>
-  /** Deleting nothing is no error. Rejects with ConflictError as `put` does. */
+  /** Deletes a key. Resolves with `existed: false` if the key did not exist. */
   delete(key: Key, options?: DeleteOptions): Promise<Deleted>
   /**
-   * Adds `by` (default 1) to a safe integer kept as decimal text; an absent key is 0. The expiry of
-   * the key stays as it is: `ttl` is refused.
+   * Atomically adds `by` (default 1) to a counter, and keeps its TTL. A missing key counts as 0.
+   * Rejects with `not_a_number` unless the stored text and the sum are safe integers.
    */
   increment(key: Key, by?: number, options?: PutOptions): Promise<Counted>
   /**
-   * Gives the key another ttl, in milliseconds, or with null none; its value stays, its revision
-   * moves. Rejects with `not_found` if there is no such key. `ttl` among the options is refused.
+   * Sets the TTL of a key in milliseconds, or removes it if `ttl` is null. The key keeps its value
+   * and gets a new revision. Rejects with `not_found` if the key does not exist.
    */
   touch(key: Key, ttl: number | null, options?: PutOptions): Promise<Written>
-  /** All writes or none, in any partitions; results in their order. */
+  /**
+   * Applies up to 1,024 writes atomically, across partitions. Returns one result per write.
+   * @example
+   * await kv.batch([{ put: 'a', value: 1 }, { delete: 'b' }, { increment: 'n' }])
+   */
   batch<const O extends readonly Op<V>[]>(
     ops: O,
     options?: CallOptions
   ): Promise<{ [I in keyof O]: ResultOf<O[I], V> }>
-  /** If all checks hold runs `ops`, else `else`; all of it at one moment. */
+  /**
+   * Atomically checks the conditions in `if`, and runs `ops` if all hold, otherwise `else`.
+   * @example
+   * const { committed } = await kv.txn({
+   *   if: [{ key: 'seat:1', exists: false }],
+   *   ops: [{ put: 'seat:1', value: 'Ada' }, { increment: 'taken' }]
+   * })
+   */
   txn<const O extends readonly TxnOp<V>[], const E extends readonly TxnOp<V>[] = []>(
     request: { if?: readonly Check<V>[]; ops: O; else?: E },
     options?: CallOptions
   ): Promise<TxnResult<O, E, V>>
   /**
-   * Runs `run`, and commits what it wrote if nothing it read has moved; else runs it again.
-   * `timeout` is for all attempts together, 30,000 by default. What `run` throws ends it: nothing
-   * is written, and the call rejects with that.
+   * Runs `run` as a serializable transaction and resolves with its result. If a key that it read
+   * changes before the commit, `run` is called again, so it should have no other side effects. If
+   * `run` throws, nothing is written. `timeout` covers all attempts and defaults to 30,000.
+   * @example
+   * await kv.transaction(async (tx) => {
+   *   if (((await tx.get<number>('ada')) ?? 0) < 10) throw new Error('insufficient funds')
+   *   tx.increment('ada', -10)
+   *   tx.increment('bob', 10)
+   * })
    */
   transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R>
   /**
-   * The keys of a range over all partitions in the order of their bytes; without a range all of
-   * them. Reads a bounded way ahead; leaving the loop ends it. It is no snapshot: see
-   * docs/scans.md.
+   * Iterates over a range, by default all keys, in byte order. Leaving the loop stops the scan. A
+   * scan is not a snapshot; see docs/guarantees.md.
+   * @example
+   * for await (const { key, value } of kv.scan({ prefix: 'user:' })) console.log(key, value)
    */
   scan<T extends V = V>(
     options?: ScanOptions & { keysOnly?: false }
   ): AsyncIterableIterator<Entry<T>>
+  /** Iterates over a range in byte order, without transferring the values. */
   scan(options: ScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   /**
-   * Every change of a key or a range, as it is committed, until the loop is left; none is missed,
-   * repeated or out of order. Asks for nothing before it is read. The first item is a `progress`:
-   * whatever is acknowledged after it will be told. What it promises: docs/watch.md.
+   * Iterates over the changes of a key or range until the loop is left. The watch starts at the
+   * first `next()` with a `progress` event. Every change acknowledged after that is delivered
+   * exactly once, in order for each key; see docs/guarantees.md.
+   * @example
+   * for await (const change of kv.watch({ prefix: 'user:' })) {
+   *   if (change.type === 'put') console.log(change.key, change.value)
+   * }
    */
   watch<T extends V = V>(options: WatchOptions): AsyncIterableIterator<Change<T>>
   /**
-   * Waits in line for the lock of a key, which has nothing to do with its value. Rejects with
-   * `locked` when `wait` is over. What it promises, and what no lock can: docs/locks.md.
+   * Acquires the advisory lock named `key`, which is independent of any value under that key.
+   * Waiters are served in order. Rejects with `LockedError` when `wait` runs out.
+   * @example
+   * await using lock = await kv.lock('job:7')
+   * await kv.put('job:7:state', 'done', { fence: lock })
    */
   lock(key: Key, options?: LockOptions): Promise<Lock>
-  /** The same connection, as if each key began with `prefix`; results carry keys without it. */
+  /**
+   * Returns a view that shares this connection, prepends `prefix` to every key, and strips it from
+   * results. The view inherits the codec unless `options.codec` is set.
+   */
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W>
-  /** Lets calls in flight end, then closes the connection, of all its views too. Idempotent. */
+  /**
+   * Waits up to five seconds for calls in flight, releases all locks, and closes the connection for
+   * all namespaces. An open client keeps the process alive. Closing twice is harmless.
+   */
   close(): Promise<void>
 }
 
-/** What `connect` takes, beside `codec`. */
+/** Options of `connect`, which also accepts a `codec`. */
 export interface ConnectOptions {
-  /** Nodes to find the cluster through; one that answers is enough. */
+  /** Nodes to connect to first; one reachable node is enough. Default: `127.0.0.1:7101`. */
   seeds?: Multiaddr | readonly Multiaddr[]
   /** The cluster's pre-shared key: 64 hex digits or 32 bytes. */
   clusterKey?: string | Uint8Array
-  /** Milliseconds a call may take, and `connect` itself. Default 5,000. */
+  /** Time limit in milliseconds for `connect` and, by default, for each call. Default: 5,000. */
   timeout?: number
   /**
-   * Whether `connect` tries again until `timeout` while no node can be reached. Default true; with
-   * false it rejects as soon as each seed has failed once.
+   * Whether `connect` retries until `timeout` while no node is reachable. If false, it rejects as
+   * soon as every seed has failed once. Default: true.
    */
   wait?: boolean
-  /** Of reads that do not say. Default `strong`. */
+  /** The consistency of reads that do not specify one. Default: `strong`. */
   consistency?: Consistency
-  /** Gives `connect` up; without effect afterwards. */
+  /** Cancels `connect`. Has no effect once the client is connected. */
   signal?: AbortSignal
 }

@@ -7,7 +7,6 @@ import { type KeySpan, spanOfPrefix } from '../protocol/scan.ts'
 import type { Codec, Consistency, Fence, Key, Range } from './api.ts'
 import { describeValue } from './codecs.ts'
 
-/** What a caller may say about a call, checked. */
 export interface CheckedOptions {
   readonly signal: AbortSignal | undefined
   readonly timeout: number | undefined
@@ -28,10 +27,7 @@ const NO_OPTIONS: CheckedOptions = {
   fence: undefined
 }
 
-/**
- * Options that are not `allowed` are refused, not passed over: who writes `{ ifRevison: 3 }` or
- * asks for what this version has not must not get an unconditional write.
- */
+/** Rejects unknown options, so that a typo such as `ifRevison` cannot drop a condition. */
 export function checkOptions(
   options: object | undefined,
   allowed: readonly OptionName[]
@@ -41,11 +37,11 @@ export function checkOptions(
   const input = options as Partial<Record<OptionName, unknown>>
   if ('ifRevision' in input && input.ifRevision === undefined) {
     throw invalid(
-      'ifRevision is undefined: leave it out for an unconditional write, use 0 for a new key'
+      'ifRevision is undefined; omit it for an unconditional write, or use 0 for a new key'
     )
   }
   if ('fence' in input && input.fence === undefined) {
-    throw invalid('fence is undefined: leave it out for a write that depends on no lock')
+    throw invalid('fence is undefined; omit it to write without a lock')
   }
   return {
     signal: checkSignal(input.signal),
@@ -57,22 +53,22 @@ export function checkOptions(
   }
 }
 
-/** Throws invalid_argument unless `fence` is a lock, or has its key and token. */
 export function checkFence(fence: unknown): Fence {
   const { key, token } = (fence ?? {}) as Partial<Fence>
   const isKey = typeof key === 'string' || toUint8Array(key) !== undefined
   if (!isKey || !Number.isSafeInteger(token) || (token as number) < 1) {
-    throw invalid('a fence is a lock, or the key and the token of one')
+    throw invalid('a fence must be a lock, or an object with the key and token of a lock')
   }
   return fence as Fence
 }
 
-/** Throws invalid_argument unless `options` is an object of `allowed` names. */
+/** Throws invalid_argument unless `options` is an object with only `allowed` properties. */
 export function checkNames(options: unknown, allowed: readonly string[]): void {
-  if (typeof options !== 'object' || options === null) throw invalid('options want an object')
+  if (typeof options !== 'object' || options === null)
+    throw invalid(`options must be an object, not ${describeArgument(options)}`)
   for (const name of Object.keys(options)) {
     if (!allowed.includes(name)) {
-      throw invalid(`there is no option ${name} here; there are: ${allowed.join(', ')}`)
+      throw invalid(`unknown option ${name}; the valid options are ${allowed.join(', ')}`)
     }
   }
 }
@@ -81,13 +77,13 @@ export function checkCodec<V>(codec: Codec<V> | undefined): Codec<V> | undefined
   if (codec === undefined) return undefined
   const { encode, decode } = (codec ?? {}) as Partial<Codec<V>>
   if (typeof encode === 'function' && typeof decode === 'function') return codec
-  throw invalid('codec is an object with the functions encode and decode, as json()')
+  throw invalid('codec must be an object with encode and decode functions, such as json()')
 }
 
-/** A key with the prefix of its namespace before it. A copy: the caller may change its array. */
+/** Returns `prefix` plus `key` in a new array, so that the caller may reuse its own. */
 export function checkKey(prefix: Uint8Array, key: Key): Uint8Array {
   const fullKey = concatBytes([prefix, keyPart(key)])
-  if (fullKey.length === 0) throw invalid('a key has at least one byte')
+  if (fullKey.length === 0) throw invalid('the key is empty; it must have at least one byte')
   if (fullKey.length > KEY_BYTES_MAX) {
     throw errorOf(
       failure('too_large', `the key has ${fullKey.length} bytes; the maximum is ${KEY_BYTES_MAX}`)
@@ -96,18 +92,20 @@ export function checkKey(prefix: Uint8Array, key: Key): Uint8Array {
   return fullKey
 }
 
-/** The bytes of a key or of a part of one; it may be empty. */
+/** Encodes a key, prefix or range bound without checking its length. */
 export function keyPart(key: Key): Uint8Array {
   if (typeof key !== 'string') {
     const bytes = toUint8Array(key)
-    if (bytes === undefined) throw invalid('a key is a string or a Uint8Array')
+    if (bytes === undefined)
+      throw invalid(`a key must be a string or a Uint8Array, not ${describeValue(key)}`)
     return bytes
   }
-  if (!key.isWellFormed()) throw invalid('the key has half a surrogate pair: not UTF-8')
+  if (!key.isWellFormed())
+    throw invalid('the key is not valid Unicode text; pass a Uint8Array for binary keys')
   return utf8(key)
 }
 
-/** Encoded by `codec`, as a copy that nobody else changes. */
+/** Encodes the value into a new array, so that the codec may reuse its own. */
 export function checkValue<V>(codec: Codec<V>, value: V): Uint8Array {
   let encoded: unknown
   try {
@@ -117,7 +115,8 @@ export function checkValue<V>(codec: Codec<V>, value: V): Uint8Array {
     throw invalid(`the codec could not encode the value: ${String(cause)}`, { cause })
   }
   const bytes = toUint8Array(encoded)
-  if (bytes === undefined) throw invalid('the codec made no Uint8Array')
+  if (bytes === undefined)
+    throw invalid(`codec.encode() must return a Uint8Array, not ${describeValue(encoded)}`)
   if (bytes.length > VALUE_BYTES_MAX) {
     const message = `the value has ${bytes.length} bytes; the maximum is ${VALUE_BYTES_MAX}`
     throw errorOf(failure('too_large', message))
@@ -127,20 +126,24 @@ export function checkValue<V>(codec: Codec<V>, value: V): Uint8Array {
 
 export function checkDelta(by: unknown): number {
   if (Number.isSafeInteger(by)) return by as number
-  throw invalid(`increment goes by a safe integer, not ${describeArgument(by)}`)
+  throw invalid(`the increment must be a safe integer, not ${describeArgument(by)}`)
 }
 
-/** A ttl that must be there. */
 export function checkTtl(ttl: unknown): number {
   const checked = checkInteger(ttl, 'ttl', 1, TTL_MS_MAX)
-  if (checked === undefined) throw invalid('ttl is missing: milliseconds, or null for no expiry')
+  if (checked === undefined)
+    throw invalid('ttl is missing; pass milliseconds, or null for no expiry')
   return checked
 }
 
 export function checkTimeout(timeout: unknown): number | undefined {
   if (timeout === undefined) return undefined
   const isValid = typeof timeout === 'number' && timeout > 0 && timeout <= TIMEOUT_MS_MAX
-  if (!isValid) throw invalid(`timeout is more than 0 and at most ${TIMEOUT_MS_MAX} ms`)
+  if (!isValid)
+    throw invalid(
+      `timeout must be more than 0 and at most ${TIMEOUT_MS_MAX} ms, not ` +
+        `${describeArgument(timeout)}`
+    )
   return timeout
 }
 
@@ -152,18 +155,20 @@ export function checkConsistency(consistency: unknown): Consistency | undefined 
     case 'eventual':
       return consistency
     default:
-      throw invalid('consistency is strong, session or eventual')
+      throw invalid(
+        `consistency must be strong, session or eventual, not ${describeArgument(consistency)}`
+      )
   }
 }
 
 export function checkSignal(signal: unknown): AbortSignal | undefined {
   if (signal === undefined) return undefined
-  // Of whichever realm: a test runner may have a class of its own.
+  // `instanceof` would reject a signal from another realm, such as a test runner's sandbox.
   const { aborted, addEventListener } = (signal ?? {}) as Partial<AbortSignal>
   if (typeof aborted === 'boolean' && typeof addEventListener === 'function') {
     return signal as AbortSignal
   }
-  throw invalid('signal wants an AbortSignal')
+  throw invalid(`signal must be an AbortSignal, not ${describeArgument(signal)}`)
 }
 
 export function checkInteger(
@@ -176,21 +181,21 @@ export function checkInteger(
   const isValid =
     Number.isSafeInteger(value) && (value as number) >= min && (value as number) <= max
   if (isValid) return value as number
-  throw invalid(`${name} is a whole number from ${min} to ${max}, not ${describeArgument(value)}`)
+  throw invalid(`${name} must be an integer from ${min} to ${max}, not ${describeArgument(value)}`)
 }
 
-/** So that text and what it reads as are not taken for one. */
+/** Quotes strings, so that a message distinguishes "5" from 5. */
 function describeArgument(value: unknown): string {
   return typeof value === 'string' ? JSON.stringify(value) : describeValue(value)
 }
 
-/** Keys of a span, and what all of them begin with. */
+/** A span of keys and their common prefix. */
 export interface KeyRange {
   readonly span: KeySpan
   readonly prefix: Uint8Array
 }
 
-/** The keys that `range` names behind `prefix`. Throws what is wrong with it. */
+/** Validates `range` and resolves it within the namespace `prefix`. */
 export function resolveRange(prefix: Uint8Array, range: Range): KeyRange {
   const fullKey = checkBound(prefix, range.prefix ?? '')
   let { start, end } = spanOfPrefix(fullKey)
@@ -212,7 +217,7 @@ function checkBound(prefix: Uint8Array, key: Key): Uint8Array {
   throw errorOf(failure('too_large', message))
 }
 
-/** The groups that hold keys of `span`, all of which begin with `prefix`. */
+/** Returns the groups that may hold keys of the range. */
 export function groupsOf({ span, prefix }: KeyRange, partitions: number): readonly GroupId[] {
   if (span.end !== undefined && compareBytes(span.start, span.end) >= 0) return []
   const single = partitionOfPrefix(prefix, partitions)

@@ -22,10 +22,10 @@ const JSON_FORMAT: Format = {
 }
 
 /**
- * JSON. Refuses what would not come back as it was: bigint, NaN, infinities, functions, symbols,
- * cycles, all objects but arrays and plain ones (Map, Set, Date, Uint8Array, …). -0 is stored as 0,
- * which equals it. Parts that are undefined are stored as `JSON.stringify` does: properties are
- * left out, items of arrays are null. Reading refuses an integer that a number cannot hold exactly.
+ * Stores values as JSON. Rejects values that would not read back unchanged: bigint, NaN,
+ * infinities, functions, symbols, cycles, and objects other than arrays and plain objects (Map,
+ * Set, Date, Uint8Array, …). As with `JSON.stringify`, -0 becomes 0, undefined properties are
+ * omitted and undefined array items become null. Decoding rejects integers that lose precision.
  */
 export function json<V = unknown>(): Codec<V> {
   return {
@@ -38,15 +38,15 @@ export function json<V = unknown>(): Codec<V> {
 }
 
 /**
- * What clients use where no codec is given: `json`, which reads text that is no JSON as a string.
- * So what `keymesh put` or `curl` stored can be read.
+ * The default codec: like `json`, but decodes text that is not JSON as a string, so that values
+ * written by `keymesh put` or `curl` are readable.
  */
 export function jsonOrText<V = unknown>(): Codec<V> {
   return {
     encode: json<V>().encode,
     decode: (bytes) => {
       const stored = strictUtf8.decode(bytes)
-      // Such as the start of a hash in hex: no program writes a number in this way.
+      // Text such as `12e4567` is more likely a hexadecimal hash than a number.
       if (HUGE_EXPONENT.test(stored) && !Number.isFinite(Number(stored))) return stored as V
       try {
         return parse(stored) as V
@@ -60,19 +60,18 @@ export function jsonOrText<V = unknown>(): Codec<V> {
 
 const HUGE_EXPONENT = /^-?\d[\d.]*[eE]\+?\d{3,}$/
 
-/** The first character may be a byte order mark, which editors write: RFC 8259, section 8.1. */
+/** Ignores a leading byte order mark, as RFC 8259, section 8.1 allows. */
 function parse(stored: string): unknown {
   const source = stored.startsWith('\ufeff') ? stored.slice(1) : stored
-  // Only integers of 16 digits and more can lose some, only exponents of three digits are too
-  // large, and to look at each value takes longer.
+  // A reviver is slow, and is needed only for 16 or more digits or a three-digit exponent.
   return /\d{16}|[eE]\+?\d{3}/.test(source)
     ? JSON.parse(source, rejectInexactNumber)
     : JSON.parse(source)
 }
 
 /**
- * A reviver. Throws where a number stands for another integer than its digits say. Those that a
- * program wrote itself have the digits that `JSON.stringify` gives them.
+ * A reviver that throws if a number overflows or an integer loses precision. Accepts everything
+ * that `JSON.stringify` writes, even where it rounds the digits of a large integer.
  */
 function rejectInexactNumber(
   _name: string,
@@ -81,52 +80,52 @@ function rejectInexactNumber(
 ): unknown {
   const source = context?.source
   if (typeof value !== 'number' || source === undefined) return value
-  if (!Number.isFinite(value)) throw new RangeError(`${source} is larger than a number can be`)
+  if (!Number.isFinite(value))
+    throw new RangeError(`${source} is too large for a JavaScript number`)
   if (!/^-?\d+$/.test(source)) return value
   if (String(value) === source || BigInt(value) === BigInt(source)) return value
-  throw new RangeError(`the integer ${source} does not fit a number: it would read as ${value}`)
+  throw new RangeError(
+    `the integer ${source} would be rounded to ${value}; read it with the text codec`
+  )
 }
 
-/** Text as UTF-8. Refuses strings with half a surrogate pair, which UTF-8 cannot hold. */
+/** Stores strings as UTF-8. Rejects unpaired surrogates, which UTF-8 cannot represent. */
 export const text: Codec<string> = {
   encode: (value) => {
-    if (typeof value !== 'string') throw invalid(`text wants a string, not ${describeValue(value)}`)
-    if (!value.isWellFormed()) throw invalid('the text has half a surrogate pair: not UTF-8')
+    if (typeof value !== 'string')
+      throw invalid(`the text codec needs a string, not ${describeValue(value)}`)
+    if (!value.isWellFormed()) throw invalid('the text is not valid Unicode (unpaired surrogate)')
     return utf8(value)
   },
   decode: (bytes) => strictUtf8.decode(bytes)
 }
 
-/** Bytes as they are. */
+/** Stores a Uint8Array unchanged. */
 export const bytes: Codec<Uint8Array> = {
   encode: (value) => {
     const array = toUint8Array(value)
-    if (array === undefined) throw invalid(`bytes wants a Uint8Array, not ${describeValue(value)}`)
+    if (array === undefined)
+      throw invalid(`the bytes codec needs a Uint8Array, not ${describeValue(value)}`)
     return array
   },
   decode: (stored) => stored
 }
 
-/** Arrays and objects within one another; both formats refuse more, so what is written is read. */
+/** Maximum nesting depth. Encoding enforces it, so that every stored value can be decoded. */
 export const DEPTH_MAX = 1_000
 
-/** What a format does to values. */
 export interface Format {
   readonly name: string
   /**
-   * Whether a value comes back as it was; undefined: an object or array, whose parts are asked.
-   * `converted`: it does once it is replaced by its equal of this realm. Names of properties are
-   * asked, too.
+   * Whether a value or property name decodes unchanged. Returns `converted` for a value from
+   * another realm that must be copied first, and undefined if its contents decide.
    */
   roundTrips(value: unknown): boolean | 'converted' | undefined
 }
 
 /**
- * Throws invalid_argument at the first part of `value` that `format` would change, and says where
- * it is. Beyond what the format keeps by itself: arrays and plain objects that are no part of
- * themselves, without hidden properties or symbols for names. Parts that are undefined are stored
- * as `JSON.stringify` does: properties are left out, items of arrays are null. Returns whether
- * there are such parts, or parts of another realm.
+ * Throws invalid_argument, with the path, at the first part of `value` that would not decode
+ * unchanged. Returns whether `value` has undefined parts or parts from another realm.
  */
 export function checkEncodable(value: unknown, format: Format): boolean {
   const checker = new ValueChecker(format)
@@ -136,9 +135,8 @@ export function checkEncodable(value: unknown, format: Format): boolean {
 
 class ValueChecker {
   readonly #format: Format
-  /** The objects around the one looked at. Few: a list is faster than a set. */
+  /** Detects cycles. Nesting is usually shallow, so an array is faster than a set. */
   readonly #ancestors: object[] = []
-  /** Some part is not stored as it stands. */
   needsConversion = false
 
   constructor(format: Format) {
@@ -150,10 +148,11 @@ class ValueChecker {
     if (verdict === 'converted') this.needsConversion = true
     if (verdict === true || verdict === 'converted') return
     if (verdict === false || typeof value !== 'object' || value === null) {
-      const description = typeof value === 'string' ? 'half a surrogate pair' : describeValue(value)
+      const description =
+        typeof value === 'string' ? 'a string with an unpaired surrogate' : describeValue(value)
       throw this.#notEncodable(path, description)
     }
-    if (this.#ancestors.includes(value)) throw this.#notEncodable(path, 'part of itself')
+    if (this.#ancestors.includes(value)) throw this.#notEncodable(path, 'a circular reference')
     if (this.#ancestors.push(value) > DEPTH_MAX) {
       throw invalid(`the value is nested deeper than ${DEPTH_MAX} levels; make it flatter`)
     }
@@ -166,10 +165,10 @@ class ValueChecker {
     if (!isPlainArray(array)) throw this.#notEncodable(path, describeValue(array))
     for (let i = 0; i < array.length; i++) {
       if (array[i] === undefined) this.needsConversion = true
-      // Most parts of most arrays: no path is made for them.
+      // Checking first avoids building a path string for each primitive item.
       else if (this.#format.roundTrips(array[i]) !== true) this.value(array[i], `${path}[${i}]`)
     }
-    // Names that are no index come last.
+    // `Object.keys` lists named properties after the indexes.
     if (/\D/.test(Object.keys(array).at(-1) ?? '')) {
       throw this.#notEncodable(path, 'an array with named properties')
     }
@@ -180,25 +179,26 @@ class ValueChecker {
     const names = Object.keys(object)
     for (const name of names) {
       if (this.#format.roundTrips(name) !== true)
-        throw this.#notEncodable(path, 'an object with such a name')
+        throw this.#notEncodable(path, 'an object with an unpaired surrogate in a property name')
       const part = object[name]
       if (part === undefined) this.needsConversion = true
       else if (this.#format.roundTrips(part) !== true) this.value(part, `${path}.${name}`)
     }
     if (Reflect.ownKeys(object).length !== names.length) {
-      throw this.#notEncodable(path, 'an object with symbols for names or hidden properties')
+      throw this.#notEncodable(path, 'an object with symbol keys or non-enumerable properties')
     }
   }
 
   #notEncodable(path: string, description: string): Error {
     const { name } = this.#format
     return invalid(
-      `${path} is ${description}, which ${name} cannot bring back; convert it first or use another codec`
+      `${path} is ${description}, which ${name} cannot represent; convert it or use another ` +
+        'codec'
     )
   }
 }
 
-/** Of whichever realm: a test runner may have one of its own. */
+/** Also accepts arrays from another realm, such as a test runner's sandbox. */
 function isPlainArray(array: readonly unknown[]): boolean {
   const prototype: object | null = Object.getPrototypeOf(array)
   return prototype === Array.prototype || (prototype !== null && Object.hasOwn(prototype, 'concat'))
@@ -210,7 +210,7 @@ function isPlain(object: object): boolean {
   return Object.getPrototypeOf(prototype) === null && Object.hasOwn(prototype, 'isPrototypeOf')
 }
 
-/** For messages. */
+/** Describes a value for an error message, for example "NaN" or "a Map". */
 export function describeValue(value: unknown): string {
   if (value === null) return 'null'
   if (typeof value === 'number') return String(value)

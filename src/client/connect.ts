@@ -24,10 +24,15 @@ const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
 const SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7101'
 
 /**
- * Finds the cluster through any of `seeds`. Rejects with `unavailable` when none answers with the
- * cluster's map in time.
+ * Connects to a cluster. Values are stored as JSON, and stored text that is not JSON is read as a
+ * string. Rejects with `unavailable` if no seed responds within `timeout`, and with
+ * `unauthenticated` if the cluster key is wrong.
+ * @example
+ * await using kv = await connect({ seeds: 'localhost:7101' })
+ * await kv.put('user:1', { name: 'Ada' })
  */
 export async function connect(options?: ConnectOptions): Promise<KeyMesh>
+/** Connects to a cluster, and stores values with `options.codec`. */
 export async function connect<V>(options: ConnectOptions & { codec: Codec<V> }): Promise<KeyMesh<V>>
 export async function connect<V>(
   options: ConnectOptions & { codec?: Codec<V> } = {}
@@ -39,23 +44,21 @@ export async function connect<V>(
 }
 
 export interface ClientConnection {
-  /** Knows the cluster's map. */
+  /** Has already received the cluster map. */
   readonly router: RequestRouter
   readonly defaults: Defaults
 }
 
-/** After so long whoever waits for `connect` is told what for. */
 const WAITING_NOTICE_MS = 1_000
 
-/** Takes what a client has to say to people. */
 export interface ConnectObserver {
-  /** There is no cluster after a second: what stands in the way. */
+  /** Called once, with the reason, if connecting takes longer than WAITING_NOTICE_MS. */
   readonly onWaiting?: (situation: string) => void
-  /** See DriverOptions. */
+  /** Called with the addresses of nodes that can be reached only through other nodes. */
   readonly onOutOfReach?: (addresses: readonly string[]) => void
 }
 
-/** What is behind `connect`, for our own commands that look at the cluster itself. */
+/** The part of `connect` that the command line shares, to get direct access to the router. */
 export async function openClient(
   options: ConnectOptions,
   { onWaiting, onOutOfReach }: ConnectObserver = { onOutOfReach: warnOutOfReach }
@@ -90,7 +93,7 @@ export async function openClient(
 
 const WARNING_ADDRESSES_MAX = 10
 
-/** A library has no log of its own: `process.on('warning')` and --disable-warning take this one. */
+/** Emits a process warning, which applications can handle or silence with --disable-warning. */
 function warnOutOfReach(addresses: readonly string[]): void {
   const more =
     addresses.length > WARNING_ADDRESSES_MAX
@@ -98,9 +101,9 @@ function warnOutOfReach(addresses: readonly string[]): void {
       : ''
   const list = addresses.slice(0, WARNING_ADDRESSES_MAX).join('; ')
   const message =
-    `some nodes cannot be dialled from here (${list}${more}). ` +
-    'Another node sends requests on to them, which takes longer. If these nodes run, open their ' +
-    'addresses, or start them with --announce and addresses that clients can dial'
+    `some nodes cannot be dialled from here (${list}${more}). Other nodes forward requests ` +
+    'to them, which is slower. If these nodes are running, check the firewall, or start them ' +
+    'with --announce and addresses that clients can dial'
   globalThis.process?.emitWarning(message, { type: 'KeyMeshWarning', code: 'KEYMESH_OUT_OF_REACH' })
 }
 
@@ -115,7 +118,7 @@ async function openTransport(clusterKey: Uint8Array | undefined): Promise<Transp
   }
 }
 
-/** Resolves once the map is known. Otherwise closes the driver and rejects. */
+/** Starts the router. On failure, closes it before rejecting. */
 function waitForClusterMap(
   router: RequestRouter,
   options: {
@@ -135,8 +138,8 @@ function waitForClusterMap(
     const onAbort = (): void => fail(signal?.reason)
     const stopTimer = realTimers.after(timeoutMs, () => {
       const message =
-        `no node sent the cluster map within ${timeoutMs} ms (${router.connectionProblem}); ` +
-        'check that the seeds are right and that a node runs there'
+        `could not connect to the cluster within ${timeoutMs} ms (${router.connectionProblem}); ` +
+        'check that a node is running at one of the seed addresses'
       fail(errorOf(failure('unavailable', message)))
     })
     signal?.addEventListener('abort', onAbort, { once: true })
@@ -152,21 +155,22 @@ function waitForClusterMap(
 
 function checkWait(wait: unknown): boolean {
   if (wait === undefined || typeof wait === 'boolean') return wait ?? true
-  throw invalid('wait is true or false')
+  throw invalid('wait must be true or false')
 }
 
 function checkSeeds(seeds: Multiaddr | readonly Multiaddr[] | undefined): readonly Multiaddr[] {
   if (seeds === undefined) return [SEED_DEFAULT]
   if (typeof seeds !== 'string' && !Array.isArray(seeds)) {
-    throw invalid(`seeds is a multiaddr or an array of them; one looks like ${SEED_DEFAULT}`)
+    throw invalid(`seeds must be an address such as ${SEED_DEFAULT}, or an array of addresses`)
   }
   const input: readonly unknown[] = typeof seeds === 'string' ? [seeds] : [...seeds]
   const list = input.map((seed) => (typeof seed === 'string' ? multiaddrOf(seed) : String(seed)))
-  if (list.length === 0) throw invalid(`seeds is empty: name one node, as in ${SEED_DEFAULT}`)
+  if (list.length === 0)
+    throw invalid(`seeds is empty; pass at least one address, such as ${SEED_DEFAULT}`)
   for (const seed of list) {
     if (/\s/.test(seed) || !isDialable(seed)) {
-      const example = `one looks like ${SEED_DEFAULT}, with or without /p2p/ID`
-      throw invalid(`seeds: ${seed} is no address of a node; ${example}`)
+      const example = `use HOST:PORT or a multiaddr such as ${SEED_DEFAULT}`
+      throw invalid(`seeds: ${seed} is not a valid node address; ${example}`)
     }
   }
   return list
@@ -182,5 +186,5 @@ function checkClusterKey(key: string | Uint8Array | undefined): Uint8Array | und
   }
   const bytes = toUint8Array(key)
   if (bytes?.length === CLUSTER_KEY_BYTES) return new Uint8Array(bytes)
-  throw invalid('clusterKey is 64 hex digits or 32 bytes (openssl rand -hex 32)')
+  throw invalid('clusterKey must be 64 hex digits or 32 bytes')
 }

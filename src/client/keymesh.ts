@@ -79,14 +79,14 @@ const READ_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'consistency']
 const PUT_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'ifRevision', 'ttl', 'fence']
 const WRITE_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'ifRevision', 'fence']
 const CALL_OPTIONS: readonly OptionName[] = ['signal', 'timeout']
-/** For all attempts of a callback together. */
+/** The default timeout of `kv.transaction`, for all attempts together. */
 const CALLBACK_TIMEOUT_MS = 30_000
-const CLOSED = 'this client was closed; open another one'
+const CLOSED = 'the client is closed; connect again'
 
-/** What carries the calls: a driver, or a node that has one. */
+/** Provided by `connect` for a remote client, and by `createNode` for an embedded node. */
 export type ClientContext = CallContext & Pick<RequestRouter, 'close' | 'view'>
 
-/** The programming interface over a started carrier. Closing it closes the carrier. */
+/** Builds the public API on a started context. Closing the client closes the context. */
 export function openKeyMesh<V = unknown>(
   context: ClientContext,
   defaults: Defaults,
@@ -101,17 +101,15 @@ export function openKeyMesh<V = unknown>(
   return new KeyMeshClient(context, defaults, new Namespace(codec), shared)
 }
 
-/** Of a client and all its namespaces. */
+/** State shared by a client and all its namespaces. */
 interface SharedState {
   isClosed: boolean
-  /** What takes several calls. */
+  /** Running operations that consist of several requests; `close` waits for them. */
   readonly pending: WaitGroup
   readonly locks: LockManager
-  /** Those that are read. */
   readonly watches: Set<Pick<WatchIterator<unknown>, 'return'>>
 }
 
-/** The keys that begin with a prefix, through one codec. */
 class KeyMeshClient<V> implements KeyMesh<V> {
   readonly #context: ClientContext
   readonly #defaults: Defaults
@@ -144,7 +142,7 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     options?: ReadOptions
   ): Promise<(T | undefined)[]> {
     const checked = this.#checkOptions(options, READ_OPTIONS)
-    if (!Array.isArray(keys)) throw invalid('keys want an array')
+    if (!Array.isArray(keys)) throw invalid('keys must be an array')
     const decoder = keys.map((key) => this.#namespace.decoderFor(key))
     const records = await this.#readMany(
       keys.map((key) => this.#namespace.fullKey(key)),
@@ -187,7 +185,7 @@ class KeyMeshClient<V> implements KeyMesh<V> {
   async increment(key: Key, by = 1, options?: PutOptions): Promise<Counted> {
     const checked = this.#checkOptions(options, PUT_OPTIONS)
     if (checked.ttl !== undefined)
-      throw invalid('increment keeps the expiry a key has: no ttl here')
+      throw invalid('increment does not accept ttl; use touch to change the expiry')
     const fullKey = this.#namespace.fullKey(key)
     const step = checkDelta(by)
     const operation = { type: 'increment', key: fullKey, by: step, ...condition(checked) } as const
@@ -233,14 +231,15 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     const outcome = await this.#transact({ if: checks, ...steps }, checked)
     const { committed, failed } = outcome
     const results = decodeResults(committed ? prepared : otherwise, outcome.results)
-    // The compiler cannot see that results of steps fit the types of the steps.
+    // The compiler cannot infer that each result has the type that its operation implies.
     if (committed) return { committed, results } as unknown as TxnResult<O, E, V>
     return { committed, failed, results } as unknown as TxnResult<O, E, V>
   }
 
   async transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R> {
     const { signal, timeout } = this.#checkOptions(options, CALL_OPTIONS)
-    if (typeof run !== 'function') throw invalid('transaction wants a function of tx')
+    if (typeof run !== 'function')
+      throw invalid('the first argument of transaction must be a function')
     const timeoutMs = timeout ?? CALLBACK_TIMEOUT_MS
     return await this.#shared.pending.track(() =>
       runCallback(this.#context, this.#namespace, run, { signal, timeoutMs })
@@ -256,7 +255,10 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     const { signal, timeout, consistency, ...scanOptions } = checkScan(options)
     const range = this.#namespace.range(options)
     const partitions = this.#context.view?.map.settings.partitions
-    if (partitions === undefined) throw errorOf(failure('unavailable', 'no cluster map yet'))
+    if (partitions === undefined)
+      throw errorOf(
+        failure('unavailable', 'the cluster map has not been received yet; retry later')
+      )
     const query = {
       ...scanOptions,
       span: range.span,
@@ -290,7 +292,7 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     const keyCopy = typeof key === 'string' ? key : new Uint8Array(key)
     if (within !== undefined) {
       if (equalBytes(within.fullKey, fullKey)) return within.share()
-      throw invalid('within is a lock of another key')
+      throw invalid('within must be a lock on the same key')
     }
     const call = { timeoutMs: timeout ?? this.#defaults.timeoutMs }
     const { grant } = await toPromise(signal, (done: (outcome: LockOutcome) => void) =>
@@ -323,7 +325,7 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     return this.close()
   }
 
-  /** For what may need no call at all, and must not seem to work after the end. */
+  /** Also throws `closed`, so that calls that send no request fail after `close` too. */
   #checkOptions(options: ReadOptions | undefined, names: readonly OptionName[]): CheckedOptions {
     if (this.#shared.isClosed) throw errorOf(failure('closed', CLOSED))
     return checkOptions(options, names)
@@ -338,7 +340,7 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     return outcome.record
   }
 
-  /** The result of a mutation that was carried out; its refusals are thrown. */
+  /** Sends a write, and throws if the state machine rejected it. */
   async #mutate(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
     const result = await this.#sendWrite(operation, checked)
     if (result.type === 'conflict') throw new ConflictError(result.revision, checked.ifRevision)
@@ -363,7 +365,6 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     return outcome.result
   }
 
-  /** Of each key, in their order. */
   async #readMany(
     keys: readonly Uint8Array[],
     { signal, timeout, consistency = this.#defaults.consistency }: CheckedOptions
@@ -385,7 +386,7 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     )
   }
 
-  /** Of what takes several calls. */
+  /** Like `toPromise`, but makes `close` wait for the operation. */
   #track: typeof toPromise = (signal, start) =>
     this.#shared.pending.track(() => toPromise(signal, start))
 

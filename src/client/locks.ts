@@ -13,7 +13,7 @@ import type { LockCheck } from '../protocol/transaction.ts'
 import type { Fence, Key, KeyMesh, Lock, LockOptions } from './api.ts'
 import { checkInteger, checkNames, checkSignal, checkTimeout, keyPart } from './arguments.ts'
 
-/** A handle of a lock. Several may stand for the same one: it is held until all are released. */
+/** A lock can have several handles (see `within`), and is held until all are released. */
 export class LockHandle implements Lock {
   readonly key: Key
   readonly token: number
@@ -21,7 +21,7 @@ export class LockHandle implements Lock {
   #isDetached = false
   #released: Promise<void> | undefined
 
-  /** `key` as its caller calls it; nobody changes it any more. */
+  /** `key` is relative to the caller's namespace, and must not be modified afterwards. */
   constructor(key: Key, lease: HeldLock) {
     this.key = key
     this.token = lease.grant.token
@@ -29,7 +29,7 @@ export class LockHandle implements Lock {
     lease.addHandle()
   }
 
-  /** The key with the prefix of its namespace. */
+  /** The key including the namespace prefix. */
   get fullKey(): Uint8Array {
     return this.#lease.grant.key
   }
@@ -38,7 +38,7 @@ export class LockHandle implements Lock {
     return this.#lease.signal
   }
 
-  /** Another handle of the same lock. Throws lock_lost. */
+  /** Returns another handle of the same lock. Throws lock_lost. */
   share(): LockHandle {
     if (!this.#isDetached && this.#lease.isHeld) return new LockHandle(this.key, this.#lease)
     throw errorOf(LOCK_LOST)
@@ -49,7 +49,7 @@ export class LockHandle implements Lock {
     let canRetry = false
     const released = new Promise<void>((resolve, reject) => {
       const done = (failed: Failure | undefined): void => {
-        // Without an answer it may be asked for once more; that can be known at once.
+        // A failed release may be retried. This callback can run synchronously.
         canRetry = failed !== undefined && failed.code !== 'lock_lost'
         if (canRetry) this.#released = undefined
         if (failed === undefined) resolve()
@@ -65,7 +65,7 @@ export class LockHandle implements Lock {
     return released
   }
 
-  /** Never rejects: of a loss the signal tells, and what has no answer ends with its ttl. */
+  /** Ignores failures: `signal` reports a lost lock, and an unreleased lock expires. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.release().then(undefined, (error: unknown) => {
       if (!(error instanceof KeyMeshError)) throw error
@@ -76,7 +76,6 @@ export class LockHandle implements Lock {
 export const LOCK_TTL_MS_DEFAULT = 10_000
 export const LOCK_WAIT_MS_DEFAULT = 5_000
 
-/** What a caller may say about a lock, checked. */
 export interface CheckedLockOptions {
   readonly signal: AbortSignal | undefined
   readonly timeout: number | undefined
@@ -91,7 +90,7 @@ const LOCK_OPTIONS = ['ttl', 'wait', 'shared', 'owner']
 export function checkLockOptions(options: LockOptions = {}): CheckedLockOptions {
   checkNames(options, [...LOCK_OPTIONS, ...CALL_OPTIONS])
   const { ttl, wait, shared = false, owner = '', within } = options
-  if (typeof shared !== 'boolean') throw invalid('shared is true or false')
+  if (typeof shared !== 'boolean') throw invalid('shared must be true or false')
   const ttlMs = checkInteger(ttl, 'ttl', LOCK_TTL_MS_MIN, LOCK_TTL_MS_MAX) ?? LOCK_TTL_MS_DEFAULT
   return {
     signal: checkSignal(options.signal),
@@ -109,45 +108,46 @@ function checkWait(wait: unknown): number {
 function checkOwner(owner: unknown): string {
   const isText = typeof owner === 'string' && owner.isWellFormed()
   if (isText && utf8(owner).length <= LOCK_OWNER_BYTES_MAX) return owner
-  throw invalid(`owner is text of at most ${LOCK_OWNER_BYTES_MAX} bytes of UTF-8`)
+  throw invalid(`owner must be valid Unicode text of at most ${LOCK_OWNER_BYTES_MAX} bytes`)
 }
 
-/** A lock taken anew would be waited for in vain: so what is no lock must not be passed over. */
+/** Even `within: undefined` is rejected: ignoring it would make the caller wait for itself. */
 function checkWithin(options: LockOptions, within: unknown): LockHandle {
-  if (!(within instanceof LockHandle)) throw invalid('within wants a lock that is held')
+  if (!(within instanceof LockHandle)) throw invalid('within must be a lock returned by kv.lock()')
   const other = LOCK_OPTIONS.find((name) => name in options)
   if (other === undefined) return within
-  throw invalid(`${other} does not go with within: the lock is held as it is`)
+  throw invalid(`${other} cannot be combined with within, because the lock is already held`)
 }
 
 /**
- * What a fence asks for. A lock knows its whole key, whichever view it was taken through; what only
- * looks like one is named as the keys of this view are.
+ * Converts a fence to a transaction check. A LockHandle has its full key; the key of a plain object
+ * is relative to `namespace`.
  */
 export function lockCheck(namespace: { fullKey(key: Key): Uint8Array }, fence: Fence): LockCheck {
   const key = fence instanceof LockHandle ? fence.fullKey : namespace.fullKey(fence.key)
   return { type: 'lock', key, guard: false, token: fence.token }
 }
 
-/** Locks of several keys, held together. Disposing releases them. */
+/** The locks acquired by `lockAll`. Supports `await using`. */
 export interface Locks extends AsyncDisposable {
-  /** One for each key, in byte order of the keys. */
+  /** One lock per distinct key, in byte order of the keys. */
   readonly all: readonly Lock[]
-  /** Aborted when any of them is lost. */
+  /** Aborted when any of the locks is lost. */
   readonly signal: AbortSignal
+  /** Releases all the locks. Rejects with `lock_lost` if one was already lost. */
   release(): Promise<void>
 }
 
 /**
- * Locks several keys, one after another in byte order: callers who do so never wait for each other
- * in a circle. `wait` is for each of them. If one cannot be had those before it are given back.
+ * Locks several keys, one after another in byte order, so that concurrent calls cannot deadlock.
+ * `wait` applies to each key. If one lock cannot be acquired, the earlier ones are released.
  */
 export async function lockAll(
   kv: KeyMesh,
   keys: readonly Key[],
   options?: Omit<LockOptions, 'within'>
 ): Promise<Locks> {
-  if (!Array.isArray(keys) || keys.length === 0) throw invalid('keys want an array of one or more')
+  if (!Array.isArray(keys) || keys.length === 0) throw invalid('keys must be a non-empty array')
   const sorted = distinct(keys.map((key: Key) => new Uint8Array(keyPart(key)))).toSorted(
     compareBytes
   )
@@ -170,7 +170,7 @@ class LockSet implements Locks {
     this.signal = AbortSignal.any(all.map(({ signal }) => signal))
   }
 
-  /** All of them are given back, whatever becomes of one. */
+  /** Tries to release every lock, even if some releases fail. */
   async release(): Promise<void> {
     const results = await Promise.allSettled(this.all.map((lock) => lock.release()))
     for (const result of results) if (result.status === 'rejected') throw result.reason

@@ -7,7 +7,9 @@ import { checkEncodable, DEPTH_MAX, type Format } from './codecs.ts'
 const INT64_MIN = -(2n ** 63n)
 const UINT64_MAX = 2n ** 64n - 1n
 
-/** Numbers travel as integers up to 32 bits, else as doubles; 64-bit integers are bigints. */
+/**
+ * Integers of up to 32 bits are stored as integers, other numbers as doubles, bigints in 64 bits.
+ */
 const FORMAT: Format = {
   name: 'MessagePack',
   roundTrips: (value) => {
@@ -34,24 +36,21 @@ const FORMAT: Format = {
 const packr = new Packr({ useRecords: false, structuredClone: false, variableMapSize: true })
 
 /**
- * MessagePack, as any language reads it. Beyond what JSON has it brings back NaN and infinities,
- * bigints of 64 bits, Uint8Array and Date. Refuses what would not come back as it was: other
- * bigints, functions, symbols, cycles, strings with half a surrogate pair, all other objects (Map,
- * Set, …). -0 is stored as 0, a Buffer comes back as a Uint8Array. Properties that are undefined
- * are left out, undefined items of arrays are stored as null, as `JSON.stringify` does.
+ * Stores values as standard MessagePack. In addition to the JSON types, it supports NaN,
+ * infinities, 64-bit bigints, Uint8Array and Date. Rejects values that would not read back
+ * unchanged, such as Map, Set, functions and cycles. As with `json`, -0 becomes 0, undefined
+ * properties are omitted and undefined array items become null. A Buffer becomes a Uint8Array.
  *
- * What `increment` wrote reads as its number. It refuses a number that this codec wrote: so that 48
- * to 57 are none of the digits 0 to 9, they take two bytes.
- *
- * Reads what other programs wrote if it has only these types: 64-bit integers become bigints,
- * timestamps lose what is finer than a millisecond. Stored bytes are never run or trusted.
+ * Counters written by `increment` read as numbers, but a number written by this codec cannot be
+ * incremented. In data from other programs, 64-bit integers become bigints, timestamps are
+ * truncated to milliseconds, and other extension types are rejected.
  */
 export function msgpack<V = unknown>(): Codec<V> {
   return {
     encode: (value) => {
       if (typeof value === 'number' && isDigit(value)) return Uint8Array.of(UINT8, value)
       const stored = checkEncodable(value, FORMAT) ? normalize(value) : value
-      // Of a buffer that msgpackr goes on to fill behind this value.
+      // Copy the result, which is a view of msgpackr's shared buffer.
       return new Uint8Array(packr.pack(stored))
     },
     decode: (bytes) => {
@@ -66,13 +65,13 @@ export function msgpack<V = unknown>(): Codec<V> {
 
 const UINT8 = 0xcc
 
-/** Whether its shortest form is the byte of a decimal digit, which is a counter. */
+/** In one byte, 48 to 57 would be the ASCII digits and look like a counter, so they take two. */
 const isDigit = (value: number): boolean => Number.isInteger(value) && value >= 48 && value <= 57
 
-/** Of a date, of whichever realm. */
+/** Also accepts a Date from another realm. */
 const msOf = (date: object): number => (date as { getTime(): number }).getTime()
 
-/** A copy with parts of this realm, and without undefined ones: see refuseSpoiled. */
+/** Copies a value, replacing parts from another realm and dropping undefined properties. */
 function normalize(value: unknown): unknown {
   if (value === undefined) return null
   if (typeof value !== 'object' || value === null) return value
@@ -89,9 +88,9 @@ const DATE_MS_MAX = 8.64e15
 const scratch = new DataView(new ArrayBuffer(8))
 
 /**
- * Not msgpackr's, which whatever its options say accepts records (and compiles them), RegExp,
- * Error, Set and more: see docs/decisions/0010. Throws Malformed. What it holds at a time is
- * bounded by its input: no length is believed that the rest of the bytes cannot fill.
+ * A strict decoder that throws Malformed. The decoder of msgpackr is unsafe for untrusted data:
+ * regardless of its options, it compiles record definitions and builds RegExp, Error and Set
+ * objects. Here, every length is checked against the remaining input, which bounds memory use.
  */
 class Reader {
   readonly #bytes: Uint8Array
@@ -171,7 +170,7 @@ class Reader {
       case 0xd3:
         return this.#int64().getBigInt64(0)
       default:
-        throw new Malformed(`MessagePack type 0x${token.toString(16)}`)
+        throw new Malformed(`the MessagePack type 0x${token.toString(16)} is not supported`)
     }
   }
 
@@ -181,7 +180,7 @@ class Reader {
     return scratch
   }
 
-  /** In 2 ** `size` bytes. */
+  /** Reads an unsigned integer of 2 ** `size` bytes. */
   #length(size: number): number {
     if (size === 0) return this.#reader.u8()
     if (size === 1) return this.#reader.u8() * 256 + this.#reader.u8()
@@ -206,7 +205,7 @@ class Reader {
     const object: Record<string, unknown> = {}
     for (let i = 0; i < length; i++) {
       const name = this.value(depth + 1)
-      if (typeof name !== 'string') throw new Malformed('a map with a key that is no text')
+      if (typeof name !== 'string') throw new Malformed('a map key is not a string')
       const value = this.value(depth + 1)
       if (name !== '__proto__') object[name] = value
       else Object.defineProperty(object, name, { ...OWN_PROPERTY, value })
@@ -215,16 +214,17 @@ class Reader {
   }
 
   #checkContainer(parts: number, depth: number): void {
-    if (depth >= DEPTH_MAX) throw new Malformed(`nested deeper than ${DEPTH_MAX} levels`)
-    if (parts > this.#reader.remaining) throw new Malformed('input ends early')
+    if (depth >= DEPTH_MAX)
+      throw new Malformed(`the value is nested deeper than ${DEPTH_MAX} levels`)
+    if (parts > this.#reader.remaining) throw new Malformed('the input is truncated')
   }
 
-  /** Seconds and nanoseconds, in 32, 64 or 96 bits. */
+  /** Reads the timestamp extension in its 32-, 64- or 96-bit form. */
   #timestamp(token: number): unknown {
     const reader = this.#reader
     const is96 = token === 0xc7
-    if (is96 && reader.u8() !== 12) throw new Malformed('an extension that is no timestamp')
-    if (reader.u8() !== TIMESTAMP) throw new Malformed('an extension that is no timestamp')
+    if (is96 && reader.u8() !== 12) throw new Malformed('only the timestamp extension is supported')
+    if (reader.u8() !== TIMESTAMP) throw new Malformed('only the timestamp extension is supported')
     let seconds = 0
     let nanoseconds = 0
     if (token === 0xd6) seconds = reader.u32()
@@ -238,7 +238,7 @@ class Reader {
     }
     const ms = seconds * 1_000 + Math.floor(nanoseconds / 1_000_000)
     if (Math.abs(ms) > DATE_MS_MAX || nanoseconds > 999_999_999) {
-      throw new Malformed('a time that is none')
+      throw new Malformed('the timestamp is out of range')
     }
     return new Date(ms)
   }

@@ -11,10 +11,10 @@ import {
   resolveRange
 } from './arguments.ts'
 
-/** Keys that are not UTF-8 show replacement characters. */
+/** Decodes invalid UTF-8 to replacement characters. */
 const lenientUtf8 = new TextDecoder('utf-8', { ignoreBOM: true })
 
-/** The keys that begin with a prefix, and how their values are read and written. */
+/** A key prefix and the codec for the values under it. */
 export class Namespace<V> {
   readonly codec: Codec<V>
   readonly #prefix: Uint8Array
@@ -24,40 +24,38 @@ export class Namespace<V> {
     this.#prefix = prefix
   }
 
-  /** Throws what is wrong with the arguments. */
   child<W>(prefix: Key, options: { codec?: Codec<W> } | undefined): Namespace<W> {
     if (options !== undefined) checkNames(options, ['codec'])
     const fullKey = new Uint8Array([...this.#prefix, ...keyPart(prefix)])
-    // Without a codec of its own W is V: the type parameter's default.
+    // Without a codec option, W defaults to V.
     return new Namespace(checkCodec(options?.codec) ?? (this.codec as unknown as Codec<W>), fullKey)
   }
 
-  /** See checkKey. */
+  /** Validates the key and prepends the prefix. */
   fullKey(key: Key): Uint8Array {
     return checkKey(this.#prefix, key)
   }
 
-  /** The keys that `range` names, and what they all begin with. Throws what is wrong with it. */
   range(range: Range): KeyRange {
     return resolveRange(this.#prefix, range)
   }
 
-  /** A whole key as this scope calls it. Requires: it begins with the prefix. */
+  /** `key` is a full key from the cluster, and must begin with the prefix. */
   decoderForStored(key: Uint8Array): EntryDecoder<V> {
     const keyBytes = key.slice(this.#prefix.length)
     return new EntryDecoder(this.codec, lenientUtf8.decode(keyBytes), keyBytes)
   }
 
-  /** A caller may change the array while it waits: it is read before. */
+  /** Copies `key`, because the caller may modify its array while the request is in flight. */
   decoderFor(key: Key): EntryDecoder<V> {
-    // No `slice`: that of a Buffer is a view.
+    // `slice` would not copy a Buffer.
     const keyBytes = new Uint8Array(keyPart(key))
     const text = typeof key === 'string' ? key : lenientUtf8.decode(keyBytes)
     return new EntryDecoder(this.codec, text, keyBytes)
   }
 }
 
-/** A key as its caller calls it. */
+/** Builds the entries of one key, which is given without its namespace prefix. */
 export class EntryDecoder<V> {
   readonly #codec: Codec<V>
   readonly #text: string
@@ -79,8 +77,8 @@ export class EntryDecoder<V> {
   }
 
   /**
-   * For scans and watches: one value that the codec cannot read ends none of them. Reading `value`
-   * throws the UndecodableError, as `at` made it.
+   * Like `entry`, but throws UndecodableError only when `value` is accessed, so that one bad value
+   * does not end a scan or watch.
    */
   lazyEntry<T extends V>(
     record: ReadRecord,
@@ -99,14 +97,13 @@ export class EntryDecoder<V> {
     }
   }
 
-  /** The same without a value. */
   keyEntry({ revision, expiresInMs }: ReadRecord): KeyEntry {
     const expiry = expiresInMs === undefined ? {} : { expiresIn: expiresInMs }
     return { key: this.#text, keyBytes: this.#bytes, revision, ...expiry }
   }
 
   #decode<T extends V>({ value, revision, attributes }: ReadRecord): T {
-    // Codecs may keep what they get, and the frame should not live as long.
+    // Copy the bytes: a codec may keep them, which would retain the whole network frame.
     const stored = new Uint8Array(value)
     try {
       const { decodeCounter } = this.#codec

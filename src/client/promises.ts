@@ -6,7 +6,7 @@ import type { RequestRouter } from '../routing/driver.ts'
 
 type Outcome = { readonly ok: true } | { readonly ok: false; readonly failure: Failure }
 
-/** What `start` ends with as a promise; `signal` gives it up. */
+/** Wraps a callback-style operation in a promise. Aborting `signal` cancels the operation. */
 export function toPromise<T extends Outcome>(
   signal: AbortSignal | undefined,
   start: (done: (outcome: T) => void) => Cancel
@@ -15,7 +15,7 @@ export function toPromise<T extends Outcome>(
   return new Promise((resolve, reject) => {
     let isSettled = false
     let cancel: Cancel = () => {}
-    // The end may come before `start` returns.
+    // The callback may run before `start` returns.
     cancel = start((outcome) => {
       isSettled = true
       signal?.removeEventListener('abort', cancel)
@@ -26,29 +26,30 @@ export function toPromise<T extends Outcome>(
   })
 }
 
-/** What an aborted call rejects with: the reason, unless the call may have changed something. */
+/** An aborted call rejects with `signal.reason`, unless it may have been applied. */
 export function abortError(failed: Failure, signal: AbortSignal): unknown {
   if (failed.outcome === 'not_applied') return signal.reason
   return errorOf(failed, { cause: signal.reason })
 }
 
 export function unexpectedReply(kind: string): Error {
-  return errorOf(failure('internal', `an answer of another kind: ${kind}`, 'unknown'))
+  return errorOf(
+    failure('internal', `the cluster returned an unexpected reply type: ${kind}`, 'unknown')
+  )
 }
 
-/** What goes on may take so long before it is given up. */
+/** Operations still running this long after `close` are cancelled. */
 const CLOSE_GRACE_MS = 5_000
-/** Of them, what is kept for giving back locks. */
+/** The final part of the grace period, reserved for releasing locks. */
 const LOCK_RELEASE_MS = 1_000
 
 interface CloseDeps {
   readonly context: Pick<RequestRouter, 'clock' | 'close' | 'timers'>
-  /** What takes several calls. */
   readonly pending: WaitGroup
   readonly locks: LockManager
 }
 
-/** Lets end what goes on, then gives back the locks, under which it may be, then closes. */
+/** Waits for pending operations before it releases the locks, which they may use as fences. */
 export function closeGracefully(
   { context, pending, locks }: CloseDeps,
   reason: Failure

@@ -12,7 +12,6 @@ import { type CheckedOptions, checkInteger, checkNames, checkOptions } from './a
 import type { Namespace } from './namespace.ts'
 import { toPromise } from './promises.ts'
 
-/** How a program takes a scan: entry by entry. The end of the loop ends the scan. */
 export async function* iterateScan<V, E extends Entry<V> | KeyEntry>(
   context: ScanContext,
   query: ScanQuery,
@@ -29,7 +28,7 @@ export async function* iterateScan<V, E extends Entry<V> | KeyEntry>(
         stream.next(done)
         return () => {
           stream.stop()
-          done({ ok: false, failure: failure('timeout', 'its caller stopped waiting') })
+          done({ ok: false, failure: failure('timeout', 'the scan was cancelled') })
         }
       })
       if (entries.length === 0) return undefined
@@ -43,7 +42,6 @@ export async function* iterateScan<V, E extends Entry<V> | KeyEntry>(
   }
 }
 
-/** What a caller may say about a scan beside its range, checked. */
 export interface CheckedScan extends CheckedOptions {
   readonly limit: number | undefined
   readonly reverse: boolean
@@ -53,7 +51,7 @@ export interface CheckedScan extends CheckedOptions {
 const READ_OPTIONS = ['signal', 'timeout', 'consistency'] as const
 const SCAN_OPTIONS = ['prefix', 'start', 'end', 'limit', 'reverse', 'keysOnly'] as const
 
-/** Throws invalid_argument. The range is looked at by its scope. */
+/** Throws invalid_argument. The range is validated separately, by `Namespace.range`. */
 export function checkScan(options: ScanOptions): CheckedScan {
   checkNames(options, [...SCAN_OPTIONS, ...READ_OPTIONS])
   const { signal, timeout, consistency, limit, reverse, keysOnly } = options
@@ -72,17 +70,15 @@ export function checkScan(options: ScanOptions): CheckedScan {
 
 function checkBoolean(value: unknown, name: string): boolean {
   if (value === undefined || typeof value === 'boolean') return value ?? false
-  throw invalid(`${name} is true or false`)
+  throw invalid(`${name} must be true or false`)
 }
 
-/** What a scope shows of a scan. */
 export function entryDecoder<V, T extends V>(
   namespace: Namespace<V>
 ): (entry: ScanEntry) => Entry<T> {
   return ({ key, ...record }) => namespace.decoderForStored(key).lazyEntry<T>(record)
 }
 
-/** The same without the value. */
 export function keyEntryDecoder<V>(namespace: Namespace<V>): (entry: ScanEntry) => KeyEntry {
   return ({ key, ...record }) => namespace.decoderForStored(key).keyEntry(record)
 }

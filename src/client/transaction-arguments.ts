@@ -14,7 +14,7 @@ import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
 import { unexpectedReply } from './promises.ts'
 
-/** A step, and how its result is told. */
+/** A transaction step, with the function that converts its result to the public form. */
 export interface ParsedStep {
   readonly step: TransactionStep
   readonly decode: (result: StepResult) => unknown
@@ -28,13 +28,13 @@ const WRITE_FIELDS = {
 const READ_FIELDS = { get: ['get'] }
 const CHECK_FIELDS = ['revision', 'exists', 'value'] as const
 
-/** The steps a caller asks for. Throws what is wrong with them. */
+/** Validates and encodes the operations of a `batch` or `txn`. */
 export function parseSteps<V>(
   namespace: Namespace<V>,
   ops: readonly TxnOp<V>[],
   { allowGets }: { readonly allowGets: boolean }
 ): readonly ParsedStep[] {
-  if (!Array.isArray(ops)) throw invalid('operations want an array')
+  if (!Array.isArray(ops)) throw invalid('the operations must be an array')
   return ops.map((op: unknown) =>
     parseStep(namespace, op, allowGets ? { ...WRITE_FIELDS, ...READ_FIELDS } : WRITE_FIELDS)
   )
@@ -49,7 +49,7 @@ function parseStep<V>(
   const names = Object.keys(kinds).filter((kind) => kind in input)
   const [kind] = names
   if (names.length !== 1 || kind === undefined) {
-    throw invalid(`an operation has one of ${Object.keys(kinds).join(', ')}`)
+    throw invalid(`an operation must have exactly one of ${Object.keys(kinds).join(', ')}`)
   }
   checkNames(input, kinds[kind] ?? [])
   const userKey = input[kind] as Key
@@ -73,18 +73,18 @@ function parseStep<V>(
   }
 }
 
-/** The conditions a caller sets. Throws what is wrong with them. */
+/** Validates and encodes the conditions of a `txn`. */
 export function parseChecks<V>(
   namespace: Namespace<V>,
   checks: readonly Check<V>[] | undefined
 ): readonly Condition[] {
   if (checks === undefined) return []
-  if (!Array.isArray(checks)) throw invalid('if wants an array of checks')
+  if (!Array.isArray(checks)) throw invalid('"if" must be an array of conditions')
   return checks.map((check: unknown) => parseCheck(namespace, check))
 }
 
 function parseCheck<V>(namespace: Namespace<V>, check: unknown): Condition {
-  const input = checkObject(check, 'a check')
+  const input = checkObject(check, 'a condition')
   if ('lock' in input) {
     checkNames(input, ['lock', 'token'])
     return lockCheck(namespace, checkFence({ key: input.lock, token: input.token }))
@@ -94,18 +94,20 @@ function parseCheck<V>(namespace: Namespace<V>, check: unknown): Condition {
   const [name] = names
   if (names.length !== 1 || name === undefined) {
     throw invalid(
-      `a check has a key and one of ${CHECK_FIELDS.join(', ')}, or a lock and its token`
+      'a condition must have lock and token, or key and exactly one of ' +
+        `${CHECK_FIELDS.join(', ')}`
     )
   }
   const key = namespace.fullKey(input.key as Key)
   switch (name) {
     case 'revision': {
       const revision = checkInteger(input.revision, 'revision', 0)
-      if (revision === undefined) throw invalid('revision is undefined: 0 is for no such key')
+      if (revision === undefined)
+        throw invalid('revision is undefined; use 0 for a key that must not exist')
       return { type: 'revision', key, revision }
     }
     case 'exists':
-      if (typeof input.exists !== 'boolean') throw invalid('exists is true or false')
+      if (typeof input.exists !== 'boolean') throw invalid('exists must be true or false')
       return { type: 'exists', key, exists: input.exists }
     default: {
       const check = {
@@ -120,7 +122,7 @@ function parseCheck<V>(namespace: Namespace<V>, check: unknown): Condition {
   }
 }
 
-/** A counter, and a number that an earlier version of the codec wrote, have bytes of their own. */
+/** Compares decoded values, since counters and older codec versions encode numbers differently. */
 function decodesTo<V>(namespace: Namespace<V>, record: ReadRecord, value: unknown): boolean {
   try {
     return namespace.decoderFor('').entry(record)?.value === value
@@ -132,7 +134,7 @@ function decodesTo<V>(namespace: Namespace<V>, record: ReadRecord, value: unknow
 
 function checkObject(value: unknown, subject: string): Readonly<Record<string, unknown>> {
   if (typeof value === 'object' && value !== null) return value as Record<string, unknown>
-  throw invalid(`${subject} is an object`)
+  throw invalid(`${subject} must be an object`)
 }
 
 function recordOf(result: StepResult): (StepResult & { type: 'got' })['record'] {

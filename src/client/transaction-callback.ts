@@ -34,11 +34,11 @@ import { abortError, unexpectedReply } from './promises.ts'
 
 export interface CallbackOptions {
   readonly signal: AbortSignal | undefined
-  /** For all attempts together. */
+  /** Covers all attempts together. */
   readonly timeoutMs: number
 }
 
-/** Runs `run` until what it read stood still and what it wrote is committed. */
+/** Implements `kv.transaction`: repeats `run` until it commits with its read set unchanged. */
 export async function runCallback<V, R>(
   context: CallContext,
   namespace: Namespace<V>,
@@ -54,13 +54,11 @@ export async function runCallback<V, R>(
   }
 }
 
-/** How an attempt to commit ended, if it did not fail. */
 type CommitResult =
   | { readonly committed: true }
-  /** `behind`: it was not sent, as others are about to move what it read. */
+  /** `behind`: not sent, because other transactions of this client are queued for its keys. */
   | { readonly committed: false; readonly why: AbortReason | 'behind' }
 
-/** What one run of the callback left to commit. */
 interface CommitInput {
   readonly pending: PendingWrites
   readonly readSet: ReadSet
@@ -72,7 +70,7 @@ class CallbackRunner {
   readonly #options: CallbackOptions
   readonly #retryLoop: RetryLoop
   readonly #controller = new AbortController()
-  /** Rejects when the signal is aborted, or a callback is still at it when time is over. */
+  /** Rejects when the caller aborts, or when the timeout passes while the callback is running. */
   readonly #stopped: Promise<never>
   #stop: (reason: unknown) => void = () => {}
   readonly #onAbort = (): void => this.#stop(this.#options.signal?.reason)
@@ -83,7 +81,7 @@ class CallbackRunner {
     this.#retryLoop = new RetryLoop(context, { timeoutMs: options.timeoutMs })
     this.#stopped = new Promise((_, reject) => {
       this.#stop = (reason) => {
-        // First, so that the callback's own error about it comes second.
+        // Reject first, so that this reason wins over an error that the callback throws on abort.
         reject(reason)
         this.#controller.abort(reason)
         this.#retryLoop.cancel()
@@ -112,7 +110,9 @@ class CallbackRunner {
   async #call<R>(attempt: Attempt, callback: (attempt: Attempt) => Promise<R>): Promise<R> {
     const { timeoutMs } = this.#options
     const stopTimer = this.#context.timers.after(Math.max(0, this.#retryLoop.remainingMs), () => {
-      const message = `the callback of the transaction was not done within ${timeoutMs} ms`
+      const message =
+        `the transaction callback did not finish within the timeout of ${timeoutMs} ms; ` +
+        'nothing was written'
       const code = attempt.number === 1 ? 'timeout' : 'contention'
       this.#stop(errorOf(failure(code, message)))
     })
@@ -131,14 +131,14 @@ class CallbackRunner {
       if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
       return this.#transact(run)
     }
-    // Only the group of a lock knows who holds it.
+    // Fences can be checked only by a transaction on the partition of the lock.
     if (fences.length > 0) return this.#transact(run)
-    // One key alone was read at one moment.
+    // A single read is already atomic.
     if (readSet.size <= 1) return Promise.resolve({ committed: true })
     return this.#validateReads(run)
   }
 
-  /** Whether nobody is about to use these keys; then others wait for this commit. */
+  /** Takes the queue slots of the keys if that requires no waiting. */
   #tryEnterQueues(uses: KeyModes): boolean {
     if (this.#retryLoop.mustQueue(() => uses)) return false
     this.#retryLoop.acquireKeys(uses, () => {})
@@ -146,14 +146,14 @@ class CallbackRunner {
   }
 
   /**
-   * Reads all of it once more. To hold the keys instead asks for more: where others always write
-   * them, there is now and then a moment in which none moves, but hardly one in which all are free.
+   * Validates a read-only attempt by reading its keys again. Under constant writes, this succeeds
+   * more often than a commit, which needs a moment at which no key has an intent.
    */
   async #validateReads(run: CommitInput): Promise<CommitResult> {
     const { readSet } = run
     const current = await this.#readAgain(readSet)
     if (isUnchanged(readSet, current)) return { committed: true }
-    // Only the groups know what became of keys in between that are absent both times.
+    // A key that was absent in both reads may have existed in between, so a commit must check.
     if (hasSameRevisions(readSet, current)) return await this.#transact(run)
     return { committed: false, why: 'moved' }
   }
@@ -170,7 +170,7 @@ class CallbackRunner {
   #transact({ pending, readSet, fences }: CommitInput): Promise<CommitResult> {
     const writes = pending.steps
     const checks = [...fences, ...revisionChecks(keysOf(readSet), readSet)]
-    // What it reads is part of what it does: they count together.
+    // Reads count towards the size limits of a transaction.
     const reads = checks.map(({ key }) => ({ type: 'get', key }) as const)
     const excess = checkRequestSize({ if: [], steps: [...reads, ...writes], otherwise: [] })
     if (excess !== undefined) return Promise.reject(errorOf(excess))
@@ -186,7 +186,6 @@ class CallbackRunner {
     })
   }
 
-  /** Resolves when it is time for another attempt. */
   #waitForRetry(why: AbortReason | 'behind', uses: KeyModes): Promise<void> {
     const permanent = why === 'behind' ? undefined : permanentFailureOf(why)
     if (permanent !== undefined) return Promise.reject(errorOf(permanent))
@@ -210,7 +209,7 @@ function keysOf(all: { values(): Iterable<{ readonly key: Uint8Array }> }): read
   return Array.from(all.values(), ({ key }) => key)
 }
 
-/** Of two that change what they read only one can be right; else they may be in no one's way. */
+/** Only keys that are both read and written need an exclusive queue slot. */
 function firstAttemptUses(readSet: ReadSet, pending: PendingWrites): KeyModes {
   const uses = new Map<string, LockMode>()
   for (const name of readSet.keys()) uses.set(name, 'shared')
@@ -221,7 +220,7 @@ function firstAttemptUses(readSet: ReadSet, pending: PendingWrites): KeyModes {
   return uses
 }
 
-/** What one run of a callback read and wrote. */
+/** The reads and writes of one run of the callback. */
 export class Attempt {
   readonly number: number
   readonly signal: AbortSignal
@@ -238,7 +237,7 @@ export class Attempt {
     this.number = number
   }
 
-  /** Reads that were answered before the end. */
+  /** The reads that completed before the callback returned. */
   get readSet(): ReadSet {
     return this.#readSet
   }
@@ -260,15 +259,15 @@ export class Attempt {
     return this.#writes
   }
 
-  /** Nobody reads or writes through it any more. Gives what was written. */
+  /** Rejects further reads and writes, and returns the buffered writes. */
   end(): PendingWrites {
     this.#isEnded = true
     return this.#writes
   }
 
   /**
-   * Each as it is read with what was written so far. A key is read once: the second time it shows
-   * the same, as it did stand still if the transaction commits.
+   * Reads keys with the buffered writes applied. Each key is fetched only once, which is safe
+   * because the commit verifies that it has not changed.
    */
   async read(keys: readonly Uint8Array[]): Promise<readonly (ReadRecord | undefined)[]> {
     this.#assertOpen()
@@ -310,12 +309,12 @@ export class Attempt {
 
   #assertOpen(): void {
     if (!this.#isEnded) return
-    const message = 'this transaction is over: tx is for use inside the callback only'
+    const message = 'the transaction has ended; use tx only inside its callback'
     throw errorOf(failure('closed', message))
   }
 }
 
-/** What a callback sees of its attempt, through one codec and prefix. */
+/** The `tx` argument of the callback: an attempt seen through one namespace. */
 export class TxView<V> implements Tx<V> {
   readonly #attempt: Attempt
   readonly #namespace: Namespace<V>
@@ -375,26 +374,25 @@ export class TxView<V> implements Tx<V> {
 
 type Write = Exclude<TransactionStep, { type: 'get' }>
 
-/** What a transaction does to one key. */
 interface PendingWrite {
-  /** The effect of all of it. */
+  /** The combined effect of all writes to the key. */
   readonly write: Write
   /**
-   * What is sent for it. An increment stays one, behind what it adds to: only so the record gets
-   * the counter attribute.
+   * The steps that the commit sends. An increment after a put or delete stays a separate step,
+   * because only an increment marks the record as a counter.
    */
   readonly steps: readonly Write[]
 }
 
-/** A key as its transaction would leave it, given what is stored. */
+/** Computes the record that a key would have after the buffered writes. */
 export interface PendingValue {
-  /** What is stored does not matter. */
+  /** True after a put or delete, when the stored record need not be read. */
   readonly replacesStored: boolean
   /** Throws not_a_number. */
   applyTo(stored: ReadRecord | undefined): ReadRecord | undefined
 }
 
-/** What a transaction wrote so far: for each key the effect of all its writes. */
+/** The write buffer of an attempt. */
 export class PendingWrites {
   readonly #byName = new Map<string, PendingWrite>()
 
@@ -429,7 +427,7 @@ export class PendingWrites {
     }
   }
 
-  /** As it is now: later writes do not change it. Undefined: the key is not written. */
+  /** Returns undefined if the key has no buffered write. Later writes do not affect the result. */
   get(key: Uint8Array): PendingValue | undefined {
     const pending = this.#byName.get(nameOfKey(key))
     if (pending === undefined) return undefined
@@ -457,12 +455,11 @@ export class PendingWrites {
     }
   }
 
-  /** One write for each key, with the effect of all of them. */
+  /** Returns one combined write per key. */
   all(): readonly Write[] {
     return Array.from(this.#byName.values(), ({ write }) => write)
   }
 
-  /** What the commit sends, in order. */
   get steps(): readonly Write[] {
     return [...this.#byName.values()].flatMap(({ steps }) => steps)
   }

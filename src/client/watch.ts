@@ -14,17 +14,15 @@ import type { Namespace } from './namespace.ts'
 
 const WATCH_OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'signal'] as const
 
-/** What a watch is about, and where it begins, checked. */
 export interface CheckedWatch extends Pick<WatchSpec, 'span' | 'groupsOf' | 'from'> {
   readonly signal: AbortSignal | undefined
 }
 
-/** Throws what is wrong with the options. */
 export function checkWatch<V>(namespace: Namespace<V>, options: WatchOptions): CheckedWatch {
   checkNames(options, WATCH_OPTIONS)
   const { from, signal, ...target } = options
   if ('from' in options && typeof from !== 'string') {
-    throw invalid('from is the cursor of a change: leave it out to begin now')
+    throw invalid('from must be the cursor of a change; omit it to start now')
   }
   return { ...resolveTarget(namespace, target), from, signal: checkSignal(signal) }
 }
@@ -35,10 +33,12 @@ function resolveTarget<V>(
 ): Pick<WatchSpec, 'span' | 'groupsOf'> {
   if (!('key' in target)) {
     const range = namespace.range(target)
-    if (groupsOf(range, 1).length === 0) throw invalid('there are no keys between start and end')
+    if (groupsOf(range, 1).length === 0)
+      throw invalid('the range is empty; check prefix, start and end')
     return { span: range.span, groupsOf: (partitions) => groupsOf(range, partitions) }
   }
-  if (Object.keys(target).length > 1) throw invalid('watch one key, or a range: not both')
+  if (Object.keys(target).length > 1)
+    throw invalid('key cannot be combined with prefix, start or end')
   const key = namespace.fullKey(target.key)
   return {
     span: { start: key, end: keyAfter(key) },
@@ -46,7 +46,6 @@ function resolveTarget<V>(
   }
 }
 
-/** What a program gets for `item`. */
 export function decodeChange<V, T extends V>(namespace: Namespace<V>, item: WatchItem): Change<T> {
   if (item.type === 'progress') return item
   const { change, cursor } = item
@@ -69,22 +68,22 @@ interface Reader<T> {
 }
 
 export interface WatchIteratorOptions<T> {
-  /** What is told of an item; what it throws ends the watch. */
+  /** An exception from this function ends the watch. */
   readonly decode: (item: WatchItem) => T
   readonly signal: AbortSignal | undefined
-  /** It is over, by whatever. */
+  /** Called once when the watch ends, for any reason. */
   readonly onEnd: () => void
 }
 
 const DONE = { done: true, value: undefined } as const
 
-/** A watch as a program reads it: it begins with the first `next`. */
+/** The iterator returned by `kv.watch`. The watch starts at the first `next`. */
 export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, undefined> {
   readonly #watcher: Watcher
   readonly #options: WatchIteratorOptions<T>
   readonly #readers: Reader<T>[] = []
   #state: 'new' | 'open' | 'over' = 'new'
-  /** Why it ended; who reads next is told once. */
+  /** An error that occurred while no `next` was pending. The following `next` rejects with it. */
   #pendingError: { readonly reason: unknown } | undefined
   readonly #onAbort = (): void => this.#abort(this.#options.signal?.reason)
 
@@ -118,7 +117,6 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
     })
   }
 
-  /** Lets go of all that the watch held. */
   return(): Promise<IteratorResult<T, undefined>> {
     this.#end((reader) => reader.resolve(DONE))
     return Promise.resolve(DONE)
@@ -128,7 +126,6 @@ export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, und
     return this.return().then(() => {})
   }
 
-  /** Ends it: whoever reads is told `failed`. */
   fail(failed: Failure): void {
     this.#abort(errorOf(failed))
   }

@@ -1,21 +1,21 @@
 import type { DialFailure } from './transport.ts'
 
-/** For people: what each failure says about the address. Completes "/ip4/…/tcp/7101: …". */
+/** The message for each failure, printed after the address: "/ip4/…/tcp/7101: …". */
 export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
   refused: 'refused: nothing listens there',
-  'timed-out': 'no answer in time',
+  'timed-out': 'the connection timed out',
   'unknown-host': 'the host name is not known',
   unreachable: 'unreachable, or the connection broke',
-  'wrong-key': 'it has another cluster key, or none',
-  'wrong-peer': 'another node answers there than /p2p/ names',
-  'not-keymesh': 'what listens there is no KeyMesh node',
-  incompatible: 'its version of KeyMesh has no protocol in common with this one',
-  self: 'it is this node'
+  'wrong-key': 'the node has another cluster key, or none',
+  'wrong-peer': 'the id of the node differs from the /p2p/ suffix',
+  'not-keymesh': 'the server is not a KeyMesh node',
+  incompatible: 'the node runs an incompatible version of KeyMesh',
+  self: 'the address belongs to this node'
 }
 
 /**
- * Whether the same dial fails again until somebody changes a setting, here or there. (`wrong-peer`
- * is not among them: another node may have taken the address over for a while.)
+ * Whether the dial keeps failing until an operator changes a setting. `wrong-peer` can be
+ * temporary, because another node may hold the address for a while.
  */
 export const needsOperator = (failure: DialFailure): boolean =>
   failure === 'wrong-key' || failure === 'not-keymesh' || failure === 'incompatible'
@@ -25,21 +25,19 @@ export type ListenProblem =
   | 'in-use'
   /** No interface of this machine has the address, or not yet. */
   | 'not-available'
-  /** The name has no address, or no name server answers. */
+  /** The host name does not resolve. */
   | 'unknown-host'
   | 'not-permitted'
   | 'other'
 
-/** One address that cannot be listened on. */
 export interface ListenFailure {
-  /** As configured. */
   readonly address: string
   readonly problem: ListenProblem
-  /** For people: what the system says, without the address. */
+  /** A readable reason that does not repeat the address. */
   readonly message: string
 }
 
-/** None of the addresses can be listened on. */
+/** Listening failed on all configured addresses. */
 export class ListenError extends Error {
   readonly failures: readonly ListenFailure[]
 
@@ -61,7 +59,7 @@ const PROBLEMS: Readonly<Record<string, readonly [ListenProblem, message: string
   EPERM: ['not-permitted', 'this user may not listen there']
 }
 
-/** What `error`, from an attempt to listen on `address`, says. Works for every socket. */
+/** Classifies the error of a failed `listen`, on a libp2p or HTTP socket. */
 export function listenFailureOf(address: string, error: unknown): ListenFailure {
   const code = error instanceof Error && 'code' in error ? String(error.code) : ''
   const known = Object.hasOwn(PROBLEMS, code) ? PROBLEMS[code] : undefined

@@ -3,27 +3,27 @@ import { turnEnd } from '../platform/system.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import type { Traffic } from './traffic.ts'
 
-/** Frames of one turn are joined up to this size before they go to the stream. */
+/** Frames queued in one event-loop turn are joined into writes of about this size. */
 const WRITE_BYTES = 256 * 1024
 
 export interface FrameStreamHandlers {
-  /** Counted on. */
+  /** Counters that the stream updates. */
   readonly traffic: Traffic
-  /** May be kept. Called only from the network's events, never from inside a call of ours. */
+  /** The handler may keep the frame. Never called synchronously from a FrameStream method. */
   onFrame(frame: Uint8Array): void
-  /** The peer sends no more. False: then the stream ends. */
+  /** The peer has closed its write side. Returning false aborts the stream. */
   onRemoteEnd(): boolean
-  /** Once: nothing comes or goes any more. `complete`: after the last frame of both sides. */
+  /** Called once. `complete` is true if both sides sent all their frames for a renewal. */
   onEnd(reason: string, complete: boolean): void
 }
 
 /**
- * Frames over one libp2p stream, both ways. Frames sent in one turn of the event loop leave in one
- * write: a write costs 50 us of CPU, a frame in it 2 (measured).
+ * Sends and receives frames over one long-lived libp2p stream. Frames sent in the same event-loop
+ * turn share a write. Measured CPU cost: 500 to 2,000 µs for a new stream, 50 µs for a write, and 2
+ * µs for a frame within a write.
  *
- * libp2p lets an exception in a listener end the process, so nothing a peer sends may throw here: a
- * malformed stream is ended. An exception of the owner, which only our own mistake can cause, is
- * raised outside of libp2p (see `raise`).
+ * Input from a peer must never crash the process, so malformed data only aborts the stream. An
+ * exception from a handler is a bug in KeyMesh and does crash it; see `runOrCrash`.
  */
 export class FrameStream {
   readonly #stream: Stream
@@ -31,12 +31,12 @@ export class FrameStream {
   readonly #handlers: FrameStreamHandlers
   readonly #queuedBytesMax: number
   readonly #traffic: Traffic
-  /** The length of each frame, then its parts. */
+  /** Holds the length of each frame, followed by its parts. */
   #queue: (number | Uint8Array)[] = []
   #queuedBytes = 0
   #scheduled = false
   #ended = false
-  /** We send what is queued, and no more. */
+  /** Whether to close the write side as soon as the queue is empty. */
   #retiring = false
   #hasRemoteEnded = false
 
@@ -61,7 +61,7 @@ export class FrameStream {
       })
       if (!this.#hasRemoteEnded) this.abort('closed by the peer')
     })
-    // The event, not `onDrain()`, whose promise resolves only for the first time (measured).
+    // The promise of `onDrain()` resolves only the first time, so the event is used instead.
     stream.addEventListener('drain', () => this.#schedule())
     stream.addEventListener('message', (event) => this.#receive(event.data))
   }
@@ -71,8 +71,8 @@ export class FrameStream {
   }
 
   /**
-   * Queues one frame made of `parts`, which must not change afterwards. False: it is not sent,
-   * because the stream has ended or more than the bound is waiting already.
+   * Queues one frame made of `parts`, which must not change afterwards. Returns false and drops the
+   * frame if the stream has ended or the queue is full.
    */
   send(parts: readonly Uint8Array[]): boolean {
     let length = 0
@@ -91,30 +91,30 @@ export class FrameStream {
     return true
   }
 
-  /** Sent and not yet taken by the network. */
+  /** Bytes accepted by `send` but not yet written to the connection. */
   get queuedBytes(): number {
     return this.#queuedBytes + this.#stream.writeBufferLength
   }
 
-  /** The same as a share of the bound. */
+  /** `queuedBytes` as a fraction of its limit. */
   get fill(): number {
     return Math.min(1, this.queuedBytes / this.#queuedBytesMax)
   }
 
-  /** Hands what is queued to the stream, as far as it takes it, then closes our side of it. */
+  /** Flushes as much as the stream accepts without waiting, then closes the write side. */
   async finish(signal: AbortSignal): Promise<void> {
     this.#flush()
     this.#ended = true
     await this.#stream.close({ signal })
   }
 
-  /** Sends all that is queued, then ends our side. Frames of the peer go on coming. */
+  /** Sends all queued frames, then closes the write side. Receiving continues. */
   retire(): void {
     this.#retiring = true
     this.#flush()
   }
 
-  /** The peer can send no more than its window until `resume`. */
+  /** Until `resume`, the peer can send only the rest of its flow-control window. */
   pause(): void {
     this.#abortOnError(() => this.#stream.pause())
   }
@@ -131,7 +131,7 @@ export class FrameStream {
     }
   }
 
-  /** Ends the stream at once; `ended` is called from inside, unless it was before. */
+  /** Calls `onEnd` synchronously, unless the stream has already ended. */
   abort(reason: string): void {
     if (this.#ended) return
     this.#stream.abort(new Error(reason))
@@ -160,8 +160,7 @@ export class FrameStream {
   #schedule(): void {
     if (this.#scheduled || this.#queue.length === 0) return
     this.#scheduled = true
-    // Answers to all sockets that had something for us, and what the turn makes of it, share a
-    // write.
+    // Flush last in the event-loop turn, so that all frames of the turn share one write.
     turnEnd.last(() => this.#flush())
   }
 
@@ -190,7 +189,7 @@ export class FrameStream {
     }
   }
 
-  /** Both sides have sent all they had, for a renewal. */
+  /** Whether both sides have sent their last frame for a renewal. */
   get #isRetired(): boolean {
     return this.#hasRemoteEnded && this.#retiring && this.queuedBytes === 0
   }
@@ -207,8 +206,8 @@ export class FrameStream {
 let hasCrashed = false
 
 /**
- * Runs what belongs to us inside an event of libp2p. libp2p catches some exceptions and lets others
- * end the process; ours always shall, and nothing of ours runs in the moments until then.
+ * Runs KeyMesh code inside a libp2p event. libp2p swallows some exceptions, so an exception is
+ * rethrown from a microtask, where it crashes the process. No further handler runs until then.
  */
 export function runOrCrash(run: () => void): void {
   if (hasCrashed) return
@@ -222,7 +221,7 @@ export function runOrCrash(run: () => void): void {
   }
 }
 
-/** Some of `queue` as one buffer, and the index of the first part that is not in it. */
+/** Joins queue items, starting at `from`. Returns the buffer and the index of the next item. */
 function join(queue: readonly (number | Uint8Array)[], from: number): [Uint8Array, number] {
   let to = from
   let length = 0
@@ -251,14 +250,14 @@ function putU32(bytes: Uint8Array, offset: number, value: number): void {
 }
 
 /**
- * A frame that is a view pins the chunk it arrived in. One shorter than this share of its chunk is
- * copied, so that whoever keeps a frame keeps at most four times its size alive.
+ * A view keeps its whole chunk in memory, so a frame is copied if its chunk is more than this many
+ * times larger.
  */
 const PINNED_RATIO_MAX = 4
 
 /**
- * Cuts a byte stream into frames: `u32 length, big endian | bytes`, whatever chunks it arrives in.
- * Hostile input costs at most one frame of memory: lengths are checked before anything is gathered.
+ * Splits a byte stream into frames, each prefixed with a big-endian u32 length. The length is
+ * checked before the frame is buffered, so hostile input costs at most one frame of memory.
  */
 export class FrameReader {
   /** A longer frame is Malformed. May change between frames. */
@@ -266,7 +265,7 @@ export class FrameReader {
   /** Bytes of an unfinished prefix or frame, in order. */
   #parts: Uint8Array[] = []
   #bufferedBytes = 0
-  /** Prefix and frame; 0 while the prefix is unfinished. */
+  /** The size of the current frame including its prefix, or 0 while the prefix is incomplete. */
   #neededBytes = 0
 
   constructor(bytesMax: number) {
@@ -274,9 +273,8 @@ export class FrameReader {
   }
 
   /**
-   * Calls `frame` for every frame that ends in `chunk`, until it returns false: then the rest of
-   * the stream is of no interest. Frames may be kept; the caller of `feed` must not write to
-   * `chunk` afterwards. Throws Malformed.
+   * Calls `frame` for each frame that ends in `chunk`, and stops if it returns false. Frames may be
+   * views of `chunk`, which therefore must not be modified afterwards. Throws Malformed.
    */
   feed(chunk: Uint8Array, frame: (frame: Uint8Array) => boolean): void {
     let rest = chunk
@@ -323,12 +321,15 @@ export class FrameReader {
   #length(bytes: Uint8Array, offset: number): number {
     const at = bytes.byteOffset + offset
     const length = new DataView(bytes.buffer, at, 4).getUint32(0)
-    if (length > this.bytesMax) throw new Malformed(`a frame of ${length} bytes`)
+    if (length > this.bytesMax)
+      throw new Malformed(`the frame has ${length} bytes; the maximum is ${this.bytesMax}`)
     return length
   }
 }
 
-/** A plain Uint8Array either way: `slice` of a Buffer, which chunks may be, would be a view. */
+/**
+ * Builds a plain Uint8Array first, because a chunk may be a Buffer, whose `slice` does not copy.
+ */
 function sliceFrame({ buffer, byteOffset }: Uint8Array, start: number, end: number): Uint8Array {
   const view = new Uint8Array(buffer, byteOffset + start, end - start)
   return view.length * PINNED_RATIO_MAX < buffer.byteLength ? view.slice() : view

@@ -3,16 +3,11 @@ import { utf8 } from '../protocol/bytes.ts'
 import { boundMethod, type NoiseFactory } from './libp2p-patches.ts'
 import type { DialFailure } from './transport.ts'
 
-/**
- * A connection that ended in the middle of a handshake, when only the text of the error is left.
- */
+/** Matches the error message of a connection that broke during the handshake. */
 const BROKEN = /ECONNRESET|EPIPE|closed|reset|ended|EOF/i
 const TIMED_OUT = /ETIMEDOUT|timed? ?out|abort/i
 
-/**
- * libp2p keeps only the text of what ended a handshake. These texts are ours, so that they mean
- * exactly one failure.
- */
+/** libp2p keeps only the message of a handshake error, so these texts serve as error codes. */
 const HANDSHAKE_ERRORS = {
   'wrong-key': 'KeyMesh: the peer has another cluster key',
   'wrong-peer': 'KeyMesh: the peer has another id than expected',
@@ -30,8 +25,8 @@ const TIMEOUT_ERROR_NAMES = ['TimeoutError', 'AbortError']
 const NEGOTIATION_ERROR_NAMES = ['UnsupportedProtocolError', 'MuxerUnavailableError']
 
 /**
- * What a rejected dial says about the peer. `refused` is definite (nobody listens there: its
- * process is gone), so it is reported only when every address that was tried said so.
+ * Classifies a dial error. Callers take `refused` as proof that the peer's process is down, so it
+ * is returned only if every address refused the connection.
  */
 export function dialFailureOf(error: unknown): DialFailure {
   if (error instanceof AggregateError && error.errors.length > 0) {
@@ -46,18 +41,18 @@ export function dialFailureOf(error: unknown): DialFailure {
   for (const [failure, text] of Object.entries(HANDSHAKE_ERRORS)) {
     if (message.includes(text)) return failure as keyof typeof HANDSHAKE_ERRORS
   }
-  // A peer that died in a handshake, or was too slow, said nothing about itself.
+  // A timeout or broken connection does not show that the peer is incompatible.
   if (TIMEOUT_ERROR_NAMES.includes(name) || TIMED_OUT.test(message)) return 'timed-out'
   if (BROKEN.test(message)) return 'unreachable'
-  // The peer speaks multistream and knows no noise: some other program of libp2p.
+  // The peer supports multistream-select but not Noise, so it is another libp2p application.
   if (name === 'EncryptionFailedError') return 'not-keymesh'
   if (NEGOTIATION_ERROR_NAMES.includes(name)) return 'incompatible'
   return error.cause === undefined ? 'unreachable' : dialFailureOf(error.cause)
 }
 
 /**
- * noise that says why it rejects the peer that we dialled, in a text that `dialFailureOf` knows.
- * The message of stage 1 is the first that depends on the cluster key.
+ * Wraps Noise so that a failed outbound handshake has a message that `dialFailureOf` recognizes.
+ * Stage 1 is the first handshake message that depends on the cluster key.
  */
 export function withHandshakeErrors(factory: NoiseFactory): NoiseFactory {
   return (components) => {
@@ -83,15 +78,15 @@ function rejectionOf(error: unknown): string {
 const MULTISTREAM_HEADER = utf8('\x13/multistream/1.0.0\n')
 
 /**
- * Ends a connection whose first bytes are not those of multistream-select, with which each side
- * begins: a web server would otherwise be waited for, and look like a slow node.
+ * Aborts a connection that does not begin with the multistream-select header. Otherwise, dialling a
+ * web server would time out and look like a slow node.
  */
 export function checkMultistreamHeader(connection: MultiaddrConnection): void {
   const onData = boundMethod(connection, 'onData')
   if (onData === undefined) return
   const internals = connection as unknown as Record<string, unknown>
   internals.onData = (data: Uint8Array) => {
-    // What the class defines, again.
+    // Only the first chunk is checked, so restore the prototype's method.
     delete internals.onData
     if (MULTISTREAM_HEADER.subarray(0, data.length).every((byte, i) => byte === data[i])) {
       onData(data as never)

@@ -1,17 +1,16 @@
 import type { StreamMuxerFactory } from '@libp2p/interface'
 import { boundMethod, type Method, type NoiseFactory } from './libp2p-patches.ts'
 
-/** Ends one connection at its socket. Never throws, and may be called again. */
+/** Aborts a connection at its socket. Idempotent, and never throws. */
 type AbortConnection = (error: Error) => void
 
 /**
- * What libp2p, noise and yamux do runs in event listeners, timers and microtasks, where Node.js
- * lets an exception end the process. Some do throw: at a record that was damaged on its way, at an
- * invalid frame, at a write to a connection that has just closed, after the last nonce. With these
- * functions any exception there ends its connection, and nothing else.
+ * Makes exceptions in a connection abort that connection instead of the process. libp2p, Noise and
+ * yamux throw from listeners, timers and microtasks: on a corrupt record, an invalid frame, a write
+ * to a closed connection, or nonce exhaustion.
  *
- * Each layer is contained before the one above it is made: a listener is covered if it is added
- * after the call. Exceptions of our own take another way (see `raise`), and do end the process.
+ * Only listeners added later are covered, so each layer must be wrapped before the next one is
+ * built on it. Exceptions from KeyMesh code still crash the process; see `runOrCrash`.
  */
 export function containSocket(connection: object): void {
   const abort = boundMethod(connection, 'abort')
@@ -19,7 +18,7 @@ export function containSocket(connection: object): void {
     try {
       abort?.(error as never)
     } catch {
-      // Its socket is being closed already.
+      // The socket is already closing.
     }
   }
   aborters.set(connection, abortConnection)
@@ -27,10 +26,10 @@ export function containSocket(connection: object): void {
   containStream(connection, abortConnection)
 }
 
-/** How the connection ends that an object is a layer of. */
+/** Maps each layer of a connection to the function that aborts the connection. */
 const aborters = new WeakMap<object, AbortConnection>()
 
-/** A socket that a listener cannot take concerns nobody else. */
+/** Ignores exceptions while a socket is being accepted, since they affect only that socket. */
 export function containListener(listener: object): void {
   containEmitter((listener as Readonly<Record<string, unknown>>).server, () => undefined)
 }
@@ -59,7 +58,7 @@ function containSecured<T extends { readonly connection: object }>(
   return secured
 }
 
-/** Yamux, whose streams are contained before anybody else has them. */
+/** Wraps yamux so that each stream is contained before any listener is added to it. */
 export function containedMuxer<F extends StreamMuxerFactory>(factory: () => F): () => F {
   return () => {
     const muxers = factory()
@@ -74,12 +73,12 @@ export function containedMuxer<F extends StreamMuxerFactory>(factory: () => F): 
   }
 }
 
-/** The largest window, plus a header: what a frame of data may have (see `muxer` of the host). */
+/** The largest yamux window (see `createMuxer` in libp2p-host.ts) plus a frame header. */
 export const MUXER_FRAME_BYTES_MAX = 4 * 1024 * 1024 + 12
 
 /**
- * A frame may claim 4 GiB, and yamux gathers all of it before it compares it with the window. An
- * exception here is yamux's to handle, as that of any invalid frame.
+ * A frame header may claim 4 GiB, and yamux buffers the whole frame before it checks the window.
+ * yamux handles the exception thrown here like any other invalid frame.
  */
 function limitFrameSize(muxer: object): void {
   const internals = muxer as Record<string, unknown>
@@ -91,14 +90,15 @@ function limitFrameSize(muxer: object): void {
   const { buffer } = decoder
   internals.onData = (...args: never[]): void => {
     onData(...args)
-    if (buffer.byteLength > MUXER_FRAME_BYTES_MAX) throw new Error('a frame beyond every window')
+    if (buffer.byteLength > MUXER_FRAME_BYTES_MAX)
+      throw new Error(`a yamux frame exceeds the maximum of ${MUXER_FRAME_BYTES_MAX} bytes`)
   }
 }
 
 function containMuxer(muxer: object, abortConnection: AbortConnection): void {
   limitFrameSize(muxer)
   containListeners(muxer, abortConnection)
-  // `send` is the way down of all that yamux says by itself: updates of windows, pings, farewells.
+  // yamux writes its own window updates, pings and go-away frames through `send`.
   containCalls(muxer, ['send', 'abort', 'onTransportClosed'], abortConnection)
   const newStream = boundMethod(muxer, '_newStream')
   if (newStream === undefined) return
@@ -116,7 +116,7 @@ function containStream(stream: object, abortConnection: AbortConnection): void {
   containCalls(stream, ['abort', 'dispatchReadBuffer'], abortConnection)
 }
 
-/** Methods that are called from timers and microtasks. They return undefined after an exception. */
+/** Wraps methods that timers and microtasks call. After an exception, they return undefined. */
 function containCalls(
   object: object,
   names: readonly string[],
@@ -129,14 +129,14 @@ function containCalls(
   }
 }
 
-/** Whatever listens to an EventEmitter of Node.js, the listeners it has included. */
+/** Covers all listeners of a Node.js EventEmitter, including existing ones. */
 function containEmitter(emitter: unknown, abortConnection: AbortConnection): void {
   const emit = boundMethod(emitter, 'emit')
   if (emit !== undefined)
     (emitter as Record<string, unknown>).emit = contained(emit, abortConnection)
 }
 
-/** Whatever listens to an EventTarget from now on. */
+/** Covers the listeners that are added to an EventTarget from now on. */
 function containListeners(target: object, abortConnection: AbortConnection): void {
   const add = boundMethod(target, 'addEventListener')
   const remove = boundMethod(target, 'removeEventListener')

@@ -13,30 +13,30 @@ import type { PeerId } from './transport.ts'
 
 const MIB = 1024 * 1024
 
-/** One process of libp2p, reduced to what a transport needs of it. */
+/** The part of a libp2p instance that the transport uses. */
 export interface Host {
   readonly self: PeerId
-  /** What is announced, or else what it listens on; with the `/p2p` suffix. */
+  /** The announced addresses, or else the listen addresses, with the `/p2p` suffix. */
   addresses(): readonly string[]
-  /** Configured addresses on which it does not listen. */
+  /** The configured addresses on which listening failed. */
   readonly failures: readonly ListenFailure[]
-  /** Rejects with what libp2p says; see `dialFailureOf`. */
+  /** Rejects with a libp2p error, which `dialFailureOf` classifies. */
   connect(address: string, signal: AbortSignal): Promise<Connection>
-  /** Calls `accept` for each stream of `protocol` that a peer opens. */
+  /** Calls `onStream` for each stream of `protocol` that a peer opens. */
   handle(
     protocol: string,
     onStream: (stream: Stream, connection: Connection) => void
   ): Promise<void>
-  /** Calls `opened` for each connection that a peer dialled, before its first stream. */
+  /** Calls `onConnection` for each inbound connection, before its first stream. */
   onInbound(onConnection: (connection: Connection) => void): void
   stop(): Promise<void>
 }
 
 export interface HostOptions {
-  /** See `generateIdentity`; undefined: a fresh one. */
+  /** A key from `generateIdentity`, or undefined to generate a temporary one. */
   readonly privateKey: Uint8Array | undefined
   readonly listen: readonly string[]
-  /** Told to others instead of what we listen on; empty: the latter. */
+  /** Addresses to advertise. If empty, the listen addresses are advertised. */
   readonly announce: readonly string[]
   readonly connectionsMax: number
   readonly dialTimeoutMs: number
@@ -44,9 +44,7 @@ export interface HostOptions {
   readonly encrypters: NonNullable<Libp2pOptions['connectionEncrypters']>
 }
 
-/**
- * libp2p, listening on at least one of the addresses. Rejects with ListenError if there is none.
- */
+/** Starts libp2p. Rejects with ListenError if listening fails on all configured addresses. */
 export async function openHost(options: HostOptions): Promise<Host> {
   const key = options.privateKey
   const listeners = new Listeners()
@@ -64,14 +62,14 @@ export async function openHost(options: HostOptions): Promise<Host> {
     ...(key === undefined ? {} : { privateKey: privateKeyFromProtobuf(key) }),
     addresses: { listen: [...options.listen] },
     transports: [transport],
-    // What fails is in `listeners.failures`, with its reason.
+    // Listen errors are collected in `listeners.failures` instead.
     transportManager: { faultTolerance: FaultTolerance.NO_FATAL },
     connectionEncrypters: options.encrypters,
     streamMuxers: [containedMuxer(createMuxer())],
     connectionManager: {
       maxConnections: options.connectionsMax,
-      // The defaults refuse the sixth connection a second of one machine, which a test cluster or a
-      // proxy in front of clients is.
+      // The default of five connections per second and host is too low for a local cluster or for
+      // clients behind a proxy.
       inboundConnectionThreshold: 10_000,
       maxIncomingPendingConnections: options.connectionsMax,
       dialTimeout: options.dialTimeoutMs,
@@ -79,7 +77,7 @@ export async function openHost(options: HostOptions): Promise<Host> {
       inboundUpgradeTimeout: options.dialTimeoutMs,
       reconnectRetries: 0
     },
-    // It opens a stream every ten seconds to learn what our own heartbeats know.
+    // The monitor opens a stream every ten seconds, and KeyMesh has its own heartbeats.
     connectionMonitor: { enabled: false }
   })
   if (options.listen.length > 0 && listeners.addresses.length === 0) {
@@ -90,9 +88,8 @@ export async function openHost(options: HostOptions): Promise<Host> {
 }
 
 /**
- * The initial window stays at the default, which both sides must agree on. A window may grow only
- * to
- * 4 MiB: above the read buffer's bound a pause would abort the stream (measured).
+ * The initial window keeps its default, because both sides must agree on it. The maximum window
+ * must stay below the read buffer limit, or pausing a stream would abort it.
  */
 function createMuxer(): ReturnType<typeof yamux> {
   return yamux({
@@ -109,22 +106,22 @@ function createMuxer(): ReturnType<typeof yamux> {
 
 function createHost(libp2p: Libp2p, listeners: Listeners, announce: readonly string[]): Host {
   const self = libp2p.peerId.toString()
-  // libp2p notes every peer for hours, and each client comes under a new name. We need none of it;
-  // a note that cannot be dropped (the store is closing) costs a few bytes and no more.
+  // libp2p remembers each peer for hours, and every client has a new id, so the entries would pile
+  // up. Deleting can fail while the store is closing, which is harmless.
   libp2p.addEventListener('connection:close', ({ detail }) => {
     libp2p.peerStore.delete(detail.remotePeer).catch(() => undefined)
   })
   return {
     self,
-    // Not `getMultiaddrs()`: it leaves out public addresses and names until other peers, asked by a
-    // service that we do not run, have confirmed them.
+    // `getMultiaddrs()` omits public addresses and DNS names until peers have confirmed them,
+    // through a service that KeyMesh does not run.
     addresses: () => {
       const dialable = announce.length > 0 ? announce : listeners.addresses
       const suffix = `/p2p/${self}`
       return dialable.map((address) => (address.endsWith(suffix) ? address : address + suffix))
     },
     failures: listeners.failures,
-    // `force`: an existing connection may be one that its other side is about to give up.
+    // `force` avoids reusing a connection that the peer may be about to close.
     connect: async (address, signal) =>
       await libp2p.dial(multiaddr(address), { signal, force: true }),
     handle: (protocol, onStream) =>
@@ -141,9 +138,9 @@ function createHost(libp2p: Libp2p, listeners: Listeners, announce: readonly str
 }
 
 /**
- * What both sides of a noise handshake must agree on. A stranger without the key, or a program that
- * speaks something else, does not get past the handshake, at no cost per byte. The key must have
- * full entropy: one handshake is enough to test a guess.
+ * Derives the Noise prologue from the cluster key. The handshake fails unless both sides have the
+ * same prologue, so the key costs nothing per byte. The key must be fully random, because one
+ * handshake is enough to test a guess.
  */
 export async function prologueOf(clusterKey: Uint8Array | undefined): Promise<Uint8Array> {
   const tag = utf8('keymesh/1/')
@@ -157,7 +154,7 @@ export async function prologueOf(clusterKey: Uint8Array | undefined): Promise<Ui
 
 const DIALABLE = /^(ip6zone\/)?(ip4|ip6|dns|dns4|dns6)\/tcp(\/p2p)?$/
 
-/** Whether the transport can dial `address`: an ip or host name, a tcp port, perhaps `/p2p/ID`. */
+/** Whether `address` has an IP address or host name, a TCP port, and optionally `/p2p/ID`. */
 export function isDialable(address: string): boolean {
   try {
     const parts = multiaddr(address).getComponents()
@@ -167,7 +164,7 @@ export function isDialable(address: string): boolean {
     }
     return DIALABLE.test(parts.map(({ name }) => name).join('/'))
   } catch {
-    // Both parsers throw at text that is no address, or names no peer.
+    // The multiaddr or its peer id is malformed.
     return false
   }
 }
@@ -177,9 +174,7 @@ export async function generateIdentity(): Promise<Uint8Array> {
   return privateKeyToProtobuf(await generateKeyPair('Ed25519'))
 }
 
-/**
- * The name an identity is known by. Throws when `privateKey` is not what `generateIdentity` made.
- */
+/** Throws if `privateKey` is not a valid libp2p private key. */
 export function peerIdOf(privateKey: Uint8Array): PeerId {
   return peerIdFromPrivateKey(privateKeyFromProtobuf(privateKey)).toString()
 }

@@ -5,26 +5,28 @@ export type Method = (...args: never[]) => unknown
 export type NoiseFactory = ReturnType<typeof noise>
 type TcpFactory = ReturnType<typeof tcp>
 
-/** What of the library had the expected shape. A test asserts that all of it still has. */
+/**
+ * Counts how often each patch was applied. The patches in this file remove per-message costs from
+ * libp2p at run time, because edited packages would not reach users. A patch is skipped if the
+ * internals that it replaces have changed; a unit test detects that through these counts.
+ */
 export interface PatchCounts {
-  /** Sockets whose writes are gathered. */
+  /** Sockets whose writes are corked. */
   sockets: number
-  /** Connections whose noise decoder was replaced. */
+  /** Connections whose Noise decoder was replaced. */
   decoders: number
-  /** Streams that give back their window in halves. */
+  /** Streams whose window updates are batched. */
   windows: number
-  /** Layers of them that make no event nobody listens for. */
+  /** Streams and connections that skip events without listeners. */
   events: number
 }
 
-/** What could be tuned in all transports of this process. */
+/** Shared by all transports of the process. */
 export const patchCounts: PatchCounts = { sockets: 0, decoders: 0, windows: 0, events: 0 }
 
 /**
- * libp2p's tcp with one `writev` per turn in place of a write per buffer: noise writes the two
- * length bytes and the record separately, yamux adds a header of its own (36 % of the time at
- * depth 1 was write system calls). Where the library no longer looks as expected, it is used as it
- * is.
+ * Corks sockets so that each tick makes one `writev`. Noise writes the length and the record
+ * separately, and with one message in flight these system calls take 36% of the CPU time.
  */
 export function corkedTcp(init: Parameters<typeof tcp>[0], patchCounts: PatchCounts): TcpFactory {
   return (components) => {
@@ -75,8 +77,8 @@ function cork(socket: unknown, patchCounts: PatchCounts): void {
 }
 
 /**
- * noise whose frame decoder does not end every chunk with a thrown and caught RangeError, stack
- * trace included (half of the CPU left at depth 1 once writes are corked).
+ * Replaces the Noise record decoder, which throws and catches a RangeError at the end of every
+ * chunk. With one message in flight, that takes half of the CPU time left after corking.
  */
 export function patchedNoise(
   init: Parameters<typeof noise>[0],
@@ -92,7 +94,7 @@ export function patchedNoise(
   }
 }
 
-/** The parts of uint8arraylist's Uint8ArrayList that the decoder lives on. */
+/** The part of Uint8ArrayList that the decoder uses. */
 interface ByteList {
   readonly byteLength: number
   append(bytes: unknown): void
@@ -122,10 +124,13 @@ function patchDecoder<T extends { readonly connection: unknown }>(
   return secured
 }
 
-/** The whole noise records at the head of `list` once `bytes` are added: u16 length, ciphertext. */
+/** Appends `bytes` to `list` and yields the complete Noise records (u16 length, ciphertext). */
 function* splitRecords(list: ByteList, bytes: unknown, bytesMax: number): Generator<ByteList> {
   list.append(bytes)
-  if (list.byteLength > bytesMax) throw new Error('too much data in one noise record')
+  if (list.byteLength > bytesMax)
+    throw new Error(
+      `the Noise decoder has buffered ${list.byteLength} bytes; the maximum is ${bytesMax}`
+    )
   while (list.byteLength >= 2) {
     const length = list.get(0) * 256 + list.get(1)
     if (list.byteLength < length + 2) return
@@ -139,9 +144,8 @@ function* splitRecords(list: ByteList, bytes: unknown, bytesMax: number): Genera
 const ESTABLISHED = 3
 
 /**
- * Makes a yamux stream tell its peer of room for more once half of the window is used, as the
- * protocol's first implementation does, not after each message: every update is a record, a write
- * and a wake-up at the other end of its own, as many as the messages themselves.
+ * Makes a yamux stream send a window update only when half of the window is used, as the Go
+ * implementation does. An update after every message doubles the records, writes and wake-ups.
  */
 export function batchWindowUpdates(stream: unknown): void {
   const update = boundMethod(stream, 'sendWindowUpdate')
@@ -156,10 +160,7 @@ export function batchWindowUpdates(stream: unknown): void {
   patchCounts.windows++
 }
 
-/**
- * Keeps a message stream from dispatching an event for which nobody listens: libp2p tells three
- * layers after each message that their queues are empty.
- */
+/** Skips events without listeners; three layers dispatch one after every message. */
 export function skipUnobservedEvents(stream: unknown): void {
   const dispatch = boundMethod(stream, 'safeDispatchEvent')
   const count = boundMethod(stream, 'listenerCount') as ((type: unknown) => number) | undefined
@@ -171,7 +172,6 @@ export function skipUnobservedEvents(stream: unknown): void {
   patchCounts.events++
 }
 
-/** `name` of `object`, bound to it, if it is a method. */
 export function boundMethod(object: unknown, name: string): Method | undefined {
   const member = (object as Readonly<Record<string, unknown>> | undefined | null)?.[name]
   return typeof member === 'function' ? (member as Method).bind(object) : undefined

@@ -6,13 +6,13 @@ export type TcpFactory = ReturnType<typeof tcp>
 type Upgrader = CreateListenerOptions['upgrader']
 
 export interface TcpObserver {
-  /** Each connection, either way, as soon as it has a socket and before any layer is above it. */
+  /** Called for each inbound and outbound connection, before Noise and yamux are set up. */
   connection(connection: MultiaddrConnection): void
-  /** Each listener, before it listens. */
+  /** Called for each listener, before it listens. */
   listener(listener: Listener): void
 }
 
-/** libp2p's tcp, with somebody who sees what it makes before libp2p does. */
+/** Wraps the TCP transport so that `observer` gets connections and listeners before libp2p does. */
 export function observedTcp(factory: TcpFactory, observer: TcpObserver): TcpFactory {
   const observed = (upgrader: Upgrader): Upgrader => {
     const derived: Upgrader = Object.create(upgrader)
@@ -45,10 +45,9 @@ export function observedTcp(factory: TcpFactory, observer: TcpObserver): TcpFact
 const WILDCARD = /^\/(ip4\/0\.0\.0\.0|ip6\/::)\//
 const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/)/
 
-/** The listeners of one libp2p, and the addresses on which none could be opened. */
+/** Tracks the listeners of a libp2p instance, and the addresses on which listening failed. */
 export class Listeners {
   readonly failures: ListenFailure[] = []
-  /** Those that listen, with their configured addresses. */
   readonly #open: (readonly [listener: Pick<Listener, 'getAddrs'>, configured: string])[] = []
 
   add(listener: Pick<Listener, 'getAddrs' | 'listen'>): void {
@@ -65,9 +64,9 @@ export class Listeners {
   }
 
   /**
-   * Where others can reach them. A wildcard stands for each address that this machine has now,
-   * public ones included; its loopback addresses only if it has no others: on another machine they
-   * lead to somebody else, or to nobody, which would look like the end of this process.
+   * The addresses to advertise. A wildcard expands to all current addresses of the machine, but to
+   * loopback only if there is no other: a remote peer that dials loopback would reach the wrong
+   * process, or be refused and conclude that this node is down.
    */
   get addresses(): readonly string[] {
     const all = this.#open.flatMap(([listener, configured]) =>

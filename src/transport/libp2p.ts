@@ -9,20 +9,20 @@ import type { PeerTraffic } from './traffic.ts'
 import type { Link, Transport } from './transport.ts'
 
 export interface Libp2pTransportOptions {
-  /** See `generateIdentity`; undefined: a fresh one, for a client. */
+  /** A key from `generateIdentity`. Clients pass undefined to get a temporary identity. */
   readonly privateKey: Uint8Array | undefined
   /** Multiaddrs; port 0 takes a free one. Empty for a client. */
   readonly listen: readonly string[]
-  /** Told to others instead of what we listen on; empty: the latter. */
+  /** Addresses to advertise. If empty, the listen addresses are advertised. */
   readonly announce: readonly string[]
-  /** Admits nodes and clients: only holders of the same key link. 32 random bytes. */
+  /** 32 random bytes. Only peers with the same key can connect. */
   readonly clusterKey: Uint8Array | undefined
-  /** A client dials nodes and accepts nobody. */
+  /** A client dials nodes and accepts no connections. */
   readonly role: Link['role']
   readonly bounds?: Partial<LinkBounds>
 }
 
-/** Kept for nodes, however many clients there are: without its links a node has no majority. */
+/** Connections reserved for nodes, so that clients cannot cut a node off from its quorum. */
 const NODES_MAX = 1_024
 const BOUNDS: LinkBounds = {
   helloTimeoutMs: 5_000,
@@ -35,16 +35,15 @@ const BOUNDS: LinkBounds = {
 }
 
 export interface Libp2pTransport extends Transport {
-  /** What went over the links with each node, and with all clients. */
+  /** Traffic counters for each node, and one total for all clients. */
   traffic(): readonly PeerTraffic[]
-  /** Configured addresses on which it does not listen, while it does on others. */
+  /** The configured addresses on which listening failed; at least one other succeeded. */
   readonly listenFailures: readonly ListenFailure[]
 }
 
 /**
- * A transport over libp2p: tcp, noise (see `prologueOf` for the cluster key), yamux. It listens
- * when this resolves, and links from `start` on. Rejects with ListenError when none of the
- * addresses can be listened on.
+ * Opens a transport over TCP, Noise and yamux. It listens immediately, but establishes links only
+ * after `start`. Rejects with ListenError if listening fails on all addresses.
  */
 export async function openLibp2p(options: Libp2pTransportOptions): Promise<Libp2pTransport> {
   checkRuntime()
@@ -68,14 +67,14 @@ export async function openLibp2p(options: Libp2pTransportOptions): Promise<Libp2
   return links
 }
 
-/** Where libp2p loads, and then no handshake succeeds: on an older Node.js, and under jsdom. */
+/** Rejects old Node.js versions and jsdom, where libp2p loads but every handshake fails. */
 function checkRuntime(): void {
   const version = globalThis.process?.versions.node
   const [major = 0, minor = 0] = (version ?? '').split('.').map(Number)
   if (version !== undefined && (major < 22 || (major === 22 && minor < 12))) {
     throw new Error(`KeyMesh needs Node.js 22.12 or newer; this is ${version}`)
   }
-  // libp2p asks `instanceof Uint8Array` of what Node.js made, and sends damaged bytes.
+  // If a Buffer fails its `instanceof Uint8Array` checks, libp2p sends corrupt data.
   if (globalThis.Buffer === undefined || Buffer.alloc(0) instanceof Uint8Array) return
   throw new Error(
     'this environment replaces the global Uint8Array of Node.js, as jsdom does; run this test ' +

@@ -10,37 +10,36 @@ import type { Channel, Link, PeerId } from './transport.ts'
 export type Hello = Extract<Greeting, { readonly type: 'hello' }>
 
 /**
- * One connection, from the end of its handshake to its own end. It becomes a link once both sides
- * have said hello. Invariant: when `over`, nothing of it is told to anybody any more.
+ * An encrypted connection to a peer, which becomes a link when both sides have sent a hello. Once
+ * `isClosed` is set, its frames and events are ignored.
  */
 export class PeerConnection {
   readonly connection: Connection
   readonly peer: PeerId
-  /** The address we dialled; undefined: they dialled. */
+  /** Undefined for an inbound connection. */
   readonly dialAddress: string | undefined
   role: Link['role'] = 'node'
   main: FrameStream | undefined
   bulk: FrameStream | undefined
-  /** Their hello, once it came. */
   peerHello: Hello | undefined
-  /** Dialled, and our hello is on its way. */
+  /** Set only on outbound connections. */
   hasSentHello = false
   /** Set while the link is up. */
   link: Link | undefined
   isClosed = false
   /** Opened to take over the link of another connection (see Renewals). */
   isRenewal = false
-  /** The connection whose link this one took over, until all its frames have come. */
+  /** The connection that this one replaces, until all its frames have arrived. */
   previous: PeerConnection | undefined
-  /** Its link is moving, or has moved, to another connection. */
+  /** The link is moving, or has moved, to another connection. */
   isRenewing = false
-  /** The link has moved: we send nothing more by this one. */
+  /** The link has moved, and no new frames are sent on this connection. */
   isRetired = false
-  /** Streams on which the peer sends nothing more, because the link moves. */
+  /** Channels whose stream the peer has half-closed for a renewal. */
   readonly drained = new Set<Channel>()
-  /** Streams that both sides have ended for that reason. */
+  /** Channels whose stream both sides have closed for a renewal. */
   readonly finished = new Set<Channel>()
-  /** Undefined: they cannot be counted. */
+  /** Undefined if the counter could not be attached to libp2p. */
   readonly records: NonceCounter | undefined
   readonly #held: Record<Channel, Uint8Array[]> = { main: [], bulk: [] }
   #timer: ReturnType<typeof setTimeout> | undefined
@@ -52,18 +51,18 @@ export class PeerConnection {
     this.records = nonceCounterOf(connection)
   }
 
-  /** Whether a frame must wait: earlier ones are still to come by the previous connection. */
+  /** Whether earlier frames of the channel may still arrive on the previous connection. */
   mustWait(channel: Channel): boolean {
     return this.previous !== undefined && !this.previous.drained.has(channel)
   }
 
-  /** Keeps a frame back, and lets the peer send only what fits the window. */
+  /** Buffers a frame and pauses the stream, so that flow control bounds the buffer. */
   hold(frame: Uint8Array, channel: Channel): void {
     if (this.#held[channel].length === 0) this[channel]?.pause()
     this.#held[channel].push(frame)
   }
 
-  /** What was kept back, in order. */
+  /** Removes and returns the buffered frames, in order. */
   release(channel: Channel): readonly Uint8Array[] {
     return this.#held[channel].splice(0)
   }
@@ -72,7 +71,7 @@ export class PeerConnection {
     this[channel]?.resume()
   }
 
-  /** Calls `late` unless `settled`, or `expect` again, comes in time. */
+  /** Replaces any running timer. */
   startTimer(timeoutMs: number, onTimeout: () => void): void {
     clearTimeout(this.#timer)
     this.#timer = setTimeout(onTimeout, timeoutMs)
@@ -104,33 +103,32 @@ export class PeerConnection {
     return own + (this.previous?.queuedBytes ?? 0)
   }
 
-  /** Everything a link needs is here: their hello, and for a node its second stream. */
+  /** Whether the peer's hello and, for a node, the bulk stream have arrived. */
   get isReady(): boolean {
     return this.peerHello !== undefined && (this.role === 'client' || this.bulk !== undefined)
   }
 
-  /** Lets what was sent go out, as far as it gets in `timeoutMs`, and ends the connection. */
+  /** Flushes queued frames for up to `timeoutMs`, then closes the connection. */
   async close(timeoutMs: number): Promise<void> {
     this.isClosed = true
     this.stopTimer()
     const signal = AbortSignal.timeout(timeoutMs)
     const ends = [this.main?.finish(signal), this.bulk?.finish(signal)]
-    // Whatever keeps it from ending in order: the abort below ends it.
+    // Errors are ignored, because the abort below ends the connection in any case.
     await Promise.allSettled(ends)
     await Promise.allSettled([this.connection.close({ signal })])
     this.connection.abort(new Error('closed'))
   }
 }
 
-/** Around the hello of the node above. */
+/** The largest hello plus the greeting header. */
 export const GREETING_BYTES_MAX = HELLO_BYTES_MAX + 32
 const INSTANCE_BYTES = 8
 const TYPE = { hello: 1, refused: 2 } as const
 
 /**
- * The first frame of each side on a main stream. `number` counts the greetings of one `instance`
- * (one transport, from its open to its stop): two greetings of one peer can so be put in order,
- * whatever connections they came by.
+ * The first frame that each side sends on a main stream. `instance` is a random id of the sending
+ * transport, and `number` counts its greetings, which orders them across connections.
  */
 export type Greeting =
   | {
@@ -139,10 +137,10 @@ export type Greeting =
       readonly number: number
       readonly hello: Uint8Array
     }
-  /** The peer goes on with another connection between the two of us. */
+  /** The peer keeps another connection to this process instead. */
   | { readonly type: 'refused' }
 
-/** Layout: type u8 · instance 8 bytes · number varint · hello, to the end. */
+/** Layout: type (u8), instance (8 bytes), number (varint), hello (the remaining bytes). */
 export function encodeHello(instance: Uint8Array, number: number, hello: Uint8Array): Uint8Array {
   return new ByteWriter(hello.length + 32)
     .u8(TYPE.hello)
@@ -162,10 +160,11 @@ export function decodeGreeting(bytes: Uint8Array): Greeting {
     reader.end()
     return { type: 'refused' }
   }
-  if (type !== TYPE.hello) throw new Malformed(`unknown greeting ${type}`)
+  if (type !== TYPE.hello) throw new Malformed(`unknown greeting type ${type}`)
   const instance = hex(reader.raw(INSTANCE_BYTES))
   const number = reader.varint()
   const hello = reader.raw(reader.remaining)
-  if (hello.length > HELLO_BYTES_MAX) throw new Malformed('hello too long')
+  if (hello.length > HELLO_BYTES_MAX)
+    throw new Malformed(`the hello has ${hello.length} bytes; the maximum is ${HELLO_BYTES_MAX}`)
   return { type: 'hello', instance, number, hello }
 }

@@ -4,7 +4,7 @@ import type { Host } from './libp2p-host.ts'
 import { type Hello, PeerConnection } from './link-handshake.ts'
 import type { Channel, PeerId } from './transport.ts'
 
-/** Streams of a connection that takes over the link of another one. */
+/** The stream protocols of a connection that takes over an existing link. */
 export const RENEWAL_PROTOCOL = {
   main: '/keymesh/node/1/main/renewal',
   bulk: '/keymesh/node/1/bulk/renewal',
@@ -16,8 +16,8 @@ export interface RenewalBounds {
   readonly helloTimeoutMs: number
   readonly closeTimeoutMs: number
   /**
-   * Records in one direction after which a link moves to a new connection. Half as many again must
-   * be left: a peer that cannot take part, or is away, is given until then.
+   * The number of Noise records in one direction after which a link is renewed. If renewal fails,
+   * the link is closed by 1.5 times this number, which must therefore be below RECORDS_MAX.
    */
   readonly renewAfterRecords: number
 }
@@ -26,10 +26,10 @@ export interface RenewalDeps {
   readonly host: Host
   readonly bounds: RenewalBounds
   readonly links: ReadonlyMap<PeerId, PeerConnection>
-  /** Our greeting, with a number of its own and nothing else to say. */
+  /** Encodes a greeting with the next number and an empty hello. */
   readonly greeting: () => Uint8Array
   readonly refuse: (next: PeerConnection) => void
-  /** False: its connection is in use already. */
+  /** Returns false if the libp2p connection is already registered. */
   readonly register: (next: PeerConnection) => boolean
   readonly attach: (next: PeerConnection, stream: Stream, channel: Channel) => void
   readonly fail: (conn: PeerConnection, reason: string) => void
@@ -41,28 +41,27 @@ export interface RenewalDeps {
 
 /** How long frames that were sent before a renewal may take to arrive. */
 const DRAIN_MS = 60_000
-/** Nothing went either way for so long: a moment to end a link that cannot be renewed. */
+/** A link that cannot be renewed is closed after this long without traffic. */
 const IDLE_MS = 20
 
 /**
- * Keeps links up for longer than noise can number records on one connection. The side that dialled
- * opens a second connection and greets by it; from the answer on both send there, and end the
- * streams of the first one after their last frame. What comes by the new connection waits for that
- * end, so frames keep their order and none is lost: nobody above notices.
+ * Moves a link to a new connection before its Noise nonces run out. The original dialler opens the
+ * new connection and sends a greeting. After the reply, both sides send on the new connection and
+ * half-close the old streams. Frames on the new connection are buffered until the old stream has
+ * ended, so that none is lost or reordered.
  *
- * A peer that does not know these streams (0.1.0 before renewals) refuses them. Its link ends in
- * order at a quiet moment, and is dialled again.
+ * Older peers reject the renewal protocols. Their link is closed when idle, and dialled again.
  */
 export class Renewals {
   readonly #deps: RenewalDeps
-  /** Which link each new connection of ours is for, until it is answered. */
+  /** Maps each unanswered outbound renewal to the connection that it is to replace. */
   readonly #attempts = new Map<PeerConnection, PeerConnection>()
 
   constructor(deps: RenewalDeps) {
     this.#deps = deps
   }
 
-  /** `link` stands from now on. */
+  /** Schedules the renewal of an established link. */
   watch(link: PeerConnection): void {
     const { renewAfterRecords } = this.#deps.bounds
     if (link.dialAddress !== undefined) {
@@ -73,7 +72,7 @@ export class Renewals {
   async #renew(old: PeerConnection): Promise<void> {
     const { host, bounds, register, fail } = this.#deps
     if (!this.#isCurrent(old) || old.dialAddress === undefined) return
-    // `ended` watches it again.
+    // The last renewal is still draining; `onStreamEnd` schedules this one again.
     if (old.previous !== undefined) return
     const suffix = `/p2p/${old.peer}`
     const address = old.dialAddress.endsWith(suffix) ? old.dialAddress : old.dialAddress + suffix
@@ -82,7 +81,7 @@ export class Renewals {
       const connection = await host.connect(address, AbortSignal.timeout(bounds.dialTimeoutMs))
       const fresh = new PeerConnection(connection, old.dialAddress)
       fresh.isRenewal = true
-      if (!register(fresh)) throw new Error('libp2p has joined two dials')
+      if (!register(fresh)) throw new Error('libp2p reused an existing connection')
       next = fresh
       this.#attempts.set(next, old)
       const signal = AbortSignal.timeout(bounds.helloTimeoutMs)
@@ -105,18 +104,17 @@ export class Renewals {
     }
   }
 
-  /** A new connection of ours brought no renewal. */
   onFailed(next: PeerConnection): void {
     const old = this.#attempts.get(next)
     this.#attempts.delete(next)
     if (old === undefined || !this.#isCurrent(old)) return
     old.isRenewing = false
-    // The peer had moved already, and listens to the old connection no more.
-    if (old.drained.size > 0) this.#deps.fail(old, 'the renewal of the connection broke')
+    // The peer has already half-closed the old connection, so the link cannot continue on it.
+    if (old.drained.size > 0) this.#deps.fail(old, 'the connection failed during its renewal')
     else this.#retryLater(old)
   }
 
-  /** The peer agrees: it sends by `next` from now on. */
+  /** The peer has accepted the renewal, and now sends on `next`. */
   onAccepted(next: PeerConnection): void {
     const old = this.#attempts.get(next)
     this.#attempts.delete(next)
@@ -125,7 +123,7 @@ export class Renewals {
     } else this.#takeOver(old, next)
   }
 
-  /** A peer that dialled us greets to renew its link. */
+  /** Handles the greeting on an inbound renewal connection. */
   onRequest(next: PeerConnection, peerHello: Hello): void {
     const old = this.#deps.links.get(next.peer)
     const isValid =
@@ -151,11 +149,13 @@ export class Renewals {
     this.#deps.replace(old, next)
     old.main?.retire()
     old.bulk?.retire()
-    old.startTimer(DRAIN_MS, () => this.#deps.fail(old, 'the end of the old connection never came'))
+    old.startTimer(DRAIN_MS, () =>
+      this.#deps.fail(old, 'the peer did not close the old connection after a renewal')
+    )
     this.watch(next)
   }
 
-  /** The peer has sent its last frame on a stream. False: for another reason than a renewal. */
+  /** The peer has half-closed a stream. Returns false if no renewal explains that. */
   onRemoteEnd(old: PeerConnection, channel: Channel): boolean {
     if (!old.isRenewing || old.isClosed) return false
     old.drained.add(channel)
@@ -166,7 +166,7 @@ export class Renewals {
     return true
   }
 
-  /** Both sides have ended a stream of `old`, after its last frame. */
+  /** Both sides have closed a stream of `old` after their last frame. */
   onStreamEnd(old: PeerConnection, channel: Channel): void {
     old.finished.add(channel)
     if (old.finished.size < (old.bulk === undefined ? 1 : 2)) return
@@ -185,7 +185,7 @@ export class Renewals {
     return !link.isClosed && this.#deps.links.get(link.peer) === link
   }
 
-  /** Tries again after some more records. */
+  /** Retries after some more records, or gives up when too few nonces remain. */
   #retryLater(old: PeerConnection): void {
     const { records } = old
     if (records === undefined || !this.#isCurrent(old)) return
@@ -202,7 +202,7 @@ export class Renewals {
       if (!this.#isCurrent(link)) return
       const isExhausted = records.highest >= this.#deps.bounds.renewAfterRecords * 1.5
       if (isExhausted || records.total === before) {
-        this.#deps.close(peer, 'the connection has carried all it may')
+        this.#deps.close(peer, 'the connection is running out of nonces')
         return
       }
       before = records.total

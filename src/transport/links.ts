@@ -26,7 +26,7 @@ import type {
   TransportHandlers
 } from './transport.ts'
 
-/** The version is in the name: peers that share none do not link. */
+/** The protocol ids include a version, so incompatible peers fail to negotiate a stream. */
 export const PROTOCOL = {
   main: '/keymesh/node/1/main',
   bulk: '/keymesh/node/1/bulk',
@@ -34,23 +34,20 @@ export const PROTOCOL = {
 } as const
 
 export interface LinkBounds {
-  /** From the connection to the hello of the peer. */
+  /** The time limit from connecting until the peer's hello arrives. */
   readonly helloTimeoutMs: number
   readonly dialTimeoutMs: number
-  /** Links with clients at a time: further ones are refused, and go elsewhere. */
+  /** The maximum number of client links. Further clients are refused and try another node. */
   readonly clientsMax: number
-  /**
-   * Bytes sent and not yet taken by the network, per peer and channel; above it `send` is false.
-   */
+  /** The size of the send queue per peer and channel. `send` returns false when it is full. */
   readonly queuedBytesMax: number
-  /** How long a closing link may take to send what it still has. */
+  /** How long a closing link may take to flush its queue. */
   readonly closeTimeoutMs: number
   readonly stopTimeoutMs: number
   /** See RenewalBounds. */
   readonly renewAfterRecords: number
 }
 
-/** What a stream that a peer opens is for. */
 interface StreamKind {
   readonly role: Link['role']
   readonly channel: Channel
@@ -66,20 +63,21 @@ const STREAM_KINDS: readonly (readonly [protocol: string, purpose: StreamKind])[
   [RENEWAL_PROTOCOL.client, { role: 'client', channel: 'main', renewal: true }]
 ]
 
-/** A dial that found the peer busy linking with us by another connection. */
+/** A dial that waits for the handshake of another connection to the same peer. */
 interface PendingDial {
   readonly peer: PeerId
   readonly timer: ReturnType<typeof setTimeout>
 }
 
 /**
- * At most one link per peer, over connections that either side may open at any time.
+ * Maintains at most one link per peer. Either side may dial at any time, because sometimes only one
+ * direction can connect.
  *
- * A dialler says hello only while it has no link with that peer. Where two dials cross, both sides
- * keep the connection that the lower PeerId dialled: the lower one refuses a hello while its own
- * is on its way, the higher one drops its own. A hello that meets a standing link is later than it
- * (see Greeting.number), then the peer has lost that link and the new one takes its place; or it
- * crossed with it, and is refused.
+ * A dialler sends its hello only while it has no link to the peer. When two dials cross, both sides
+ * keep the connection dialled by the lower PeerId: the lower side refuses the incoming hello, and
+ * the higher side abandons its own dial. If a hello arrives while a link exists, `Greeting.number`
+ * decides. An older hello crossed with that link and is refused. A newer one means that the peer
+ * has lost the link, which is then replaced.
  */
 export class Links implements Transport {
   readonly self: PeerId
@@ -93,9 +91,9 @@ export class Links implements Transport {
   #stopped = false
   readonly #connections = new Map<Connection, PeerConnection>()
   readonly #links = new Map<PeerId, PeerConnection>()
-  /** Our own dial to a peer, from its connection to its hello. */
+  /** Outbound connections that are waiting for the peer's hello. */
   readonly #outgoing = new Map<PeerId, PeerConnection>()
-  /** Addresses whose dial has not ended. */
+  /** Addresses with a dial in progress. */
   readonly #dialling = new Set<string>()
   readonly #pendingDials = new Map<string, PendingDial>()
   readonly #renewals: Renewals
@@ -124,7 +122,7 @@ export class Links implements Transport {
     })
   }
 
-  /** Lets peers in. Their hellos are answered from `start` on. */
+  /** Accepts inbound connections. Their hellos are answered only after `start`. */
   async listen(): Promise<void> {
     this.#host.onInbound((connection) => {
       this.#register(new PeerConnection(connection, undefined))
@@ -145,7 +143,7 @@ export class Links implements Transport {
   }
 
   start(handlers: TransportHandlers): void {
-    assert(this.#handlers === undefined, 'a transport starts once')
+    assert(this.#handlers === undefined, 'the transport was started twice')
     this.#handlers = handlers
     queueMicrotask(() => {
       for (const conn of [...this.#connections.values()]) this.#answerHello(conn)
@@ -196,7 +194,7 @@ export class Links implements Transport {
       if (!ended) done()
       ended = true
     }
-    // What does not end in order by then is left to the end of the process, and so is its reason.
+    // Errors and connections left after the timeout are ignored; process exit cleans them up.
     const stopTimer = setTimeout(end, this.#bounds.stopTimeoutMs)
     stopped.then(end, end)
   }
@@ -207,7 +205,7 @@ export class Links implements Transport {
       const signal = AbortSignal.timeout(this.#bounds.dialTimeoutMs)
       connection = await this.#host.connect(address, signal)
     } catch (error) {
-      // libp2p joins dials to one peer: this one may have ended with the connection of another.
+      // libp2p merges concurrent dials to a peer, so another dial may have got the connection.
       const expected = peerIdIn(address)
       if (expected !== undefined && this.#isLinking(expected))
         this.#awaitOtherConnection(address, expected)
@@ -215,10 +213,10 @@ export class Links implements Transport {
       return
     }
     const peer = connection.remotePeer.toString()
-    // Two dials to one peer by two addresses may end in one connection.
+    // Dials to two addresses of the same peer may return the same connection.
     const known = this.#connections.has(connection)
     if (this.#stopped || known || this.#isLinking(peer)) {
-      if (!known) connection.abort(new Error('one connection is enough'))
+      if (!known) connection.abort(new Error('duplicate connection to the peer'))
       this.#awaitOtherConnection(address, peer)
       return
     }
@@ -229,7 +227,7 @@ export class Links implements Transport {
     return this.#links.has(peer) || this.#outgoing.has(peer)
   }
 
-  /** Opens the streams of a connection we dialled and says hello. */
+  /** Opens the streams of an outbound connection and sends the hello. */
   async #sendHello(conn: PeerConnection): Promise<void> {
     const { connection, peer } = conn
     this.#outgoing.set(peer, conn)
@@ -240,7 +238,7 @@ export class Links implements Transport {
     try {
       streams = await Promise.all(protocols.map((it) => connection.newStream(it, { signal })))
     } catch (error) {
-      this.#fail(conn, 'no stream', dialFailureOf(error))
+      this.#fail(conn, 'could not open a stream', dialFailureOf(error))
       return
     }
     if (conn.isClosed) return
@@ -257,7 +255,7 @@ export class Links implements Transport {
     conn.main?.send([hello])
   }
 
-  /** A new connection: it must become a link in time. */
+  /** Tracks a new connection and starts its hello timeout. */
   #register(conn: PeerConnection): void {
     const { connection } = conn
     this.#connections.set(connection, conn)
@@ -266,11 +264,11 @@ export class Links implements Transport {
       this.#fail(conn, 'connection closed', 'unreachable')
     })
     conn.startTimer(this.#bounds.helloTimeoutMs, () => {
-      this.#fail(conn, 'no hello in time', 'timed-out')
+      this.#fail(conn, 'timed out waiting for the hello of the peer', 'timed-out')
     })
   }
 
-  /** A peer opened a stream. */
+  /** Handles an inbound stream. */
   #accept(stream: Stream, connection: Connection, kind: StreamKind): void {
     const { role, channel, renewal } = kind
     const conn = this.#connections.get(connection)
@@ -282,7 +280,7 @@ export class Links implements Transport {
       conn[channel] === undefined &&
       ((role === conn.role && renewal === conn.isRenewal) || (conn.main ?? conn.bulk) === undefined)
     if (!expected) {
-      stream.abort(new Error('a stream too many'))
+      stream.abort(new Error('the peer opened an unexpected stream'))
       return
     }
     conn.role = role
@@ -314,7 +312,7 @@ export class Links implements Transport {
     let greeting: Greeting
     try {
       if (channel !== 'main' || conn.peerHello !== undefined) {
-        throw new Malformed('a frame before the hellos')
+        throw new Malformed('a frame arrived before the handshake was complete')
       }
       greeting = decodeGreeting(frame)
     } catch (error) {
@@ -323,7 +321,7 @@ export class Links implements Transport {
       return
     }
     if (greeting.type === 'refused') {
-      if (conn.isRenewal) this.#fail(conn, 'no renewal now', 'unreachable')
+      if (conn.isRenewal) this.#fail(conn, 'the peer refused the renewal', 'unreachable')
       else this.#abandonDial(conn)
       return
     }
@@ -334,7 +332,7 @@ export class Links implements Transport {
     else this.#establish(conn, greeting)
   }
 
-  /** Decides about a peer that dialled us, once it has said all it has to say. */
+  /** Accepts or refuses an inbound connection, once its hello and streams have arrived. */
   #answerHello(conn: PeerConnection): void {
     const { peer, peerHello } = conn
     const isNotReady = conn.isClosed || conn.link !== undefined || !conn.isReady
@@ -395,7 +393,7 @@ export class Links implements Transport {
     this.#notify((handlers) => handlers.up(link))
   }
 
-  /** Frames of `link` go by `conversation` from now on. */
+  /** Makes `conn` carry `link`, and lifts the frame size limit of the handshake. */
   #assignLink(conn: PeerConnection, link: Link | undefined): void {
     if (conn.main !== undefined) conn.main.frameBytesMax = FRAME_BYTES_MAX
     if (conn.bulk !== undefined) conn.bulk.frameBytesMax = FRAME_BYTES_MAX
@@ -403,13 +401,13 @@ export class Links implements Transport {
     this.#links.set(conn.peer, conn)
   }
 
-  /** The end of a conversation that nobody asked for. */
+  /** Aborts a connection, and reports the lost link or the failed dial. */
   #fail(conn: PeerConnection, reason: string, failure: DialFailure): void {
     const { peer, dialAddress, link } = conn
     if (conn.isClosed) return
     this.#abort(conn, reason)
     if (link !== undefined) {
-      // Frames may be missing from either connection of a link that was moving.
+      // During a renewal, a failure of either connection may lose frames, so both are aborted.
       const current = this.#links.get(peer)
       this.#links.delete(peer)
       if (current !== undefined) this.#abort(current, reason)
@@ -429,7 +427,7 @@ export class Links implements Transport {
     conn.connection.abort(new Error(reason))
   }
 
-  /** Our own dial gives way to another connection with the same peer. */
+  /** Closes an outbound connection in favour of another connection to the same peer. */
   #abandonDial(conn: PeerConnection): void {
     const { peer, dialAddress } = conn
     if (conn.isClosed) return
@@ -438,9 +436,7 @@ export class Links implements Transport {
     if (dialAddress !== undefined) this.#awaitOtherConnection(dialAddress, peer)
   }
 
-  /**
-   * Another connection to `peer` is about to be a link: unless it fails, the dial has succeeded.
-   */
+  /** The dial counts as answered if another connection to `peer` becomes a link in time. */
   #awaitOtherConnection(address: string, peer: PeerId): void {
     if (this.#stopped || this.#links.has(peer)) {
       this.#reportAnswered(address, peer)
@@ -458,7 +454,7 @@ export class Links implements Transport {
     void conn.close(this.#bounds.closeTimeoutMs)
   }
 
-  /** In a turn of its own: the link to `peer` may be about to be reported as up. */
+  /** Deferred to a microtask, so that `up` is reported first. */
   #reportAnswered(address: string, peer: PeerId): void {
     this.#dialling.delete(address)
     queueMicrotask(() => this.#notify((handlers) => handlers.answered?.(address, peer)))
@@ -473,7 +469,10 @@ export class Links implements Transport {
     let bytes: Uint8Array | undefined
     this.#notify((handlers) => {
       const hello = handlers.hello(peerHello)
-      assert(hello.length <= HELLO_BYTES_MAX, `hello of ${hello.length} bytes`)
+      assert(
+        hello.length <= HELLO_BYTES_MAX,
+        `the hello has ${hello.length} bytes; the maximum is ${HELLO_BYTES_MAX}`
+      )
       bytes = encodeHello(this.#instance, ++this.#greetings, hello)
     })
     return bytes

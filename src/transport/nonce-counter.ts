@@ -1,27 +1,25 @@
 import type { Connection } from '@libp2p/interface'
 import type { NoiseFactory } from './libp2p-patches.ts'
 
-/** noise numbers the records of each direction with 32 bits, and fails after the last. */
+/** The Noise library has a 32-bit nonce per direction, and fails when it runs out. */
 export const RECORDS_MAX = 2 ** 32
 
-/** How many records went over one connection. */
+/** Counts the Noise records of one connection; each record uses one nonce. */
 export class NonceCounter {
   #sent = 0
   #received = 0
   #limit = Number.POSITIVE_INFINITY
   #onLimit: () => void = () => {}
 
-  /** Of the direction that had more. */
   get highest(): number {
     return Math.max(this.#sent, this.#received)
   }
 
-  /** Changes with each record. */
   get total(): number {
     return this.#sent + this.#received
   }
 
-  /** Calls `over` once, soon after `most` has reached `limit`; replaces what was asked before. */
+  /** Calls `onLimit` once, soon after `highest` reaches `limit`. Replaces the previous limit. */
   setLimit(limit: number, onLimit: () => void): void {
     this.#limit = limit
     this.#onLimit = onLimit
@@ -39,15 +37,15 @@ export class NonceCounter {
   #check(count: number): void {
     if (count < this.#limit) return
     this.#limit = Number.POSITIVE_INFINITY
-    // noise is in the middle of a record.
+    // Deferred, because Noise is in the middle of processing a record.
     queueMicrotask(this.#onLimit)
   }
 }
 
-/** By the connection below noise. */
+/** Keyed by the TCP connection underneath Noise. */
 const counters = new WeakMap<object, NonceCounter>()
 
-/** noise that counts records by the counters it has for metrics. */
+/** Wraps Noise to count records through its metrics hooks. */
 export function countedNoise(factory: NoiseFactory): NoiseFactory {
   return (components) => {
     const encrypter = factory(components)
@@ -77,7 +75,7 @@ function attachCounter<T extends { readonly connection: object }>(
   return secured
 }
 
-/** Undefined where the library no longer looks as expected; a test asserts that it does. */
+/** Returns undefined if the internals of libp2p have changed, which a test detects. */
 export function nonceCounterOf(connection: Connection): NonceCounter | undefined {
   const { maConn } = connection as unknown as { readonly maConn?: object }
   return maConn === undefined ? undefined : counters.get(maConn)

@@ -1,30 +1,29 @@
 import type { Link, PeerId } from './transport.ts'
 
-/** What went over the links with one peer, all lives of them together. */
+/** Cumulative counters for all past and present links to one peer. */
 export interface Traffic {
   framesIn: number
   framesOut: number
   bytesIn: number
   bytesOut: number
-  /** Not taken, because too much waited already. */
+  /** Frames rejected because the send queue was full or the stream had ended. */
   framesDropped: number
 }
 
-/** One peer as of now. */
 export interface PeerTraffic extends Readonly<Traffic> {
-  /** Empty: all clients together, and whoever came after the first thousand of nodes. */
+  /** Empty for the total of all clients and of the nodes beyond PEERS_MAX. */
   readonly peer: PeerId
-  /** Links that stand. */
+  /** The number of open links. */
   readonly links: number
-  /** Sent and not yet taken by the network. */
+  /** Bytes accepted by `send` but not yet written to the connection. */
   readonly queuedBytes: number
 }
 
-/** Anybody can dial us under ever new names. */
+/** Bounds memory use, since a peer can connect under any number of ids. */
 const PEERS_MAX = 1_000
 const OTHERS = ''
 
-/** The traffic with each node, and with all clients. It outlives links. */
+/** Counts traffic for each node, and for all clients together. */
 export class TrafficStats {
   readonly #byPeer = new Map<PeerId, Traffic>()
 
@@ -38,7 +37,6 @@ export class TrafficStats {
     return traffic
   }
 
-  /** `standing`: the links of now. */
   snapshot(openLinks: Iterable<OpenLink>): PeerTraffic[] {
     const current = new Map<PeerId, { links: number; queuedBytes: number }>()
     for (const { peer, role, queuedBytes } of openLinks) {

@@ -2,25 +2,25 @@
 export type PeerId = string
 
 /**
- * `main` carries everything small, in order. `bulk` is a stream of its own for snapshot chunks, so
- * that they do not stand before heartbeats.
+ * `main` carries requests and Raft messages. `bulk` is a separate stream for snapshot chunks, so
+ * that they do not delay heartbeats.
  */
 export type Channel = 'main' | 'bulk'
 
-/** What became of a dial that brought no link. DIAL_FAILURES has a text for each. */
+/** Why a dial failed. DIAL_FAILURES has the message for each reason. */
 export type DialFailure =
-  /** The machine answered, nobody listens: the process is gone. */
+  /** The host refused the TCP connection, so the process is not running. */
   | 'refused'
   | 'timed-out'
   | 'unknown-host'
-  /** No way there, or the connection broke. */
+  /** There is no route to the host, or the connection broke. */
   | 'unreachable'
-  /** Another cluster key, or one of the two has none. */
+  /** The cluster keys differ, or only one side has a key. */
   | 'wrong-key'
-  /** Another peer answered than the address names. */
+  /** The peer's id differs from the `/p2p` suffix of the address. */
   | 'wrong-peer'
   | 'not-keymesh'
-  /** KeyMesh with the same key, and no protocol in common. */
+  /** The peer has the right key but no protocol version in common. */
   | 'incompatible'
   | 'self'
 
@@ -28,76 +28,69 @@ export type DialFailure =
 export interface Link {
   readonly peer: PeerId
   readonly role: 'node' | 'client'
-  /** What the peer says of itself: the bytes of its own `hello`. */
+  /** The bytes returned by the peer's `hello` handler. */
   readonly hello: Uint8Array
-  /** We dialled: the address that worked. */
+  /** The dialled address, or undefined for an inbound link. */
   readonly address: string | undefined
 }
 
-/** Called by the transport, never from inside a call into it. A throw ends the process. */
+/** Never called synchronously from a Transport method. An exception crashes the process. */
 export interface TransportHandlers {
   /**
-   * Called at each new connection: the bytes to introduce ourselves with (<= 64 KiB). `theirs` is
-   * the hello of a peer that dialled us, which this one answers.
+   * Returns this side's hello (at most 64 KiB) for a new connection. `peerHello` is set if the peer
+   * dialled.
    */
   hello(peerHello?: Uint8Array): Uint8Array
-  /** Both sides have said hello. Before `up` and after `down`, no frame comes from that peer. */
+  /** Both sides have sent a hello. Frames are delivered only between `up` and `down`. */
   up(link: Link): void
-  /** The frame is the receiver's: it may be kept, and then holds at most four times its size. */
+  /** The handler may keep the frame, which retains at most four times its size in memory. */
   frame(peer: PeerId, frame: Uint8Array, channel: Channel): void
-  /** The link is gone: frames sent and not yet delivered may be lost. */
+  /** The link has ended. Frames in flight may be lost. */
   down(peer: PeerId, reason: string): void
   dialFailed(address: string, failure: DialFailure): void
-  /**
-   * A dial of `address` ended without a link of its own: `peer` answered, and is linked already.
-   */
+  /** A dial of `address` reached `peer`, to which a link already exists. */
   answered?(address: string, peer: PeerId): void
 }
 
 /**
- * Moves frames between peers: at most once each, in order per link and channel, nothing after
- * `down`. (The simulated one also drops, repeats and reorders: nothing above may rely on more than
- * "at most garbled by loss".) A frame of a link is never delivered on a later link.
+ * Delivers frames between peers: at most once, in order per link and channel, and never on a later
+ * link. Callers must still tolerate lost, duplicated and reordered frames, which the simulated
+ * transport produces.
  */
 export interface Transport {
   readonly self: PeerId
   /** Addresses others can dial, with the /p2p suffix; empty for a client. */
   addresses(): readonly string[]
-  /** Once. */
+  /** Must be called only once. */
   start(handlers: TransportHandlers): void
   /**
-   * Tries to make a link: `up`, `answered` or `dialFailed` follows. The multiaddr may lack its /p2p
-   * suffix. A no-op while a link to that peer stands or that address is being dialled. Requires
-   * `start`.
+   * Dials a multiaddr, whose /p2p suffix is optional; `up`, `answered` or `dialFailed` follows.
+   * Does nothing if the peer is already linked or the address is being dialled. Requires `start`.
    */
   dial(address: string): void
   /**
-   * Queues one frame (its parts are concatenated; they must not change afterwards); frames of one
-   * turn leave in one write. False: not sent, because there is no link or its queue is full. Only
-   * nodes have the `bulk` channel between them.
+   * Queues one frame, the concatenation of `parts`, which must not change afterwards. Returns false
+   * if there is no link or its queue is full. The `bulk` channel exists only between nodes.
    */
   send(peer: PeerId, parts: readonly Uint8Array[], channel?: Channel): boolean
   /**
-   * Which share of what may wait to leave for `peer` on the main channel is waiting, in [0, 1]; 0
-   * without a link. Whoever sends what can wait, or can be refused, asks first: consensus cannot.
+   * How full the main channel's send queue is, from 0 to 1; 0 without a link. Senders of less
+   * urgent traffic check this first, to leave space for Raft messages.
    */
   fill(peer: PeerId): number
   /**
-   * Ends the link to `peer`; `down` follows with this reason. Frames sent before still go out, as
-   * far as the network takes them in half a second. No frame of that peer comes after this call.
+   * Closes the link, and reports `down` with `reason`. Queued frames are flushed for up to half a
+   * second. No frame of the link is delivered after this call.
    */
   close(peer: PeerId, reason: string): void
-  /** Ends all links likewise and listens no more. No handler is called again; done within 2 s. */
+  /** Closes all links and listeners within two seconds. No handler is called afterwards. */
   stop(done: () => void): void
 }
 
 const HOST_PORT = /^(?:\[([0-9A-Fa-f:.]+(?:%[^\]]+)?)\]|([^/:\s]+)):(\d{1,5})$/
 const IP4 = /^\d{1,3}(\.\d{1,3}){3}$/
 
-/**
- * The multiaddr of `HOST:PORT`, as in `localhost:7101`, `10.0.0.1:7101` or `[::1]:7101`; any other
- * text as it is.
- */
+/** Converts `HOST:PORT` or `[IPV6]:PORT` to a multiaddr. Returns other text unchanged. */
 export function multiaddrOf(address: string): string {
   const [, ip6, name = '', port] = HOST_PORT.exec(address) ?? []
   if (port === undefined) return address

@@ -221,7 +221,7 @@ test('a length beyond every frame ends the link', async () => {
     await ends()
     await until(() => node.links.size === 1, 'the down')
   }
-  expect(node.downs.at(-1)?.reason).toMatch(/frame of/)
+  expect(node.downs.at(-1)?.reason).toMatch(/the frame has \d+ bytes/)
   expect(node.frames).toEqual([])
 })
 
@@ -352,7 +352,7 @@ test('a frame of yamux that is larger than every window is not gathered', async 
     await new Promise((resolve) => setImmediate(resolve))
   }
   await until(() => node.links.size === 1, 'the down')
-  expect(node.downs.at(-1)?.reason).toMatch(/beyond every window/)
+  expect(node.downs.at(-1)?.reason).toMatch(/yamux frame exceeds the maximum/)
   expect(sent).toBeLessThan(4 * MUXER_FRAME_BYTES_MAX)
 })
 

@@ -142,20 +142,29 @@ test('a line that makes no sense is told as one, with exit code 2', async () => 
     [['get', 'a', 'b'], /^keymesh: too many arguments for 'get'.*see keymesh get --help\n$/],
     [
       ['put', 'a', '-x'],
-      /^keymesh: unknown option '-x'; words that begin with - come after --,.*\n$/
+      /^keymesh: unknown option '-x'; put -- before arguments that begin with -,.*\n$/
     ],
-    [['put', 'a', 'b', '--ttl', '10'], /^keymesh: --ttl: not a time as in 500ms, .*: 10\n$/],
-    [['put', 'a', 'b', '--ttl', '0s'], /^keymesh: --ttl: must be from 1ms to 366000d\n$/],
-    [['put', 'a', 'b', '--if-absent', '--if-revision', '1'], /^keymesh: .* give one\n$/],
+    [
+      ['put', 'a', 'b', '--ttl', '10'],
+      /^keymesh: --ttl: must be a duration such as 500ms, .*, not 10\n$/
+    ],
+    [['put', 'a', 'b', '--ttl', '0s'], /^keymesh: --ttl: must be from 1ms to 366000d, not 0ms\n$/],
+    [['put', 'a', 'b', '--if-absent', '--if-revision', '1'], /^keymesh: .* cannot be combined\n$/],
     [
       ['get', 'a', '--consistency', 'weak'],
       /^keymesh: --consistency: must be one of strong, .*\n$/
     ],
-    [['get', ''], /^keymesh: a key has at least one byte \(invalid_argument\)\n$/],
+    [
+      ['get', ''],
+      /^keymesh: the key is empty; it must have at least one byte \(invalid_argument\)\n$/
+    ],
     [['get', 'k'.repeat(4_097)], /^keymesh: the key has 4097 bytes.*\(too_large\)\n$/],
     [['get', 'a', '--base64url'], /^keymesh: KEY: "a" is not base64url without padding\n$/],
-    [['get', 'a', '--timeout', '1d'], /^keymesh: timeout: must be from 1ms to 10m\n$/],
-    [['get', 'a', '--seed', 'localhost'], /^keymesh: .*localhost is no .*\n$/],
+    [
+      ['get', 'a', '--timeout', '1d'],
+      /^keymesh: --timeout: must be from 1ms to 10m, not 86400000ms\n$/
+    ],
+    [['get', 'a', '--seed', 'localhost'], /^keymesh: .*localhost is not a valid node address.*\n$/],
     [['--timeout', '5s', 'start'], /^keymesh: --timeout: this command has no such option\n$/]
   ]
   for (const [line, stderr] of refused) {

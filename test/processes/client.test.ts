@@ -51,7 +51,10 @@ test('a seed needs no /p2p/ID, and with one it is that node or none', async () =
   await using kv = await connect({ seeds: bare, clusterKey: KEY })
   expect(await kv.has('nothing')).toBe(false)
   const seeds = `${bare}/p2p/12D3KooWGRUBy4ZcnmYoVHfyxHZFpkA1kFWbLqUCbT6EvhAzGZMk`
-  const failed = { code: 'unavailable', message: expect.stringContaining('another node answers') }
+  const failed = {
+    code: 'unavailable',
+    message: expect.stringContaining('the id of the node differs')
+  }
   const stranger = connect({ seeds, clusterKey: KEY, timeout: REFUSED_MS })
   await expect(stranger).rejects.toMatchObject(failed)
   const both = await connect({ seeds: [seeds, bare], clusterKey: KEY })

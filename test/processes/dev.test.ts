@@ -102,7 +102,9 @@ test('its lines work when pasted; the data stays, and out of git', async () => {
 
   const second = new Dev()
   expect(await second.ended()).toBe(1)
-  expect(second.stderr).toMatch(/^keymesh: keymesh runs on \.\/keymesh-data already: .*--data\n$/)
+  expect(second.stderr).toMatch(
+    /^keymesh: keymesh is already running on \.\/keymesh-data; .*--data directory\n$/
+  )
   expect(await first.stop()).toBe(0)
   expect(first.stderr).toBe('')
 
@@ -144,11 +146,13 @@ test('one of three nodes is killed: the others go on, and it comes back', async 
 
   const grown = new Dev('--nodes', '3')
   const text = await grown.serves()
-  expect(text).toMatch(/^3 nodes serve/)
+  expect(text).toMatch(/^3 nodes are running/)
   await expect.poll(() => grown.stdout, { timeout: 100_000 }).toMatch(/^ {2}kill .*$/m)
   run(lines(grown.stdout, /^ {2}kill .*$/gm)[0] ?? '')
   await expect.poll(() => grown.stderr).toMatch(/^keymesh: to start it again: npx keymesh start /m)
-  expect(grown.stderr).toContain('node 3 ended: it ended with SIGKILL; the others go on')
+  expect(grown.stderr).toContain(
+    'node 3 exited: its exit status is SIGKILL; the others keep serving'
+  )
   const [write = '', read = ''] = lines(text, /^ {2}curl .*$/gm)
   expect(run(read)).toBe('hello')
   expect(run(write)).toContain('"revision":2')
@@ -167,9 +171,7 @@ test('one of three nodes is killed: the others go on, and it comes back', async 
 
   const fewer = new Dev('--nodes', '1')
   expect(await fewer.ended()).toBe(2)
-  expect(fewer.stderr).toMatch(
-    /holds a cluster of 3 nodes, which 1 cannot serve: leave --nodes out/
-  )
+  expect(fewer.stderr).toMatch(/holds a cluster of 3 nodes, which cannot run with 1; omit --nodes/)
   const same = new Dev('--json')
   const { nodes } = JSON.parse(await same.serves())
   expect(nodes.length).toBe(3)
@@ -203,10 +205,13 @@ test('a start that is interrupted ends quietly, and the next one works', async (
 test('what cannot be is refused with its cause before anything is written', async () => {
   writeFileSync(join(folder, 'app.js'), '')
   const refused: readonly (readonly [args: readonly string[], line: RegExp])[] = [
-    [['--data', '.'], /^keymesh: data: \. has other files in it \(.*\): give a new directory/],
+    [
+      ['--data', '.'],
+      /^keymesh: data: \. contains other files \(.*\); use a new or empty directory/
+    ],
     [['--nodes', '0'], /^keymesh: nodes: must be from 1 to 9, not 0\n$/],
     [['--nodes', '10'], /^keymesh: nodes: must be from 1 to 9, not 10\n$/],
-    [['--http', '0.0.0.0:8101'], /^keymesh: http: keymesh dev serves this machine only/],
+    [['--http', '0.0.0.0:8101'], /^keymesh: http: keymesh dev listens only on loopback/],
     [['--http', 'x'], /^keymesh: http: not HOST:PORT/]
   ]
   for (const [args, line] of refused) {

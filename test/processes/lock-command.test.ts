@@ -88,7 +88,7 @@ test('goal: the lock is held until the last of them has ended', async () => {
   let said = ''
   for await (const chunk of child.stderr ?? []) {
     said += String(chunk)
-    if (said.includes('keymesh: processes that sh has started go on')) break
+    if (said.includes('keymesh: processes started by sh are still running')) break
   }
   expect([isAlive(pid), await isHeld('slow')]).toEqual([true, true])
   writeFileSync(done, '')

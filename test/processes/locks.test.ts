@@ -207,7 +207,7 @@ test('goal: a command whose lock is lost is told to end', async () => {
   const { token } = (await http(1, 'GET /v1/locks/lost')).json
   await http(1, `DELETE /v1/locks/lost?token=${token}`)
   const [code] = (await once(child, 'exit')) as [number]
-  expect([code, said]).toEqual([143, 'keymesh: the lock is lost: sleep is told to end (SIGTERM)\n'])
+  expect([code, said]).toEqual([143, 'keymesh: the lock is lost; sending SIGTERM to sleep\n'])
 })
 
 test('goal: a signal for the command reaches the one it runs, and the lock is free', async () => {

@@ -170,11 +170,15 @@ test('goal: keymesh txn does in a shell what HTTP does', async () => {
   expect(JSON.parse(json.stdout)).toMatchObject({ id: null, results: [{ value: '1' }, null] })
 
   const wrong: readonly (readonly [args: string[], stdin: string, stderr: RegExp])[] = [
-    [['txn'], 'get a b', /^keymesh: line 1: too much: "b"; quote what has spaces\n$/],
+    [
+      ['txn'],
+      'get a b',
+      /^keymesh: line 1: unexpected word "b"; quote keys and values that contain spaces\n$/
+    ],
     [['txn'], '', /^keymesh: a transaction has at least one .*\(invalid_argument\)\n$/],
     [['txn', '/nowhere/file'], '', /^keymesh: cannot read \/nowhere\/file: .*\n$/],
-    [['txn', '--id', 'x'], '', /^keymesh: --id: "x" is no transaction\n$/],
-    [['txn', 'f', '--id', 'x'], '', /^keymesh: --id asks for another transaction: no FILE\n$/]
+    [['txn', '--id', 'x'], '', /^keymesh: --id: "x" is not a transaction id\n$/],
+    [['txn', 'f', '--id', 'x'], '', /^keymesh: FILE and --id cannot be combined\n$/]
   ]
   for (const [args, stdin, stderr] of wrong) {
     expect(await keymesh(args, stdin)).toEqual({

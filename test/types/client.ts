@@ -1,17 +1,16 @@
 import * as keymesh from 'keymesh'
 import type * as published from './published.ts'
 
-// Goal: a program that follows the promised types compiles, and one that does not, does not.
-// Method: the compiler reads this file with all others (`npm run typecheck`); nothing in it is run.
+// Compile-time tests of the public types. `npm run typecheck` checks this file; it never runs.
 
 interface User {
   readonly name: string
 }
 
-/** True if each of the two can stand for the other, also in the parameters of functions. */
+/** True if A and B are assignable to each other. */
 type Same<A, B> = [A] extends [B] ? ([B] extends [A] ? true : false) : false
 const same = <_T extends true>(): void => {}
-/** The same modifiers, too: `readonly` and `?` are invisible to assignability. */
+/** Also compares `readonly` and `?`, which assignability ignores. */
 type Identical<A, B> =
   (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
 
@@ -42,7 +41,7 @@ export function checkPublishedTypes(): void {
   same<Same<keymesh.KeyMesh, published.KeyMesh>>()
   same<Same<keymesh.KeyMesh<User>, published.KeyMesh<User>>>()
   same<Same<keymesh.ConnectOptions, published.Connecting>>()
-  // The classes may say more, never less.
+  // The error classes may have more members than the published types.
   const { connect, json, text, bytes, msgpack } = keymesh
   const values: published.Values = { connect, json, text, bytes, msgpack }
   const failed: published.KeyMeshError = {} as keymesh.KeyMeshError
@@ -167,17 +166,17 @@ export async function checkCompileErrors({ kv, users, entry }: Fixtures): Promis
   await users.has('a', { ifRevision: 5 })
   // @ts-expect-error a delete takes no ttl
   await kv.delete('a', { ttl: 5 })
-  // @ts-expect-error a claim the codec rules out
+  // @ts-expect-error the type argument contradicts the codec
   await users.get<string>('a')
   // @ts-expect-error a misspelt option
   await kv.put('a', 1, { ifRevison: 3 })
   // @ts-expect-error keys are text or bytes
   await kv.get(5)
-  // @ts-expect-error a ttl is given, or null
+  // @ts-expect-error touch requires a ttl or null
   await kv.touch('a')
   // @ts-expect-error there are three consistencies
   await kv.get('a', { consistency: 'weak' })
-  // @ts-expect-error a batch writes
+  // @ts-expect-error a batch cannot read
   await kv.batch([{ get: 'a' }])
   // @ts-expect-error a value of another type
   await users.batch([{ put: 'a', value: 5 }])
@@ -185,13 +184,13 @@ export async function checkCompileErrors({ kv, users, entry }: Fixtures): Promis
   await users.txn({ ops: [{ put: 'a' }] })
   // @ts-expect-error a check of a value of another type
   await users.txn({ if: [{ key: 'a', value: 5 }], ops: [] })
-  // @ts-expect-error a check of nothing
+  // @ts-expect-error a condition needs more than a key
   await users.txn({ if: [{ key: 'a' }], ops: [] })
   // @ts-expect-error the callback returns a promise
   await kv.transaction((tx) => tx.attempt)
   // @ts-expect-error inside a transaction reads are strong
   await kv.transaction((tx) => tx.get('a', { consistency: 'eventual' }))
-  // @ts-expect-error entries are read, not written
+  // @ts-expect-error entries are read-only
   entry.revision = 5
   // @ts-expect-error connect knows no such option
   await keymesh.connect({ seed: '/ip4/1.2.3.4/tcp/1' })

@@ -1,5 +1,5 @@
-// The types that are promised to programs, written down by themselves: what src/client declares
-// must fit them both ways (see client.ts beside this). They change only with the promise.
+// An independent copy of the public types, which client.ts compares with src/client. Changing this
+// file means changing the public API.
 
 export type Key = string | Uint8Array
 export type Multiaddr = string

@@ -33,7 +33,7 @@ export async function changeNode(type: NodeChange, invocation: Invocation): Prom
   return nodeChangeResult(type, node, view)
 }
 
-/** Has the change made; with `--wait` it ends when all that follows from it is done. */
+/** Submits a change. With `--wait`, resolves only when the resulting moves have finished. */
 export async function applyChange(
   { values, connection, signal }: Invocation,
   buildChange: (view: ClusterView) => OperatorChange
@@ -41,7 +41,7 @@ export async function applyChange(
   const { timeoutMs } = connection
   return await withRouter(connection, signal, async (router) => {
     const { view } = router
-    if (view === undefined) throw new TypeError('an open client has a view')
+    if (view === undefined) throw new TypeError('the connected client has no cluster view')
     const change = buildChange(view)
     const { placement } = await toPromise<PlacementStatusOutcome>(signal, (done) =>
       changeCluster(router, change, { timeoutMs }, done)
@@ -59,7 +59,7 @@ export async function applyChange(
 const setsReplicas = (change: OperatorChange): boolean =>
   change.type === 'set' && change.settings.replicas !== undefined
 
-/** Nothing is left on it, and it is about to be let go. */
+/** A node stays in the state `removing` for a moment after its last replica has moved. */
 function isBeingRemoved({ map }: ClusterView, change: OperatorChange): boolean {
   if (change.type !== 'remove') return false
   return map.nodes.some(({ id, state }) => id === change.node && state === 'removing')
@@ -84,7 +84,8 @@ export async function upgrade(invocation: Invocation): Promise<CommandResult> {
 export function nodeChangeResult(type: NodeChange, id: NodeId, view: ClusterView): CommandResult {
   const status = statusOf(view)
   const node = status.nodes.find((candidate) => candidate.id === id)
-  if (node === undefined) throw new TypeError('a node that was changed is none')
+  if (node === undefined)
+    throw new TypeError(`the changed node ${id} is missing from the cluster status`)
   return {
     json: () => node,
     plain: () => `${shortNodeNames(status)(id)} ${describeNodeChange(type, node)}`,
@@ -107,26 +108,23 @@ function describeNodeChange(type: NodeChange, { state, replicas }: NodeStatus): 
 }
 
 const POLL_INTERVAL_MS = 1_000
-/** The system group may be without a leader meanwhile: it moves, too. */
+/** Long enough for an election in the system group, whose replicas move too. */
 const POLL_TIMEOUT_MS = 30_000
-/** Before that nobody can tell how long the rest will take. */
+/** An estimate of the remaining time is unreliable before this much time has passed. */
 const ESTIMATE_AFTER_MS = 5_000
 
 interface WaitOptions {
   readonly signal: AbortSignal
-  /** People are told how far it is. */
   readonly showsProgress: boolean
   readonly isDone: (placement: PlacementStatus) => boolean
 }
 
-/** Every replica is where it is to be, as far as the cluster can tell. */
+/** Whether no move is running or waiting. */
 export function isPlacementSettled({ waiting, isSettled }: PlacementStatus): boolean {
   return isSettled && waiting.length === 0
 }
 
-/**
- * How many partitions have fewer replicas than the cluster's setting, for want of nodes or time.
- */
+/** Counts the partitions that have fewer voters than the `replicas` setting. */
 export function countUnderReplicated({ view }: PlacementStatus): number {
   const { replicas } = view.map.settings
   const isFullyReplicated = (members: readonly { readonly voter: boolean }[]): boolean =>
@@ -135,7 +133,7 @@ export function countUnderReplicated({ view }: PlacementStatus): number {
     .length
 }
 
-/** Looks once a second until it is over, and gives what it saw last. */
+/** Polls the placement status until `isDone`, and returns the last status. */
 export async function waitForMoves(
   router: RequestRouter,
   first: PlacementStatus,
@@ -158,34 +156,35 @@ export async function waitForMoves(
   return placement
 }
 
-/** Nothing moves, and it is not over. */
+/** Explains why `--wait` continues although nothing moves. */
 function describeUnderReplicated(placement: PlacementStatus): string {
   const count = countUnderReplicated(placement)
   const { replicas } = placement.view.map.settings
   return count === 0 ? '' : `${count} partitions have fewer than ${replicas} replicas: start nodes`
 }
 
-/** How far moves are, and how long the rest may take by how long the others took. */
+/** Estimates the remaining time of the moves from the duration of the completed ones. */
 export class MoveProgress {
   readonly #startedAt: number
-  /** Moves seen at once. */
+  /** The highest number of unfinished moves seen so far. */
   #peakMoves = 0
 
   constructor(now: number) {
     this.#startedAt = now
   }
 
-  /** Empty: there is nothing to tell. */
+  /** Returns a progress line, or '' if no move is left. */
   describe({ view, waiting }: PlacementStatus, now: number): string {
     const remaining = view.moving.length + waiting.length
     if (remaining === 0) return ''
     this.#peakMoves = Math.max(this.#peakMoves, remaining)
     const copiedBytes = view.moving.reduce((sum, { sentBytes }) => sum + sentBytes, 0)
+    const copied = copiedBytes > 0 ? ` (${formatRoundedSize(copiedBytes)} copied so far)` : ''
     const completed = this.#peakMoves - remaining
     const elapsedMs = now - this.#startedAt
     const canEstimate = completed > 0 && elapsedMs >= ESTIMATE_AFTER_MS
     return [
-      `${view.moving.length} moving${copiedBytes > 0 ? ` (${formatRoundedSize(copiedBytes)} copied so far)` : ''}`,
+      `${view.moving.length} moving${copied}`,
       `${waiting.length} waiting`,
       ...(canEstimate
         ? [`about ${formatRoundedDuration((elapsedMs / completed) * remaining)} left`]
@@ -210,8 +209,8 @@ function sleepUntilNextPoll(timers: Timers, signal: AbortSignal): Promise<void> 
 }
 
 /**
- * The node that `name` means: its id, an end of it as the tables show it, or the first words of its
- * host name. Throws InvalidOptions if that could be several, KeyMeshError if it is none.
+ * Finds a node by its id, a suffix of its id, or the leading labels of its host name. Throws
+ * InvalidOptions if several nodes match, and KeyMeshError if none does.
  */
 export function resolveNodeName(nodes: readonly NodeRecord[], name: string): NodeId {
   if (nodes.some(({ id }) => id === name)) return name
@@ -219,16 +218,18 @@ export function resolveNodeName(nodes: readonly NodeRecord[], name: string): Nod
     name === '' ? [] : nodes.filter((node) => matchesName(node, name)).map(({ id }) => id)
   const [first] = matches
   if (first === undefined) {
-    const message = `no node has the id or host name ${JSON.stringify(name)}, or an id that ends so`
+    const message =
+      `no node has the id, id suffix or host name ${JSON.stringify(name)}; see keymesh cluster ` +
+      'nodes'
     throw errorOf(failure('unknown_node', message))
   }
   if (matches.length === 1) return first
-  throw new InvalidOptions(`NODE: ${name} may be ${matches.join(' or ')}: give more of the id`)
+  throw new InvalidOptions(`NODE: ${name} may be ${matches.join(' or ')}; use the full id`)
 }
 
 function matchesName({ id, addresses, state }: NodeRecord, name: string): boolean {
   if (id.endsWith(name)) return true
-  // Whoever takes the place of a node that was removed has its host name.
+  // The replacement of a removed node often has the same host name.
   if (state === 'removed') return false
   const hosts = addresses.map((address) => /^\/dns[46]?\/([^/]+)/.exec(address)?.[1] ?? '')
   return hosts.some((host) => `${host}.`.startsWith(`${name}.`))

@@ -18,7 +18,7 @@ import { resolveNodeName } from './change.ts'
 import { parseSetting } from './set.ts'
 import { shortNames } from './status.ts'
 
-/** `keymesh cluster plan`: what moves, or would if the cluster were changed. */
+/** `keymesh cluster plan`. */
 export async function plan({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const { timeoutMs } = connection
   const { placement } = await withRouter(connection, signal, (router) =>
@@ -42,7 +42,7 @@ function parseChanges(
     })
   const replicas = values.get('replicas')
   const settings = replicas === undefined ? [] : [parseSetting('replicas', String(replicas))]
-  // Fewer replicas may be what makes room for a node to go.
+  // Settings go first: a removal may be possible only with a lower replication factor.
   return [
     ...settings.map((setting) => ({ type: 'set', settings: setting }) as const),
     ...nodeChanges('drain'),
@@ -74,28 +74,25 @@ export function planResult(planned: ClusterPlan, { settings }: ClusterMap): Comm
   }
 }
 
-/** Who keeps a partition, and who will. */
 export interface PlannedMove {
-  /** `null`: the system group, which knows the cluster. */
+  /** Null for the system group. */
   readonly partition: number | null
   readonly from: readonly NodeId[]
   readonly to: readonly NodeId[]
 }
 
 export interface ClusterPlan {
-  /**
-   * Of partitions whose replicas change; those that get another leader alone are not among them.
-   */
+  /** The partitions whose replica set changes. Leadership transfers are not listed. */
   readonly moves: readonly PlannedMove[]
-  /** How many partitions each node has a replica of, and will have. */
+  /** The number of partition replicas on each node, before and after the moves. */
   readonly nodes: readonly { readonly id: NodeId; readonly now: number; readonly later: number }[]
 }
 
 type NodesByGroup = ReadonlyMap<GroupId, readonly NodeId[]>
 
 /**
- * Where replicas would go if `changes` were made now; without any, where they are going. A change
- * that would be refused is refused here, too.
+ * Computes the moves that `changes` would cause or, without changes, the unfinished moves. Returns
+ * a Failure if the cluster would reject a change.
  */
 export function computePlan(
   { view, waiting }: PlacementStatus,

@@ -8,9 +8,9 @@ import { formatDuration, formatSize, parseDuration, parseSize } from '../units.t
 import { applyChange } from './change.ts'
 
 interface ValueFormat {
-  /** For messages. */
+  /** Describes the expected input in error messages. */
   readonly description: string
-  /** Undefined: it is none. */
+  /** Returns undefined for invalid text. */
   readonly parse: (text: string) => number | undefined
   readonly format: (amount: number) => string
 }
@@ -21,38 +21,38 @@ const COUNT: ValueFormat = {
   format: String
 }
 const TIME: ValueFormat = {
-  description: 'a time as in 90s, 5m or 1h30m',
+  description: 'a duration such as 90s, 5m or 1h30m',
   parse: parseDuration,
   format: formatDuration
 }
 const RATE: ValueFormat = {
-  description: 'a size as in 64KiB, 32MiB or 32MB',
+  description: 'a size such as 64KiB, 32MiB or 32MB',
   parse: parseSize,
   format: formatSize
 }
 
-/** By the names that the command has for them. */
+/** Keyed by the name used on the command line. */
 const SETTINGS: Readonly<
   Record<
     string,
     { readonly setting: SettingName; readonly type: ValueFormat; readonly help: string }
   >
 > = {
-  replicas: { setting: 'replicas', type: COUNT, help: 'of each partition' },
+  replicas: { setting: 'replicas', type: COUNT, help: 'replicas of each partition' },
   'replace-after': {
     setting: 'replaceAfterMs',
     type: TIME,
-    help: 'replicas of a silent node are made anew'
+    help: 'downtime after which the replicas of a node are replaced'
   },
-  moves: { setting: 'movesMax', type: COUNT, help: 'partitions that move at a time' },
+  moves: { setting: 'movesMax', type: COUNT, help: 'partitions that move at the same time' },
   'move-rate': {
     setting: 'moveBytesPerSecond',
     type: RATE,
-    help: 'a second, from each node, to bring replicas up'
+    help: 'bytes per second that each node sends for moves'
   }
 }
 
-/** `keymesh cluster set`: without words it tells what is set. */
+/** `keymesh cluster set`. Without arguments, lists the current settings. */
 export async function set(invocation: Invocation): Promise<CommandResult> {
   const [name, value] = invocation.args
   if (name === undefined)
@@ -66,19 +66,22 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
 export function parseSetting(name: string, value: string | undefined): Partial<ClusterSettings> {
   const definition = SETTINGS[name]
   if (definition === undefined) {
-    throw new InvalidOptions(`NAME: must be one of ${Object.keys(SETTINGS).join(', ')}`)
+    throw new InvalidOptions(
+      `NAME: must be one of ${Object.keys(SETTINGS).join(', ')}, not ${JSON.stringify(name)}`
+    )
   }
-  const { setting, type: amount } = definition
+  const { setting, type } = definition
   const [min, max] = SETTING_BOUNDS[setting]
-  const parsed = value === undefined ? undefined : amount.parse(value)
+  const parsed = value === undefined ? undefined : type.parse(value)
   if (value !== undefined && parsed === undefined) {
     throw new InvalidOptions(
-      `VALUE: ${name} is ${amount.description}, not ${JSON.stringify(value)}`
+      `VALUE: ${name} must be ${type.description}, not ${JSON.stringify(value)}`
     )
   }
   if (parsed === undefined || parsed < min || parsed > max) {
     throw new InvalidOptions(
-      `VALUE: ${name} is from ${amount.format(min)} to ${amount.format(max)}`
+      `VALUE: ${name} must be from ${type.format(min)} to ${type.format(max)}, not ` +
+        `${value ?? 'empty'}`
     )
   }
   return { [setting]: parsed }
@@ -97,7 +100,7 @@ export function settingsResult({ map }: ClusterView): CommandResult {
           { header: 'SETTING', cell: ([name]) => name },
           {
             header: 'VALUE',
-            cell: ([, { setting, type: amount }]) => amount.format(settings[setting])
+            cell: ([, { setting, type }]) => type.format(settings[setting])
           },
           { header: 'MEANS', cell: ([, { help }]) => help }
         ],

@@ -9,7 +9,7 @@ export async function status({ connection, signal }: Invocation): Promise<Comman
   return statusResult(summarize(statusOf(await fetchView(connection, signal))))
 }
 
-/** A partition without a leader is a no: some keys cannot be had. */
+/** The exit code is 1 if any partition has no leader. */
 export function statusResult(summary: Summary): CommandResult {
   return {
     json: () => summary,
@@ -137,50 +137,50 @@ export function partitionsResult(status: ClusterStatus): CommandResult {
   }
 }
 
-/** The id has its own column. */
+/** The peer id has its own column. */
 function withoutPeerId(address: string): string {
   return address.replace(/\/p2p\/[^/]+$/, '')
 }
 
 /**
- * - `healthy`: every node is up and has room, every partition has a leader and all the replicas it
- *   can have.
- * - `degraded`: every partition has a leader; the loss of more may change that.
- * - `unavailable`: some keys can be neither read nor written.
+ * - `healthy`: every node is up and has free disk space, and every partition has a leader and as
+ *   many replicas as the number of nodes allows.
+ * - `degraded`: not healthy, but every partition has a leader.
+ * - `unavailable`: at least one partition has no leader.
  */
 export type Health = 'healthy' | 'degraded' | 'unavailable'
 
-/** What `keymesh status` tells. */
+/** The output of `keymesh status --json`. */
 export interface Summary {
   readonly state: Health
   readonly clusterId: string
   readonly epoch: number
-  /** Wanted of each partition. */
+  /** The configured replication factor. */
   readonly replicas: number
-  /** Formats of this version may be used. */
+  /** The newest protocol version whose formats the nodes may use. */
   readonly clusterVersion: number
-  /** What `keymesh cluster upgrade` would set; absent: not all nodes know a newer version. */
+  /** The version that `keymesh cluster upgrade` would set; absent if no upgrade is possible. */
   readonly upgradeTo?: number
   readonly nodes: {
     readonly total: number
     readonly up: number
     readonly down: readonly string[]
-    /** Of these the disk is low or full: they take no writes. */
+    /** Nodes whose disk level is low or full. */
     readonly withoutRoom: readonly string[]
   }
   readonly partitions: {
     readonly total: number
     readonly withLeader: number
-    /** Fewer replicas than there should be. */
+    /** The number of under-replicated partitions. */
     readonly degraded: number
     readonly withoutLeader: readonly number[]
   }
   readonly moves: ClusterStatus['moves']
-  /** Of the group that knows the cluster. Without it keys are served, and nothing else changes. */
+  /** While the system group is unavailable, keys are served but the cluster map cannot change. */
   readonly system: ClusterStatus['system']['state']
 }
 
-/** The same as HTTP tells: who is down is as the node sees it that gave the view. */
+/** Builds the same status as the HTTP API, from the viewpoint of the node that sent `view`. */
 export function statusOf(view: ClusterView): ClusterStatus {
   const unreachable = new Set(view.unreachable)
   return clusterStatus(view, (node) => !unreachable.has(node))
@@ -224,8 +224,8 @@ export function summarize(status: ClusterStatus): Summary {
 const NAME_LENGTH = 8
 
 /**
- * The ends of ids, long enough to tell them apart: how they begin is the same for all. An id that
- * is not of these is as it is.
+ * Returns a function that shortens an id to a suffix that is unique among `ids`. A prefix would not
+ * do, because all peer ids begin with the same characters.
  */
 export function shortNames(ids: Iterable<string>): (id: string) => string {
   const all = [...new Set(ids)]
@@ -234,7 +234,7 @@ export function shortNames(ids: Iterable<string>): (id: string) => string {
   return (id) => id.slice(-length)
 }
 
-/** Of the nodes, and of members that are no nodes any more. */
+/** Also covers replicas whose node is no longer in the cluster map. */
 export function shortNodeNames({ nodes, partitions }: ClusterStatus): (id: string) => string {
   const members = partitions.flatMap((partition) => partition.replicas.map(({ node }) => node))
   return shortNames([...nodes.map(({ id }) => id), ...members])

@@ -28,7 +28,7 @@ export async function get({
   throw errorOf(failure('not_found', `there is no key ${JSON.stringify(name)}`))
 }
 
-/** `name`: how the caller named the key. */
+/** `name` is the key as the user typed it. */
 export function getResult(name: string, entry: Entry<Uint8Array>): CommandResult {
   const { value, revision, expiresIn } = entry
   return {
@@ -56,7 +56,7 @@ export async function put({
   const value =
     text === STDIN
       ? await readStdinValue(signal)
-      : argumentBytes('VALUE', text, 'give such values on standard input, by -')
+      : argumentBytes('VALUE', text, 'use - to read a binary value from standard input')
   return putResult(
     await withClient(connection, signal, (kv, call) => kv.put(key, value, { ...call, ...options }))
   )
@@ -74,14 +74,14 @@ function parseCondition(values: SettingValues): { readonly ifRevision?: number }
   const ifRevision = values.get('ifRevision') as number | undefined
   if (values.get('ifAbsent') !== true) return ifRevision === undefined ? {} : { ifRevision }
   if (ifRevision === undefined) return { ifRevision: 0 }
-  throw new InvalidOptions('--if-absent and --if-revision are two conditions: give one')
+  throw new InvalidOptions('--if-absent and --if-revision cannot be combined')
 }
 
 function parseTtl(values: SettingValues): { readonly ttl?: number } {
   const ttl = values.get('ttl') as number | undefined
   if (ttl === undefined) return {}
   if (ttl >= 1 && ttl <= TTL_MS_MAX) return { ttl }
-  throw new InvalidOptions(`--ttl: must be from 1ms to ${TTL_MS_MAX / 86_400_000}d`)
+  throw new InvalidOptions(`--ttl: must be from 1ms to ${TTL_MS_MAX / 86_400_000}d, not ${ttl}ms`)
 }
 
 /** `keymesh delete KEY`, or `keymesh delete --prefix P`. */
@@ -94,7 +94,8 @@ export async function remove({
   const [name] = args
   const prefix = values.get('prefix') as string | undefined
   if (prefix !== undefined) return await removeAll({ args, values, connection, signal }, prefix)
-  if (name === undefined) throw new InvalidOptions('which KEY? Or all of them by --prefix')
+  if (name === undefined)
+    throw new InvalidOptions('KEY is missing; use --prefix to delete all keys with a prefix')
   const key = parseKey(name, values.get('base64url') === true)
   const ifRevision = values.get('ifRevision') as number | undefined
   const condition = ifRevision === undefined ? {} : { ifRevision }
@@ -106,8 +107,9 @@ export async function remove({
 
 async function removeAll(call: Invocation, prefix: string): Promise<CommandResult> {
   const { args, values, connection, signal } = call
-  if (args.length > 0) throw new InvalidOptions('--prefix names what to delete: no KEY')
-  if (values.has('ifRevision')) throw new InvalidOptions('--if-revision is for one KEY')
+  if (args.length > 0) throw new InvalidOptions('KEY and --prefix cannot be combined')
+  if (values.has('ifRevision'))
+    throw new InvalidOptions('--if-revision and --prefix cannot be combined')
   const bytes = parseKeyPart('--prefix', prefix, values.get('base64url') === true)
   const range = resolveRange(NO_PREFIX, { prefix: bytes })
   const { deleted: count } = await withRouter(connection, signal, async (router) => {
@@ -126,7 +128,7 @@ async function removeAll(call: Invocation, prefix: string): Promise<CommandResul
 
 const NO_PREFIX = new Uint8Array(0)
 
-/** `name`: how the caller named the key. */
+/** `name` is the key as the user typed it. */
 export function deleteResult(name: string, deletion: Deleted): CommandResult {
   return {
     json: () => deletion,

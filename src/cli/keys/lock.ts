@@ -13,16 +13,15 @@ import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { ProcessGroup } from './process-group.ts'
 
-/** What ends a command from outside reaches the one that it runs, too. */
 const FORWARDED_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
-/** By the custom of shells. */
+/** The exit codes that POSIX shells use. */
 const EXIT_NOT_FOUND = 127
 const EXIT_NOT_EXECUTABLE = 126
 const EXIT_SIGNAL_BASE = 128
-/** What a command started has this long to end after the command itself. */
+/** After a signalled command exits, its descendants have this long before they get SIGTERM. */
 const DESCENDANT_GRACE_MS = 2_000
 
-/** `keymesh lock KEY -- COMMAND…`: runs COMMAND while the lock is held; ends as it does. */
+/** `keymesh lock KEY -- COMMAND…`. Exits with the exit code of COMMAND. */
 export async function lock({
   args,
   values,
@@ -31,14 +30,14 @@ export async function lock({
 }: Invocation): Promise<StreamedResult> {
   const [name = '', ...command] = args
   if (command.length === 0) {
-    throw new InvalidOptions('COMMAND is missing, as in keymesh lock KEY -- COMMAND')
+    throw new InvalidOptions('COMMAND is missing; usage: keymesh lock KEY -- COMMAND')
   }
   const key = parseKey(name, values.get('base64url') === true)
   const options = parseLockOptions(values)
   return await withClient(connection, signal, async (kv, call) => {
     await using heldLock = await kv.lock(key, { ...call, ...options })
     const ttlMs = options.ttl ?? LOCK_TTL_MS_DEFAULT
-    return { type: 'told', exitCode: await runUnderLock({ heldLock, name, ttlMs }, command) }
+    return { type: 'streamed', exitCode: await runUnderLock({ heldLock, name, ttlMs }, command) }
   })
 }
 
@@ -46,7 +45,9 @@ function parseLockOptions(values: SettingValues): LockOptions {
   const ttl = values.get('ttl') as number | undefined
   const wait = (values.get('wait') as number | undefined) ?? Number.POSITIVE_INFINITY
   if (Number.isFinite(wait) && wait > LOCK_WAIT_MS_MAX) {
-    throw new InvalidOptions(`--wait: must be at most ${LOCK_WAIT_MS_MAX / 3_600_000}h`)
+    throw new InvalidOptions(
+      `--wait: must be at most ${LOCK_WAIT_MS_MAX / 3_600_000}h; omit it to wait indefinitely`
+    )
   }
   return {
     ...(ttl === undefined ? {} : { ttl }),
@@ -56,7 +57,7 @@ function parseLockOptions(values: SettingValues): LockOptions {
   }
 }
 
-/** It has the key and the token in its environment, and is told to end if the lock is lost. */
+/** Runs the command and returns its exit code. Sends it SIGTERM if the lock is lost. */
 async function runUnderLock(
   {
     heldLock,
@@ -74,17 +75,17 @@ async function runUnderLock(
     try {
       group.signal(signal)
     } catch (error) {
-      // As where it runs as another user: the lock is its still.
+      // The command may run as another user. It keeps running, so the lock stays held.
       printMessage(
         `cannot signal ${file}: ${error instanceof Error ? error.message : String(error)}`
       )
     }
   }
   const onLost = (): void => {
-    printMessage(`the lock is lost: ${file} is told to end (SIGTERM)`)
+    printMessage(`the lock is lost; sending SIGTERM to ${file}`)
     forward('SIGTERM')
   }
-  // First: a signal that nobody listens to would end this process and not the command.
+  // Listen before spawning: an unhandled signal would kill this process but not the command.
   for (const signal of FORWARDED_SIGNALS) process.on(signal, forward)
   const group = new ProcessGroup(command, lockEnv)
   const stopWatchdog = startWatchdog(group, ttlMs)
@@ -92,11 +93,11 @@ async function runUnderLock(
   if (heldLock.signal.aborted) onLost()
   try {
     const code = await waitForExit(group.child, file)
-    // What it started may take longer to end, and goes on with the work until then.
+    // Descendants may still do protected work, so the lock is held until they exit.
     if (isSignalled) {
       const graceTimer = setTimeout(() => {
-        printMessage(`processes that ${file} has started go on: they get SIGTERM`)
-        // Shells start background processes so that they ignore Ctrl-C.
+        printMessage(`processes started by ${file} are still running; sending SIGTERM to them`)
+        // Background jobs of a shell ignore SIGINT.
         forward('SIGTERM')
       }, DESCENDANT_GRACE_MS)
       await group.waitForExit()
@@ -111,12 +112,12 @@ async function runUnderLock(
 }
 
 /**
- * If this process is killed, nobody renews the lock: then another one ends the command before the
- * lock is free. Returns what calls that off.
+ * Starts a process that terminates the command before the lock expires, in case this process is
+ * killed and stops renewing the lock. Returns a function that stops the watchdog.
  */
 function startWatchdog({ child, target }: ProcessGroup, ttlMs: number): () => void {
   if (child.pid === undefined || process.platform === 'win32') return () => {}
-  // Of the ttl, at least two thirds are left; `read` fails when the pipe ends without a line.
+  // At least two thirds of the TTL remain. `read` fails when the pipe closes without a line.
   const seconds = Math.floor(ttlMs / 3_000)
   const script = 'read -r line || { kill -s TERM -- "$1"; sleep "$2"; kill -s KILL -- "$1"; }'
   const watchdog = spawn('sh', ['-c', script, 'sh', String(target), String(seconds)], {
@@ -124,9 +125,11 @@ function startWatchdog({ child, target }: ProcessGroup, ttlMs: number): () => vo
     stdio: ['pipe', 'ignore', 'ignore']
   })
   watchdog.on('error', ({ message }) =>
-    printMessage(`the command goes on if this one is killed: ${message}`)
+    printMessage(
+      `cannot start the watchdog (${message}); COMMAND will keep running if keymesh is killed`
+    )
   )
-  // It has ended before this one: there is nobody to call off.
+  // A write error only means that the watchdog has already exited.
   watchdog.stdin.on('error', () => {})
   watchdog.unref()
   return () => watchdog.stdin.end('ended\n')

@@ -5,30 +5,30 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { ignoresHangUp } from '../hang-up.ts'
 
 const POLL_MS = 50
-/** In a container without an init, nobody ever waits for orphans. */
+/** Limits the wait for zombies, which are never reaped in a container without an init process. */
 const REAPED_MS_MAX = 2_000
-/** A terminal sends these to every process in its foreground by itself. */
+/** The terminal itself sends these signals to its whole foreground process group. */
 const KEYBOARD_SIGNALS: readonly NodeJS.Signals[] = ['SIGINT', 'SIGQUIT']
 
 /**
- * A command with all processes that it starts. They get a process group of their own, in a session
- * of their own: Node.js has no other way to make one. That would take the terminal from them, and
- * with it passwords, Ctrl-Z and `fg`. So where there is a terminal they stay in the group of this
- * process, and are found by their parents and by `mark`.
+ * A command and all its descendants. Without a terminal, they get their own process group. Node.js
+ * can create one only together with a new session, which detaches the terminal and breaks password
+ * prompts, Ctrl-Z and `fg`. So with a terminal they stay in this process's group, and are
+ * identified by their parent pid or their environment.
  */
 export class ProcessGroup {
   readonly child: ChildProcess
   readonly #hasOwnGroup = process.platform !== 'win32' && !hasTerminal()
   readonly #envEntries: readonly string[]
-  /** Those in the group of this process that were ever found. */
+  /** All descendants found so far. Used only when they share this process's group. */
   readonly #knownPids = new Set<number>()
-  /** The last signal, and who has it; for those in the group of this process. */
+  /** Used only when the descendants share this process's group. */
   #lastSignal: { readonly signal: NodeJS.Signals; readonly recipients: Set<number> } | undefined
 
-  /** `mark` is added to the environment. */
+  /** `env` is added to the environment, and identifies orphaned descendants. */
   constructor([file = '', ...args]: readonly string[], env: Readonly<Record<string, string>>) {
     this.#envEntries = Object.entries(env).map(([name, value]) => `${name}=${value}`)
-    // Node.js restores the signals of a child, too.
+    // Node.js resets the signal dispositions of a child, so a shell has to ignore SIGHUP again.
     const ignoreHangUp = ['-c', 'trap "" HUP; exec "$@"', 'sh', file, ...args]
     const [program, argv] = ignoresHangUp() ? ['sh', ignoreHangUp] : [file, args]
     this.child = spawn(program, argv, {
@@ -39,13 +39,13 @@ export class ProcessGroup {
     if (this.child.pid !== undefined) this.#knownPids.add(this.child.pid)
   }
 
-  /** Its own group, or the command alone: what `kill` takes. */
+  /** The argument for `kill`: the negated group id, or the pid if the group is shared. */
   get target(): number {
     const { pid = 0 } = this.child
     return this.#hasOwnGroup ? -pid : pid
   }
 
-  /** Sends `signal` to all of them. Throws what the system says if it may not. */
+  /** Signals the command and its descendants. Throws system errors such as EPERM. */
   signal(signal: NodeJS.Signals): void {
     if (this.child.pid === undefined) return
     if (this.#hasOwnGroup) {
@@ -59,13 +59,13 @@ export class ProcessGroup {
     }
   }
 
-  /** Resolves when none of them is left. */
+  /** Resolves when the command and all its descendants have exited. */
   async waitForExit(): Promise<void> {
     while (this.#members().length > 0) {
       await pause(POLL_MS)
       this.#signalNewMembers()
     }
-    // To `kill -0` a process exists until its parent, which may be a slow init, has waited for it.
+    // `kill -0` still finds a zombie until its parent, possibly a slow init, reaps it.
     for (let waited = 0; waited < REAPED_MS_MAX && this.#exists(); waited += POLL_MS) {
       await pause(POLL_MS)
     }
@@ -79,7 +79,7 @@ export class ProcessGroup {
     }
   }
 
-  /** One may have been started while the signal was sent to the others. */
+  /** Covers processes that were forked while the signal was being sent. */
   #signalNewMembers(): void {
     if (this.#lastSignal === undefined) return
     const { signal, recipients } = this.#lastSignal
@@ -106,20 +106,20 @@ export class ProcessGroup {
     return others.map((entry) => entry.pid).filter((entry) => this.#knownPids.has(entry))
   }
 
-  /** Of one whose parent is gone; known on Linux only. */
+  /** Recognizes a descendant whose parent has exited. Works only on Linux. */
   #hasCommandEnv(pid: number): boolean {
     if (process.platform !== 'linux' || this.#knownPids.has(pid)) return false
     try {
       const environment = readFileSync(`/proc/${pid}/environ`, 'utf8').split('\0')
       return this.#envEntries.every((entry) => environment.includes(entry))
     } catch {
-      // It has ended, or is another user's.
+      // The process has exited or belongs to another user.
       return false
     }
   }
 }
 
-/** Whoever has ended needs no signal; whoever is stopped gets it only when it goes on. */
+/** Also sends SIGCONT, because a stopped process handles no signal until it continues. */
 function sendSignal(target: number, signal: NodeJS.Signals): void {
   try {
     process.kill(target, signal)
@@ -146,33 +146,30 @@ function isInForeground(): boolean {
 export interface ProcessEntry {
   readonly pid: number
   readonly parent: number
-  /** Its process group. */
+  /** The process group id. */
   readonly group: number
-  /** The group in the foreground of its terminal; below 1: it has none. */
+  /** The foreground process group of the controlling terminal; below 1 without a terminal. */
   readonly foreground: number
 }
 
-/**
- * The processes that run now, without those that have ended and that nobody has waited for yet.
- * Empty on Windows.
- */
+/** Lists all processes except zombies. Returns an empty list on Windows. */
 export function listProcesses(): ProcessEntry[] {
   if (process.platform === 'win32') return []
   return process.platform === 'linux' ? listFromProc() : listFromPs()
 }
 
-/** Not every Linux has `ps`: small images leave it out. */
+/** Reads /proc, because minimal container images have no `ps`. */
 function listFromProc(): ProcessEntry[] {
   return readdirSync('/proc').flatMap((name) => {
     if (!/^\d+$/.test(name)) return []
     try {
       const stat = readFileSync(`/proc/${name}/stat`, 'utf8')
-      // The name before it, in parentheses, may hold anything.
+      // The command name, in parentheses, may itself contain spaces and parentheses.
       const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
       const [state = '', parent, group, , , foreground] = fields
       return parseEntry(state, [name, parent, group, foreground])
     } catch {
-      // It has ended meanwhile.
+      // The process has exited since the directory was listed.
       return []
     }
   })

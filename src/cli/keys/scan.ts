@@ -10,17 +10,16 @@ import { formatBytes } from '../table.ts'
 
 type ScanItem = Entry<Uint8Array> | KeyEntry
 
-/** How entries are told, in pieces that make one text. */
 interface OutputFormat {
   readonly header: string
   entry(item: ScanItem, isFirst: boolean): string
   readonly footer: string
 }
 
-/** So much is told at once. Who reads it may be slow: what comes next waits for that. */
+/** Output is written in chunks of this size. The scan waits for each write (backpressure). */
 const CHUNK_CHARACTERS = 64 * 1024
 
-/** `keymesh scan`: entries are told as they come. */
+/** `keymesh scan`. Prints entries as they arrive. */
 export async function scan({ values, connection, signal }: Invocation): Promise<StreamedResult> {
   const isBase64url = values.get('base64url') === true
   const range = parseRange(values, isBase64url)
@@ -47,23 +46,23 @@ async function printEntries(
       if (text.length < CHUNK_CHARACTERS) continue
       const chunk = text
       text = ''
-      if (!(await writeStdout(chunk))) return { type: 'told', exitCode: EXIT.done }
+      if (!(await writeStdout(chunk))) return { type: 'streamed', exitCode: EXIT.done }
     }
   } catch (error) {
     const failure = error instanceof OutputError || isFirst ? undefined : toCommandFailure(error)
     if (isJson && failure !== undefined) {
-      // The document has begun: it says itself how it ends.
+      // Part of the JSON document may be printed already, so the error becomes its last field.
       await writeStdout(`${text}],${JSON.stringify(failure.json).slice(1)}\n`)
-      return { type: 'told', exitCode: failure.exitCode }
+      return { type: 'streamed', exitCode: failure.exitCode }
     }
     if (!isFirst && !(error instanceof OutputError)) await writeStdout(text)
     throw error
   }
   await writeStdout(text + format.footer)
-  return { type: 'told', exitCode: EXIT.done }
+  return { type: 'streamed', exitCode: EXIT.done }
 }
 
-/** One line of JSON. */
+/** Formats the whole scan as one line of JSON. */
 function jsonFormat(isBase64url: boolean): OutputFormat {
   return {
     header: '{"entries":[',
@@ -78,7 +77,7 @@ function jsonFormat(isBase64url: boolean): OutputFormat {
   }
 }
 
-/** A line for each key, and its value behind a tab. */
+/** Formats one line per entry: the key, a tab, the value. */
 function textFormat(isBase64url: boolean): OutputFormat {
   return {
     header: '',

@@ -7,36 +7,32 @@ import { InvalidOptions } from '../../server/options.ts'
 import { decodeBase64url } from '../input.ts'
 import { parseDuration } from '../units.ts'
 
-// Transactions as people write them: a line is a condition, an operation or `else`.
+// Parses the text format of `keymesh txn`, in which a line is a condition, an operation or `else`.
 
-/**
- * Reads all lines; with `isBase64url` every KEY is that. Throws InvalidOptions or BadRequest, which
- * tell the line.
- */
+/** Throws InvalidOptions or BadRequest, with the line number in the message. */
 export function parseLines(text: string, isBase64url: boolean): TransactionRequest {
   const checks: Check[] = []
   const branches: [steps: TransactionStep[], otherwise: TransactionStep[]] = [[], []]
   const [steps, otherwise] = branches
   let branch = steps
-  // Files of spreadsheets on a Mac have carriage returns alone.
+  // Spreadsheets on macOS export lines that end with a bare carriage return.
   const lines = text.split(text.includes('\n') ? /\r?\n/ : '\r')
   for (const [i, line] of lines.entries()) {
     const parser = new LineParser(`line ${i + 1}`, isBase64url, splitWords(line, `line ${i + 1}`))
     const first = parser.verb()
     if (first === undefined) continue
     if (first === 'else') {
-      if (branch === otherwise) parser.fail('a second else')
+      if (branch === otherwise) parser.fail('else may appear only once')
       parser.expectEnd()
       branch = otherwise
     } else if (first === 'if') {
-      if (branch === otherwise) parser.fail('conditions stand before else')
+      if (branch === otherwise) parser.fail('conditions must come before else')
       checks.push(parser.check())
     } else branch.push(parser.step(first))
   }
   return { if: checks, steps, otherwise }
 }
 
-/** One line, read word by word. */
 class LineParser {
   readonly #location: string
   readonly #isBase64url: boolean
@@ -49,7 +45,7 @@ class LineParser {
     this.#words = words
   }
 
-  /** The first word; undefined: the line is empty. */
+  /** Returns the first word, or undefined for an empty line. */
   verb(): string | undefined {
     return this.#words[this.#next++]
   }
@@ -68,11 +64,10 @@ class LineParser {
     return step
   }
 
-  /** Refuses whatever is left. */
   expectEnd(): void {
     const extra = this.#words[this.#next]
     if (extra === undefined) return
-    this.fail(`too much: ${JSON.stringify(extra)}; quote what has spaces`)
+    this.fail(`unexpected word ${JSON.stringify(extra)}; quote keys and values that contain spaces`)
   }
 
   fail(what: string): never {
@@ -92,9 +87,7 @@ class LineParser {
       case 'lock':
         return { type: 'lock', key, guard: false, token: this.#token() }
       default:
-        return this.fail(
-          'after the key of a condition comes revision R, exists, absent, = VALUE or lock TOKEN'
-        )
+        return this.fail('expected revision R, exists, absent, = VALUE or lock TOKEN after the key')
     }
   }
 
@@ -113,7 +106,8 @@ class LineParser {
         return { type: 'increment', key: this.#key(), by: this.#delta() }
       default:
         return this.fail(
-          `${JSON.stringify(verb)} is no operation; there are if, put, delete, get, increment, else`
+          `unknown operation ${JSON.stringify(verb)}; expected if, put, delete, get, ` +
+            'increment or else'
         )
     }
   }
@@ -136,35 +130,43 @@ class LineParser {
   #ttl(): { readonly ttlMs?: number } {
     if (this.#words[this.#next] !== 'ttl') return {}
     this.#next++
-    const word = this.#word('the TIME of ttl')
+    const word = this.#word('TIME after ttl')
     const ttlMs = parseDuration(word)
     if (ttlMs !== undefined && ttlMs >= 1 && ttlMs <= TTL_MS_MAX) return { ttlMs }
-    return this.fail(`not a time as in 500ms, 10s, 5m or 1h30m: ${word}`)
+    return this.fail(
+      `ttl must be a duration from 1ms to ${TTL_MS_MAX / 86_400_000}d, such as 10s, not ${word}`
+    )
   }
 
   #revision(): number {
     const word = this.#word('R')
     const revision = /^\d{1,16}$/.test(word) ? Number(word) : Number.NaN
-    return Number.isSafeInteger(revision) ? revision : this.fail(`not a revision: ${word}`)
+    return Number.isSafeInteger(revision)
+      ? revision
+      : this.fail(`the revision must be an integer of 0 or more, not ${word}`)
   }
 
   #token(): number {
     const word = this.#word('TOKEN')
     const token = /^\d{1,16}$/.test(word) ? Number(word) : 0
-    return Number.isSafeInteger(token) && token > 0 ? token : this.fail(`not a token: ${word}`)
+    return Number.isSafeInteger(token) && token > 0
+      ? token
+      : this.fail(`the token must be a positive integer, not ${word}`)
   }
 
   #delta(): number {
     const word = this.#words[this.#next++] ?? '1'
     const by = /^[+-]?\d{1,16}$/.test(word) ? Number(word) : Number.NaN
-    return Number.isSafeInteger(by) ? by : this.fail(`not a whole number: ${word}`)
+    return Number.isSafeInteger(by)
+      ? by
+      : this.fail(`the increment must be a safe integer, not ${word}`)
   }
 }
 
-/** White space, a comment, a word in either quotes, or a word without any. */
+/** Matches white space, a comment, a quoted word or a bare word. */
 const TOKEN = /\s+|#.*|"(?:[^"\\]|\\.)*"|'[^']*'|[^\s"']+/y
 
-/** `"…"` has the escapes of JSON, `'…'` none. A `#` where a word could begin begins a comment. */
+/** `"…"` supports JSON escapes and `'…'` none. A `#` at the start of a word begins a comment. */
 function splitWords(line: string, location: string): readonly string[] {
   const words: string[] = []
   let isSeparated = true
@@ -174,17 +176,22 @@ function splitWords(line: string, location: string): readonly string[] {
     const [token] = TOKEN.exec(line) ?? []
     if (token === undefined) {
       throw new InvalidOptions(
-        `${location}: a quote is open: ${JSON.stringify(line.slice(from, from + 20))}`
+        `${location}: the closing quote is missing in ` +
+          `${JSON.stringify(line.slice(from, from + 20))}`
       )
     }
     const isSpace = /^\s/.test(token)
     if (!isSpace && !isSeparated) {
-      throw new InvalidOptions(`${location}: a quote inside a word; put quotes around all of it`)
+      throw new InvalidOptions(
+        `${location}: a word contains a quote; put quotes around the whole word`
+      )
     }
     isSeparated = isSpace
     if (token.startsWith('#')) {
       if (TOKEN.lastIndex === line.length) return words
-      throw new InvalidOptions(`${location}: a carriage return without a line feed after a comment`)
+      throw new InvalidOptions(
+        `${location}: the comment ends with a bare carriage return; use one kind of line ending`
+      )
     }
     if (/^[\u2018\u201c\u201e]/.test(token)) {
       throw new InvalidOptions(`${location}: ${token[0]} is a typographic quote; use " or '`)
@@ -201,8 +208,10 @@ function unquote(token: string, location: string): string {
   try {
     text = JSON.parse(token)
   } catch {
-    throw new InvalidOptions(`${location}: ${token.slice(0, 40)} has an escape that JSON has not`)
+    throw new InvalidOptions(
+      `${location}: ${token.slice(0, 40)} is not a valid JSON string; check its escapes`
+    )
   }
   if (typeof text === 'string' && text.isWellFormed()) return text
-  throw new InvalidOptions(`${location}: half a surrogate pair is not UTF-8`)
+  throw new InvalidOptions(`${location}: the text is not valid Unicode (unpaired surrogate)`)
 }

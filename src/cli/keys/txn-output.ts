@@ -11,14 +11,11 @@ import { type Check, formatTransactionId } from '../../protocol/transaction.ts'
 import { type CommandResult, EXIT } from '../result.ts'
 import { type Column, formatCell, formatTable } from '../table.ts'
 
-// What `keymesh txn` says.
-
 interface Row {
   readonly step: TransactionStep
   readonly result: StepResult
 }
 
-/** How a key is told. */
 type KeyFormatter = (key: Uint8Array) => string
 
 const columnsWith = (formatKey: KeyFormatter): readonly Column<Row>[] => [
@@ -28,10 +25,7 @@ const columnsWith = (formatKey: KeyFormatter): readonly Column<Row>[] => [
   { header: 'RESULT', cell: ({ result }) => formatResult(result) }
 ]
 
-/**
- * What came of `request`, in which keys were base64url or not. Throws KeyMeshError if a partition
- * answered nothing of the kind.
- */
+/** Throws KeyMeshError if a result has a type that no transaction step produces. */
 export function transactionResult(
   request: TransactionRequest,
   outcome: TransactionOutcome & { ok: true },
@@ -41,7 +35,8 @@ export function transactionResult(
     ? (key) => Buffer.from(key).toString('base64url')
     : formatCell
   const json = jsonOutcome(outcome)
-  if (json === undefined) throw errorOf(failure('internal', 'no operation gives that', 'unknown'))
+  if (json === undefined)
+    throw errorOf(failure('internal', 'the cluster returned an unexpected result type', 'unknown'))
   return {
     json: () => json,
     plain: () =>
@@ -53,7 +48,7 @@ export function transactionResult(
   }
 }
 
-/** What became of the transaction that is called `id`. */
+/** The result of `keymesh txn --id`. */
 export function transactionStateResult(id: string, state: TransactionState): CommandResult {
   return {
     json: () => ({ id, state }),
@@ -63,10 +58,10 @@ export function transactionStateResult(id: string, state: TransactionState): Com
 }
 
 const STATE_TEXTS: Readonly<Record<TransactionState, string>> = {
-  pending: 'pending: not decided yet, ask again',
-  committed: 'committed: all of it happened',
-  aborted: 'aborted: it changed nothing, and never will',
-  unknown: 'unknown: nobody remembers it; read the keys to find out'
+  pending: 'pending: the transaction is not decided yet; check again later',
+  committed: 'committed: all writes were applied',
+  aborted: 'aborted: nothing was written',
+  unknown: 'unknown: the cluster has no record of the transaction; read its keys to find out'
 }
 
 const STATE_EXIT_CODES: Readonly<Record<TransactionState, number>> = {

@@ -26,13 +26,14 @@ const STDIN = '-'
 const INPUT_LIMIT = { bytesMax: TRANSACTION_BODY_BYTES_MAX, subject: 'a transaction' } as const
 const JSON_START = '{'
 
-/** The transaction may have happened: `id` is what to ask for. */
+/** The transaction may have committed; `keymesh txn --id` looks up its state by `id`. */
 export class UnknownTransactionError extends UnknownOutcomeError {
   readonly id: string
 
   constructor(failed: Failure, id: TransactionRef, options?: ErrorOptions) {
     const text = formatTransactionId(id)
-    const message = `${failed.message.replace(/\.$/, '')}; ask for it by: keymesh txn --id ${text}`
+    const reason = failed.message.replace(/\.$/, '')
+    const message = `${reason}; check the outcome with: keymesh txn --id ${text}`
     super({ ...failed, message }, options)
     this.id = text
   }
@@ -44,7 +45,7 @@ export async function txn(invocation: Invocation): Promise<CommandResult> {
   const [file] = args
   const id = values.get('id') as string | undefined
   if (id !== undefined) {
-    if (file !== undefined) throw new InvalidOptions('--id asks for another transaction: no FILE')
+    if (file !== undefined) throw new InvalidOptions('FILE and --id cannot be combined')
     return await queryState(invocation, id)
   }
   const isStdin = file === undefined || file === STDIN
@@ -54,7 +55,7 @@ export async function txn(invocation: Invocation): Promise<CommandResult> {
   return transactionResult(request, await run(invocation, request), isBase64url)
 }
 
-/** Lines, or the JSON of the HTTP API. Throws InvalidOptions or KeyMeshError. */
+/** Accepts the text format or the JSON of the HTTP API. Throws InvalidOptions or KeyMeshError. */
 export function parseTransaction(bytes: Uint8Array, isBase64url: boolean): TransactionRequest {
   const text = decodeTextFile(bytes, 'the transaction')
   try {
@@ -91,7 +92,8 @@ async function queryState(
   text: string
 ): Promise<CommandResult> {
   const of = parseTransactionId(text)
-  if (of === undefined) throw new InvalidOptions(`--id: ${JSON.stringify(text)} is no transaction`)
+  if (of === undefined)
+    throw new InvalidOptions(`--id: ${JSON.stringify(text)} is not a transaction id`)
   const { timeoutMs } = connection
   const outcome = await withRouter(connection, signal, (router) =>
     awaitOutcome<Parameters<Parameters<typeof router.call>[2]>[0]>(signal, (done) =>
@@ -100,11 +102,12 @@ async function queryState(
   )
   if (!outcome.ok) throw toError(outcome.failure, undefined, signal)
   const state = outcome.kind === 'outcome' ? stateOf(outcome.result) : undefined
-  if (state === undefined) throw errorOf(failure('internal', 'an answer of another kind'))
+  if (state === undefined)
+    throw errorOf(failure('internal', 'the cluster returned an unexpected reply type'))
   return transactionStateResult(text, state)
 }
 
-/** The end of what `begin` begins; an abort of `signal` gives it up. */
+/** Unlike `toPromise`, also resolves with a failed outcome, which carries the transaction id. */
 function awaitOutcome<O>(
   signal: AbortSignal,
   start: (done: (outcome: O) => void) => Cancel

@@ -8,7 +8,7 @@ import { writeStdout } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { formatBytes } from '../table.ts'
 
-/** `keymesh watch`: changes are told as they come, until somebody has had enough. */
+/** `keymesh watch`. Runs until a signal arrives or standard output is closed. */
 export async function watch(invocation: Invocation): Promise<StreamedResult> {
   const { values, connection, signal } = invocation
   const isBase64url = values.get('base64url') === true
@@ -20,7 +20,7 @@ export async function watch(invocation: Invocation): Promise<StreamedResult> {
     for await (const change of changes) {
       if (!(await writeStdout(formatChange(change, isBase64url)))) break
     }
-    return { type: 'told', exitCode: EXIT.done }
+    return { type: 'streamed', exitCode: EXIT.done }
   })
 }
 
@@ -28,13 +28,12 @@ function parseTarget({ args, values }: Invocation, isBase64url: boolean): WatchO
   const [name] = args
   const prefix = values.get('prefix') as string | undefined
   if ((name === undefined) === (prefix === undefined)) {
-    throw new InvalidOptions('KEY: name one to watch, or give --prefix, which may be empty')
+    throw new InvalidOptions('specify either KEY or --prefix; an empty prefix watches all keys')
   }
   if (name !== undefined) return { key: parseKey(name, isBase64url) }
   return { prefix: parseKeyPart('--prefix', prefix ?? '', isBase64url) }
 }
 
-/** For machines: also where it stands, and that nothing happens. */
 function jsonLine(change: Change<Uint8Array>, isBase64url: boolean): string {
   const { type, cursor } = change
   if (type === 'progress') return `${JSON.stringify({ type, cursor })}\n`
@@ -49,7 +48,6 @@ function jsonLine(change: Change<Uint8Array>, isBase64url: boolean): string {
   return `${JSON.stringify({ type, key, ...details, revision, cursor })}\n`
 }
 
-/** For people: what happened to which key, and its value behind a tab. */
 function plainLine(change: Change<Uint8Array>, isBase64url: boolean): string {
   if (change.type === 'progress') return ''
   const { keyBytes } = change

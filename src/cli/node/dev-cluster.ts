@@ -10,22 +10,21 @@ import { type DevNode, type DevProcess, logFileOf, seedsOf, startArguments } fro
 import { killCommand, usageExamples } from './next-steps.ts'
 import { exitWithError, start } from './start.ts'
 
-/** A start that takes longer says what it waits for. */
+/** After this time, the command prints why the cluster is not ready. */
 const SLOW_START_MS = 5_000
-/** With fewer nodes there is no majority without one of them. */
+/** The smallest cluster that keeps a majority after losing a node. */
 const FAILOVER_NODES_MIN = 3
 const REPLICATED_POLL_MS = 200
 
 export interface DevOptions {
   readonly nodes: readonly DevNode[]
-  /** All but the first, not told to begin yet. */
+  /** The processes of all nodes but the first, spawned but not yet started. */
   readonly others: readonly DevProcess[]
   readonly logLevel: LogLevel
-  /** For programs: what it says is JSON. */
   readonly json: boolean
 }
 
-/** Runs the first of `nodes` in this process, and the cluster, until a signal ends it. */
+/** Runs the cluster until a signal arrives. The first node runs in this process. */
 export async function runDev({ nodes, others, logLevel, json }: DevOptions): Promise<void> {
   const { data, listen, http } = nodes[0] as DevNode
   const seeds = seedsOf(nodes, 1)
@@ -55,7 +54,7 @@ class DevCluster {
     this.#json = json
   }
 
-  /** Starts the first node, then the others; the result stands for all of them. */
+  /** Starts the first node, then the others. `ready` and `stop` of the result cover all nodes. */
   async open(options: NodeOptions): Promise<RunningNode> {
     const first = await this.#openFirst(options)
     const others = this.#others.map((other) => {
@@ -81,12 +80,12 @@ class DevCluster {
       return await startNode(options, 0)
     } catch (cause) {
       if (!(cause instanceof StoreLocked)) throw cause
-      const advice = 'use that one, end it, or give another --data'
-      throw new StoreLocked(`keymesh runs on ${options.data} already: ${advice}`, { cause })
+      const advice = 'stop it, or use another --data directory'
+      throw new StoreLocked(`keymesh is already running on ${options.data}; ${advice}`, { cause })
     }
   }
 
-  /** What a program needs to use it. */
+  /** The `--json` output. */
   json(first: RunningNode): string {
     const nodes = this.#nodes.map((node) => {
       const { number, data, listen } = node
@@ -97,18 +96,19 @@ class DevCluster {
     return `${JSON.stringify({ http, seeds: seedsOf(this.#nodes), data, nodes })}\n`
   }
 
-  /** What a person can do with it. */
+  /** The start-up banner, with usage examples. */
   text(first: RunningNode): string {
     const { data } = this.#nodes[0] as DevNode
     const count = this.#nodes.length
     const [subject, pronoun] =
-      count === 1 ? ['One node serves', 'it'] : [`${count} nodes serve`, 'them']
+      count === 1 ? ['One node is running', 'it'] : [`${count} nodes are running`, 'them']
     const usage = usageExamples({ http: first.http?.origin, seeds: seedsOf(this.#nodes) })
     const nodeRows = count === 1 ? '' : `\n${this.#rows(first)}`
-    return `${subject}; Ctrl-C stops ${pronoun}. The data stays in ${escapeControls(data)}\n${usage}${nodeRows}`
+    const banner = `${subject}; Ctrl-C stops ${pronoun}. The data stays in ${escapeControls(data)}`
+    return `${banner}\n${usage}${nodeRows}`
   }
 
-  /** Says how to end a node, as soon as the others have all data: new nodes get it one by one. */
+  /** Prints how to kill a node, as soon as every partition has enough replicas to survive that. */
   printFailoverHint(first: RunningNode): void {
     if (this.#isStopping) return
     if (!isReplicated(first)) {
@@ -117,7 +117,9 @@ class DevCluster {
     }
     const last = this.#nodes.at(-1) as DevNode
     const line = killCommand(this.#pidOf(last))
-    sinkFor(1).write(`\nAll data is on several nodes. Kill one, and the others go on:\n  ${line}\n`)
+    sinkFor(1).write(
+      `\nAll data is replicated. Kill a node, and the others keep serving:\n  ${line}\n`
+    )
   }
 
   #rows(first: RunningNode): string {
@@ -135,15 +137,15 @@ class DevCluster {
 
   #onExit(first: RunningNode, { node, lastError }: DevProcess, reason: number | string): void {
     if (this.#isStopping) return
-    const cause = lastError ?? `it ended with ${reason}`
-    // Without it there will be no cluster.
+    const cause = lastError ?? `its exit status is ${reason}`
+    // The bootstrap waits for all nodes, so the cluster would never form.
     if (!first.server.membership.isMember) {
       exitWithError(new Error(`node ${node.number} did not start: ${cause}`), this.#json)
     }
     const restartArguments = startArguments(node, this.#nodes).map(quoteArgument).join(' ')
     const consequence =
-      this.#nodes.length >= FAILOVER_NODES_MIN ? 'go on' : 'have no majority without it'
-    printMessage(`node ${node.number} ended: ${cause}; the others ${consequence}`)
+      this.#nodes.length >= FAILOVER_NODES_MIN ? 'keep serving' : 'have no majority without it'
+    printMessage(`node ${node.number} exited: ${cause}; the others ${consequence}`)
     printMessage(`to start it again: npx keymesh start ${restartArguments}`)
   }
 }
@@ -160,6 +162,6 @@ function isReplicated({ server }: RunningNode): boolean {
 
 function httpOf({ number, http }: DevNode, first: RunningNode): string | null {
   if (http === 'off') return null
-  // The port of the first may have been left to the system.
+  // The first node may have been configured with port 0.
   return number === 1 ? (first.http?.origin ?? null) : `http://${http}`
 }

@@ -9,21 +9,21 @@ export const DEV_NODES_MAX = 9
 const HOST = '127.0.0.1'
 const P2P_PORT = 7101
 const HTTP_PORT = 8101
-/** What a node, a recovery and `keymesh dev` make in a data directory. */
+/** The names that a node, `keymesh recover` and `keymesh dev` create in a data directory. */
 const OWN_FILES =
   /^(\.gitignore|format|node\.key~?|log|state|recovered|(before-)?recovery-.+|node-\d+(\.log)?)$/
 
 export interface DevRequest {
   readonly data: string
-  /** Undefined: as many as there are. */
+  /** Defaults to the number of nodes that already have data. */
   readonly nodes: number | undefined
-  /** Undefined: the default port, or a free one if it is taken. */
+  /** Defaults to HTTP_PORT, or to a free port if that is in use. */
   readonly http: string | undefined
-  /** Likewise, where clients of the library find the first node: `HOST:PORT` or a multiaddr. */
+  /** The first node's libp2p address. Defaults to P2P_PORT, or to a free port if that is in use. */
   readonly listen: string | undefined
 }
 
-/** The nodes to start, the first of them in this process. Throws InvalidOptions. */
+/** Chooses the directory and ports of each node. Throws InvalidOptions. */
 export async function planDev(request: DevRequest): Promise<readonly DevNode[]> {
   const { data, http } = request
   checkDirectory(data)
@@ -33,7 +33,7 @@ export async function planDev(request: DevRequest): Promise<readonly DevNode[]> 
   const ports = new FreePorts()
   const httpOf = async (number: number): Promise<string> => {
     if (endpoint === undefined) return 'off'
-    // Another port than the one that was asked for would be a surprise.
+    // An explicitly requested port is never replaced by a free one.
     if (number === 1 && http !== undefined) return http
     const { host, port } = endpoint
     return `${host}:${await ports.reserve(host, (port || HTTP_PORT) + number - 1)}`
@@ -53,13 +53,13 @@ export async function planDev(request: DevRequest): Promise<readonly DevNode[]> 
   }
 }
 
-/** A private key and a log do not belong among the files of a project. */
+/** Rejects a directory with unrelated files, to keep the private key out of a project's sources. */
 function checkDirectory(data: string): void {
   if (!existsSync(data) || existsSync(join(data, 'format'))) return
   const other = readdirSync(data).find((name) => !OWN_FILES.test(name))
   if (other === undefined) return
   throw new InvalidOptions(
-    `data: ${data} has other files in it (${other}): give a new directory, or an empty one`
+    `data: ${data} contains other files (${other}); use a new or empty directory`
   )
 }
 
@@ -69,7 +69,7 @@ function checkHttp(http: string = NODE_DEFAULTS.http): HttpAddress | undefined {
   const { host, port } = endpoint
   if (isLoopback(host)) return { host: host.includes(':') ? `[${host}]` : host, port }
   throw new InvalidOptions(
-    `http: keymesh dev serves this machine only, not ${host}: keymesh start serves others`
+    `http: keymesh dev listens only on loopback, not on ${host}; use keymesh start instead`
   )
 }
 
@@ -79,7 +79,7 @@ function checkListen(listen: string | undefined): string | undefined {
   const [, , host = ''] = address.split('/')
   if (isLoopback(host)) return address
   throw new InvalidOptions(
-    `listen: keymesh dev serves this machine only, not ${host}: keymesh start serves others`
+    `listen: keymesh dev listens only on loopback, not on ${host}; use keymesh start instead`
   )
 }
 
@@ -90,12 +90,12 @@ function checkCount(data: string, requested: number | undefined): number {
   const existing = countNodes(data)
   if (requested === undefined || requested >= existing) return requested ?? existing
   throw new InvalidOptions(
-    `nodes: ${data} holds a cluster of ${existing} nodes, which ${requested} cannot serve: ` +
-      'leave --nodes out, or give another --data'
+    `nodes: ${data} holds a cluster of ${existing} nodes, which cannot run with ` +
+      `${requested}; omit --nodes, or use another --data directory`
   )
 }
 
-/** How many nodes of the cluster in `data` have their data there; at least 1. */
+/** Returns the highest node number that has data under `data`, or 1. */
 function countNodes(data: string): number {
   if (!isMember(data)) return 1
   let count = 1
@@ -111,11 +111,11 @@ function isMember(directory: string): boolean {
   return existsSync(file) && !readFileSync(file, 'utf8').includes('"clusterId": ""')
 }
 
-/** Ports of this machine, each given once, which are free when `release` returns. */
+/** Reserves ports by listening on them until `release`, so that no port is chosen twice. */
 class FreePorts {
   readonly #servers: Server[] = []
 
-  /** `port`, or any other if it is taken. */
+  /** Reserves `port`, or any free port if `port` is in use. */
   async reserve(host: string, port: number): Promise<number> {
     const name = host.replace(/^\[(.*)\]$/, '$1')
     return (await this.#listen(name, port)) ?? (await this.#listen(name, 0)) ?? 0
@@ -128,7 +128,7 @@ class FreePorts {
   #listen(host: string, port: number): Promise<number | undefined> {
     const server = createServer()
     return new Promise((resolve) => {
-      // Whatever the reason is, a node that needs this very port reports it.
+      // The caller falls back to another port. If that fails too, the node reports the error.
       server.once('error', () => resolve(undefined))
       server.listen({ host, port, exclusive: true }, () => {
         this.#servers.push(server)

@@ -4,12 +4,11 @@ import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 
 const MEMBER_SCRIPT = fileURLToPath(new URL('dev-member.js', import.meta.url))
-/** Of its log, to find its last line for people in. */
+/** This much of the node's standard error is kept for `lastError`. */
 const TAIL_CHARACTERS = 4_096
 
-/** Where a node of `keymesh dev` keeps its data and listens. */
 export interface DevNode {
-  /** From 1. */
+  /** Starts at 1. */
   readonly number: number
   readonly data: string
   /** A multiaddr. */
@@ -18,19 +17,19 @@ export interface DevNode {
   readonly http: string
 }
 
-/** A further node of `keymesh dev`: a process of `keymesh start`, its log in a file. */
+/** An additional node of `keymesh dev`: a `keymesh start` process that logs to a file. */
 export class DevProcess {
   readonly node: DevNode
-  /** Resolves with its exit code or signal. */
+  /** Resolves with the exit code, the signal name or the message of a spawn error. */
   readonly exited: Promise<number | string>
   readonly #child: ChildProcess
   #tail = ''
 
-  /** `nodes`: all of the cluster. It loads, and waits for `begin`. */
+  /** Spawns the process, which loads its modules and waits for `start`. */
   constructor(node: DevNode, nodes: readonly DevNode[]) {
     this.node = node
     const args = [MEMBER_SCRIPT, 'start', ...startArguments(node, nodes), '--start-timeout', '0s']
-    // What is set for the command that started it is not meant for this one.
+    // KEYMESH_* variables configure only the first node.
     const own = Object.entries(process.env).filter(([name]) => !name.startsWith('KEYMESH_'))
     this.#child = spawn(process.execPath, args, {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
@@ -46,7 +45,7 @@ export class DevProcess {
     return this.#child.pid ?? 0
   }
 
-  /** Why it ended, if it said so. */
+  /** The last `keymesh: …` message that the process printed. */
   get lastError(): string | undefined {
     return this.#tail
       .match(/^keymesh: .*$/gm)
@@ -54,7 +53,7 @@ export class DevProcess {
       ?.slice('keymesh: '.length)
   }
 
-  /** Requires: the directory above its data exists. Resolves once it serves, or has ended. */
+  /** Resolves when the node is ready or has exited. The parent of its data directory must exist. */
   async start(): Promise<void> {
     const { stdout, stderr } = this.#child
     stderr?.pipe(createWriteStream(logFileOf(this.node)))
@@ -63,7 +62,7 @@ export class DevProcess {
     })
     const ready = new Promise<void>((resolve) => stdout?.once('data', () => resolve()))
     this.#child.send('begin', () => {
-      // One that has ended already does not hear it: see `ended`.
+      // Sending fails if the process has exited, which `exited` reports.
     })
     await Promise.race([ready, this.exited])
   }
@@ -76,12 +75,12 @@ export class DevProcess {
 
 export const logFileOf = ({ data }: DevNode): string => `${data}.log`
 
-/** Of all nodes but the one with this number. */
+/** Returns the addresses of all nodes except node `number`. */
 export function seedsOf(nodes: readonly DevNode[], number = 0): readonly string[] {
   return nodes.filter((node) => node.number !== number).map(({ listen }) => listen)
 }
 
-/** What `keymesh start` needs to run `node` beside the others of `nodes`. */
+/** The arguments of `keymesh start` for `node`. */
 export function startArguments(node: DevNode, nodes: readonly DevNode[]): readonly string[] {
   const { number, data, listen, http } = node
   const own = ['--data', data, '--listen', listen, '--http', http]

@@ -5,8 +5,8 @@ import { planDev } from './dev-plan.ts'
 import { DevProcess } from './dev-process.ts'
 
 /**
- * `keymesh dev`: a cluster on this machine, until a signal ends it. Its first node runs in this
- * process, the others in processes of their own, which end with this one. Throws InvalidOptions.
+ * `keymesh dev`. The first node runs in this process, and the others in child processes that exit
+ * with it. Throws InvalidOptions.
  */
 export async function dev(values: SettingValues): Promise<void> {
   const nodes = await planDev({
@@ -15,7 +15,7 @@ export async function dev(values: SettingValues): Promise<void> {
     http: values.get('http') as string | undefined,
     listen: values.get('listen') as string | undefined
   })
-  // They load while this process does: most of a start is that.
+  // Spawn before importing: loading modules dominates the start-up time and can run in parallel.
   const others = nodes.slice(1).map((node) => new DevProcess(node, nodes))
   const { runDev } = await import('./dev-cluster.ts')
   await runDev({

@@ -4,19 +4,18 @@ import type { RunningNode } from '../../server/start-node.ts'
 
 const SEEDS_SHOWN = 3
 
-/** Where a client finds a cluster. */
 export interface ClusterAddresses {
-  /** Undefined: no node has an HTTP API. */
+  /** Undefined if the HTTP API is off. */
   readonly http: string | undefined
   readonly seeds: readonly string[]
 }
 
 /**
- * Commands that write and read over HTTP, and a program. Each line is whole when it is copied, and
- * works in every shell: no comment, no quotes.
+ * Returns curl commands and a sample program. The commands contain no quotes or comments, so that
+ * they can be pasted into any shell.
  */
 export function usageExamples({ http, seeds }: ClusterAddresses): string {
-  // One that answers is enough; with three, two may be down.
+  // One reachable seed is enough, so three tolerate two failures.
   const literals = seeds.slice(0, SEEDS_SHOWN).map((seed) => `'${hostAndPort(seed)}'`)
   const list = literals.length === 1 ? literals.join() : `[${literals.join(', ')}]`
   const curl =
@@ -35,18 +34,18 @@ From a program, such as hello.mjs:
 `
 }
 
-/** What to do next with a node of `keymesh start` that listens, for a terminal. */
+/** Terminal hint for a new node that was started without `--bootstrap` or `--seed`. */
 export function joinHint({ server }: RunningNode, options: NodeOptions): string {
   const isWaiting = options.bootstrap !== undefined || (options.seeds ?? []).length > 0
   if (server.membership.isMember || isWaiting) return ''
   return `
-This node belongs to no cluster. End it (Ctrl-C), and start it again with one of these:
+This node belongs to no cluster. Stop it (Ctrl-C), and restart it with one of these:
   keymesh start --bootstrap       forms a new cluster
   keymesh start --seed ADDRESS    joins the cluster of the node at ADDRESS
 `
 }
 
-/** What to do next with a node of `keymesh start` that serves, for a terminal. */
+/** Terminal hint that follows the `ready:` line. */
 export function readyHint({ http, p2p }: RunningNode, options: NodeOptions): string {
   const seed = withoutPeerId(p2p)
   if (options.clusterKey === undefined && options.httpToken === undefined) {
@@ -61,9 +60,8 @@ Look at the cluster:
 
 const withoutPeerId = (p2p: string): string => p2p.replace(/\/p2p\/.*$/, '')
 
-/** The short form, where there is one. */
+/** Shortens an IPv4 multiaddr to `HOST:PORT`, and leaves other addresses unchanged. */
 const hostAndPort = (address: string): string => address.replace(/^\/ip4\/([^/]+)\/tcp\//, '$1:')
 
-/** Ends a process at once, as a crash would. */
 export const killCommand = (pid: number): string =>
   process.platform === 'win32' ? `taskkill /F /PID ${pid}` : `kill -9 ${pid}`

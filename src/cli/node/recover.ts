@@ -10,7 +10,7 @@ import { formatTable } from '../table.ts'
 import { formatRoundedDuration } from '../units.ts'
 import { readInterruptedReport, resumeRecovery, stageRecovery } from './recovery-files.ts'
 
-/** `keymesh recover`: a new cluster of one data directory. */
+/** `keymesh recover`: builds a new single-node cluster from one data directory. */
 export async function recover(values: SettingValues): Promise<CommandResult> {
   const data = (values.get('data') as string | undefined) ?? NODE_DEFAULTS.data
   const isDryRun = values.get('dryRun') === true
@@ -37,7 +37,7 @@ export async function recover(values: SettingValues): Promise<CommandResult> {
   }
 }
 
-/** In the words of this command: a damaged node of a cluster that lives is advised otherwise. */
+/** Strips the advice to replace the node, which applies only while its cluster is running. */
 function toRecoveryError(data: string, error: unknown): unknown {
   if (!(error instanceof Error) || error instanceof InvalidOptions) return error
   const message = error.message.replace(DATA_LOST, '').replace(REPLACE_NODE, '').trim()
@@ -49,12 +49,12 @@ function toRecoveryError(data: string, error: unknown): unknown {
   return 'syscall' in error ? new DiskFault(message, { cause: error }) : error
 }
 
-/** What `keymesh recover` says, with `--json` as it is. */
+/** The output of `keymesh recover --json`. */
 export interface Report {
-  /** False: nothing was changed. */
+  /** False if the directory was left unchanged. */
   readonly recovered: boolean
   readonly data: string
-  /** Where the old data is. */
+  /** The directory that holds the old data. */
   readonly kept?: string
   readonly node: string
   readonly clusterId: string
@@ -67,12 +67,12 @@ export interface Report {
 interface ReportedPartition {
   readonly partition: number
   readonly state: 'recovered' | 'differed' | 'empty'
-  /** Why it is empty. */
+  /** Why the partition is empty. */
   readonly reason?: string
   readonly keys: number
   readonly committed: number
   readonly applied: number
-  /** When its last entry was written, ms since 1970; null: there is none. */
+  /** The time of the last log entry in Unix milliseconds, or null without entries. */
   readonly lastEntryAt: number | null
 }
 
@@ -100,11 +100,10 @@ function reportedPartition(recovered: RecoveredPartition): ReportedPartition {
   return { partition, state, ...reason, keys, committed, applied, lastEntryAt }
 }
 
-/** Whether the directory alone cannot give all partitions back as they were. */
+/** Whether the recovery requires `--accept-data-loss`. */
 export const needsConsent = ({ partitions }: Report): boolean =>
   partitions.some(({ state }) => state !== 'recovered')
 
-/** `accepts`: what cannot be given back may be lost. */
 export function recoveryResult(
   report: Report,
   acceptsLoss = true,
@@ -141,16 +140,18 @@ function formatReport(report: Report, now: number): readonly string[] {
     '',
     newest === 0
       ? `This disk has no entry of cluster ${oldClusterId}.`
-      : `Lost: what cluster ${oldClusterId} wrote after the last entry here, which is ` +
+      : `Lost: all writes to cluster ${oldClusterId} after the last entry here, which is ` +
         `${age(newest)} old.`,
     `Applied beyond the last entry known to be committed: ${uncommitted} entries.`,
     `Undecided transactions: ${committed} committed, ${aborted} aborted.`,
-    ...(incomplete === 0 ? [] : [`Committed transactions that lost a part: ${incomplete}.`]),
+    ...(incomplete === 0
+      ? []
+      : [`Committed transactions that lost some of their writes: ${incomplete}.`]),
     ...formatLosses(partitions)
   ]
 }
 
-/** Partitions that are not as they were, a line for each reason. */
+/** Lists the partitions that were not fully recovered, one line per reason. */
 function formatLosses(partitions: readonly ReportedPartition[]): readonly string[] {
   const byReason = new Map<string, number[]>()
   for (const { partition, state, reason } of partitions) {
@@ -166,14 +167,14 @@ const DIFFERED = 'Found to differ from other replicas, values may be wrong'
 function nextSteps(report: Report, isRefused: boolean): readonly string[] {
   const { recovered, data, kept, clusterId, replicas } = report
   if (isRefused) {
-    return ['Nothing was changed: to go on without what is lost, add --accept-data-loss.']
+    return ['Nothing was changed. To recover despite these losses, add --accept-data-loss.']
   }
   if (!recovered) return ['Nothing was changed.']
   return [
     '',
-    `${data} is now cluster ${clusterId}, of this node alone. The old data is in ${kept}.`,
-    '  keymesh start --data DIR …                    on this machine: it serves at once',
-    '  keymesh start --data DIR --seed ADDRESS …     on others, with the address of this one',
-    `  keymesh cluster set replicas ${replicas} --wait         ends when each partition has them`
+    `${data} is now cluster ${clusterId}, with one node. The old data is in ${kept}.`,
+    '  keymesh start --data DIR …                    starts this node',
+    '  keymesh start --data DIR --seed ADDRESS …     adds a node; ADDRESS is this node',
+    `  keymesh cluster set replicas ${replicas} --wait         waits for full replication`
   ]
 }

@@ -14,30 +14,29 @@ import { openFiles } from '../../storage/files.ts'
 import { openLevel } from '../../storage/leveldb.ts'
 
 /*
- * What a recovery makes in a data directory, beside `log` and `state`:
+ * A recovery creates these directories next to `log` and `state`:
  *
- *   recovery-XXXXXX     the new cluster while it is made; left by a process that was killed, it
- *                       means nothing
- *   recovered           the same once it is complete: it takes the place of what is there
- *   before-recovery-N   `log` and `state` as they were
+ *   recovery-XXXXXX     the new cluster under construction; safe to delete after a crash
+ *   recovered           the complete new cluster, about to replace `log` and `state`
+ *   before-recovery-N   the previous `log` and `state`
  */
 const WORK_PREFIX = 'recovery-'
 const BACKUP_PREFIX = 'before-recovery-'
 const REPORT_FILE = 'report.json'
 
-/** A new cluster beside the old data. */
+/** A new cluster that has been built but has not replaced the old data yet. */
 export interface StagedRecovery {
   readonly recovery: Recovery
   /**
-   * It takes the place of the old data. `report` is kept until it has, for whoever goes on if this
-   * process dies. Returns where the old data is.
+   * Replaces the old data and returns its backup directory. `report` stays on disk until then, so
+   * that the next run can resume after a crash.
    */
   commit(report: string): Promise<string>
-  /** Deletes it: the directory is as it was. */
+  /** Deletes the new cluster and leaves the old data unchanged. */
   discard(): Promise<void>
 }
 
-/** Makes a new cluster of what `data` holds, which stays as it is. Throws InvalidOptions. */
+/** Builds the new cluster without changing the existing data. Throws InvalidOptions. */
 export async function stageRecovery(data: string): Promise<StagedRecovery> {
   checkData(data)
   await loadHash()
@@ -73,13 +72,13 @@ export async function stageRecovery(data: string): Promise<StagedRecovery> {
   }
 }
 
-/** The report of a recovery that is complete and not in its place yet; undefined: none is. */
+/** Returns the report of a recovery that was interrupted during `commit`, if there is one. */
 export function readInterruptedReport(data: string): string | undefined {
   const file = path.join(data, RECOVERED_DIRECTORY, REPORT_FILE)
   return fs.existsSync(file) ? fs.readFileSync(file, 'utf8') : undefined
 }
 
-/** Puts what an interrupted recovery left in its place. Returns where the old data is. */
+/** Completes an interrupted `commit` and returns the backup directory. */
 export async function resumeRecovery(data: string): Promise<string> {
   const work = path.join(data, RECOVERED_DIRECTORY)
   return await swapDirectories(
@@ -88,7 +87,7 @@ export async function resumeRecovery(data: string): Promise<string> {
   )
 }
 
-/** Throws InvalidOptions unless it can hold what a recovery begins with. */
+/** Throws InvalidOptions unless `data` is a node's data directory on a single file system. */
 function checkData(data: string): void {
   const refuse = (reason: string): never => {
     throw new InvalidOptions(`data: ${reason}`)
@@ -102,7 +101,8 @@ function checkData(data: string): void {
       refuse(`${data} is not the data directory of a node: it has no ${name}`)
     else if (!stats.isDirectory() || stats.dev !== directory?.dev) {
       refuse(
-        `${part} is a link or another file system: copy all of ${data} to one, and recover the copy`
+        `${part} is a link or another file system: copy all of ${data} to a single file ` +
+          'system, and recover the copy'
       )
     }
   }
@@ -110,15 +110,15 @@ function checkData(data: string): void {
 }
 
 /**
- * Holds the lock of the state store in `state`, without opening the store: LevelDB would write to
- * it. A store in `work` shares its lock file.
+ * Takes the LevelDB lock of `state` without opening that store, because opening writes to it.
+ * Instead, an empty store is opened in `work`, with a link to the same LOCK file.
  */
 async function lockStateStore(state: string, work: string, data: string): Promise<StateStore> {
   const lockDirectory = path.join(work, 'lock')
   const file = path.join(lockDirectory, 'LOCK')
   const original = path.join(state, 'LOCK')
   fs.mkdirSync(lockDirectory, { recursive: true })
-  // A copy of a directory may lack it.
+  // A copied directory may lack the LOCK file.
   if (fs.existsSync(state) && !fs.existsSync(original)) fs.writeFileSync(original, '')
   if (!fs.existsSync(file) && fs.existsSync(original)) link(original, file)
   try {
@@ -129,7 +129,7 @@ async function lockStateStore(state: string, work: string, data: string): Promis
   }
 }
 
-/** A hard link where the file system has them, else a symbolic one. */
+/** Creates a hard link, or a symbolic link if the file system has no hard links. */
 function link(original: string, name: string): void {
   fs.rmSync(name, { force: true })
   try {
@@ -139,7 +139,7 @@ function link(original: string, name: string): void {
   }
 }
 
-/** LevelDB never changes a table: the copy shares them, and takes little room and time. */
+/** LevelDB table files are immutable, so they are hard-linked to save time and space. */
 function copyState(from: string, to: string): void {
   fs.mkdirSync(to)
   for (const name of fs.readdirSync(from)) {
@@ -173,8 +173,8 @@ async function buildCluster(data: string, work: string): Promise<Recovery> {
 }
 
 /**
- * Each step can be done again after a crash. Between the first and the last the directory has no
- * log, so no node starts on half of it.
+ * Every step can be repeated after a crash. `log` is moved out first and moved in last, so no node
+ * can start on a mix of old and new data.
  */
 async function swapDirectories(data: string, lock: StateStore | undefined): Promise<string> {
   const from = path.join(data, RECOVERED_DIRECTORY)
@@ -219,13 +219,13 @@ function syncTree(directory: string): void {
   for (const entry of fs.readdirSync(directory, { withFileTypes: true })) {
     const file = path.join(directory, entry.name)
     if (entry.isDirectory()) syncTree(file)
-    // To close any descriptor of the lock file gives the lock up.
+    // Closing any descriptor of the LOCK file would release the POSIX lock.
     else if (entry.name !== 'LOCK') sync(file)
   }
   syncDirectoryNow(directory)
 }
 
-/** Whoever is root here need not be when the node starts. */
+/** The recovery may run as root although the node runs as another user. */
 function chownTree(directory: string, { uid, gid }: fs.Stats): void {
   if (process.getuid?.() !== 0 || uid === 0) return
   fs.chownSync(directory, uid, gid)

@@ -18,58 +18,79 @@ import {
 
 export const LOG_LEVELS: readonly LogLevel[] = ['fatal', 'error', 'warn', 'info', 'debug', 'trace']
 
-export const DATA = path('data', 'DIR', `everything the node keeps (default ${NODE_DEFAULTS.data})`)
+export const DATA = path('data', 'DIR', `data directory (default ${NODE_DEFAULTS.data})`)
 
-export const HTTP = setting('http', 'HOST:PORT', `HTTP API, or off (default ${NODE_DEFAULTS.http})`)
-export const LOG_LEVEL = choice('logLevel', LOG_LEVELS, 'of the log on stderr (default info)')
+export const HTTP = setting(
+  'http',
+  'HOST:PORT',
+  `address of the HTTP API, or off (default ${NODE_DEFAULTS.http})`
+)
+export const LOG_LEVEL = choice(
+  'logLevel',
+  LOG_LEVELS,
+  'lowest level to log on standard error (default info)'
+)
 
-/** Every flag of `keymesh start`; docs/operations.md explains them. */
 export const START_SETTINGS: readonly Setting[] = [
   DATA,
-  list('listen', 'MULTIADDR', `libp2p listen address (default ${NODE_DEFAULTS.listen})`),
-  list('announce', 'MULTIADDR', 'address told to others (default: what it listens on)'),
-  list('seed', 'MULTIADDR', 'a node to find the mesh through'),
+  list(
+    'listen',
+    'ADDRESS',
+    `address to listen on for nodes and clients (default ${NODE_DEFAULTS.listen})`
+  ),
+  list(
+    'announce',
+    'ADDRESS',
+    'address that other nodes and clients dial (default: the --listen addresses)'
+  ),
+  list('seed', 'ADDRESS', 'node of the cluster to join, as HOST:PORT or multiaddr'),
   flag(
     'bootstrap',
-    'form a new cluster; auto: on all nodes, together with those at the seeds; else on exactly one',
+    'form a new cluster: pass it to exactly one node, or pass --bootstrap auto and the same ' +
+      'seeds to all nodes; ignored once the node is a member',
     ['auto']
   ),
-  count('expect', 'N', 'with --bootstrap, not auto: form it once N nodes have joined (default 1)'),
+  count('expect', 'N', 'with plain --bootstrap, wait for N nodes, this one included (default 1)'),
   count(
     'replicas',
     'N',
-    `replication factor, set at bootstrap (default ${NODE_DEFAULTS.replicas})`
+    `replicas of each partition in a new cluster, 1 to 9 (default ${NODE_DEFAULTS.replicas})`
   ),
   count(
     'partitions',
     'P',
-    `a power of two, set at bootstrap (default ${NODE_DEFAULTS.partitions})`
+    'partitions of a new cluster, a power of two up to 4096; cannot be changed later ' +
+      `(default ${NODE_DEFAULTS.partitions})`
   ),
   HTTP,
-  path('httpTokenFile', 'FILE', 'file with the bearer token HTTP callers must send'),
-  setting('zone', 'NAME', 'failure domain; replicas spread over zones'),
+  path('httpTokenFile', 'FILE', 'file with the bearer token that HTTP clients must send'),
+  setting('zone', 'NAME', 'failure domain of this node; replicas are spread across zones'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
-  flag('insecure', 'allow to listen beyond loopback without key or token'),
+  flag('insecure', 'allow listening beyond loopback without a cluster key or HTTP token'),
   count(
     'slowMs',
     'MS',
-    `log requests that take so long; 0: none (default ${NODE_DEFAULTS.slowMs})`
+    'log requests that take at least MS milliseconds; 0 logs none (default ' +
+      `${NODE_DEFAULTS.slowMs})`
   ),
-  duration('startTimeout', 'for addresses, ports and files that are not there yet (default 2m)'),
+  duration(
+    'startTimeout',
+    'how long to wait for addresses, ports and files to become available (default 2m)'
+  ),
   LOG_LEVEL
 ]
 
-/** Longer than a machine takes to get its addresses, or a process before this one to end. */
+/** Long enough for a booting machine to get its addresses, or for a previous process to exit. */
 const START_TIMEOUT_MS = 120_000
 
 export interface StartSettings {
   readonly node: NodeOptions
   readonly logLevel: LogLevel
-  /** How long to wait for what a start needs. */
+  /** The value of `--start-timeout`. */
   readonly timeoutMs: number
 }
 
-/** What `given` means to the process, whatever its files say. */
+/** Returns the settings that need no file, and so are known while a secret file is missing. */
 export function processSettings(values: SettingValues): Omit<StartSettings, 'node'> {
   return {
     logLevel: (values.get('logLevel') as LogLevel | undefined) ?? 'info',
@@ -77,7 +98,7 @@ export function processSettings(values: SettingValues): Omit<StartSettings, 'nod
   }
 }
 
-/** What `given` means to a node. Reads the files it names. Throws InvalidOptions. */
+/** Also reads the key and token files. Throws InvalidOptions. */
 export function startSettings(values: SettingValues, sources: Sources): StartSettings {
   const text = (name: string): string | undefined => values.get(name) as string | undefined
   const items = (name: string) => values.get(name) as readonly string[] | undefined

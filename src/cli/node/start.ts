@@ -16,20 +16,20 @@ import { isMissingFile } from '../settings.ts'
 import { joinHint, readyHint } from './next-steps.ts'
 import { LOG_LEVELS } from './start-settings.ts'
 
-/** A stop that takes longer is ended. */
+/** If a graceful shutdown takes longer, the process exits with code 1. */
 const STOP_MS_MAX = 10_000
 
 export interface StartOptions {
-  /** Throws InvalidOptions; see `isMissingFile`. */
+  /** Throws InvalidOptions. Is called again while the error is a missing file. */
   readonly readNode: () => NodeOptions
   readonly logLevel: LogLevel
-  /** How long to wait for what a start needs. */
+  /** How long to retry a start that fails for a temporary reason. */
   readonly timeoutMs: number
   /** Default: `startNode`. */
   readonly open?: (options: NodeOptions) => Promise<RunningNode>
-  /** Says that the node serves. Default: the line `ready: …`. */
+  /** Replaces the default `ready: …` line. */
   readonly printReady?: (node: RunningNode, options: NodeOptions) => void
-  /** The reason why it does not start is a line of JSON on standard output. */
+  /** Whether a start-up error is printed as JSON on standard output. */
   readonly json?: boolean
 }
 
@@ -49,9 +49,9 @@ export async function start(request: StartOptions): Promise<void> {
     const stopping = new AbortController()
     const deadline = performance.now() + timeoutMs
     const wait = { logger, signal: stopping.signal, deadline }
-    // Not before somebody listens to signals.
+    // Deferred, so that the signal handlers below are installed first.
     const starting = Promise.resolve().then(async () => {
-      // Once: what came out of a pipe does not come a second time.
+      // Read the options outside the second retry loop, because a pipe can be read only once.
       const options = await retryWhileTemporary(readNode, wait)
       const node = await retryWhileTemporary(
         () => open({ ...options, logger, onFatal: exitOnFatal }),
@@ -66,21 +66,22 @@ export async function start(request: StartOptions): Promise<void> {
     const onReady = request.printReady ?? printReady
     node.ready.then(
       () => onReady(node, { ...options, logger }),
-      (reason: Error) => logger.log('debug', 'never was ready', { reason: reason.message })
+      (reason: Error) =>
+        logger.log('debug', 'node stopped before it was ready', { reason: reason.message })
     )
   } catch (error) {
     exitWithError(error, json)
   }
 }
 
-/** Programs read the first line; what people can do next stands last on a terminal. */
+/** Scripts parse the `ready:` line, so hints are printed only on a terminal. */
 function printReady(node: RunningNode, options: NodeOptions): void {
   sinkFor(1).write(`ready: http=${node.http?.origin ?? 'off'} p2p=${node.p2p}\n`)
   options.logger?.log('info', 'ready')
   if (isatty(1)) sinkFor(1).write(readyHint(node, options))
 }
 
-/** One line, no stack: what a person can act on. */
+/** Prints the error without a stack. Exits with 1 if a restart may help, otherwise with 2. */
 export function exitWithError(error: unknown, json = false): never {
   if (error instanceof StartInterrupted) process.exit(0)
   const message = error instanceof Error ? error.message : String(error)
@@ -93,18 +94,18 @@ export function exitWithError(error: unknown, json = false): never {
   process.exit(retryable ? 1 : 2)
 }
 
-/** Whether each new start would fail in the same way until somebody changes something. */
+/** Whether every restart would fail in the same way until an operator intervenes. */
 function needsOperator(error: unknown): boolean {
   if (!(error instanceof Error) || isTemporary(error)) return false
   return error instanceof InvalidOptions || isPermanentFault(error) || isUnwritable(error)
 }
-/** A fault of a node that ran is in its log. */
+/** The node has already logged the fault. */
 function exitOnFatal(fault: Error, exitCode: 1 | 2): never {
   if (exitCode === 2) printMessage(fault.message)
   process.exit(exitCode)
 }
 
-/** An assertion that failed, or an exception nobody expected: nothing after it can be trusted. */
+/** After a failed assertion or an unexpected exception, the state in memory cannot be trusted. */
 function exitOnUncaughtException(logger: Logger): void {
   process.on('uncaughtException', (error: Error) => {
     logger.log('fatal', 'fault', { reason: error.message, stack: error.stack })
@@ -112,15 +113,15 @@ function exitOnUncaughtException(logger: Logger): void {
   })
 }
 
-/** Node.js would write them to standard error itself, and wait for whoever reads that. */
+/** The default handler of Node.js blocks when standard error is not being read. */
 function logWarnings(logger: Logger): void {
   process.removeAllListeners('warning')
   process.on('warning', ({ name, message }) => {
-    logger.log('warn', 'warning of Node.js', { name, reason: message })
+    logger.log('warn', 'Node.js warning', { name, reason: message })
   })
 }
 
-/** A node that is told to end while it starts does so when it has. */
+/** If a signal arrives while the node is opening, the node is stopped as soon as it is open. */
 function stopOnSignals(
   starting: Promise<{ readonly node: RunningNode }>,
   waiting: AbortController,
@@ -128,13 +129,13 @@ function stopOnSignals(
 ): void {
   let stopping = false
   const stop = (signal: string): void => {
-    // A terminal sends SIGINT to all processes of a group, and their parent may pass on another.
+    // SIGINT may arrive twice: from the terminal, and forwarded by the parent process.
     if (stopping) return
     stopping = true
     logger.log('info', 'stopping', { signal })
     waiting.abort()
     const stopTimer = setTimeout(() => {
-      logger.log('error', 'ended before all was finished', { afterMs: STOP_MS_MAX })
+      logger.log('error', 'shutdown timed out', { afterMs: STOP_MS_MAX })
       process.exit(1)
     }, STOP_MS_MAX)
     const stopped = starting.then(({ node }) => node.stop())
@@ -145,15 +146,15 @@ function stopOnSignals(
     }, exitWithError)
   }
   for (const signal of ['SIGTERM', 'SIGINT', ...(nodeIgnoresHangUp() ? [] : ['SIGHUP'])]) {
-    // From here on there is something to finish: see bin/keymesh.js. In this order: where nobody
-    // listens for a moment, a signal that has come already is lost.
+    // Replace the listeners of bin/keymesh.js, which exit immediately. Add before removing, because
+    // Node.js drops a pending signal when its last listener is removed.
     const earlyListeners = process.listeners(signal as 'SIGTERM')
     process.on(signal, stop)
     for (const listener of earlyListeners) process.off(signal, listener)
   }
 }
 
-/** Lines on standard error: for people on a terminal, else JSON. */
+/** Logs text if standard error is a terminal, otherwise JSON. */
 export function stderrLogger(level: LogLevel): Logger {
   const lines = sinkFor(2)
   return isatty(2) ? terminalLogger(level, lines) : jsonLogger(level, lines)
@@ -172,7 +173,7 @@ function jsonLogger(level: LogLevel, lines: LogSink): Logger {
 }
 
 function terminalLogger(level: LogLevel, lines: LogSink): Logger {
-  // Node.js goes by the terminal, NO_COLOR and FORCE_COLOR.
+  // `hasColors` respects NO_COLOR and FORCE_COLOR.
   const hasColors = process.stderr.hasColors?.() === true
   const isEnabled = (entryLevel: LogLevel): boolean =>
     LOG_LEVELS.indexOf(entryLevel) <= LOG_LEVELS.indexOf(level)
@@ -190,29 +191,27 @@ function terminalLogger(level: LogLevel, lines: LogSink): Logger {
 
 const RETRY_MS = 1_000
 
-/** A signal came while the node waited for what it needs to start. */
+/** A signal arrived while the start was being retried. */
 export class StartInterrupted extends Error {
   override readonly name = 'NotStarted'
 }
 
 export interface RetryOptions {
   readonly logger: Logger
-  /** Aborted when the process is to end. */
   readonly signal: AbortSignal
-  /** By `performance.now()`. */
+  /** A time on the `performance.now()` clock. */
   readonly deadline: number
 }
 
 /**
- * Whether the same start may succeed later although nobody changes the settings: an address, a port
- * or a file is not there yet, or the process before this one still ends.
+ * Whether the start may succeed later with the same settings: an address, port or file is not
+ * available yet, or the previous process still holds the data directory.
  */
 export function isTemporary(error: unknown): boolean {
   if (isTemporaryFault(error) || isMissingFile(error)) return true
   return error instanceof TemporaryFailure || error instanceof StoreLocked
 }
 
-/** Repeats `attempt` while it fails for a temporary reason, until `endAt`. */
 export async function retryWhileTemporary<T>(
   attempt: () => T | Promise<T>,
   { logger, signal, deadline }: RetryOptions
@@ -230,6 +229,6 @@ export async function retryWhileTemporary<T>(
       lastMessage = message
     }
     await pause(RETRY_MS, undefined, { signal }).catch(() => undefined)
-    if (signal.aborted) throw new StartInterrupted('a signal came before the node had started')
+    if (signal.aborted) throw new StartInterrupted('a signal arrived before the node had started')
   }
 }

@@ -14,8 +14,8 @@ import type { Metric } from '../../../src/platform/metrics.ts'
 import { NODE_METRICS } from '../../../src/server/metrics.ts'
 import { parseMetrics } from '../http/metrics-parser.ts'
 
-// Goal: each shipped alert fires when it should, from the first event on, and on nothing else.
-// Where promtool of Prometheus is not there, the rules are only held against our metrics.
+// Each shipped alert must fire on the first occurrence of its problem, and not otherwise. Without
+// promtool, the rules are only checked against the metric definitions.
 
 const FILE = 'cluster/deploy/alerts.yaml'
 const TEXT = readFileSync(FILE, 'utf8')
@@ -27,13 +27,13 @@ const METRICS = new Map(
   )
 )
 
-test('docs/metrics.md explains the alerts that there are', () => {
+test('docs/metrics.md lists every alert', () => {
   const explained = readFileSync('docs/metrics.md', 'utf8').matchAll(/^\| `(KeyMesh\w+)` \|/gm)
   expect([...explained].map(([, name]) => name)).toEqual(NAMES)
   expect(NAMES).toContain('KeyMeshNodeDown')
 })
 
-test('the rules name metrics, labels and values that nodes have from their start', () => {
+test('the rules use only series that a node exports from its start', () => {
   const used = [...TEXT.matchAll(/\b((?:keymesh|nodejs)_\w+)(?:\{([^}]*)\})?/g)]
   expect(used.length).toBeGreaterThanOrEqual(NAMES.length)
   const http = parseMetrics(metricsText(HTTP_METRICS, new HttpWatch(silentLogger)))
@@ -44,7 +44,7 @@ test('the rules name metrics, labels and values that nodes have from their start
       if (label === 'job') continue
       expect(metric?.labels, name).toContain(label)
       if (metric?.type !== 'counter' || sign?.startsWith('!')) continue
-      // A rate sees nothing of a series that begins with the event.
+      // rate() misses the first event unless the series already exists.
       const values = http.get(name)?.samples.map(({ labels }) => labels[label] ?? '') ?? []
       const isThere = values.some((one) => new RegExp(`^(?:${value})$`).test(one))
       expect([name, label, value, isThere]).toEqual([name, label, value, true])
@@ -56,7 +56,7 @@ interface Case {
   readonly series: Readonly<Record<string, string>>
   readonly labels: Readonly<Record<string, string>>
   readonly summary: string
-  /** When it fires first, at the latest. */
+  /** The time by which the alert must fire. */
   readonly at: string
 }
 
@@ -65,12 +65,12 @@ const OF = 'job="keymesh",instance="a"'
 const http = (labels: string): string => `keymesh_http_requests_total{${OF},${labels}}`
 const PUT_OK = http('call="put",status="200",code=""')
 
-/** The value of a node for a minute and a half, then of one that has the trouble. */
+/** A gauge that is 0 for 90 seconds, and `value` afterwards. */
 const gauge = (name: string, value: number): Case['series'] => ({
   [`${name}{${OF}}`]: `0x5 ${value}x80`
 })
 
-/** A value each 15 seconds; trouble begins after 90 seconds. */
+/** Samples are 15 seconds apart, and each problem begins after 90 seconds. */
 const CASES: Readonly<Record<string, Case>> = {
   KeyMeshNodeDown: {
     series: { [`up{${OF}}`]: '1x5 0x80' },
@@ -107,12 +107,12 @@ const CASES: Readonly<Record<string, Case>> = {
     summary: 'a has 1 damaged replicas',
     at: '2m'
   },
-  // One burst, right after the start of a node: only series that were there before show it.
+  // A single burst soon after start-up, which is visible only if the series started at 0.
   KeyMeshErrors: {
     series: {
       [PUT_OK]: '0x5 570x80',
       [http('call="put",status="503",code="unavailable"')]: '0x5 30x80',
-      // Of probes, which are no errors.
+      // Failed readiness probes do not count as errors.
       [http('call="readyz",status="503",code=""')]: '0+100x80'
     },
     labels: NODE,
@@ -188,7 +188,7 @@ const CASES: Readonly<Record<string, Case>> = {
   }
 }
 
-/** Of any alert, after a minute without trouble, and at the time at which it must fire. */
+/** Expects no alert after one minute, and only the alert `name` at the time `at`. */
 function ruleTest(name: string, { series, labels, summary, at }: Case): object {
   const severity = new RegExp(`alert: ${name}\\n[^]*?severity: (\\w+)`).exec(TEXT)?.[1]
   const fired = { exp_labels: { ...labels, severity }, exp_annotations: { summary } }
@@ -205,10 +205,10 @@ function ruleTest(name: string, { series, labels, summary, at }: Case): object {
   }
 }
 
-test('Prometheus fires each alert for its trouble, and no other', (context) => {
+test('each problem fires its own alert and no other', (context) => {
   expect(Object.keys(CASES)).toEqual(NAMES)
   const checked = spawnSync('promtool', ['check', 'rules', FILE], { encoding: 'utf8' })
-  if (checked.error !== undefined) context.skip('promtool is not here')
+  if (checked.error !== undefined) context.skip('promtool is not installed')
   expect(checked).toMatchObject({ status: 0 })
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-alerts-'))
   const file = join(directory, 'tests.yaml')

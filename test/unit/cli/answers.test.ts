@@ -15,9 +15,7 @@ import {
 } from '../../../src/protocol/errors.ts'
 import { InvalidOptions } from '../../../src/server/options.ts'
 
-// Goal: what a command says of answers and failures, without a cluster.
-
-test('each code has its exit code; what is unknown is 4 whatever the code', () => {
+test('error codes map to exit codes, and an unknown outcome always exits with 4', () => {
   const exits = (outcome: 'not_applied' | 'unknown') =>
     Object.fromEntries(
       (Object.keys(CODES) as Code[]).map((code) => {
@@ -53,7 +51,7 @@ test('each code has its exit code; what is unknown is 4 whatever the code', () =
   expect(new Set(Object.values(exits('unknown')))).toEqual(new Set([EXIT.unknown]))
 })
 
-test('a failure in JSON is the one of HTTP; what nobody expected is none', () => {
+test('expected errors have the JSON form of the HTTP API; others are not mapped', () => {
   expect(toCommandFailure(new ConflictError(7, 3))?.json.error).toMatchObject({
     code: 'conflict',
     revision: 7
@@ -73,7 +71,7 @@ test('a failure in JSON is the one of HTTP; what nobody expected is none', () =>
   expect(toCommandFailure(new TypeError('a fault'))).toBeUndefined()
 })
 
-test('a value is told as it is; a terminal gets the line end it lacks', () => {
+test('a value is printed unchanged, with a final newline only on a terminal', () => {
   const print = (value: string, isTerminal: boolean) =>
     new TextDecoder().decode(plainBytes(utf8(value), isTerminal))
   expect(print('a', false)).toBe('a')
@@ -92,12 +90,12 @@ test('bytes in JSON are text if they are UTF-8', () => {
   )
 })
 
-test('a delete of what is not there is a no', () => {
+test('deleting a missing key exits with 1', () => {
   expect(deleteResult('k', { existed: false })).toMatchObject({ exitCode: EXIT.no })
   expect(deleteResult('k', { existed: true, revision: 4 })).toMatchObject({ exitCode: EXIT.done })
 })
 
-test('a key is the UTF-8 of its word, or what its base64url says', () => {
+test('a key argument is read as UTF-8 or as canonical base64url', () => {
   expect(parseKey('ü', false)).toEqual(utf8('ü'))
   expect(parseKey('_wA', true)).toEqual(Uint8Array.of(0xff, 0))
   for (const text of ['_wB', '_wA=', '/wA', 'a', '_w A']) {
@@ -106,7 +104,7 @@ test('a key is the UTF-8 of its word, or what its base64url says', () => {
   expect(() => parseKey('', true)).toThrow(KeyMeshError)
 })
 
-test('what Node.js could not read of a command line is not taken for something else', () => {
+test('an argument with invalid UTF-8 is rejected', () => {
   expect(() => argumentBytes('VALUE', 'a\ufffd', 'do that')).toThrow(/not UTF-8.*do that$/)
   expect(() => parseKey('\ud800', false)).toThrow(InvalidOptions)
 })

@@ -21,8 +21,8 @@ import { openHttp } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
 import { checkOptions } from '../../../src/server/options.ts'
 
-// Goal: the files of cluster/deploy tell nodes what `keymesh start` understands, and the tools they
-// are for take them. Where a tool is not there, its test is skipped.
+// Checks the files in cluster/deploy against `keymesh start` and against the tools that they are
+// written for. A test is skipped if its tool is not installed.
 
 const SOURCE = 'cluster/deploy'
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-deployment-'))
@@ -37,14 +37,14 @@ for (const name of ['cluster-key', 'http-token']) {
 
 type Environment = Readonly<Record<string, string>>
 
-/** What the image says to every node in it. */
+/** The environment variables that the Dockerfile sets. */
 const IMAGE = Object.fromEntries(
   [...readFileSync(`${SOURCE}/Dockerfile`, 'utf8').matchAll(/(KEYMESH_\w+)=(\S+)/g)].map(
     ([, name, value]) => [name, value]
   )
 )
 
-/** Throws what `keymesh start` would say; files with secrets are there, wherever they should be. */
+/** Throws if `keymesh start` would reject the variables. Secret files are replaced by a fixture. */
 function check(variables: Environment): void {
   const environment = Object.fromEntries(
     Object.entries(variables).map(([name, value]) => [
@@ -57,16 +57,16 @@ function check(variables: Environment): void {
   checkOptions(startSettings(resolveSettings(sources, spec), sources).node)
 }
 
-/** What a tool says, which must be happy; skips the test if there is no such tool. */
+/** Runs a tool, expects success and returns its output. Skips the test if the tool is missing. */
 function run(context: TestContext, line: string, input = ''): string {
   const [program = '', ...args] = line.split(' ')
   const { status, stdout, stderr, error } = spawnSync(program, args, { input, encoding: 'utf8' })
-  if (error !== undefined) context.skip(`${program} is not here`)
+  if (error !== undefined) context.skip(`${program} is not installed`)
   expect({ line, status, stderr }).toEqual({ line, status: 0, stderr: '' })
   return stdout
 }
 
-test('every variable they name is one that the command reads', () => {
+test('the deployment files use only variables that keymesh reads', () => {
   const known = new Set([...START_SETTINGS, ...CLIENT_SETTINGS].map(({ name }) => variableOf(name)))
   const files = readdirSync(SOURCE).filter((name) => name !== 'secrets')
   for (const file of [...files.map((name) => `${SOURCE}/${name}`), 'docs/deployment.md']) {
@@ -78,7 +78,7 @@ test('every variable they name is one that the command reads', () => {
   }
 })
 
-test('whatever the image is built of is there, and let in by .dockerignore', () => {
+test('the files that the Dockerfile copies exist and pass .dockerignore', () => {
   const copies = readFileSync(`${SOURCE}/Dockerfile`, 'utf8').matchAll(
     /^COPY (?!--from)(.+) \S+$/gm
   )
@@ -88,14 +88,14 @@ test('whatever the image is built of is there, and let in by .dockerignore', () 
   expect([...new Set(sources)].sort()).toEqual([...included].sort())
 })
 
-test('a service of systemd: the unit is sound, its settings work', (context) => {
+test('systemd: the unit and its settings are valid', (context) => {
   const lines = readFileSync(`${SOURCE}/keymesh.env`, 'utf8').matchAll(/^#?(KEYMESH_\w+)=(.*)$/gm)
   const environment = Object.fromEntries([...lines].map(([, name, value]) => [name, value]))
   expect(Object.keys(environment)).toContain('KEYMESH_BOOTSTRAP')
   check({ ...environment, KEYMESH_CLUSTER_KEY_FILE: '', KEYMESH_HTTP_TOKEN_FILE: '' })
 
   const version = Number(/systemd (\d+)/.exec(run(context, 'systemd-analyze --version'))?.[1])
-  if (version < 250) context.skip(`systemd ${version} knows no %d`)
+  if (version < 250) context.skip(`systemd ${version} does not support %d`)
   const unit = readFileSync(`${SOURCE}/keymesh.service`, 'utf8')
   const file = join(directory, 'keymesh.service')
   writeFileSync(file, unit.replace('ExecStart=keymesh', `ExecStart=${process.execPath}`))
@@ -107,7 +107,7 @@ test('a container is healthy while its process answers, ready or not', async () 
   const [, flag = '', script = ''] = JSON.parse(command?.[1] ?? '') as string[]
   expect(script).toContain(':8101/')
   const endpoint = { host: '127.0.0.1', port: 0 }
-  // Nothing is behind it, so it is not ready.
+  // The server has no backend, so it is not ready.
   const server = await openHttp({ place: endpoint, token: 'secret', logger: silentLogger })
   expect((await fetch(new URL('/readyz', server.url))).status).toBe(503)
   const runHealthCheck = async (): Promise<unknown> => {
@@ -137,18 +137,18 @@ interface StatefulSet {
   readonly spec: { readonly replicas: number; readonly template: { readonly spec: Pod } }
 }
 
-test('Kubernetes: kubectl knows every field of the pods, their settings work', (context) => {
+test('Kubernetes: all pod fields and settings are valid', (context) => {
   const whole = run(context, `kubectl kustomize ${directory}`)
   const set = whole.split(/^---$/m).find((text) => /^kind: StatefulSet$/m.test(text)) ?? ''
   const written = JSON.parse(run(context, 'kubectl label --local -o json -f - a=b', set))
-  // This command takes pods apart by their types, and drops what those do not know.
+  // This command decodes the pod into typed structures, which drops unknown fields.
   const typed = 'kubectl set serviceaccount --local -o json -f - default'
   const understood = JSON.parse(run(context, typed, JSON.stringify(written))) as StatefulSet
   expect(understood).toMatchObject(written)
   expect(understood.spec.replicas).toBe(3)
   const { env, livenessProbe, readinessProbe } = understood.spec.template.spec.containers[0]
   expect(livenessProbe.httpGet.path).toBe('/livez')
-  // Between two pods of an update; Kubernetes before 1.34 does not go by minReadySeconds here.
+  // This spaces out a rolling update; Kubernetes before 1.34 ignores minReadySeconds here.
   const { periodSeconds, successThreshold = 1 } = readinessProbe
   expect((successThreshold - 1) * periodSeconds).toBeGreaterThanOrEqual(10)
   const values = env.map(({ name, value = '' }) => [name, value.replace(/\$\(\w+\)/g, 'a')])
@@ -159,9 +159,9 @@ interface Compose {
   readonly services: Readonly<Record<string, { readonly environment: Environment }>>
 }
 
-test('Docker Compose: the file is sound, its settings work', (context) => {
+test('Docker Compose: the file and its settings are valid', (context) => {
   const help = spawnSync('docker', ['compose', 'version'])
-  if (help.status !== 0) context.skip('docker compose is not here')
+  if (help.status !== 0) context.skip('docker compose is not installed')
   const line = `docker compose --profile more -f ${directory}/compose.yaml config --format json`
   const { services } = JSON.parse(run(context, line)) as Compose
   expect(Object.keys(services)).toHaveLength(4)

@@ -20,6 +20,6 @@ test.each([
 test.each([
   ...['', '10', 's', '10S', ' 10s', '-1s', '+1s', '1e3ms', '1w', '30m1h', '1m1m', '1h30', '0.5ms'],
   '999999999999d'
-])('%o is none', (text) => {
+])('%o is not a duration', (text) => {
   expect(parseDuration(text)).toBeUndefined()
 })

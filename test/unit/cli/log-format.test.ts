@@ -1,15 +1,12 @@
 import { expect, test } from 'vitest'
 import { formatLogEntry } from '../../../src/cli/log-format.ts'
 
-// Goal: the log for people reads as text, and no field of it can look like another line or reach
-// the terminal as a command.
-
 const TIME = new Date(2026, 0, 2, 3, 4, 5).getTime()
 
 const format = (event: string, fields: Readonly<Record<string, unknown>>): string =>
   formatLogEntry({ level: 'warn', time: TIME, event, fields }, false)
 
-test('time, level, message, and fields in words', () => {
+test('formats the time, level, message and fields as text', () => {
   const fields = { reason: 'the port is in use', leftMs: 119_823, tookMs: 5, logBytes: 7 }
   expect(format('start is delayed', fields)).toBe(
     '03:04:05 WARN  start is delayed: the port is in use, left 120 s, took 5 ms, log 7 bytes\n'
@@ -22,7 +19,7 @@ test('time, level, message, and fields in words', () => {
   )
 })
 
-test('text from outside forges no line and sends nothing to the terminal', () => {
+test('untrusted text cannot forge a line or send terminal control codes', () => {
   const forged = 'x\n03:04:06 INFO  ready\r\u001b[2J\u009b1A\u202eend\u2028'
   const cases = [
     { reason: forged },

@@ -2,10 +2,7 @@ import { expect, test } from 'vitest'
 import { LogSink } from '../../../src/cli/log-sink.ts'
 import { utf8Text } from '../../../src/protocol/bytes.ts'
 
-// Goal: a log that nobody reads stops nobody; the latest lines are kept, and what was dropped is
-// reported where it is missing.
-
-/** A pipe, or a file on a disk, that takes so many bytes more. */
+/** A sink whose file accepts `space` bytes, and then fails with `code`. */
 function sinkWith(space: number, code = 'EAGAIN') {
   const file = { text: '', space }
   const write = (bytes: Uint8Array): number => {
@@ -21,17 +18,20 @@ function sinkWith(space: number, code = 'EAGAIN') {
   return { file, retries, sink: new LogSink({ write, formatDropNotice: report, schedule: later }) }
 }
 
-test.each(['EAGAIN', 'EPIPE', 'ENOSPC'])('after %s lines come out in order and once', (code) => {
-  const { file, sink } = sinkWith(15, code)
-  for (let i = 0; i < 5; i++) sink.write(`line ${i}\n`)
-  expect(file.text).toBe('line 0\nline 1\nl')
-  file.space = 1_000
-  sink.write('line 5\n')
-  expect(file.text).toBe('line 0\nline 1\nline 2\nline 3\nline 4\nline 5\n')
-  expect(sink.dropped).toBe(0)
-})
+test.each(['EAGAIN', 'EPIPE', 'ENOSPC'])(
+  'after %s, lines are written once and in order',
+  (code) => {
+    const { file, sink } = sinkWith(15, code)
+    for (let i = 0; i < 5; i++) sink.write(`line ${i}\n`)
+    expect(file.text).toBe('line 0\nline 1\nl')
+    file.space = 1_000
+    sink.write('line 5\n')
+    expect(file.text).toBe('line 0\nline 1\nline 2\nline 3\nline 4\nline 5\n')
+    expect(sink.dropped).toBe(0)
+  }
+)
 
-test('the oldest lines are dropped, never half of one, and reported in their place', () => {
+test('the oldest whole lines are dropped and replaced by a notice', () => {
   const { file, sink } = sinkWith(10)
   const lines = Array.from({ length: 300 }, (_, i) => `${String(i).padStart(1_023)}\n`)
   for (const line of lines) sink.write(line)
@@ -43,7 +43,7 @@ test('the oldest lines are dropped, never half of one, and reported in their pla
   expect(sink.dropped).toBe(44)
 })
 
-test('a line that is longer than what is kept waits all the same', () => {
+test('the newest line is kept even if it exceeds the buffer', () => {
   const { file, sink } = sinkWith(0)
   sink.write('first\n')
   const fatal = `${'x'.repeat(400_000)}\n`
@@ -53,7 +53,7 @@ test('a line that is longer than what is kept waits all the same', () => {
   expect(file.text).toBe(`1 dropped\n${fatal}`)
 })
 
-test('lines come out when the reader is back, without a further line', () => {
+test('buffered lines are retried without a further write', () => {
   const { file, retries, sink } = sinkWith(0)
   sink.write('only\n')
   retries.pop()?.()
@@ -66,7 +66,7 @@ test('lines come out when the reader is back, without a further line', () => {
   expect(retries).toEqual([])
 })
 
-test('the end waits for a reader that reads, and not for one that does not', () => {
+test('the flush at exit waits only while the reader makes progress', () => {
   const file = { text: '', calls: 0 }
   const write = (bytes: Uint8Array): number => {
     if (file.calls++ % 2 === 0) throw Object.assign(new Error('busy'), { code: 'EAGAIN' })

@@ -14,9 +14,6 @@ import {
   variableOf
 } from '../../../src/cli/settings.ts'
 
-// Goal: what one command is told reaches it in the form of its kind, from the strongest source
-// that says it, and nothing else does.
-
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-gather-'))
 afterAll(() => rmSync(directory, { recursive: true }))
 
@@ -45,7 +42,7 @@ function config(fields: unknown): string {
   return path
 }
 
-test('each kind takes its form from text and from JSON', () => {
+test('every kind of setting is parsed from flags, variables and JSON', () => {
   const input = { zone: 'a', seed: ['x,y', 'z'], timeout: '2s', mood: 'bad', json: true }
   const expected = { ...input, seed: ['x', 'y', 'z'], timeout: 2_000 }
   expect(resolve({ ...input, ttl: '1m', ifRevision: '0' })).toEqual({
@@ -60,17 +57,17 @@ test('each kind takes its form from text and from JSON', () => {
   expect(resolve({}, Object.fromEntries(variables))).toEqual(expected)
 })
 
-test('what is meant for one call comes from no variable and no file', () => {
+test('flag-only options are not read from the environment or the file', () => {
   expect(resolve({}, { KEYMESH_TTL: '1s', KEYMESH_IF_REVISION: '1' })).toEqual({})
   expect(() => resolve({ config: config({ ttl: '1s' }) })).toThrow(/unknown setting ttl/)
 })
 
-test('a file may say what is for other commands, if it is of the right type', () => {
+test('the file may hold settings of other commands, if their types are valid', () => {
   expect(resolve({ config: config({ data: 'd', zone: 'a' }) })).toEqual({ zone: 'a' })
   expect(() => resolve({ config: config({ data: 1 }) })).toThrow(/^data in .*: must be text$/)
 })
 
-test('what env files, editors and shells leave around a setting is no part of it', () => {
+test('white space and quotes around a setting are removed', () => {
   const texts = ['a\r', ' a ', '"a"', "'a'\r\n", '\ufeffa']
   for (const zone of texts) {
     expect(resolve({ zone }), zone).toEqual({ zone: 'a' })
@@ -107,17 +104,23 @@ test('a directory that exists under the literal name is used, with a warning', (
 
 test.each([
   [{ nonsense: 'x' }, /^--nonsense: this command has no such option$/],
-  [{ timeout: '10' }, /^--timeout: not a time as in 500ms, .*: 10$/],
+  [{ timeout: '10' }, /^--timeout: must be a duration such as 500ms, .*, not 10$/],
   [{ mood: 'so so' }, /^--mood: must be one of good, bad$/],
-  [{ ifRevision: '-1' }, /^--if-revision: not a whole number: -1$/],
-  [{ ifRevision: '9007199254740993' }, /^--if-revision: not a whole number: 9007199254740993$/],
-  [{ config: config({ timeout: true }) }, /^timeout in .*: must be a time$/],
+  [{ ifRevision: '-1' }, /^--if-revision: must be a whole number, not -1$/],
+  [
+    { ifRevision: '9007199254740993' },
+    /^--if-revision: must be a whole number, not 9007199254740993$/
+  ],
+  [
+    { config: config({ timeout: true }) },
+    /^timeout in .*: must be a duration such as "10s", or a number of milliseconds$/
+  ],
   [{ config: config({ json: 'true' }) }, /^json in .*: must be true or false, without quotes$/]
 ])('%o is refused', (flagValues, line) => {
   expect(() => resolve(flagValues)).toThrow(line)
 })
 
-test('revisions may be as large as they come', () => {
+test('the largest safe integer is a valid revision', () => {
   expect(resolve({ ifRevision: '9007199254740991' })).toEqual({
     ifRevision: Number.MAX_SAFE_INTEGER
   })

@@ -1,8 +1,6 @@
 import { expect, test } from 'vitest'
 import { type Column, formatTable } from '../../../src/cli/table.ts'
 
-// Goal: columns stand under their heads, whatever is in the cells and however many rows there are.
-
 interface Row {
   readonly number: number
   readonly text: string
@@ -15,7 +13,7 @@ const COLUMNS: readonly Column<Row>[] = [
   { header: 'MORE', cell: ({ more }) => more }
 ]
 
-test('numbers to the right, texts to the left, a dash for nothing', () => {
+test('numbers align right, text aligns left, and empty cells show a dash', () => {
   expect(formatTable(COLUMNS, [])).toBe('N  TEXT  MORE')
   const rows = [
     { number: 7, text: '', more: 'last' },
@@ -28,7 +26,7 @@ test('numbers to the right, texts to the left, a dash for nothing', () => {
 `)
 })
 
-test('a cell of several lines makes its row as tall', () => {
+test('a multi-line cell makes its row taller', () => {
   const rows = [
     { number: 1, text: 'a\nbb\nc', more: 'x\ny' },
     { number: 2, text: 'd', more: 'z' }
@@ -42,7 +40,7 @@ N  TEXT  MORE
 `)
 })
 
-test('wide characters take two columns, marks none', () => {
+test('wide characters take two columns, and combining marks none', () => {
   const rows = ['東京', 'cafe\u0301', '🙂', 'é'].map((text, number) => ({
     number,
     text,
@@ -52,7 +50,7 @@ test('wide characters take two columns, marks none', () => {
   expect(lines).toEqual(['0  東京  |', '1  cafe\u0301  |', '2  🙂    |', '3  é     |'])
 })
 
-test('as many rows as a cluster can have partitions', () => {
+test('65,536 rows are formatted within five seconds', () => {
   const rows = Array.from({ length: 65_536 }, (_, number) => ({ number, text: 'on', more: 'a b' }))
   const began = performance.now()
   const lines = formatTable(COLUMNS, rows).split('\n')

@@ -1,9 +1,6 @@
 import { expect, test } from 'vitest'
 import { decodeTextFile, parseJson } from '../../../src/cli/settings.ts'
 
-// Goal: files as editors on all systems save them are read, or refused with the place and the
-// cause.
-
 const TEXT = '{"data":"donn\u00e9es"}'
 
 test('UTF-8 is read, with or without a byte order mark', () => {
@@ -12,7 +9,7 @@ test('UTF-8 is read, with or without a byte order mark', () => {
   expect(decodeTextFile(new Uint8Array(0), 'x')).toBe('')
 })
 
-test('other encodings are refused with the place of the first letter that shows it', () => {
+test('other encodings are rejected with the position of the first bad byte', () => {
   const latin1 = Buffer.from(`{\r\n${TEXT.slice(1)}`, 'latin1')
   expect(() => decodeTextFile(latin1, 'config')).toThrow(
     'config is not UTF-8 (byte 0xe9 at line 2, column 13); save it as UTF-8'
@@ -32,6 +29,6 @@ test.each([
   ['{ a: 1 }', 'invalid symbol at line 1, column 3'],
   ['', 'value expected at line 1, column 1'],
   ['{"a":1,\r"a":2}', 'has "a" twice: again at line 2, column 1']
-])('%j is refused with the place', (text, message) => {
+])('%j is rejected with the line and column', (text, message) => {
   expect(() => parseJson(text, 'x')).toThrow(message)
 })

@@ -8,17 +8,21 @@ import {
   parseSize
 } from '../../../src/cli/units.ts'
 
-// Goal: what is shown can be typed again and means the same.
+test.each([65_536, 33_554_432, 17_179_869_184, 1_610_612_736])(
+  '%d bytes survive formatting and parsing',
+  (bytes) => {
+    expect(parseSize(formatSize(bytes))).toBe(bytes)
+  }
+)
 
-test.each([65_536, 33_554_432, 17_179_869_184, 1_610_612_736])('%d bytes', (bytes) => {
-  expect(parseSize(formatSize(bytes))).toBe(bytes)
-})
+test.each([1, 10_000, 90_000, 300_000, 2_592_000_000])(
+  '%d ms survive formatting and parsing',
+  (ms) => {
+    expect(parseDuration(formatDuration(ms))).toBe(ms)
+  }
+)
 
-test.each([1, 10_000, 90_000, 300_000, 2_592_000_000])('%d ms', (ms) => {
-  expect(parseDuration(formatDuration(ms))).toBe(ms)
-})
-
-test('a size has a unit that has one meaning', () => {
+test('a size needs an unambiguous unit', () => {
   expect(['5MB', '1.5 MiB', '64kB', '2tib', '7B'].map(parseSize)).toEqual([
     5_000_000, 1_572_864, 64_000, 2_199_023_255_552, 7
   ])
@@ -27,7 +31,7 @@ test('a size has a unit that has one meaning', () => {
   }
 })
 
-test('for people two digits are enough', () => {
+test('rounded sizes and durations have about two digits', () => {
   expect([900, 5_000_000, 50_000_000, 3_000_000_000].map(formatRoundedSize)).toEqual([
     '0.9 KiB',
     '4.8 MiB',

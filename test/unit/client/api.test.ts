@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import * as keymesh from '../../../src/client/index.ts'
 
-// What the types are worth is checked by the compiler: test/types/client.ts.
+// The exported types are checked in test/types/client.ts.
 
-test('goal: the package exports what its contract names, and nothing else', () => {
+test('the package exports exactly the documented values', () => {
   expect(Object.keys(keymesh).sort()).toEqual([
     'ConflictError',
     'KeyMeshError',

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { bytes, json, jsonOrText, text } from '../../../src/client/codecs.ts'
 
-/** JSON has one zero; that -0 comes back as 0, which equals it, is the one thing let pass. */
+/** Replaces -0 with 0, the only change that a round trip may make. */
 function unsigned(value: unknown): unknown {
   if (typeof value === 'number') return value + 0
   if (Array.isArray(value)) return value.map(unsigned)
@@ -11,7 +11,7 @@ function unsigned(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([name, part]) => [name, unsigned(part)]))
 }
 
-test('goal: json brings back every JSON value as it was', () => {
+test('json round-trips every JSON value', () => {
   const codec = json()
   const same = (value: unknown): void => {
     expect(codec.decode(codec.encode(value))).toEqual(unsigned(value))
@@ -20,7 +20,7 @@ test('goal: json brings back every JSON value as it was', () => {
   expect(codec.decode(codec.encode({ ['__proto__']: 1 }))).toEqual({ ['__proto__']: 1 })
 })
 
-test('goal: json refuses what it would spoil, wherever it stands, and says where', () => {
+test('json rejects values that it cannot represent, and reports their path', () => {
   const cycle: unknown[] = []
   cycle.push(cycle)
   const bad = [
@@ -56,7 +56,7 @@ test('goal: json refuses what it would spoil, wherever it stands, and says where
   expect(json().decode(json().encode([shared, shared]))).toEqual([shared, shared])
 })
 
-test('goal: parts that are undefined are stored as JSON.stringify does', () => {
+test('undefined parts are stored as JSON.stringify stores them', () => {
   const value = { name: 'Ada', email: undefined, tags: [undefined, 1], holes: new Array(1) }
   expect(json().decode(json().encode(value))).toEqual({
     name: 'Ada',
@@ -66,11 +66,11 @@ test('goal: parts that are undefined are stored as JSON.stringify does', () => {
   expect(() => json().encode(undefined)).toThrow('the value is undefined')
 })
 
-test('goal: an integer reads as its digits say, or not at all', () => {
+test('an integer is decoded exactly or rejected', () => {
   const decode = (source: string): unknown => json().decode(Buffer.from(source))
   for (const source of ['9007199254740993', '{"id":[-9007199254740993]}', '12345678901234567890']) {
-    expect(() => decode(source)).toThrow('does not fit a number')
-    expect(() => jsonOrText().decode(Buffer.from(source))).toThrow('does not fit a number')
+    expect(() => decode(source)).toThrow('would be rounded')
+    expect(() => jsonOrText().decode(Buffer.from(source))).toThrow('would be rounded')
   }
   fc.assert(
     fc.property(fc.double({ noNaN: true, noDefaultInfinity: true }), (value) => {
@@ -86,7 +86,7 @@ test('goal: an integer reads as its digits say, or not at all', () => {
   ])
 })
 
-test('goal: without a codec, text that is no JSON reads as a string', () => {
+test('the default codec reads text that is not JSON as a string', () => {
   const read = (source: string): unknown => jsonOrText().decode(Buffer.from(source))
   expect(['hello', '', '{"a":', '{"a":1}', '5', '"x"'].map(read)).toEqual([
     'hello',
@@ -97,15 +97,15 @@ test('goal: without a codec, text that is no JSON reads as a string', () => {
     'x'
   ])
   expect(['12e4567', '7e12345', '1e400'].map(read)).toEqual(['12e4567', '7e12345', '1e400'])
-  expect(() => read('[1e400]')).toThrow('larger than a number can be')
-  expect(() => json().decode(Buffer.from('1e400'))).toThrow('larger than a number can be')
+  expect(() => read('[1e400]')).toThrow('too large for a JavaScript number')
+  expect(() => json().decode(Buffer.from('1e400'))).toThrow('too large for a JavaScript number')
   expect(read('1e100')).toBe(1e100)
   expect(read('\ufeff{"a":1}')).toEqual({ a: 1 })
   expect(() => jsonOrText().decode(Uint8Array.of(0xff))).toThrow()
   expect(() => json().decode(Buffer.from('hello'))).toThrow(SyntaxError)
 })
 
-test('goal: text and bytes are exact, and refuse each other', () => {
+test('text and bytes round-trip their own type and reject others', () => {
   const same = (value: string): void => {
     expect(text.decode(text.encode(value))).toBe(value)
   }
@@ -118,7 +118,7 @@ test('goal: text and bytes are exact, and refuse each other', () => {
   expect(() => bytes.encode('a' as unknown as Uint8Array)).toThrow('string')
 })
 
-test('goal: arrays and objects of another realm are as good as ours', () => {
+test('arrays and objects from another realm are accepted', () => {
   const foreign: unknown = runInNewContext(
     '({ list: [1, { a: null }], empty: Object.create(null) })'
   )

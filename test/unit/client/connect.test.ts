@@ -5,7 +5,7 @@ import { connect } from '../../../src/client/index.ts'
 
 const DEAD_ADDRESS = '/ip4/127.0.0.1/tcp/1'
 
-test('goal: without a node connect rejects in time and says whom it tried', async () => {
+test('without a node, connect times out and names the seed', async () => {
   const start = performance.now()
   const failed = { code: 'unavailable', outcome: 'not_applied', retryable: true }
   const message = expect.stringContaining(DEAD_ADDRESS)
@@ -16,7 +16,7 @@ test('goal: without a node connect rejects in time and says whom it tried', asyn
   expect(performance.now() - start).toBeLessThan(3_000)
 })
 
-test('goal: of several seeds each is told, with what came of it', async () => {
+test('the error lists every seed with its failure', async () => {
   const silent = createServer(() => {}).listen(0, '127.0.0.1')
   await once(silent, 'listening')
   const { port } = silent.address() as AddressInfo
@@ -29,7 +29,7 @@ test('goal: of several seeds each is told, with what came of it', async () => {
   silent.close()
 })
 
-test('goal: an abort ends connect with its reason, before and while it tries', async () => {
+test('an abort before or during connect rejects with its reason', async () => {
   const reason = new Error('enough')
   const early = { seeds: DEAD_ADDRESS, signal: AbortSignal.abort(reason) }
   await expect(connect(early)).rejects.toBe(reason)
@@ -39,7 +39,7 @@ test('goal: an abort ends connect with its reason, before and while it tries', a
   await expect(trying).rejects.toBe(reason)
 })
 
-test('goal: wrong options are refused before anything is dialled', async () => {
+test('invalid options are rejected before dialling', async () => {
   const wrong = <T>(value: unknown): T => value as T
   const refused = { code: 'invalid_argument' }
   await expect(connect({ seeds: [] })).rejects.toMatchObject(refused)

@@ -5,9 +5,6 @@ import { msgpack } from '../../../src/client/msgpack.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { open } from './open-model.ts'
 
-// Goal: what `increment` wrote reads as its number with every codec that has numbers, inside
-// transactions as well, and as its digits with the others.
-
 const CODECS = { numbers: msgpack<number>() }
 
 test('a counter reads as its number, and text and bytes show its digits', async () => {
@@ -47,11 +44,11 @@ test('a transaction sees its own counters, and commits them as counters', async 
   expect(answers.results).toMatchObject([{ value: 8 }, { value: 8 }])
 })
 
-test('a condition on a number holds for a counter, and for a number in one byte', async () => {
+test('a numeric condition matches a counter and a one-byte number', async () => {
   const { kv, settle } = open()
   const numbers = kv.namespace('', { codec: CODECS.numbers })
   const stored = kv.namespace('', { codec: bytes })
-  // 49 as the codec wrote it before it kept clear of digits.
+  // Older versions of the codec wrote 49 as one byte.
   await settle(stored.batch([{ put: 'early', value: Uint8Array.of(49) }]))
   await settle(numbers.batch([{ increment: 'n', by: 7 }]))
   const holds = async (key: string, value: number): Promise<boolean> => {

@@ -16,7 +16,7 @@ const get = (key: string): TransactionStep => ({ type: 'get', key: utf8(key) })
 const many = (count: number, step: TransactionStep): TransactionStep[] =>
   Array.from({ length: count }, () => step)
 
-/** Every key has the same large value; what is to be committed, is. */
+/** Runs the steps on a stub in which every key holds 1 MiB and every commit succeeds. */
 function run(steps: readonly TransactionStep[]): { outcome?: TransactionOutcome; writes: number } {
   const result: { outcome?: TransactionOutcome; writes: number } = { writes: 0 }
   const answer = (operation: CallOperation): CallOutcome => {
@@ -49,13 +49,13 @@ test.each([
   ['one value read often', many(9, get('a'))],
   ['its own value', [put, ...many(9, get('own'))]],
   ['both, with a write', [put, get('own'), ...many(8, get('a'))]]
-])('goal: what would be too much to show is refused before it is written: %s', (_, steps) => {
+])('results over 8 MiB are rejected before anything is written: %s', (_, steps) => {
   const { outcome, writes } = run(steps)
   expect(outcome).toMatchObject({ ok: false, failure: { code: 'too_large' } })
   expect(writes).toBe(0)
 })
 
-test('goal: 8 MiB are shown', () => {
+test('results of up to 8 MiB are returned', () => {
   expect(run(many(8, get('a'))).outcome).toMatchObject({ ok: true, committed: true })
   const { outcome, writes } = run([put, ...many(4, get('own')), ...many(4, get('a'))])
   expect([outcome?.ok, writes]).toEqual([true, 1])

@@ -3,7 +3,7 @@ import type { Lock } from '../../../src/client/api.ts'
 import { ConflictError } from '../../../src/protocol/errors.ts'
 import { type Fixture, open } from './open-model.ts'
 
-/** A client with a lock that is held, and one that was. */
+/** Returns a client with a held lock, and an earlier, released grant of the same lock. */
 async function withLocks(): Promise<Fixture & { readonly lock: Lock; readonly old: Lock }> {
   const fixture = open()
   const { kv, settle } = fixture
@@ -15,7 +15,7 @@ async function withLocks(): Promise<Fixture & { readonly lock: Lock; readonly ol
 
 const FENCED = { code: 'fenced', outcome: 'not_applied', retryable: false }
 
-test('goal: every change of a key takes a fence, and does what it does without one', async () => {
+test('writes with a valid fence behave like unfenced writes', async () => {
   const { kv, settle, lock } = await withLocks()
   const { revision } = await settle(kv.put('a', 1, { fence: lock }))
   expect(await settle(kv.get('a'))).toBe(1)
@@ -31,7 +31,7 @@ test('goal: every change of a key takes a fence, and does what it does without o
   await expect(settle(counting)).rejects.toMatchObject({ code: 'not_a_number' })
 })
 
-test('goal: a lock’s worth ends with it: nothing is written under an old token', async () => {
+test('writes with a stale token are rejected', async () => {
   const { store, kv, settle, old } = await withLocks()
   await settle(kv.batch([{ put: 'a', value: 1 }]))
   const changes: (() => Promise<unknown>)[] = [
@@ -48,7 +48,7 @@ test('goal: a lock’s worth ends with it: nothing is written under an old token
   expect(store.text('a')).toBe('1')
 })
 
-test('goal: whoever lost the lock hears that first, wherever it stands', async () => {
+test('fenced takes precedence over other failures, in any order of checks', async () => {
   const { store, kv, settle, lock, old } = await withLocks()
   const { revision } = await settle(kv.put('a', 1, { fence: lock }))
   await settle(kv.put('text', 'no number', { fence: lock }))
@@ -65,14 +65,14 @@ test('goal: whoever lost the lock hears that first, wherever it stands', async (
   expect(store.text('a')).toBe('1')
 })
 
-test('goal: a fenced write goes on when others were in its way', async () => {
+test('a fenced write is retried after an abort', async () => {
   const { store, kv, settle, lock } = await withLocks()
   store.faultRates = { abort: 60, unknown: 0, fail: 0 }
   for (let i = 0; i < 20; i++) await settle(kv.put('a', i, { fence: lock, timeout: 10_000 }))
   expect(store.text('a')).toBe('19')
 })
 
-test('goal: a transaction that requires a lock commits only while it is held', async () => {
+test('a transaction that requires a lock commits only while it is held', async () => {
   const { store, kv, settle, lock, old } = await withLocks()
   await settle(
     kv.transaction(async (tx) => {
@@ -89,7 +89,7 @@ test('goal: a transaction that requires a lock commits only while it is held', a
   })
   await expect(settle(late)).rejects.toMatchObject(FENCED)
   expect(runs).toBe(1)
-  // Also one that writes nothing: what it read is worth something only under the lock.
+  // A read-only transaction is fenced too.
   const reading = kv.transaction(async (tx) => {
     tx.require(old)
     return await tx.get('n')
@@ -104,7 +104,7 @@ test('goal: a transaction that requires a lock commits only while it is held', a
   await expect(settle(invalid)).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 
-test('goal: a txn takes conditions on locks and on keys, and tells which failed', async () => {
+test('txn accepts conditions on locks and keys, and reports which failed', async () => {
   const { kv, settle, lock, old } = await withLocks()
   const held = { lock: 'job', token: lock.token }
   const gone = { lock: 'job', token: old.token }
@@ -127,11 +127,11 @@ test('goal: a txn takes conditions on locks and on keys, and tells which failed'
   expect(none).toEqual({ committed: false, failed: [0], results: [] })
 })
 
-test('goal: a lock that is lost between look and commit is found out', async () => {
+test('a lock lost between the check and the commit fails the condition', async () => {
   const { store, kv, settle, lock } = await withLocks()
   let transacts = 0
   store.onEffect = (operation) => {
-    // The first asks whether the lock is held, the second commits.
+    // The first transaction checks the lock, and the second commits.
     if (operation.kind !== 'transact' || ++transacts !== 2) return
     const { token } = lock
     store.locks.apply({ type: 'release', key: Buffer.from('job'), guard: false, token })
@@ -146,10 +146,10 @@ test('goal: a lock that is lost between look and commit is found out', async () 
   expect(store.text('a')).toBeUndefined()
 })
 
-test('goal: where no write was sent none may have happened', async () => {
+test('the outcome is not_applied if no write was sent', async () => {
   const { store, kv, settle, lock } = await withLocks()
   await settle(kv.batch([{ put: 'a', value: 1 }]))
-  // The answers to whether the lock is held get lost; nothing else is a transaction without writes.
+  // Drop the replies to lock checks, which are the only transactions without writes.
   store.isLost = (one) => one.kind === 'transact' && one.writes.length === 0
   const condition = { lock: 'job', token: lock.token }
   const request = { if: [condition], ops: [{ get: 'a' }, { put: 'b', value: 1 }] } as const

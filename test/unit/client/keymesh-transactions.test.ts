@@ -5,12 +5,10 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { UnknownOutcomeError } from '../../../src/protocol/errors.ts'
 import { open } from './open-model.ts'
 
-// Goal: what programs write with `getMany`, `batch`, `txn` and `transaction` does what it says.
-
 const put = (key: string, value: string) =>
   ({ type: 'put', key: utf8(key), value: utf8(value) }) as const
 
-test('batch: results in order, keys of the namespace, all or nothing', async () => {
+test('batch: is atomic, uses the namespace and returns results in order', async () => {
   const { store, kv, settle } = open()
   const users = kv.namespace('user:', { codec: json<{ name: string }>() })
   const results = await settle(
@@ -24,7 +22,7 @@ test('batch: results in order, keys of the namespace, all or nothing', async () 
   expect(await settle(kv.batch([]))).toEqual([])
 })
 
-test('txn: checks are encoded by the codec, gets are entries, else runs otherwise', async () => {
+test('txn: encodes conditions, returns entries and runs else on failure', async () => {
   const { kv, settle } = open()
   const ns = kv.namespace('p:')
   await settle(ns.batch([{ put: 'a', value: [1] }]))
@@ -54,7 +52,7 @@ test('txn: checks are encoded by the codec, gets are entries, else runs otherwis
   expect(bare).toEqual({ committed: false, failed: [0], results: [] })
 })
 
-test('what makes no sense is refused before anything is sent', async () => {
+test('invalid arguments are rejected before anything is sent', async () => {
   const { store, kv, settle } = open()
   const any = (value: unknown): never => value as never
   const wrong: (() => Promise<unknown>)[] = [
@@ -88,7 +86,7 @@ test('what makes no sense is refused before anything is sent', async () => {
   expect(store.operations).toEqual([])
 })
 
-test('getMany: strong ones of one moment, others each by itself', async () => {
+test('getMany: strong reads form a snapshot, and others are independent', async () => {
   const { store, kv, settle } = open()
   store.write(put('a', '1'), put('b', '2'))
   expect(await settle(kv.getMany(['b', 'c', 'a', 'b']))).toEqual([2, undefined, 1, 2])
@@ -113,7 +111,7 @@ async function transfer(kv: KeyMesh, amount: number): Promise<number> {
   })
 }
 
-test('transaction: many at once lose nothing, and each takes effect once', async () => {
+test('transaction: concurrent transfers are each applied exactly once', async () => {
   const { store, kv, settle } = open()
   store.write(put('from', '100'))
   const all = Array.from({ length: 10 }, (_, i) => transfer(kv, i))
@@ -123,7 +121,7 @@ test('transaction: many at once lose nothing, and each takes effect once', async
   expect(Math.max(...attempts)).toBeGreaterThan(1)
 })
 
-test('transaction: reads repeat and see its own writes; nothing is sent before', async () => {
+test('transaction: reads are repeatable and see the buffered writes', async () => {
   const { store, kv, settle } = open()
   store.write(put('a', '1'), put('n', '5'), put('t', '"text"'))
   const ended = kv.transaction(async (tx) => {
@@ -162,7 +160,7 @@ test('transaction: reads repeat and see its own writes; nothing is sent before',
   ])
   expect(writes.map(({ type, key }) => [type, new TextDecoder().decode(key)])).toEqual([
     ['delete', 'a'],
-    // Behind the delete, so that it makes a counter.
+    // The increment stays a separate step, so that it creates a counter.
     ['increment', 'a'],
     ['increment', 'n'],
     ['put', 'sp:x'],
@@ -170,7 +168,7 @@ test('transaction: reads repeat and see its own writes; nothing is sent before',
   ])
 })
 
-test('transaction: what only reads is read again, and run again if it moved', async () => {
+test('transaction: a read-only attempt is validated, and retried after a change', async () => {
   const { store, kv, settle } = open()
   store.write(put('a', '1'), put('b', '1'))
   const sum = kv.transaction(async (tx) => {
@@ -191,7 +189,7 @@ test('transaction: what only reads is read again, and run again if it moved', as
   expect(store.operations).toHaveLength(length + 1)
 })
 
-test('transaction: an error of the callback is its end; afterwards tx is of no use', async () => {
+test('transaction: an exception from the callback aborts it and closes tx', async () => {
   const { store, kv, settle } = open()
   const fault = new Error('mine')
   let leaked: Tx | undefined
@@ -213,7 +211,7 @@ test('transaction: an error of the callback is its end; afterwards tx is of no u
   await expect(settle(careless)).rejects.toBe(fault)
 })
 
-test('transaction: given up it rejects with the reason, or as unknown', async () => {
+test('transaction: an abort rejects with its reason, or as unknown once sent', async () => {
   const { store, kv, settle } = open()
   const controller = new AbortController()
   const reason = new Error('left')
@@ -248,7 +246,7 @@ test('transaction: given up it rejects with the reason, or as unknown', async ()
   expect(error).toMatchObject({ code: 'unknown_outcome', cause: reason })
 })
 
-test('transaction: time is for all attempts, and its end tells what is certain', async () => {
+test('transaction: the timeout covers all attempts and reports the outcome', async () => {
   const { store, kv, settle } = open()
   const slow = kv.transaction(() => new Promise<never>(() => {}), { timeout: 100 })
   await expect(settle(slow)).rejects.toMatchObject({ code: 'timeout', outcome: 'not_applied' })
@@ -280,7 +278,7 @@ test('transaction: no more than 1,024 operations, reads and writes together', as
   await expect(settle(large)).rejects.toMatchObject({ code: 'too_large', outcome: 'not_applied' })
 })
 
-test('txn: a value that cannot be read hides no write that came with it', async () => {
+test('txn: a decoding error after a write is not reported as not_applied', async () => {
   const { store, kv: all, settle } = open()
   const kv = all.namespace('', { codec: json() })
   store.write(put('odd', '{'))
@@ -291,7 +289,7 @@ test('txn: a value that cannot be read hides no write that came with it', async 
   await expect(settle(read)).rejects.toMatchObject({ code: 'undecodable', outcome: 'not_applied' })
 })
 
-test('transaction: what only reads ends, although others always hold its keys', async () => {
+test('transaction: a read-only callback succeeds even if all commits abort', async () => {
   const { store, kv, settle } = open()
   store.write(put('a', '1'), put('b', '1'))
   store.faultRates = { abort: 100, unknown: 0, fail: 0 }
@@ -304,7 +302,7 @@ test('transaction: what only reads ends, although others always hold its keys', 
   expect(store.transactions).toEqual([])
 })
 
-test('goal: close lets end what takes several calls, and its fences with it', async () => {
+test('close waits for transactions and fenced writes in progress', async () => {
   const { kv, settle } = open()
   await settle(
     kv.batch([
@@ -332,7 +330,7 @@ test('goal: close lets end what takes several calls, and its fences with it', as
   ])
 })
 
-test('goal: close waits no longer than its grace, and gives locks back before', async () => {
+test('close releases locks and returns within its grace period', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job'))
   const endless = kv.transaction(() => new Promise<never>(() => {}))
@@ -348,7 +346,7 @@ test('goal: close waits no longer than its grace, and gives locks back before', 
   expect(store.locks.view({ key: Buffer.from('job'), guard: false }).holders).toBe(0)
 })
 
-test('after close nothing is begun, not even what needs no store', async () => {
+test('after close, even calls that send no request are rejected', async () => {
   const { kv, settle } = open()
   const ns = kv.namespace('x')
   await settle(kv.close())

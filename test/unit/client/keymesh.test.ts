@@ -7,7 +7,7 @@ import { OneNode } from './one-node.ts'
 interface Fixture {
   readonly node: OneNode
   readonly kv: KeyMesh
-  /** Lets virtual time go on until `call` settles. */
+  /** Advances virtual time by 100 ms and returns `call`. */
   readonly settle: <T>(call: Promise<T>) => Promise<T>
 }
 
@@ -23,7 +23,7 @@ function open(): Fixture {
   return { node, kv, settle }
 }
 
-test('goal: what is put is got, with its revision; deleted, it is undefined', async () => {
+test('get returns the value after put, and undefined after delete', async () => {
   const { kv, settle } = open()
   expect(await settle(kv.put('user:1', { name: 'Ada' }))).toEqual({ revision: 1 })
   expect(await settle(kv.get('user:1'))).toEqual({ name: 'Ada' })
@@ -35,14 +35,14 @@ test('goal: what is put is got, with its revision; deleted, it is undefined', as
   expect(await settle(kv.has('user:1'))).toBe(false)
 })
 
-test('goal: a stored null is null, not absent', async () => {
+test('a stored null differs from a missing key', async () => {
   const { kv, settle } = open()
   await settle(kv.put('n', null))
   expect(await settle(kv.get('n'))).toBeNull()
   expect(await settle(kv.getEntry('n'))).toMatchObject({ value: null, revision: 1 })
 })
 
-test('goal: an entry carries key, exact bytes and what is left of its life', async () => {
+test('an entry has the key, its exact bytes and the remaining TTL', async () => {
   const { kv, settle } = open()
   const raw = Uint8Array.of(0xff, 0x61)
   await settle(kv.put(raw, 1, { ttl: 60_000 }))
@@ -54,7 +54,7 @@ test('goal: an entry carries key, exact bytes and what is left of its life', asy
   expect(await settle(kv.getEntry('plain'))).not.toHaveProperty('expiresIn')
 })
 
-test('goal: a condition that does not hold throws ConflictError with the revision', async () => {
+test('a failed condition throws ConflictError with the current revision', async () => {
   const { kv, settle } = open()
   await settle(kv.put('a', 1, { ifRevision: 0 }))
   const conflict = { name: 'ConflictError', code: 'conflict', revision: 1, outcome: 'not_applied' }
@@ -64,7 +64,7 @@ test('goal: a condition that does not hold throws ConflictError with the revisio
   expect(await settle(kv.put('a', 2, { ifRevision: 1 }))).toEqual({ revision: 2 })
 })
 
-test('goal: counters count; what is no number is said so', async () => {
+test('increment adds to a counter and rejects other values', async () => {
   const { kv, settle } = open()
   expect(await settle(kv.increment('n'))).toEqual({ value: 1, revision: 1 })
   expect(await settle(kv.increment('n', -5))).toEqual({ value: -4, revision: 2 })
@@ -73,7 +73,7 @@ test('goal: counters count; what is no number is said so', async () => {
   await expect(settle(kv.increment('t'))).rejects.toMatchObject(failed)
 })
 
-test('goal: touch changes the life of a key and nothing else', async () => {
+test('touch changes the TTL and keeps the value', async () => {
   const { kv, settle } = open()
   await expect(settle(kv.touch('a', 500))).rejects.toMatchObject({
     code: 'not_found',
@@ -90,7 +90,7 @@ test('goal: touch changes the life of a key and nothing else', async () => {
   expect(await settle(kv.getEntry('a'))).toEqual({ key: 'a', keyBytes, value: 'v', ...last })
 })
 
-test('goal: nothing wrong is sent: each bad argument rejects with invalid_argument', async () => {
+test('invalid arguments are rejected before anything is sent', async () => {
   const { node, kv, settle } = open()
   const sent = node.requests.length
   const wrong = <T>(value: unknown): T => value as T
@@ -140,7 +140,7 @@ test('goal: nothing wrong is sent: each bad argument rejects with invalid_argume
   expect(node.requests.length).toBe(sent)
 })
 
-test('goal: keys and values have their bounds, prefixes included', async () => {
+test('size limits apply to values, and to keys including their prefix', async () => {
   const { kv, settle } = open()
   const raw = kv.namespace('', { codec: bytes })
   await settle(raw.put('k'.repeat(4_096), new Uint8Array(1_048_576)))
@@ -151,7 +151,7 @@ test('goal: keys and values have their bounds, prefixes included', async () => {
   await expect(settle(long.get('k'.repeat(97)))).rejects.toMatchObject(large)
 })
 
-test('goal: options of a namespace that cannot be meant are refused', () => {
+test('invalid namespace options are rejected', () => {
   const { kv } = open()
   const wrong = <T>(value: unknown): T => value as T
   const refused = expect.objectContaining({ code: 'invalid_argument' })
@@ -160,7 +160,7 @@ test('goal: options of a namespace that cannot be meant are refused', () => {
   expect(() => kv.namespace('a', wrong({ codec: null }))).toThrow(refused)
 })
 
-test('goal: a namespace is a prefix and a codec, nested too, on one connection', async () => {
+test('namespaces apply a prefix and a codec, and can be nested', async () => {
   const { kv, settle } = open()
   const users = kv.namespace('user:', { codec: text })
   await settle(users.put('1', 'Ada'))
@@ -177,7 +177,7 @@ test('goal: a namespace is a prefix and a codec, nested too, on one connection',
   expect(await settle(users.getEntry('x:y'))).toMatchObject({ key: 'x:y', value: 'text' })
 })
 
-test('goal: bytes that the codec cannot read are told with the bytes and the cause', async () => {
+test('UndecodableError has the stored bytes and the cause', async () => {
   const { kv, settle } = open()
   const stored = Uint8Array.of(0xff, 0x00)
   await settle(kv.namespace('', { codec: bytes }).put('a', stored))
@@ -186,7 +186,7 @@ test('goal: bytes that the codec cannot read are told with the bytes and the cau
   expect(await settle(kv.has('a'))).toBe(true)
 })
 
-test('goal: the caller may change its arrays after the call, and those it got', async () => {
+test('the caller may modify the arrays that it passed or received', async () => {
   const { node, kv, settle } = open()
   const raw = kv.namespace('', { codec: bytes })
   const key = Uint8Array.of(1)
@@ -202,7 +202,7 @@ test('goal: the caller may change its arrays after the call, and those it got', 
   expect(await settle(raw.get(Uint8Array.of(1)))).toEqual(Uint8Array.of(2))
 })
 
-test('goal: a codec that throws is an invalid argument with its cause', async () => {
+test('an exception from encode becomes the cause of invalid_argument', async () => {
   const { kv, settle } = open()
   const cause = new Error('no')
   const broken: Codec<number> = {
@@ -216,7 +216,7 @@ test('goal: a codec that throws is an invalid argument with its cause', async ()
   await expect(settle(failing.put('a', 1))).rejects.toMatchObject(failed)
 })
 
-test('goal: an aborted read rejects with its reason, a sent write is unknown', async () => {
+test('an abort rejects with its reason, or as unknown once a write is sent', async () => {
   const { node, kv } = open()
   node.silent = true
   const reason = new Error('enough')
@@ -227,7 +227,7 @@ test('goal: an aborted read rejects with its reason, a sent write is unknown', a
   node.run(20)
   controller.abort(reason)
   await expect(read).rejects.toBe(reason)
-  // Without a basis the write was not sent yet, and surely never will be.
+  // The write was never sent, because the client was still fetching the applied index.
   await expect(write).rejects.toBe(reason)
   await expect(kv.put('a', 1, { signal })).rejects.toBe(reason)
   node.silent = false
@@ -244,7 +244,7 @@ test('goal: an aborted read rejects with its reason, a sent write is unknown', a
   expect(node.cancels).toContain(node.requests.at(-1)?.id)
 })
 
-test('goal: close lets calls end, may be called again, and refuses what comes later', async () => {
+test('close waits for calls, is idempotent and rejects later calls', async () => {
   const { node, kv } = open()
   const call = kv.put('a', 1)
   const first = kv.close()
@@ -258,7 +258,7 @@ test('goal: close lets calls end, may be called again, and refuses what comes la
   expect(node.stops).toBe(1)
 })
 
-test('goal: a timeout of its own ends a call then, with what is known', async () => {
+test('the timeout of a call overrides the default', async () => {
   const { node, kv } = open()
   node.silent = true
   const read = kv.get('a', { timeout: 30 })
@@ -268,7 +268,7 @@ test('goal: a timeout of its own ends a call then, with what is known', async ()
   expect(node.now - start).toBe(31)
 })
 
-test('goal: a namespace with the default codec reads what JSON wrote', async () => {
+test('the default codec reads values written by json()', async () => {
   const { kv, settle } = open()
   const typed = kv.namespace('n:', { codec: json<{ id: number }>() })
   await settle(typed.put('a', { id: 1 }))

@@ -5,10 +5,9 @@ import type { Random } from '../../../src/platform/random.ts'
 import { KeyMeshError } from '../../../src/protocol/errors.ts'
 import { ModelStore } from './model-store.ts'
 
-// Goal: whoever believes to hold a lock does hold it, whatever is lost on the way, and nobody
-// leaves a place or a lock behind. Method: several clients over a model of locks in virtual time,
-// where answers get lost, callers give up and all is silent for a while; looked at every
-// millisecond.
+// A client whose lock signal is not aborted must hold the lock, and no lock or queue entry may
+// leak. Several clients run against a model in virtual time, with lost replies, cancellations and
+// outages. Held locks are checked every millisecond.
 
 const SEEDS = 15
 const CLIENTS = 3
@@ -44,7 +43,7 @@ class Trial {
     this.#clients = Array.from({ length: CLIENTS }, () => openKeyMesh(context, defaults))
   }
 
-  /** Each holds a lock for up to `holdMs`. */
+  /** Each actor holds a lock for up to `holdMs`. */
   async run(percentLost: number, holdMs: number): Promise<void> {
     this.store.isLost = () => this.#random.below(100) < percentLost
     const all = Promise.all(Array.from({ length: ACTORS }, () => this.#act(holdMs)))
@@ -113,7 +112,7 @@ class Trial {
   }
 }
 
-test('goal: without losses every place and lock is given back at once', async () => {
+test('without message loss, all locks and queue entries are released promptly', async () => {
   let grants = 0
   for (let seed = 1; seed <= SEEDS; seed++) {
     const trial = new Trial(`kept ${seed}`)
@@ -126,7 +125,7 @@ test('goal: without losses every place and lock is given back at once', async ()
   expect(grants).toBeGreaterThan(SEEDS * 20)
 })
 
-test('goal: with losses a lock is lost to its client first, and free after its ttl', async () => {
+test('with message loss, the holder gives a lock up before it expires', async () => {
   let grants = 0
   let losses = 0
   for (let seed = 1; seed <= SEEDS; seed++) {

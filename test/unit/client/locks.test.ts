@@ -5,7 +5,7 @@ import { KeyMeshError, LockedError } from '../../../src/protocol/errors.ts'
 import type { CallOperation } from '../../../src/routing/types.ts'
 import { type Fixture, open } from './open-model.ts'
 
-/** Commands of locks that took effect, by their type. */
+/** Returns the types of the lock commands applied so far. */
 function types({ store }: Fixture): string[] {
   return store.locks.applied.map(({ type }) => type)
 }
@@ -18,7 +18,7 @@ async function disposed(lock: AsyncDisposable): Promise<void> {
   await lock[Symbol.asyncDispose]()
 }
 
-test('goal: a lock is granted, kept alive as long as it is held, and free after it', async () => {
+test('a lock is renewed while it is held, and is free after release', async () => {
   const fixture = open()
   const { store, kv, settle } = fixture
   const lock = await settle(kv.lock('job', { ttl: 3_000, owner: 'a' }))
@@ -39,7 +39,7 @@ test('goal: a lock is granted, kept alive as long as it is held, and free after 
   expect(types(fixture).filter((type) => type === 'release')).toHaveLength(1)
 })
 
-test('goal: `await using` gives it back', async () => {
+test('`await using` releases the lock', async () => {
   const { store, kv, settle } = open()
   const block = async (): Promise<number> => {
     await using lock = await kv.lock('job')
@@ -53,7 +53,7 @@ test('goal: `await using` gives it back', async () => {
   })
 })
 
-test('goal: who asks for a lock hears how far its partition was, refused or not', async () => {
+test('granted and refused lock requests both report the applied index', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job'))
   const request = { key: Buffer.from('job'), guard: false, shared: false, ttlMs: 1_000, owner: '' }
@@ -71,7 +71,7 @@ test('goal: who asks for a lock hears how far its partition was, refused or not'
   expect(granted).toBeGreaterThan(refused + 1)
 })
 
-test('goal: one who waits gets it as soon as it is released, in the order they came', async () => {
+test('waiters get the lock in order, as soon as it is released', async () => {
   const { store, kv, settle } = open()
   const first = await settle(kv.lock('job'))
   const got: number[] = []
@@ -88,12 +88,12 @@ test('goal: one who waits gets it as soon as it is released, in the order they c
   const began = store.sim.now
   await settle(first.release())
   await settle(Promise.all(others))
-  // Four hand-overs of a few ways each: nobody waits for a renewal to hear of its turn.
+  // Each handover takes a few messages, so no waiter depends on its next renewal.
   expect(store.sim.now - began).toBeLessThan(200)
   expect(got).toEqual([1, 2, 3])
 })
 
-test('goal: who does not get it in time is told who has it, and has left the line', async () => {
+test('a wait that times out reports the owner and leaves the queue', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job', { owner: 'the first' }))
   store.run(500)
@@ -114,7 +114,7 @@ test('goal: who does not get it in time is told who has it, and has left the lin
   await settle(lock.release())
 })
 
-test('goal: an abort ends the wait at once, and leaves no place and no lock behind', async () => {
+test('an abort ends the wait immediately and leaks no queue entry or lock', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job'))
   const controller = new AbortController()
@@ -128,7 +128,7 @@ test('goal: an abort ends the wait at once, and leaves no place and no lock behi
   const name = { key: Buffer.from('job'), guard: false }
   expect(store.locks.view(name)).toMatchObject({ waiters: 0 })
   await settle(lock.release())
-  // What had left already is given back when its answer comes.
+  // If the request was already sent, the lock is released when the grant arrives.
   const early = new AbortController()
   const acquiring = kv.lock('job', { signal: early.signal })
   acquiring.catch(() => {})
@@ -138,11 +138,11 @@ test('goal: an abort ends the wait at once, and leaves no place and no lock behi
   expect(store.locks.view(name)).toMatchObject({ holders: 0, waiters: 0 })
 })
 
-test('goal: a grant that crosses with the end of the wait is the caller’s', async () => {
+test('a grant that races with the end of the wait goes to the caller', async () => {
   const fixture = open()
   const { store, kv, settle } = fixture
   const first = await settle(kv.lock('job'))
-  // Nobody is told of the grant but by the answer to `leave`.
+  // The client learns of the grant only from the reply to `leave`.
   store.isLost = (operation) => operation.kind === 'await-grant'
   const second = kv.lock('job', { wait: 1_000 })
   store.run(998)
@@ -155,7 +155,7 @@ test('goal: a grant that crosses with the end of the wait is the caller’s', as
   await settle(lock.release())
 })
 
-test('goal: a grant nobody told of is found by the next renewal', async () => {
+test('the next renewal discovers a grant whose notification was lost', async () => {
   const { store, kv, settle } = open()
   const first = await settle(kv.lock('job'))
   store.isLost = (operation) => operation.kind === 'await-grant'
@@ -168,7 +168,7 @@ test('goal: a grant nobody told of is found by the next renewal', async () => {
   await settle(lock.release())
 })
 
-test('goal: without answers the signal is aborted before the lock can be another’s', async () => {
+test('without replies, the signal is aborted before the lock expires', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job', { ttl: 3_000 }))
   let abortedAt = Number.POSITIVE_INFINITY
@@ -188,24 +188,24 @@ test('goal: without answers the signal is aborted before the lock can be another
   await settle(disposed(lock))
 })
 
-test('goal: after a long pause a client sees at first sight that its lock is lost', async () => {
+test('after a long pause, reading the signal shows that the lock is lost', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job', { ttl: 1_000 }))
   expect(lock.signal.aborted).toBe(false)
   store.process.pause(3_000)
   store.run(2_999)
-  // No alarm has gone off yet: it is looked at, not waited for.
+  // No timer has fired yet; the `signal` getter checks the deadline itself.
   expect(lock.signal.aborted).toBe(true)
   store.run(100)
   await expect(settle(kv.put('a', 1, { fence: lock }))).rejects.toMatchObject({ code: 'fenced' })
 })
 
-test('goal: after a suspension the signal tells at once that the lock is lost', async () => {
+test('after a suspension, the signal is aborted within 250 ms', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job', { ttl: 60_000 }))
   const { signal } = lock
   store.run(1_000)
-  // The timers had 19 s left until the first renewal, and have them again afterwards.
+  // Timers stop during a suspension, so the first renewal is still 19 s away afterwards.
   store.process.suspend(3_600_000)
   store.run(3_600_000)
   let aborts = 0
@@ -215,7 +215,7 @@ test('goal: after a suspension the signal tells at once that the lock is lost', 
   expect(signal.reason).toMatchObject({ code: 'lock_lost' })
 })
 
-test('goal: where only the wall clock shows a suspension, locks are renewed at once', async () => {
+test('a jump of the wall clock triggers an immediate renewal', async () => {
   const fixture = open()
   const { store, kv, settle } = fixture
   const lost = await settle(kv.lock('lost', { ttl: 60_000 }))
@@ -231,7 +231,7 @@ test('goal: where only the wall clock shows a suspension, locks are renewed at o
   expect(types(fixture).filter((type) => type === 'renew')).toHaveLength(1)
 })
 
-test('goal: a lock that another was granted is lost, and its holder hears of it', async () => {
+test('the signal is aborted when a renewal finds the lock lost', async () => {
   const { store, kv, settle } = open()
   const lock = await settle(kv.lock('job', { ttl: 30_000 }))
   const { token } = lock
@@ -241,7 +241,7 @@ test('goal: a lock that another was granted is lost, and its holder hears of it'
   expect(lock.signal.reason).toMatchObject({ code: 'lock_lost' })
 })
 
-test('goal: a place in the queue that was lost is taken anew, at the end', async () => {
+test('a waiter whose queue entry expired joins the queue again', async () => {
   const fixture = open()
   const { store, kv, settle } = fixture
   const first = await settle(kv.lock('job', { ttl: 60_000 }))
@@ -259,7 +259,7 @@ test('goal: a place in the queue that was lost is taken anew, at the end', async
   await settle(lock.release())
 })
 
-test('goal: all locks and places of one client are renewed by one command', async () => {
+test('one command renews all locks and queue entries of a client', async () => {
   const { store, kv, settle } = open()
   const blocker = await settle(kv.lock('w'))
   const locks = await settle(Promise.all(['a', 'b', 'c'].map((key) => kv.lock(key))))
@@ -274,7 +274,7 @@ test('goal: all locks and places of one client are renewed by one command', asyn
   await settle(Promise.all([...locks, last].map((lock) => lock.release())))
 })
 
-test('goal: more places than one command takes are all kept', async () => {
+test('all locks are renewed even if they need several commands', async () => {
   const { store, kv, settle } = open()
   const keys = Array.from({ length: 600 }, (_, i) => `key${i}`)
   const locks = await settle(Promise.all(keys.map((key) => kv.lock(key, { ttl: 2_000 }))))
@@ -284,7 +284,7 @@ test('goal: more places than one command takes are all kept', async () => {
   expect(store.locks.nextEnd).toBe(Number.POSITIVE_INFINITY)
 })
 
-test('goal: those who share it hold it together; who does not waits for all of them', async () => {
+test('shared locks are held together, and an exclusive lock waits for all', async () => {
   const { store, kv, settle } = open()
   const readers = await settle(
     Promise.all([1, 2, 3].map(() => kv.lock('doc', { shared: true, wait: 0 })))
@@ -308,7 +308,7 @@ test('goal: those who share it hold it together; who does not waits for all of t
   await settle(kv.close())
 })
 
-test('goal: within a lock its key can be locked again; it is released with the last', async () => {
+test('within re-enters a lock, which is released with its last handle', async () => {
   const fixture = open()
   const { store, kv, settle } = fixture
   const outer = await settle(kv.lock('job'))
@@ -329,7 +329,7 @@ test('goal: within a lock its key can be locked again; it is released with the l
   await expect(settle(kv.lock('other', { within: other, ttl: 500 }))).rejects.toMatchObject(invalid)
 })
 
-test('goal: several keys are locked in order, and none is left if one cannot be had', async () => {
+test('lockAll locks in key order, and releases all locks on failure', async () => {
   const { store, kv, settle } = open()
   const pairs = Array.from({ length: 20 }, async (_, i) => {
     const keys = i % 2 === 0 ? ['a', 'b', 'c'] : ['c', 'b', 'a']
@@ -350,7 +350,7 @@ test('goal: several keys are locked in order, and none is left if one cannot be 
   await settle(lock.release())
 })
 
-test('goal: a namespace has locks of its own, which fence writes through any view', async () => {
+test('a lock from a namespace fences writes in any namespace', async () => {
   const { store, kv, settle } = open()
   const users = kv.namespace('user:')
   const lock = await settle(users.lock('1'))
@@ -367,7 +367,7 @@ test('goal: a namespace has locks of its own, which fence writes through any vie
   await settle(lock.release())
 })
 
-test('goal: closing a client gives its locks back', async () => {
+test('close releases all locks', async () => {
   const { store, kv, settle } = open()
   const a = await settle(kv.lock('a'))
   const b = await settle(kv.namespace('n').lock('b'))
@@ -377,7 +377,7 @@ test('goal: closing a client gives its locks back', async () => {
   store.run(1_000)
   const began = store.sim.now
   const closing = kv.close()
-  // Before anything is given back: whoever works under a lock hears of it first.
+  // The signals are aborted before the locks are released.
   expect(signal.reason).toMatchObject({ code: 'closed' })
   expect(b.signal.reason).toMatchObject({ code: 'closed' })
   await settle(closing)
@@ -388,7 +388,7 @@ test('goal: closing a client gives its locks back', async () => {
   await expect(settle(kv.lock('a'))).rejects.toMatchObject({ code: 'closed' })
 })
 
-test('goal: closing also gives back what is granted to nobody any more', async () => {
+test('close also releases grants that are still in flight', async () => {
   const { store, kv, settle } = open()
   const lost = [kv.lock('a'), kv.lock('b'), kv.lock('b', { wait: 60_000 })]
   const failed = lost.map((lock) => expect(lock).rejects.toMatchObject({ code: 'closed' }))
@@ -401,7 +401,7 @@ test('goal: closing also gives back what is granted to nobody any more', async (
   }
 })
 
-test('goal: what makes no sense is refused before anything is sent', async () => {
+test('invalid options are rejected before anything is sent', async () => {
   const { store, kv, settle } = open()
   const wrong: unknown[] = [
     { ttl: 99 },

@@ -17,7 +17,7 @@ interface QueueEntry {
   readonly shared: boolean
   readonly owner: string
   ttlMs: number
-  /** 0: it waits. */
+  /** 0 while the entry is waiting. */
   token: number
   grantedAt: number
   endsAt: number
@@ -25,7 +25,7 @@ interface QueueEntry {
 
 type Acquire = Extract<LockOperation, { type: 'acquire' }>
 
-/** What locks mean, in the plainest words: one list of places for each, in the order they came. */
+/** A reference model of locks, with one FIFO queue per lock. */
 export class ModelLocks {
   readonly #now: () => number
   readonly #locks = new Map<string, QueueEntry[]>()
@@ -34,7 +34,7 @@ export class ModelLocks {
   #counter = 100
   /** Commands that were applied. */
   readonly applied: LockOperation[] = []
-  /** Of each grant, in their order. */
+  /** The token of every grant, in order. */
   readonly tokens: number[] = []
 
   constructor(now: () => number) {
@@ -64,11 +64,11 @@ export class ModelLocks {
         return { type: 'left', holder }
       }
       default:
-        throw new Error('the model needs nobody to expire')
+        throw new Error('the model does not support expire commands')
     }
   }
 
-  /** Those whose time is over lose their places, and others are granted what they held. */
+  /** Removes expired entries and grants their locks to the next waiters. */
   expire(): void {
     const now = this.#now()
     for (const [name, entries] of this.#locks) {
@@ -81,7 +81,7 @@ export class ModelLocks {
     }
   }
 
-  /** When the next place ends; Infinity: there is none. */
+  /** The time of the next expiry, or Infinity without entries. */
   get nextEnd(): number {
     return Math.min(...[...this.#locks.values()].flat().map(({ endsAt }) => endsAt))
   }
@@ -105,7 +105,7 @@ export class ModelLocks {
     return this.#entries(check).some(({ token }) => token === check.token)
   }
 
-  /** `onEnd` hears when the place is granted or lost, perhaps at once. */
+  /** Calls `onEnd`, possibly synchronously, when the entry is granted or lost. */
   awaitGrant(entry: LockEntryId, onEnd: (end: Granted | Lost) => void): void {
     this.expire()
     const found = this.#find(entry, entry.number)

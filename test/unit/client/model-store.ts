@@ -21,11 +21,11 @@ type Transact = Extract<CallOperation, { kind: 'transact' }>
 export interface Version {
   readonly since: number
   readonly table: Table
-  /** Of the transaction that made it. */
+  /** The transaction that produced this version. */
   readonly id: TransactionRef | undefined
 }
 
-/** What may happen to calls, in percent. */
+/** Fault probabilities per call, in percent. */
 export interface FaultRates {
   readonly abort: number
   readonly unknown: number
@@ -36,8 +36,8 @@ const GROUP = 1
 const ABORTS: readonly AbortReason[] = ['blocked', 'ended', 'overloaded']
 
 /**
- * What stands behind the calls of transactions, with everything in one group: each call takes
- * effect at one moment of virtual time between its beginning and its answer. All states are kept.
+ * A single-group model of the cluster that keeps every version of its state. Each call takes effect
+ * atomically, at some virtual time between its start and its reply.
  */
 export class ModelStore implements CallContext {
   readonly sim: Simulator
@@ -50,18 +50,18 @@ export class ModelStore implements CallContext {
   readonly versions: Version[] = [{ since: 0, table: new Map(), id: undefined }]
   readonly operations: CallOperation[] = []
   readonly timeouts: number[] = []
-  /** As where a lock stands in another partition than the keys, and answers later. */
+  /** Models a lock that is in another partition than the keys, and is checked later. */
   checksLocksLast = false
   faultRates: FaultRates = { abort: 0, unknown: 0, fail: 0 }
-  /** Nothing is answered, only what is given up. */
+  /** Drops all requests, so that calls end only by timeout or cancellation. */
   silent = false
-  /** A call takes each way at most so many ms. */
+  /** The maximum one-way latency. */
   latencyMs = 5
-  /** Calls that get no answer, though they take effect. */
+  /** Selects calls that take effect but whose reply is lost. */
   isLost: (operation: CallOperation) => boolean = () => false
   /** Called before each call takes effect. */
   onEffect: (operation: CallOperation) => void = () => {}
-  /** Whether absent keys come with what is known of their neighbours. */
+  /** Whether reads of absent keys return `quietSince`. */
   reportsQuietSince = true
   #createdAt = 0
   #applied = 1
@@ -69,7 +69,7 @@ export class ModelStore implements CallContext {
   #seq = 0
   #nextExpiry = 0
   readonly #random: Random
-  /** Goes on while the client is paused. */
+  /** A separate process, so that the store keeps running while the client is paused. */
   readonly #server: Process
 
   constructor(seed: string) {
@@ -99,7 +99,7 @@ export class ModelStore implements CallContext {
     return record === undefined ? undefined : new TextDecoder().decode(record.value)
   }
 
-  /** As another client would, now. */
+  /** Applies writes immediately, as if from another client. */
   write(...writes: readonly DataOperation[]): void {
     this.#commit({ kind: 'transact', checks: [], writes, inOrder: false }, undefined)
   }
@@ -168,7 +168,7 @@ export class ModelStore implements CallContext {
     return percent > 0 && this.#random.below(100) < percent
   }
 
-  /** Undefined: nobody will know what became of it. */
+  /** Returns undefined to simulate an unknown outcome. */
   #serve(operation: CallOperation, id: TransactionRef): CallOutcome | undefined {
     if (this.#happens(this.faultRates.fail)) {
       return { ok: false, failure: failure('unavailable', 'no leader') }
@@ -186,7 +186,8 @@ export class ModelStore implements CallContext {
       this.#expireInTime()
       return { ok: true, kind: 'lock', result, group, applied: ++this.#applied }
     }
-    if (operation.kind !== 'transact') throw new Error(`nobody calls ${operation.kind} here`)
+    if (operation.kind !== 'transact')
+      throw new Error(`the model does not support ${operation.kind}`)
     const isUnknown = this.#happens(this.faultRates.unknown)
     if (isUnknown && this.#happens(50)) return undefined
     const decision = this.#decide(operation, id)
@@ -233,7 +234,7 @@ export class ModelStore implements CallContext {
     const effects = runWrites(this.table, writes, () => ++this.#revision)
     if (effects === undefined) return undefined
     for (const key of effects.table.keys()) if (!this.table.has(key)) this.#createdAt = applied
-    // A key that was made and deleted again was made all the same.
+    // A key that was created and deleted again still counts as created.
     if (effects.created) this.#createdAt = applied
     if (writes.length > 0) this.versions.push({ since: this.sim.now, table: effects.table, id })
     return effects.results
@@ -243,7 +244,7 @@ export class ModelStore implements CallContext {
 function lost(operation: CallOperation, id: TransactionRef, isSent: boolean): CallOutcome {
   const isRead = operation.kind === 'get' || operation.kind === 'await-grant'
   if (isRead) return { ok: false, failure: failure('timeout', 'no answer') }
-  if (!isSent) return { ok: false, failure: failure('unavailable', 'it did not leave') }
+  if (!isSent) return { ok: false, failure: failure('unavailable', 'the request was not sent') }
   const unknown = failure('unknown_outcome', 'no answer', 'unknown')
   return { ok: false, failure: unknown, ...(operation.kind === 'transact' ? { id } : {}) }
 }
@@ -251,11 +252,11 @@ function lost(operation: CallOperation, id: TransactionRef, isSent: boolean): Ca
 export interface WriteEffects {
   readonly table: Table
   readonly results: readonly KeyResult[]
-  /** Whether any key was made, if only for a moment. */
+  /** Whether any key was created, even if it was deleted again. */
   readonly created: boolean
 }
 
-/** What `writes` do to a table, one after another; undefined: one of them counts what is none. */
+/** Applies `writes` to a copy of the table. Returns undefined if an increment finds no number. */
 export function runWrites(
   before: Table,
   writes: readonly DataOperation[],

@@ -10,7 +10,7 @@ const codec = msgpack()
 
 const hex = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, 'hex'))
 
-/** As `value`, with 0 for -0: the one thing that does not come back, and equals what does. */
+/** Replaces -0 with 0, the only change that a round trip may make. */
 function unsigned(value: unknown): unknown {
   if (typeof value === 'number') return value + 0
   if (Array.isArray(value)) return value.map(unsigned)
@@ -42,11 +42,11 @@ const { value: anything } = fc.letrec((tie) => ({
 const roundTrips = (value: unknown): boolean =>
   isDeepStrictEqual(codec.decode(codec.encode(value)), unsigned(value))
 
-test('goal: every value of the supported types comes back as it was', () => {
+test('every value of the supported types round-trips', () => {
   fc.assert(fc.property(anything, roundTrips))
 })
 
-test('goal: sizes around every change of the format come back', () => {
+test('values at the size boundaries of the format round-trip', () => {
   for (const size of [15, 16, 31, 32, 48, 49, 255, 256, 65_535, 65_536]) {
     const numbers = Array.from({ length: size }, (_, i) => i)
     const names = Object.fromEntries(numbers.map((i) => [`k${i}`, i]))
@@ -62,7 +62,7 @@ test('goal: sizes around every change of the format come back', () => {
   for (const ms of times) expect(codec.decode(codec.encode(new Date(ms)))).toEqual(new Date(ms))
 })
 
-test('goal: names that mean something to JavaScript are names like others', () => {
+test('property names such as __proto__ round-trip', () => {
   const value = Object.fromEntries(
     ['__proto__', 'constructor', 'toString', 'hasOwnProperty', '0', ''].map((name) => [name, 1])
   )
@@ -71,7 +71,7 @@ test('goal: names that mean something to JavaScript are names like others', () =
   expect(Object.getPrototypeOf(back)).toBe(Object.prototype)
 })
 
-test('goal: what would not come back is refused, wherever it stands', () => {
+test('unsupported values are rejected, with their path', () => {
   const cycle: unknown[] = []
   cycle.push(cycle)
   const hidden = Object.defineProperty({ a: 1 }, 'b', { value: 1, enumerable: false })
@@ -103,7 +103,7 @@ test('goal: what would not come back is refused, wherever it stands', () => {
   }
 })
 
-test('goal: nesting has one bound for writing and reading', () => {
+test('encoding and decoding have the same nesting limit', () => {
   const nest = (depth: number): unknown => {
     let value: unknown = 1
     for (let i = 0; i < depth; i++) value = [value]
@@ -114,9 +114,7 @@ test('goal: nesting has one bound for writing and reading', () => {
   expect(() => codec.decode(new Uint8Array(1_048_576).fill(0x91))).toThrow('nested deeper')
 })
 
-// Goal: stored bytes of whatever origin give a value of the supported types or an error, soon.
-
-test('bytes made by chance or changed give a value that can be written again, or an error', () => {
+test('random or corrupt bytes decode to an encodable value or throw Malformed', () => {
   let read = 0
   const tryRead = (bytes: Uint8Array): void => {
     let value: unknown
@@ -140,7 +138,7 @@ test('bytes made by chance or changed give a value that can be written again, or
   expect(read).toBeGreaterThan(50)
 })
 
-test('what msgpackr would run or build is refused', () => {
+test('msgpackr extensions and malformed input are rejected', () => {
   const wild = new Packr({ moreTypes: true, useRecords: true })
   const cyclic: unknown[] = [1]
   cyclic.push(cyclic)
@@ -173,7 +171,7 @@ test('what msgpackr would run or build is refused', () => {
   }
 })
 
-test('what other writers write of these types is read, of every width', () => {
+test('numbers and timestamps of every width are decoded', () => {
   const read = (text: string): unknown => codec.decode(hex(text))
   expect(read('cc80')).toBe(128)
   expect(read('cd0100')).toBe(256)
@@ -190,7 +188,7 @@ test('what other writers write of these types is read, of every width', () => {
   expect(read('c403010203')).toEqual(Uint8Array.of(1, 2, 3))
 })
 
-test('neither side sees what the other changes later', () => {
+test('encoded and decoded values share no memory with other buffers', () => {
   const first = codec.encode(Uint8Array.of(1, 2, 3))
   const copy = first.slice()
   for (let i = 0; i < 100; i++) codec.encode('x'.repeat(1_000))
@@ -201,7 +199,7 @@ test('neither side sees what the other changes later', () => {
   expect(value).toEqual(Uint8Array.of(1, 2, 3))
 })
 
-test('goal: undefined parts and parts of another realm are stored as their equals', () => {
+test('undefined parts and parts from another realm are normalized', () => {
   const foreign = runInNewContext('({ bytes: Uint8Array.of(1, 2), at: new Date(5), list: [[]] })')
   const value = { foreign, email: undefined, tags: [undefined, 1n] }
   expect(codec.decode(codec.encode(value))).toEqual({
@@ -212,14 +210,14 @@ test('goal: undefined parts and parts of another realm are stored as their equal
   expect(() => codec.encode(runInNewContext('new Date(NaN)'))).toThrow('a Date')
 })
 
-test('goal: no number has the bytes of a counter, and a counter reads as its number', () => {
+test('no number is encoded like a counter, and counters decode as numbers', () => {
   for (let number = 0; number < 300; number++) {
     const bytes = codec.encode(number)
     expect(canonicalInteger(bytes), `${number}`).toBeUndefined()
     expect(codec.decode(bytes)).toBe(number)
   }
   expect([...codec.encode(49)]).toEqual([0xcc, 49])
-  // As it was stored before.
+  // Older versions of the codec wrote this form.
   expect(codec.decode(Uint8Array.of(49))).toBe(49)
   expect(codec.decodeCounter?.(49)).toBe(49)
 })

@@ -33,7 +33,7 @@ interface Stored {
   readonly expiresAt?: number
 }
 
-/** One model node behind a transport in virtual time, and a driver that talks to it. */
+/** A fake transport to one model node in virtual time, and a router connected to it. */
 export class OneNode implements Transport {
   readonly self = 'client1'
   readonly sim = new Simulator('one node')
@@ -44,9 +44,9 @@ export class OneNode implements Transport {
   readonly cancels: number[] = []
   readonly records = new Map<string, Stored>()
   hello: Hello = HELLO
-  /** Refuses to queue what is sent. */
+  /** Makes `send` return false. */
   full = false
-  /** Answers nothing. */
+  /** Makes the node ignore requests. */
   silent = false
   stops = 0
   #handlers: TransportHandlers | undefined
@@ -105,7 +105,7 @@ export class OneNode implements Transport {
     return true
   }
 
-  /** A frame from the node. */
+  /** Delivers a frame from the node to the client. */
   deliver(frame: Uint8Array): void {
     if (this.#linked) this.#handlers?.frame(NODE, frame, 'main')
   }

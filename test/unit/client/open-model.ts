@@ -8,18 +8,18 @@ const STEPS_MAX = 100_000
 export interface Fixture {
   readonly store: ModelStore
   readonly kv: KeyMesh
-  /** Lets virtual time go on until `call` settles. */
+  /** Advances virtual time until `call` settles. */
   readonly settle: <T>(call: Promise<T>) => Promise<T>
 }
 
-/** The programming interface over a model of the cluster. */
+/** Opens a client on a ModelStore. */
 export function open(): Fixture {
   const store = new ModelStore('api')
   const { clock, timers, random, turns } = store
   let isClosed = false
   const call: ClientContext['call'] = (operation, options, done) => {
     if (!isClosed) return store.call(operation, options, done)
-    done({ ok: false, failure: failure('closed', 'as a driver says it') })
+    done({ ok: false, failure: failure('closed', 'the client is closed') })
     return () => {}
   }
   const close = (done: () => void): void => {
@@ -38,7 +38,7 @@ async function runUntilSettled<T>(store: ModelStore, promise: Promise<T>): Promi
   }
   promise.then(over, over)
   for (let steps = 0; !isOver && steps < STEPS_MAX; steps++) {
-    // Callbacks go on in microtasks, any number of them in a row.
+    // Let chains of promise callbacks run before time advances.
     for (let turns = 0; turns < 20; turns++) await Promise.resolve()
     store.run(1)
   }

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { lockAll } from '../../../src/client/locks.ts'
 import { open } from './open-model.ts'
 
-test('goal: keys of locks are read when they are given: a Buffer may be used again', async () => {
+test('lock keys are copied, so the caller may reuse a Buffer', async () => {
   const { store, kv, settle } = open()
   const [a, b, c] = [Buffer.from('a'), Buffer.from('b'), Buffer.from('c')]
   const locking = lockAll(kv, [a, b])

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { toPromise } from '../../../src/client/promises.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 
-test('goal: an end that comes before the call returns is heard, signal or not', async () => {
+test('a synchronous outcome settles the promise, with or without a signal', async () => {
   for (const signal of [undefined, new AbortController().signal]) {
     const good = toPromise<{ readonly ok: true }>(signal, (done) => {
       done({ ok: true })

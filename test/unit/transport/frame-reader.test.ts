@@ -23,7 +23,7 @@ function read(chunks: Iterable<Uint8Array>, bytesMax = 1_000): Uint8Array[] {
 const texts = (frames: readonly Uint8Array[]): string[] =>
   frames.map((frame) => Buffer.from(frame).toString())
 
-test('frames come out whole, however the stream is cut', () => {
+test('frames are reassembled however the stream is split', () => {
   const frame = fc.uint8Array({ maxLength: 300 })
   fc.assert(
     fc.property(fc.array(frame, { maxLength: 20 }), fc.array(fc.nat(40)), (frames, cuts) => {
@@ -39,12 +39,12 @@ test('frames come out whole, however the stream is cut', () => {
   )
 })
 
-test('byte by byte', () => {
+test('frames are reassembled from single bytes', () => {
   const stream = framed(Buffer.from('one'), Buffer.alloc(0), Buffer.from('three'))
   expect(texts(read([...stream].map((byte) => Uint8Array.of(byte))))).toEqual(['one', '', 'three'])
 })
 
-test('a frame longer than allowed is refused at its prefix, and allowed lengths are not', () => {
+test('an oversized frame is rejected as soon as its prefix arrives', () => {
   expect(read([framed(new Uint8Array(1_000))]).length).toBe(1)
   expect(() => read([framed(new Uint8Array(1_001)).subarray(0, 4)])).toThrow(Malformed)
   const prefix = [0xff, 0xff, 0xff, 0xff].map((byte) => Uint8Array.of(byte))
@@ -61,7 +61,7 @@ test('the bound may change between two frames of one chunk', () => {
   expect(seen).toEqual([4, 50])
 })
 
-test('it stops where it is told to', () => {
+test('reading stops when the callback returns false', () => {
   const seen: string[] = []
   new FrameReader(100).feed(framed(Buffer.from('a'), Buffer.from('b')), (frame) => {
     seen.push(Buffer.from(frame).toString())
@@ -70,7 +70,7 @@ test('it stops where it is told to', () => {
   expect(seen).toEqual(['a'])
 })
 
-test('a kept frame holds at most four times its size, and is no Buffer', () => {
+test('a frame is a plain Uint8Array that retains at most four times its size', () => {
   const chunk = framed(new Uint8Array(10), new Uint8Array(500))
   for (const frame of read([chunk])) {
     expect(frame.buffer.byteLength).toBeLessThanOrEqual(frame.length * 4)
@@ -78,8 +78,8 @@ test('a kept frame holds at most four times its size, and is no Buffer', () => {
   }
 })
 
-test('a large frame in small chunks is copied once, not once a chunk', () => {
-  // Quadratic copying of 9 MiB in 1 KiB chunks would move 40 GiB: this would not end in time.
+test('a large frame in small chunks is copied only once', () => {
+  // Copying on every chunk would move 40 GiB, and the test would time out.
   const stream = framed(new Uint8Array(9 * 1024 * 1024))
   const chunks: Uint8Array[] = []
   for (let i = 0; i < stream.length; i += 1_024) chunks.push(stream.subarray(i, i + 1_024))

@@ -9,7 +9,7 @@ import {
 
 const INSTANCE = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 0xff)
 
-test('a greeting comes back', () => {
+test('greetings round-trip', () => {
   const greeting = decodeGreeting(encodeHello(INSTANCE, 300, utf8('who I am')))
   expect(greeting).toEqual({
     type: 'hello',
@@ -27,7 +27,7 @@ test('the longest hello passes, a longer one does not', () => {
   expect(() => decodeGreeting(longer)).toThrow(Malformed)
 })
 
-test('anything else is Malformed and nothing worse', () => {
+test('invalid greetings throw only Malformed', () => {
   for (const bytes of [[], [0], [3], [2, 0], [1], [1, 1, 2, 3]]) {
     expect(() => decodeGreeting(Uint8Array.from(bytes))).toThrow(Malformed)
   }

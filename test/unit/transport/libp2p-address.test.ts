@@ -1,8 +1,6 @@
 import { expect, test } from 'vitest'
 import { isDialable } from '../../../src/transport/libp2p-host.ts'
 
-// Goal: what can be dialled passes, what cannot is told before anything waits for it.
-
 const ID = '12D3KooWGRUBy4ZcnmYoVHfyxHZFpkA1kFWbLqUCbT6EvhAzGZMk'
 
 test.each([
@@ -30,6 +28,6 @@ test.each([
   '/ip4/127.0.0.1/tcp/7101/p2p/zzz',
   `/p2p/${ID}`,
   '/foo/bar'
-])('not %s', (address) => {
+])('%s is not dialable', (address) => {
   expect(isDialable(address)).toBe(false)
 })

@@ -12,7 +12,7 @@ test.each([
   [coded('ETIMEDOUT'), 'timed-out'],
   [new Error('dial failed', { cause: coded('ECONNREFUSED') }), 'refused'],
   [new AggregateError([coded('ECONNREFUSED'), coded('ECONNREFUSED')]), 'refused'],
-  // One address that answered "nobody here" proves nothing about the others.
+  // A refusal at one address proves nothing about the others.
   [new AggregateError([coded('ECONNREFUSED'), coded('ETIMEDOUT')]), 'unreachable'],
   [new AggregateError([]), 'unreachable'],
   [named('TimeoutError', 'the operation was aborted due to timeout'), 'timed-out'],

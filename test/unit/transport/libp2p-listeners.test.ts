@@ -18,7 +18,7 @@ const LOOPBACK = '/ip4/127.0.0.1/tcp/7101'
 const PUBLIC = '/ip4/5.78.0.1/tcp/7101'
 const PUBLIC6 = '/ip6/2a00::1/tcp/7101'
 
-test('a wildcard stands for the addresses of the machine, public ones included', async () => {
+test('a wildcard expands to the addresses of the machine, public ones included', async () => {
   expect(await addressesOf({ '/ip4/0.0.0.0/tcp/7101': [LOOPBACK, PUBLIC] })).toEqual([PUBLIC])
   expect(await addressesOf({ '/ip6/::/tcp/7101': ['/ip6/::1/tcp/7101', PUBLIC6] })).toEqual([
     PUBLIC6

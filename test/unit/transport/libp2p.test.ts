@@ -23,7 +23,7 @@ beforeEach(async () => {
 })
 afterEach(() => stage.close())
 
-test('the same cluster key links, another one or none fails the handshake', async () => {
+test('only peers with the same cluster key complete the handshake', async () => {
   const keys = [key(1), key(1), key(2), undefined]
   const recorders: Recorder[] = []
   for (const clusterKey of keys) {
@@ -44,7 +44,7 @@ test('the same cluster key links, another one or none fails the handshake', asyn
   expect(a.links.size).toBe(1)
 })
 
-test('clients that take all places leave those of nodes', async () => {
+test('nodes can still connect when the client limit is reached', async () => {
   const bounds = { clientsMax: 2 }
   const a = new Recorder(await stage.openWith({ bounds }), 'a')
   const clients: Recorder[] = []
@@ -58,19 +58,19 @@ test('clients that take all places leave those of nodes', async () => {
   b.transport.dial(a.address())
   await until(() => b.links.size === 1, 'the link of a node')
   clients[0]?.transport.close(a.transport.self, 'done')
-  await until(() => a.links.size === 2, 'a free place')
+  await until(() => a.links.size === 2, 'a free client slot')
   late.transport.dial(a.address())
   await until(() => late.links.size === 1, 'the client that was late')
 })
 
-test('the prologue hangs on the key and is never empty', async () => {
+test('the prologue depends on the key and is never empty', async () => {
   const all = await Promise.all([undefined, key(1), key(2)].map(prologueOf))
   expect(new Set(all.map((bytes) => Buffer.from(bytes).toString('hex'))).size).toBe(3)
   expect(all[0]?.length).toBeGreaterThan(0)
   expect(Buffer.from(await prologueOf(key(1)))).toEqual(Buffer.from(all[1] as Uint8Array))
 })
 
-test('an address with the peer id of somebody else fails the handshake', async () => {
+test('an address with the wrong peer id fails the handshake', async () => {
   const [a, b] = [await stage.open('node'), await stage.open('node')]
   const [dialler, listener] = [new Recorder(a, 'a'), new Recorder(b, 'b')]
   const other = peerIdOf(await generateIdentity())
@@ -80,7 +80,7 @@ test('an address with the peer id of somebody else fails the handshake', async (
   expect(dialler.failures).toEqual([{ address, failure: 'wrong-peer' }])
 })
 
-test('what is no address is unreachable, and told later', async () => {
+test('an invalid address is reported as unreachable, asynchronously', async () => {
   const a = new Recorder(await stage.open('node'), 'a')
   for (const address of ['', 'nonsense', '/ip4/1.2.3.4', '/p2p/xyz', '/ip4/127.0.0.1/udp/9']) {
     a.failures.length = 0
@@ -104,7 +104,7 @@ test('two dials to one peer by different addresses make one link and no failure'
   await until(() => a.links.size === 1 && b.links.size === 1, 'the link')
   await stage.settle()
   expect([a.ups.length, b.ups.length, a.downs.length, a.failures.length]).toEqual([1, 1, 0, 0])
-  // None of the addresses is still being dialled: each can be dialled anew.
+  // No dial is stuck, so each address can be dialled again.
   for (const address of [...listen, ...b.transport.addresses()]) {
     a.transport.close(b.transport.self, 'again')
     await until(() => a.links.size === 0 && b.links.size === 0, 'the end')
@@ -113,12 +113,12 @@ test('two dials to one peer by different addresses make one link and no failure'
   }
 })
 
-test('an announced address is told in place of the one listened on', async () => {
+test('an announced address replaces the listen address', async () => {
   const transport = await stage.openWith({ announce: ['/dns4/node1.example/tcp/7101'] })
   expect(transport.addresses()).toEqual([`/dns4/node1.example/tcp/7101/p2p/${transport.self}`])
 })
 
-test('every dial says within a second why it failed', async () => {
+test('a failed dial reports its cause promptly', async () => {
   const a = new Recorder(await stage.open('node'), 'a')
   const greetings = [
     'HTTP/1.1 400 Bad Request\r\n\r\n',
@@ -142,7 +142,7 @@ test('every dial says within a second why it failed', async () => {
   expect(a.failures.pop()?.failure).toBe('unknown-host')
 })
 
-test('a server that accepts and says nothing is too late', async () => {
+test('a dial to a server that sends nothing times out', async () => {
   const server = createServer((socket) => void socket.on('error', () => {}))
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const { port } = server.address() as AddressInfo
@@ -153,7 +153,7 @@ test('a server that accepts and says nothing is too late', async () => {
   server.close()
 })
 
-test('no address to listen on is an error that says why for each', async () => {
+test('if listening fails on all addresses, the error has each reason', async () => {
   const first = await stage.open('node')
   const [address = ''] = first.addresses()
   const taken = address.replace(/\/p2p\/.*$/, '')
@@ -168,21 +168,21 @@ test('no address to listen on is an error that says why for each', async () => {
   })
 })
 
-test('an address that cannot be listened on is named, and the others serve', async () => {
+test('if listening fails on one address, it is reported and the others work', async () => {
   const nowhere = '/ip4/192.0.2.1/tcp/0'
   const a = await stage.openWith({ listen: [nowhere, '/ip4/127.0.0.1/tcp/0'] })
   expect(a.listenFailures).toMatchObject([{ address: nowhere, problem: 'not-available' }])
   expect(a.addresses()).toEqual([expect.stringMatching(/^\/ip4\/127.0.0.1\/tcp\/\d+\/p2p\//)])
 })
 
-test('a name that is listened on is announced', async () => {
+test('a DNS name in a listen address is announced', async () => {
   const a = await stage.openWith({ listen: ['/dns4/localhost/tcp/0'] })
   expect(a.addresses()).toEqual([
     expect.stringMatching(new RegExp(`^/dns4/localhost/tcp/\\d+/p2p/${a.self}$`))
   ])
 })
 
-test('a peer that dials before we start is answered when we do', async () => {
+test('a dial that arrives before start is answered after start', async () => {
   const late = await stage.open('node')
   const early = new Recorder(await stage.open('node'), 'early')
   early.transport.dial(late.addresses()[0] ?? '')
@@ -192,7 +192,7 @@ test('a peer that dials before we start is answered when we do', async () => {
   await until(() => early.links.size === 1 && recorder.links.size === 1, 'the link')
 })
 
-test('all tunings of libp2p still find what they replace', async () => {
+test('all patches still apply to the installed libp2p', async () => {
   const [before, a, b] = [{ ...patchCounts }, await stage.open('node'), await stage.open('node')]
   const [dialler, listener] = [new Recorder(a, 'a'), new Recorder(b, 'b')]
   dialler.transport.dial(listener.address())
@@ -201,11 +201,11 @@ test('all tunings of libp2p still find what they replace', async () => {
   expect(patchCounts.decoders - before.decoders).toBe(2)
   // Main and bulk, at both ends.
   expect(patchCounts.windows - before.windows).toBe(4)
-  // Those, and the connection and its noise at both ends.
+  // The four streams, plus the TCP and Noise layers at both ends.
   expect(patchCounts.events - before.events).toBe(8)
 })
 
-test('a storm of crossing dials, closes and frames ends in one link a pair', async () => {
+test('repeated crossing dials and closes leave one link per pair', async () => {
   const all: Recorder[] = []
   for (let i = 0; i < 4; i++) all.push(new Recorder(await stage.open('node'), `node ${i}`))
   const dialAll = (): void => {
@@ -237,7 +237,7 @@ test('a storm of crossing dials, closes and frames ends in one link a pair', asy
   expect(all.flatMap(({ breaches }) => breaches)).toEqual([])
 })
 
-test('under jsdom it says that the environment is the cause', async () => {
+test('under jsdom, the error names the environment as the cause', async () => {
   const { Uint8Array: own } = globalThis
   const options = { privateKey: undefined, listen: [], announce: [], clusterKey: undefined }
   let opening: Promise<unknown>

@@ -14,7 +14,6 @@ import { type Libp2pStage, libp2pStage, until } from '../../contract/libp2p-stag
 import { tcpProxy } from '../../contract/tcp-proxy.ts'
 import { Recorder } from '../../contract/transport-harness.ts'
 
-/** A link that carries more records than one connection may goes on, and nobody above notices. */
 let stage: Libp2pStage
 const bounds = { renewAfterRecords: 150, closeTimeoutMs: 50 }
 
@@ -23,7 +22,7 @@ beforeEach(async () => {
 })
 afterEach(() => stage.close())
 
-/** The dialler alone renews: its limit is so low that the listener would soon give it up. */
+/** The listener has no record limit, so that it does not close the link before a renewal. */
 async function pair(role: 'node' | 'client'): Promise<readonly [Recorder, Recorder]> {
   const dialler = new Recorder(await stage.openWith({ role, bounds }), 'dialler')
   const patient = { ...bounds, renewAfterRecords: Number.POSITIVE_INFINITY }
@@ -45,7 +44,7 @@ const numbersOn = (recorder: Recorder, channel: Channel): number[] =>
 const utf8Of = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
 
 test.each(['node', 'client'] as const)(
-  'a %s keeps its link, and every frame its order',
+  'renewals keep the link of a %s up and its frames in order',
   async (role) => {
     const [a, b] = await pair(role)
     const channels: Channel[] = role === 'node' ? ['main', 'bulk'] : ['main']
@@ -73,7 +72,7 @@ test.each(['node', 'client'] as const)(
   }
 )
 
-test('large frames on their way arrive whole, before those sent later', async () => {
+test('large frames in flight arrive complete and in order', async () => {
   const [a, b] = await pair('node')
   const big = new Uint8Array(3 * 1024 * 1024)
   const sockets = patchCounts.sockets
@@ -81,7 +80,7 @@ test('large frames on their way arrive whole, before those sent later', async ()
   for (let round = 0; round < 12; round++) {
     for (const channel of ['main', 'bulk'] as const) {
       big[0] = round
-      // A copy: what was sent must not change.
+      // Send a copy, because a queued frame must not change.
       expect(a.transport.send(b.transport.self, [big.slice()], channel)).toBe(true)
       expect(a.transport.send(b.transport.self, [Uint8Array.of(round)], channel)).toBe(true)
       sent += 2
@@ -99,7 +98,7 @@ test('large frames on their way arrive whole, before those sent later', async ()
   expect(patchCounts.sockets - sockets).toBeGreaterThanOrEqual(2)
 })
 
-test('a peer that never renews is left in order at a quiet moment, and links again', async () => {
+test('a listener closes an idle link that the dialler never renews', async () => {
   const old = { ...bounds, renewAfterRecords: Number.POSITIVE_INFINITY }
   const listener = new Recorder(await stage.openWith({ bounds }), 'listener')
   const client = new Recorder(await stage.openWith({ role: 'client', bounds: old }), 'old client')
@@ -111,7 +110,7 @@ test('a peer that never renews is left in order at a quiet moment, and links aga
     await new Promise((resolve) => setTimeout(resolve, sent < 190 ? 0 : 60))
   }
   expect(client.downs).toHaveLength(1)
-  // One frame may cross with the end of the link.
+  // One frame may be in flight when the link closes.
   const arrived = numbersOn(listener, 'main')
   expect(arrived).toEqual(Array.from({ length: arrived.length }, (_, i) => i))
   expect(sent - arrived.length).toBeLessThanOrEqual(1)
@@ -119,7 +118,7 @@ test('a peer that never renews is left in order at a quiet moment, and links aga
   await until(() => client.links.size === 1, 'the next link')
 })
 
-test('a node that does not know renewals is left likewise by who dialled it', async () => {
+test('a dialler closes the link if the node does not support renewals', async () => {
   const listener = await createLibp2p({
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
     transports: [tcp()],
@@ -138,11 +137,11 @@ test('a node that does not know renewals is left likewise by who dialled it', as
     client.transport.send(listener.peerId.toString(), [utf8('frame')])
     await new Promise((resolve) => setImmediate(resolve))
   }
-  expect(client.downs[0]?.reason).toBe('the connection has carried all it may')
+  expect(client.downs[0]?.reason).toBe('the connection is running out of nonces')
   await listener.stop()
 })
 
-/** Sends numbers to `to`, from 0 by each link. */
+/** Sends consecutive numbers, starting at 0 on each new link. */
 class Counter {
   readonly #from: Recorder
   readonly #to: Recorder
@@ -163,7 +162,7 @@ class Counter {
     if (transport.send(this.#to.transport.self, [text])) this.#next++
   }
 
-  /** What came by each link is all that was sent, up to some number. Returns how many links. */
+  /** Asserts that each link delivered its numbers without gaps. Returns the number of links. */
   check(): number {
     const next = new Map<string, number>()
     for (const { frame } of this.#to.frames) {

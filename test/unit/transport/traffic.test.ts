@@ -11,7 +11,7 @@ test('the traffic with a node outlives its links', () => {
   expect(stats.snapshot([])).toMatchObject([{ peer: 'a', framesOut: 2, links: 0, queuedBytes: 0 }])
 })
 
-test('clients are told together', () => {
+test('the traffic of all clients is added up', () => {
   const stats = new TrafficStats()
   stats.countersFor('x', 'client').bytesIn += 5
   stats.countersFor('y', 'client').bytesIn += 6
@@ -24,7 +24,7 @@ test('clients are told together', () => {
   ])
 })
 
-test('whoever dials under ever new names takes no more memory', () => {
+test('memory use is bounded however many peer ids connect', () => {
   const stats = new TrafficStats()
   for (let i = 0; i < 5_000; i++) stats.countersFor(`node ${i}`, 'node').framesIn++
   const snapshot = stats.snapshot([])

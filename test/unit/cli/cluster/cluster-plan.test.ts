@@ -4,8 +4,6 @@ import type { ClusterView } from '../../../../src/protocol/cluster-map.ts'
 import type { OperatorChange, PlacementStatus } from '../../../../src/protocol/cluster-operation.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../state/cluster-maps.ts'
 
-// Goal: a plan says what moves, and what would; nothing is changed for it.
-
 const NODES = ['a', 'b', 'c', 'd']
 
 /** Two partitions on the first three of four nodes. */
@@ -31,7 +29,7 @@ const replicaCounts = (at: PlacementStatus, changes: readonly OperatorChange[] =
   return plan.nodes.map(({ id, now, later }) => `${id} ${now} ${later}`)
 }
 
-test('without a change it is what waits, and what moves already', () => {
+test('without changes, the plan lists the running and waiting moves', () => {
   expect(replicaCounts(placement())).toEqual(['a 2 2', 'b 2 2', 'c 2 2', 'd 0 0'])
   const waiting = [{ group: 2, nodes: ['b', 'c', 'd'] }]
   expect(replicaCounts(placement({}, waiting))).toEqual(['a 2 1', 'b 2 2', 'c 2 2', 'd 0 1'])
@@ -46,7 +44,7 @@ test('without a change it is what waits, and what moves already', () => {
   })
 })
 
-test('with changes it is what would come of them, or why they would be refused', () => {
+test('with changes, the plan lists their moves or why they would be rejected', () => {
   expect(replicaCounts(placement(), [{ type: 'remove', node: 'a' }])).toEqual([
     'a 2 0',
     'b 2 2',

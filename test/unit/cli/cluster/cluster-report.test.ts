@@ -10,8 +10,6 @@ import {
 import type { ClusterView, NodeRecord } from '../../../../src/protocol/cluster-map.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../../state/cluster-maps.ts'
 
-// Goal: what people read of a cluster, as they see it; and that it says what is wrong.
-
 const A = '12D3KooWaaaaAAAA1111'
 const B = '12D3KooWbbbbBBBB2222'
 const C = '12D3KooWccccCCCC3333'
@@ -22,7 +20,7 @@ function node(id: string, port: number, zone = ''): NodeRecord {
   return { id, storeId: id, addresses, http: `http://10.0.0.1:${port + 1_000}`, zone, state: 'up' }
 }
 
-/** Three nodes, the system group and two partitions; `leaders` of these three. */
+/** Three nodes. `leaders` lists the leaders of the system group and two partitions. */
 function view(
   leaders: readonly string[],
   unreachable: readonly string[] = [],
@@ -51,7 +49,7 @@ const statusText = (clusterView: ClusterView) => {
   return `${result.plain()}\nexit ${result.exitCode}`
 }
 
-test('status of a whole cluster', () => {
+test('status of a healthy cluster', () => {
   expect(statusText(view([A, B, C]))).toBe(`healthy: all nodes are up, all partitions have a leader
 cluster     ${CLUSTER}, epoch 7
 nodes       3 of 3 up
@@ -67,7 +65,7 @@ test('status of a cluster that can be upgraded', () => {
   )
 })
 
-test('status with a node down serves all the same', () => {
+test('status with a node down is degraded and exits with 0', () => {
   expect(statusText(view([A, B, B], [C]))).toBe(`degraded: 1 node is down
 cluster     ${CLUSTER}, epoch 7
 nodes       2 of 3 up; down: CCCC3333
@@ -76,7 +74,7 @@ replicas    3 wanted of each partition
 exit 0`)
 })
 
-test('status with disks that have no room serves all the same', () => {
+test('status with full disks is degraded and exits with 0', () => {
   const clusterView = { ...view([A, B, B]), low: [A], full: [C] }
   expect(statusText(clusterView)).toBe(`degraded: 2 disks are almost full
 cluster     ${CLUSTER}, epoch 7
@@ -86,7 +84,7 @@ replicas    3 wanted of each partition
 exit 0`)
 })
 
-test('status without a leader is a no; one believed to lead that is gone does not', () => {
+test('status exits with 1 if a leader is missing or unreachable', () => {
   expect(statusText(view(['', C, ''], [B, C])).split('\n')).toMatchObject([
     'unavailable: 2 partitions have no leader; 2 nodes are down; the system group is unavailable',
     expect.anything(),
@@ -97,7 +95,7 @@ test('status without a leader is a no; one believed to lead that is gone does no
   ])
 })
 
-test('status says when replicas are missing, and when there are too few nodes for them', () => {
+test('status reports missing replicas and too few nodes', () => {
   const grown = view([A, A, A])
   const placements = grown.map.placements.map(({ group, members }) => {
     return { group, members: group === 2 ? members.slice(0, 1) : members }
@@ -110,7 +108,7 @@ test('status says when replicas are missing, and when there are too few nodes fo
   )
 })
 
-test('the summary for machines names ids and partitions', () => {
+test('the JSON summary lists node ids and partition numbers', () => {
   expect(summarize(statusOf(view([A, B, ''], [C])))).toEqual({
     state: 'unavailable',
     clusterId: CLUSTER,
@@ -169,7 +167,7 @@ PARTITION  STATE        LEADER    REPLICAS
   expect(partitionsResult(status).json()).toEqual({ partitions: status.partitions })
 })
 
-test('short names are as long as they must be', () => {
+test('short names grow until they are unique', () => {
   expect(shortNames(['x-12345678', 'y-87654321'])('x-12345678')).toBe('12345678')
   const name = shortNames(['ax-12345678', 'bx-12345678', 'short'])
   expect(['ax-12345678', 'bx-12345678', 'short'].map(name)).toEqual([

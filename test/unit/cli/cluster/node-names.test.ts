@@ -2,23 +2,21 @@ import { expect, test } from 'vitest'
 import { resolveNodeName } from '../../../../src/cli/cluster/change.ts'
 import { nodeRecord } from '../../state/cluster-maps.ts'
 
-// Goal: a node is called as the tables show it, and never another one is meant.
-
 const nodes = ['12D3aaXY', '12D3bbXY', 'XY'].map((id) => nodeRecord(id))
 
-test('an id, or an end that no other has, names a node', () => {
+test('a node is found by its id or a unique suffix', () => {
   expect(resolveNodeName(nodes, '12D3aaXY')).toBe('12D3aaXY')
   expect(resolveNodeName(nodes, 'bXY')).toBe('12D3bbXY')
   expect(resolveNodeName(nodes, 'XY')).toBe('XY')
 })
 
-test('what names several or none is refused', () => {
+test('an ambiguous or unknown name is rejected', () => {
   expect(() => resolveNodeName(nodes.slice(0, 2), 'XY')).toThrow(/12D3aaXY or 12D3bbXY/)
   expect(() => resolveNodeName(nodes, 'aa')).toThrow(/"aa"/)
   expect(() => resolveNodeName(nodes, '')).toThrow(/no node/)
 })
 
-test('a host name names a node, whole or by its first words', () => {
+test('a node is found by its host name or the leading labels of it', () => {
   const on = (id: string, host: string) => nodeRecord(id, { addresses: [`/dns4/${host}/tcp/7101`] })
   const pods = [
     on('AAAA', 'keymesh-1.keymesh-nodes.default.svc'),

@@ -7,8 +7,6 @@ import {
 import type { PlacementStatus } from '../../../../src/protocol/cluster-operation.ts'
 import { clusterMap, nodeRecord } from '../../state/cluster-maps.ts'
 
-// Goal: people see how far moves are, and no time is told that nobody can know.
-
 function at(moving: number, waiting: number, sentBytes = 0): PlacementStatus {
   const members = [{ replica: 1, node: 'a', voter: true }]
   const group = (_: unknown, i: number) => ({ group: i, members, sentBytes })
@@ -27,7 +25,7 @@ function at(moving: number, waiting: number, sentBytes = 0): PlacementStatus {
   }
 }
 
-test('the rest is told once some have moved, by how long they took', () => {
+test('the remaining time is estimated once some moves have finished', () => {
   const progress = new MoveProgress(1_000)
   expect(progress.describe(at(0, 20), 1_000)).toBe('0 moving, 20 waiting')
   expect(progress.describe(at(8, 12, 1_048_576), 9_000)).toBe(
@@ -37,13 +35,13 @@ test('the rest is told once some have moved, by how long they took', () => {
   expect(progress.describe(at(0, 0), 40_000)).toBe('')
 })
 
-test('nothing moves only when every leader has said so', () => {
+test('placement is settled only when all leaders confirm it and no move waits', () => {
   expect(
     [at(0, 0), at(0, 1), at(1, 0), { ...at(0, 0), isSettled: false }].map(isPlacementSettled)
   ).toEqual([true, false, false, false])
 })
 
-test('partitions lack replicas until so many nodes have them', () => {
+test('a partition with fewer voters than configured is under-replicated', () => {
   const placement = at(0, 0)
   const nodes = ['a', 'b', 'c'].map((id) => nodeRecord(id))
   const mapOf = (members: string[]) => clusterMap(nodes, [['a', 'b', 'c'], members])

@@ -8,8 +8,8 @@ import { utf8 } from '../../../../src/protocol/bytes.ts'
 const read = (text: string, isBase64url = false): TransactionRequest =>
   parseLines(text, isBase64url)
 
-describe('goal: each line says one thing, and that alone', () => {
-  test('conditions, operations, and the other branch', () => {
+describe('the text format', () => {
+  test('parses conditions, operations and the else branch', () => {
     const text = `
 # A comment, and an empty line.
 
@@ -21,7 +21,7 @@ put k 'it # is "so"' ttl 1500ms
 put k "it's \\"so\\"\\n"
 put {"x":1} #nothing`
     expect(() => read(text)).toThrow(
-      /^line 10: a quote inside a word; put quotes around all of it$/
+      /^line 10: a word contains a quote; put quotes around the whole word$/
     )
     expect(
       read(`${text.split('\n').slice(0, -1).join('\r\n')}
@@ -50,19 +50,21 @@ get k`)
     })
   })
 
-  test('lines end as they do on any system, or the file is refused', () => {
+  test('accepts LF, CRLF and CR line endings, but not CR mixed with LF', () => {
     const [first, second] = ['put from 0 # debit', 'put to 100']
     const expected = read(`${first}\n${second}`)
     expect(expected.steps).toHaveLength(2)
     for (const end of ['\r\n', '\r']) {
       expect(read(`${first}${end}${second}${end}`)).toEqual(expected)
     }
-    expect(() => read(`${first}\r${second}\n`)).toThrow('line 1: a carriage return without a line')
+    expect(() => read(`${first}\r${second}\n`)).toThrow(
+      'line 1: the comment ends with a bare carriage return'
+    )
     expect(() => read(`put from 0\r${second}\n`)).toThrow('line 1')
     expect(() => read('put a \u201cx\u201d')).toThrow('typographic quote')
   })
 
-  test('words that mean something elsewhere are keys where a key stands', () => {
+  test('keywords can be used as keys and values', () => {
     expect(read('put put ttl ttl 5s\nget else\nif if = =')).toEqual({
       if: [{ type: 'value', key: utf8('if'), value: utf8('=') }],
       steps: [
@@ -74,12 +76,12 @@ get k`)
     expect(read("put a ''").steps).toEqual([{ type: 'put', key: utf8('a'), value: utf8('') }])
   })
 
-  test('any text is a key and a value in quotes', () => {
+  test('any text can be quoted as a key or value', () => {
     const text = fc.string({ unit: 'binary', minLength: 1, maxLength: 20 })
     fc.assert(
       fc.property(text, text, (key, value) => {
         const line = `put ${JSON.stringify(key)} ${JSON.stringify(value)}`
-        // A line ends where the file says so, not inside of quotes.
+        // Unicode line separators inside quotes do not end the line.
         expect(read(line).steps).toEqual([{ type: 'put', key: utf8(key), value: utf8(value) }])
       })
     )
@@ -94,41 +96,41 @@ get k`)
 })
 
 test.each([
-  ['gte a', /^line 1: "gte" is no operation; there are if, put/],
+  ['gte a', /^line 1: unknown operation "gte"; expected if, put/],
   ['get', 'line 1: KEY is missing'],
   ['get ""', 'line 1: a key has at least 1 byte'],
   [`get ${'k'.repeat(4_097)}`, /^line 1: a key has at most 4096 bytes/],
   ['put a', 'line 1: VALUE is missing'],
-  ['put a b c', 'line 1: too much: "c"; quote what has spaces'],
-  ['put a b ttl', 'line 1: the TIME of ttl is missing'],
-  ['put a b ttl 10', /^line 1: not a time as in/],
-  ['put a b ttl 0s', /^line 1: not a time as in/],
-  ['put a b ttl 9999999999d', /^line 1: not a time as in/],
-  ['increment n 1.5', 'line 1: not a whole number: 1.5'],
-  ['increment n 9007199254740992', /^line 1: not a whole number/],
-  ['if a', /^line 1: after the key of a condition comes revision R/],
-  ['if a is b', /^line 1: after the key of a condition comes/],
+  ['put a b c', 'line 1: unexpected word "c"; quote keys and values that contain spaces'],
+  ['put a b ttl', 'line 1: TIME after ttl is missing'],
+  ['put a b ttl 10', /^line 1: ttl must be a duration from 1ms to/],
+  ['put a b ttl 0s', /^line 1: ttl must be a duration from 1ms to/],
+  ['put a b ttl 9999999999d', /^line 1: ttl must be a duration from 1ms to/],
+  ['increment n 1.5', 'line 1: the increment must be a safe integer, not 1.5'],
+  ['increment n 9007199254740992', /^line 1: the increment must be a safe integer/],
+  ['if a', /^line 1: expected revision R/],
+  ['if a is b', /^line 1: expected/],
   ['if a revision', 'line 1: R is missing'],
-  ['if a revision -1', 'line 1: not a revision: -1'],
-  ['if a exists b', /^line 1: too much: "b"/],
-  ['else\nelse', 'line 2: a second else'],
-  ['else get a', /^line 1: too much: "get"/],
-  ['else\nif a exists', 'line 2: conditions stand before else'],
-  ['put a "b', /^line 1: a quote is open/],
-  ["put a 'b", /^line 1: a quote is open/],
-  ["put it's b", /^line 1: (a quote|.*open)/],
-  ['put "a"b c', /^line 1: a quote inside a word/],
-  ['put a "\\x"', /^line 1: "\\x" has an escape that JSON has not/],
-  ['put a "\\ud800"', 'line 1: half a surrogate pair is not UTF-8']
-])('goal: what makes no sense is told with its line: %j', (text, message) => {
+  ['if a revision -1', 'line 1: the revision must be an integer of 0 or more, not -1'],
+  ['if a exists b', /^line 1: unexpected word "b"/],
+  ['else\nelse', 'line 2: else may appear only once'],
+  ['else get a', /^line 1: unexpected word "get"/],
+  ['else\nif a exists', 'line 2: conditions must come before else'],
+  ['put a "b', /^line 1: the closing quote is missing/],
+  ["put a 'b", /^line 1: the closing quote is missing/],
+  ["put it's b", /^line 1: the closing quote is missing/],
+  ['put "a"b c', /^line 1: a word contains a quote/],
+  ['put a "\\x"', /^line 1: "\\x" is not a valid JSON string/],
+  ['put a "\\ud800"', 'line 1: the text is not valid Unicode (unpaired surrogate)']
+])('a syntax error is reported with its line: %j', (text, message) => {
   expect(() => read(text)).toThrow(message)
 })
 
-describe('goal: a file is lines or the JSON of HTTP, told by its first character', () => {
+describe('the first character selects the text format or JSON', () => {
   const ofLines = (text: string | Uint8Array) =>
     parseTransaction(typeof text === 'string' ? utf8(text) : text, false)
 
-  test('both say the same', () => {
+  test('both formats produce the same request', () => {
     const json = ' {"if":[{"key":"a","exists":true}],"ops":[{"get":"a"}],"else":[]}\n'
     expect(ofLines(json)).toEqual(ofLines('\ufeffif a exists\nget a\nelse\n'))
     expect(parseTransaction(utf8('{"ops":[{"get":"_w"}]}'), true).steps).toEqual([
@@ -136,8 +138,8 @@ describe('goal: a file is lines or the JSON of HTTP, told by its first character
     ])
   })
 
-  test('what is neither, nothing or too much is refused', () => {
-    expect(() => ofLines('[]')).toThrow('line 1: "[]" is no operation')
+  test('invalid or empty input is rejected', () => {
+    expect(() => ofLines('[]')).toThrow('line 1: unknown operation "[]"')
     expect(() => ofLines('{"ops":[{}]}')).toThrow('ops.0 must be one operation')
     expect(() => ofLines(Uint8Array.of(0xff))).toThrow('the transaction is not UTF-8')
     expect(() => ofLines('# nothing')).toThrow('a transaction has at least one operation')

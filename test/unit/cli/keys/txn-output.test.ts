@@ -9,8 +9,6 @@ import type {
 import { utf8 } from '../../../../src/protocol/bytes.ts'
 import { failure, KeyMeshError } from '../../../../src/protocol/errors.ts'
 
-// Goal: what `keymesh txn` says of ends, without a cluster.
-
 const REF = { session: '000102030405060708090a0b0c0d0e0f', seq: 7, anchor: 3 }
 const ID = '000102030405060708090a0b0c0d0e0f-7-3'
 
@@ -42,7 +40,7 @@ const outcomeWith = (
   ...overrides
 })
 
-test('committed is 0, with a line for each operation', () => {
+test('a commit exits with 0 and prints one line per operation', () => {
   const { exitCode, plain, json } = transactionResult(
     REQUEST,
     outcomeWith({
@@ -76,7 +74,7 @@ increment  n      7         42`)
   })
 })
 
-test('conditions that do not hold are 1, and told', () => {
+test('failed conditions are listed and exit with 1', () => {
   const results = [{ type: 'got', record: undefined }] as const
   const { exitCode, plain, json } = transactionResult(
     REQUEST,
@@ -94,7 +92,7 @@ get        c    -         is not there`)
   expect(alone.plain()).toBe('not done: a condition does not hold\n  if c absent')
 })
 
-test('what only read says so; a long value is cut for people', () => {
+test('a read-only transaction prints done; only the table truncates values', () => {
   const request = { if: [], steps: [{ type: 'get', key: utf8('k') }], otherwise: [] } as const
   const record = { value: utf8('x'.repeat(100)), revision: 1 }
   const result = transactionResult(
@@ -105,7 +103,7 @@ test('what only read says so; a long value is cut for people', () => {
   expect(JSON.stringify(result.json())).toContain('x'.repeat(100))
 })
 
-test('keys are named as they were given', () => {
+test('keys are printed in the encoding of the input', () => {
   const key = Uint8Array.of(0xff)
   const request = { if: [], steps: [{ type: 'get', key }], otherwise: [] } as const
   const outcome = outcomeWith({ id: undefined, results: [{ type: 'got', record: undefined }] })
@@ -113,13 +111,13 @@ test('keys are named as they were given', () => {
   expect(transactionResult(request, outcome).plain()).toContain('get        (1 bytes) ')
 })
 
-test('a result that no operation gives is a failure', () => {
+test('an unexpected result type is an error', () => {
   expect(() => transactionResult(REQUEST, outcomeWith({ results: [{ type: 'done' }] }))).toThrow(
     KeyMeshError
   )
 })
 
-test('what became of one: 0, 1, and 4 while or because nobody can tell', () => {
+test('--id exits with 0 if committed, 1 if aborted, and otherwise 4', () => {
   const codes = (['committed', 'aborted', 'pending', 'unknown'] as const).map((state) => {
     const result = transactionStateResult(ID, state)
     expect(result.json()).toEqual({ id: ID, state })
@@ -129,18 +127,18 @@ test('what became of one: 0, 1, and 4 while or because nobody can tell', () => {
   expect(codes).toEqual([EXIT.done, EXIT.no, EXIT.unknown, EXIT.unknown])
 })
 
-test('an unknown outcome is 4, and says how to ask', () => {
+test('an unknown outcome exits with 4 and shows how to look it up', () => {
   const error = new UnknownTransactionError(
     failure('unknown_outcome', 'no answer.', 'unknown'),
     REF
   )
   expect(toCommandFailure(error)).toEqual({
     exitCode: EXIT.unknown,
-    message: `no answer; ask for it by: keymesh txn --id ${ID} (unknown_outcome)`,
+    message: `no answer; check the outcome with: keymesh txn --id ${ID} (unknown_outcome)`,
     json: {
       error: {
         code: 'unknown_outcome',
-        message: `no answer; ask for it by: keymesh txn --id ${ID}`,
+        message: `no answer; check the outcome with: keymesh txn --id ${ID}`,
         outcome: 'unknown',
         retryable: false,
         id: ID

@@ -7,7 +7,7 @@ import { planDev } from '../../../../src/cli/node/dev-plan.ts'
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-dev-plan-'))
 afterAll(() => rmSync(directory, { recursive: true }))
 
-test('the first node listens where it is told to, on this machine only', async () => {
+test('the first node uses the requested address, which must be loopback', async () => {
   const request = { data: join(directory, 'data'), nodes: 2, http: '127.0.0.1:0' }
   const [first, second] = await planDev({ ...request, listen: '127.0.0.1:34567' })
   expect(first?.listen).toBe('/ip4/127.0.0.1/tcp/34567')

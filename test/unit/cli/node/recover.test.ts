@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { recover } from '../../../../src/cli/node/recover.ts'
 
-// Goal: what is no data directory that can be recovered is refused with the reason, and left alone.
+// An invalid data directory must be rejected with the reason, and left unchanged.
 
 let data = ''
 beforeEach(() => {
@@ -27,13 +27,13 @@ test.each([
   expect(readdirSync(data)).toEqual(before)
 })
 
-test('a part that is a link is not moved', async () => {
+test('a log directory that is a symbolic link is rejected', async () => {
   mkdirSync(join(data, 'elsewhere'))
   symlinkSync(join(data, 'elsewhere'), join(data, 'log'))
   expect(await refusal(data)).toMatch(/log is a link or another file system: copy all of/)
 })
 
-test('directories without a log of a node leave nothing behind', async () => {
+test('a failed recovery of empty directories leaves no files behind', async () => {
   for (const name of ['log', 'state']) mkdirSync(join(data, name))
   expect(await refusal(data)).toMatch(/cannot be recovered: no node has its log there/)
   expect(readdirSync(data)).toEqual(['log', 'state'])

@@ -8,8 +8,6 @@ import {
 import type { RecoveredPartition } from '../../../../src/server/data/recovery.ts'
 import { clusterMap, nodeRecord } from '../../state/cluster-maps.ts'
 
-// Goal: who recovers a cluster reads what is lost, and loses nothing without having said so.
-
 const NOW = 1_000_000_000
 const WHOLE: RecoveredPartition = {
   partition: 0,
@@ -29,7 +27,7 @@ function report(...partitions: readonly RecoveredPartition[]): Report {
   return buildReport('/data', { before: 'old', map, partitions, transactions })
 }
 
-test('a whole disk needs no consent, and what it had is told with its age', () => {
+test('a complete directory needs no consent, and the report shows its age', () => {
   const whole = report(WHOLE)
   expect(needsConsent(whole)).toBe(false)
   const answer = recoveryResult({ ...whole, kept: '/data/before-recovery-1' }, false, NOW)

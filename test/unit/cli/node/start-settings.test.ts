@@ -26,7 +26,7 @@ const from = (
   return startSettings(resolveSettings(sources, spec), sources)
 }
 
-test('nothing given is a node in ./keymesh-data that logs at info', () => {
+test('the defaults are ./keymesh-data and log level info', () => {
   expect(from({})).toEqual({
     node: { data: './keymesh-data' },
     logLevel: 'info',
@@ -34,7 +34,7 @@ test('nothing given is a node in ./keymesh-data that logs at info', () => {
   })
 })
 
-test('flags beat the environment, which beats the file', () => {
+test('flags override the environment, which overrides the file', () => {
   const everywhere = config({ data: 'file', zone: 'file', replicas: 1, expect: 2, bootstrap: true })
   const environment = { KEYMESH_DATA: 'env', KEYMESH_ZONE: 'env', KEYMESH_REPLICAS: '2' }
   const { node } = from({ data: 'flag', config: everywhere }, environment)
@@ -42,14 +42,14 @@ test('flags beat the environment, which beats the file', () => {
   expect(from({}, { KEYMESH_CONFIG: everywhere }).node).toMatchObject({ data: 'file' })
 })
 
-test('repeatable settings are flags given often, commas, or a list', () => {
+test('a list comes from repeated flags, commas or a JSON array', () => {
   const seeds = ['/ip4/127.0.0.1/tcp/1', '/ip4/127.0.0.1/tcp/2']
   expect(from({ seed: seeds }).node.seeds).toEqual(seeds)
   expect(from({}, { KEYMESH_SEED: seeds.join(', ') }).node.seeds).toEqual(seeds)
   expect(from({ config: config({ seed: seeds }) }).node.seeds).toEqual(seeds)
 })
 
-test('a switch of the environment says true or false', () => {
+test('a switch in the environment must be true, false, 1 or 0', () => {
   expect(from({}, { KEYMESH_BOOTSTRAP: '1', KEYMESH_INSECURE: 'false' }).node).toMatchObject({
     bootstrap: true,
     insecure: false
@@ -57,7 +57,7 @@ test('a switch of the environment says true or false', () => {
   expect(() => from({}, { KEYMESH_BOOTSTRAP: 'yes' })).toThrow(/KEYMESH_BOOTSTRAP: must be true/)
 })
 
-test('bootstrap is a switch that may be auto, wherever it is given', () => {
+test('bootstrap accepts auto from every source', () => {
   expect(from({ bootstrap: true }).node.bootstrap).toBe(true)
   expect(from({ bootstrap: 'auto' }).node.bootstrap).toBe('auto')
   expect(from({}, { KEYMESH_BOOTSTRAP: 'auto' }).node.bootstrap).toBe('auto')
@@ -67,7 +67,7 @@ test('bootstrap is a switch that may be auto, wherever it is given', () => {
   expect(() => from({ config: config({ bootstrap: 'true' }) })).toThrow('without quotes')
 })
 
-test('keys and tokens are read from their files, without the end of the line', () => {
+test('key and token files are read without the trailing newline', () => {
   const { node } = from({
     clusterKeyFile: file('key', `${KEY}\n`),
     httpTokenFile: file('token', 'a-token\n')
@@ -75,7 +75,7 @@ test('keys and tokens are read from their files, without the end of the line', (
   expect(node).toMatchObject({ clusterKey: KEY, httpToken: 'a-token' })
 })
 
-test('the environment may hold the cluster key itself; a flag is stronger', () => {
+test('KEYMESH_CLUSTER_KEY holds the key itself, and the flag overrides it', () => {
   expect(from({}, { KEYMESH_CLUSTER_KEY: KEY }).node.clusterKey).toBe(KEY)
   const path = file('key', 'of the file')
   expect(from({ clusterKeyFile: path }, { KEYMESH_CLUSTER_KEY: KEY }).node.clusterKey).toBe(
@@ -87,8 +87,8 @@ test('the environment may hold the cluster key itself; a flag is stronger', () =
 
 test.each([
   [{ logLevel: 'loud' }, /log-level: must be one of/],
-  [{ replicas: 'three' }, /replicas: not a whole number/],
-  [{ replicas: '-1' }, /replicas: not a whole number/],
+  [{ replicas: 'three' }, /replicas: must be a whole number/],
+  [{ replicas: '-1' }, /replicas: must be a whole number/],
   [{ httpTokenFile: join(directory, 'missing') }, /http-token-file: cannot read/],
   [{ httpTokenFile: file('empty', '\n') }, /http-token-file: .* is empty/],
   [{ clusterKeyFile: directory }, /cluster-key-file: cannot read/],
@@ -102,7 +102,7 @@ test.each([
   expect(() => from(flags)).toThrow(line)
 })
 
-test('a text that is empty is refused; a variable that is empty is not there', () => {
+test('empty text is rejected, but an empty variable counts as unset', () => {
   expect(() => from({ zone: '' })).toThrow(/--zone: is empty/)
   expect(() => from({ config: config({ zone: ' ' }) })).toThrow(/zone in .*: is empty/)
   expect(from({}, { KEYMESH_ZONE: '' }).node).not.toHaveProperty('zone')
