@@ -4,15 +4,6 @@ import { COMMAND_BYTES_MAX } from '../protocol/limits.ts'
 const WINDOW_MS_MIN = 50
 const MIB = 1024 * 1024
 
-export interface AdmissionBounds {
-  /** The limit is the amount of work that completes in this time. */
-  readonly targetLatencySeconds: number
-  readonly min: number
-  /** The limit before the first measurement. */
-  readonly initial: number
-  readonly max: number
-}
-
 /**
  * Waiting 600 ms is better for the caller than a rejection and a retry, and costs the node less.
  * The minimum prevents a downward spiral: when a slow disk or a busy CPU delays every request, a
@@ -54,6 +45,31 @@ const RISE_WEIGHT = 0.5
 const FALL_WEIGHT = 0.3
 /** On an idle node the measured rate becomes outdated and decays to the initial rate. */
 const IDLE_DECAY_WEIGHT = 0.1
+
+/** Below this, too few requests share the fixed cost of an event-loop turn. */
+export const CONCURRENCY_MIN = 160
+/** Long turns also delay rejections: one turn to read the request, another to answer it. */
+const LAG_MS_HIGH = 16
+const LAG_MS_LOW = 8
+/** A longer lag means that the process was paused, not that it is overloaded. */
+const LAG_MS_MAX = 100
+const SMOOTHING = 0.3
+const GROWTH_FACTOR = 1.25
+const SHRINK_FACTOR = 0.8
+
+interface AdmissionBounds {
+  /** The limit is the amount of work that completes in this time. */
+  readonly targetLatencySeconds: number
+  readonly min: number
+  /** The limit before the first measurement. */
+  readonly initial: number
+  readonly max: number
+}
+
+/** `weight` is the relative cost of a request. It is at least 1 and must not change. */
+interface Weighted {
+  readonly weight: number
+}
 
 /**
  * Limits the requests or bytes in flight. By Little's law, latency equals the amount in flight
@@ -125,22 +141,6 @@ export class AdmissionLimiter {
     this.#rejected = 0
     this.#windowStart = now
   }
-}
-
-/** Below this, too few requests share the fixed cost of an event-loop turn. */
-export const CONCURRENCY_MIN = 160
-/** Long turns also delay rejections: one turn to read the request, another to answer it. */
-const LAG_MS_HIGH = 16
-const LAG_MS_LOW = 8
-/** A longer lag means that the process was paused, not that it is overloaded. */
-const LAG_MS_MAX = 100
-const SMOOTHING = 0.3
-const GROWTH_FACTOR = 1.25
-const SHRINK_FACTOR = 0.8
-
-/** `weight` is the relative cost of a request. It is at least 1 and must not change. */
-interface Weighted {
-  readonly weight: number
 }
 
 /**

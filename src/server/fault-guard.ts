@@ -6,6 +6,8 @@ import type { TransportHandlers } from '../transport/transport.ts'
 import { UnusableData } from './data/identity.ts'
 import type { NodeDeps } from './ports.ts'
 
+const PERMANENT_FAULTS = [UnusableData, LogCorrupt, StoreNewer, StoreUnsupported]
+
 /**
  * Wraps every callback into the node. A disk fault can be thrown from almost anywhere; the guard
  * turns it into an orderly shutdown, so that it does not crash a program that embeds the node, and
@@ -117,8 +119,6 @@ export class FaultGuard {
     }
   }
 }
-
-const PERMANENT_FAULTS = [UnusableData, LogCorrupt, StoreNewer, StoreUnsupported]
 
 /** Whether a restart would fail in the same way until the operator acts. */
 export const isPermanentFault = (fault: Error): boolean =>

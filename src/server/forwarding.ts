@@ -27,7 +27,14 @@ const EXPIRY_CHECK_MS = 1_000
 const OVERLOAD_RETRY = { waitMs: 250 } as const
 const QUEUE_FULL_RETRY = { waitMs: 20 } as const
 
-export interface ForwarderDeps {
+/** A request that arrives sooner after a redirect may have been sent before it. */
+const RETRY_MS_MIN = 300
+/** A request that arrives later than this is not treated as a retry. */
+const REDIRECT_TTL_MS = 10_000
+/** After this time the client is redirected again, in case it can now reach the leader. */
+const UNREACHABLE_TTL_MS = 60_000
+
+interface ForwarderDeps {
   readonly transport: Pick<Transport, 'send' | 'fill'>
   now(): number
   /** Returns undefined if the node is not linked. */
@@ -36,7 +43,7 @@ export interface ForwarderDeps {
   newRequestId(): number
 }
 
-export interface ForwardedRequest {
+interface ForwardedRequest {
   readonly from: PeerId
   readonly node: NodeId
   readonly request: Request
@@ -47,6 +54,14 @@ export interface ForwardedRequest {
 interface PendingRequest extends ForwardedRequest {
   readonly expiresAt: number
   readonly isCounted: boolean
+}
+
+/** A `not_leader` reply that pointed a client to a leader. */
+interface Redirect {
+  readonly group: GroupId
+  readonly at: number
+  expiresAt: number
+  isUnreachable: boolean
 }
 
 /**
@@ -186,21 +201,6 @@ export class Forwarder {
     this.#requests.release(1, isCompleted)
     this.#bytes.release(request.body.length, isCompleted)
   }
-}
-
-/** A request that arrives sooner after a redirect may have been sent before it. */
-const RETRY_MS_MIN = 300
-/** A request that arrives later than this is not treated as a retry. */
-const REDIRECT_TTL_MS = 10_000
-/** After this time the client is redirected again, in case it can now reach the leader. */
-const UNREACHABLE_TTL_MS = 60_000
-
-/** A `not_leader` reply that pointed a client to a leader. */
-interface Redirect {
-  readonly group: GroupId
-  readonly at: number
-  expiresAt: number
-  isUnreachable: boolean
 }
 
 /**

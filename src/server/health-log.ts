@@ -19,6 +19,9 @@ const CLOCK_SKEW_DELAY_MS = 5_000
 const SESSIONS_WARNING = 8_000
 const LOGGED_GROUPS_MAX = 16
 
+const RECOVERY_MS = 3_000
+const REMINDER_MS = 60_000
+
 interface HealthChecks {
   readonly leaderless: HealthCheck
   readonly sync: HealthCheck
@@ -27,6 +30,15 @@ interface HealthChecks {
   readonly shedding: HealthCheck
   readonly clock: HealthCheck
   readonly sessions: HealthCheck
+}
+
+interface HealthCheckOptions {
+  readonly warning: string
+  readonly recovery: string
+  /** How long the check must fail before the warning is logged. Default 0. */
+  readonly afterMs?: number
+  /** How long the check must pass before the recovery is logged. Default 3,000. */
+  readonly recoveryMs?: number
 }
 
 /** Polls the node's state once a second and logs changes and problems for the operator. */
@@ -174,18 +186,6 @@ function groupFields(groups: readonly GroupId[]): Readonly<Record<string, unknow
   const sorted = [...groups].sort((a, b) => a - b)
   return { groups: sorted.slice(0, LOGGED_GROUPS_MAX), count: groups.length }
 }
-
-export interface HealthCheckOptions {
-  readonly warning: string
-  readonly recovery: string
-  /** How long the check must fail before the warning is logged. Default 0. */
-  readonly afterMs?: number
-  /** How long the check must pass before the recovery is logged. Default 3,000. */
-  readonly recoveryMs?: number
-}
-
-const RECOVERY_MS = 3_000
-const REMINDER_MS = 60_000
 
 /** Logs a warning when a check starts to fail, a reminder every minute, and the recovery. */
 export class HealthCheck {

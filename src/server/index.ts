@@ -1,12 +1,3 @@
-/// <reference lib="esnext.disposable" preserve="true" />
-import type { Codec, KeyMesh } from '../client/api.ts'
-import { jsonOrText } from '../client/codecs.ts'
-import { openKeyMesh } from '../client/keymesh.ts'
-import { Turns } from '../operations/key-queues.ts'
-import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
-import type { NodeOptions } from './options.ts'
-import { STOPPING, startNode } from './start-node.ts'
-
 export type { NodeOptions }
 
 /** A node in the caller's process. */
@@ -22,6 +13,15 @@ export interface Node<V = unknown> extends AsyncDisposable {
   /** Transfers leadership, finishes requests in progress and closes the node. Idempotent. */
   stop(): Promise<void>
 }
+
+/// <reference lib="esnext.disposable" preserve="true" />
+import type { Codec, KeyMesh } from '../client/api.ts'
+import { jsonOrText } from '../client/codecs.ts'
+import { openKeyMesh } from '../client/keymesh.ts'
+import { Turns } from '../operations/key-queues.ts'
+import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
+import type { NodeOptions } from './options.ts'
+import { STOPPING, startNode } from './start-node.ts'
 
 /**
  * Starts a node in this process and resolves once it listens. Invalid options reject with an Error

@@ -15,7 +15,7 @@ export interface NodeResources {
   readonly http: { stop(graceMs: number): Promise<void> } | undefined
 }
 
-export interface LifecycleOptions {
+interface LifecycleOptions {
   readonly resources: NodeResources
   readonly clock: Clock
   readonly timers: Timers

@@ -1,4 +1,3 @@
-import { assert } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import {
@@ -8,7 +7,7 @@ import {
   decodeNodeRecord,
   encodeClusterView
 } from '../protocol/cluster-map.ts'
-import { encodePlacementStatus, isOperatorChange } from '../protocol/cluster-operation.ts'
+import { isOperatorChange } from '../protocol/cluster-operation.ts'
 import { decodeCommand, isNodeOnlyType, operationTypeOf } from '../protocol/command.ts'
 import {
   downgradeBody,
@@ -50,18 +49,33 @@ import {
 import { decodeGroupMessages } from '../raft/codec.ts'
 import type { Entry } from '../raft/types.ts'
 import { type ReplyContent, rejected } from '../replication/commands.ts'
+import type { ReplicaHost } from '../replication/replica-host.ts'
+import type { RequestRouter } from '../routing/driver.ts'
 import { checkEntry } from '../state/log-entry.ts'
 import type { Channel, DialFailure, Link, PeerId, Transport } from '../transport/transport.ts'
+import type { ClusterClock } from './cluster/cluster-clock.ts'
+import type { Formation } from './cluster/formation.ts'
+import type { LeaderTable } from './cluster/leader-table.ts'
+import type { LinkLog } from './cluster/link-log.ts'
+import type { MapManager } from './cluster/map-manager.ts'
 import {
   type LinkRefusal,
   LOST_MEMBER_ADDRESS,
+  type Membership,
   type NodeLocation,
   readHello
 } from './cluster/membership.ts'
+import type { PeerLinks } from './cluster/peer-links.ts'
+import type { MoveTracker, PlacementLoop } from './cluster/placement-loop.ts'
+import type { Versions } from './cluster/versions.ts'
+import type { DiskMonitor } from './data/disk-monitor.ts'
 import { UnusableData } from './data/identity.ts'
-import { RedirectTracker } from './forwarding.ts'
-import type { NodeServer } from './node.ts'
-import { NODES_ONLY } from './request-handler.ts'
+import type { LocalReplicas } from './data/local-replicas.ts'
+import type { ReplicaServices } from './data/replica-services.ts'
+import { DuplicateFilter } from './duplicate-filter.ts'
+import { type Forwarder, RedirectTracker } from './forwarding.ts'
+import type { LocalTransport } from './local-client.ts'
+import { NODES_ONLY, type RequestHandler } from './request-handler.ts'
 
 /** Nodes send a status every second, so a link that is silent for this long is dead. */
 const SILENCE_MS_MAX = 5_000
@@ -75,9 +89,32 @@ const DIGESTS_PER_FRAME = 1_000
 /** The sender id for client requests that node `peer` forwards. */
 const clientsOf = (peer: NodeId): PeerId => `${peer}/clients`
 
+/** The components of NodeServer that messages are dispatched to. */
+export interface NodeComponents {
+  readonly diskMonitor: DiskMonitor
+  readonly formation: Formation
+  readonly forwarder: Forwarder
+  readonly host: ReplicaHost
+  readonly leaders: LeaderTable
+  readonly linkLog: LinkLog
+  readonly localClient: RequestRouter
+  readonly localReplicas: LocalReplicas
+  readonly localTransport: LocalTransport
+  readonly maps: MapManager
+  readonly membership: Membership
+  readonly moveTracker: MoveTracker
+  readonly peerLinks: PeerLinks
+  readonly placementLoop: PlacementLoop
+  readonly requestHandler: RequestHandler
+  readonly services: ReplicaServices
+  readonly time: ClusterClock
+  readonly versions: Versions
+  viewOf(map: ClusterMap): ClusterView
+}
+
 /** Decodes incoming frames and dispatches them; sends this node's status and map to its peers. */
 export class MessageHandler {
-  readonly #node: NodeServer
+  readonly #node: NodeComponents
   readonly #transport: Transport
   readonly #bootNonce: number
   #statusSentAt = 0
@@ -89,7 +126,7 @@ export class MessageHandler {
   /** Peers whose last status had an older map epoch than ours. */
   readonly #stalePeers = new Set<PeerId>()
 
-  constructor(node: NodeServer, transport: Transport, bootNonce: number) {
+  constructor(node: NodeComponents, transport: Transport, bootNonce: number) {
     this.#node = node
     this.#transport = transport
     this.#bootNonce = bootNonce
@@ -497,7 +534,7 @@ export class MessageHandler {
     if (push === undefined) return
     const bootstrapMap = hello.clusterId === '' ? this.#node.maps.bootstrapMap : undefined
     if (bootstrapMap?.nodes.some(({ id }) => id === peer)) {
-      const first = encodeClusterView(clusterViewOf(this.#node, bootstrapMap))
+      const first = encodeClusterView(this.#node.viewOf(bootstrapMap))
       this.#transport.send(peer, encodeMapPush(first))
     }
     this.#transport.send(peer, push)
@@ -505,69 +542,13 @@ export class MessageHandler {
 
   /** Returns undefined unless this node is a member. */
   #mapPush(): readonly Uint8Array[] | undefined {
-    const view = this.#node.view()
-    if (view === undefined || !this.#node.membership.isMember) return undefined
-    return encodeMapPush(encodeClusterView(view))
+    const { map, isMember } = this.#node.membership
+    if (map === undefined || !isMember) return undefined
+    return encodeMapPush(encodeClusterView(this.#node.viewOf(map)))
   }
 }
 
 /** Rejects unreadable entries on receipt; once committed, they would stop the replica. */
 function checkEntries({ entries }: { readonly entries: readonly Entry[] }, version: number): void {
   for (const { kind, data } of entries) if (kind === 'command') checkEntry(data, version)
-}
-
-/** The maximum distance by which request ids on one link may be reordered. */
-const WINDOW = 1_024
-
-/**
- * Drops duplicate requests on a link. Otherwise a duplicate could run after the original was
- * reported as rejected. libp2p never duplicates frames, but safety does not depend on that.
- */
-export class DuplicateFilter {
-  readonly #seen = new Map<PeerId, Float64Array>()
-
-  /** Request ids on a link increase from an arbitrary start. */
-  open(peer: PeerId): void {
-    this.#seen.set(peer, new Float64Array(WINDOW).fill(-1))
-  }
-
-  close(peer: PeerId): void {
-    this.#seen.delete(peer)
-  }
-
-  /** Returns false if `id` is a duplicate or too old to check. */
-  admit(peer: PeerId, id: number): boolean {
-    const seen = this.#seen.get(peer)
-    const at = id % WINDOW
-    if (seen === undefined || (seen[at] ?? id) >= id) return false
-    seen[at] = id
-    return true
-  }
-}
-
-/** Combines `map` with the current leaders, node health and moves. */
-export function clusterViewOf(server: NodeServer, map: ClusterMap): ClusterView {
-  const { leaders, host, diskMonitor, moveTracker } = server
-  const nodes = map.nodes.map(({ id }) => id)
-  const nodesAtLevel = (level: string): NodeId[] =>
-    nodes.filter((id) => diskMonitor.levelOf(id) === level)
-  return {
-    map,
-    leaders: map.placements.map(({ group }) => leaders.leaderOf(group, host.get(group)) ?? ''),
-    unreachable: nodes.filter((id) => !server.isReachable(id)),
-    low: nodesAtLevel('low'),
-    full: nodesAtLevel('full'),
-    moving: moveTracker.movesIn(map),
-    waiting: moveTracker.waiting,
-    versions: server.versions.ofNodes(nodes)
-  }
-}
-
-/** This node must lead the system group. */
-export function encodedPlacementStatus(server: NodeServer, reader: PeerId): Uint8Array {
-  const map = server.host.get(SYSTEM_GROUP)?.state.clusterMap()
-  assert(map !== undefined, 'the system group has no cluster map')
-  const status = server.placementLoop.placementStatus(map)
-  const version = server.versions.of(reader)
-  return encodePlacementStatus({ view: clusterViewOf(server, map), ...status }, version)
 }

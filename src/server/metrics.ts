@@ -6,7 +6,12 @@ import { readinessProblems } from './node.ts'
 import { GROUP_METRICS, type MetricsSource } from './replica-metrics.ts'
 import type { RequestLog } from './request-log.ts'
 
-export const CLUSTER_METRICS: readonly Metric<MetricsSource>[] = [
+const MS_PER_SECOND = 1_000
+const CALLERS: readonly Caller[] = ['client', 'peer', 'self']
+/** All clients share one label value, because the number of client ids is unbounded. */
+const CLIENTS_LABEL = 'clients'
+
+const CLUSTER_METRICS: readonly Metric<MetricsSource>[] = [
   labelled(
     'gauge',
     {
@@ -40,7 +45,7 @@ export const CLUSTER_METRICS: readonly Metric<MetricsSource>[] = [
 ]
 
 /** Only leaders report locks, so the sum over all nodes counts each lock once. */
-export const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
+const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   gauge(
     'keymesh_lock_holders',
     'Lock holders in partitions that this node leads; a shared lock counts once per holder.',
@@ -73,7 +78,7 @@ export const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   )
 ]
 
-export const STORAGE_METRICS: readonly Metric<MetricsSource>[] = [
+const STORAGE_METRICS: readonly Metric<MetricsSource>[] = [
   gauge('keymesh_disk_usable_bytes', 'Free disk space, excluding the reserve.', ({ server }) =>
     Math.max(0, server.diskMonitor.usableBytes)
   ),
@@ -130,7 +135,7 @@ export const STORAGE_METRICS: readonly Metric<MetricsSource>[] = [
 ]
 
 /** These cover two-phase commits only; a single-partition transaction is a plain write. */
-export const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
+const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   counter(
     'keymesh_transactions_started_total',
     'Multi-partition transactions that this node started to coordinate.',
@@ -212,7 +217,7 @@ export const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
   )
 ]
 
-export const WATCH_METRICS: readonly Metric<MetricsSource>[] = [
+const WATCH_METRICS: readonly Metric<MetricsSource>[] = [
   counter(
     'keymesh_watch_changes_told_total',
     'Changes sent to watches, counted once per watch.',
@@ -239,11 +244,6 @@ export const WATCH_METRICS: readonly Metric<MetricsSource>[] = [
     ({ server }) => server.host.watches.historySize.bytes
   )
 ]
-
-const MS_PER_SECOND = 1_000
-const CALLERS: readonly Caller[] = ['client', 'peer', 'self']
-/** All clients share one label value, because the number of client ids is unbounded. */
-const CLIENTS_LABEL = 'clients'
 
 const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
   labelled(

@@ -1,6 +1,8 @@
+import { assert } from '../platform/assert.ts'
 import { type ClusterMap, type ClusterView, encodeClusterView } from '../protocol/cluster-map.ts'
+import { encodePlacementStatus } from '../protocol/cluster-operation.ts'
 import { PROTOCOL_VERSION } from '../protocol/handshake.ts'
-import { isYounger, type NodeId } from '../protocol/ids.ts'
+import { isYounger, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { RequestRouter } from '../routing/driver.ts'
@@ -10,6 +12,8 @@ import { checkSuperseded } from './cluster/duplicate-cluster.ts'
 import { Formation } from './cluster/formation.ts'
 import { LeaderTable } from './cluster/leader-table.ts'
 import { LeaderBalancer, LeaderEvictor } from './cluster/leadership-transfer.ts'
+import { LinkLog } from './cluster/link-log.ts'
+import { MapManager } from './cluster/map-manager.ts'
 import {
   createBootstrapMap,
   type LinkRefusal,
@@ -18,7 +22,7 @@ import {
   type NodeLocation,
   Registration
 } from './cluster/membership.ts'
-import { LinkLog, PeerLinks } from './cluster/peer-links.ts'
+import { PeerLinks } from './cluster/peer-links.ts'
 import { MoveTracker, PlacementLoop } from './cluster/placement-loop.ts'
 import { Versions } from './cluster/versions.ts'
 import { ClockRecord } from './data/clock-record.ts'
@@ -30,13 +34,13 @@ import {
   readMap,
   UnusableData
 } from './data/identity.ts'
-import { LocalReplicas, MapManager } from './data/local-replicas.ts'
+import { LocalReplicas } from './data/local-replicas.ts'
 import { openReplicaServices, type ReplicaServices } from './data/replica-services.ts'
 import { RollbackDetector } from './data/rollback-detection.ts'
 import { FaultGuard, isPermanentFault } from './fault-guard.ts'
 import { Forwarder } from './forwarding.ts'
 import { callsUntilClosed, LocalTransport, openLocalClient } from './local-client.ts'
-import { clusterViewOf, encodedPlacementStatus, MessageHandler } from './messages.ts'
+import { MessageHandler, type NodeComponents } from './messages.ts'
 import type { NodeDeps } from './ports.ts'
 import { RequestHandler } from './request-handler.ts'
 import { RequestLog } from './request-log.ts'
@@ -45,19 +49,20 @@ import { TransactionService } from './transaction-service.ts'
 const STATUS_MS = 1_000
 /** A node is shown as down after this long without a link. */
 const DOWN_AFTER_MS = 10_000
-/**
- * Avoids the period of the leader's quorum check, right after which no follower counts as active.
- */
+/** Differs from the period of the quorum check, after which no follower counts as active. */
 const BALANCE_MS = 1_100
 /** How long a stopping node waits for local calls. The whole shutdown must fit into 10 s. */
 const LOCAL_CALLS_GRACE_MS = 1_500
 const CONSISTENCY_CHECK_MS = 10_000
 
+/** Allows for many nodes starting at once; a single election takes up to 2 s. */
+const ELECTIONS_MS_MAX = 30_000
+
 /**
  * Creates the components of a node, connects them and runs the periodic tick. All I/O goes through
  * NodeDeps, so the node is deterministic and the simulator runs it unchanged.
  */
-export class NodeServer {
+export class NodeServer implements NodeComponents {
   /** Routes the calls of the HTTP API, of `createNode` and of the node's own components. */
   readonly localClient: RequestRouter
   /** `localClient.call` with slow-call logging. */
@@ -79,7 +84,7 @@ export class NodeServer {
   readonly localReplicas: LocalReplicas
   readonly maps: MapManager
   readonly localTransport: LocalTransport
-  readonly #options: NodeDeps
+  readonly #deps: NodeDeps
   readonly #faultGuard: FaultGuard
   readonly #clockRecord: ClockRecord
   readonly #messages: MessageHandler
@@ -106,7 +111,7 @@ export class NodeServer {
     const { diskMonitor, options } = openDiskMonitor(faultGuard.ports(ports), fatal)
     this.diskMonitor = diskMonitor
     const { transport, clock, timers, random, disk, formation } = options
-    this.#options = options
+    this.#deps = options
     this.#faultGuard = faultGuard
     this.#clockRecord = new ClockRecord(options.store, clock, options.boot)
     this.time = new ClusterClock(clock, this.#clockRecord.initialTime(), () => this.#memberCount)
@@ -114,19 +119,13 @@ export class NodeServer {
     const identity = openIdentity(disk, transport.self, random.fork('identity'))
     checkSuperseded(disk, identity.clusterId)
     const rollbackDetector = new RollbackDetector(options.store)
-    this.membership = new Membership(identity, {
-      map: readMap(disk),
-      formation,
-      rollbackDetector,
-      version: options.version ?? PROTOCOL_VERSION
-    })
-    this.versions = new Versions({
-      self: transport.self,
-      own: this.membership.version,
-      map: () => this.membership.map
-    })
+    const { version = PROTOCOL_VERSION } = options
+    const map = readMap(disk)
+    const membership = new Membership(identity, { map, formation, rollbackDetector, version })
+    this.membership = membership
+    this.versions = new Versions({ self: transport.self, own: version, map: () => membership.map })
     this.peerLinks = this.#createPeerLinks()
-    const { membership, peerLinks } = this
+    const { peerLinks } = this
     this.formation = new Formation({ ...options, options: formation, membership, peerLinks })
     this.maps = this.#createMapManager(fatal)
     this.#messages = new MessageHandler(this, transport, this.#bootNonce)
@@ -160,7 +159,7 @@ export class NodeServer {
   }
 
   #createPeerLinks(): PeerLinks {
-    const { transport, seeds, random, formation } = this.#options
+    const { transport, seeds, random, formation } = this.#deps
     return new PeerLinks(transport, {
       seeds,
       random: random.fork('mesh'),
@@ -171,7 +170,7 @@ export class NodeServer {
   }
 
   #createServices(identity: Identity, rollbackDetector: RollbackDetector): ReplicaServices {
-    return openReplicaServices(this.#options, identity, {
+    return openReplicaServices(this.#deps, identity, {
       bootNonce: this.#bootNonce,
       time: this.time,
       clockRecord: this.#clockRecord,
@@ -184,7 +183,7 @@ export class NodeServer {
       fatal: (fault) => this.#fail(fault),
       startQueued: () => this.requestHandler.startQueued(),
       transactions: this.transactions,
-      onLeadership: (group) => this.localClient.setLeader(group, this.#options.transport.self),
+      onLeadership: (group) => this.localClient.setLeader(group, this.#deps.transport.self),
       versions: this.versions,
       map: () => this.membership.map,
       isClosed: () => this.#isClosed
@@ -193,7 +192,7 @@ export class NodeServer {
 
   #createMapManager(fatal: (fault: Error) => void): MapManager {
     return new MapManager({
-      ...this.#options,
+      ...this.#deps,
       membership: this.membership,
       localReplicas: () => this.localReplicas,
       onMapChange: (map) => this.#onMapChange(map),
@@ -202,7 +201,7 @@ export class NodeServer {
   }
 
   #createLocalReplicas(): LocalReplicas {
-    const { transport, random, limits, stateLimits } = this.#options
+    const { transport, random, limits, stateLimits } = this.#deps
     return new LocalReplicas({
       ...this.services,
       services: this.services,
@@ -218,7 +217,7 @@ export class NodeServer {
   }
 
   #createPlacementLoop(): PlacementLoop {
-    const { transport, clock } = this.#options
+    const { transport, clock } = this.#deps
     const { host, localClient, moveTracker, peerLinks, membership } = this
     return new PlacementLoop({
       self: transport.self,
@@ -238,7 +237,7 @@ export class NodeServer {
   }
 
   #createForwarder(): Forwarder {
-    const { transport, clock } = this.#options
+    const { transport, clock } = this.#deps
     return new Forwarder({
       transport,
       now: () => clock.monotonic(),
@@ -248,20 +247,13 @@ export class NodeServer {
   }
 
   #createRequestHandler(host: ReplicaHost): RequestHandler {
-    const { timers } = this.#options
     return new RequestHandler({
       requestLog: this.requestLog,
       host,
       scans: this.services.scans,
       map: () => this.membership.map,
       view: (from) => this.#encodedView(from),
-      placementStatus: (from) => {
-        // Publish the map now: the caller may use it with any node as soon as it has the reply.
-        timers.soon(() => {
-          if (!this.#isClosed) this.#learnFromSystemGroup()
-        })
-        return encodedPlacementStatus(this, from)
-      },
+      placementStatus: (from) => this.#encodedPlacementStatus(from),
       isStoreBehind: () => this.diskMonitor.isBehind,
       callerOf: (peer) => this.peerLinks.callerOf(peer),
       leaderOf: (group) => this.leaders.leaderOf(group, host.get(group))
@@ -300,25 +292,39 @@ export class NodeServer {
     if (this.membership.isMember && !this.maps.isOpen)
       reasons.push('the replicas of this node are being opened')
     if (this.#isRefused) reasons.push(...this.linkLog.reasons)
-    const openMs = this.#options.clock.monotonic() - this.#openAt
+    const openMs = this.#deps.clock.monotonic() - this.#openAt
     const leaderless = leaderlessReason(this.host.replicas(), openMs)
     return leaderless === undefined ? reasons : [...reasons, leaderless]
   }
 
   /** Whether so many members refuse this node that it cannot be part of a majority. */
   get #isRefused(): boolean {
-    const { map, isMember } = this.membership
-    const members = map?.nodes.filter(({ state }) => state !== 'removed').length ?? 0
-    return !isMember || this.linkLog.reasons.length > (members - 1) / 2
+    return !this.membership.isMember || this.linkLog.reasons.length > (this.#memberCount - 1) / 2
   }
 
   isReachable(node: NodeId): boolean {
-    return this.peerLinks.isReachable(node, DOWN_AFTER_MS, this.#options.clock.monotonic())
+    return this.peerLinks.isReachable(node, DOWN_AFTER_MS, this.#deps.clock.monotonic())
   }
 
   view(): ClusterView | undefined {
     const { map } = this.membership
-    return map === undefined ? undefined : clusterViewOf(this, map)
+    return map === undefined ? undefined : this.viewOf(map)
+  }
+
+  /** Combines `map` with the current leaders, node health and moves. */
+  viewOf(map: ClusterMap): ClusterView {
+    const { leaders, host, diskMonitor, moveTracker } = this
+    const nodes = map.nodes.map(({ id }) => id)
+    return {
+      map,
+      leaders: map.placements.map(({ group }) => leaders.leaderOf(group, host.get(group)) ?? ''),
+      unreachable: nodes.filter((id) => !this.isReachable(id)),
+      low: nodes.filter((id) => diskMonitor.levelOf(id) === 'low'),
+      full: nodes.filter((id) => diskMonitor.levelOf(id) === 'full'),
+      moving: moveTracker.movesIn(map),
+      waiting: moveTracker.waiting,
+      versions: this.versions.ofNodes(nodes)
+    }
   }
 
   /** Transfers leadership, finishes requests in progress, flushes and closes. */
@@ -348,7 +354,7 @@ export class NodeServer {
     this.#isClosed = true
     this.host.stop()
     const { log, cache } = this.services
-    this.#options.transport.stop(() => log.close(() => cache.close(done)))
+    this.#deps.transport.stop(() => log.close(() => cache.close(done)))
   }
 
   get stopping(): boolean {
@@ -356,7 +362,7 @@ export class NodeServer {
   }
 
   #connect(): void {
-    const { transport, timers, limits } = this.#options
+    const { transport, timers, limits } = this.#deps
     const handlers = {
       hello: (peerHello?: Uint8Array) => this.#messages.hello(this.#location(), peerHello),
       up: (link: Link) => this.#onLinkUp(link),
@@ -379,7 +385,7 @@ export class NodeServer {
 
   #onLinkUp(link: Link): void {
     const result = this.membership.checkHandshake(link)
-    if (result.type === 'welcome') this.#messages.onLinkUp(link, result.hello)
+    if (result.type === 'accept') this.#messages.onLinkUp(link, result.hello)
     else if (result.type === 'refuse') this.#refuse(link, result)
     else this.#fail(new UnusableData('two nodes were started with --bootstrap: use exactly one'))
   }
@@ -399,7 +405,7 @@ export class NodeServer {
   }
 
   #tick(): void {
-    const { clock, limits } = this.#options
+    const { clock, limits } = this.#deps
     const now = clock.monotonic()
     this.diskMonitor.tick()
     this.peerLinks.tick(now)
@@ -438,20 +444,20 @@ export class NodeServer {
   }
 
   #location(): NodeLocation {
-    return locationOf(this.#options)
+    return locationOf(this.#deps)
   }
 
   #maybeForm(): void {
     const nodes = this.formation.tick(this.#location())
     if (nodes === undefined) return
-    const { formation, random, clock } = this.#options
+    const { formation, random, clock } = this.#deps
     const version = Math.min(...nodes.map(({ id }) => this.versions.of(id) ?? 1))
     const inputs = { random: random.fork('cluster'), wallMs: clock.wall(), version }
     this.#publish(createBootstrapMap(nodes, formation, inputs))
   }
 
   #learnFromSystemGroup(): void {
-    const map = this.host.get(0)?.state.clusterMap()
+    const map = this.host.get(SYSTEM_GROUP)?.state.clusterMap()
     const { epoch = 0 } = this.membership.map ?? {}
     if (map !== undefined && map.epoch >= epoch && map.epoch > this.#publishedEpoch)
       this.#publish(map)
@@ -483,23 +489,31 @@ export class NodeServer {
     return view === undefined ? undefined : encodeClusterView(view, this.versions.of(from))
   }
 
+  #encodedPlacementStatus(from: PeerId): Uint8Array {
+    // Publish the map now: the caller may use it with any node as soon as it has the reply.
+    this.#deps.timers.soon(() => {
+      if (!this.#isClosed) this.#learnFromSystemGroup()
+    })
+    const map = this.host.get(SYSTEM_GROUP)?.state.clusterMap()
+    assert(map !== undefined, 'the system group has no cluster map')
+    const status = this.placementLoop.placementStatus(map)
+    return encodePlacementStatus({ view: this.viewOf(map), ...status }, this.versions.of(from))
+  }
+
   #fail(fault: Error): void {
     if (this.#isClosed) return
     this.#isClosed = true
     this.host.stop()
     this.diskMonitor.onFatal(fault)
-    this.#options.fatal(fault, isPermanentFault(fault) ? 2 : 1)
+    this.#deps.fatal(fault, isPermanentFault(fault) ? 2 : 1)
   }
 }
-
-/** Allows for many nodes starting at once; a single election takes up to 2 s. */
-export const ELECTIONS_MS_MAX = 30_000
 
 /**
  * Returns a reason while replicas wait for their first leader. Partitions that are still leaderless
  * after ELECTIONS_MS_MAX have lost their majority; the node then becomes ready to serve the others.
  */
-export function leaderlessReason(replicas: Iterable<Replica>, openMs: number): string | undefined {
+function leaderlessReason(replicas: Iterable<Replica>, openMs: number): string | undefined {
   let led = 0
   let leaderless = 0
   for (const { hasSeenLeader, damage } of replicas) {

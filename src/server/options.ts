@@ -4,6 +4,37 @@ import { multiaddrOf } from '../transport/transport.ts'
 import type { FormationOptions } from './cluster/membership.ts'
 import { NODE_DEFAULTS } from './limits.ts'
 
+/** Includes `codec`, which `createNode` accepts in the same object. */
+const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
+  data: true,
+  listen: true,
+  announce: true,
+  seeds: true,
+  bootstrap: true,
+  expect: true,
+  partitions: true,
+  replicas: true,
+  http: true,
+  httpToken: true,
+  zone: true,
+  clusterKey: true,
+  insecure: true,
+  slowMs: true,
+  logger: true,
+  onFatal: true,
+  codec: true
+}
+
+const ADDRESS =
+  /^\/(ip4|ip6|dns|dns4|dns6)\/([^/]+)\/tcp\/(\d{1,5})(\/p2p\/[1-9A-HJ-NP-Za-km-z]+)?$/
+const IP4 = /^(25[0-5]|2[0-4]\d|1?\d?\d)(\.(25[0-5]|2[0-4]\d|1?\d?\d)){3}$/
+const HOST_NAME = /^[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_-]+)*$/
+const PORT_MAX = 65_535
+const PARTITIONS_MAX = 4_096
+const EXPECT_MAX = 1_000
+const ZONE_BYTES_MAX = 256
+const KEY_BYTES = 32
+
 /** Options for starting a node; see docs/operations.md. Only `data` is required. */
 export interface NodeOptions {
   /** The directory for the node's data and private key. It is created if it does not exist. */
@@ -70,37 +101,6 @@ export interface CheckedOptions {
 export class InvalidOptions extends Error {
   override readonly name = 'InvalidOptions'
 }
-
-/** Includes `codec`, which `createNode` accepts in the same object. */
-const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
-  data: true,
-  listen: true,
-  announce: true,
-  seeds: true,
-  bootstrap: true,
-  expect: true,
-  partitions: true,
-  replicas: true,
-  http: true,
-  httpToken: true,
-  zone: true,
-  clusterKey: true,
-  insecure: true,
-  slowMs: true,
-  logger: true,
-  onFatal: true,
-  codec: true
-}
-
-const ADDRESS =
-  /^\/(ip4|ip6|dns|dns4|dns6)\/([^/]+)\/tcp\/(\d{1,5})(\/p2p\/[1-9A-HJ-NP-Za-km-z]+)?$/
-const IP4 = /^(25[0-5]|2[0-4]\d|1?\d?\d)(\.(25[0-5]|2[0-4]\d|1?\d?\d)){3}$/
-const HOST_NAME = /^[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_-]+)*$/
-const PORT_MAX = 65_535
-const PARTITIONS_MAX = 4_096
-const EXPECT_MAX = 1_000
-const ZONE_BYTES_MAX = 256
-const KEY_BYTES = 32
 
 /** Validates the options and fills in the defaults. Throws InvalidOptions. */
 export function checkOptions(options: NodeOptions): CheckedOptions {

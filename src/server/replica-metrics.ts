@@ -8,6 +8,64 @@ import type { NodeServer } from './node.ts'
 
 type Read = (groups: ReplicaStats) => number
 
+/**
+ * Totals over all replicas of a node; series per replica would be too many. Totals shrink when
+ * replicas move away, so they must not be exported as counters.
+ */
+interface ReplicaStats {
+  readonly replicas: number
+  readonly led: number
+  readonly leaderless: number
+  readonly damaged: number
+  readonly termMax: number
+  readonly commitLag: Aggregate
+  readonly applyLag: Aggregate
+  readonly keys: number
+  readonly sessions: Aggregate
+  readonly activeSessions: Aggregate
+  readonly idempotencyKeys: Aggregate
+  readonly transactions: TransactionStats
+  readonly locks: LockStats
+  /** For each peer, the largest lag in entries among the groups that this node leads. */
+  readonly followerLag: ReadonlyMap<NodeId, number>
+}
+
+interface TransactionStats {
+  readonly records: number
+  readonly intents: number
+  readonly readLocks: number
+  /** Requests blocked by an intent or a read lock. */
+  readonly waiting: number
+  /** The age of the oldest prepared part or transaction record. */
+  readonly oldestMs: number
+}
+
+/** Covers only the groups that this node leads. */
+interface LockStats {
+  readonly holders: number
+  readonly waiters: number
+  /** The largest sum of holders and waiters in one group. */
+  readonly entriesMax: number
+  /** Requests that wait for a grant. */
+  readonly waiting: number
+}
+
+interface Aggregate {
+  readonly max: number
+  readonly sum: number
+}
+
+type Writable<T> = { -readonly [P in keyof T]: T[P] }
+
+/** The inputs of the node's metrics, collected once per scrape. */
+export interface MetricsSource {
+  readonly server: NodeServer
+  readonly groups: ReplicaStats
+  readonly traffic: readonly PeerTraffic[]
+  readonly disk: DiskCounts
+  readonly logLinesDropped: number
+}
+
 export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   statsGauge(
     'keymesh_groups',
@@ -188,61 +246,12 @@ function statsGauge(name: string, help: string, read: Read): Metric<MetricsSourc
   return gauge(name, help, ({ groups }) => read(groups))
 }
 
-/**
- * Totals over all replicas of a node; series per replica would be too many. Totals shrink when
- * replicas move away, so they must not be exported as counters.
- */
-export interface ReplicaStats {
-  readonly replicas: number
-  readonly led: number
-  readonly leaderless: number
-  readonly damaged: number
-  readonly installing: number
-  readonly termMax: number
-  readonly commitLag: Aggregate
-  readonly applyLag: Aggregate
-  readonly keys: number
-  readonly sessions: Aggregate
-  readonly activeSessions: Aggregate
-  readonly idempotencyKeys: Aggregate
-  readonly transactions: TransactionStats
-  readonly locks: LockStats
-  /** For each peer, the largest lag in entries among the groups that this node leads. */
-  readonly followerLag: ReadonlyMap<NodeId, number>
-}
-
-export interface TransactionStats {
-  readonly records: number
-  readonly intents: number
-  readonly readLocks: number
-  /** Requests blocked by an intent or a read lock. */
-  readonly waiting: number
-  /** The age of the oldest prepared part or transaction record. */
-  readonly oldestMs: number
-}
-
-/** Covers only the groups that this node leads. */
-export interface LockStats {
-  readonly holders: number
-  readonly waiters: number
-  /** The largest sum of holders and waiters in one group. */
-  readonly entriesMax: number
-  /** Requests that wait for a grant. */
-  readonly waiting: number
-}
-
-export interface Aggregate {
-  readonly max: number
-  readonly sum: number
-}
-
 export function collectReplicaStats(host: ReplicaHost): ReplicaStats {
   const totals = {
     replicas: 0,
     led: 0,
     leaderless: 0,
     damaged: 0,
-    installing: 0,
     termMax: 0,
     keys: 0
   }
@@ -256,12 +265,11 @@ export function collectReplicaStats(host: ReplicaHost): ReplicaStats {
   const locks = { holders: 0, waiters: 0, entriesMax: 0, waiting: 0 }
   const followerLag = new Map<NodeId, number>()
   for (const replica of host.replicas()) {
-    const { raft, state, damage, installing } = replica
+    const { raft, state, damage } = replica
     const { role, leader, term, commit, lastIndex } = raft.status
     totals.replicas++
     if (leader === 0) totals.leaderless++
     if (damage !== undefined) totals.damaged++
-    if (installing) totals.installing++
     if (term > totals.termMax) totals.termMax = term
     totals.keys += state.keyCount
     add(commitLag, lastIndex - commit)
@@ -313,8 +321,6 @@ function addLocks(sum: Writable<LockStats>, { state, lockWaits, isLeader }: Repl
   sum.entriesMax = Math.max(sum.entriesMax, holders + waiters)
 }
 
-type Writable<T> = { -readonly [P in keyof T]: T[P] }
-
 function addTransactions(sum: Writable<TransactionStats>, replica: Replica): void {
   const { transactions } = replica.state
   sum.waiting += replica.intentWaits.count
@@ -330,13 +336,4 @@ function addTransactions(sum: Writable<TransactionStats>, replica: Replica): voi
       else sum.readLocks++
     }
   }
-}
-
-/** The inputs of the node's metrics, collected once per scrape. */
-export interface MetricsSource {
-  readonly server: NodeServer
-  readonly groups: ReplicaStats
-  readonly traffic: readonly PeerTraffic[]
-  readonly disk: DiskCounts
-  readonly logLinesDropped: number
 }

@@ -11,7 +11,12 @@ import type { RequestRouter } from '../routing/driver.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 import type { Caller } from './cluster/peer-links.ts'
 
-export interface RequestLogOptions {
+const NEW_LEADER_MS = 60_000
+
+const BURST = 10
+const REFILL_MS = 1_000
+
+interface RequestLogOptions {
   readonly logger: Logger
   readonly clock: Clock
   /** Requests that take at least this long are logged; 0 disables that. */
@@ -19,7 +24,7 @@ export interface RequestLogOptions {
   readonly host: ReplicaHost
 }
 
-export interface FinishedRequest {
+interface FinishedRequest {
   readonly caller: Caller
   readonly request: Request
   /** An error code, `ok` or `given_up`. */
@@ -28,8 +33,6 @@ export interface FinishedRequest {
 }
 
 type Fields = Readonly<Record<string, unknown>>
-
-const NEW_LEADER_MS = 60_000
 
 /**
  * Counts finished requests and logs the slow ones with a timing breakdown, or all of them at level
@@ -215,9 +218,6 @@ function keyFields(key: Uint8Array | undefined): Fields {
 function rounded(ms: number): number {
   return Math.round(ms * 10) / 10
 }
-
-const BURST = 10
-const REFILL_MS = 1_000
 
 /** A logger limited by a token bucket. Each line reports how many were suppressed before it. */
 export class ThrottledLog {

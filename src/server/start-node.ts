@@ -43,6 +43,16 @@ import {
 } from './options.ts'
 import { collectReplicaStats, type MetricsSource } from './replica-metrics.ts'
 
+const KEY_FILE = 'node.key'
+
+/** The failure for locks that are held or awaited through a stopping node. */
+export const STOPPING: Failure = failure(
+  'unavailable',
+  'this node is stopping; retry on another node'
+)
+
+const WILDCARD_HOSTS: ReadonlySet<string> = new Set(['0.0.0.0', '[::]'])
+
 /** See `Node` in index.ts for the members. */
 export interface RunningNode {
   readonly server: NodeServer
@@ -51,8 +61,6 @@ export interface RunningNode {
   readonly ready: Promise<void>
   stop(): Promise<void>
 }
-
-const KEY_FILE = 'node.key'
 
 interface OpenedNode extends NodeResources {
   readonly transport: Libp2pTransport
@@ -158,12 +166,6 @@ function logIgnoredSettings(options: NodeOptions, settings: ClusterSettings, log
 function checkDialable(name: string, address: string): void {
   if (!isDialable(address)) throw new InvalidOptions(invalidAddressMessage(name, address))
 }
-
-/** The failure for locks that are held or awaited through a stopping node. */
-export const STOPPING: Failure = failure(
-  'unavailable',
-  'this node is stopping; retry on another node'
-)
 
 function createHttpBackend(server: NodeServer, metrics: () => string): Calls {
   const { clock, timers, random, turns } = server.localClient
@@ -327,8 +329,6 @@ function withDiskFault<T>(action: string, run: () => T): T {
     throw new DiskFault(`cannot ${action}: ${reason}`, { cause })
   }
 }
-
-const WILDCARD_HOSTS: ReadonlySet<string> = new Set(['0.0.0.0', '[::]'])
 
 /**
  * Returns the HTTP URL to advertise. A wildcard host is replaced by a host from the node's

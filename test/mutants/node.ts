@@ -6,7 +6,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     does: 'takes a map that is older than the one it goes by',
     edits: [
       {
-        file: 'src/server/data/local-replicas.ts',
+        file: 'src/server/cluster/map-manager.ts',
         from: 'if (map.epoch < known || (map.epoch === known && membership.isMember)) return',
         to: 'if (map.epoch === known && membership.isMember) return'
       }

@@ -17,7 +17,7 @@ export const LISTEN_MS = 1_000
 /** Caps the time counted per tick, because a paused process does not accept connections. */
 const STEP_MS_MAX = 200
 
-export interface FormationDeps {
+interface FormationDeps {
   readonly options: FormationOptions
   readonly membership: Membership
   readonly peerLinks: PeerLinks

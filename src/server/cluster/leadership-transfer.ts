@@ -10,6 +10,9 @@ const STABLE_LINK_MS = 3_000
 /** Transfers started per tick. During a transfer, a group rejects writes for a few ms. */
 const TRANSFERS_MAX = 8
 
+const HANDOVER_MS_MAX = 2_000
+const HANDOVER_POLL_MS = 50
+
 /** Transfers leadership to each group's preferred replica, which spreads leaders evenly. */
 export class LeaderBalancer {
   readonly #host: ReplicaHost
@@ -66,9 +69,6 @@ function isSendingSnapshot({ raft }: Replica): boolean {
     return progress?.state === 'snapshot' && progress.recentActive
   })
 }
-
-const HANDOVER_MS_MAX = 2_000
-const HANDOVER_POLL_MS = 50
 
 /** Moves all leaders off this node before it stops or while its disk space is low. */
 export class LeaderEvictor {

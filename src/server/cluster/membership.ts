@@ -24,6 +24,14 @@ import type { Identity } from '../data/identity.ts'
 import type { RollbackDetector } from '../data/rollback-detection.ts'
 import { MOVE_DEFAULTS } from '../limits.ts'
 
+/** The refusal reason for a node of another cluster at the address of a missing member. */
+export const LOST_MEMBER_ADDRESS = 'lost_member_address'
+
+const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/|dns[46]?\/localhost\/)/
+
+const REGISTER_TIMEOUT_MS = 5_000
+const REGISTER_RETRY_MS = 1_000
+
 export interface FormationOptions {
   /** With `auto`, the seed nodes form the cluster once all are running and none has data. */
   readonly bootstrap: boolean | 'auto'
@@ -46,6 +54,21 @@ export interface NodeLocation {
   readonly zone: string
 }
 
+/** `bootNonce` identifies the incarnation of the peer to which the refusal applies. */
+export interface LinkRefusal {
+  readonly type: 'refuse'
+  readonly reason: string
+  readonly bootNonce: number
+  /** The peer's cluster; empty if it has none. */
+  readonly clusterId: ClusterId
+}
+
+type HandshakeResult =
+  | { readonly type: 'accept'; readonly hello: Hello }
+  | LinkRefusal
+  /** Both nodes were started with --bootstrap and --expect; this node must exit. */
+  | { readonly type: 'two-bootstrappers' }
+
 export function locationOf(node: {
   readonly transport: Pick<Transport, 'addresses'>
   readonly http: string
@@ -57,26 +80,6 @@ export function locationOf(node: {
     .map((address) => address.replace(/\/p2p\/.*$/, ''))
   return { addresses, http: node.http, zone: node.zone }
 }
-
-/** `bootNonce` identifies the incarnation of the peer to which the refusal applies. */
-export interface LinkRefusal {
-  readonly type: 'refuse'
-  readonly reason: string
-  readonly bootNonce: number
-  /** The peer's cluster; empty if it has none. */
-  readonly clusterId: ClusterId
-}
-
-/** The refusal reason for a node of another cluster at the address of a missing member. */
-export const LOST_MEMBER_ADDRESS = 'lost_member_address'
-
-const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/|dns[46]?\/localhost\/)/
-
-export type HandshakeResult =
-  | { readonly type: 'welcome'; readonly hello: Hello }
-  | LinkRefusal
-  /** Both nodes were started with --bootstrap and --expect; this node must exit. */
-  | { readonly type: 'two-bootstrappers' }
 
 /**
  * Holds this node's identity and cluster map, and decides which links are accepted. A peer must not
@@ -173,7 +176,7 @@ export class Membership {
     }
     this.#hellos.set(link.peer, hello)
     this.#rollbackDetector.observe(hello)
-    return { type: 'welcome', hello }
+    return { type: 'accept', hello }
   }
 
   onLinkDown(peer: PeerId): void {
@@ -210,7 +213,7 @@ export class Membership {
   #checkClient(hello: Hello): HandshakeResult {
     const { clusterId } = this.#identity
     if (hello.clusterId !== '' && hello.clusterId !== clusterId) return refuse('wrong_cluster')
-    return { type: 'welcome', hello }
+    return { type: 'accept', hello }
   }
 
   /** Returns a refusal if a cluster upgrade has made the linked `peer` too old. */
@@ -312,9 +315,6 @@ export function createBootstrapMap(
   const firstReplicas = nextReplica - 1
   return { clusterId, ...versions, settings, nodes, placements, firstReplicas, nextReplica }
 }
-
-const REGISTER_TIMEOUT_MS = 5_000
-const REGISTER_RETRY_MS = 1_000
 
 /**
  * Sends `register-node` to the system group until the map has this node's current addresses. That

@@ -13,7 +13,7 @@ import type { RequestRouter } from '../../routing/driver.ts'
 const DECIDE_MS = 1_000
 const TIMEOUT_MS = 5_000
 
-export interface PlacementLoopDeps {
+interface PlacementLoopDeps {
   readonly self: NodeId
   readonly host: ReplicaHost
   readonly clock: Clock
@@ -25,6 +25,24 @@ export interface PlacementLoopDeps {
   readonly hasDiskSpace: (node: NodeId) => boolean
   /** Bytes sent so far by the group's snapshots in progress. */
   readonly sentBytes: (group: GroupId) => number
+}
+
+/** The part of a node's status that describes the groups it leads. */
+interface LeaderReport {
+  /** The epoch of the node's cluster map. */
+  readonly epoch: number
+  readonly led: readonly (readonly [GroupId, Term])[]
+  /** The groups whose members differ from that map. */
+  readonly moving: readonly GroupId[]
+  readonly moves: readonly GroupMove[]
+  readonly waiting: number
+}
+
+interface GroupReport {
+  readonly node: NodeId
+  readonly term: Term
+  readonly isMoving: boolean
+  readonly report: LeaderReport
 }
 
 /**
@@ -113,24 +131,6 @@ export class PlacementLoop {
       if (!outcome.ok) probe('node: a placement change fails')
     })
   }
-}
-
-/** The part of a node's status that describes the groups it leads. */
-export interface LeaderReport {
-  /** The epoch of the node's cluster map. */
-  readonly epoch: number
-  readonly led: readonly (readonly [GroupId, Term])[]
-  /** The groups whose members differ from that map. */
-  readonly moving: readonly GroupId[]
-  readonly moves: readonly GroupMove[]
-  readonly waiting: number
-}
-
-interface GroupReport {
-  readonly node: NodeId
-  readonly term: Term
-  readonly isMoving: boolean
-  readonly report: LeaderReport
 }
 
 /** Tracks moves in progress from the leaders' reports, which can be a second old. */

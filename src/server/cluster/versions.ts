@@ -4,7 +4,7 @@ import { commandSince, isOlderVersion, upgradeRequiredMessage } from '../../prot
 import type { NodeId } from '../../protocol/ids.ts'
 import type { PeerId } from '../../transport/transport.ts'
 
-export interface VersionsDeps {
+interface VersionsDeps {
   readonly self: NodeId
   /** The newest format version that this node supports. */
   readonly own: number

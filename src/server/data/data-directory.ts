@@ -10,6 +10,9 @@ const FORMAT = 1
 /** `keymesh recover` builds the new cluster in this subdirectory before moving it into place. */
 export const RECOVERED_DIRECTORY = 'recovered'
 
+/** Shared by all copies of this module in the process. */
+const CLAIMED = Symbol.for('keymesh.claimedDataDirectories')
+
 /**
  * Throws UnusableData if `directory` has a newer format or has lost its identity. Starting as a new
  * node would hide the data loss.
@@ -51,9 +54,6 @@ export function hideFromGit(directory: string): void {
   if (fs.readdirSync(directory).length > 0) return
   fs.writeFileSync(path.join(directory, '.gitignore'), '*\n')
 }
-
-/** Shared by all copies of this module in the process. */
-const CLAIMED = Symbol.for('keymesh.claimedDataDirectories')
 
 /**
  * Reserves `directory` until the returned function is called, or throws StoreLocked. File locks

@@ -8,7 +8,7 @@ import { DiskReserve } from '../../storage/disk-reserve.ts'
 import type { NodeLimits } from '../limits.ts'
 import type { NodeDeps } from '../ports.ts'
 
-export interface DiskMonitorOptions {
+interface DiskMonitorOptions {
   readonly self: NodeId
   readonly disk: Disk
   readonly store: StateStore

@@ -5,6 +5,19 @@ import { type ClusterMap, decodeClusterMap, encodeClusterMap } from '../../proto
 import { type ClusterId, type GroupId, hex, type NodeId, type StoreId } from '../../protocol/ids.ts'
 import { checksum } from '../../storage/log-records.ts'
 
+const IDENTITY_FILE = 'identity.json'
+/** Format 2 added the checksum field `check`. */
+const IDENTITY_FORMAT = 2
+
+/** The latest known map, from which the node finds its peers after a restart. */
+const MAP_FILE = 'cluster-map'
+/** The first map of the cluster. Only the initial members have this file. */
+const BOOTSTRAP_MAP_FILE = 'founding-map'
+
+/* A map file consists of this byte, the CRC-32 of the map (u32), and the map. */
+const MAP_FORMAT = 2
+const MAP_HEADER_BYTES = 5
+
 /** The contents of identity.json, which is replaced atomically. */
 export interface Identity {
   readonly nodeId: NodeId
@@ -31,10 +44,6 @@ export function otherClusterError({ clusterId }: Identity, seed: string): Unusab
       'belongs to another cluster. Check --seed and --data'
   )
 }
-
-const IDENTITY_FILE = 'identity.json'
-/** Format 2 added the checksum field `check`. */
-const IDENTITY_FORMAT = 2
 
 /**
  * Reads or creates the identity and durably increments the boot count. Throws UnusableData if the
@@ -134,11 +143,6 @@ function parse(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-/** The latest known map, from which the node finds its peers after a restart. */
-const MAP_FILE = 'cluster-map'
-/** The first map of the cluster. Only the initial members have this file. */
-const BOOTSTRAP_MAP_FILE = 'founding-map'
-
 export function readMap(disk: Disk): ClusterMap | undefined {
   return readMapFile(disk, MAP_FILE)
 }
@@ -154,10 +158,6 @@ export function saveMap(disk: Disk, map: ClusterMap): void {
 export function saveBootstrapMap(disk: Disk, map: ClusterMap): void {
   disk.replace(BOOTSTRAP_MAP_FILE, addChecksum(encodeClusterMap(map)))
 }
-
-/* A map file consists of this byte, the CRC-32 of the map (u32), and the map. */
-const MAP_FORMAT = 2
-const MAP_HEADER_BYTES = 5
 
 /** Without a checksum, a flipped bit could yield a valid map with different members. */
 function addChecksum(map: Uint8Array): Uint8Array {

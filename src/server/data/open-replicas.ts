@@ -38,6 +38,14 @@ import type { StateEntry, WriteBackCache } from '../../storage/write-back-cache.
 import type { NodeLimits } from '../limits.ts'
 import { UnusableData } from './identity.ts'
 
+/** All initial members start a group at this position, so their logs match from the start. */
+export const INITIAL_POSITION = { index: 1, term: 1 } as const
+/** Bounds memory: verifying a state holds a page of up to 1 MiB. */
+const CONCURRENT_OPENS_MAX = 8
+const INITIAL_HARD_STATE: HardState = { term: 1, vote: 0 }
+
+const PAGE_ENTRIES = 512
+
 export interface OpenDeps {
   readonly host: ReplicaHost
   readonly log: NodeLog
@@ -51,11 +59,30 @@ export interface OpenDeps {
   readonly isOnlyNode: boolean
 }
 
-/** All initial members start a group at this position, so their logs match from the start. */
-export const INITIAL_POSITION = { index: 1, term: 1 } as const
-/** Bounds memory: verifying a state holds a page of up to 1 MiB. */
-const CONCURRENT_OPENS_MAX = 8
-const INITIAL_HARD_STATE: HardState = { term: 1, vote: 0 }
+interface ReplicaParts {
+  readonly placement: Placement
+  readonly id: ReplicaId
+  readonly start: RaftStart
+  readonly state: StateMachine
+}
+
+/** A replica to open, and the source of its initial state. */
+export type ReplicaSpec = {
+  readonly placement: Placement
+  readonly id: ReplicaId
+} & (
+  | { readonly origin: 'log'; readonly known: RecoveredGroup }
+  /** An initial member of the group, created from the bootstrap map. */
+  | { readonly origin: 'bootstrap' }
+  /** A new member of an existing group; it is empty until the leader sends a snapshot. */
+  | { readonly origin: 'joining' }
+)
+
+interface ReplicaSources {
+  readonly self: NodeId
+  readonly groups: readonly RecoveredGroup[]
+  readonly bootstrapMap: ClusterMap | undefined
+}
 
 /** Recovers or creates the replicas and adds them to the host, which must not have them yet. */
 export function openReplicas(
@@ -241,13 +268,6 @@ export function initializeState(
   state.begin(INITIAL_POSITION, encodeConfiguration(mark.configuration))
 }
 
-interface ReplicaParts {
-  readonly placement: Placement
-  readonly id: ReplicaId
-  readonly start: RaftStart
-  readonly state: StateMachine
-}
-
 function createReplica(deps: OpenDeps, { placement, id, start, state }: ReplicaParts): Replica {
   const { limits, random, host } = deps
   const options: RaftOptions = {
@@ -265,24 +285,6 @@ function createReplica(deps: OpenDeps, { placement, id, start, state }: ReplicaP
     isOnlyNode: deps.isOnlyNode
   }
   return new Replica({ placement, id }, new Raft(options, start), state, host)
-}
-
-/** A replica to open, and the source of its initial state. */
-export type ReplicaSpec = {
-  readonly placement: Placement
-  readonly id: ReplicaId
-} & (
-  | { readonly origin: 'log'; readonly known: RecoveredGroup }
-  /** An initial member of the group, created from the bootstrap map. */
-  | { readonly origin: 'bootstrap' }
-  /** A new member of an existing group; it is empty until the leader sends a snapshot. */
-  | { readonly origin: 'joining' }
-)
-
-export interface ReplicaSources {
-  readonly self: NodeId
-  readonly groups: readonly RecoveredGroup[]
-  readonly bootstrapMap: ClusterMap | undefined
 }
 
 /**
@@ -310,8 +312,6 @@ export function replicasToOpen(
     return [{ placement, id, origin: 'joining' }]
   })
 }
-
-const PAGE_ENTRIES = 512
 
 /**
  * Reads the whole stored state of `group` and compares it with the counts and hashes of its last
@@ -359,7 +359,7 @@ function checkPage(
   }
 }
 
-export function damagedStateError(group: GroupId, cause: Malformed): UnusableData {
+function damagedStateError(group: GroupId, cause: Malformed): UnusableData {
   return new UnusableData(
     `the state of ${groupName(group)} is damaged (${cause.message}). Remove this node from ` +
       'the cluster and start it with an empty data directory; it then rejoins as a new node',

@@ -44,7 +44,7 @@ import {
 } from './open-replicas.ts'
 import { openVerifiedLog } from './replica-services.ts'
 
-export interface RecoveryPorts {
+interface RecoveryPorts {
   /** The log, identity and maps of the surviving node. They are only read. */
   readonly disk: Disk
   /** A copy of the surviving node's store; it becomes the store of the new cluster. */

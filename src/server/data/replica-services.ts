@@ -43,7 +43,7 @@ export interface ReplicaServices {
   readonly tick: (now: number) => void
 }
 
-export interface ReplicaServicesDeps {
+interface ReplicaServicesDeps {
   readonly incarnationWrites: () => readonly StateWrite[]
   readonly bootNonce: number
   readonly time: ClusterClock

@@ -8,6 +8,9 @@ import type { ClusterClock } from '../cluster/cluster-clock.ts'
 import type { ClockRecord } from './clock-record.ts'
 import { incarnationKey, LOG_END_KEY, readRecord, recordWrite } from './node-records.ts'
 
+/** If no flush happens for this long, the records trigger one. */
+const WAIT_MS_MAX = 10_000
+
 interface SeenIncarnation {
   readonly bootCount: number
   readonly bootNonce: number
@@ -16,6 +19,14 @@ interface SeenIncarnation {
 }
 
 type Incarnation = Pick<Hello, 'storeId' | 'bootCount' | 'bootNonce' | 'durableSequence'>
+
+interface NodeRecordsDeps {
+  readonly clock: Clock
+  readonly log: Pick<NodeLog, 'durableSequence'>
+  readonly incarnationWrites: () => readonly StateWrite[]
+  readonly time: ClusterClock
+  readonly clockRecord: ClockRecord
+}
 
 /**
  * Detects peers whose data directory was restored from an old copy. Such a node has forgotten votes
@@ -83,17 +94,6 @@ export class RollbackDetector {
     this.#seen.set(storeId, incarnation)
     return incarnation
   }
-}
-
-/** If no flush happens for this long, the records trigger one. */
-const WAIT_MS_MAX = 10_000
-
-export interface NodeRecordsDeps {
-  readonly clock: Clock
-  readonly log: Pick<NodeLog, 'durableSequence'>
-  readonly incarnationWrites: () => readonly StateWrite[]
-  readonly time: ClusterClock
-  readonly clockRecord: ClockRecord
 }
 
 /**

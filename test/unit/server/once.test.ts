@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { DuplicateFilter } from '../../../src/server/messages.ts'
+import { DuplicateFilter } from '../../../src/server/duplicate-filter.ts'
 
 // Goal: a request runs at most once per link, however its frames are repeated or reordered.
 

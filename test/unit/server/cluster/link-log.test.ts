@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { LinkLog } from '../../../../src/server/cluster/peer-links.ts'
+import { LinkLog } from '../../../../src/server/cluster/link-log.ts'
 import { RecordingLogger } from '../heard-log.ts'
 
 test('logs node links at level info and client links at level debug', () => {

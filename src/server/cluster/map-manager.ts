@@ -1,0 +1,153 @@
+import { probe } from '../../platform/code-probe.ts'
+import type { Disk } from '../../platform/disk.ts'
+import type { Logger } from '../../platform/logger.ts'
+import type { ClusterMap } from '../../protocol/cluster-map.ts'
+import type { ClusterId, GroupId } from '../../protocol/ids.ts'
+import type { PeerId } from '../../transport/transport.ts'
+import {
+  type Identity,
+  readBootstrapMap,
+  saveBootstrapMap,
+  saveIdentity,
+  saveMap,
+  UnusableData
+} from '../data/identity.ts'
+import { isDuplicateOf, markSuperseded, supersededError } from './duplicate-cluster.ts'
+import type { Membership } from './membership.ts'
+
+interface MapManagerDeps {
+  readonly disk: Disk
+  readonly logger: Logger
+  readonly membership: Membership
+  readonly localReplicas: () => {
+    open(map: ClusterMap, done: () => void): void
+    applyMap(map: ClusterMap): void
+  }
+  readonly onMapChange: (map: ClusterMap) => void
+  readonly fatal: (fault: Error) => void
+  readonly onRemoved: (reason: Error) => void
+}
+
+/** Adopts and persists new cluster maps, and joins the cluster once a map lists this node. */
+export class MapManager {
+  readonly #deps: MapManagerDeps
+  #isOpen = false
+  #isRemoved = false
+  #claimedBy: ClusterId | undefined
+  #joining: ClusterId | undefined
+
+  constructor(deps: MapManagerDeps) {
+    this.#deps = deps
+  }
+
+  /** Whether the replicas have been opened since the node started or joined. */
+  get isOpen(): boolean {
+    return this.#isOpen
+  }
+
+  /** Undefined unless this node is an initial member. */
+  get bootstrapMap(): ClusterMap | undefined {
+    return readBootstrapMap(this.#deps.disk)
+  }
+
+  /** Adopts `map` if it is newer than the current one. `from` is the node that sent it. */
+  learn(map: ClusterMap, from?: PeerId): void {
+    const { membership, disk, logger, localReplicas, onMapChange, fatal } = this.#deps
+    const reason = membership.mapRejectionReason(map)
+    if (reason !== undefined) {
+      if (!membership.isMember) fatal(new UnusableData(reason))
+      else logger.log('warn', 'cluster map rejected', { reason })
+      return
+    }
+    if (!membership.isMember && !this.#checkJoiningCluster(map)) return
+    const known = membership.map?.epoch ?? 0
+    if (map.epoch < known || (map.epoch === known && membership.isMember)) return
+    const { nodeId } = membership.identity
+    const joins = !membership.isMember && map.nodes.some((node) => node.id === nodeId)
+    const isInitialMember = map.placements.some(({ members }) =>
+      members.some(({ node, replica }) => node === nodeId && replica <= map.firstReplicas)
+    )
+    // An initial member must create its replicas from the bootstrap map, not from a later one.
+    if (joins && isInitialMember && map.epoch !== 1) return
+    if (joins && isInitialMember && this.bootstrapMap === undefined) saveBootstrapMap(disk, map)
+    if (joins || membership.isMember) saveMap(disk, map)
+    membership.setMap(map, from)
+    if (membership.record?.state === 'removed') {
+      this.onRemoved()
+      return
+    }
+    if (joins) {
+      const { clusterId } = map
+      this.updateIdentity(() => ({ clusterId }))
+      logger.log('info', 'joined the cluster', { clusterId, nodes: map.nodes.length })
+      this.open(map, () => {})
+    } else if (membership.isMember) localReplicas().applyMap(map)
+    onMapChange(map)
+  }
+
+  /**
+   * A process tries to join only one cluster, because its components keep state about it. If
+   * another cluster replaces that one, the node fails and must be restarted.
+   */
+  #checkJoiningCluster({ clusterId }: ClusterMap): boolean {
+    const { membership, logger, fatal } = this.#deps
+    this.#joining ??= clusterId
+    if (clusterId === this.#joining) return true
+    const joining = `this node is joining cluster ${this.#joining}`
+    if (membership.map === undefined)
+      fatal(
+        new Error(
+          `${joining}, but only cluster ${clusterId} is reachable now. Restart the node to join it`
+        )
+      )
+    else logger.log('warn', 'cluster map rejected', { reason: `${joining}, not ${clusterId}` })
+    return false
+  }
+
+  onRemoved(): void {
+    if (!this.#isRemoved) this.#deps.onRemoved(removedError())
+    this.#isRemoved = true
+  }
+
+  /** Called when cluster `other` reports that this node has the address of a missing member. */
+  failIfDuplicateOf(other: ClusterId): void {
+    const { membership, disk, logger, fatal } = this.#deps
+    const { map, isMember, identity } = membership
+    if (map === undefined || !isMember) return
+    if (isDuplicateOf(other, { map, bootstrapMap: this.bootstrapMap })) {
+      probe('node: stops as the duplicate of an older cluster')
+      markSuperseded(disk, other)
+      fatal(supersededError(identity.clusterId, other))
+    } else if (this.#claimedBy !== other) {
+      this.#claimedBy = other
+      const advice = 'remove the missing member from that cluster, or give it another address'
+      logger.log('warn', 'address claimed by another cluster', { cluster: other, advice })
+    }
+  }
+
+  open(map: ClusterMap, done: () => void): void {
+    if (this.#deps.membership.record?.state === 'removed') throw removedError()
+    this.#deps.localReplicas().open(map, () => {
+      this.#isOpen = true
+      done()
+    })
+  }
+
+  /** The mark persists across restarts. */
+  markDamaged(group: GroupId): void {
+    this.updateIdentity(({ damaged }) => ({ damaged: [...damaged, group] }))
+  }
+
+  updateIdentity(change: (identity: Identity) => Partial<Identity>): void {
+    const { membership, disk } = this.#deps
+    const { identity } = membership
+    membership.setIdentity(saveIdentity(disk, { ...identity, ...change(identity) }))
+  }
+}
+
+function removedError(): UnusableData {
+  return new UnusableData(
+    'this node was removed from the cluster and its data was moved to other nodes. To join ' +
+      'again as a new node, start it with an empty data directory'
+  )
+}
