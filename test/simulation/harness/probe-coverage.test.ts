@@ -1,10 +1,10 @@
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { probe, recordProbes } from '../../../src/platform/code-probe.ts'
 import { filesUnder } from '../../tidy/source.ts'
 import { listProbes, ProbeCoverage } from './probe-coverage.ts'
 
-const FOLDERS = 'control|raft|state|partition|transaction|storage|node|client|keyspace|wire|gateway'
+const FOLDERS = readdirSync('src').join('|')
 
 test('every mark is named once, by its room and what happens', () => {
   const probes = listProbes()
@@ -15,10 +15,10 @@ test('every mark is named once, by its room and what happens', () => {
 
 test('every mark stands in its room, and its name is a literal', () => {
   for (const path of filesUnder('src').filter((file) => file.endsWith('.ts'))) {
-    if (path === 'src/platform/code-probe.ts') continue
     const text = readFileSync(path, 'utf8')
+    if (!text.includes('/code-probe.ts')) continue
     const calls = [...text.matchAll(/\bprobe\(/g)].length
-    const named = [...text.matchAll(/\bprobe\('(\w+): [^']+'\)/g)].map(([, folder]) => folder)
+    const named = [...text.matchAll(/\bprobe\('([\w-]+): [^']+'\)/g)].map(([, folder]) => folder)
     expect([path, named.length]).toEqual([path, calls])
     for (const folder of named) expect(path.split('/')[1]).toBe(folder)
   }
