@@ -30,7 +30,7 @@ export interface Responder {
 
 const NO_BODY = new Uint8Array(0)
 
-export function ok(applied: number, body: Uint8Array): ReplyContent {
+export function ok(applied: number, body: Uint8Array = NO_BODY): ReplyContent {
   return { outcome: 'ok', code: '', message: '', applied, leader: '', waitMs: 0, body }
 }
 

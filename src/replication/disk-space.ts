@@ -3,7 +3,7 @@ import { type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { DiskLevel } from '../protocol/limits.ts'
 import type { Message } from '../raft/types.ts'
 import { type ReplyContent, rejected } from './commands.ts'
-import type { Replica } from './replica.ts'
+import type { ReplicaView } from './replica-view.ts'
 
 /** The last known disk levels of this node and its peers. */
 export interface DiskSpace {
@@ -20,15 +20,6 @@ export interface DiskSpace {
   readonly isBacklogged: boolean
 }
 
-export const ENDLESS_ROOM: DiskSpace = {
-  level: 'ok',
-  isLow: false,
-  levelOf: () => 'ok',
-  spareBytes: Number.POSITIVE_INFINITY,
-  fits: () => true,
-  isBacklogged: false
-}
-
 /** A full disk still accepts entries this small: a new leader's empty entry and time updates. */
 const SMALL_ENTRY_BYTES_MAX = 16
 
@@ -38,7 +29,7 @@ const SMALL_ENTRY_BYTES_MAX = 16
  * Cluster changes, transaction decisions and lock releases are always accepted.
  */
 export function diskSpaceRejection(
-  replica: Replica,
+  replica: ReplicaView,
   type: Operation['type'],
   diskSpace: DiskSpace
 ): ReplyContent | undefined {
@@ -68,7 +59,11 @@ export function diskSpaceRejection(
  * the leader's disk is full too, the follower catches up from its reserve: that leader accepts no
  * new writes, and otherwise no replica could lead the group.
  */
-export function mustDropAppend(replica: Replica, message: Message, diskSpace: DiskSpace): boolean {
+export function mustDropAppend(
+  replica: ReplicaView,
+  message: Message,
+  diskSpace: DiskSpace
+): boolean {
   const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged
   if (!isLow || message.type !== 'append' || replica.group === SYSTEM_GROUP) return false
   const sizes = message.entries.map(({ data }) => data.length)

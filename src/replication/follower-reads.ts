@@ -5,14 +5,14 @@ import { encodeRead } from '../protocol/read.ts'
 import type { Index } from '../raft/types.ts'
 import { ok, type ReplyContent, type Responder, rejected } from './commands.ts'
 import type { TrustedClock } from './group-clock.ts'
-import type { PendingRead } from './read-index.ts'
+import type { ReadIndex } from './read-index.ts'
 import type { Replica } from './replica.ts'
 
 export interface FollowerReadsOptions {
   readonly clock: Clock
   readonly trusted: TrustedClock
   readonly timers: Timers
-  readonly confirm: (replica: Replica, read: PendingRead) => void
+  readonly readIndex: ReadIndex
 }
 
 /** A `session` read, which requires that `index` is applied. */
@@ -108,7 +108,7 @@ export class FollowerReads {
 
   /** If a confirmed leader has not applied the index, it belongs to another cluster history. */
   #confirmLeadership({ replica, index, responder, serve }: SessionRead): void {
-    this.#options.confirm(replica, {
+    this.#options.readIndex.request(replica, {
       run: () => {
         if (replica.state.applied.index >= index) serve()
         else responder.respond(sessionAheadRejection(replica, index))
@@ -172,7 +172,7 @@ function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responde
   const { state } = replica
   if (state.transactions.intentOn(key) !== undefined) {
     // The value depends on the transaction record, which only the leader queries.
-    if (replica.isLeader) replica.readStrong(key, responder)
+    if (replica.isLeader) replica.leaderReads.get(key, responder)
     else responder.respond(redirectToLeader(replica))
     return
   }
@@ -180,7 +180,7 @@ function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responde
   const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
   if (record?.expiresAt === undefined || now < record.expiresAt) {
     responder.respond(ok(state.applied.index, encodeRead(record, now)))
-  } else if (replica.isLeader) replica.answerRead(key, responder)
+  } else if (replica.isLeader) replica.leaderReads.serve(key, responder)
   else responder.respond(redirectToLeader(replica))
 }
 

@@ -6,7 +6,7 @@ import type { Intent } from '../state/intents.ts'
 import type { KeyRecord } from '../state/keys.ts'
 import { transactionName } from '../state/row-keys.ts'
 import { type ReplyContent, type Responder, rejected } from './commands.ts'
-import type { Replica } from './replica.ts'
+import type { ReplicaView } from './replica-view.ts'
 
 /** `unknown` means that the anchor has no record or did not reply. */
 export type TransactionStatus = 'pending' | 'committed' | 'aborted' | 'unknown'
@@ -47,14 +47,14 @@ const RETRY_LATER = { waitMs: 100 } as const
  * A read first queries the transaction's status, which usually determines the value.
  */
 export class IntentWaits {
-  readonly #replica: Pick<Replica, 'group' | 'isLeader' | 'state'>
+  readonly #replica: Pick<ReplicaView, 'group' | 'isLeader' | 'state'>
   readonly #resolver: IntentResolver
   readonly #now: () => number
   readonly #blocking = new Map<string, BlockingTransaction>()
   #count = 0
 
   constructor(
-    replica: Pick<Replica, 'group' | 'isLeader' | 'state'>,
+    replica: Pick<ReplicaView, 'group' | 'isLeader' | 'state'>,
     resolver: IntentResolver,
     now: () => number
   ) {

@@ -2,36 +2,53 @@ import { probe } from '../platform/code-probe.ts'
 import { encodeRead } from '../protocol/read.ts'
 import type { Index } from '../raft/types.ts'
 import type { KeyRecord } from '../state/keys.ts'
-import type { StateMachine } from '../state/state-machine.ts'
 import { ok, type ReplyContent, type Responder } from './commands.ts'
-import type { ReplicaDeps } from './ports.ts'
-import type { Replica } from './replica.ts'
+import type { IntentWaits } from './intent-waits.ts'
+import { Proposal } from './proposals.ts'
+import type { ReadIndex, ReadReplica } from './read-index.ts'
 
-/** What stood in the state that a read is answered by. */
+export interface LeaderReplica extends ReadReplica {
+  readonly intentWaits: IntentWaits
+}
+
+/** Captured when the key is read, because the state moves on during a transaction status query. */
 interface ReadSource {
   readonly key: Uint8Array
   readonly applied: Index
-  /** Where the key may turn out to be absent. */
   readonly absentSince: Index
 }
 
-/** Answers strong reads of one replica by its present state, when it is known to be the group's. */
+/** Serves the strong reads of one replica. */
 export class LeaderReads {
-  readonly #replica: Replica
-  readonly #deps: ReplicaDeps
-  readonly #expired = new ExpiredReads()
+  readonly #replica: LeaderReplica
+  readonly #readIndex: ReadIndex
+  readonly #markDirty: () => void
+  #expired: { readonly key: Uint8Array; readonly responder: Responder }[] = []
 
-  constructor(replica: Replica, deps: ReplicaDeps) {
+  constructor(replica: LeaderReplica, readIndex: ReadIndex, markDirty: () => void) {
     this.#replica = replica
-    this.#deps = deps
+    this.#readIndex = readIndex
+    this.#markDirty = markDirty
   }
 
-  /** May first commit the time, or ask what became of a transaction. */
-  answer(key: Uint8Array, responder: Responder): void {
+  get(key: Uint8Array, responder: Responder): void {
+    this.confirm(responder, () => this.serve(key, responder))
+  }
+
+  /** Calls `run` once ReadIndex shows that the state is current, or replies `not_leader`. */
+  confirm(responder: Responder, run: () => void): void {
+    this.#readIndex.request(this.#replica, {
+      run,
+      fail: () => responder.respond(this.#replica.notLeader()),
+      isExpired: (now) => responder.isExpired(now)
+    })
+  }
+
+  /** Reads `key` from the local state without confirming leadership. */
+  serve(key: Uint8Array, responder: Responder): void {
     const { state, intentWaits } = this.#replica
     const old = state.read(key)
     const intent = state.transactions.intentOn(key)
-    // Of now: while somebody is asked about an intent, the state goes on.
     const mayBeAbsent = old === undefined || intent !== undefined
     const absentSince = mayBeAbsent ? state.absentSince(key) : 0
     const source = { key, applied: state.applied.index, absentSince }
@@ -41,13 +58,25 @@ export class LeaderReads {
     }
     intentWaits.read({ intent, old }, responder, {
       answer: (record) => this.#respond(record, source, responder),
-      retry: () => this.#deps.readStrong(this.#replica, key, responder)
+      retry: () => this.get(key, responder)
     })
   }
 
-  /** Reads whose keys have expired by the clock alone, see ExpiredReads. */
-  takeExpired(): TakenReads | undefined {
-    return this.#expired.take((key, responder) => this.#expire(key, responder))
+  /**
+   * A key may be reported as expired only after an entry has committed that time; otherwise a
+   * leader with a slower clock could show the key again. One entry serves all reads of a turn.
+   */
+  takeTimeProposal(): Proposal | undefined {
+    if (this.#expired.length === 0) return undefined
+    const reads = this.#expired
+    this.#expired = []
+    const respond = (reply: ReplyContent): void => {
+      for (const { key, responder } of reads) {
+        if (reply.outcome === 'ok') this.#serveExpired(key, responder)
+        else responder.respond(reply.outcome === 'unknown' ? this.#replica.notLeader() : reply)
+      }
+    }
+    return Proposal.empty({ respond, isExpired: () => false })
   }
 
   #respond(record: KeyRecord | undefined, source: ReadSource, responder: Responder): void {
@@ -60,71 +89,32 @@ export class LeaderReads {
     this.#expire(source.key, responder)
   }
 
-  /** The clock says that it has expired: so does an entry, once no transaction holds it. */
+  /**
+   * Queues the read for the next time proposal. A key cannot expire while a transaction holds it.
+   */
   #expire(key: Uint8Array, responder: Responder): void {
-    // While it was asked what became of a transaction the group may have got another leader, and
-    // the replica may have left: nobody would take up what waits here (seed 399717).
+    // Leadership may have ended during a status query, and a queued read would then never finish.
     if (!this.#replica.isLeader) {
       responder.respond(this.#replica.notLeader())
       return
     }
     const holder = this.#replica.state.transactions.holderOf(key)
     if (holder === undefined) {
-      this.#expired.add(key, responder)
-      this.#deps.markDirty(this.#replica)
+      this.#expired.push({ key, responder })
+      this.#markDirty()
       return
     }
-    probe('partition: a key has expired that a transaction holds')
-    this.#replica.intentWaits.wait(holder, responder, () => {
-      this.#deps.readStrong(this.#replica, key, responder)
-    })
-  }
-}
-
-interface Read {
-  readonly key: Uint8Array
-  readonly responder: Responder
-}
-
-/**
- * Strong reads that met a key past its time. Until an entry says what time it is, the key is still
- * in the state; one such entry serves all reads of a turn.
- */
-export class ExpiredReads {
-  #reads: Read[] = []
-
-  add(key: Uint8Array, responder: Responder): void {
-    this.#reads.push({ key, responder })
+    probe('replication: a transaction holds an expired key')
+    this.#replica.intentWaits.wait(holder, responder, () => this.get(key, responder))
   }
 
-  /**
-   * Those added since the last call, to be answered once; undefined: none. `held` gets those whose
-   * keys a transaction holds by then.
-   */
-  take(held: (key: Uint8Array, responder: Responder) => void): TakenReads | undefined {
-    if (this.#reads.length === 0) return undefined
-    const reads = this.#reads
-    this.#reads = []
-    return {
-      answer: (index, state) => {
-        for (const { key, responder } of reads) {
-          if (state.transactions.holderOf(key) !== undefined) held(key, responder)
-          else {
-            const since = state.absentSince(key)
-            responder.respond(ok(index, encodeRead(state.read(key), state.time, since)))
-          }
-        }
-      },
-      refuse: (answer) => {
-        for (const { responder } of reads) responder.respond(answer)
-      }
+  #serveExpired(key: Uint8Array, responder: Responder): void {
+    const { state } = this.#replica
+    if (state.transactions.holderOf(key) !== undefined) {
+      this.#expire(key, responder)
+      return
     }
+    const body = encodeRead(state.read(key), state.time, state.absentSince(key))
+    responder.respond(ok(state.applied.index, body))
   }
-}
-
-/** Exactly one of the two is to be called. */
-export interface TakenReads {
-  /** The entry was applied, at `index`, to `state`. */
-  readonly answer: (index: Index, state: StateMachine) => void
-  readonly refuse: (answer: ReplyContent) => void
 }

@@ -18,8 +18,7 @@ import { keyText } from '../state/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
 import { keysUnlockedBy, ok, type ReplyContent, type Responder, rejected } from './commands.ts'
 import type { HostCounts } from './ports.ts'
-import type { PendingCommand } from './proposals.ts'
-import type { Replica } from './replica.ts'
+import type { ReplicaView } from './replica-view.ts'
 
 /** The limit applies per group. */
 const WAITING_MAX = 10_000
@@ -29,6 +28,11 @@ const NO_SESSION = { session: '0'.repeat(32), seq: 0, ackedUpTo: 0, knownApplied
 /** Expiry commands need no reply: the timers fire again if a command is lost. */
 const NO_RESPONDER: Responder = { respond: () => {}, isExpired: () => false }
 
+interface PendingCommand {
+  readonly bytes: Uint8Array
+  readonly responder: Responder
+}
+
 /** Writes that wait for the pessimistic lock on `key`. */
 interface BlockedWrites {
   readonly key: Uint8Array
@@ -37,7 +41,10 @@ interface BlockedWrites {
 
 const NO_WRITES: readonly PendingCommand[] = []
 
-type LockReplica = Pick<Replica, 'group' | 'state' | 'clock' | 'isLeader' | 'notLeader' | 'mutate'>
+type LockReplica = Pick<
+  ReplicaView,
+  'group' | 'state' | 'clock' | 'isLeader' | 'notLeader' | 'mutate'
+>
 
 type LockCounts = Pick<HostCounts, 'lockGrants' | 'lockExpirations'>
 

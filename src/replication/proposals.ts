@@ -1,106 +1,61 @@
-import { assert } from '../platform/assert.ts'
-import { probe } from '../platform/code-probe.ts'
 import type { Index, Term } from '../raft/types.ts'
 import type { ApplyResult } from '../state/state-machine.ts'
 import type { Blocker } from '../state/transactions.ts'
-import { commandReply, type ReplyContent, type Responder } from './commands.ts'
+import { commandReply, ok, type ReplyContent, type Responder } from './commands.ts'
 
-/** A command, and who waits for its answer. */
-export interface PendingCommand {
-  readonly bytes: Uint8Array
-  readonly responder: Responder
-}
+export type OnBlocked = (blocker: Blocker, command: Uint8Array, responder: Responder) => void
 
-/** Commands that came in one turn, to be proposed as one entry. */
-export class Gathering {
-  #gathered: PendingCommand[] = []
-  #bytes = 0
+/** The commands of one log entry and their callers, from arrival until the replies are sent. */
+export class Proposal {
+  readonly commands: Uint8Array[] = []
+  bytes = 0
+  /** `index` and `term` are set when Raft appends the entry. */
+  index: Index = 0
+  term: Term = 0
+  readonly #responders: Responder[] = []
 
-  get bytes(): number {
-    return this.#bytes
+  /** A proposal without commands, which only commits the current time. */
+  static empty(responder: Responder): Proposal {
+    const proposal = new Proposal()
+    proposal.#responders.push(responder)
+    return proposal
   }
 
-  add(bytes: Uint8Array, responder: Responder): void {
-    this.#gathered.push({ bytes, responder })
-    this.#bytes += bytes.length
+  add(command: Uint8Array, responder: Responder): void {
+    this.commands.push(command)
+    this.#responders.push(responder)
+    this.bytes += command.length
   }
 
-  /** What came since the last call from those who still wait; undefined: nothing. */
-  take(now: number): Taken | undefined {
-    if (this.#gathered.length === 0) return undefined
-    const waiting = this.#gathered.filter(({ responder }) => !responder.isExpired(now))
-    this.#gathered = []
-    this.#bytes = 0
-    if (waiting.length > 0) return new Taken(waiting)
-    probe('partition: nobody waits any more for what was to be proposed')
-    return undefined
-  }
-}
-
-/** The commands of one entry, and those who wait for their answers: each hears exactly one. */
-export class Taken {
-  readonly #gathered: readonly PendingCommand[]
-
-  constructor(gathered: readonly PendingCommand[]) {
-    this.#gathered = gathered
+  /** Removes the commands of expired requests. Allowed only before the entry is appended. */
+  dropExpired(now: number): void {
+    const { commands } = this
+    const responders = this.#responders
+    let count = 0
+    for (let i = 0; i < commands.length; i++) {
+      const responder = responders[i] as Responder
+      if (responder.isExpired(now)) continue
+      commands[count] = commands[i] as Uint8Array
+      responders[count++] = responder
+    }
+    if (count === commands.length) return
+    commands.length = count
+    responders.length = count
   }
 
-  get commands(): readonly Uint8Array[] {
-    return this.#gathered.map(({ bytes }) => bytes)
-  }
-
-  /**
-   * The entry was applied at `index`; `answers` are in the order of the commands. Who is blocked
-   * goes to `blocked` instead, with the command.
-   */
-  answer(
-    index: Index,
-    answers: readonly ApplyResult[],
-    blocked: (by: Blocker, command: Uint8Array, responder: Responder) => void
-  ): void {
-    for (const [i, { bytes, responder }] of this.#gathered.entries()) {
-      const answer = answers[i] as ApplyResult
-      if (answer.type === 'blocked') blocked(answer.by, bytes, responder)
-      else responder.respond(commandReply(index, answer))
+  /** Sends the replies of the applied entry. `results` has one element per command. */
+  complete(results: readonly ApplyResult[], onBlocked: OnBlocked): void {
+    const { commands, index } = this
+    if (commands.length === 0) this.respondAll(ok(index))
+    for (let i = 0; i < commands.length; i++) {
+      const result = results[i] as ApplyResult
+      const responder = this.#responders[i] as Responder
+      if (result.type === 'blocked') onBlocked(result.by, commands[i] as Uint8Array, responder)
+      else responder.respond(commandReply(index, result))
     }
   }
 
-  answerAll(answer: ReplyContent): void {
-    for (const { responder } of this.#gathered) responder.respond(answer)
-  }
-}
-
-/** What waits for one entry. `applied` gets the answers to its commands, in their order. */
-export interface Waiting {
-  applied(index: Index, answers: readonly ApplyResult[]): void
-  /** We no longer lead: the entry may or may not be applied, and we will not learn it in time. */
-  lost(): void
-}
-
-/** Entries that this leader appended and that have not been applied yet. */
-export class Pending {
-  readonly #byIndex = new Map<Index, { readonly term: Term; readonly waiting: Waiting }>()
-
-  add(index: Index, term: Term, waiting: Waiting): void {
-    assert(!this.#byIndex.has(index), `two entries wait at ${index}`)
-    this.#byIndex.set(index, { term, waiting })
-  }
-
-  /** The entry at `index` was applied with `term`. */
-  settle(index: Index, term: Term, answers: readonly ApplyResult[]): void {
-    const found = this.#byIndex.get(index)
-    if (found === undefined) return
-    this.#byIndex.delete(index)
-    // Where another entry takes its place we fell before, a sync at least, and `loseAll` came then.
-    assert(found.term === term, `another entry at ${index} was applied, and we still lead`)
-    found.waiting.applied(index, answers)
-  }
-
-  /** Design §5 rule 9: what was appended and not applied is unknown, never failed. */
-  loseAll(): void {
-    const all = [...this.#byIndex.values()]
-    this.#byIndex.clear()
-    if (all.length > 0) probe('partition: a leader falls with writes it cannot answer')
-    for (const { waiting } of all) waiting.lost()
+  respondAll(reply: ReplyContent): void {
+    for (const responder of this.#responders) responder.respond(reply)
   }
 }

@@ -3,9 +3,16 @@ import { Histogram, RecentSpans } from '../platform/metrics.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import type { ConfirmGroup } from '../protocol/node-messages.ts'
 import type { Index, Term } from '../raft/types.ts'
-import type { Replica } from './replica.ts'
+import type { ReplicaView } from './replica-view.ts'
 
-export interface ReadIndexDeps {
+export interface ReadReplica extends ReplicaView {
+  readonly waits: ApplyWaits
+}
+
+interface ReadIndexDeps {
+  wrapRead(replica: ReadReplica, read: PendingRead): PendingRead
+  /** Makes sure that `endTurn` is called at the end of this turn. */
+  scheduleTurn(): void
   sendConfirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void
 }
 
@@ -17,7 +24,7 @@ interface IndexedRead {
 }
 
 interface GroupRound {
-  readonly replica: Replica
+  readonly replica: ReadReplica
   readonly term: Term
   /** The replica queried on each node. Membership may change before the replies arrive. */
   readonly requested: Map<NodeId, ReplicaId>
@@ -57,9 +64,25 @@ export class ReadIndex {
     this.#deps = deps
   }
 
-  request(replica: Replica, read: PendingRead): void {
-    const { raft } = replica
-    const { group } = replica
+  /**
+   * Runs the read once a majority has confirmed the leader after this call and everything committed
+   * before the call is applied. Fails the read if leadership cannot be confirmed.
+   */
+  request(replica: ReadReplica, request: PendingRead): void {
+    const read = this.#deps.wrapRead(replica, request)
+    if (!replica.mayServe) read.fail()
+    else if (replica.raft.committedInTerm) this.#enqueue(replica, read)
+    else {
+      replica.waits.untilCommitted({
+        run: () => this.#enqueue(replica, read),
+        fail: () => read.fail(),
+        isExpired: (now) => read.isExpired(now)
+      })
+    }
+  }
+
+  #enqueue(replica: ReadReplica, read: PendingRead): void {
+    const { group, raft } = replica
     let queued = this.#nextRound.get(group)
     if (queued !== undefined && queued.term !== raft.currentTerm) {
       failAll(queued)
@@ -70,10 +93,7 @@ export class ReadIndex {
       this.#nextRound.set(group, queued)
     }
     queued.waits.push({ index: raft.commit, read, rounds: 0 })
-  }
-
-  get waiting(): boolean {
-    return this.#nextRound.size > 0
+    this.#deps.scheduleTurn()
   }
 
   /** Starts one round for the reads that arrived in this turn. */
@@ -130,7 +150,7 @@ export class ReadIndex {
   }
 
   /** Fails the reads of a term in which `replica` no longer leads. */
-  onLeadershipChanged(replica: Replica): void {
+  onLeadershipChanged(replica: ReadReplica): void {
     const { group } = replica
     const { role, term } = replica.raft.status
     const isStale = (part: GroupRound | undefined): part is GroupRound =>
@@ -186,13 +206,18 @@ export class ReadIndex {
       return true
     }
     if (!raft.isQuorum((replica) => part.acks.has(replica))) return false
-    for (const { index, read } of part.waits) part.replica.whenApplied(index, read)
+    for (const { index, read } of part.waits) runWhenApplied(part.replica, index, read)
     return true
   }
 }
 
-function newGroupRound(replica: Replica, term: Term, waits: IndexedRead[]): GroupRound {
+function newGroupRound(replica: ReadReplica, term: Term, waits: IndexedRead[]): GroupRound {
   return { replica, term, requested: new Map(), acks: new Set(), waits }
+}
+
+function runWhenApplied({ state, waits }: ReadReplica, index: Index, read: PendingRead): void {
+  if (state.applied.index >= index) read.run()
+  else waits.untilApplied(index, read)
 }
 
 function failAll({ waits }: GroupRound): void {
@@ -207,7 +232,7 @@ function dropExpired(groups: Map<GroupId, GroupRound>, now: number): void {
 }
 
 /** Whether the replica is the addressee and is still in the leader's term. */
-export function followsLeader({ id, raft }: Replica, requested: ConfirmGroup): boolean {
+export function followsLeader({ id, raft }: ReadReplica, requested: ConfirmGroup): boolean {
   return id === requested.to && raft.currentTerm === requested.term
 }
 

@@ -10,9 +10,9 @@ import type { DiskSpace } from './disk-space.ts'
 import { FollowerReads } from './follower-reads.ts'
 import type { TrustedClock } from './group-clock.ts'
 import type { IntentResolver } from './intent-waits.ts'
-import { HostCounts, type PersistBatch, type ReplicaDeps, type ReplicaObserver } from './ports.ts'
-import { followsLeader, type PendingRead, ReadIndex } from './read-index.ts'
-import type { Replica } from './replica.ts'
+import { HostCounts, type ReplicaObserver } from './ports.ts'
+import { followsLeader, ReadIndex } from './read-index.ts'
+import type { PersistBatch, Replica, ReplicaDeps } from './replica.ts'
 import { type HistoryLimits, Watches } from './watches.ts'
 
 /** Batches outgoing messages per peer. */
@@ -87,14 +87,13 @@ export class ReplicaHost implements ReplicaDeps {
     this.checkOperation = options.checkOperation
     this.clusterVersion = options.clusterVersion
     this.resolver = options.observer?.wrapResolver(options.transactions) ?? options.transactions
-    this.followerReads = new FollowerReads({
-      ...options,
-      confirm: (replica, read) => this.read(replica, read)
-    })
     this.watches = new Watches({ ...options, get: (group) => this.get(group) })
     this.readIndex = new ReadIndex({
-      sendConfirm: (node, round, groups) => options.outbox.confirm(node, round, groups)
+      sendConfirm: (node, round, groups) => options.outbox.confirm(node, round, groups),
+      wrapRead: (replica, read) => this.observer?.wrapRead(replica as Replica, read) ?? read,
+      scheduleTurn: () => this.#scheduleTurn()
     })
+    this.followerReads = new FollowerReads({ ...options, readIndex: this.readIndex })
   }
 
   get(group: GroupId): Replica | undefined {
@@ -160,23 +159,8 @@ export class ReplicaHost implements ReplicaDeps {
     this.#scheduleTurn()
   }
 
-  read(replica: Replica, request: PendingRead): void {
-    const read = this.observer?.wrapRead(replica, request) ?? request
-    const { isLeader, transferring, committedInTerm } = replica.raft
-    if (!isLeader || transferring || replica.damage !== undefined) read.fail()
-    else if (committedInTerm) this.#confirm(replica, read)
-    else {
-      replica.waits.untilCommitted({
-        run: () => this.#confirm(replica, read),
-        fail: () => read.fail(),
-        isExpired: (now) => read.isExpired(now)
-      })
-    }
-  }
-
-  #confirm(replica: Replica, read: PendingRead): void {
-    this.readIndex.request(replica, read)
-    this.#scheduleTurn()
+  read(...args: Parameters<ReadIndex['request']>): void {
+    this.readIndex.request(...args)
   }
 
   /** The follower's side of ReadIndex: whether the local replica still follows the sender. */
@@ -236,10 +220,6 @@ export class ReplicaHost implements ReplicaDeps {
     this.observer?.onApplied(replica, entries)
   }
 
-  onProposed(commands: number): void {
-    this.counts.entryCommands.observe(commands)
-  }
-
   onLeadershipChanged(replica: Replica): void {
     this.counts.onLeadershipChanged(replica.group, replica.isLeader, this.clock.monotonic())
     this.readIndex.onLeadershipChanged(replica)
@@ -249,14 +229,6 @@ export class ReplicaHost implements ReplicaDeps {
 
   coordinate(replica: Replica, command: Transact, responder: Responder): void {
     this.#options.transactions.coordinate(replica, command, responder)
-  }
-
-  readStrong(replica: Replica, key: Uint8Array, responder: Responder): void {
-    this.read(replica, {
-      run: () => replica.answerRead(key, responder),
-      fail: () => responder.respond(replica.notLeader()),
-      isExpired: (now) => responder.isExpired(now)
-    })
   }
 
   #scheduleTurn(): void {

@@ -1,13 +1,15 @@
 import { assert } from '../platform/assert.ts'
+import type { Clock } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { Placement } from '../protocol/cluster-map.ts'
+import type { Operation } from '../protocol/command.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import { groupName } from '../protocol/ids.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, Term } from '../raft/types.ts'
 import { encodeBody } from '../state/log-entry.ts'
 import type { ApplyResult, StateMachine } from '../state/state-machine.ts'
-import type { Blocker } from '../state/transactions.ts'
+import type { NodeLog } from '../storage/log.ts'
 import {
   blockerOf,
   commandReply,
@@ -17,25 +19,63 @@ import {
   type Responder,
   readCommand,
   rejected,
+  type Transact,
   unknown
 } from './commands.ts'
-import { diskSpaceRejection, mustDropAppend } from './disk-space.ts'
-import { GroupClock, StalenessTracker } from './group-clock.ts'
-import { IntentWaits } from './intent-waits.ts'
+import { type DiskSpace, diskSpaceRejection, mustDropAppend } from './disk-space.ts'
+import { GroupClock, StalenessTracker, type TrustedClock } from './group-clock.ts'
+import { type IntentResolver, IntentWaits } from './intent-waits.ts'
 import { LeaderReads } from './leader-reads.ts'
 import { LockWaits } from './lock-waits.ts'
-import type { PersistBatch, ReplicaDeps } from './ports.ts'
-import { Gathering, Pending } from './proposals.ts'
-import { ApplyWaits, type PendingRead } from './read-index.ts'
+import type { HostCounts, ReplicaObserver } from './ports.ts'
+import { type OnBlocked, Proposal } from './proposals.ts'
+import { ApplyWaits, type ReadIndex } from './read-index.ts'
+import type { ReplicaView } from './replica-view.ts'
 
 /** A proposal is submitted before the end of the turn once it reaches this size. */
 const ENTRY_BYTES_MAX = 512 * 1024
+
+/** What a replica needs from its host. */
+export interface ReplicaDeps {
+  readonly clock: Clock
+  readonly trusted: TrustedClock
+  readonly log: NodeLog
+  readonly diskSpace: DiskSpace
+  readonly observer: ReplicaObserver | undefined
+  readonly counts: HostCounts
+  readonly readIndex: ReadIndex
+  readonly resolver: IntentResolver
+  /** Queues a message for the end of this turn. */
+  send(node: NodeId, group: GroupId, message: Message): void
+  /** Schedules `replica.advance` for the end of this turn. */
+  markDirty(replica: Replica): void
+  /** Syncs the log at the end of this turn, then calls `replica.onPersisted`. */
+  persist(replica: Replica, batch: PersistBatch): void
+  snapshotsNeeded(replica: Replica, to: readonly ReplicaId[]): void
+  onApplied(replica: Replica, entries: readonly Entry[]): void
+  /** Returns the reason if the cluster's version or nodes do not allow `operation` yet. */
+  checkOperation(operation: Operation): string | undefined
+  /** The newest format version that all nodes support. */
+  clusterVersion(): number
+  /** Starts the two-phase commit of a transaction whose anchor `replica` leads. */
+  coordinate(replica: Replica, command: Transact, responder: Responder): void
+  /** Called when `replica` becomes leader in a new term or stops leading. */
+  onLeadershipChanged(replica: Replica): void
+}
+
+/** What one Ready wrote to the log, and the messages to send once that is durable. */
+export interface PersistBatch {
+  readonly hardState: Ready['hardState']
+  readonly index: Index
+  readonly term: Term
+  readonly messages: Message[]
+}
 
 /**
  * One replica of one group: proposes commands, handles Raft's Ready, applies committed entries and
  * sends the replies. All methods are synchronous; the host calls `advance` to end a turn.
  */
-export class Replica {
+export class Replica implements ReplicaView {
   readonly group: GroupId
   readonly id: ReplicaId
   readonly raft: Raft
@@ -47,10 +87,12 @@ export class Replica {
   readonly checkpoints = new Checkpoints()
   readonly intentWaits: IntentWaits
   readonly lockWaits: LockWaits
+  readonly leaderReads: LeaderReads
   readonly #deps: ReplicaDeps
-  readonly #pending = new Pending()
-  readonly #gathering = new Gathering()
-  readonly #leaderReads: LeaderReads
+  /** Collects the commands of the current turn. */
+  #nextProposal: Proposal | undefined
+  /** Appended by this leader but not applied yet, in log order. */
+  readonly #proposals: Proposal[] = []
   readonly #unsynced = new UnsyncedBatches()
   #lastLeaderTerm: Term = 0
   #hasSeenLeader = false
@@ -71,7 +113,7 @@ export class Replica {
     this.state = state
     this.#deps = deps
     this.clock = new GroupClock(deps.clock, deps.trusted, state.time)
-    this.#leaderReads = new LeaderReads(this, deps)
+    this.leaderReads = new LeaderReads(this, deps.readIndex, () => deps.markDirty(this))
     const now = (): number => deps.clock.monotonic()
     this.intentWaits = new IntentWaits(this, deps.resolver, now)
     this.lockWaits = new LockWaits(this, now, deps.counts)
@@ -166,7 +208,7 @@ export class Replica {
    * rejected, or when a leader change makes its outcome unknown.
    */
   mutate(bytes: Uint8Array, responder: Responder): void {
-    if (!this.#mayServe()) {
+    if (!this.mayServe) {
       responder.respond(this.notLeader())
       return
     }
@@ -178,9 +220,9 @@ export class Replica {
       responder.respond(commandReply(this.state.applied.index, storedResult))
       return
     }
-    const checkOperation = this.#deps.checkOperation(command.operation)
-    if (checkOperation !== undefined) {
-      responder.respond(rejected('too_few_nodes', checkOperation))
+    const problem = this.#deps.checkOperation(command.operation)
+    if (problem !== undefined) {
+      responder.respond(rejected('too_few_nodes', problem))
       return
     }
     const { diskSpace } = this.#deps
@@ -195,43 +237,38 @@ export class Replica {
     if (blocker !== undefined) this.#waitFor(blocker, bytes, responder)
     else if (isMultiGroup(command)) this.#deps.coordinate(this, command, responder)
     else {
-      this.#gather(bytes, responder)
+      this.#addCommand(bytes, responder)
       for (const write of this.lockWaits.takeUnblocked(command)) {
-        this.#gather(write.bytes, write.responder)
+        this.#addCommand(write.bytes, write.responder)
       }
     }
   }
 
-  #gather(bytes: Uint8Array, responder: Responder): void {
-    this.#gathering.add(bytes, responder)
-    if (this.#gathering.bytes >= ENTRY_BYTES_MAX) this.#proposeGathered()
-    this.#deps.markDirty(this)
+  #addCommand(bytes: Uint8Array, responder: Responder): void {
+    if (this.#nextProposal === undefined) {
+      this.#nextProposal = new Proposal()
+      this.#deps.markDirty(this)
+    }
+    this.#nextProposal.add(bytes, responder)
+    if (this.#nextProposal.bytes >= ENTRY_BYTES_MAX) this.#proposeCommands()
   }
 
   /** Retries the command once `blocker` is gone. */
-  #waitFor(blocker: Blocker, bytes: Uint8Array, responder: Responder): void {
-    if ('lockedKey' in blocker)
+  readonly #waitFor: OnBlocked = (blocker, bytes, responder) => {
+    if ('lockedKey' in blocker) {
       this.lockWaits.waitForUnlock(blocker.lockedKey, { bytes, responder })
-    else this.intentWaits.wait(blocker, responder, () => this.mutate(bytes, responder))
-  }
-
-  whenApplied(index: Index, read: PendingRead): void {
-    if (this.state.applied.index >= index) read.run()
-    else this.waits.untilApplied(index, read)
+    } else this.intentWaits.wait(blocker, responder, () => this.mutate(bytes, responder))
   }
 
   answerRead(key: Uint8Array, responder: Responder): void {
-    this.#leaderReads.answer(key, responder)
-  }
-
-  readStrong(key: Uint8Array, responder: Responder): void {
-    this.#deps.readStrong(this, key, responder)
+    this.leaderReads.serve(key, responder)
   }
 
   /** Ends a turn: submits the turn's proposal and handles every Ready. */
   advance(): void {
-    this.#proposeGathered()
-    this.#proposeTick()
+    this.#proposeCommands()
+    const timeProposal = this.leaderReads.takeTimeProposal()
+    if (timeProposal !== undefined) this.#propose(timeProposal)
     for (;;) {
       const ready = this.raft.ready()
       if (ready === undefined) break
@@ -271,7 +308,7 @@ export class Replica {
     this.#deps.markDirty(this)
   }
 
-  #mayServe(): boolean {
+  get mayServe(): boolean {
     const { isLeader, transferring } = this.raft
     return isLeader && !transferring && this.#damage === undefined
   }
@@ -282,47 +319,48 @@ export class Replica {
     return rejected('not_leader', `this node does not lead ${groupName(this.group)}`, { leader })
   }
 
-  #proposeGathered(): void {
-    const taken = this.#gathering.take(this.#deps.clock.monotonic())
-    if (taken === undefined) return
-    const waiting = {
-      applied: (index: Index, answers: readonly ApplyResult[]) =>
-        taken.answer(index, answers, (blocker, command, responder) =>
-          this.#waitFor(blocker, command, responder)
-        ),
-      lost: () =>
-        taken.answerAll(
-          unknown(`${groupName(this.group)} changed its leader before the write was confirmed`)
-        )
-    }
-    this.#propose(taken.commands, waiting, (answer) => taken.answerAll(answer))
+  #proposeCommands(): void {
+    const proposal = this.#nextProposal
+    if (proposal === undefined) return
+    this.#nextProposal = undefined
+    proposal.dropExpired(this.#deps.clock.monotonic())
+    if (proposal.commands.length > 0) this.#propose(proposal)
+    else probe('replication: all requests of a proposal expire')
   }
 
-  #proposeTick(): void {
-    const reads = this.#leaderReads.takeExpired()
-    if (reads === undefined) return
-    const applied = (index: Index): void => reads.answer(index, this.state)
-    const failed = (): void => reads.refuse(this.notLeader())
-    this.#propose([], { applied, lost: failed }, reads.refuse)
-  }
-
-  #propose(
-    commands: readonly Uint8Array[],
-    waiting: Parameters<Pending['add']>[2],
-    refused: (answer: ReturnType<typeof rejected>) => void
-  ): void {
+  #propose(proposal: Proposal): void {
     this.#checkLeadership()
+    const { commands } = proposal
     const clusterVersion = this.#deps.clusterVersion()
-    const proposed = this.raft.propose(encodeBody(this.clock.now(), commands, clusterVersion))
-    if (!proposed.accepted) {
-      const full = `${groupName(this.group)} has too many uncommitted writes`
-      const overloaded = proposed.reason === 'overloaded'
-      const more = { waitMs: 100, applied: this.state.applied.index }
-      refused(overloaded ? rejected('overloaded', full, more) : this.notLeader())
-      return
-    }
-    this.#deps.onProposed(commands.length)
-    this.#pending.add(proposed.index, proposed.term, waiting)
+    const result = this.raft.propose(encodeBody(this.clock.now(), commands, clusterVersion))
+    if (result.accepted) {
+      proposal.index = result.index
+      proposal.term = result.term
+      this.#proposals.push(proposal)
+      this.#deps.counts.entryCommands.observe(commands.length)
+    } else if (result.reason === 'overloaded') {
+      const message = `${groupName(this.group)} has too many uncommitted writes`
+      const details = { waitMs: 100, applied: this.state.applied.index }
+      proposal.respondAll(rejected('overloaded', message, details))
+    } else proposal.respondAll(this.notLeader())
+  }
+
+  #completeProposal({ index, term }: Entry, results: readonly ApplyResult[]): void {
+    const proposal = this.#proposals[0]
+    if (proposal === undefined || proposal.index > index) return
+    this.#proposals.shift()
+    // Another leader's entry is applied only after a sync, and `#abandonProposals` runs before
+    // that.
+    assert(proposal.index === index && proposal.term === term, 'a pending proposal was overwritten')
+    proposal.complete(results, this.#waitFor)
+  }
+
+  /** A later leader may still commit the appended entries, so they must not be rejected. */
+  #abandonProposals(): void {
+    if (this.#proposals.length === 0) return
+    probe('replication: a leader steps down with unconfirmed writes')
+    const message = `${groupName(this.group)} changed its leader before the write was confirmed`
+    for (const proposal of this.#proposals.splice(0)) proposal.respondAll(unknown(message))
   }
 
   #handleReady(ready: Ready): void {
@@ -354,13 +392,13 @@ export class Replica {
     for (const entry of entries) {
       const { index, term, kind, data } = entry
       if (kind === 'command') {
-        const answers = this.state.apply(index, term, data)
-        this.#deps.observer?.onExecuted(this, entry, answers)
-        this.#pending.settle(index, term, answers)
+        const results = this.state.apply(index, term, data)
+        this.#deps.observer?.onExecuted(this, entry, results)
+        this.#completeProposal(entry, results)
       } else {
         if (kind === 'configuration') this.state.setConfiguration(data, index)
         this.state.skip(index, term)
-        this.#pending.settle(index, term, [])
+        this.#completeProposal(entry, [])
       }
       this.checkpoints.record(index, this.state)
     }
@@ -389,8 +427,7 @@ export class Replica {
     const term = this.#leaderTerm
     if (term === this.#lastLeaderTerm) return
     this.#lastLeaderTerm = term
-    // A later leader may still commit the appended entries: their outcome is unknown, not failed.
-    this.#pending.loseAll()
+    this.#abandonProposals()
     this.waits.releaseCommitWaiters(false)
     this.intentWaits.rejectAll(this.notLeader())
     this.lockWaits.onLeadershipChanged()

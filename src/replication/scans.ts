@@ -65,11 +65,7 @@ export class Scans {
   answer(scan: Scan): void {
     const { replica, consistency, index, responder } = scan
     if (consistency === 'strong') {
-      this.#host.read(replica, {
-        run: () => this.#admit(scan),
-        fail: () => responder.respond(replica.notLeader()),
-        isExpired: (now) => responder.isExpired(now)
-      })
+      replica.leaderReads.confirm(responder, () => this.#admit(scan))
     } else if (consistency === 'session') {
       this.#host.followerReads.whenApplied({
         replica,
@@ -227,7 +223,7 @@ export class Scans {
     const { reverse, start, end } = request
     // In a reverse scan, `end` is the key followed by a zero byte.
     const key = reverse ? (end?.subarray(0, -1) ?? start) : start
-    this.#host.readStrong(replica, key, {
+    replica.leaderReads.get(key, {
       respond: (answer) => responder.respond(singleKeyPage(answer, key, request)),
       isExpired: (now) => responder.isExpired(now)
     })

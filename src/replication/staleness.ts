@@ -111,7 +111,7 @@ export class StalenessRounds {
   #confirm(replica: Replica, run: () => void): void {
     const { host } = this.#deps
     const until = host.clock.monotonic() + ROUND_AGE_MS_MAX
-    host.read(replica, { run, fail: () => {}, isExpired: (now) => now > until })
+    host.readIndex.request(replica, { run, fail: () => {}, isExpired: (now) => now > until })
   }
 }
 

@@ -452,11 +452,7 @@ export class RequestHandler implements RequestTracker {
       responder.respond(rejected('invalid_argument', 'the transaction id is malformed'))
       return
     }
-    this.#deps.host.read(replica, {
-      run: () => responder.respond(outcomeReply(replica.state, id)),
-      fail: () => responder.respond(replica.notLeader()),
-      isExpired: (now) => responder.isExpired(now)
-    })
+    replica.leaderReads.confirm(responder, () => responder.respond(outcomeReply(replica.state, id)))
   }
 
   #scan(replica: Replica, envelope: Request, responder: Responder): void {
@@ -468,13 +464,9 @@ export class RequestHandler implements RequestTracker {
 
   /** Reads the group's current watch position. */
   #position(replica: Replica, responder: Responder): void {
-    this.#deps.host.read(replica, {
-      run: () => {
-        const { applied, counter } = replica.state
-        responder.respond(ok(applied.index, encodePosition(counter)))
-      },
-      fail: () => responder.respond(replica.notLeader()),
-      isExpired: (now) => responder.isExpired(now)
+    replica.leaderReads.confirm(responder, () => {
+      const { applied, counter } = replica.state
+      responder.respond(ok(applied.index, encodePosition(counter)))
     })
   }
 
@@ -485,25 +477,17 @@ export class RequestHandler implements RequestTracker {
       )
       return
     }
-    this.#deps.host.read(replica, {
-      run: () =>
-        responder.respond(
-          ok(replica.state.applied.index, this.#deps.placementStatus(responder.from))
-        ),
-      fail: () => responder.respond(replica.notLeader()),
-      isExpired: (now) => responder.isExpired(now)
-    })
+    replica.leaderReads.confirm(responder, () =>
+      responder.respond(ok(replica.state.applied.index, this.#deps.placementStatus(responder.from)))
+    )
   }
 
   /** Reads a lock, or waits until the lock is granted. */
   #lock(replica: Replica, { kind, body }: Request, responder: Responder): void {
     const { lockWaits } = replica
-    this.#deps.host.read(replica, {
-      run: () =>
-        kind === 'lock' ? lockWaits.view(body, responder) : lockWaits.awaitGrant(body, responder),
-      fail: () => responder.respond(replica.notLeader()),
-      isExpired: (now) => responder.isExpired(now)
-    })
+    replica.leaderReads.confirm(responder, () =>
+      kind === 'lock' ? lockWaits.view(body, responder) : lockWaits.awaitGrant(body, responder)
+    )
   }
 
   #get(replica: Replica, request: Request, responder: Responder): void {
@@ -519,6 +503,6 @@ export class RequestHandler implements RequestTracker {
     } else if (consistency === 'eventual') host.followerReads.readEventual(replica, key, responder)
     else if (consistency === 'session') {
       host.followerReads.readSession(replica, { key, index: minApplied }, responder)
-    } else host.readStrong(replica, key, responder)
+    } else replica.leaderReads.get(key, responder)
   }
 }

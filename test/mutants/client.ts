@@ -17,9 +17,9 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     does: 'a leader that steps down refuses what it had appended',
     edits: [
       {
-        file: 'src/replication/proposals.ts',
-        from: 'for (const { waiting } of all) waiting.lost()',
-        to: 'for (const { waiting } of all) waiting.replaced()'
+        file: 'src/replication/replica.ts',
+        from: 'proposal.respondAll(unknown(message))',
+        to: 'proposal.respondAll(this.notLeader())'
       }
     ]
   },

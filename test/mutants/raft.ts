@@ -28,9 +28,9 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     does: 'a new leader serves reads before it has committed in its term',
     edits: [
       {
-        file: 'src/replication/replica-host.ts',
-        from: 'else if (committedInTerm) this.#confirm(replica, read)',
-        to: 'else if (isLeader) this.#confirm(replica, read)'
+        file: 'src/replication/read-index.ts',
+        from: 'else if (replica.raft.committedInTerm) this.#enqueue(replica, read)',
+        to: 'else if (replica.isLeader) this.#enqueue(replica, read)'
       }
     ]
   },
@@ -39,9 +39,9 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     does: 'a leader serves reads without asking a majority',
     edits: [
       {
-        file: 'src/replication/replica-host.ts',
-        from: '    this.readIndex.request(replica, read)\n',
-        to: '    replica.whenApplied(replica.raft.commit, read)\n'
+        file: 'src/replication/read-index.ts',
+        from: '    queued.waits.push({ index: raft.commit, read, rounds: 0 })\n',
+        to: '    runWhenApplied(replica, raft.commit, read)\n'
       }
     ]
   },

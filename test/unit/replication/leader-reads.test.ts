@@ -3,7 +3,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { type ReplyContent, rejected } from '../../../src/replication/commands.ts'
 import type { IntentWaits } from '../../../src/replication/intent-waits.ts'
 import { LeaderReads } from '../../../src/replication/leader-reads.ts'
-import type { ReplicaDeps } from '../../../src/replication/ports.ts'
+import type { ReadIndex } from '../../../src/replication/read-index.ts'
 import type { Replica } from '../../../src/replication/replica.ts'
 
 // A read that found an intent gets a reply even if leadership is lost during the status query.
@@ -31,9 +31,10 @@ test('a former leader rejects the read of an expired key', () => {
       }
     }
   }
-  const deps = { markDirty: (one: unknown) => dirty.push(one) }
-  const reads = new LeaderReads(replica as unknown as Replica, deps as unknown as ReplicaDeps)
-  reads.answer(utf8('k'), { respond: (one) => void replies.push(one), isExpired: () => false })
+  const reads = new LeaderReads(replica as unknown as Replica, {} as ReadIndex, () =>
+    dirty.push(replica)
+  )
+  reads.serve(utf8('k'), { respond: (one) => void replies.push(one), isExpired: () => false })
   replica.isLeader = false
   deliver({ value: utf8('v'), created: 3, revision: 3, expiresAt: 900 })
   expect(replies).toMatchObject([{ code: 'not_leader' }])

@@ -17,6 +17,8 @@ class Fixture {
   served = 0
   failed = 0
   readonly rounds = new ReadIndex({
+    wrapRead: (_, read) => read,
+    scheduleTurn: () => {},
     sendConfirm: (node, round, groups) =>
       void this.requests.push(`${node} ${round} ${groups.length}`)
   })
@@ -29,6 +31,7 @@ class Fixture {
       isLeader: true,
       currentTerm: 3,
       commit: 7,
+      committedInTerm: true,
       get configuration() {
         return { members: self.members }
       },
@@ -41,7 +44,8 @@ class Fixture {
       group: 5,
       id: 1,
       raft,
-      whenApplied: (_: number, read: ReadWait) => read.run()
+      mayServe: true,
+      state: { applied: { index: 7 } }
     }
     // The fake has only the members that ReadIndex uses.
     this.#replica = replica as unknown as Replica
@@ -61,8 +65,6 @@ class Fixture {
     this.rounds.onReply(`node${node}`, 1, new Set(), 1)
   }
 }
-
-type ReadWait = Parameters<ReadIndex['request']>[1]
 
 test('a majority of the queried voters confirms a read', () => {
   const fixture = new Fixture([voter(1), voter(2), voter(3)])
