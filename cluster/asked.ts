@@ -2,7 +2,7 @@ import process from 'node:process'
 import { type ParseArgsOptionsConfig, parseArgs } from 'node:util'
 import { Refused } from './refused.ts'
 
-/** What a command line asks for. Throws Refused, with `help`, at what is no option. */
+/** Throws a UserError that includes `help` if a flag is unknown or malformed. */
 export function flagsOf<const Options extends ParseArgsOptionsConfig>(
   args: readonly string[],
   options: Options,
@@ -16,7 +16,7 @@ export function flagsOf<const Options extends ParseArgsOptionsConfig>(
   }
 }
 
-/** Those of `all` that `text` names, in the order of `all`. Throws Refused, naming `--flag`. */
+/** Parses a comma-separated subset of `all`. The result has the order of `all`. */
 export function chosen<Name extends string>(
   flag: string,
   text: string,
@@ -24,13 +24,14 @@ export function chosen<Name extends string>(
 ): Name[] {
   const named = text.split(',')
   const unknown = named.find((name) => !all.some((one) => one === name))
-  if (unknown !== undefined) throw new Refused(`--${flag}: ${all.join(', ')}, not ${unknown}`)
+  if (unknown !== undefined)
+    throw new Refused(`--${flag} accepts ${all.join(', ')}; got ${unknown}`)
   return all.filter((one) => named.includes(one))
 }
 
 /**
- * What `parse` makes of the command line of this process. Undefined: help was asked for, and is
- * printed. What `parse` refuses is one line, and the process ends with 2.
+ * Parses the arguments of this process. Prints `help` if `parse` returns undefined, and exits with
+ * code 2 if `parse` throws a UserError.
  */
 export function asked<Options>(
   parse: (args: readonly string[]) => Options | undefined,

@@ -8,7 +8,7 @@ import {
   tillKey
 } from './shop.ts'
 
-/** What stood on all shelves, in all tills and in all accounts at one moment. */
+/** A consistent snapshot of all stock levels, tills and customer accounts. */
 export interface Books {
   readonly stock: readonly number[]
   readonly tills: readonly number[]
@@ -21,7 +21,7 @@ interface Shown {
 
 const READ_MS_MAX = 30_000
 
-/** All of it in one transaction over HTTP, through the node of `url`. */
+/** Reads all keys in one HTTP transaction. */
 export async function booksThrough(url: string, opening: Opening): Promise<Books> {
   const products = range(opening.products)
   const keys = [
@@ -35,7 +35,7 @@ export async function booksThrough(url: string, opening: Opening): Promise<Books
   })
   if (!response.ok) throw new Error(`${response.status} ${await response.text()}`)
   const { results } = (await response.json()) as Shown
-  // What is missing is no number, and agrees with nothing.
+  // A missing key becomes NaN, which fails the comparisons of the audit.
   const numbers = results.map((one) => Number(one?.value))
   const [tillsAt, accountsAt] = [products.length, 2 * products.length]
   return {
@@ -45,7 +45,7 @@ export async function booksThrough(url: string, opening: Opening): Promise<Books
   }
 }
 
-/** What books show that all receipts there are do not account for. */
+/** Describes every difference between the books and the receipts. */
 export function faultsOf(books: Books, opening: Opening, receipts: readonly Receipt[]): string[] {
   const faults: string[] = []
   const sold = range(opening.products).map(() => 0)
@@ -54,16 +54,22 @@ export function faultsOf(books: Books, opening: Opening, receipts: readonly Rece
     const left = books.stock[product] as number
     const paid = books.tills[product] as number
     if (left + pieces !== opening.pieces || left < 0) {
-      faults.push(`product ${product}: ${left} left + ${pieces} sold of ${opening.pieces}`)
+      faults.push(
+        `product ${product}: ${left} left + ${pieces} sold; the initial stock was ` +
+          `${opening.pieces}`
+      )
     }
     if (paid !== pieces * priceOf(product)) {
-      faults.push(`product ${product}: ${paid} paid for ${pieces} at ${priceOf(product)}`)
+      faults.push(
+        `product ${product}: ${paid} was paid for ${pieces} units at ${priceOf(product)} each`
+      )
     }
   }
   const money = sum(books.tills) + sum(books.accounts)
   const brought = opening.customers * opening.money
-  if (money !== brought) faults.push(`${money} of ${brought} in tills and accounts`)
-  if (books.accounts.some((account) => account < 0)) faults.push('an account below zero')
+  if (money !== brought) faults.push(`tills and accounts hold ${money}; expected ${brought}`)
+  if (books.accounts.some((account) => account < 0))
+    faults.push('an account has a negative balance')
   return faults
 }
 

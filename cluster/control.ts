@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { Refused } from './refused.ts'
 import { readJson } from './shape.ts'
 
-// How `--stop` reaches a cluster that runs: a port on loopback, and a secret that only who may read
-// the data directory knows. A process id would outlive its process and name another.
+// `--stop` reaches a running cluster through a loopback port and a secret, both stored in the data
+// directory. A stored process id would be unsafe, because the system reuses ids.
 
 const FILE = 'running.json'
 
@@ -16,7 +16,7 @@ interface Running {
   readonly secret: string
 }
 
-/** Calls `stop` when told to; whoever told it hears the end by the closed connection. */
+/** Calls `stop` on a stop request. Closing the connection signals that the cluster has stopped. */
 export async function openControl(data: string, stop: () => void): Promise<{ close(): void }> {
   const secret = randomBytes(16).toString('hex')
   const waiting = new Set<Socket>()
@@ -49,7 +49,7 @@ export async function isRunning(data: string): Promise<boolean> {
   return socket !== undefined
 }
 
-/** False: nothing runs there. */
+/** Returns false if no cluster is running on `data`. */
 export async function stopRunning(data: string): Promise<boolean> {
   const socket = await dial(data)
   if (socket === undefined) return false
@@ -71,7 +71,7 @@ async function dial(data: string): Promise<Socket | undefined> {
 function read(data: string): Running | undefined {
   const file = join(data, FILE)
   if (!existsSync(file)) return undefined
-  const remedy = 'end the nodes that run there, if any, and remove it'
+  const remedy = 'stop any nodes that use this directory, then delete the file'
   const running = readJson(file, remedy) as Partial<Running>
   const { port = 0, secret } = running
   const isWhole = Number.isInteger(port) && port > 0 && port < 65_536

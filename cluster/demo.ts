@@ -10,24 +10,24 @@ import { grouped, progress } from './progress.ts'
 import { countLost, type Expected } from './readback.ts'
 import { type Plan, startNode, startNodes, stopNodes } from './together.ts'
 
-// `npm run demo`: every city of the world into three nodes, one of which is killed half-way; then
-// every one of them is read back through each node.
+// `npm run demo` writes the world's cities to three nodes, kills one node during the load, and
+// reads every record back through each node.
 
 const { connect, KeyMeshError } = (await import(
   new URL('../dist/client/index.js', import.meta.url).href
 )) as typeof Client
 
 const READY_MS_MAX = 60_000
-/** Puts under way at once. */
+/** Number of puts in flight. */
 const LANES = 256
-/** Of all records: how many are written when the node is killed. */
+/** Fraction of the records that is written before the node is killed. */
 const KILL_AT = 0.4
 const NODES = 3
 
 async function main(): Promise<number> {
   const { values } = parseArgs({ options: { records: { type: 'string', default: '1000000' } } })
   if (!/^[1-9]\d{0,8}$/.test(values.records)) {
-    console.error(`--records: not a number of records: ${values.records}`)
+    console.error(`--records must be an integer from 1 to 999999999; got ${values.records}`)
     return 2
   }
   const records = cities().slice(0, Number(values.records))
@@ -54,7 +54,7 @@ function cities(): Expected[] {
   return all.map((city, i) => ({ key: `city:${city.country}:${i}`, value: JSON.stringify(city) }))
 }
 
-/** Writes all; when a part is written, the last node is killed, and the rest goes on without it. */
+/** Writes all records and kills the last node at KILL_AT. */
 async function load(nodes: readonly NodeProcess[], records: readonly Expected[]): Promise<void> {
   const seeds = await Promise.all(nodes.map((node) => node.listening()))
   const kv = await connect({ seeds })
@@ -79,13 +79,13 @@ async function load(nodes: readonly NodeProcess[], records: readonly Expected[])
   await kv.close()
   const seconds = (performance.now() - began) / 1_000
   console.log(
-    `  written in ${seconds.toFixed(1)} s, ${grouped(records.length / seconds)} a second; ` +
-      `node ${NODES} killed (SIGKILL) at ${KILL_AT * 100} %; ` +
-      `the longest put took ${grouped(longestMs)} ms; ${repeated} were sent again by the demo`
+    `  written in ${seconds.toFixed(1)} s, ${grouped(records.length / seconds)} per second; ` +
+      `node ${NODES} killed (SIGKILL) at ${KILL_AT * 100} %; the slowest put took ` +
+      `${grouped(longestMs)} ms; the demo retried ${repeated} puts`
   )
 }
 
-/** A put of the same value may be repeated. Returns how often it was. */
+/** Returns the number of retries. Writing the same value twice is harmless. */
 async function putUntilAcknowledged(kv: Client.KeyMesh, record: Expected): Promise<number> {
   const value: unknown = JSON.parse(record.value)
   for (let repeated = 0; ; repeated++) {
@@ -120,7 +120,7 @@ async function readAll(urls: readonly string[], records: readonly Expected[]): P
     bar.stop()
     const rate = (records.length / (performance.now() - began)) * 1_000
     console.log(
-      `  read through node ${i + 1}: ${grouped(records.length)}, ${grouped(rate)} a second`
+      `  read through node ${i + 1}: ${grouped(records.length)}, ${grouped(rate)} per second`
     )
   }
   console.log(`\n${grouped(lost)} lost`)

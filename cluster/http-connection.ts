@@ -1,21 +1,20 @@
 import { connect, type Socket } from 'node:net'
 
-/** What one request came to. */
 export interface HttpAnswer {
-  /** 0: the connection broke before the answer was there. */
+  /** 0 if the connection broke before the response arrived. */
   readonly status: number
-  /** Status and headers in lower case; '' when there was no answer. */
+  /** Status line and headers in lower case; empty if there was no response. */
   readonly head: string
   readonly body: string
-  /** There was no connection at all: the server knows nothing of the request. */
+  /** True if the connection was never established, so the server did not see the request. */
   readonly isUnsent: boolean
 }
 
 const HEAD_END = '\r\n\r\n'
 
 /**
- * One connection, one request at a time, and little CPU: it knows just what nodes answer, which
- * always say how long a body is. Connects anew when the other end closed it.
+ * A minimal HTTP client that needs little CPU: one connection, one request at a time, and only
+ * responses with Content-Length. Reconnects after the server closes the connection.
  */
 export class HttpConnection {
   readonly #host: string
@@ -26,7 +25,7 @@ export class HttpConnection {
   #received = ''
   #answer: ((answer: HttpAnswer) => void) | undefined
 
-  /** `headers` go along with every request, each line ended by CR LF. */
+  /** `headers` are sent with every request. Each header line must end with CR LF. */
   constructor(url: string, headers = '') {
     const { hostname, port } = new URL(url)
     this.#host = hostname
@@ -34,10 +33,7 @@ export class HttpConnection {
     this.#common = `host: ${hostname}:${port}\r\n${headers}`
   }
 
-  /**
-   * Resolves always. `headers` as for the constructor. Requires: the answer to the one before has
-   * come.
-   */
+  /** Never rejects. The previous request must have completed. */
   request(method: string, path: string, body = '', headers = ''): Promise<HttpAnswer> {
     const length = method === 'GET' ? '' : `content-length: ${Buffer.byteLength(body)}\r\n`
     const head = `${method} ${path} HTTP/1.1\r\n${this.#common}${headers}${length}`
@@ -48,7 +44,7 @@ export class HttpConnection {
     })
   }
 
-  /** Whoever waits for an answer is told that the connection broke. */
+  /** A pending request completes with status 0. */
   close(): void {
     this.#socket?.destroy()
   }

@@ -13,7 +13,7 @@ import { Refused } from './refused.ts'
 import { checkShape, type Shape, settle } from './shape.ts'
 import { type Plan, startNodes, stopNodes } from './together.ts'
 
-// `npm run cluster`: nodes of one cluster as processes of this machine, on loopback.
+// `npm run cluster` runs a cluster on loopback, with one process per node.
 
 const READY_MS_MAX = 60_000
 const POLL_MS = 50
@@ -41,7 +41,7 @@ async function main(): Promise<number> {
     console.log(HELP)
     return 0
   }
-  if (values.data === '') throw new Refused('--data: name a directory')
+  if (values.data === '') throw new Refused('--data is empty; pass a directory')
   const data = resolve(values.data)
   if (values.stop) {
     console.log((await stopRunning(data)) ? 'stopped' : `no cluster is running on ${values.data}`)
@@ -51,7 +51,8 @@ async function main(): Promise<number> {
   checkShape(asked)
   const httpPort = count('http-port', values['http-port'], PORT_MAX)
   const p2pPort = count('p2p-port', values['p2p-port'], PORT_MAX)
-  if (await isRunning(data)) throw new Refused(`a cluster is running on ${values.data} already`)
+  if (await isRunning(data))
+    throw new Refused(`a cluster is already running on ${values.data}; stop it with --stop`)
   if (values.fresh) rmSync(data, { recursive: true, force: true })
   make(data)
   if (values.detach) return await runDetached(data)
@@ -75,7 +76,7 @@ function pick(values: {
 function count(name: string, text: string, max = 99_999): number {
   const value = Number(text)
   if (/^\d{1,5}$/.test(text) && value <= max) return value
-  throw new Refused(`--${name}: not a whole number up to ${max}: ${text}`)
+  throw new Refused(`--${name} must be an integer up to ${max}; got ${text}`)
 }
 
 function make(data: string): void {
@@ -109,18 +110,18 @@ async function run(
     show(nodes, urls, await nodes[0]?.listening())
     const endings = nodes.map(async (node, i) => {
       const ending = await node.ended()
-      if (!stopping) console.log(`node ${i + 1} ended (${ending}); the others go on`)
+      if (!stopping) console.log(`node ${i + 1} exited (${ending}); the other nodes keep running`)
     })
     await Promise.race([asked.promise, Promise.all(endings)])
     stopping = true
     return 0
   } catch (error) {
-    // Nodes that were stopped while they started: Ctrl-C reaches all processes at once.
+    // Ctrl-C reaches all processes at once, so nodes that are still starting exit early.
     if (!stopping) throw error
     return 0
   } finally {
     await stopNodes(nodes)
-    // One may have been started while the others ended.
+    // A node may have been started while the others were stopping.
     await starting.then(
       () => {},
       () => stopNodes(nodes)
@@ -156,7 +157,7 @@ function clientLine(seed: string): string {
   return `const kv = await connect({ seeds: '${address}' }); ${use}; await kv.close()`
 }
 
-/** Starts this very program as a process of its own, and passes on what it says until it serves. */
+/** Runs this program as a detached process and forwards its output until the cluster is ready. */
 async function runDetached(data: string): Promise<number> {
   const logFile = join(data, 'cluster.log')
   rmSync(logFile, { force: true })
@@ -188,7 +189,7 @@ async function runDetached(data: string): Promise<number> {
 try {
   process.exitCode = await main()
 } catch (error) {
-  // Whatever stood in the way, one line says it: a node's own, or ours.
+  // These errors are written for users, so the stack trace is omitted.
   console.error(error instanceof Error ? error.message : error)
   const ours = error instanceof Refused || (error as NodeJS.ErrnoException).code !== undefined
   process.exitCode = ours ? 2 : 1

@@ -1,11 +1,10 @@
 import process from 'node:process'
 
-// A node of a cluster on one machine: the command itself, which also stops when its parent is gone,
-// however that ended.
+// Runs the `keymesh` command as a child process that stops when its parent exits or is killed.
 
-// The channel alone must not keep a command alive that has nothing left to do.
+// The IPC channel must not keep a finished command alive.
 process.channel?.unref()
 process.once('disconnect', () => process.kill(process.pid, 'SIGTERM'))
-// Of another version, if a test says so.
+// Tests and benchmarks set MEMBER_PROGRAM to run another build.
 const program = process.env.MEMBER_PROGRAM ?? new URL('../bin/keymesh.js', import.meta.url).href
 await import(program)

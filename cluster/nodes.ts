@@ -9,17 +9,17 @@ import { fileURLToPath } from 'node:url'
 const MEMBER = fileURLToPath(new URL('./member.ts', import.meta.url))
 const POLL_MS = 25
 
-/** How one process ended: its exit code, or the signal's name. */
+/** The exit code of a process, or the name of the signal that terminated it. */
 export type Ending = number | string
 
 export interface NodeProcessOptions {
-  /** Added to that of this process. */
+  /** Added to the environment of this process. */
   readonly environment?: Readonly<Record<string, string>>
-  /** A command that becomes the one that follows it, in another namespace for example. */
+  /** A command prefix that executes the node, for example `ip netns exec NAME`. */
   readonly launcher?: readonly string[]
 }
 
-/** A process of `keymesh start`, its log lines in a file. */
+/** A `keymesh start` process that logs to a file. */
 export class NodeProcess {
   readonly args: readonly string[]
   readonly logFile: string
@@ -28,7 +28,7 @@ export class NodeProcess {
   #stdout = ''
   #ending: Ending | undefined
 
-  /** Without its parent, this process, it does not go on. */
+  /** The node stops when this process exits. */
   constructor(args: readonly string[], logFile: string, options: NodeProcessOptions = {}) {
     this.args = args
     this.logFile = logFile
@@ -54,19 +54,19 @@ export class NodeProcess {
     return this.#child.pid ?? 0
   }
 
-  /** Undefined while it runs. */
+  /** Undefined while the node is running. */
   get ending(): Ending | undefined {
     return this.#ending
   }
 
-  /** What it wrote to stderr. */
+  /** The standard error output of this process, without earlier lines of the same file. */
   get log(): string {
     return readFileSync(this.logFile).subarray(this.#logFrom).toString()
   }
 
-  /** Its libp2p address, as soon as it listens. */
+  /** Waits until the node listens and returns its libp2p address. */
   listening(): Promise<string> {
-    return this.#until('listens', () => {
+    return this.#until('start listening', () => {
       for (const line of this.log.split('\n')) {
         if (!line.includes('"msg":"listening"')) continue
         return (JSON.parse(line) as { readonly p2p: string }).p2p
@@ -75,10 +75,10 @@ export class NodeProcess {
     })
   }
 
-  /** Its HTTP URL, as soon as it said that it is ready. */
+  /** Waits for the `ready:` line and returns the node's HTTP URL. */
   ready(withinMs: number): Promise<string> {
     return this.#until(
-      'is ready',
+      'become ready',
       () => /^ready: http=(\S+) p2p=\S+$/m.exec(this.#stdout)?.[1],
       withinMs
     )
@@ -100,27 +100,27 @@ export class NodeProcess {
       if (found !== undefined) return found
       if (this.#ending !== undefined) throw new NodeEnded(this.#ending, this.log)
       if (performance.now() >= end) {
-        throw new Error(`not within ${withinMs} ms: a node ${what}\n${this.log}`)
+        throw new Error(`the node did not ${what} within ${withinMs} ms\n${this.log}`)
       }
       await wait(POLL_MS)
     }
   }
 }
 
-/** A node that was to go on has ended. */
+/** A node exited while it was expected to start. */
 export class NodeEnded extends Error {
   override readonly name = 'NodeEnded'
   readonly ending: Ending
   readonly log: string
 
   constructor(ending: Ending, log: string) {
-    super(lastPlainLine(log) ?? `a node ended with ${ending}:\n${log}`)
+    super(lastPlainLine(log) ?? `a node exited with ${ending}:\n${log}`)
     this.ending = ending
     this.log = log
   }
 }
 
-/** What the command says to people stands between the JSON lines, and last. */
+/** The command prints its error message as plain text among the JSON log lines. */
 function lastPlainLine(log: string): string | undefined {
   return log
     .split('\n')

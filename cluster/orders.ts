@@ -9,8 +9,8 @@ import { perform, type Stage } from './stage.ts'
 import { type Plan, startNode, startNodes } from './together.ts'
 import { type Incident, type Traded, trade } from './trade.ts'
 
-// `npm run demo:orders`: orders at three nodes, each one transaction over several partitions, while
-// one of the nodes is killed and comes back. Then what was sold must be paid for, and nothing lost.
+// `npm run demo:orders` places orders, each a transaction across partitions, while one of three
+// nodes is killed and restarted. An audit then checks stock, payments and receipts.
 
 const { connect, KeyMeshError } = (await import(
   new URL('../dist/client/index.js', import.meta.url).href
@@ -18,7 +18,7 @@ const { connect, KeyMeshError } = (await import(
 
 const READY_MS_MAX = 60_000
 const NODES = 3
-/** Of all orders: how many are through when the last node is killed, and when it comes back. */
+/** Fractions of the orders that are complete when the last node is killed and restarted. */
 const KILL_AT = 0.3
 const BACK_AT = 0.6
 const PRODUCTS = 100
@@ -54,7 +54,7 @@ async function main(stage: Stage): Promise<number> {
   }
 }
 
-/** Returns what does not agree when all is over; `urls`: those of the nodes then. */
+/** Returns the discrepancies that the audit finds. `urls` is read after the last order. */
 async function play(
   shop: Shop,
   orders: readonly Order[],
@@ -64,8 +64,8 @@ async function play(
   await shop.open()
   const { pieces, money } = shop.opening
   console.log(
-    `${PRODUCTS} products, ${grouped(pieces)} pieces of each; ${CUSTOMERS} customers ` +
-      `with ${grouped(money)} each; ${NODES} nodes`
+    `${PRODUCTS} products, ${grouped(pieces)} units of each; ${CUSTOMERS} customers with ` +
+      `${grouped(money)} each; ${NODES} nodes`
   )
   const traded = await trade(shop, orders, incidents)
   tell(shop, traded)
@@ -76,10 +76,10 @@ function asked(): number {
   const { values } = parseArgs({ options: { orders: { type: 'string', default: '10000' } } })
   const orders = Number(values.orders)
   if (/^[1-9]\d{0,6}$/.test(values.orders) && orders <= ORDERS_MAX) return orders
-  throw new Refused(`--orders: not a number from 1 to ${ORDERS_MAX}: ${values.orders}`)
+  throw new Refused(`--orders must be an integer from 1 to ${ORDERS_MAX}; got ${values.orders}`)
 }
 
-/** The same ones each time, spread over products and customers. */
+/** The orders are deterministic and spread over all products and customers. */
 function ordersOf(orders: number): readonly Order[] {
   return range(orders).map((id) => ({
     id,
@@ -89,14 +89,17 @@ function ordersOf(orders: number): readonly Order[] {
   }))
 }
 
-/** Somewhat less than is asked for, two pieces of 12.5 each on average: some are to be refused. */
+/**
+ * An average order buys 2 units at 12.5 each. Stock and money fall slightly short of that, so some
+ * orders are declined.
+ */
 function openingFor({ length }: readonly Order[]): Opening {
   const pieces = Math.ceil((length * 2 * 0.97) / PRODUCTS)
   const money = Math.ceil((length * 24.5) / CUSTOMERS)
   return { products: PRODUCTS, pieces, customers: CUSTOMERS, money }
 }
 
-/** Whether it may succeed later; repeating what is of unknown outcome does no harm here. */
+/** Includes unknown outcomes, because all writes of the demos are idempotent. */
 function mayPass(error: unknown): boolean {
   return error instanceof KeyMeshError && (error.retryable || error.outcome === 'unknown')
 }
@@ -109,30 +112,32 @@ async function restart(plan: Plan, nodes: NodeProcess[]): Promise<string> {
 }
 
 function tell({ outrun, repeated }: Shop, { answers, ms, longestMs, looks }: Traded): void {
-  const told = (answer: Placed): string => grouped(answers.filter((one) => one === answer).length)
+  const count = (answer: Placed): string => grouped(answers.filter((one) => one === answer).length)
   const perSecond = grouped((answers.length / ms) * 1_000)
-  console.log(`  ${grouped(answers.length)} orders, ${perSecond} a second, the longest in \
+  console.log(`  ${grouped(answers.length)} orders, ${perSecond} per second, the slowest in \
 ${grouped(longestMs)} ms; node ${NODES} killed (SIGKILL) at ${KILL_AT * 100} %, started again at \
 ${BACK_AT * 100} %
-  ${told('placed')} placed, ${told('no stock')} without stock, ${told('no money')} without money
-  ${grouped(outrun)} callbacks ran again, as others were faster at their keys; ${repeated} calls \
-were repeated by the demo
-  ${grouped(looks)} looks at the stock and the till of a product meanwhile`)
+  ${count('placed')} placed, ${count('no stock')} without stock, ${count('no money')} without money
+  ${grouped(outrun)} callbacks ran again after a conflict; ${repeated} calls \
+were retried by the demo
+  ${grouped(looks)} snapshots of stock and till were checked meanwhile`)
 }
 
-/** What does not agree of all that was told, kept, and shown by each node. */
+/**
+ * Compares the results of the orders, the stored receipts, and the books as each node reads them.
+ */
 async function audit(
   shop: Shop,
   urls: readonly string[],
   orders: readonly Order[],
   { answers, disagreed }: Traded
 ): Promise<readonly string[]> {
-  const faults = disagreed === 0 ? [] : [`${disagreed} looks at stock and till did not agree`]
+  const faults = disagreed === 0 ? [] : [`stock and till disagreed in ${disagreed} snapshots`]
   const kept = await shop.receipts(orders)
   for (const [id, receipt] of kept.entries()) {
     const told = answers[id]
     if ((receipt !== undefined) === (told === 'placed')) continue
-    faults.push(`order ${id}: told "${told}", and ${receipt ? 'a' : 'no'} receipt`)
+    faults.push(`order ${id} returned "${told}" but has ${receipt ? 'a' : 'no'} receipt`)
   }
   const receipts = kept.filter((one) => one !== undefined)
   const sold = grouped(sum(receipts.map(({ pieces }) => pieces)))
@@ -142,8 +147,8 @@ async function audit(
       .map(sum)
       .map(grouped)
     console.log(
-      `  through node ${i + 1}: ${stock} pieces left + ${sold} sold; ` +
-        `${tills} in the tills + ${accounts} with customers`
+      `  through node ${i + 1}: ${stock} units left + ${sold} sold; ${tills} in the tills + ` +
+        `${accounts} with customers`
     )
     for (const fault of faultsOf(books, shop.opening, receipts)) {
       faults.push(`through node ${i + 1}: ${fault}`)

@@ -2,13 +2,11 @@ import { randomInt } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer, type Server } from 'node:net'
 
-/**
- * Below those that systems give to whoever connects: a process that is down finds its own again.
- */
+/** Below the ephemeral range, so no outgoing connection takes the port of a stopped node. */
 const PORT_MIN = 10_000
 const PORT_MAX = 30_000
 
-/** Ports of loopback that were free a moment ago, for who must be told one before it starts. */
+/** Returns loopback ports that are free now. The ports are not reserved. */
 export async function freePorts(count: number): Promise<number[]> {
   const servers: Server[] = []
   const found: number[] = []

@@ -1,6 +1,6 @@
 import { SingleBar } from 'cli-progress'
 
-/** A bar that shows how far `what` is, and goes when it is stopped; nothing without a terminal. */
+/** Starts a progress bar that disappears when stopped. Prints nothing without a terminal. */
 export function progress(what: string, total: number): SingleBar {
   const bar = new SingleBar({
     format: `  ${what} {bar} {value}/{total}  {eta} s to go`,
@@ -13,7 +13,7 @@ export function progress(what: string, total: number): SingleBar {
   return bar
 }
 
-/** A whole number for people: 12,345. */
+/** Rounds and adds thousands separators: 12,345. */
 export function grouped(value: number): string {
   return String(Math.round(value)).replace(/\B(?=(\d{3})+$)/g, ',')
 }

@@ -1,12 +1,10 @@
 import { connect, type Socket } from 'node:net'
 
-/**
- * Connections to one node, and requests under way on each: Node's own client costs ten times more.
- */
+/** Requests are pipelined over raw sockets: the HTTP client of Node.js needs ten times the CPU. */
 const CONNECTIONS = 4
 const DEPTH = 128
 const END_OF_HEAD = '\r\n\r\n'
-/** Of who was refused by a node that has too much to do. */
+/** Back-off after a 429 response. */
 const PAUSE_MS = 200
 
 export interface Expected {
@@ -14,7 +12,7 @@ export interface Expected {
   readonly value: string
 }
 
-/** Reads every record over HTTP at the node of `url`, strongly; returns how many are not there. */
+/** Reads every record with strong consistency and returns how many are missing or wrong. */
 export async function countLost(
   url: string,
   records: readonly Expected[],
@@ -30,7 +28,7 @@ export async function countLost(
   return lost.reduce((sum, some) => sum + some, 0)
 }
 
-/** What is asked over one connection: answers come in the order of the requests. */
+/** The pipelined requests of one connection. Responses arrive in request order. */
 class Questions {
   readonly #source: Iterator<Expected>
   readonly #asked: Expected[] = []
@@ -40,12 +38,12 @@ class Questions {
     this.#source = source
   }
 
-  /** Records that have no answer yet. */
+  /** Number of records that are in flight or waiting for a retry. */
   get owed(): number {
     return this.#asked.length + this.#refused.length
   }
 
-  /** Requests to send now, as they are written. */
+  /** Returns the text of the requests that refill the pipeline. */
   next(): string {
     let requests = ''
     while (this.#asked.length < DEPTH) {
@@ -61,13 +59,12 @@ class Questions {
     return this.#asked.shift()
   }
 
-  /** It is asked again. */
   refused(record: Expected): void {
     this.#refused.push(record)
   }
 }
 
-/** Reads from `source` over `socket` until it is empty. */
+/** Reads records until `source` is exhausted and returns how many are missing or wrong. */
 function readAlong(
   socket: Socket,
   source: Iterator<Expected>,
@@ -93,7 +90,7 @@ function readAlong(
     socket.on('close', () => {
       clearTimeout(pause)
       if (questions.owed === 0) resolve(lost)
-      else reject(new Error(`a node hung up with ${questions.owed} answers owed`))
+      else reject(new Error(`the node closed the connection with ${questions.owed} reads pending`))
     })
     socket.on('data', (chunk: Buffer) => {
       rest = Buffer.concat([rest, chunk])
@@ -116,11 +113,11 @@ function readAlong(
 interface Answer {
   readonly status: number
   readonly body: string
-  /** Bytes of all of it. */
+  /** Size of head and body in bytes. */
   readonly length: number
 }
 
-/** The first whole answer in `bytes`, if there is one. */
+/** Parses the first response in `bytes`; returns undefined if that response is incomplete. */
 function takeAnswer(bytes: Buffer): Answer | undefined {
   const headEnd = bytes.indexOf(END_OF_HEAD)
   if (headEnd < 0) return undefined

@@ -1,4 +1,4 @@
-/** What cannot be done as asked, in one line. */
+/** An error that is printed for the user without a stack trace. */
 export class Refused extends Error {
   override readonly name = 'Refused'
 }

@@ -3,7 +3,6 @@ import { join } from 'node:path'
 import { checkOptions, InvalidOptions } from '../src/server/options.ts'
 import { Refused } from './refused.ts'
 
-/** The numbers a cluster on this machine was formed with. */
 export interface Shape {
   readonly nodes: number
   readonly replicas: number
@@ -15,11 +14,11 @@ const NAMES = ['nodes', 'replicas', 'partitions'] as const
 const NODES_MAX = 100
 const FILE = 'cluster.json'
 
-/** Throws Refused when no cluster can have these numbers. Nothing is written before. */
+/** Throws a UserError if a count is out of range. */
 export function checkShape(shape: Partial<Shape>): void {
   const { nodes, ...rest } = shape
   if (nodes !== undefined && !(Number.isSafeInteger(nodes) && nodes >= 1 && nodes <= NODES_MAX)) {
-    throw new Refused(`nodes: must be a whole number from 1 to ${NODES_MAX}, not ${nodes}`)
+    throw new Refused(`nodes: must be an integer from 1 to ${NODES_MAX}, not ${nodes}`)
   }
   try {
     checkOptions({ data: '.', ...rest })
@@ -30,8 +29,8 @@ export function checkShape(shape: Partial<Shape>): void {
 }
 
 /**
- * The numbers to go by: those of the data present, else what is asked for, which is kept then.
- * Throws Refused when both differ. Requires: checkShape(asked).
+ * Returns the topology stored in `data`, or stores the requested one for a new cluster. Throws a
+ * UserError if the two differ. `requested` must have passed `checkTopology`.
  */
 export function settle(data: string, asked: Partial<Shape>): Shape {
   const file = join(data, FILE)
@@ -44,22 +43,23 @@ export function settle(data: string, asked: Partial<Shape>): Shape {
   for (const name of NAMES) {
     if (asked[name] === undefined || asked[name] === present[name]) continue
     throw new Refused(
-      `${data} holds a cluster with --${name} ${present[name]}: keep that, give another --data, ` +
-        'or start --fresh'
+      `${data} holds a cluster with --${name} ${present[name]}: use that value, pass another ` +
+        '--data, or delete the cluster with --fresh'
     )
   }
   return present
 }
 
 function readShape(file: string): Shape {
-  const kept = readJson(file, 'restore it, or start --fresh') as Shape
+  const kept = readJson(file, 'restore it, or delete the cluster with --fresh') as Shape
   const isWhole = NAMES.every((name) => typeof kept[name] === 'number')
-  if (!isWhole) throw new Refused(`${file} is damaged: restore it, or start --fresh`)
+  if (!isWhole)
+    throw new Refused(`${file} is damaged: restore it, or delete the cluster with --fresh`)
   checkShape(kept)
   return kept
 }
 
-/** The JSON object in `file`. Throws Refused, with what to do, when there is none. */
+/** Throws a UserError that includes `remedy` if the file does not contain a JSON object. */
 export function readJson(file: string, remedy: string): object {
   let value: unknown
   try {

@@ -1,17 +1,17 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type * as Client from '../src/client/index.ts'
 
-/** What a shop opens with. Orders move it from place to place and never change the sums. */
+/** The stock and money of the shop before the first order. */
 export interface Opening {
   readonly products: number
-  /** Of each product. */
+  /** Per product. */
   readonly pieces: number
   readonly customers: number
-  /** Of each customer. */
+  /** Per customer. */
   readonly money: number
 }
 
-/** Its id makes it findable: it is placed once, or not at all. */
+/** The id names the receipt, which ensures that the order is placed at most once. */
 export interface Order {
   readonly id: number
   readonly product: number
@@ -19,28 +19,27 @@ export interface Order {
   readonly pieces: number
 }
 
-/** What is kept of an order that was placed. */
 export interface Receipt {
   readonly product: number
   readonly pieces: number
   readonly paid: number
 }
 
-/** `no stock`, `no money`: it was refused, and nothing was written. */
+/** With `no stock` and `no money`, the order was declined and nothing was written. */
 export type Placed = 'placed' | 'no stock' | 'no money'
 
-/** What is missing on the shelf of a product, and what was paid for it, at one moment. */
+/** A consistent snapshot of one product: the units sold and the money in its till. */
 interface Look {
   readonly product: number
   readonly missing: number
   readonly paid: number
 }
 
-/** Receipts read at once. */
+/** Receipts per read. */
 const BATCH_MAX = 500
-/** Before another try of what failed: an election takes about a second. */
+/** Delay before a retry. An election takes about a second. */
 const PAUSE_MS = 100
-/** In a row: a partition without a majority for so long will hardly get one. */
+/** A partition that has no majority for this many attempts is unlikely to recover. */
 const TRIES_MAX = 100
 
 export const stockKey = (product: number): string => `stock:${product}`
@@ -48,23 +47,19 @@ export const tillKey = (product: number): string => `till:${product}`
 export const accountKey = (customer: number): string => `account:${customer}`
 const receiptKey = (order: number): string => `order:${order}`
 
-/** Of one piece. */
+/** Price per unit. */
 export const priceOf = (product: number): number => 3 + (product % 20)
 
-/**
- * A shop whose stock, tills, accounts and receipts lie in whatever partitions their keys hash to,
- * and are changed together or not at all.
- */
+/** Stock, tills, accounts and receipts are spread over all partitions and updated atomically. */
 export class Shop {
   readonly opening: Opening
-  /** Tries that were made again: nobody could say what became of them, or they surely failed. */
+  /** Number of calls retried after a failure or an unknown outcome. */
   repeated = 0
-  /** Runs of callbacks that came to nothing: another order was faster at the same keys. */
+  /** Number of transaction callbacks that ran again after a conflict with another order. */
   outrun = 0
   readonly #kv: Client.KeyMesh
   readonly #passes: (error: unknown) => boolean
 
-  /** `passes`: whether what failed so may succeed later. */
   constructor(kv: Client.KeyMesh, opening: Opening, passes: (error: unknown) => boolean) {
     this.#kv = kv
     this.opening = opening
@@ -80,8 +75,8 @@ export class Shop {
   }
 
   /**
-   * Stock, payment and receipt in one transaction. It may be tried again even if the outcome is not
-   * known: it reads its receipt first, and of two that found none only one commits.
+   * Writes stock, payment and receipt in one transaction. A retry after an unknown outcome is safe:
+   * the transaction reads the receipt first, so only one attempt can commit.
    */
   place(order: Order): Promise<Placed> {
     return this.#patiently(() => this.#kv.transaction((tx) => this.#sell(tx, order)))
@@ -94,7 +89,7 @@ export class Shop {
     return { product, missing: this.opening.pieces - stock, paid }
   }
 
-  /** Of each order; undefined: it has none. */
+  /** Returns the receipt of each order, or undefined for an order that was not placed. */
   async receipts(orders: readonly Order[]): Promise<readonly (Receipt | undefined)[]> {
     const found: (Receipt | undefined)[] = []
     for (let i = 0; i < orders.length; i += BATCH_MAX) {
@@ -122,7 +117,7 @@ export class Shop {
     return 'placed'
   }
 
-  /** Requires: `run` does no harm the second time. */
+  /** `run` must be idempotent. */
   async #patiently<T>(run: () => Promise<T>): Promise<T> {
     for (let tries = 1; ; tries++) {
       try {

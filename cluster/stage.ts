@@ -6,17 +6,17 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { Refused } from './refused.ts'
 
-/** A process, or whatever owns one. */
+/** A process or a group of processes. */
 export interface Started {
   kill(signal: NodeJS.Signals): void
-  /** Resolves when it has ended, at once if it has. */
+  /** Resolves immediately if the process has already exited. */
   ended(): Promise<unknown>
 }
 
-/** How long an end in order may take before it is an end by force. */
+/** Time between SIGTERM and SIGKILL. */
 const STOP_MS_MAX = 15_000
 
-/** Where one run happens: what it started, and a directory of its own. All is gone afterwards. */
+/** Owns the processes and the temporary directory of one run, and cleans up both on disposal. */
 export class Stage implements AsyncDisposable {
   readonly directory: string
   readonly #started: Started[] = []
@@ -38,12 +38,12 @@ export class Stage implements AsyncDisposable {
     return started
   }
 
-  /** The directory stays when all is over: somebody wants to look into it. */
+  /** Preserves the directory for debugging. */
   keep(): void {
     this.#isKept = true
   }
 
-  /** For a way out on which nothing can be waited for. */
+  /** Cleans up synchronously, for use in an `exit` handler. */
   abandon(): void {
     this.#killAll()
     this.#remove()
@@ -68,12 +68,11 @@ export class Stage implements AsyncDisposable {
 
   #remove(): void {
     if (this.#isKept) return
-    // Who was killed a moment ago may still have written something: then it takes another try.
+    // A process that was just killed may still create a file, so the removal is retried.
     rmSync(this.directory, { recursive: true, force: true, maxRetries: 10, retryDelay: 50 })
   }
 }
 
-/** A child as something that can be ended. */
 export function startedChild(child: ChildProcess): Started {
   const isOver = (): boolean => child.exitCode !== null || child.signalCode !== null
   return {
@@ -87,8 +86,8 @@ export function startedChild(child: ChildProcess): Started {
 }
 
 /**
- * Runs `play` on a stage, ends everything it started, and then this process: with what `play` said,
- * 1 if it threw, 130 on Ctrl-C.
+ * Runs `main` in a sandbox, cleans up and exits. The exit code is the result of `main`, 1 if `main`
+ * throws, or 130 after Ctrl-C.
  */
 export async function perform(
   play: (stage: Stage) => Promise<number>,
@@ -107,7 +106,7 @@ export async function perform(
     process.exitCode = await play(stage)
   } catch (error) {
     process.exitCode = 1
-    // What was under way fails because its processes were ended: that is no news.
+    // After an interrupt, errors are the expected result of stopping the processes.
     if (!interrupted) console.error(error instanceof Refused ? error.message : error)
   } finally {
     await stage[Symbol.asyncDispose]()

@@ -1,26 +1,26 @@
 import { progress } from './progress.ts'
 import { type Order, type Placed, priceOf, range, type Shop } from './shop.ts'
 
-/** Orders under way at once. */
+/** Number of orders in flight. */
 const LANES = 24
 
-/** What is to happen when a part of all orders, 0 to 1, are through. */
+/** An action that runs when the fraction `at` (0 to 1) of the orders is complete. */
 export interface Incident {
   readonly at: number
   readonly run: () => Promise<void>
 }
 
 export interface Traded {
-  /** By the ids of the orders. */
+  /** Indexed by order id. */
   readonly answers: readonly Placed[]
   readonly ms: number
   readonly longestMs: number
-  /** How often stock and till of a product were looked at meanwhile, and did not agree. */
+  /** Number of snapshots of stock and till that were read while orders were placed. */
   readonly looks: number
   readonly disagreed: number
 }
 
-/** Places all orders, and runs each incident in its time; resolves when all of it is over. */
+/** Places all orders and runs each incident when it is due. */
 export async function trade(
   shop: Shop,
   orders: readonly Order[],
@@ -51,7 +51,7 @@ export async function trade(
   return { answers, ms, longestMs, ...looked }
 }
 
-/** Looks at one product after the other until `end`. */
+/** Compares stock and till of one product after another until `end` settles. */
 async function watch(
   shop: Shop,
   end: Promise<unknown>

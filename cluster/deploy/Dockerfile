@@ -3,7 +3,7 @@
 FROM node:22-bookworm-slim AS build
 WORKDIR /keymesh
 COPY package.json package-lock.json .npmrc ./
-# Native parts come built, so no package has to run a script of its own.
+# Native addons are prebuilt, so no install scripts are needed.
 RUN npm ci --ignore-scripts
 COPY tsconfig.json tsconfig.build.json ./
 COPY src src
@@ -27,11 +27,11 @@ ENV NODE_ENV=production \
     KEYMESH_HTTP=0.0.0.0:8101
 EXPOSE 7101 8101
 
-# Whether the process answers. Not whether it is ready: Swarm would kill nodes that are drained, or wait for others.
-# One with much data reads for a while before it answers.
+# Checks liveness, not readiness: Swarm would kill nodes that are drained or waiting for peers.
+# A node with a lot of data takes a while to start.
 HEALTHCHECK --interval=10s --timeout=5s --retries=6 --start-period=10m CMD \
   ["node", "-e", "fetch('http://127.0.0.1:8101/livez').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))"]
 
-# No shell in between: SIGTERM gets to the node, which hands over what it leads and ends within 10 s.
+# Exec form, so that the node receives SIGTERM. It transfers leadership and exits within 10 s.
 ENTRYPOINT ["keymesh"]
 CMD ["start"]

@@ -1,5 +1,5 @@
-# Alerting rules for Prometheus 2.0 or newer: name this file under `rule_files`. The scrape job is called keymesh, as
-# in docs/metrics.md, which says what each alert means.
+# Alerting rules for Prometheus 2.0 or newer: list this file under `rule_files`.
+# The scrape job must be named keymesh. docs/metrics.md explains each alert.
 
 groups:
   - name: keymesh
@@ -9,7 +9,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus"
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
 
       - alert: KeyMeshNodeMissing
         expr: >-
@@ -18,21 +18,21 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "the cluster has {{ $value }} nodes, and fewer answer Prometheus"
+          summary: "Prometheus scrapes fewer than the {{ $value }} nodes of the cluster"
 
       - alert: KeyMeshNotReady
         expr: keymesh_ready == 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} is not ready: /readyz says why"
+          summary: "{{ $labels.instance }} is not ready; see /readyz for the reason"
 
       - alert: KeyMeshNoLeader
         expr: keymesh_groups_leaderless > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} knows no leader of {{ $value }} groups"
+          summary: "{{ $labels.instance }} knows no leader for {{ $value }} Raft groups"
 
       - alert: KeyMeshDamage
         expr: keymesh_groups_damaged > 0
@@ -52,7 +52,7 @@ groups:
         expr: sum by (job, instance) (rate(keymesh_http_requests_total{code="overloaded"}[5m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses HTTP requests: it has too much to do"
+          summary: "{{ $labels.instance }} is overloaded and rejects HTTP requests"
 
       - alert: KeyMeshDiskLow
         expr: keymesh_disk_level > 0
@@ -67,13 +67,13 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "one sync of {{ $labels.instance }} in a hundred takes {{ $value | humanizeDuration }}"
+          summary: "the 99th percentile of log syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshElections
         expr: increase(keymesh_raft_elections_total[10m]) > 3 * keymesh_groups
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} called over three elections for each group in ten minutes"
+          summary: "{{ $labels.instance }} started more than three elections per Raft group in ten minutes"
 
       - alert: KeyMeshFollowerBehind
         expr: max by (job, peer) (keymesh_raft_follower_lag_max_entries) > 10000
@@ -93,13 +93,13 @@ groups:
         expr: nodejs_eventloop_lag_max_seconds{job="keymesh"} > 0.5
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} stood still for {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.instance }} stalled for {{ $value | humanizeDuration }}"
 
       - alert: KeyMeshSessions
         expr: keymesh_group_sessions_kept_max > 8000
         labels: { severity: warning }
         annotations:
-          summary: "a partition on {{ $labels.instance }} has {{ $value }} sessions of the last ten minutes"
+          summary: "a partition on {{ $labels.instance }} has {{ $value }} sessions that were active in the last ten minutes"
 
       - alert: KeyMeshIdempotencyKeys
         expr: keymesh_group_idempotency_keys_max > 40000

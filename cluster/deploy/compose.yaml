@@ -1,4 +1,4 @@
-# Three nodes of one cluster on one Docker host; docs/deployment.md tells the whole way.
+# A three-node cluster on one Docker host. See docs/deployment.md.
 #   docker compose -f cluster/deploy/compose.yaml up --build --wait
 #   docker compose -f cluster/deploy/compose.yaml --profile more up --wait       # a fourth joins
 
@@ -14,14 +14,14 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # A node ends within 10 s.
+  # A node shuts down within 10 s.
   stop_grace_period: 15s
   secrets: [cluster-key, http-token]
 
 x-environment: &environment
   KEYMESH_CLUSTER_KEY_FILE: /run/secrets/cluster-key
   KEYMESH_HTTP_TOKEN_FILE: /run/secrets/http-token
-  # The same for all: the three at these addresses form the cluster together, and others join it.
+  # Shared by all nodes: the three seeds bootstrap the cluster, and other nodes join it.
   KEYMESH_BOOTSTRAP: auto
   KEYMESH_SEED: /dns4/node-1/tcp/7101,/dns4/node-2/tcp/7101,/dns4/node-3/tcp/7101
 
@@ -65,7 +65,7 @@ volumes:
   node-3:
   node-4:
 
-# Made once: see docs/deployment.md.
+# Create these files once; see docs/deployment.md.
 secrets:
   cluster-key:
     file: secrets/cluster-key

@@ -1,4 +1,4 @@
-# Nodes of one cluster, each with a disk and a name of its own. Applied by kustomization.yaml.
+# A cluster in which each node has its own volume and DNS name. Applied by kustomization.yaml.
 
 apiVersion: v1
 kind: Service
@@ -6,7 +6,7 @@ metadata:
   name: keymesh-nodes
   labels: { app: keymesh }
 spec:
-  # No address of its own: it gives each pod a name, as keymesh-0.keymesh-nodes.
+  # A headless service gives each pod a DNS name, such as keymesh-0.keymesh-nodes.
   clusterIP: None
   # Nodes must find each other to become ready.
   publishNotReadyAddresses: true
@@ -15,7 +15,7 @@ spec:
     - { name: p2p, port: 7101, targetPort: p2p }
     - { name: http, port: 8101, targetPort: http }
 ---
-# For callers: any node that is ready answers anything. The client goes on to the right ones.
+# The service for clients. Any ready node can serve any request.
 apiVersion: v1
 kind: Service
 metadata:
@@ -27,7 +27,7 @@ spec:
     - { name: p2p, port: 7101, targetPort: p2p }
     - { name: http, port: 8101, targetPort: http }
 ---
-# Machines are drained one node at a time.
+# Evict at most one pod at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -45,7 +45,7 @@ metadata:
   labels: { app: keymesh }
 spec:
   serviceName: keymesh-nodes
-  # None is ready before all of the first three are there. Updates still go one by one.
+  # No pod becomes ready until the first three run. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: keymesh }
@@ -53,10 +53,10 @@ spec:
     metadata:
       labels: { app: keymesh }
     spec:
-      # 5 s of preStop and the 10 s that a node may take to end, and some more.
+      # 5 s for preStop, 10 s for the shutdown, and a margin.
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
-      # They would be variables that begin with KEYMESH_, too.
+      # Service links would add KEYMESH_ variables, which the node reads as settings.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -65,7 +65,7 @@ spec:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # Machines are shared only if there are fewer of them than pods.
+      # Pods share a machine only if there are fewer machines than pods.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -85,11 +85,11 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: POD_NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
-            # Since Kubernetes 1.35 pods have this label of their machine; before, they have no zone.
+            # Kubernetes 1.35 and newer copy this label to the pod; otherwise the zone is empty.
             - name: KEYMESH_ZONE
               valueFrom:
                 { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
-            # The address of a pod changes, its name does not.
+            # The DNS name of a pod is stable; its IP address is not.
             - name: KEYMESH_ANNOUNCE
               value: /dns4/$(POD_NAME).keymesh-nodes.$(POD_NAMESPACE).svc/tcp/7101
             # The first three pods form the cluster together, and later ones join it.
@@ -107,7 +107,7 @@ spec:
           ports:
             - { name: p2p, containerPort: 7101 }
             - { name: http, containerPort: 8101 }
-          # A node with much data reads for a while before it answers.
+          # A node with a lot of data takes a while to start.
           startupProbe:
             httpGet: { path: /livez, port: http }
             periodSeconds: 5
@@ -121,11 +121,11 @@ spec:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 5
             timeoutSeconds: 5
-            # An update stops the next pod as soon as this one is ready: after 10 s, in which it catches
-            # up. Not by minReadySeconds, which Kubernetes before 1.34 ignores with Parallel.
+            # Gives the node 10 s to catch up before an update stops the next pod. Kubernetes
+            # before 1.34 ignores minReadySeconds with the Parallel policy.
             successThreshold: 3
           lifecycle:
-            # Until everybody has heard that this pod gets no more calls.
+            # Wait until the removal of this endpoint has reached all proxies.
             preStop:
               exec: { command: [sleep, "5"] }
           resources:

@@ -1,15 +1,15 @@
-# kubectl apply -k cluster/deploy; docs/deployment.md tells the whole way.
+# kubectl apply -k cluster/deploy. See docs/deployment.md.
 
 resources: [kubernetes.yaml]
 
-# Where the image of cluster/deploy/Dockerfile was pushed to.
+# The registry location of the image built from cluster/deploy/Dockerfile.
 images:
   - name: keymesh
     newName: registry.example/keymesh
     newTag: 0.1.0
 
-# How many nodes. Not `kubectl scale`, which the next apply would undo; and before it gets less,
-# `keymesh cluster remove`.
+# Set the number of nodes here; the next apply would undo `kubectl scale`.
+# Run `keymesh cluster remove` before you lower the number.
 replicas:
   - name: keymesh
     count: 3
@@ -18,6 +18,6 @@ secretGenerator:
   - name: keymesh
     files: [secrets/cluster-key, secrets/http-token]
 
-# One name for good: a changed key must not restart nodes that then no longer know each other.
+# Keep the name stable: a changed key must not trigger a rolling restart with mismatched keys.
 generatorOptions:
   disableNameSuffixHash: true

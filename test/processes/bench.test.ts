@@ -12,8 +12,7 @@ import type { Results as FaultResults } from '../../bench/faults/results.ts'
 import { isTransaction } from '../../bench/load/job.ts'
 import type { Results } from '../../bench/load/results.ts'
 
-// Goal: the benchmarks run, report and clean up. Method: the shortest possible runs, and one that
-// is interrupted.
+// The benchmarks run, report and clean up. The tests use the shortest possible runs.
 
 const RUN = fileURLToPath(new URL('../../bench/load/run.ts', import.meta.url))
 const FAULTS = fileURLToPath(new URL('../../bench/faults/run.ts', import.meta.url))
@@ -42,7 +41,7 @@ function start(program: string, args: readonly string[], env = process.env): Run
   return { child, output: () => text }
 }
 
-test('a run measures every load, and leaves nothing behind', async () => {
+test('a run measures every load and cleans up', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
   const file = join(directory, 'out.json')
   const dir = ['--dir', directory]
@@ -69,7 +68,7 @@ test('a run measures every load, and leaves nothing behind', async () => {
   rmSync(directory, { recursive: true })
 })
 
-test('an interrupted run ends what it started', async () => {
+test('an interrupted run stops its processes', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
   const { child, output } = run('--only', 'http', '--dir', directory)
   await expect.poll(output, { timeout: 100_000 }).toContain('KeyMesh nodes are ready')
@@ -78,14 +77,13 @@ test('an interrupted run ends what it started', async () => {
   child.kill('SIGINT')
   const [code] = await once(child, 'close')
   expect(code).toBe(130)
-  // The nodes held the pipe of stderr open, and their directory: both are gone.
   expect(readdirSync(directory)).toEqual([])
   rmSync(directory, { recursive: true })
 })
 
-test('what cannot be measured is refused in one line', async () => {
+test('invalid options are rejected with a one-line message', async () => {
   for (const [args, line] of [
-    [['--only', 'disk'], /^--only: client, http, etcd, not disk\n$/],
+    [['--only', 'disk'], /^--only accepts client, http, etcd; got disk\n$/],
     [['--loads', 'txn', '--keys', '1'], /^--keys: transactions need at least 2\n$/],
     [['--rounds', '0'], /^--rounds: a whole number from 1 to 100, not 0\n$/]
   ] as const) {

@@ -8,8 +8,7 @@ import { PROTOCOL_VERSION } from '../../src/protocol/handshake.ts'
 import { type RunOptions, runCommand, spawnCommand } from './command.ts'
 import { READY_MS_MAX, Stage, Trio } from './harness.ts'
 
-// The command as a user meets it: a line goes in; standard output, standard error and an exit code
-// come out. One node with a cluster of its own answers.
+// Runs the command against a one-node cluster and checks its output and exit code.
 
 const stage = new Stage()
 let seed = ''
@@ -29,7 +28,7 @@ async function keymesh(args: readonly string[], options: RunOptions = {}) {
 
 const answer = (code: number, stdout: string, stderr = '') => ({ code, stdout, stderr })
 
-test('put, get and delete: what is said, and where', async () => {
+test('put, get and delete print results to stdout and errors to stderr', async () => {
   const steps: readonly (readonly [line: string[], ReturnType<typeof answer>])[] = [
     [['put', 'a', 'one'], answer(0, 'written at revision 1\n')],
     [['get', 'a'], answer(0, 'one')],
@@ -45,7 +44,7 @@ test('put, get and delete: what is said, and where', async () => {
     expect(await keymesh(line), line.join(' ')).toEqual(expected)
 })
 
-test('scan and delete by prefix: in order, whole, and nothing else', async () => {
+test('scan and delete by prefix cover exactly the matching keys, in order', async () => {
   for (const name of ['b', 'a', 'c']) await keymesh(['put', `scan:${name}`, `of ${name}`])
   const steps: readonly (readonly [line: string[], ReturnType<typeof answer>])[] = [
     [['scan', '--prefix', 'scan:'], answer(0, 'scan:a\tof a\nscan:b\tof b\nscan:c\tof c\n')],
@@ -70,7 +69,7 @@ test('scan and delete by prefix: in order, whole, and nothing else', async () =>
   }
 })
 
-test('a condition that does not hold is 1, and nothing is written', async () => {
+test('a failed condition exits with 1 and writes nothing', async () => {
   await keymesh(['put', 'cas', 'mine', '--if-absent'])
   const refused = await keymesh(['put', 'cas', 'yours', '--if-absent', '--json'])
   expect(refused).toMatchObject({ code: 1, stderr: '' })
@@ -93,7 +92,7 @@ test('a condition that does not hold is 1, and nothing is written', async () => 
   expect(await keymesh(['get', 'cas'])).toEqual(answer(0, 'mine'))
 })
 
-test('a ttl is told in ms by get', async () => {
+test('get reports the remaining TTL in milliseconds', async () => {
   await keymesh(['put', 'brief', 'x', '--ttl', '5m'])
   const { expiresIn } = JSON.parse((await keymesh(['get', 'brief', '--json'])).stdout)
   expect(expiresIn).toBeGreaterThan(200_000)
@@ -102,7 +101,7 @@ test('a ttl is told in ms by get', async () => {
   expect(await keymesh(['get', 'brief'])).toMatchObject({ code: 1 })
 })
 
-test('bytes of any kind come back as they went in', async () => {
+test('binary keys and values survive a round trip', async () => {
   const value = Uint8Array.from({ length: 1_048_576 }, (_, i) => (i * 7) % 256)
   expect(await keymesh(['put', 'bytes', '-'], { stdin: value })).toMatchObject({ code: 0 })
   const { stdout } = await runCommand(['get', 'bytes'], { environment: { KEYMESH_SEED: seed } })
@@ -118,7 +117,7 @@ test('bytes of any kind come back as they went in', async () => {
   expect(url).toMatchObject({ code: 1 })
 })
 
-test('a directory as standard input is refused, not taken for nothing', async () => {
+test('a directory as standard input is rejected instead of read as empty', async () => {
   const directory = openSync(stage.directory, 'r')
   const line = ['put', 'directory', '-']
   const child = spawnCommand(line, { environment: { KEYMESH_SEED: seed }, stdin: directory })
@@ -127,7 +126,7 @@ test('a directory as standard input is refused, not taken for nothing', async ()
   expect(await keymesh(['get', 'directory'])).toMatchObject({ code: 1 })
 })
 
-test('words that look like options come after --', async () => {
+test('arguments after -- are not parsed as options', async () => {
   expect(await keymesh(['put', '--', '--json', '-v --x'])).toMatchObject({ code: 0 })
   expect(await keymesh(['get', '--', '--json'])).toEqual(answer(0, '-v --x'))
   expect(await keymesh(['put', 'minus', '-5'])).toMatchObject({ code: 0 })
@@ -135,7 +134,7 @@ test('words that look like options come after --', async () => {
   expect(await keymesh(['get', 'empty'])).toEqual(answer(0, ''))
 })
 
-test('a line that makes no sense is told as one, with exit code 2', async () => {
+test('invalid usage prints a one-line message and exits with 2', async () => {
   const refused: readonly (readonly [line: string[], stderr: RegExp])[] = [
     [['gte', 'a'], /^keymesh: unknown command 'gte' \(Did you mean get\?\); see keymesh --help\n$/],
     [['get'], /^keymesh: missing required argument 'KEY'; see keymesh get --help\n$/],
@@ -176,7 +175,7 @@ test('a line that makes no sense is told as one, with exit code 2', async () => 
   expect(JSON.parse(json.stdout)).toMatchObject({ error: { code: 'invalid_argument' } })
 })
 
-test('settings come from the environment and a file, too', async () => {
+test('settings are read from the environment and from a file', async () => {
   const config = join(stage.directory, 'client.json')
   writeFileSync(config, JSON.stringify({ seed, timeout: 4_000, json: true, data: '/nowhere' }))
   const environment = { KEYMESH_SEED: '', KEYMESH_CONFIG: config }
@@ -189,8 +188,8 @@ test('settings come from the environment and a file, too', async () => {
   )
 })
 
-test('no node, or not its key, is 3 within the timeout', async () => {
-  // Taken, then left: nobody listens there.
+test('an unreachable seed or a wrong cluster key exits with 3', async () => {
+  // Open and close a server to get a port without a listener.
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo
@@ -209,7 +208,7 @@ test('no node, or not its key, is 3 within the timeout', async () => {
   expect(await keymesh(['get', 'a', '--timeout', '1s'], { environment })).toMatchObject({ code: 3 })
 })
 
-test('status, nodes and partitions of a cluster of one', async () => {
+test('status, nodes and partitions describe a one-node cluster', async () => {
   const whole = await keymesh(['status'])
   expect(whole).toMatchObject({ code: 0, stderr: '' })
   expect(whole.stdout).toMatch(/^healthy: .*partitions {2}4 of 4 have a leader\n/ms)
@@ -242,7 +241,7 @@ test('status, nodes and partitions of a cluster of one', async () => {
   )
 })
 
-test('a cluster without a majority is told as such by the node that is left', async () => {
+test('the last running node reports that the cluster has no majority', async () => {
   await using own = new Stage()
   const trio = await new Trio(own).form(4)
   const environment = { KEYMESH_SEED: (await trio.nodes[0]?.listening()) ?? '' }
@@ -261,7 +260,7 @@ test('a cluster without a majority is told as such by the node that is left', as
   )
 })
 
-test('who asked may go away: a closed pipe is no fault, SIGINT ends with 130', async () => {
+test('a closed output pipe exits with 0, and SIGINT exits with 130', async () => {
   await keymesh(['put', 'large', '-'], { stdin: new Uint8Array(1_048_576) })
   const unread = spawnCommand(['get', 'large'], { environment: { KEYMESH_SEED: seed } })
   unread.stdout?.destroy()
@@ -279,7 +278,7 @@ test('who asked may go away: a closed pipe is no fault, SIGINT ends with 130', a
   while (watching.exitCode === null) await keymesh(['put', 'tick', 'tock'])
   expect(watching.exitCode).toBe(0)
 
-  // It accepts, and never says a word.
+  // This server accepts connections and never responds.
   const silent = createServer().listen(0, '127.0.0.1')
   await once(silent, 'listening')
   const { port } = silent.address() as AddressInfo
@@ -291,7 +290,7 @@ test('who asked may go away: a closed pipe is no fault, SIGINT ends with 130', a
   silent.close()
 })
 
-/** Tells on stderr, when the command ends, which modules it has loaded. */
+/** Prints the URLs of all loaded modules to stderr on exit. */
 const TELL_MODULES = preloaded(`
 import { registerHooks } from 'node:module'
 const urls = []
@@ -303,7 +302,7 @@ function preloaded(code: string): readonly string[] {
   return ['--import', `data:text/javascript,${encodeURIComponent(code)}`]
 }
 
-test('a command loads what it needs, and nothing of a node', async () => {
+test('a client command loads no server modules', async () => {
   const execArguments = TELL_MODULES
   const { stderr: ofGet } = await keymesh(['get', 'nothing'], { execArguments })
   expect(ofGet).toMatch(/\/libp2p\//)
@@ -319,7 +318,7 @@ test('a command loads what it needs, and nothing of a node', async () => {
   expect(ofWrongUse).not.toContain('libp2p')
 })
 
-test('an old Node.js is told so in one line', async () => {
+test('an unsupported Node.js version is reported in one line', async () => {
   const execArguments = preloaded(`
     const versions = { ...process.versions, node: '22.11.0' }
     Object.defineProperty(process, 'versions', { value: versions })`)
@@ -328,7 +327,7 @@ test('an old Node.js is told so in one line', async () => {
   )
 })
 
-test('help is shown on demand, and to who says nothing', async () => {
+test('help is printed for --help and when the command is missing', async () => {
   const asked = await keymesh(['--help'])
   expect(asked).toMatchObject({ code: 0, stderr: '' })
   expect(await keymesh([])).toEqual(answer(2, '', asked.stdout))

@@ -3,15 +3,14 @@ import type * as ClientModule from '../../src/client/index.ts'
 import type * as NodeModule from '../../src/server/index.ts'
 import { Stage } from './harness.ts'
 
-// Goal: the real client against a real node: who gets in, what a call that is given up is told, and
-// that calls of one life never happen twice.
+// Tests authentication, cancellation and validation of the built client against a real node.
 
 const dist = (file: string): string => new URL(`../../dist/${file}`, import.meta.url).href
 const { createNode } = (await import(dist('server/index.js'))) as typeof NodeModule
 const { connect } = (await import(dist('client/index.js'))) as typeof ClientModule
 
 const KEY = '5a'.repeat(32)
-/** Who is refused tries again until then; on a busy machine the first try takes seconds. */
+/** `connect` retries until this timeout. On a busy machine the first attempt takes seconds. */
 const REFUSED_MS = 8_000
 const stage = new Stage()
 let node: NodeModule.Node
@@ -26,7 +25,7 @@ afterAll(async () => {
   await stage[Symbol.asyncDispose]()
 })
 
-test('who has the cluster key gets in, as digits or bytes, and nobody else', async () => {
+test('connecting requires the cluster key, as hex digits or bytes', async () => {
   const seeds = node.p2p
   for (const clusterKey of [KEY, KEY.toUpperCase(), new Uint8Array(32).fill(0x5a)]) {
     await using kv = await connect({ seeds, clusterKey })
@@ -46,7 +45,7 @@ test('who has the cluster key gets in, as digits or bytes, and nobody else', asy
   )
 })
 
-test('a seed needs no /p2p/ID, and with one it is that node or none', async () => {
+test('the /p2p/ID of a seed is optional, and is verified if present', async () => {
   const [bare = ''] = node.p2p.split('/p2p/')
   await using kv = await connect({ seeds: bare, clusterKey: KEY })
   expect(await kv.has('nothing')).toBe(false)
@@ -61,14 +60,14 @@ test('a seed needs no /p2p/ID, and with one it is that node or none', async () =
   await both.close()
 })
 
-test('calls given up are told the truth: what says that it changed nothing did not', async () => {
+test('an aborted call is either not applied or reports an unknown outcome', async () => {
   await using kv = await connect({ seeds: node.p2p, clusterKey: KEY })
   await kv.increment('count')
   const reason = new Error('enough')
   const calls = Array.from({ length: 200 }, async (_, i) => {
     const controller = new AbortController()
     const call = kv.increment('count', 1, { signal: controller.signal })
-    // Some before they are sent, some on their way, some after their answer.
+    // Abort some calls before they are sent, some in flight, and some after the response.
     if (i % 4 === 0) controller.abort(reason)
     else if (i % 4 === 1) setImmediate(() => controller.abort(reason))
     else if (i % 4 === 2) void kv.has('count').then(() => controller.abort(reason))
@@ -90,7 +89,7 @@ test('calls given up are told the truth: what says that it changed nothing did n
   await expect(kv.get('count')).rejects.toMatchObject({ code: 'closed' })
 })
 
-test('what is too large or ill-formed is refused here, also through a namespace', async () => {
+test('oversized and malformed arguments are rejected, also in a namespace', async () => {
   await using kv = await connect({ seeds: node.p2p, clusterKey: KEY })
   const large = { code: 'too_large', outcome: 'not_applied', retryable: false }
   await expect(kv.put('k', 'v'.repeat(2 ** 20))).rejects.toMatchObject(large)

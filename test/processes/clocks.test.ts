@@ -3,8 +3,7 @@ import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
 import { get, READY_MS_MAX, Stage } from './harness.ts'
 
-// Goal: a clock that is set ends no key before its ttl is over, and is logged. Method: a file
-// tells the processes how far their wall clock is off.
+// The node preloads a module that shifts Date.now() by an offset read from a file.
 
 const HOUR_MS = 3_600_000
 const CLOCK = `import { readFileSync } from 'node:fs'
@@ -14,7 +13,7 @@ Date.now = () => now() + Number(readFileSync(process.env.CLOCK_OFF_MS, 'utf8'))`
 const stage = new Stage()
 afterAll(() => stage[Symbol.asyncDispose]())
 
-test('a clock that is set by an hour, before or after a restart, ends no key', async () => {
+test('a clock jump, with or without a restart, expires no key early', async () => {
   const file = join(stage.directory, 'off')
   const preload = join(stage.directory, 'clock.mjs')
   writeFileSync(preload, CLOCK)
@@ -37,7 +36,7 @@ test('a clock that is set by an hour, before or after a restart, ends no key', a
     url = await node.ready(READY_MS_MAX)
     expect(await get(url, 'session')).toEqual({ status: 200, text: 'here' })
   }
-  // Time goes on all the same.
+  // Keys still expire after the jumps.
   expect((await fetch(`${url}/v1/kv/short?ttl=500`, put)).status).toBe(200)
   await expect.poll(async () => (await get(url, 'short')).status).toBe(404)
 }, 120_000)

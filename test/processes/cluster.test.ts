@@ -6,9 +6,9 @@ import { leadersKnown } from '../../cluster/nodes.ts'
 import { get, put, READY_MS_MAX, Stage, Trio } from './harness.ts'
 import { Load } from './load.ts'
 
-// Three real processes of the built package, killed as a power cut or the OOM killer would.
+// Kills and restarts the processes of a three-node cluster.
 
-/** Two processes on a busy machine may be so late without a fault of theirs. */
+/** Allowance for scheduling delays on a busy machine. */
 const BUSY_MS = 10_000
 
 const stage = new Stage()
@@ -20,7 +20,7 @@ beforeAll(async () => {
 beforeEach(() => trio.mend())
 afterAll(() => stage[Symbol.asyncDispose]())
 
-/** As the node at `url` sees them: of each node, and the kinds of them among partitions. */
+/** Returns the node states and the distinct partition states that `url` reports. */
 async function states(url: string): Promise<{ nodes: string[]; partitions: string[] }> {
   interface Part {
     readonly state: string
@@ -31,7 +31,7 @@ async function states(url: string): Promise<{ nodes: string[]; partitions: strin
   return { nodes: nodes.map(({ state }) => state).sort(), partitions: [...kinds] }
 }
 
-test('what is put through one node is read through each', async () => {
+test('a value written through one node is readable through every node', async () => {
   for (const [i, url] of trio.urls.entries()) {
     const written = await put(url, `a/${i}`, `from ${i}`)
     expect(written.status).toBe(200)
@@ -41,7 +41,7 @@ test('what is put through one node is read through each', async () => {
   }
 })
 
-test('a node killed under load costs no acknowledged write', async () => {
+test('killing one node under load loses no acknowledged write', async () => {
   let reachable = [...trio.urls]
   const load = new Load('one', () => reachable)
   await load.more(200)
@@ -55,7 +55,7 @@ test('a node killed under load costs no acknowledged write', async () => {
   await load.expectAll(trio.urls)
 })
 
-test('three nodes killed under load at once cost no acknowledged write', async () => {
+test('killing all nodes under load loses no acknowledged write', async () => {
   const load = new Load('all', () => trio.urls)
   await load.more(500)
   for (const node of trio.nodes) node.kill('SIGKILL')
@@ -65,7 +65,7 @@ test('three nodes killed under load at once cost no acknowledged write', async (
   await load.expectAll(trio.urls)
 })
 
-/** Adds `by` to a counter under an idempotency key: asks until it is told what came of it. */
+/** Increments a counter with an idempotency key, and retries until the response is final. */
 async function increment(url: string, text: string, by = 1): Promise<string> {
   for (;;) {
     const answer = await fetch(`${url}/v1/kv/hits/increment`, {
@@ -74,13 +74,13 @@ async function increment(url: string, text: string, by = 1): Promise<string> {
       body: JSON.stringify({ by })
     })
     const told = await answer.text()
-    // On a busy machine an election may outlast a request: then it is sent again, as it says.
+    // On a busy machine an election may outlast the request's timeout.
     if (told.includes('"retryable":true')) continue
     return `${answer.status} ${answer.headers.get('etag')} ${told}`
   }
 }
 
-test('a repeat has the first answer, through other nodes and after all were killed', async () => {
+test('an idempotent increment is replayed on any node and after a crash', async () => {
   const texts = Array.from({ length: 20 }, (_, i) => `order ${i}`)
   const askAll = (text: string): Promise<string[]> =>
     Promise.all(trio.urls.map((url) => increment(url, text)))
@@ -98,7 +98,7 @@ test('a repeat has the first answer, through other nodes and after all were kill
   expect(await get(trio.urls[0] ?? '', 'hits')).toEqual({ status: 200, text: '20' })
 })
 
-/** The same of a transaction over several partitions. */
+/** Runs a transaction with an idempotency key, and retries until the response is final. */
 async function transact(url: string, text: string, body: object): Promise<string> {
   for (;;) {
     const answer = await fetch(`${url}/v1/txn`, {
@@ -112,7 +112,7 @@ async function transact(url: string, text: string, body: object): Promise<string
   }
 }
 
-test('so has a transaction over several partitions, done or refused', async () => {
+test('an idempotent transaction is replayed, whether or not it committed', async () => {
   const keys = ['stock', 'till', 'account', 'receipts']
   const sale = { ops: keys.map((increment) => ({ increment })) }
   const unsold = {
@@ -143,7 +143,7 @@ test('so has a transaction over several partitions, done or refused', async () =
   }
 })
 
-test('so have a lock and a delete by prefix', async () => {
+test('an idempotent lock request or delete by prefix is replayed', async () => {
   const [one = '', two = ''] = trio.urls
   const ask = async (url: string, line: string): Promise<unknown> => {
     const [method = '', path = ''] = line.split(' ')
@@ -166,7 +166,7 @@ test('so have a lock and a delete by prefix', async () => {
   expect(await get(two, 'once:4')).toEqual({ status: 200, text: 'x' })
 })
 
-test('without a majority a node says so in time, and goes on when it is back', async () => {
+test('requests fail in time without a majority and succeed when it returns', async () => {
   const [url = ''] = trio.urls
   await put(url, 'quorum', 'kept')
   await Promise.all([trio.kill(1), trio.kill(2)])
@@ -193,32 +193,32 @@ test('without a majority a node says so in time, and goes on when it is back', a
   expect([status, ['kept', 'lost or not'].includes(text)]).toEqual([200, true])
 })
 
-test('a fourth node joins and answers as a gateway', async () => {
+test('a fourth node joins and serves requests', async () => {
   await put(trio.urls[0] as string, 'before', 'it joined')
   const seed = await trio.nodes[0]?.listening()
   const fourth = stage.start('fourth', ['--seed', seed ?? ''])
   const url = await fourth.ready(READY_MS_MAX)
   await leadersKnown(url, READY_MS_MAX)
   expect(await get(url, 'before')).toEqual({ status: 200, text: 'it joined' })
-  expect((await put(url, 'through', 'the gateway')).status).toBe(200)
-  expect(await get(trio.urls[1] as string, 'through')).toMatchObject({ text: 'the gateway' })
+  expect((await put(url, 'through', 'node 4')).status).toBe(200)
+  expect(await get(trio.urls[1] as string, 'through')).toMatchObject({ text: 'node 4' })
   const cluster = await fetch(`${trio.urls[0]}/v1/cluster`)
   expect(await cluster.json()).toMatchObject({ nodes: { length: 4 } })
   fourth.kill('SIGTERM')
   expect(await fourth.ended(), fourth.log).toBe(0)
 })
 
-test('a node told to stop finishes and exits 0', async () => {
+test('a node shuts down gracefully on SIGTERM and exits with 0', async () => {
   const node = trio.nodes[1]
   node?.kill('SIGTERM')
   expect(await node?.ended()).toBe(0)
-  // The others lead what it led.
+  // The other nodes have taken over leadership.
   expect((await put(trio.urls[0] as string, 'after', 'it left')).status).toBe(200)
   await trio.restart(1, 0)
   expect(await get(trio.urls[1] as string, 'after')).toMatchObject({ text: 'it left' })
 })
 
-test('a node told to stop while it starts exits 0, too', async () => {
+test('a node exits with 0 on SIGTERM during startup', async () => {
   const node = stage.start('early', ['--bootstrap'])
   const data = join(stage.directory, 'early')
   while (!existsSync(data) && node.ending === undefined) await pause(1)

@@ -6,24 +6,24 @@ import { fileURLToPath } from 'node:url'
 const BIN = fileURLToPath(new URL('../../bin/keymesh.js', import.meta.url))
 
 export interface Run {
-  /** The exit code, or the signal it was ended by. */
+  /** The exit code, or the name of the terminating signal. */
   readonly code: number | string
   readonly stdout: Buffer
   readonly stderr: string
 }
 
 export interface RunOptions {
-  /** All that comes in; a number is a descriptor that is open. */
+  /** The complete input, or an open file descriptor. */
   readonly stdin?: string | Uint8Array | number
-  /** Added to what this process has, without its own KEYMESH_ names. */
+  /** Added to the environment of this process, whose KEYMESH_ variables are not inherited. */
   readonly environment?: Readonly<Record<string, string>>
-  /** For Node.js itself, before the command. */
+  /** Arguments for Node.js itself. */
   readonly execArguments?: readonly string[]
-  /** A command that becomes the one that follows it, on another machine for example. */
+  /** A command prefix, for example `ip netns exec NAME`. */
   readonly launcher?: readonly string[]
 }
 
-/** Starts `keymesh` of the built package. Whoever starts it waits for its end. */
+/** Starts the built `keymesh` command. The caller must wait for the process to exit. */
 export function spawnCommand(args: readonly string[], options: RunOptions = {}): ChildProcess {
   const own = Object.entries(process.env).filter(([name]) => !name.startsWith('KEYMESH_'))
   const { launcher = [], execArguments = [] } = options
@@ -34,14 +34,14 @@ export function spawnCommand(args: readonly string[], options: RunOptions = {}):
   })
 }
 
-/** Runs `keymesh` to its end. */
+/** Runs `keymesh` to completion. */
 export async function runCommand(args: readonly string[], options: RunOptions = {}): Promise<Run> {
   const child = spawnCommand(args, options)
   const out: Buffer[] = []
   const errors: Buffer[] = []
   child.stdout?.on('data', (chunk: Buffer) => out.push(chunk))
   child.stderr?.on('data', (chunk: Buffer) => errors.push(chunk))
-  // One that ends before it has read everything closes the pipe: not our affair.
+  // The command may exit before it has read all input.
   child.stdin?.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code !== 'EPIPE') throw error
   })

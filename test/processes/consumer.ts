@@ -18,14 +18,14 @@ const COMPILER_OPTIONS: Readonly<Record<string, unknown>> = {
   outDir: 'out'
 }
 
-/** A program that installed the packed package, with a directory of its own. */
+/** A temporary project in which the packed package is installed. */
 export class Consumer implements Disposable {
   readonly directory = mkdtempSync(join(tmpdir(), 'keymesh-consumer-'))
   #tarball = ''
 
-  /** Packs what `npm publish` would, and installs it beside the packages of this checkout. */
+  /** Packs and extracts the package. Its dependencies are symlinks into this checkout. */
   async install(): Promise<this> {
-    // Without its scripts: other tests use the `dist` that a build would empty.
+    // Skip the scripts: a build would empty `dist`, which other tests are using.
     const args = [
       'pack',
       '--ignore-scripts',
@@ -51,12 +51,12 @@ export class Consumer implements Disposable {
     return this.#tarball
   }
 
-  /** Where the package lies. */
+  /** The directory of the installed package. */
   get installed(): string {
     return join(this.directory, 'node_modules', 'keymesh')
   }
 
-  /** Compiles `source` against the package's declarations, all of them checked. */
+  /** Compiles `source` and type-checks the package's declarations. */
   async compile(name: string, source: string, compilerOptions = COMPILER_OPTIONS): Promise<void> {
     writeFileSync(join(this.directory, `${name}.ts`), source)
     const settings = { compilerOptions, files: [`${name}.ts`] }
@@ -64,19 +64,19 @@ export class Consumer implements Disposable {
     await this.#tool('tsc', ['-p', '.'])
   }
 
-  /** What a compiled program printed. Rejects unless it ends by itself, with 0, in time. */
+  /** Runs a compiled program and returns its output. Rejects unless it exits with 0 in time. */
   async start(name: string, args: readonly string[], timeoutMs = 30_000): Promise<string> {
     return await this.run(join('out', `${name}.js`), args, timeoutMs)
   }
 
-  /** The same of a program that needs no compiler. */
+  /** Like `start`, for a JavaScript file. */
   async run(file: string, args: readonly string[], timeoutMs = 30_000): Promise<string> {
     const argv = [join(this.directory, file), ...args]
     const { stdout } = await run(process.execPath, argv, { timeout: timeoutMs })
     return stdout
   }
 
-  /** A tool of this checkout, run beside the package; rejects with what it said. */
+  /** Runs a development tool in the project. A rejection includes the tool's output. */
   async check(tool: string, args: readonly string[]): Promise<string> {
     return await this.#tool(tool, args)
   }

@@ -7,8 +7,7 @@ import process from 'node:process'
 import { afterAll, beforeEach, expect, test } from 'vitest'
 import { Stage } from './harness.ts'
 
-// Goal: `keymesh dev` gives somebody who just installed the package a store that runs, with lines
-// that work when they are pasted. Method: the command in a folder where the package is installed.
+// Runs `keymesh dev` in a project that has the package installed, and runs the examples it prints.
 
 const ROOT = resolve(import.meta.dirname, '../..')
 const BIN = join(ROOT, 'bin', 'keymesh.js')
@@ -37,7 +36,7 @@ const ENVIRONMENT = Object.fromEntries(
   Object.entries(process.env).filter(([name]) => !name.startsWith('KEYMESH_'))
 )
 
-/** `keymesh dev` in `folder`, and all that it has written. */
+/** A `keymesh dev` process in `folder`, with its captured output. */
 class Dev {
   readonly child: ChildProcess
   stdout = ''
@@ -60,7 +59,7 @@ class Dev {
     })
   }
 
-  /** What it wrote to standard output once it serves. */
+  /** Waits until the store is ready and returns the standard output. */
   async serves(): Promise<string> {
     await expect
       .poll(() => this.stdout !== '' || this.child.exitCode !== null, { timeout: 60_000 })
@@ -91,7 +90,7 @@ function program(text: string): string {
   return execFileSync(process.execPath, ['hello.mjs'], { cwd: folder }).toString()
 }
 
-test('its lines work when pasted; the data stays, and out of git', async () => {
+test('the printed examples work, and the data persists and is ignored by git', async () => {
   git('init', '--quiet')
   const first = new Dev()
   const text = await first.serves()
@@ -115,9 +114,9 @@ test('its lines work when pasted; the data stays, and out of git', async () => {
   await again.stop()
 })
 
-test('a port that is taken is left to who has it, unless it was asked for', async () => {
+test('a busy default port is avoided, and a busy explicit port is an error', async () => {
   const other = createServer()
-  // Whoever has the usual port already does as well.
+  // The test also works if another process already uses the default port.
   other.once('error', () => {})
   other.listen(8101, '127.0.0.1')
   await Promise.race([once(other, 'listening'), once(other, 'error')])
@@ -139,7 +138,7 @@ test('a port that is taken is left to who has it, unless it was asked for', asyn
   other.close()
 })
 
-test('one of three nodes is killed: the others go on, and it comes back', async () => {
+test('three nodes tolerate a killed node, which can be restarted', async () => {
   const first = new Dev()
   run(lines(await first.serves(), /^ {2}curl -X .*$/gm)[0] ?? '')
   await first.stop()
@@ -175,7 +174,7 @@ test('one of three nodes is killed: the others go on, and it comes back', async 
   const same = new Dev('--json')
   const { nodes } = JSON.parse(await same.serves())
   expect(nodes.length).toBe(3)
-  // However it ends, the others do, too.
+  // The other nodes exit even if their parent is killed.
   same.child.kill('SIGKILL')
   const isAlive = ({ pid }: { readonly pid: number }): boolean => {
     try {
@@ -185,10 +184,10 @@ test('one of three nodes is killed: the others go on, and it comes back', async 
     }
   }
   await expect.poll(() => nodes.some(isAlive)).toBe(false)
-  // Two nodes get a copy of each partition, and this process does all of it on a busy machine.
+  // Copying every partition to two nodes is slow on a busy machine.
 }, 300_000)
 
-test('a start that is interrupted ends quietly, and the next one works', async () => {
+test('an interrupted start exits silently, and the next start works', async () => {
   const files = ['.gitignore', 'node.key', 'format']
   for (const file of files) {
     const dev = new Dev('--nodes', '2', '--data', `data-${file}`)
@@ -202,7 +201,7 @@ test('a start that is interrupted ends quietly, and the next one works', async (
   await dev.stop()
 })
 
-test('what cannot be is refused with its cause before anything is written', async () => {
+test('invalid options are rejected before anything is written', async () => {
   writeFileSync(join(folder, 'app.js'), '')
   const refused: readonly (readonly [args: readonly string[], line: RegExp])[] = [
     [

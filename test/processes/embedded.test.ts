@@ -12,7 +12,7 @@ const { createNode } = (await import(
 
 const FREE = { listen: ['/ip4/127.0.0.1/tcp/0'], http: '127.0.0.1:0' }
 
-test('a node in this process serves its own client and others', async () => {
+test('an embedded node serves its local client and HTTP requests', async () => {
   await using stage = new Stage()
   const options = { ...FREE, data: stage.directory, bootstrap: true, partitions: 4 }
   const node = await createNode(options)
@@ -31,7 +31,7 @@ test('a node in this process serves its own client and others', async () => {
   await again.kv.close()
 })
 
-test('what was asked before a node stops is done', async () => {
+test('stop() completes pending writes and releases locks', async () => {
   await using stage = new Stage()
   const data = stage.directory
   const node = await createNode({ ...FREE, http: 'off', data, bootstrap: true, partitions: 4 })
@@ -47,7 +47,7 @@ test('what was asked before a node stops is done', async () => {
   await again.stop()
 })
 
-test('what was set when the cluster was formed stays so, which is told', async () => {
+test('changed bootstrap settings are ignored with a warning', async () => {
   await using stage = new Stage()
   const lines: unknown[] = []
   const logger: Logger = {
@@ -64,7 +64,7 @@ test('what was set when the cluster was formed stays so, which is told', async (
   expect(lines).toEqual([['settings ignored', { partitions: 4, advice }]])
 })
 
-test('options that cannot work reject and leave nothing open', async () => {
+test('invalid options reject and leave no resources open', async () => {
   await using stage = new Stage()
   const options = { ...FREE, data: stage.directory }
   await expect(createNode({ ...options, partitions: 3 })).rejects.toThrow(/power of two/)
@@ -84,7 +84,7 @@ test('options that cannot work reject and leave nothing open', async () => {
   await expect(node.ready).rejects.toThrow(/stopped/)
 })
 
-test('who calls a node whose disk fails hears of it in time, and lives on', async () => {
+test('after a disk failure, calls reject in time and the process survives', async () => {
   await using stage = new Stage()
   const failed = Promise.withResolvers<string>()
   const onFatal = (fault: Error): void => failed.resolve(fault.message)
@@ -93,7 +93,7 @@ test('who calls a node whose disk fails hears of it in time, and lives on', asyn
   await node.ready
   const lock = await node.kv.lock('job', { ttl: 1_000 })
   const lost = once(lock.signal, 'abort')
-  // Where the next map is written first.
+  // Block the temporary file to which the next cluster map is written.
   mkdirSync(join(stage.directory, 'log', 'cluster-map~'))
   const change = { method: 'PATCH', body: '{"replicas":2}' }
   const changed = fetch(new URL('/v1/cluster', node.http), change).catch(() => undefined)
@@ -109,7 +109,7 @@ test('who calls a node whose disk fails hears of it in time, and lives on', asyn
   await node.stop()
 })
 
-test('another cluster where a member once lived is no reason to end', async () => {
+test('a node keeps running if another cluster takes the address of a member', async () => {
   await using stage = new Stage()
   const two = { http: 'off', partitions: 1, replicas: 2 }
   const [a, b, other] = ['a', 'b', 'other'].map((name) => join(stage.directory, name))

@@ -1,4 +1,4 @@
-/* Plays a file system for a process that loads it before its libc: see file-systems.test.ts. */
+/* Emulates unusual file systems through LD_PRELOAD. See file-systems.test.ts. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -9,8 +9,8 @@
 #include <sys/vfs.h>
 #include <unistd.h>
 
-/* MISSING_MIB: reported as free beside what is. SHARED: 50 MiB of 4 GiB, in blocks of 4 KiB, with
- * transfers of 1 MiB, as a folder that Docker Desktop shares. */
+/* MISSING_MIB is added to the reported free space. SHARED imitates a Docker Desktop shared
+ * folder: 50 MiB of 4 GiB free, 4 KiB blocks, and a transfer size of 1 MiB. */
 #define REPORT(name, type) \
   int name(const char *path, struct type *s) { \
     int result = ((int (*)(const char *, struct type *))dlsym(RTLD_NEXT, #name))(path, s); \
@@ -28,7 +28,7 @@
 REPORT(statfs, statfs)
 REPORT(statfs64, statfs64)
 
-/* UNSYNCED: what a sync of a directory answers; UNSYNCED_BUT: not in paths that hold this. */
+/* A directory sync fails with errno UNSYNCED, unless the path contains UNSYNCED_BUT. */
 int fsync(int fd) {
   struct stat s;
   char link[64], path[4096];

@@ -10,8 +10,7 @@ import { parseMetrics, total } from '../unit/http/metrics-parser.ts'
 import { get, put, READY_MS_MAX, Stage } from './harness.ts'
 import { SmallDisk } from './small-disk.ts'
 
-// Goal: a node starts and lives on file systems that are not like a local one. Method: a library
-// that is loaded before libc answers some calls as they do.
+// Emulates unusual file systems with an LD_PRELOAD library that intercepts statfs and fsync.
 
 const SOURCE = fileURLToPath(new URL('file-systems.c', import.meta.url))
 const MIB = 1024 * 1024
@@ -25,7 +24,7 @@ const stages: Stage[] = []
 beforeAll(() => {
   const flags = ['-shared', '-fPIC', '-o', library, SOURCE, '-ldl']
   const { status, error } = spawnSync('gcc', flags)
-  if (status !== 0) missing = `gcc cannot build what plays the file system: ${error ?? status}`
+  if (status !== 0) missing = `gcc cannot build the file system emulation: ${error ?? status}`
 })
 afterAll(async () => {
   for (const stage of stages) await stage[Symbol.asyncDispose]()
@@ -38,9 +37,7 @@ function staged(within?: string): Stage {
   return stage
 }
 
-test('free space is counted in the blocks of the file system, not in its transfers', async ({
-  skip
-}) => {
+test('free space is computed from the block size, not the transfer size', async ({ skip }) => {
   if (missing !== undefined) return skip(missing)
   const node = staged().start('node', ONE, { LD_PRELOAD: library, SHARED: '1' })
   const url = await node.ready(READY_MS_MAX)
@@ -51,13 +48,13 @@ test('free space is counted in the blocks of the file system, not in its transfe
 }, 120_000)
 
 test.each(['EPERM', 'EINVAL'] as const)(
-  'a node starts where a sync of a directory answers %s',
+  'a node starts if syncing a directory fails with %s',
   async (code) => {
     if (missing !== undefined) return
     const environment = {
       LD_PRELOAD: library,
       UNSYNCED: String(constants.errno[code]),
-      // LevelDB syncs its own on all systems but Windows.
+      // LevelDB syncs its own directory on all systems except Windows.
       UNSYNCED_BUT: '/state'
     }
     const url = await staged().start('node', ONE, environment).ready(READY_MS_MAX)
@@ -66,7 +63,7 @@ test.each(['EPERM', 'EINVAL'] as const)(
   120_000
 )
 
-test('an I/O error of such a sync, or one that LevelDB needs, ends the start', async ({ skip }) => {
+test('startup fails on EIO, or if LevelDB cannot sync its directory', async ({ skip }) => {
   if (missing !== undefined) return skip(missing)
   const stage = staged()
   const start = async (name: string, code: number): Promise<[Ending, string]> => {
@@ -79,7 +76,7 @@ test('an I/O error of such a sync, or one that LevelDB needs, ends the start', a
   expect(unsupported).toBe(2)
 }, 120_000)
 
-test('a node starts again on a disk that is fuller than it reports', async ({ skip }) => {
+test('a node restarts on a disk that has less free space than it reports', async ({ skip }) => {
   if (missing !== undefined) return skip(missing)
   const disk = SmallDisk.open(96)
   if (typeof disk === 'string') return skip(disk)
@@ -90,7 +87,7 @@ test('a node starts again on a disk that is fuller than it reports', async ({ sk
     const kept = new Map<string, string>()
     let node = start()
     let url = await node.ready(READY_MS_MAX)
-    // LevelDB may be the first to find out, and cannot try again.
+    // If LevelDB hits the full disk first, the node exits, because LevelDB cannot retry.
     if (await isEndedByWrites(url, kept)) {
       expect(await node.ended()).toBe(1)
       node = start()
@@ -106,7 +103,7 @@ test('a node starts again on a disk that is fuller than it reports', async ({ sk
   }
 }, 120_000)
 
-/** Writes until a write is refused; returns whether the node ended instead. */
+/** Writes until a write is rejected (false) or the node exits (true). */
 async function isEndedByWrites(url: string, kept: Map<string, string>): Promise<boolean> {
   for (let i = kept.size; i < 1_000; i++) {
     const value = randomBytes(150_000).toString('hex')
@@ -118,5 +115,5 @@ async function isEndedByWrites(url: string, kept: Map<string, string>): Promise<
       return true
     }
   }
-  throw new Error('1,000 values of 300 KB are on a disk of 96 MiB')
+  throw new Error('a 96 MiB disk accepted 1,000 values of 300 KB')
 }

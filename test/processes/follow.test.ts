@@ -3,11 +3,10 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { parseMetrics, total } from '../unit/http/metrics-parser.ts'
 import { Stage, Trio } from './harness.ts'
 
-// Goal: a slow request can be found in the logs of a live cluster, and followed from the node that
-// was asked to the one that served it.
+// A slow request can be traced through the logs from the receiving node to the leader.
 
 const SLOW_MS = 300
-/** Of the requests that are slow on purpose. */
+/** The trace id of the deliberately slow requests. */
 const TRACE = '4bf92f3577b34da6a3ce929d0e0e4736'
 const under = (trace: string): Record<string, string> => ({
   traceparent: `00-${trace}-00f067aa0ba902b7-01`
@@ -48,7 +47,7 @@ async function ledByFirst(): Promise<number> {
   return total(scrape, 'keymesh_groups_led')
 }
 
-test('a node says in its log what it opened, whom it is linked to and what it leads', async () => {
+test('a node logs its startup, its links and its leadership', async () => {
   const said = ['data directory opened', 'listening', 'link up', 'cluster map updated', 'ready']
   const missing = (): string[] =>
     lines().flatMap((all) => said.filter((one) => !all.some(({ msg }) => msg === one)))
@@ -61,7 +60,7 @@ test('a node says in its log what it opened, whom it is linked to and what it le
   }
 })
 
-test('quick requests are not in the log', async () => {
+test('fast requests are not logged', async () => {
   for (let i = 10; ; i++) {
     const trace = TRACE.replace(/^../, String(i))
     const began = performance.now()
@@ -69,16 +68,16 @@ test('quick requests are not in the log', async () => {
     const response = await fetch(`${trio.urls[0]}/v1/kv/a`, init)
     expect(response.status).toBe(200)
     expect(response.headers.get('keymesh-trace')).toBe(trace)
-    // A busy machine can make any of them slow: then another is asked.
+    // A busy machine can slow down any request; try another one.
     if (performance.now() - began >= SLOW_MS) continue
     expect(traced(trace)).toEqual([])
     return
   }
 })
 
-test('one that waits for its followers is, at both nodes it passed by', async () => {
-  // Without a majority nothing is answered; after less than an election timeout all goes on.
-  // So many that some are in partitions which the node that is asked leads, and some in others.
+test('a slow request is logged by the HTTP server and by the leader', async () => {
+  // Pause the majority for less than an election timeout. With 64 keys, some belong to partitions
+  // that the receiving node leads and some do not.
   await expect.poll(ledByFirst).toBeGreaterThan(3)
   const [, second, third] = trio.nodes
   const keys = Array.from({ length: 64 }, (_, i) => `k${i}`)
@@ -101,7 +100,7 @@ test('one that waits for its followers is, at both nodes it passed by', async ()
     expect(line.level).toBe('warn')
     expect(line.tookMs).toBeGreaterThanOrEqual(SLOW_MS)
   }
-  // So many slow calls are ten lines: the rest is counted.
+  // Repeated log lines are rate-limited.
   const [first = []] = lines()
   expect(first.filter(({ msg }) => msg === 'slow call').length).toBeLessThanOrEqual(12)
 })

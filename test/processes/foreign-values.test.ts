@@ -4,8 +4,7 @@ import type * as ClientModule from '../../src/client/index.ts'
 import type * as NodeModule from '../../src/server/index.ts'
 import { Stage } from './harness.ts'
 
-// Goal: values that other programs wrote read as what they are, and one that the codec cannot read
-// fails alone. Method: text and numbers over HTTP, as `curl` and `keymesh put` store them.
+// The client reads values that were stored over HTTP. An undecodable value affects only its key.
 
 const dist = (file: string): string => new URL(`../../dist/${file}`, import.meta.url).href
 const { createNode } = (await import(dist('server/index.js'))) as typeof NodeModule
@@ -56,7 +55,7 @@ test('a client without a codec reads text as a string and rounds no integer', as
   })
 })
 
-test('a value that the codec cannot read ends neither a scan nor a watch', async () => {
+test('an undecodable value ends neither a scan nor a watch', async () => {
   await using kv = await connect({ seeds: node.p2p })
   const scanned: unknown[] = []
   for await (const entry of kv.scan()) scanned.push([entry.key, readValue(entry)])
@@ -95,7 +94,7 @@ test('closing the client ends a loop over a watch without an error', async () =>
   await expect(following).resolves.toBeUndefined()
 })
 
-test('a counter is a number for msgpack, however it was counted and is read', async () => {
+test('the msgpack codec returns a counter as a number in every kind of read', async () => {
   await using kv = await connect({ seeds: node.p2p })
   const counters = kv.namespace('count:', { codec: msgpack<number>() })
   await counters.increment('a', 49)
@@ -130,7 +129,7 @@ test('a body with Content-Encoding comes back with that header', async () => {
   const put = { method: 'PUT', body: gzipSync('<p>hello'), headers: { 'content-encoding': 'gzip' } }
   expect((await fetch(page, put)).status).toBe(200)
   const answer = await fetch(page)
-  // `fetch` decodes what says that it is encoded.
+  // `fetch` decompresses the body according to Content-Encoding.
   expect([answer.headers.get('content-encoding'), await answer.text()]).toEqual([
     'gzip',
     '<p>hello'

@@ -6,10 +6,9 @@ import type { NodeProcess } from '../../cluster/nodes.ts'
 import { freePorts } from '../../cluster/ports.ts'
 import { get, put, READY_MS_MAX, Stage } from './harness.ts'
 
-// Goal: real processes that are started by the same line form one cluster, and one that lost its
-// disk serves what the others have. Method: fixed ports of loopback, by several names.
+// Tests cluster bootstrap, including the restart of a node that lost its disk.
 
-/** What the nodes of one test have in common, and where each of them listens. */
+/** Starts nodes on fixed loopback ports with a common seed list. */
 class Machines {
   readonly #stage: Stage
   readonly #ports: readonly number[]
@@ -19,7 +18,7 @@ class Machines {
     this.#stage = stage
     this.#ports = ports
     const [first, second, third] = ports
-    // One by name, one twice, by two names.
+    // The first node is listed by DNS name, and the third by both address and name.
     const seeds = [
       `/dns4/localhost/tcp/${first}`,
       `/ip4/127.0.0.1/tcp/${second}`,
@@ -29,7 +28,6 @@ class Machines {
     this.#seeds = seeds.flatMap((seed) => ['--seed', seed])
   }
 
-  /** All have the same flags, unless others are given. */
   start(i: number, flags: readonly string[] = ['--bootstrap', 'auto', ...this.#seeds]) {
     const listen = ['--listen', `/ip4/127.0.0.1/tcp/${this.#ports[i]}`]
     const data = ['--data', join(this.#stage.directory, `machine-${i}`), '--http', '127.0.0.1:0']
@@ -42,7 +40,6 @@ class Machines {
   }
 }
 
-/** Until the log of `node` has `text`. */
 async function logged(node: NodeProcess, text: string): Promise<void> {
   while (!node.log.includes(text)) {
     expect(node.ending).toBeUndefined()
@@ -50,7 +47,7 @@ async function logged(node: NodeProcess, text: string): Promise<void> {
   }
 }
 
-test('the same line on three machines forms one cluster, and again after a lost disk', async () => {
+test('identical flags form one cluster, which a node rejoins after disk loss', async () => {
   await using stage = new Stage()
   const ports = await freePorts(3)
   const machines = new Machines(stage, ports)
@@ -73,7 +70,7 @@ test('the same line on three machines forms one cluster, and again after a lost 
   }
 })
 
-test('a first node that nobody could call without its disk ends when others are back', async () => {
+test('a node that bootstraps a second cluster exits when it finds the first', async () => {
   await using stage = new Stage()
   const ports = await freePorts(2)
   const machines = new Machines(stage, ports)

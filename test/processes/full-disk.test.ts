@@ -5,8 +5,7 @@ import { parseMetrics, total } from '../unit/http/metrics-parser.ts'
 import { type Answer, READY_MS_MAX, Stage } from './harness.ts'
 import { SmallDisk } from './small-disk.ts'
 
-// Goal: a disk that runs full ends no process; it costs writes, which are refused for sure, and
-// nothing once there is room again.
+// On a full disk a node keeps running and rejects writes until space is available again.
 
 const MIB = 1024 * 1024
 
@@ -15,7 +14,7 @@ afterAll(async () => {
   for (const one of opened) await one[Symbol.asyncDispose]()
 })
 
-/** A small disk with a stage on it; a string says why there is none. */
+/** Creates a sandbox on a small disk, or returns the reason why that is not possible. */
 function openStage(
   mebibytes: number
 ): { readonly disk: SmallDisk; readonly stage: Stage } | string {
@@ -36,10 +35,10 @@ const ask = async (url: string, path: string, init?: RequestInit): Promise<Answe
   return { status: response.status, text: await response.text() }
 }
 
-/** Until `holds`, looked at ten times a second for 20 s. */
+/** Polls `holds` every 100 ms for up to 20 s. */
 async function until(what: string, holds: () => Promise<boolean>): Promise<void> {
   for (let tries = 0; !(await holds()); tries++) {
-    if (tries === 200) throw new Error(`it was never so that ${what}`)
+    if (tries === 200) throw new Error(`timed out waiting until ${what}`)
     await wait(100)
   }
 }
@@ -56,7 +55,7 @@ const unflushed = async (url: string): Promise<number> =>
 
 const REFUSED = { code: 'unavailable', outcome: 'not_applied', retryable: true }
 
-/** Writes until the disk is low; returns what was acknowledged. */
+/** Writes until disk space is low and returns the acknowledged entries. */
 async function writeUntilRefused(url: string): Promise<Map<string, string>> {
   const kept = new Map<string, string>()
   for (let i = 0; i < 400; i++) {
@@ -67,16 +66,16 @@ async function writeUntilRefused(url: string): Promise<Map<string, string>> {
       kept.set(`k${i}`, value)
       continue
     }
-    // A leader that hands over may not learn any more what became of it.
+    // A leadership transfer can leave the outcome of a write unknown.
     if (status === 504) continue
     expect([status, JSON.parse(text)]).toMatchObject([503, { error: REFUSED }])
     expect(performance.now() - began).toBeLessThan(4_000)
     return kept
   }
-  throw new Error('400 values of 300 KB are on a disk of 128 MiB')
+  throw new Error('the small disk accepted 400 values of 300 KB')
 }
 
-test('deleted keys give their room back', async ({ skip }) => {
+test('deleting keys frees disk space', async ({ skip }) => {
   const place = openStage(64)
   if (typeof place === 'string') return skip(place)
   const node = place.stage.start('node', ['--bootstrap', '--partitions', '2'])
@@ -86,12 +85,12 @@ test('deleted keys give their room back', async ({ skip }) => {
   for (const key of kept.keys()) {
     expect((await ask(url, `/v1/kv/${key}`, { method: 'DELETE' })).status).toBe(200)
   }
-  await until('the disk has room', async () => (await levels([url]))[0] === 0)
+  await until('the disk has enough free space', async () => (await levels([url]))[0] === 0)
   expect((await ask(url, '/v1/kv/key', { method: 'PUT', body: 'v' })).status).toBe(200)
   expect(node.ending).toBeUndefined()
 }, 120_000)
 
-test('so do keys that were deleted before others took the room', async ({ skip }) => {
+test('deleted keys are compacted when another program fills the disk', async ({ skip }) => {
   const place = openStage(64)
   if (typeof place === 'string') return skip(place)
   const node = place.stage.start('node', ['--bootstrap', '--partitions', '2'])
@@ -104,11 +103,11 @@ test('so do keys that were deleted before others took the room', async ({ skip }
   for (const key of keys) {
     expect((await ask(url, `/v1/kv/${key}`, { method: 'DELETE' })).status).toBe(200)
   }
-  await until('all of it was flushed', async () => (await unflushed(url)) === 0)
-  // Low it may be for a moment only, too short to be seen: what comes back is looked at. The log
-  // can give 8 MiB at most, so it must be the 15 MB that were deleted.
+  await until('the write-back cache is flushed', async () => (await unflushed(url)) === 0)
+  // The low level may be too brief to observe, so check the freed space. Log truncation frees at
+  // most 8 MiB; more can only come from the 15 MB of deleted values.
   place.disk.fill(place.disk.freeBytes - 26 * MIB)
-  await until('what was deleted gives its room back', async () => place.disk.freeBytes > 36 * MIB)
-  await until('the disk has room', async () => (await levels([url]))[0] === 0)
+  await until('the deleted values are compacted', async () => place.disk.freeBytes > 36 * MIB)
+  await until('the disk has enough free space', async () => (await levels([url]))[0] === 0)
   expect(node.ending).toBeUndefined()
 }, 120_000)

@@ -4,27 +4,26 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { NodeProcess, type NodeProcessOptions } from '../../cluster/nodes.ts'
 
-/** A busy machine may let a process wait for its first line; half of what a test may take. */
+/** Half of the test timeout, because a busy machine starts processes slowly. */
 export const READY_MS_MAX = 60_000
 
-/** What the shell of whoever runs the tests says to commands is not for the nodes of tests. */
+/** Keeps the developer's KEYMESH_ variables from configuring test nodes. */
 const NO_SETTINGS = Object.fromEntries(
   Object.keys(process.env)
     .filter((name) => name.startsWith('KEYMESH_'))
     .map((name) => [name, ''])
 )
 
-/** Nodes of one test, as processes with data of their own; all are gone when it is disposed of. */
+/** Owns the node processes and data of a test. Disposal kills the nodes and deletes the data. */
 export class Stage implements AsyncDisposable {
   readonly directory: string
   readonly #started: NodeProcess[] = []
 
-  /** `within` is where the data goes: the directory for temporary files, if need be. */
   constructor(within = tmpdir()) {
     this.directory = mkdtempSync(join(within, 'keymesh-processes-'))
   }
 
-  /** Starts `keymesh start` with `args` added to a data directory of this name and free ports. */
+  /** Runs `keymesh start` on free ports, with the data directory `name`. */
   start(
     name: string,
     args: readonly string[],
@@ -34,7 +33,7 @@ export class Stage implements AsyncDisposable {
     return this.run(name, [...own, '--http', '127.0.0.1:0', ...args], { environment })
   }
 
-  /** Starts `keymesh start` with exactly these. */
+  /** Runs `keymesh start` with only the given arguments. */
   run(name: string, args: readonly string[], options: NodeProcessOptions = {}): NodeProcess {
     const log = join(this.directory, `${name}.log`)
     const environment = { ...NO_SETTINGS, ...options.environment }
@@ -50,7 +49,7 @@ export class Stage implements AsyncDisposable {
   }
 }
 
-/** Three nodes, of which the first formed the cluster. */
+/** Node 0 bootstraps the cluster. */
 export class Trio {
   readonly #stage: Stage
   readonly #args: readonly string[]
@@ -68,19 +67,19 @@ export class Trio {
     return this
   }
 
-  /** Another life of node `i`, on other ports: it finds the others by the address of `seedNode`. */
+  /** Restarts node `i` on new ports, with `seedNode` as its seed. */
   async restart(i: number, seedNode: number): Promise<void> {
     const seed = await this.#at(seedNode).listening()
     this.nodes[i] = this.#stage.start(`node-${i}`, [...this.#args, '--seed', seed])
     this.urls[i] = await this.#at(i).ready(READY_MS_MAX)
   }
 
-  /** The next life of all three, after none was left. */
+  /** All three nodes must have exited. */
   async restartAll(): Promise<void> {
     await this.#startAll([])
   }
 
-  /** Whoever is gone comes back: what a test that failed left behind is not the next one's. */
+  /** Keeps a failed test from affecting the next one. */
   async mend(): Promise<void> {
     const gone = [0, 1, 2].filter((i) => this.nodes[i]?.ending !== undefined)
     if (gone.length === 3) await this.restartAll()

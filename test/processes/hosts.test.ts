@@ -6,8 +6,8 @@ import { runCommand } from './command.ts'
 import { READY_MS_MAX, Stage } from './harness.ts'
 import { Hosts } from './hosts.ts'
 
-// Goal: nodes on machines of their own are known by their names, as in cluster/deploy, and their
-// addresses may change whenever they start.
+// Nodes on separate hosts use DNS names, as in cluster/deploy. Their IP addresses change on
+// restart.
 
 const NAMES = ['node-1', 'node-2', 'node-3'] as const
 type Name = (typeof NAMES)[number]
@@ -29,7 +29,7 @@ afterAll(async () => {
   if (typeof hosts !== 'string') await hosts[Symbol.asyncDispose]()
 })
 
-/** What every process on the machine `name` is told, whether it is a node or a command. */
+/** The environment of both nodes and commands on the host `name`. */
 const settings = (name: Name): Readonly<Record<string, string>> => ({
   KEYMESH_DATA: join(stage.directory, name),
   KEYMESH_LISTEN: '/ip4/0.0.0.0/tcp/7101',
@@ -40,7 +40,7 @@ const settings = (name: Name): Readonly<Record<string, string>> => ({
   KEYMESH_SEED: NAMES.map(addressOf).join(',')
 })
 
-/** Its machine has another address than ever before. */
+/** Gives the host a new IP address and starts its node. */
 function start(on: Hosts, name: Name, args: readonly string[] = []): NodeProcess {
   on.move(name)
   const options = { environment: settings(name), launcher: on.launcher(name) }
@@ -49,7 +49,7 @@ function start(on: Hosts, name: Name, args: readonly string[] = []): NodeProcess
   return node
 }
 
-/** Runs `keymesh` on the machine `name`, which knows all it has to be told. */
+/** Runs `keymesh` on the host `name`. */
 async function keymesh(on: Hosts, name: Name, ...words: string[]): Promise<string> {
   const environment = { ...settings(name), KEYMESH_TIMEOUT: '60s' }
   const run = await runCommand(words, { environment, launcher: on.launcher(name) })
@@ -58,7 +58,7 @@ async function keymesh(on: Hosts, name: Name, ...words: string[]): Promise<strin
 
 const ended = (name: Name): Promise<unknown> | undefined => nodes.get(name)?.ended()
 
-test('nodes find each other by names that come to be known', async (context) => {
+test('nodes find each other by names that do not resolve at first', async (context) => {
   if (typeof hosts === 'string') return context.skip(hosts)
   const forming = ['--bootstrap', '--expect', '3', '--partitions', '8']
   const first = start(hosts, 'node-1', forming)
@@ -71,7 +71,7 @@ test('nodes find each other by names that come to be known', async (context) => 
   expect(await keymesh(hosts, 'node-3', 'get', 'a')).toBe('one')
 })
 
-test('a node comes back at another address after it vanished without a word', async (context) => {
+test('a node that vanished silently rejoins from another address', async (context) => {
   if (typeof hosts === 'string') return context.skip(hosts)
   const on = hosts
   on.move('node-2')
@@ -82,7 +82,7 @@ test('a node comes back at another address after it vanished without a word', as
   await expect.poll(status, { timeout: READY_MS_MAX }).toMatch(/^healthy/)
 })
 
-test('all of them come back at other addresses', async (context) => {
+test('the cluster recovers when all nodes change their addresses', async (context) => {
   if (typeof hosts === 'string') return context.skip(hosts)
   const on = hosts
   for (const name of NAMES) nodes.get(name)?.kill('SIGTERM')

@@ -4,9 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 const BRIDGE = 'hub'
-/**
- * Says when it is made, and stays until its standard input ends: with this process at the latest.
- */
+/** Sets up the namespaces, prints a line, and keeps them alive until standard input closes. */
 const GROUND = [
   'mount -t tmpfs none /run && mkdir /run/netns',
   'mount --bind "$1" /etc/hosts',
@@ -15,8 +13,8 @@ const GROUND = [
 ].join(' && ')
 
 /**
- * Machines on one network, each with an address and a name of its own. All know the names from one
- * file, as from a name server. They are namespaces, which go with the last process in them.
+ * Emulates hosts on one network with Linux namespaces. A shared /etc/hosts replaces DNS. The
+ * namespaces disappear when their last process exits.
  */
 export class Hosts implements AsyncDisposable {
   readonly #ground: ChildProcess
@@ -32,21 +30,22 @@ export class Hosts implements AsyncDisposable {
   }
 
   /**
-   * A string says why there are none. The names are kept in `directory`. `network` is the first
-   * three bytes of all addresses; no packet leaves it, whatever they are elsewhere.
+   * Returns the reason as a string if namespaces are unavailable. `network` is the first three
+   * bytes of every address; public addresses are safe, because no packet leaves the namespaces.
    */
   static async open(directory: string, network = '10.78.0'): Promise<Hosts | string> {
     const names = join(directory, 'hosts')
     writeFileSync(names, '')
     const args = ['--net', '--mount', 'sh', '-c', GROUND, 'sh', names]
     const trial = spawnSync('unshare', args, { input: '' })
-    if (trial.status !== 0) return `no namespaces here: ${trial.error ?? trial.stderr}`.trim()
+    if (trial.status !== 0)
+      return `namespaces are unavailable: ${trial.error ?? trial.stderr}`.trim()
     const ground = spawn('unshare', args, { stdio: ['pipe', 'pipe', 'inherit'] })
     await once(ground.stdout, 'data')
     return new Hosts(ground, names, network)
   }
 
-  /** A machine that nobody knows by name yet. */
+  /** Adds a host whose name does not resolve until `move` is called. */
   add(name: string): void {
     const port = `to-${name}`
     this.#run('ip', 'netns', 'add', name)
@@ -56,7 +55,7 @@ export class Hosts implements AsyncDisposable {
     this.#run('ip', '-n', name, 'link', 'set', 'eth0', 'up')
   }
 
-  /** From now on `name` is at an address that nobody had before, and nobody at its last one. */
+  /** Replaces the host's address with one that has never been used. */
   move(name: string): void {
     const address = `${this.#network}.${++this.#given}`
     this.#run('ip', '-n', name, 'address', 'flush', 'dev', 'eth0')
@@ -66,7 +65,7 @@ export class Hosts implements AsyncDisposable {
     writeFileSync(this.#names, `127.0.0.1 localhost\n${lines.join('')}`)
   }
 
-  /** The command that becomes, on the machine `name`, the one that follows it. */
+  /** Returns the command prefix that runs a program on the host `name`. */
   launcher(name: string): readonly string[] {
     return [...this.#inside(), 'ip', 'netns', 'exec', name]
   }

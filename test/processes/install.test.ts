@@ -6,8 +6,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { Consumer } from './consumer.ts'
 import { Stage } from './harness.ts'
 
-// Goal: the package installs and runs where users have it: from a clone without packages, which is
-// what `npm install git+…` and `npm pack` begin with, and on newer versions of Node.js.
+// The package builds from a clone without node_modules, as in `npm install git+…` and `npm pack`,
+// and runs on every supported major version of Node.js.
 
 const run = promisify(execFile)
 const ROOT = resolve(import.meta.dirname, '../..')
@@ -24,12 +24,12 @@ afterAll(async () => {
   await stage[Symbol.asyncDispose]()
 })
 
-test('a clone without packages builds all that the package ships', async () => {
+test('a clone without node_modules builds the complete package', async () => {
   const clone = join(stage.directory, 'clone')
   for (const name of [...SOURCES, 'scripts', 'src']) {
     cpSync(join(ROOT, name), join(clone, name), { recursive: true })
   }
-  // As npm runs it: before `npm pack`, and when the package is installed from git.
+  // npm runs this script before `npm pack` and when it installs from git.
   await run('npm', ['run', 'prepare'], { cwd: clone })
   for (const file of ['client/index.js', 'client/index.d.ts', 'node/index.js', 'cli/main.js']) {
     expect(existsSync(join(clone, 'dist', file)), file).toBe(true)
@@ -37,7 +37,7 @@ test('a clone without packages builds all that the package ships', async () => {
   expect(existsSync(join(clone, 'node_modules'))).toBe(false)
 })
 
-/** The program of one version of Node.js, from its npm package; kept for later runs. */
+/** Installs a version of Node.js from npm unless it is cached, and returns the executable. */
 async function nodeOf(version: string): Promise<string> {
   const directory = join(ROOT, 'node_modules', '.cache', 'keymesh', `node-${version}`)
   const program = join(directory, 'node_modules', 'node', 'bin', 'node')

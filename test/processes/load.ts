@@ -4,13 +4,10 @@ import { put } from './harness.ts'
 
 const WRITERS = 8
 
-/**
- * Writers that put one new key after the other, each through whichever node still answers. What was
- * acknowledged is kept: it must never be missed again.
- */
+/** Writes new keys through the given nodes in turn and records the acknowledged writes. */
 export class Load {
   readonly acknowledged: string[] = []
-  /** Answers and hang-ups that acknowledged nothing: what they were about may exist or not. */
+  /** Number of writes that failed or have an unknown outcome. */
   unanswered = 0
   readonly #urls: () => readonly string[]
   readonly #name: string
@@ -24,7 +21,7 @@ export class Load {
     this.#writers = Array.from({ length: WRITERS }, (_, writer) => this.#write(writer))
   }
 
-  /** Resolves when `count` more writes are acknowledged than now. */
+  /** Resolves after `count` further writes are acknowledged. */
   more(count: number): Promise<void> {
     const target = this.acknowledged.length + count
     return new Promise((resolve) => this.#waiting.push({ count: target, resolve }))
@@ -42,7 +39,7 @@ export class Load {
       const url = urls[(writer + i) % urls.length] as string
       const status = await put(url, key, `value of ${key}`).then(
         (answer) => answer.status,
-        // The process behind that address is gone, and what it had begun is unknown.
+        // The node is down, so the outcome is unknown.
         () => 0
       )
       if (status === 200) this.#note(key)
@@ -58,7 +55,7 @@ export class Load {
     }
   }
 
-  /** Every acknowledged write is read back through each of `urls`. */
+  /** Asserts that every acknowledged write is readable through each of `urls`. */
   async expectAll(urls: readonly string[]): Promise<void> {
     const records = this.acknowledged.map((key) => ({ key, value: `value of ${key}` }))
     let read = 0

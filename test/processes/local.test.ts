@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 import { get, put, Stage } from './harness.ts'
 
-// `npm run cluster`, without npm: what it prints, and that nothing outlives it.
+// Tests the program behind `npm run cluster`.
 
 const LOCAL = fileURLToPath(new URL('../../cluster/local.ts', import.meta.url))
 const PORTS = ['--http-port', '0', '--p2p-port', '0']
@@ -16,7 +16,7 @@ function local(...args: readonly string[]): ChildProcess {
   return spawn(process.execPath, ['--no-warnings', LOCAL, ...args], { stdio: 'pipe' })
 }
 
-/** All it prints until a line of this form, or its end. */
+/** Collects the output until it matches `until` or the process exits. */
 async function output(child: ChildProcess, until?: RegExp): Promise<string> {
   let text = ''
   const closed = once(child, 'close')
@@ -41,7 +41,7 @@ function isAlive(pid: number): boolean {
   }
 }
 
-test('the cluster serves, is not outlived by its nodes, and keeps its numbers', async () => {
+test('the cluster serves, stops with its parent, and keeps its topology', async () => {
   await using stage = new Stage()
   const shape = ['--nodes', '3', '--partitions', '8', '--data', stage.directory, ...PORTS]
   const first = local(...shape)
@@ -68,7 +68,7 @@ test('the cluster serves, is not outlived by its nodes, and keeps its numbers', 
   await expect(get(url, 'kept')).rejects.toThrow()
 })
 
-test('Ctrl-C while the cluster starts ends it without a word', async () => {
+test('Ctrl-C during startup stops the cluster silently', async () => {
   await using stage = new Stage()
   // A terminal sends SIGINT to all processes of the group.
   const child = spawn(
@@ -84,14 +84,14 @@ test('Ctrl-C while the cluster starts ends it without a word', async () => {
   expect(child.exitCode).toBe(0)
 })
 
-test('what cannot be is refused in a line before anything is written', async () => {
+test('invalid options are rejected before anything is written', async () => {
   await using stage = new Stage()
   const data = join(stage.directory, 'data')
   const refused: readonly (readonly [args: string[], line: RegExp])[] = [
     [['--partitions', '3'], /^partitions: must be a power of two, not 3\n$/],
-    [['--nodes', '0'], /^nodes: must be a whole number from 1 to 100, not 0\n$/],
+    [['--nodes', '0'], /^nodes: must be an integer from 1 to 100, not 0\n$/],
     [['--replicas', '99'], /^replicas: must be a whole number from 1 to 9, not 99\n$/],
-    [['--http-port', '70000'], /^--http-port: .* 65535: 70000\n$/],
+    [['--http-port', '70000'], /^--http-port .* 65535; got 70000\n$/],
     [['--detach', '--partitions', '3'], /^partitions: /],
     [['--nonsense'], /--nonsense/],
     [['--data', '/proc/keymesh'], /^--data: cannot create \/proc\/keymesh: .*\n$/]
@@ -104,7 +104,7 @@ test('what cannot be is refused in a line before anything is written', async () 
   }
 })
 
-test('a damaged file of the cluster is named', async () => {
+test('the error for a damaged file includes its path', async () => {
   await using stage = new Stage()
   const data = stage.directory
   for (const name of ['cluster.json', 'running.json']) {

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { spawnCommand } from './command.ts'
 import { READY_MS_MAX, Stage } from './harness.ts'
 
-// Goal: as long as anything of a command under `keymesh lock` works, its lock is not free.
+// `keymesh lock` must hold the lock as long as any process of its command is running.
 
 const BIN = fileURLToPath(new URL('../../bin/keymesh.js', import.meta.url))
 const stage = new Stage()
@@ -22,7 +22,7 @@ beforeAll(async () => {
 })
 afterAll(() => stage[Symbol.asyncDispose]())
 
-/** A script whose work is done by a process that it started, and did not wait for. */
+/** Writes a script that runs `work` in an orphaned background process. */
 function script(name: string, work: string): { readonly file: string; worker(): Promise<number> } {
   const pidFile = join(stage.directory, `${name}.pid`)
   const file = join(stage.directory, `${name}.sh`)
@@ -41,7 +41,7 @@ function script(name: string, work: string): { readonly file: string; worker(): 
   }
 }
 
-/** One that has ended and that nobody waits for is not alive. */
+/** A zombie process does not count as alive. */
 function isAlive(pid: number): boolean {
   try {
     return !/^State:\s+[ZX]/m.test(readFileSync(`/proc/${pid}/status`, 'utf8'))
@@ -55,7 +55,7 @@ async function isHeld(key: string): Promise<boolean> {
   return ((await response.json()) as { readonly held: boolean }).held
 }
 
-/** With a ttl that outlasts the pauses of a busy machine. */
+/** The TTL outlasts scheduling delays on a busy machine. */
 function lock(key: string, ...command: string[]): ChildProcess {
   const child = spawnCommand(['lock', key, '--ttl', '30s', '--', ...command], { environment })
   onTestFinished(() => void child.kill('SIGKILL'))
@@ -67,7 +67,7 @@ test.each([
   ['SIGINT', 130],
   ['SIGHUP', 129],
   ['SIGQUIT', 131]
-] as const)('goal: %s ends all that the command has started', async (signal, exitCode) => {
+] as const)('%s terminates all processes of the command', async (signal, exitCode) => {
   const { file, worker } = script(signal, 'exec sleep 42')
   const child = lock(signal, 'sh', file)
   const pid = await worker()
@@ -77,7 +77,7 @@ test.each([
   expect(await isHeld(signal)).toBe(false)
 })
 
-test('goal: the lock is held until the last of them has ended', async () => {
+test('the lock is held until the last process has exited', async () => {
   const done = join(stage.directory, 'done')
   const onTerm = `while [ ! -e ${done} ]; do sleep 0.05; done; exit`
   const work = `trap "${onTerm}" TERM; while :; do sleep 0.05; done`
@@ -96,7 +96,7 @@ test('goal: the lock is held until the last of them has ended', async () => {
   expect([isAlive(pid), await isHeld('slow')]).toEqual([false, false])
 })
 
-test('goal: a lost lock ends all of them', async () => {
+test('losing the lock terminates all processes of the command', async () => {
   const { file, worker } = script('lost', 'exec sleep 42')
   const child = lock('lost', 'sh', file)
   const pid = await worker()
@@ -106,7 +106,7 @@ test('goal: a lost lock ends all of them', async () => {
   expect(isAlive(pid)).toBe(false)
 })
 
-test('goal: if `keymesh lock` is killed, the work ends before the lock is free', async () => {
+test('if `keymesh lock` is killed, the command ends before the lock expires', async () => {
   const { file, worker } = script('killed', 'trap "" TERM; while :; do sleep 0.05; done')
   const child = lock('killed', 'sh', file)
   const pid = await worker()
@@ -115,7 +115,7 @@ test('goal: if `keymesh lock` is killed, the work ends before the lock is free',
   expect(await isHeld('killed')).toBe(true)
 })
 
-/** Runs `line` in a terminal of its own, which types what is written to its standard input. */
+/** Runs `line` in a pseudo-terminal that receives the child's standard input as keystrokes. */
 function inTerminal(line: string): ChildProcess {
   const child = spawn('script', ['-qec', line, '/dev/null'], {
     env: { ...process.env, ...environment, SHELL: '/bin/sh' }
@@ -124,7 +124,7 @@ function inTerminal(line: string): ChildProcess {
   return child
 }
 
-test('goal: at a terminal the command can ask, and Ctrl-C ends all of it', async () => {
+test('the command can read from the terminal, and Ctrl-C terminates it', async () => {
   const { file, worker } = script('terminal', 'exec sleep 42')
   const asks = join(stage.directory, 'asks.sh')
   writeFileSync(asks, `read -r word </dev/tty; echo "got $word"; exec sh ${file}\n`)
@@ -142,7 +142,7 @@ test('goal: at a terminal the command can ask, and Ctrl-C ends all of it', async
   expect(await isHeld('terminal')).toBe(false)
 })
 
-test('goal: nohup protects the command, and a node', async () => {
+test('nohup protects both a locked command and a node from SIGHUP', async () => {
   const { file, worker } = script('nohup', 'exec sleep 42')
   const out = join(stage.directory, 'nohup.out')
   const data = join(stage.directory, 'kept')
@@ -163,7 +163,7 @@ test('goal: nohup protects the command, and a node', async () => {
   await expect.poll(() => readFileSync(`${out}.log`, 'utf8')).toContain('listening')
   const [command = 0, node = 0] = pids
   for (const pid of [command, node, work]) process.kill(pid, 'SIGHUP')
-  // Signals are delivered in no order, but the node answers the second one after the first.
+  // If the node logs SIGTERM as the reason for stopping, it ignored the earlier SIGHUP.
   process.kill(node, 'SIGTERM')
   await expect.poll(() => isAlive(node)).toBe(false)
   expect(readFileSync(`${out}.log`, 'utf8')).toContain('"signal":"SIGTERM"')

@@ -1,9 +1,8 @@
 import process from 'node:process'
 import type * as ClientModule from '../../src/client/index.ts'
 
-// A process that counts under a lock, one line on standard output for each write: what became of
-// it, and the count that it wrote. Whoever started it may stop it in the middle, for as long as it
-// likes; a line on standard input ends it.
+// Increments a counter under a lock and prints the outcome and value of each write. The parent may
+// pause this process at any point. A line on standard input stops it.
 
 const dist = new URL('../../dist/client/index.js', import.meta.url).href
 const { connect, KeyMeshError } = (await import(dist)) as typeof ClientModule
@@ -19,7 +18,7 @@ while (!isOver) process.stdout.write(`${await count()}\n`)
 await kv.close()
 process.stdin.destroy()
 
-/** Read, add one, write under the fence. */
+/** A read-modify-write that only the lock's fence protects. */
 async function count(): Promise<string> {
   let next = 0
   let lock: ClientModule.Lock | undefined

@@ -9,15 +9,14 @@ import { seededRandom } from '../../src/platform/random.ts'
 import { runCommand, spawnCommand } from './command.ts'
 import { Stage, Trio } from './harness.ts'
 
-// Locks as users meet them: by the client library, over HTTP through any of three nodes, and by the
-// command; with holders and nodes that are stopped and killed.
+// Tests locks through the client, HTTP and the command line, while holders and nodes fail.
 
 const dist = new URL('../../dist/client/index.js', import.meta.url).href
 const { connect } = (await import(dist)) as typeof ClientModule
 const WORKER = fileURLToPath(new URL('./lock-worker.ts', import.meta.url))
 const TEST_MS_MAX = 120_000
 const WAITERS = 500
-/** Of each holder in turn; short, so that many locks are lost. */
+/** Short, so that paused holders lose the lock. */
 const TTL_MS = 1_000
 const STOPS = 8
 
@@ -46,7 +45,7 @@ async function http(node: number, line: string, json?: unknown): Promise<Told> {
 const keymesh = (...args: string[]) =>
   runCommand(args, { environment: { KEYMESH_SEED: seeds.join(','), KEYMESH_TIMEOUT: '30s' } })
 
-test('goal: a lock taken through one node is kept and given back through the others', async () => {
+test('a lock acquired through one node is renewed and released through others', async () => {
   const taken = await http(0, 'POST /v1/locks/job', { ttl: 30_000, owner: 'me' })
   const { token } = taken.json
   expect(taken).toMatchObject({ status: 200, json: { ttl: 30_000 } })
@@ -73,7 +72,7 @@ test('goal: a lock taken through one node is kept and given back through the oth
   }
 })
 
-test('goal: a caller who goes away while it waits is in nobody’s way', async () => {
+test('a waiter that disconnects is removed from the queue', async () => {
   const { token } = (await http(0, 'POST /v1/locks/way')).json
   const controller = new AbortController()
   const gone = fetch(`${trio.urls[1]}/v1/locks/way`, {
@@ -90,7 +89,7 @@ test('goal: a caller who goes away while it waits is in nobody’s way', async (
 })
 
 test(
-  `goal: ${WAITERS} who wait for one lock get it in the order they came`,
+  `${WAITERS} waiters acquire a lock in arrival order`,
   async () => {
     await using kv = await connect({ seeds, timeout: 60_000 })
     await using first = await kv.lock('many')
@@ -104,7 +103,7 @@ test(
         await lock.release()
       })
       all.push(wait)
-      // One after another into the line: it is their order there that counts.
+      // Wait until this waiter is queued, so that the arrival order is known.
       while ((await http(i % 3, 'GET /v1/locks/many')).json.waiters !== i + 1);
     }
     const began = performance.now()
@@ -118,7 +117,7 @@ test(
   TEST_MS_MAX
 )
 
-/** A process that counts, and what it has said. */
+/** A lock-worker.ts process with its captured output. */
 class Worker {
   readonly child: ChildProcess
   readonly lines: string[] = []
@@ -127,7 +126,7 @@ class Worker {
     const args = ['--no-warnings', WORKER, seeds.join(','), key, String(TTL_MS)]
     this.child = spawn(process.execPath, args, { stdio: ['pipe', 'pipe', 'inherit'] })
     const { stdout } = this.child
-    if (stdout === null) throw new Error('a worker without output')
+    if (stdout === null) throw new Error('the worker has no standard output')
     createInterface(stdout).on('line', (line) => this.lines.push(line))
   }
 
@@ -145,7 +144,7 @@ class Worker {
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 test(
-  'goal: counts under a lock lose nothing, whoever is stopped or killed',
+  'a fenced counter loses no update when holders pause and nodes crash',
   async () => {
     const random = seededRandom('locks')
     const workers = [1, 2, 3, 4].map(() => new Worker('count'))
@@ -154,7 +153,7 @@ test(
       const { child } = workers[random.below(workers.length)] as Worker
       await pause(random.below(700))
       child.kill('SIGSTOP')
-      // The nodes go as well: those the locks are at, sooner or later.
+      // Also kill random nodes, which may include the leader of the lock's partition.
       if (stop % 3 === 1) {
         const node = random.below(3)
         await trio.kill(node)
@@ -178,7 +177,7 @@ test(
   TEST_MS_MAX
 )
 
-test('goal: the command runs another under a lock, and ends as it does', async () => {
+test('`keymesh lock` runs a command and returns its exit code', async () => {
   const script = 'echo "$KEYMESH_LOCK_KEY:$KEYMESH_LOCK_TOKEN"; exit 7'
   const run = await keymesh('lock', 'cli', '--', 'sh', '-c', script)
   const { token } = (await http(0, 'GET /v1/locks/cli')).json
@@ -196,7 +195,7 @@ test('goal: the command runs another under a lock, and ends as it does', async (
   await http(0, `DELETE /v1/locks/cli?token=${held.token}`)
 })
 
-test('goal: a command whose lock is lost is told to end', async () => {
+test('`keymesh lock` sends SIGTERM to the command when the lock is lost', async () => {
   const line = ['lock', 'lost', '--ttl', '5s', '--', 'sleep', '60']
   const child = spawnCommand(line, { environment: { KEYMESH_SEED: seeds.join(',') } })
   let said = ''
@@ -210,7 +209,7 @@ test('goal: a command whose lock is lost is told to end', async () => {
   expect([code, said]).toEqual([143, 'keymesh: the lock is lost; sending SIGTERM to sleep\n'])
 })
 
-test('goal: a signal for the command reaches the one it runs, and the lock is free', async () => {
+test('`keymesh lock` forwards a signal and releases the lock', async () => {
   const script = 'trap "exit 5" TERM; echo up; while :; do sleep 0.05; done'
   const line = ['lock', 'signal', '--', 'sh', '-c', script]
   const child = spawnCommand(line, { environment: { KEYMESH_SEED: seeds.join(',') } })
@@ -221,7 +220,7 @@ test('goal: a signal for the command reaches the one it runs, and the lock is fr
   expect((await http(2, 'GET /v1/locks/signal')).json.held).toBe(false)
 })
 
-test('goal: a command that waits for its lock leaves the line when its terminal goes', async () => {
+test('`keymesh lock` leaves the queue on SIGHUP', async () => {
   const { token } = (await http(0, 'POST /v1/locks/line', { ttl: 60_000 })).json
   const line = ['lock', 'line', '--', 'echo', 'never']
   const child = spawnCommand(line, { environment: { KEYMESH_SEED: seeds.join(',') } })
@@ -232,7 +231,7 @@ test('goal: a command that waits for its lock leaves the line when its terminal 
   await http(0, `DELETE /v1/locks/line?token=${token}`)
 })
 
-test('goal: a node that stops sends on those who wait in line, and leaves no place', async () => {
+test('a stopping node rejects its waiters and removes them from the queue', async () => {
   const { token } = (await http(0, 'POST /v1/locks/parting', { ttl: 60_000 })).json
   const waiting = http(2, 'POST /v1/locks/parting', { wait: 60_000, ttl: 60_000 })
   while ((await http(1, 'GET /v1/locks/parting')).json.waiters !== 1);

@@ -10,7 +10,7 @@ const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-log-kill-'))
 afterAll(() => fs.rmSync(directory, { recursive: true }))
 
 /**
- * Runs the writer until it has told of `lines` commits, then kills it; returns the last one told.
+ * Kills the writer after `lines` commits and returns the last index that it reported as durable.
  */
 function writeUntilKilled(lines: number): Promise<number> {
   return new Promise((resolve, reject) => {
@@ -29,15 +29,12 @@ function writeUntilKilled(lines: number): Promise<number> {
     })
     child.on('close', (_, signal) => {
       if (signal === 'SIGKILL') resolve(Number(out.split('\n').at(-2)))
-      else reject(new Error(`the writer ended by itself: ${errors}`))
+      else reject(new Error(`the writer exited unexpectedly: ${errors}`))
     })
   })
 }
 
-/**
- * Goal: kill -9 at any moment loses nothing that was told durable; the next life goes on behind it.
- */
-test('a killed writer has kept all that it said', async () => {
+test('entries reported as durable survive SIGKILL', async () => {
   let before = 0
   for (const lines of [3, 50, 120]) {
     const told = await writeUntilKilled(lines)

@@ -1,6 +1,4 @@
-/**
- * Appends to the log in the directory given, and prints the last durable index, until it is killed.
- */
+/** Appends to the log in the given directory and prints each durable index until it is killed. */
 import { openFiles } from '../../src/storage/files.ts'
 import { openLog } from '../../src/storage/log.ts'
 

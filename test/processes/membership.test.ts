@@ -4,7 +4,7 @@ import { runCommand } from './command.ts'
 import { put, READY_MS_MAX, Stage, Trio } from './harness.ts'
 import { Load } from './load.ts'
 
-// Goal: machines come and go under load, by what a person types, and nothing is lost.
+// Adds, drains and removes nodes with the command line while clients are writing.
 
 interface Member {
   readonly node: NodeProcess
@@ -35,7 +35,7 @@ async function member(node: NodeProcess): Promise<Member> {
   return { node, url, id: address.slice(address.lastIndexOf('/') + 1) }
 }
 
-/** `keymesh cluster` with these words, and what it said. */
+/** Runs `keymesh cluster` with these arguments. */
 async function cluster(...words: string[]): Promise<{ code: number | string; said: string }> {
   const seed = await members[3].node.listening()
   const environment = { KEYMESH_SEED: seed, KEYMESH_TIMEOUT: '60s' }
@@ -43,34 +43,34 @@ async function cluster(...words: string[]): Promise<{ code: number | string; sai
   return { code, said: `${stdout}${stderr}` }
 }
 
-/** How many partitions each node has a replica of. */
+/** Returns the number of replicas on each node. */
 async function shares(): Promise<readonly number[]> {
   const answer = await fetch(`${members[3].url}/v1/cluster`)
   const { nodes } = (await answer.json()) as { nodes: { id: string; replicas: number }[] }
   return members.map(({ id }) => nodes.find((node) => node.id === id)?.replicas ?? 0)
 }
 
-/** What one node has heard of the others may be a second old. */
+/** Polls, because a node's view of the others may be a second old. */
 const expectShares = (wanted: readonly number[]): Promise<void> =>
   expect.poll(shares, { timeout: READY_MS_MAX }).toEqual(wanted)
 
-test('a node that joins gets its share', async () => {
+test('a new node receives its share of the replicas', async () => {
   await expectShares([6, 6, 6, 6])
 })
 
-test('a node that is drained gives everything away, and gets it back', async () => {
+test('drain moves all replicas off a node, and undrain moves them back', async () => {
   const { id, url } = members[1]
   const name = id.slice(-8)
   const drained = await cluster('drain', name, '--wait')
   expect(drained).toEqual({ code: 0, said: expect.stringContaining('is drained') })
   await expectShares([8, 0, 8, 8])
   expect((await fetch(`${url}/readyz`)).status).toBe(503)
-  expect((await put(url, 'through', 'it serves all the same')).status).toBe(200)
+  expect((await put(url, 'through', 'a drained node')).status).toBe(200)
   expect((await cluster('undrain', name)).code).toBe(0)
   await expectShares([6, 6, 6, 6])
 })
 
-test('a node that is removed ends by itself, and may not come back', async () => {
+test('a removed node exits and cannot rejoin', async () => {
   const [{ node, id }, second, third, fourth] = members
   writersUrls = [second.url, third.url, fourth.url]
   const removed = await cluster('remove', id, '--wait')
@@ -83,7 +83,7 @@ test('a node that is removed ends by itself, and may not come back', async () =>
   expect(refused).toEqual({ code: 1, said: expect.stringContaining('too_few_nodes') })
 })
 
-test('no acknowledged write was lost on the way', async () => {
+test('the membership changes lost no acknowledged write', async () => {
   await load.more(100)
   await load.stop()
   await load.expectAll(writersUrls)

@@ -3,7 +3,7 @@ import { connect } from '../../src/client/connect.ts'
 import { fallen, parseMetrics, type Scrape, total } from '../unit/http/metrics-parser.ts'
 import { get, put, Stage, Trio } from './harness.ts'
 
-// Goal: what a live cluster tells Prometheus is what was done to it.
+// Compares the metrics of a running cluster with the requests and faults of the test.
 
 const stage = new Stage()
 let trio: Trio
@@ -22,7 +22,7 @@ async function scrapes(): Promise<Scrape[]> {
 const sum = (all: readonly Scrape[], name: string, labels = {}): number =>
   all.reduce((before, scrape) => before + total(scrape, name, labels), 0)
 
-test('the first scrape of a process has no number that was not measured', async () => {
+test('the first scrape contains no NaN or placeholder values', async () => {
   for (const scrape of await scrapes()) {
     for (const [name, { samples }] of scrape) {
       if (name.startsWith('nodejs_eventloop_lag')) {
@@ -33,7 +33,7 @@ test('the first scrape of a process has no number that was not measured', async 
   }
 })
 
-test('requests through all doors are counted to the last one', async () => {
+test('HTTP and client requests are counted exactly', async () => {
   const [url = '', other = ''] = trio.urls
   for (let i = 0; i < 30; i++) expect((await put(url, `k${i}`, 'v')).status).toBe(200)
   for (let i = 0; i < 20; i++) expect((await get(other, `k${i}`)).status).toBe(200)
@@ -55,19 +55,19 @@ test('requests through all doors are counted to the last one', async () => {
   expect(asked({ kind: 'increment', code: 'ok' })).toBe(10)
 })
 
-test('groups, disk and links are told as they are', async () => {
+test('metrics describe the groups, the log and the links', async () => {
   const names = ['groups', 'groups_led', 'groups_leaderless', 'ready']
   const told = async (): Promise<number[]> => {
     const all = await scrapes()
     return names.map((name) => sum(all, `keymesh_${name}`))
   }
-  // The nodes are asked one after the other, and one may hand over what it leads in between.
+  // Poll, because leadership may move between the scrapes of two nodes.
   await expect.poll(told).toEqual([3 * 17, 17, 0, 3])
   for (const scrape of await scrapes()) {
     const syncs = total(scrape, 'keymesh_log_sync_duration_seconds_count')
     expect(syncs).toBeGreaterThan(10)
     expect(total(scrape, 'keymesh_log_sync_duration_seconds_sum') / syncs).toBeLessThan(1)
-    // What was written is what stands in the log: nothing was dropped yet.
+    // The log has not been truncated yet.
     const written = total(scrape, 'keymesh_log_written_bytes_total')
     expect(total(scrape, 'keymesh_log_bytes')).toBe(written)
     expect(total(scrape, 'keymesh_log_segments')).toBe(1)
@@ -81,7 +81,7 @@ test('groups, disk and links are told as they are', async () => {
   }
 })
 
-test('a node that died is missed, and no counter of the others falls when it is back', async () => {
+test('a lost link is reported, and no counter decreases when it returns', async () => {
   const before = await scrapes()
   await trio.kill(2)
   await expect

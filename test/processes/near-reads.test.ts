@@ -3,8 +3,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../src/client/index.ts'
 import { put, Stage, Trio } from './harness.ts'
 
-// Reads at any replica, of real processes: through each gateway, and with two of three nodes
-// killed.
+// Tests session and eventual reads through every node, and without a majority.
 
 const { connect, text } = (await import(
   new URL('../../dist/client/index.js', import.meta.url).href
@@ -40,7 +39,7 @@ async function ask(url: string, path: string, init: RequestInit = {}): Promise<T
 
 const shown = (session: string): RequestInit => ({ headers: { 'keymesh-session': session } })
 
-test('a session goes from node to node and sees each of its writes', async () => {
+test('a session reads its own writes through any node', async () => {
   let session = ''
   for (let i = 0; i < 60; i++) {
     const key = KEYS[i % KEYS.length] as string
@@ -57,10 +56,10 @@ test('a session goes from node to node and sees each of its writes', async () =>
   expect((await ask(trio.urls[0] as string, 'near/0', shown(foreign))).status).toBe(400)
 })
 
-/** Where the log of the partition of a token's only group stood. */
+/** Returns the applied index in a session token that covers one group. */
 const indexIn = (session: string): number => Number.parseInt(session.split('-')[1] ?? '', 36)
 
-test('who is refused, or finds nothing, has seen that, too', async () => {
+test('rejected and no-op writes also advance the session', async () => {
   const [url = ''] = trio.urls
   const post = (body: object): RequestInit => ({ method: 'POST', body: JSON.stringify(body) })
   const locked = await fetch(`${url}/v1/locks/near-lock`, post({ ttl: 60_000 }))
@@ -90,7 +89,7 @@ test('who is refused, or finds nothing, has seen that, too', async () => {
   }
 })
 
-test('who was shown a change by a watch reads nothing older', async () => {
+test('a session read is at least as new as the last watched change', async () => {
   const seeds = await Promise.all(trio.nodes.map((node) => node.listening()))
   await using writer = await connect({ seeds, codec: text, timeout: 20_000 })
   await using kv = await connect({ seeds, codec: text, timeout: 20_000 })
@@ -113,13 +112,13 @@ test('who was shown a change by a watch reads nothing older', async () => {
   await Promise.all(writing)
 })
 
-test('without a majority eventual reads go on and say how old they are', async () => {
+test('eventual reads work without a majority and report their staleness', async () => {
   const [url = ''] = trio.urls
   for (const key of KEYS) expect((await put(url, key, `of ${key}`)).status).toBe(200)
   const seed = await trio.nodes[0]?.listening()
   await using kv = await connect({ seeds: seed ?? '', codec: text, timeout: 3_000 })
   for (const key of KEYS) {
-    // Once it is here, this replica has it for good.
+    // Wait until the surviving replica has applied the write.
     const isHere = async (): Promise<string> => (await ask(url, `${key}?consistency=eventual`)).text
     await expect.poll(isHere).toBe(`of ${key}`)
     expect(await kv.get(key)).toBe(`of ${key}`)
@@ -130,7 +129,7 @@ test('without a majority eventual reads go on and say how old they are', async (
     ask(url, 'near/0?timeout=3000'),
     kv.get('near/0').catch((error: unknown) => error)
   ])
-  // `timeout`, where a busy machine lets the leader learn late that it is alone.
+  // The code is `timeout` if the leader is slow to notice the lost majority.
   expect(strong[0].text).toMatch(/"code":"(unavailable|timeout)"/)
   expect([503, 504]).toContain(strong[0].status)
   expect(strong[0].tookMs).toBeLessThan(2 * 3_000)
@@ -143,7 +142,7 @@ test('without a majority eventual reads go on and say how old they are', async (
     const asked = performance.now()
     const read = await ask(url, `${key}?consistency=eventual`)
     expect([read.status, read.text]).toEqual([200, `of ${key}`])
-    // The last news from the others came before they died, and not long before.
+    // The last contact with the other nodes was shortly before they were killed.
     expect(read.stalenessMs).toBeGreaterThan(longest - 2_000)
     expect(read.stalenessMs).toBeLessThan(performance.now() - killedAt + 10_000)
     expect(performance.now() - asked).toBeLessThan(2_000)

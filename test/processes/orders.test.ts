@@ -4,7 +4,7 @@ import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 
-// `npm run demo:orders`, without npm, with fewer orders.
+// Runs the demos with small inputs.
 
 const ORDERS = fileURLToPath(new URL('../../cluster/orders.ts', import.meta.url))
 
@@ -20,7 +20,7 @@ async function run(orders: string): Promise<{ readonly code: unknown; readonly t
   return { code, text }
 }
 
-test('goal: what was sold was paid for, while a node is killed and comes back', async () => {
+test('the orders demo balances its books although a node is killed', async () => {
   const { code, text } = await run('500')
   expect(text).toMatch(/^ {2}500 orders, .* node 3 killed \(SIGKILL\) at 30 %/m)
   expect(text).toMatch(/^ {2}[1-9]\d* placed, \d+ without stock, \d+ without money$/m)
@@ -33,9 +33,9 @@ test('goal: what was sold was paid for, while a node is killed and comes back', 
   expect(code).toBe(0)
 })
 
-test('what is no number of orders is refused', async () => {
+test('the orders demo rejects an invalid --orders', async () => {
   for (const orders of ['0', '1e3', '9999999']) {
-    const text = `--orders: not a number from 1 to 1000000: ${orders}\n`
+    const text = `--orders must be an integer from 1 to 1000000; got ${orders}\n`
     expect(await run(orders)).toEqual({ code: 1, text })
   }
 })

@@ -5,10 +5,9 @@ import type * as NodeModule from '../../src/server/index.ts'
 import { Consumer } from './consumer.ts'
 import { Stage } from './harness.ts'
 
-// Goal: what is published is whole: it installs, its types hold for strict consumers, and importing
-// the client loads no native addon. Method: the packed tarball, used from a directory of its own.
+// Tests the packed tarball from a separate project: contents, types, imports and bundling.
 
-/** What `attw --format json` prints, as far as it is read here. */
+/** The fields of `attw --format json` that this test reads. */
 interface Attw {
   analysis: {
     entrypoints: Record<
@@ -24,11 +23,11 @@ beforeAll(async () => {
 })
 afterAll(() => consumer[Symbol.dispose]())
 
-test('publint and attw have nothing to say', async () => {
+test('publint and attw report no problems', async () => {
   expect(await consumer.check('publint', ['--strict', consumer.tarball])).toContain('All good')
   const config = resolve(import.meta.dirname, '../../.attw.json')
-  // It ends with 1 if it finds a problem that .attw.json does not rule out: ES modules only. JSON,
-  // for its text is laid out by what it believes of the terminal.
+  // attw exits with 1 for any problem that .attw.json does not ignore. Its text output depends on
+  // the terminal, so the test reads JSON.
   const args = ['--format', 'json', '--config-path', config, consumer.tarball]
   const { analysis } = JSON.parse(await consumer.check('attw', args)) as Attw
   const found = Object.entries(analysis.entrypoints).map(
@@ -41,14 +40,14 @@ test('publint and attw have nothing to say', async () => {
   ])
 })
 
-test('it holds what runs, and nothing of what tests it', () => {
+test('the package contains no test code', () => {
   const top = readdirSync(consumer.installed).sort()
   expect(top).toEqual(['CHANGELOG.md', 'LICENSE', 'README.md', 'bin', 'dist', 'package.json'])
   const rooms = readdirSync(join(consumer.installed, 'dist'))
   expect(rooms).not.toContain('simulation')
 })
 
-/** Every file of ours that `entry` reaches, with what it imports from outside. */
+/** Maps every package file reachable from `entry` to its external imports. */
 function reach(entry: string): Map<string, string[]> {
   const found = new Map<string, string[]>()
   const open = [entry]
@@ -65,7 +64,7 @@ function reach(entry: string): Map<string, string[]> {
   return found
 }
 
-test('the client names no module of Node.js, no addon, and its sockets in one place', () => {
+test('the client imports no Node.js module or addon, and TCP in one file only', () => {
   const dist = join(consumer.installed, 'dist')
   const graph = reach(join(dist, 'client', 'index.js'))
   expect(graph.size).toBeGreaterThan(30)
@@ -161,7 +160,7 @@ const { createNode } = (await import(
   new URL('../../dist/server/index.js', import.meta.url).href
 )) as typeof NodeModule
 
-test('a strict program compiles against it, runs, and ends by itself', async () => {
+test('a strict TypeScript program compiles, runs and exits', async () => {
   await using stage = new Stage()
   const listen = ['/ip4/127.0.0.1/tcp/0']
   const node = await createNode({ data: stage.directory, listen, http: 'off', bootstrap: true })
@@ -187,7 +186,7 @@ test('a strict program compiles against it, runs, and ends by itself', async () 
   }
 })
 
-test('require and bundles of esbuild work, for the client and for a node', async () => {
+test('require() and esbuild bundles work for the client and the node', async () => {
   await using stage = new Stage()
   writeFileSync(join(consumer.directory, 'plain.cjs'), COMMONJS)
   expect(await consumer.run('plain.cjs', [join(stage.directory, 'plain')])).toBe('1\n')
@@ -209,7 +208,7 @@ test('require and bundles of esbuild work, for the client and for a node', async
   }
 })
 
-test('its types compile with the settings that a new project has', async () => {
+test('the types compile with the settings of a new project', async () => {
   const plain = `
     import { connect } from 'keymesh'
     import { createNode } from 'keymesh/node'

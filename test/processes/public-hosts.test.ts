@@ -5,8 +5,8 @@ import { runCommand } from './command.ts'
 import { READY_MS_MAX, Stage } from './harness.ts'
 import { Hosts } from './hosts.ts'
 
-// Goal: nodes on machines with nothing but public addresses find each other without --announce,
-// whether they listen on all addresses, on one, or on a name; so they go on without the seed.
+// Nodes that have only public addresses find each other without --announce, whether they listen on
+// all addresses, on one address, or on a name.
 
 const LISTEN = {
   'node-1': '/ip4/0.0.0.0/tcp/7101',
@@ -41,7 +41,7 @@ const settings = (name: Name): Readonly<Record<string, string>> => ({
   KEYMESH_SEED: '/dns4/node-1/tcp/7101'
 })
 
-test('the loss of the seed costs nothing but the seed', async (context) => {
+test('the cluster keeps serving after the seed node is killed', async (context) => {
   if (typeof hosts === 'string') return context.skip(hosts)
   const on = hosts
   const start = (name: Name, args: readonly string[] = []) =>

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { expect, test } from 'vitest'
 import { countLost } from '../../cluster/readback.ts'
 
-test('whoever is refused for a moment asks again, and what is not there is counted', async () => {
+test('countLost retries after 429 and counts missing and wrong values', async () => {
   const known = new Map([
     ['/v1/kv/a', 'one'],
     ['/v1/kv/b', 'two']

@@ -6,17 +6,17 @@ import { get, put, READY_MS_MAX, Stage, Trio } from './harness.ts'
 import { Load } from './load.ts'
 import { releasedBuild } from './released.ts'
 
-// Goal: two of three machines are lost for good in the middle of everything, and the third goes on.
+// Two of three nodes are lost permanently under load, and `keymesh recover` restores the third.
 
 const TEST_MS_MAX = 240_000
 const stage = new Stage()
 const data = join(stage.directory, 'node-0')
 let trio: Trio
-/** What callers of the old cluster still have. */
+/** A lock token and a session from before the recovery. */
 let token = 0
 let session = ''
 const once = { 'idempotency-key': 'pay-1', 'content-type': 'application/json' }
-/** Transactions over two partitions that were answered. */
+/** Names of the acknowledged two-key transactions. */
 const sales: string[] = []
 
 interface Told {
@@ -33,7 +33,7 @@ async function post(url: string, path: string, body: unknown, headers = {}): Pro
   return { status: response.status, session: response.headers.get('keymesh-session') ?? '', json }
 }
 
-/** Until the nodes are gone. */
+/** Runs transactions until the node is killed. */
 async function sell(worker: number): Promise<void> {
   for (let i = 0; ; i++) {
     const name = `${worker}-${i}`
@@ -59,7 +59,7 @@ function filesIn(directory: string): readonly string[] {
     .sort()
 }
 
-/** How many `keys` are there. */
+/** Returns how many of `keys` exist. */
 async function found(url: string, keys: readonly string[]): Promise<number> {
   const answers = await Promise.all(keys.map((key) => get(url, key)))
   return answers.filter(({ status }) => status === 200).length
@@ -84,7 +84,7 @@ beforeAll(async () => {
 }, TEST_MS_MAX)
 afterAll(() => stage[Symbol.asyncDispose]())
 
-test('a dry run tells what is left, and leaves no trace', async () => {
+test('a dry run reports the surviving data and changes no file', async () => {
   const before = filesIn(data)
   const { code, stdout } = await recover('--dry-run', '--json')
   expect(code).toBe(0)
@@ -94,7 +94,7 @@ test('a dry run tells what is left, and leaves no trace', async () => {
 })
 
 test(
-  'the survivor goes on, and knows nothing of what others were given',
+  'the recovered node serves, and rejects old lock tokens and sessions',
   async () => {
     const { code, stdout } = await recover('--json')
     expect(code).toBe(0)
@@ -130,7 +130,7 @@ test(
 )
 
 test(
-  'new nodes join, and the data outlives the survivor',
+  'new nodes join and keep the data when the recovered node is killed',
   async () => {
     const seed = await trio.nodes[0]?.listening()
     const joined = ['new-1', 'new-2'].map((name) => stage.start(name, ['--seed', seed ?? '']))
@@ -148,7 +148,7 @@ test(
     await trio.kill(0)
     await expect.poll(async () => (await get(urls[1] ?? '', 'after')).text).toBe('the loss')
     await expect.poll(async () => (await get(urls[1] ?? '', 'balance')).text).toBe('5')
-    // A machine of the old cluster turns up, and finds the address of the new one.
+    // A node of the old cluster tries to join the new one.
     const mislaid = stage.start('mislaid', ['--seed', (await joined[0]?.listening()) ?? ''])
     expect(await mislaid.ended()).toBe(2)
   },
@@ -156,7 +156,7 @@ test(
 )
 
 test(
-  'a directory without a replica of each partition needs consent',
+  'recovery requires --accept-data-loss if a partition has no replica',
   async () => {
     const forming = ['--bootstrap', '--expect', '2', '--replicas', '1', '--partitions', '4']
     const half = stage.start('half', forming)
@@ -183,7 +183,7 @@ test(
   TEST_MS_MAX
 )
 
-/** For Node.js: the process is killed right after file or directory `count` was renamed. */
+/** Returns Node.js arguments that kill the process after `count` renames. */
 function killedAfter(count: number): readonly string[] {
   const lines = [
     "import fs from 'node:fs'",
@@ -204,7 +204,7 @@ test(
       string,
       string
     ]
-    // What a released node wrote is recovered, too.
+    // The released build writes the data, so the test also covers its format.
     const program = releasedBuild()?.program
     const environment = program === undefined ? {} : { MEMBER_PROGRAM: program }
     const alone = stage.start('alone', ['--bootstrap', '--partitions', '2'], environment)

@@ -8,14 +8,14 @@ import type { NodeProcess } from '../../cluster/nodes.ts'
 import { runCommand } from './command.ts'
 import { put, READY_MS_MAX, Stage } from './harness.ts'
 
-// What `keymesh start` refuses: one line on stderr says why. The exit code is 2 where only an
-// operator can help, and 1 where the same start may succeed later.
+// `keymesh start` reports a startup error in one line on stderr. The exit code is 2 if an operator
+// must act, and 1 if a later attempt may succeed.
 
 const KEY = '0123456789abcdef'.repeat(4)
 const OTHER_KEY = 'fedcba9876543210'.repeat(4)
 const FREE = '/ip4/127.0.0.1/tcp/0'
 
-/** The plain lines of its log: what it said to people. */
+/** Returns the lines of stderr that are not JSON log records. */
 function said(node: NodeProcess): string[] {
   return node.log.split('\n').filter((line) => line !== '' && !line.startsWith('{'))
 }
@@ -26,7 +26,7 @@ async function refusal(node: NodeProcess, exitCode = 2): Promise<string> {
   return said(node)[0] as string
 }
 
-/** Waits until it says that it waits, and for what. */
+/** Waits until the node logs that its start is delayed for `reason`. */
 async function delayed(node: NodeProcess, reason: RegExp): Promise<void> {
   const lines = (): string[] =>
     node.log.split('\n').filter((line) => line.includes('start is delayed'))
@@ -34,7 +34,7 @@ async function delayed(node: NodeProcess, reason: RegExp): Promise<void> {
   expect(node.ending).toBeUndefined()
 }
 
-test('a flag, a value and a file that make no sense are named', async () => {
+test('an invalid flag, value or configuration file is named in the error', async () => {
   await using stage = new Stage()
   const refused: readonly (readonly [args: string[], line: RegExp])[] = [
     [['--nonsense'], /--nonsense/],
@@ -46,18 +46,18 @@ test('a flag, a value and a file that make no sense are named', async () => {
     expect(await refusal(node)).toMatch(refused[i]?.[1] ?? '')
 })
 
-test('flags beat the environment, which beats the file', async () => {
+test('flags override the environment, which overrides the file', async () => {
   await using stage = new Stage()
   const config = join(stage.directory, 'config.json')
   writeFileSync(config, JSON.stringify({ partitions: 3, replicas: 0, logLevel: 'warn' }))
   const environment = { KEYMESH_CONFIG: config, KEYMESH_REPLICAS: '1', KEYMESH_HTTP: 'nonsense' }
   const node = stage.start('node', ['--bootstrap', '--partitions', '4'], environment)
   await node.ready(READY_MS_MAX)
-  // Lines of level info are left out, as the file says.
+  // The file's log level suppresses info lines.
   expect(node.log).toBe('')
 })
 
-test('what is not there yet is named, and a later start may find it', async () => {
+test('an unavailable address or a missing file exits with 1', async () => {
   await using stage = new Stage()
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
@@ -79,7 +79,7 @@ test('what is not there yet is named, and a later start may find it', async () =
   taken.close()
 })
 
-test('goal: a node waits for a port, a key and the process before it', async () => {
+test('a node waits for its key file, its port and its data directory', async () => {
   await using stage = new Stage()
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
@@ -99,19 +99,19 @@ test('goal: a node waits for a port, a key and the process before it', async () 
   expect(await first.ended()).toBe(0)
   await second.ready(READY_MS_MAX)
 
-  // One that is to end while it waits has nothing to finish.
+  // A waiting node exits cleanly on SIGTERM.
   const third = stage.run('third', [...first.args])
   await delayed(third, /in use by another process/)
   third.kill('SIGTERM')
   expect(await third.ended()).toBe(0)
 })
 
-test('a data directory that cannot be written needs an operator', async () => {
+test('an unwritable data directory exits with 2', async () => {
   await using stage = new Stage()
   const impossible = stage.run('data', ['--data', '/proc/keymesh', '--http', 'off'])
   expect(await refusal(impossible)).toMatch(/cannot create \/proc\/keymesh/)
   if (process.getuid?.() !== 0) return
-  // As another user: root may write anywhere.
+  // Run as another user, because root may write anywhere.
   const data = join(stage.directory, 'node')
   const first = stage.start('node', [])
   await first.listening()
@@ -128,7 +128,7 @@ test('a data directory that cannot be written needs an operator', async () => {
   }
 })
 
-test('a data directory serves one process at a time', async () => {
+test('only one process can use a data directory at a time', async () => {
   await using stage = new Stage()
   const first = stage.start('node', ['--bootstrap', '--partitions', '4'])
   await first.ready(READY_MS_MAX)
@@ -137,7 +137,7 @@ test('a data directory serves one process at a time', async () => {
   expect(first.ending).toBeUndefined()
 })
 
-test('a data directory of another node, or a damaged one, is refused', async () => {
+test('a data directory that is damaged or belongs to another node is rejected', async () => {
   await using stage = new Stage()
   const first = stage.start('node', ['--bootstrap', '--partitions', '4'])
   const url = await first.ready(READY_MS_MAX)
@@ -176,7 +176,7 @@ test('a data directory of another node, or a damaged one, is refused', async () 
   }
 })
 
-test('two nodes told to form a cluster both end', async () => {
+test('two connected nodes that both have --bootstrap exit', async () => {
   await using stage = new Stage()
   const forming = ['--bootstrap', '--expect', '2', '--partitions', '4']
   const first = stage.start('first', forming)
@@ -184,7 +184,7 @@ test('two nodes told to form a cluster both end', async () => {
   for (const node of [first, second]) expect(await refusal(node)).toMatch(/bootstrap/)
 })
 
-test('without the cluster key a node stays outside', async () => {
+test('a node cannot join without the cluster key', async () => {
   await using stage = new Stage()
   const first = stage.start('first', ['--bootstrap', '--partitions', '4'], {
     KEYMESH_CLUSTER_KEY: KEY

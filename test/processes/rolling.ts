@@ -5,14 +5,14 @@ import { READY_MS_MAX, type Stage } from './harness.ts'
 
 export type Build = 'released' | 'current'
 
-/** Three nodes of the released build, whose programs are replaced one by one, data and all. */
+/** A three-node cluster of the released build whose nodes can be restarted with another build. */
 export class RollingTrio {
   readonly #stage: Stage
   readonly #released: string
   readonly nodes: NodeProcess[] = []
   urls: string[] = []
 
-  /** `released`: the program of ReleasedBuild. */
+  /** `released` is the path of the released `bin/keymesh.js`. */
   constructor(stage: Stage, released: string) {
     this.#stage = stage
     this.#released = released
@@ -36,7 +36,7 @@ export class RollingTrio {
     const node = this.nodes[i] as NodeProcess
     node.kill('SIGTERM')
     const ending = await node.ended()
-    if (ending !== 0) throw new Error(`node ${i} ended with ${ending}:\n${node.log}`)
+    if (ending !== 0) throw new Error(`node ${i} exited with ${ending}:\n${node.log}`)
     const seeds = await Promise.all([1, 2].map((n) => this.nodes[(i + n) % 3]?.listening()))
     this.nodes[i] = this.#start(
       i,
@@ -48,7 +48,7 @@ export class RollingTrio {
     await this.#linked()
   }
 
-  /** A further node, which joins. */
+  /** Starts an additional node. */
   join(name: string, build: Build, seed: string): NodeProcess {
     return this.#start(name, build, ['--seed', seed])
   }
@@ -58,7 +58,7 @@ export class RollingTrio {
     return this.#stage.start(`node-${name}`, args, environment)
   }
 
-  /** All nodes see all others up: the next one may go. */
+  /** Waits until every node sees all nodes as up, so that the next one can be replaced. */
   async #linked(): Promise<void> {
     const end = performance.now() + READY_MS_MAX
     for (const url of this.urls) {
@@ -77,13 +77,10 @@ interface ClusterStates {
 }
 
 const WRITERS = 4
-/** No call may fail while one node is replaced; on a busy machine it may take its time. */
+/** Generous, because no call may time out during an update, even on a busy machine. */
 const CALL_MS_MAX = 60_000
 
-/**
- * Programs with a client of the released build, which write, count and move amounts all the time.
- * No call of theirs may fail.
- */
+/** Continuously runs puts, increments and transfers through a client, and records any failure. */
 export class ClientLoad {
   readonly failures: unknown[] = []
   calls = 0
@@ -104,7 +101,7 @@ export class ClientLoad {
     return new ClientLoad(await connect({ seeds, timeout: CALL_MS_MAX }))
   }
 
-  /** Waits for `count` more calls to end. */
+  /** Waits until `count` further calls have completed. */
   async more(count: number): Promise<void> {
     const target = this.calls + count
     while (this.calls < target) await pause(10)
@@ -116,7 +113,9 @@ export class ClientLoad {
     await this.#kv.close()
   }
 
-  /** What a client of `module` finds otherwise than it was acknowledged. */
+  /**
+   * Reads with the client in `module` and lists the values that differ from the acknowledged ones.
+   */
   async lost(module: string, seeds: readonly string[]): Promise<string[]> {
     const { connect } = (await import(module)) as typeof ClientModule
     const kv = await connect({ seeds, timeout: CALL_MS_MAX })
@@ -128,7 +127,7 @@ export class ClientLoad {
     const sums = { from: -this.#transfers, to: this.#transfers, count: this.#written.length }
     for (const [key, sum] of Object.entries(sums)) {
       const value = await kv.get(key)
-      if (value !== sum) lost.push(`${key}: ${value}, and ${sum} was acknowledged`)
+      if (value !== sum) lost.push(`${key} is ${value}; expected ${sum}`)
     }
     await kv.close()
     return lost

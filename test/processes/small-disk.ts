@@ -5,7 +5,7 @@ import { join } from 'node:path'
 
 const PIECE = new Uint8Array(256 * 1024).fill(0x5a)
 
-/** A file system of its own that can be filled; needs the right to mount one. */
+/** A small tmpfs for tests that fill the disk. Requires permission to mount. */
 export class SmallDisk implements Disposable {
   readonly directory: string
 
@@ -13,7 +13,7 @@ export class SmallDisk implements Disposable {
     this.directory = directory
   }
 
-  /** A string says why there is none. */
+  /** Returns the reason as a string if no tmpfs can be mounted. */
   static open(mebibytes: number): SmallDisk | string {
     if (process.platform !== 'linux') return 'a tmpfs can be mounted on Linux only'
     const directory = mkdtempSync(join(tmpdir(), 'keymesh-small-disk-'))
@@ -29,7 +29,9 @@ export class SmallDisk implements Disposable {
     return bavail * bsize
   }
 
-  /** Another program's file takes so much, or all there is; returns how to remove it. */
+  /**
+   * Writes a file of `bytesMax` bytes, or fills the disk. Returns a function that deletes the file.
+   */
   fill(bytesMax = Number.POSITIVE_INFINITY): () => void {
     const file = join(mkdtempSync(join(this.directory, 'other-')), 'file')
     const fd = openSync(file, 'w')

@@ -5,8 +5,8 @@ import process from 'node:process'
 import { afterAll, expect, test } from 'vitest'
 import { Stage } from './harness.ts'
 
-// Goal: on a terminal `keymesh start` is for people: its log is text, and what to do next stands
-// last. Method: `script`, which runs a command on a terminal of its own.
+// On a terminal, `keymesh start` logs plain text and ends with the next steps for the user. The
+// `script` command provides the terminal.
 
 const BIN = resolve(import.meta.dirname, '../../bin/keymesh.js')
 const FREE = ['--listen', '/ip4/127.0.0.1/tcp/0', '--http', '127.0.0.1:0']
@@ -23,7 +23,7 @@ afterAll(async () => {
   await stage[Symbol.asyncDispose]()
 })
 
-/** What `keymesh start` writes to a terminal until `last`, and after Ctrl-C. */
+/** Returns the terminal output up to `last`, and the output after Ctrl-C. */
 async function onTerminal(
   data: string,
   {
@@ -57,7 +57,7 @@ async function onTerminal(
 
 const LOG_LINE = /^\d\d:\d\d:\d\d (INFO |WARN ) [a-z]/
 
-test('a node that serves shows how to use it last', async () => {
+test('a ready node prints usage examples after its log', async () => {
   const use = {
     args: ['--bootstrap'],
     last: /await kv\.close\(\)\n$/,
@@ -73,7 +73,7 @@ test('a node that serves shows how to use it last', async () => {
   expect(after).toMatch(/INFO {2}stopping: signal SIGINT\n.* INFO {2}stopped\n$/)
 })
 
-test('a node without a cluster is shown how to get one last, in colours', async () => {
+test('a node without a cluster prints a coloured warning and the next steps', async () => {
   const [before] = await onTerminal('alone', { args: [], last: /--seed ADDRESS .*\n$/ })
   expect(before).toContain('\u001b[33mWARN \u001b[0m node belongs to no cluster: use --seed')
   expect(before).toMatch(

@@ -5,22 +5,21 @@ import type { Asked, Caller, Told } from '../torture/callers.ts'
 import { Ledgers } from '../torture/ledgers.ts'
 import { HttpTransactor, type Request } from '../torture/transactors.ts'
 
-// What the torture does with transactions, against a store in memory that lies in one way: it must
-// be found, and a store that does not lie must be believed.
+// Tests the transaction checkers of the torture test against an in-memory store with planted bugs.
 
 const TRANSACTIONS = 400
-/** One in so many transactions ends with an unknown outcome, one in so many with a lie. */
+/** One in this many transactions has an unknown outcome. */
 const UNKNOWN_ONE_IN = 8
 const LIE_ONE_IN = 5
 const STALE_FOR = 10
 
 /**
- * - `half`: of a transaction only the first write is made.
- * - `stale`: a snapshot shows what stood there some transactions ago.
- * - `committed`, `aborted`: told of every transaction that somebody asks for.
- * - `reborn`: a transaction that was told to have failed is made.
+ * - `half`: only the first write of a transaction is applied.
+ * - `stale`: a snapshot returns old values.
+ * - `committed`, `aborted`: every status query returns this state.
+ * - `false-failure`: a transaction is applied but reported as failed.
  */
-type Lie = 'half' | 'stale' | 'committed' | 'aborted' | 'reborn'
+type Lie = 'half' | 'stale' | 'committed' | 'aborted' | 'false-failure'
 
 interface Held {
   readonly value: string
@@ -34,7 +33,7 @@ class Store implements Caller {
     Promise.resolve(method === 'GET' ? this.#state(path) : this.#run(JSON.parse(body ?? '')))
   )
   #held = new Map<string, Held>()
-  /** As it stood some transactions ago. */
+  /** A copy from up to STALE_FOR transactions ago. */
   #before = new Map<string, Held>()
   readonly #states = new Map<string, boolean>()
   readonly #lie: Lie | undefined
@@ -52,7 +51,7 @@ class Store implements Caller {
       const answer = held === undefined ? { type: 'absent' } : { type: 'value', ...held }
       return Promise.resolve(told(answer) as Told)
     }
-    if (call.type !== 'put') throw new Error(`nobody asks for ${call.type}`)
+    if (call.type !== 'put') throw new Error(`the fake store does not support ${call.type}`)
     const { revision } = this.#write(key, call.value)
     return Promise.resolve(told({ type: 'written', revision }) as Told)
   }
@@ -73,12 +72,12 @@ class Store implements Caller {
     const isHalf = lies('half')
     const results = isMade ? this.#made(isHalf ? ops.slice(0, 1) : ops, lies('stale')) : []
     if (isUnknown) return failed(504, { code: 'unknown_outcome', outcome: 'unknown', id })
-    if (lies('reborn')) return failed(409, { code: 'contention', outcome: 'not_applied' })
+    if (lies('false-failure')) return failed(409, { code: 'contention', outcome: 'not_applied' })
     return answer(200, { id, committed: true, results: isHalf ? ops.map(() => null) : results })
   }
 
   #holds(check: Request['if'][number]): boolean {
-    if ('lock' in check) throw new Error('nobody requires locks here')
+    if ('lock' in check) throw new Error('the fake store does not support lock conditions')
     const held = this.#held.get(String(check.key))
     if ('revision' in check) return (held?.revision ?? 0) === check.revision
     if ('exists' in check) return (held !== undefined) === check.exists
@@ -135,12 +134,12 @@ async function judged(lie?: Lie): Promise<string[]> {
   return ledgers.check()
 }
 
-test('goal: a store that tells the truth about transactions is believed', async () => {
+test('the checkers accept a correct store', async () => {
   expect(await judged()).toEqual([])
 })
 
-for (const lie of ['half', 'stale', 'committed', 'aborted', 'reborn'] as const) {
-  test(`goal: a store that lies about transactions is found out: ${lie}`, async () => {
+for (const lie of ['half', 'stale', 'committed', 'aborted', 'false-failure'] as const) {
+  test(`the checkers detect a planted bug: ${lie}`, async () => {
     expect((await judged(lie)).length).toBeGreaterThan(0)
   })
 }

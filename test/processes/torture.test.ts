@@ -21,16 +21,15 @@ import { Proxies } from '../torture/proxies.ts'
 import type { RoundReport } from '../torture/round.ts'
 import { Trial } from '../torture/trial.ts'
 
-// The torture of `npm run torture`, one short round of each kind: everything that callers of real
-// processes are told is checked for its truth.
+// Runs one short round of `npm run torture` for each kind of fault.
 
 const TORTURE = fileURLToPath(new URL('../torture/run.ts', import.meta.url))
-/** A fault that lasts longer teaches nothing more here. */
+/** Long enough for an election. */
 const FAULT_MS_MAX = 2_500
 
 const random = seededRandom('short')
 const reports: RoundReport[] = []
-/** What was done, for whoever has to find out why it failed. */
+/** The injected faults, for failure messages. */
 const said: string[] = []
 let stage: Stage
 let trial: Trial | undefined
@@ -63,7 +62,7 @@ const FAULTS: readonly Fault[] = [
 ]
 
 for (const fault of FAULTS) {
-  test(`callers are told the truth: ${fault.name}`, async (context) => {
+  test(`the history has no anomaly under the fault ${fault.name}`, async (context) => {
     const obstacle = Proxies.obstacle ?? (trial && fault.obstacle(trial.arena))
     if (trial === undefined || obstacle !== undefined) {
       context.skip(obstacle)
@@ -79,13 +78,13 @@ for (const fault of FAULTS) {
   })
 }
 
-test('what was sure in one round is there after all others', async (context) => {
+test('writes acknowledged in any round survive all later rounds', async (context) => {
   if (trial === undefined) context.skip(Proxies.obstacle)
   expect(reports.flatMap(({ settled }) => settled).length).toBeGreaterThan(100)
   expect(await trial?.recall(reports)).toEqual([])
 })
 
-/** All it prints until a line of this form, or its end. */
+/** Collects the output until it matches `until` or the process exits. */
 async function printed(child: ChildProcess, until: RegExp): Promise<string> {
   let text = ''
   const found = new Promise<void>((resolve) => {
@@ -98,7 +97,7 @@ async function printed(child: ChildProcess, until: RegExp): Promise<string> {
   return text
 }
 
-/** Processes of this system that were given `text`. */
+/** Returns the ids of the processes whose command line contains `text`. */
 function processesWith(text: string): number[] {
   return readdirSync('/proc')
     .map(Number)
@@ -109,13 +108,13 @@ function processesWith(text: string): number[] {
     })
 }
 
-test('a torture that is interrupted leaves nothing behind', async (context) => {
+test('an interrupted torture run leaves no processes or files', async (context) => {
   if (Proxies.obstacle !== undefined) context.skip(Proxies.obstacle)
   const parent = mkdtempSync(join(tmpdir(), 'keymesh-torture-test-'))
   const args = ['--no-warnings', TORTURE, '--nodes', '3', '--only', 'pause', '--dir', parent]
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
   const closed = once(child, 'close')
-  expect(await printed(child, /r1 stop/)).toMatch(/c1: 3 nodes, \d+ partitions\nc1-r1 stop/)
+  expect(await printed(child, /r1 pause/)).toMatch(/c1: 3 nodes, \d+ partitions\nc1-r1 pause/)
   expect(processesWith(parent).length).toBeGreaterThanOrEqual(4)
   child.kill('SIGINT')
   expect((await closed)[0]).toBe(130)

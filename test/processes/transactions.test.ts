@@ -2,13 +2,12 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { runCommand } from './command.ts'
 import { Stage, Trio } from './harness.ts'
 
-// Transactions as users meet them: over HTTP through any of three nodes, and by the command.
+// Tests transactions over HTTP and the command line on a three-node cluster.
 
 const ACCOUNTS = Array.from({ length: 12 }, (_, i) => `account:${i}`)
 const START = 100
 const TELLERS = 6
 const TRANSFERS = 40
-/** Of one test: three nodes on a busy machine, one of them killed on the way. */
 const TEST_MS_MAX = 120_000
 
 const stage = new Stage()
@@ -53,7 +52,7 @@ async function balances(node: number): Promise<readonly number[]> {
 
 const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0)
 
-test('goal: what is written together is read together, through every node', async () => {
+test('all writes of a transaction are visible through every node', async () => {
   const keys = ['a', 'b', 'c', 'd', 'e']
   const ops = keys.map((put, i) => ({ put, value: `v${i}` }))
   const written = await txn(0, { ops })
@@ -70,7 +69,7 @@ test('goal: what is written together is read together, through every node', asyn
   }
 })
 
-test('goal: a condition that does not hold leaves everything as it was', async () => {
+test('a transaction with a failed condition or operation writes nothing', async () => {
   await txn(0, { ops: [{ put: 'x', value: '1' }, { delete: 'y' }] })
   const json = {
     if: [
@@ -104,7 +103,7 @@ interface Tally {
   readonly unknownIds: string[]
 }
 
-/** Moves money by what it read, through one node, whatever becomes of that. */
+/** Runs transfers through the nodes in turn and counts the outcomes. */
 async function teller(of: number, tally: Tally): Promise<void> {
   for (let i = 0; i < TRANSFERS; i++) {
     const from = ACCOUNTS[(of + i * 5) % ACCOUNTS.length] as string
@@ -117,14 +116,14 @@ async function teller(of: number, tally: Tally): Promise<void> {
       if (json.error?.outcome === 'unknown') tally.unknown++
       if (json.error?.id !== undefined) tally.unknownIds.push(json.error.id)
     } catch {
-      // The node is gone, or its answer was: what it did, the sum tells.
+      // The node is down. The check of the total covers both possible outcomes.
       tally.unknown++
     }
   }
 }
 
 test(
-  'goal: money moves and stays the same, while a node is killed on the way',
+  'transfers preserve the total while a node is killed',
   async () => {
     await txn(0, { ops: ACCOUNTS.map((put) => ({ put, value: String(START) })) }, 60_000)
     const tally: Tally = { committed: 0, unknown: 0, unknownIds: [] }
@@ -148,7 +147,7 @@ test(
   TEST_MS_MAX
 )
 
-test('goal: keymesh txn does in a shell what HTTP does', async () => {
+test('`keymesh txn` runs transactions from standard input', async () => {
   const seed = (await trio.nodes[0]?.listening()) ?? ''
   const keymesh = async (args: readonly string[], stdin: string | Uint8Array) => {
     const environment = { KEYMESH_SEED: seed, KEYMESH_TIMEOUT: '60s' }

@@ -10,21 +10,19 @@ import { expect, onTestFinished, test } from 'vitest'
 import { spawnCommand } from './command.ts'
 import { put, READY_MS_MAX, Stage } from './harness.ts'
 
-// Goal: whoever reads the output of a node or a command may stop reading, or go away: the node goes
-// on, the command ends when it is to end.
+// A stalled or closed output pipe must not block a node, or keep a command from exiting.
 
 const BIN = fileURLToPath(new URL('../../bin/keymesh.js', import.meta.url))
-/** At `debug` each request is two lines or more: far more than any pipe holds. */
+/** At level `debug` each request logs two or more lines, so this overflows any pipe buffer. */
 const PUTS = 1_500
 const AT_ONCE = 50
 
-/** `child`, which does not outlive the test. */
 function gone(child: ChildProcess): ChildProcess {
   onTestFinished(() => void child.kill('SIGKILL'))
   return child
 }
 
-/** A node whose standard error is `errors`. */
+/** Starts a node with `errors` as its standard error. */
 function startNode(stage: Stage, name: string, errors: number | 'pipe'): ChildProcess {
   const own = ['--data', join(stage.directory, name), '--listen', '/ip4/127.0.0.1/tcp/0']
   const alone = ['--bootstrap', '--partitions', '4', '--replicas', '1', '--log-level', 'debug']
@@ -39,7 +37,7 @@ async function readyUrl({ stdout }: ChildProcess): Promise<string> {
     const url = /ready: http=(\S+)/.exec(text)?.[1]
     if (url !== undefined) return url
   }
-  throw new Error(`it ended without being ready: ${text}`)
+  throw new Error(`the node exited before it was ready: ${text}`)
 }
 
 async function linesDropped(url: string): Promise<number> {
@@ -54,7 +52,7 @@ async function putMany(url: string): Promise<void> {
   }
 }
 
-/** What stands in `pipe` now, and comes until there was nothing for a while. */
+/** Reads from `pipe` until no data has arrived for 500 ms. */
 async function readAll(pipe: number): Promise<string> {
   const bytes = new Uint8Array(65_536)
   let text = ''
@@ -71,7 +69,7 @@ async function readAll(pipe: number): Promise<string> {
   return text
 }
 
-test('goal: with a log that nobody reads a node answers, and ends when it is to end', async () => {
+test('a node serves and stops although its log pipe is not read', async () => {
   await using stage = new Stage()
   const pipe = join(stage.directory, 'log')
   execFileSync('mkfifo', [pipe])
@@ -84,7 +82,7 @@ test('goal: with a log that nobody reads a node answers, and ends when it is to 
   const dropped = await linesDropped(url)
   expect(dropped).toBeGreaterThan(0)
 
-  // The reader is back: what was kept comes out with the number of what was not.
+  // When reading resumes, the node writes the buffered lines and the number of dropped lines.
   const lines = (await readAll(held)).trim().split('\n')
   const parsed = lines.map((line) => JSON.parse(line) as { msg: string; lines?: number })
   const reported = parsed.filter(({ msg }) => msg === 'log lines were dropped')
@@ -97,7 +95,7 @@ test('goal: with a log that nobody reads a node answers, and ends when it is to 
   closeSync(held)
 })
 
-test('goal: so with a socket, which journald and other programs read', async () => {
+test('a node serves and stops although its log socket is not read', async () => {
   await using stage = new Stage()
   const node = startNode(stage, 'node', 'pipe')
   const url = await readyUrl(node)
@@ -109,7 +107,7 @@ test('goal: so with a socket, which journald and other programs read', async () 
   expect(await once(node, 'exit')).toEqual([0, null])
 })
 
-test('goal: why a node ends is read by a reader that was behind', async () => {
+test('a slow reader still receives the error with which a node exits', async () => {
   await using stage = new Stage()
   const full = join(stage.directory, 'full')
   execFileSync('mkfifo', [full])
@@ -121,14 +119,14 @@ test('goal: why a node ends is read by a reader that was behind', async () => {
   })
   closeSync(errors)
   const ended = once(node, 'exit')
-  // From when on it waits for the reader cannot be seen from here.
+  // The test cannot observe when the node starts to wait for the reader.
   let text = ''
   while (!text.includes('power of two')) text += await readAll(held)
   expect(await ended).toEqual([2, null])
   closeSync(held)
 })
 
-test('goal: a command whose output nobody reads ends at the first signal', async () => {
+test('a command with a blocked output exits on the first signal', async () => {
   await using stage = new Stage()
   const node = stage.start('node', ['--bootstrap', '--partitions', '4'])
   const url = await node.ready(READY_MS_MAX)
@@ -138,7 +136,7 @@ test('goal: a command whose output nobody reads ends at the first signal', async
   await once(output, 'readable')
   const value = 'x'.repeat(100_000)
   for (let i = 0; i < 20; i++) await put(url, `key-${i}`, value)
-  // From here on this process reads no more, and the pipe does not hold the rest.
+  // This process stops reading here, and the remaining output exceeds the pipe buffer.
   await expect.poll(() => output.readableLength).toBeGreaterThan(output.readableHighWaterMark / 2)
   watch.kill('SIGTERM')
   expect(await once(watch, 'exit')).toEqual([143, null])

@@ -6,13 +6,12 @@ import { put, READY_MS_MAX, Stage } from './harness.ts'
 import { releasedBuild } from './released.ts'
 import { ClientLoad, RollingTrio } from './rolling.ts'
 
-// Goal: an update costs nobody anything. Method: real processes of the released build, their data
-// and its client, beside those of this build. `npm run torture:updates` replaces all nodes, there
-// and back, and upgrades the cluster.
+// Runs nodes, data and clients of the released build together with the current build. `npm run
+// torture:updates` tests a complete rolling update, a rollback and the cluster upgrade.
 
 const CURRENT = new URL('../../dist/client/index.js', import.meta.url).href
 
-/** A busy machine takes its time. */
+/** Allows for a busy machine. */
 const PATIENT = ['--timeout', '60s']
 
 const released = releasedBuild()
@@ -26,14 +25,14 @@ async function ask(url: string, line: string, body?: object): Promise<unknown> {
   return [answer.status, answer.headers.get('etag'), await answer.text()]
 }
 
-/** As a client reads it whose numbers are MessagePack. */
+/** Reads a key with the msgpack codec. */
 async function readCounter(member: NodeProcess, key: string): Promise<unknown> {
   const { connect, msgpack } = (await import(CURRENT)) as typeof ClientModule
   await using kv = await connect({ seeds: await member.listening() })
   return await kv.namespace('', { codec: msgpack() }).get(key)
 }
 
-/** Of a body that was put with the header, when it is read. */
+/** Stores a value with Content-Encoding and returns the header that a read gets back. */
 async function encodingOf(url: string): Promise<string | null> {
   const page = `${url}/v1/kv/page`
   const headers = { 'content-encoding': 'x-own' }
@@ -42,7 +41,7 @@ async function encodingOf(url: string): Promise<string | null> {
 }
 
 describe.skipIf(released === undefined)('updates', () => {
-  // Also read when it is skipped.
+  // This code also runs when the suite is skipped.
   const program = released?.program ?? ''
   const client = released?.module('client/index.js') ?? ''
   let trio: RollingTrio
@@ -53,7 +52,7 @@ describe.skipIf(released === undefined)('updates', () => {
     load = await ClientLoad.start(client, await trio.seeds())
   })
 
-  test('one node of three is updated under load, and the cluster is not upgraded yet', async () => {
+  test('one of three nodes is updated under load, and an upgrade is rejected', async () => {
     await load.more(100)
     await trio.replace(1, 'current')
     await load.more(100)
@@ -63,7 +62,7 @@ describe.skipIf(released === undefined)('updates', () => {
     expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 1.*\(too_few_nodes\)/)])
   })
 
-  test('it is put back, no call failed, and what was acknowledged is there', async () => {
+  test('the node is rolled back without a failed call or a lost write', async () => {
     await trio.replace(1, 'released')
     await load.more(100)
     await load.stop()
@@ -73,7 +72,7 @@ describe.skipIf(released === undefined)('updates', () => {
     expect(await load.lost(CURRENT, seeds)).toEqual([])
   })
 
-  test('released data open whole, and after an upgrade for newer builds only', async () => {
+  test('released data is readable, and an upgrade locks out the released build', async () => {
     const environment = { MEMBER_PROGRAM: program }
     const old = stage.start('single', ['--bootstrap', '--partitions', '4'], environment)
     const before = await old.ready(READY_MS_MAX)
@@ -96,7 +95,7 @@ describe.skipIf(released === undefined)('updates', () => {
     const node = stage.start('single', [])
     const url = await node.ready(READY_MS_MAX)
     expect(await readAll(url)).toEqual(written)
-    // What the released node counted is no flagged counter yet: msgpack reads the digit 7.
+    // The released build does not mark counters, so msgpack decodes the ASCII digit 7.
     const counter = (): Promise<unknown> => readCounter(node, 'hits')
     expect(await counter()).toBe('7'.charCodeAt(0))
     expect(await encodingOf(url)).toBeNull()

@@ -2,8 +2,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../src/client/index.ts'
 import { get, put, Stage, Trio } from './harness.ts'
 
-// Goal: real watches over the death of real nodes: nothing missed, repeated or out of order, by the
-// library and over HTTP, also for one who comes back to another node with the last cursor.
+// Watches must not miss, repeat or reorder changes when nodes are killed or the watch moves to
+// another node.
 
 const dist = new URL('../../dist/client/index.js', import.meta.url).href
 const { connect } = (await import(dist)) as typeof ClientModule
@@ -23,7 +23,7 @@ const seedsOf = async (): Promise<string[]> =>
     trio.nodes.filter((node) => node.ending === undefined).map((node) => node.listening())
   )
 
-/** Writes each key once a round, also while nodes die. */
+/** Writes the round number to every key, with retries. */
 async function write(kv: ClientModule.KeyMesh, round: number): Promise<void> {
   await Promise.all(
     Array.from({ length: KEYS }, async (_, i) => {
@@ -39,7 +39,7 @@ async function write(kv: ClientModule.KeyMesh, round: number): Promise<void> {
   )
 }
 
-test('a watch by the library outlives leaders', async () => {
+test('a client watch continues across leader failures', async () => {
   await using kv = await connect({ seeds: await seedsOf(), timeout: 20_000 })
   const seen = new Map<string, number[]>()
   const rounds = 6
@@ -77,7 +77,7 @@ interface Event {
   readonly data: { readonly key?: string; readonly value?: string }
 }
 
-/** Reads events until `enough` of them are changes, and hangs up. */
+/** Reads events until `enough` changes have arrived, then disconnects. */
 async function events(url: string, enough: number, lastId?: string): Promise<Event[]> {
   const controller = new AbortController()
   const headers = lastId === undefined ? {} : { 'last-event-id': lastId }
@@ -107,7 +107,7 @@ async function events(url: string, enough: number, lastId?: string): Promise<Eve
   return all
 }
 
-test('a watch over HTTP goes on at another node, right behind its last event', async () => {
+test('an HTTP watch resumes on another node after its last event', async () => {
   const [first = '', second = ''] = trio.urls
   const [begin] = await events(first, 0)
   expect(begin?.type).toBe('progress')

@@ -1,24 +1,22 @@
 import { appendFileSync, readFileSync } from 'node:fs'
 import { bothSpreads, type Spread } from './spread.ts'
 
-/** What one test did beyond passing: `npm test` sums these over all tests and shows them. */
+/** Statistics of one test. `npm test` prints their totals. */
 export interface Facts {
-  /** Virtual time lived through by a simulated cluster, milliseconds. */
+  /** Simulated time in milliseconds. */
   readonly simulatedMs?: number
   readonly seeds?: number
-  /** Kills, cuts, losses, stalls, damaged bytes: everything done to the cluster on purpose. */
+  /** Number of injected faults. */
   readonly faults?: number
-  /** Operations of clients whose answers a checker went through. */
+  /** Number of client operations whose results were checked. */
   readonly operations?: number
-  /** What clusters the seeds drew. */
+  /** The cluster configurations that the seeds generated. */
   readonly clusters?: Spread
 }
 
 export const FACTS_FILE = 'KEYMESH_TEST_FACTS'
 
-/**
- * Adds `facts` to the sums of this run; without a run around it (a single test file) does nothing.
- */
+/** Adds to the totals of this run. Does nothing unless test/run.ts started the test. */
 export function reportFacts(facts: Facts): void {
   const file = process.env[FACTS_FILE]
   if (file !== undefined) appendFileSync(file, `${JSON.stringify(facts)}\n`)

@@ -1,7 +1,6 @@
-/** Of what many seeds drew: how many drew which value, by the name of what was drawn. */
+/** The number of seeds for each value of each randomized parameter. */
 export type Spread = Readonly<Record<string, Readonly<Record<string, number>>>>
 
-/** How often each value stands in `drawn`. */
 export function spreadOf(drawn: Iterable<Readonly<Record<string, string>>>): Spread {
   const spread: Record<string, Record<string, number>> = {}
   for (const facts of drawn) {
@@ -10,7 +9,6 @@ export function spreadOf(drawn: Iterable<Readonly<Record<string, string>>>): Spr
   return spread
 }
 
-/** What two spreads are together. */
 export function bothSpreads(one: Spread, other: Spread): Spread {
   const both: Record<string, Record<string, number>> = {}
   for (const spread of [one, other]) {
@@ -21,7 +19,7 @@ export function bothSpreads(one: Spread, other: Spread): Spread {
   return both
 }
 
-/** A line for each name; values in the order of their numbers. */
+/** Returns one line per parameter, with the values in numeric order. */
 export function spreadLines(spread: Spread): string[] {
   return Object.entries(spread).map(([name, values]) => {
     const sorted = Object.entries(values).sort(([a], [b]) => before(a, b))

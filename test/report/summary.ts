@@ -2,7 +2,7 @@ import { relative, sep } from 'node:path'
 import type { Facts } from './facts.ts'
 import { spreadLines } from './spread.ts'
 
-/** One line of the final screen. */
+/** One row of the summary. */
 export interface SuiteResult {
   readonly name: string
   passed: number
@@ -23,9 +23,8 @@ export interface VitestReport {
 }
 
 /**
- * Counts a vitest report per suite, in the order of `names`: the folder under test/ a file lies in.
- * A file that could not even be loaded counts as one failed test; so does a suite without any test,
- * and a run that ended badly for another reason (an error outside a test).
+ * Counts the tests of a vitest report per suite, in the order of `names`. Each of these counts as
+ * one failure: a file that cannot be loaded, a suite without tests, and an error outside any test.
  */
 export function countReport(
   report: VitestReport,
@@ -59,7 +58,7 @@ function addFile(suite: SuiteResult, file: VitestReport['testResults'][number]):
   suite.ms += Math.max(0, file.endTime - file.startTime)
 }
 
-/** The final screen; its last line is always `N passed, N failed`. */
+/** The last line is always `N passed, N failed`. */
 export function screen(
   results: readonly SuiteResult[],
   facts: Required<Facts>,
@@ -77,7 +76,7 @@ export function screen(
     for (const line of spreadLines(facts.clusters)) lines.push(`  ${line}`)
   } else lines.push('')
   lines.push(`injected ${number(facts.faults)} faults`)
-  lines.push(`checked ${number(facts.operations)} operations of clients`)
+  lines.push(`checked ${number(facts.operations)} client operations`)
   lines.push(`took ${duration(ms)}`, '')
   const passed = results.reduce((sum, suite) => sum + suite.passed, 0)
   const failed = results.reduce((sum, suite) => sum + suite.failed, 0)
@@ -96,7 +95,7 @@ function duration(ms: number): string {
   return `${Math.floor(ms / 60_000)} min ${Math.round((ms % 60_000) / 1_000)} s`
 }
 
-/** `test/unit/raft/log.test.ts` is of `unit`, `test/tidy.test.ts` of `tidy`. */
+/** `test/unit/raft/log.test.ts` belongs to `unit`, and `test/tidy.test.ts` to `tidy`. */
 function suiteOf(path: string): string {
   return (path.split(sep)[1] ?? path).replace('.test.ts', '')
 }

@@ -11,7 +11,7 @@ const AMOUNT_MAX = 9
 type Deed = Omit<Transfer, 'returned' | 'outcome'>
 type Move = Omit<Deed, 'called'>
 
-/** Accounts between which callers move money, blindly or by what they read: none comes or goes. */
+/** The bank workload: transfers between accounts must preserve the total. */
 export class Accounts {
   readonly #random: Random
   readonly #fates: Fates
@@ -25,7 +25,7 @@ export class Accounts {
     this.#accounts = Array.from({ length: ACCOUNTS }, (_, i) => `${prefix}${i}`)
   }
 
-  /** Makes one transaction; returns its code. */
+  /** Runs one transaction and returns its error code, or '' on success. */
   one(caller: Caller): Promise<string> {
     const drawn = this.#random.below(8)
     if (drawn < 1) return this.#look(caller)
@@ -40,13 +40,13 @@ export class Accounts {
     return this.#interact(transactor, move)
   }
 
-  /** Reads all of them once more; returns why that is not to be had. */
+  /** Reads the final balances and returns any problems. */
   async settle(caller: Caller): Promise<string[]> {
     const code = await this.#look(caller, insistOnSnapshot)
-    return code === '' ? [] : [`the accounts cannot be read on a whole cluster: ${code}`]
+    return code === '' ? [] : [`the accounts cannot be read on a healthy cluster: ${code}`]
   }
 
-  /** Requires: settled. Returns what is wrong. */
+  /** Returns the anomalies. Call `finish` first. */
   check(): string[] {
     const opening = new Map(this.#accounts.map((account) => [account, 0]))
     const closing = this.#reads.at(-1)?.balances ?? new Map<string, number>()
@@ -65,7 +65,7 @@ export class Accounts {
     return ''
   }
 
-  /** Whatever is there. */
+  /** Transfers with increments, without reading the balances. */
   async #add(caller: Caller, move: Move): Promise<string> {
     const { from, to, amount } = move
     const ops = [
@@ -76,7 +76,7 @@ export class Accounts {
     return this.#note(move, called, await caller.transactor.run({ if: [], ops, else: [] }))
   }
 
-  /** If nothing has moved since it was read. */
+  /** Transfers with a compare-and-set on both balances. */
   async #replace(caller: Caller, move: Move): Promise<string> {
     const called = performance.now()
     const checks: Request['if'][number][] = []

@@ -12,7 +12,6 @@ export interface Shape {
   readonly partitions: number
 }
 
-/** A cluster that is going to be hurt: its nodes come back at the same addresses. */
 export interface ArenaOptions extends Shape {
   readonly stage: Stage
   /** Holds the data directory and the log of each node. */
@@ -21,35 +20,34 @@ export interface ArenaOptions extends Shape {
 }
 
 const READY_MS_MAX = 120_000
-/** A cluster that is not whole by then does not heal; seconds, unless the machine is busy. */
+/** Recovery normally takes seconds; the limit allows for a busy machine. */
 const WHOLE_MS_MAX = 180_000
 const POLL_MS = 100
-/** Of the logs, when something is wrong. */
+/** Number of log lines quoted after an unexpected exit. */
 const LINES_TOLD = 6
 
 const CLUSTER_KEY = '7a'.repeat(32)
 const TOKEN = 'torture'
-/** Of every request over HTTP. */
+/** Sent with every HTTP request. */
 export const HTTP_HEADERS = `authorization: Bearer ${TOKEN}\r\n`
 
-/** Any life there may be. */
 export interface LifeOptions {
-  /** Where it listens; the one behind those of all nodes is free. */
+  /** Index of the network endpoint. The index after the last node's is spare. */
   readonly place: number
   readonly data: string
-  /** Of its log. */
+  /** Name of the log file. */
   readonly name: string
-  /** Which of our nodes it is; -1: none. */
+  /** Index of the node, or -1 for an extra process. */
   readonly node: number
-  /** It knows of nobody, and forms a cluster of its own. */
+  /** Bootstraps a separate cluster. */
   readonly isAlone?: true
 }
 
-/** One life of a node. */
+/** One process of a node, from start to exit. */
 interface Life {
   readonly node: number
   readonly process: NodeProcess
-  /** How it may end; undefined: not at all. */
+  /** The allowed exit statuses; undefined if the process must keep running. */
   expected: readonly Ending[] | undefined
 }
 
@@ -78,7 +76,7 @@ export class Arena {
     return Array.from({ length: this.options.nodes }, (_, node) => node)
   }
 
-  /** Nodes that have a process. */
+  /** The nodes whose process is running. */
   get alive(): number[] {
     return this.all.filter((node) => this.#current[node]?.process.ending === undefined)
   }
@@ -101,12 +99,12 @@ export class Arena {
     return `http://${this.options.network.place(node).http}`
   }
 
-  /** For clients: multiaddrs without ids. */
+  /** Multiaddrs without peer ids. */
   get seeds(): string[] {
     return this.all.map((node) => this.options.network.place(node).announce)
   }
 
-  /** The next life of `node`, by default on its own data. */
+  /** Starts `node` at its fixed address. */
   start(node: number, data = this.data(node)): NodeProcess {
     return this.startAs({ place: node, data, name: `node-${node}`, node })
   }
@@ -126,7 +124,7 @@ export class Arena {
     const log = join(directory, `${life.name}.log`)
     const environment = { KEYMESH_CLUSTER_KEY: CLUSTER_KEY }
     const process = new NodeProcess(args, log, { environment, launcher })
-    // A node that stands still does not hear of an end in order.
+    // A paused node would not handle SIGTERM.
     stage.add({ kill: () => process.kill('SIGKILL'), ended: () => process.ended() })
     const lived = { node: life.node, process, expected: undefined }
     this.#lives.push(lived)
@@ -134,12 +132,12 @@ export class Arena {
     return process
   }
 
-  /** From now on this life of the node may end so. */
+  /** Allows the process to exit with one of these statuses. */
   expectEnd(process: NodeProcess, ...endings: readonly Ending[]): void {
     for (const life of this.#lives) if (life.process === process) life.expected = endings
   }
 
-  /** Resolves when they are gone. */
+  /** Resolves when the nodes have exited. */
   async kill(...nodes: readonly number[]): Promise<void> {
     const processes = nodes.map((node) => this.at(node))
     for (const process of processes) {
@@ -156,13 +154,12 @@ export class Arena {
     }
   }
 
-  /** Those that were paused go on. */
   resume(): void {
     for (const { process } of this.#stopped) process.kill('SIGCONT')
     this.#stopped.clear()
   }
 
-  /** Ends all that was done to nodes and network. */
+  /** Resumes paused nodes, heals the network and restarts stopped nodes. */
   heal(): void {
     this.resume()
     this.options.network.mend()
@@ -170,39 +167,39 @@ export class Arena {
     for (const node of this.all) if (!alive.has(node)) this.start(node)
   }
 
-  /** As node `node` sees it; undefined: it does not answer. */
+  /** Returns the cluster status that `node` reports, or undefined if the request fails. */
   async status(node: number): Promise<ClusterStatus | undefined> {
     try {
       const answer = await this.#ask(node, '/v1/cluster')
       return answer.ok ? ((await answer.json()) as ClusterStatus) : undefined
     } catch {
-      // Nobody listens there, or nobody answers in time.
+      // The node is down or too slow.
       return undefined
     }
   }
 
-  /** Asks for node `id` to be let go for good; whoever does not know what came of it asks again. */
+  /** Requests the removal of node `id` and ignores the outcome. */
   async remove(id: string): Promise<void> {
     const [node = 0] = this.alive
     try {
       await (await this.#ask(node, `/v1/cluster/nodes/${id}`, 'DELETE')).text()
     } catch {
-      // As above.
+      // The caller retries until the node is removed.
     }
   }
 
-  /** Figures of node `node` as text; undefined: it does not answer. */
+  /** Returns the metrics text of `node`, or undefined if the request fails. */
   async metrics(node: number): Promise<string | undefined> {
     try {
       const answer = await this.#ask(node, '/metrics')
       return answer.ok ? await answer.text() : undefined
     } catch {
-      // As above.
+      // The node is down or too slow.
       return undefined
     }
   }
 
-  /** The ids of all nodes; '' of one that ended before it said it. */
+  /** Returns the peer ids, with '' for a node that exited before it listened. */
   ids(): Promise<string[]> {
     const said = this.all.map((node) => this.at(node).listening())
     return Promise.all(
@@ -210,7 +207,9 @@ export class Arena {
     )
   }
 
-  /** Waits until every node is ready and sees a whole cluster; returns what is missing at last. */
+  /**
+   * Waits until every node is ready and sees a healthy cluster. Returns the problems on failure.
+   */
   async healthy(): Promise<string | undefined> {
     const end = performance.now() + WHOLE_MS_MAX
     for (;;) {
@@ -223,17 +222,17 @@ export class Arena {
     }
   }
 
-  /** Lives that ended though nobody meant them to, or otherwise than meant, in words. */
+  /** Describes each process that exited with a status that was not allowed. */
   unexpectedEnds(): string[] {
     return this.#lives.flatMap(({ node, process, expected }) => {
       const { ending } = process
       if (ending === undefined || expected?.includes(ending) === true) return []
       const lines = process.log.trim().split('\n').slice(-LINES_TOLD)
-      return [`node ${node} ended with ${ending}:\n${lines.join('\n')}`]
+      return [`node ${node} exited with ${ending}:\n${lines.join('\n')}`]
     })
   }
 
-  /** Lines in all logs of this cluster that report a fault of the store, but for those of `but`. */
+  /** Returns the log lines of all nodes that report an internal error or a damaged replica. */
   faultsLogged(): string[] {
     const names = new Set(this.#lives.map(({ process }) => process.logFile))
     const told = /"msg":"(replica damaged|request failed|fault)"/
@@ -244,7 +243,7 @@ export class Arena {
     )
   }
 
-  /** Ends all of it at once. */
+  /** Kills all processes and closes the network. */
   async end(): Promise<void> {
     const processes = this.#lives.map(({ process }) => process)
     for (const process of processes) {
@@ -257,7 +256,7 @@ export class Arena {
 
   async #ill(node: number, ids: ReadonlySet<string>): Promise<string[]> {
     const process = this.at(node)
-    if (process.ending !== undefined) return [`node ${node} ended with ${process.ending}`]
+    if (process.ending !== undefined) return [`node ${node} exited with ${process.ending}`]
     try {
       const ready = await this.#ask(node, '/readyz')
       if (!ready.ok) return [`node ${node} is not ready: ${await ready.text()}`]
@@ -268,7 +267,7 @@ export class Arena {
     const ours = (status?.nodes ?? []).filter(({ id }) => ids.has(id))
     const down = ours.filter(({ state }) => state !== 'up').length
     const without = (status?.partitions ?? []).filter(({ leader }) => leader === null).length
-    if (status === undefined) return [`node ${node} does not tell of its cluster`]
+    if (status === undefined) return [`node ${node} does not report the cluster status`]
     if (down > 0) return [`node ${node} sees ${down} nodes that are not up`]
     return without > 0 ? [`node ${node} knows no leader of ${without} partitions`] : []
   }

@@ -7,28 +7,27 @@ import type { Answer, Call } from '../simulation/checkers/register.ts'
 import { errorOf } from './http-error.ts'
 import { ClientTransactor, HttpTransactor, type Transactor } from './transactors.ts'
 
-/** What somebody wants of one key. */
 export interface Asked {
   readonly key: string
   readonly call: Call
-  /** Of a read. */
+  /** Applies to reads only. */
   readonly consistency: 'strong' | Near['consistency']
-  /** Sent again under the same one, it happens once; only over HTTP. */
+  /** Supported over HTTP only. */
   readonly idempotencyKey?: string
 }
 
 export interface Told {
   readonly outcome: Outcome
-  /** Of an `eventual` read; else 0. */
+  /** 0 except for `eventual` reads. */
   readonly stalenessMs: number
   /** A code of docs/errors.md, `connection`, or '' for success. */
   readonly code: string
 }
 
-/** Somebody who calls, one call at a time, and takes whatever a server may do for an answer. */
+/** A client of the workload. It sends one request at a time and returns failures as outcomes. */
 export interface Caller {
   readonly name: string
-  /** Callers of one session see what each other has seen. */
+  /** Callers with the same session share its consistency guarantees. */
   readonly session: string
   readonly transactor: Transactor
   ask(asked: Asked): Promise<Told>
@@ -36,7 +35,7 @@ export interface Caller {
 }
 
 export const TIMEOUT_MS = 5_000
-/** A node that does not even say in time that it had no time is stopped, or cut off. */
+/** A node that has not even reported a timeout by then is paused or unreachable. */
 const PATIENCE_MS = 7_000
 const INSIST_PAUSE_MS = 200
 const FAILED: Outcome = { type: 'failed' }
@@ -44,12 +43,12 @@ const UNKNOWN: Outcome = { type: 'unknown' }
 
 const ok = (answer: Answer): Told => ({ outcome: { type: 'ok', answer }, stalenessMs: 0, code: '' })
 
-/** Of one that answers sooner or later; seconds, unless the machine is busy. */
+/** Success normally takes seconds; the limit allows for a busy machine. */
 const INSIST_MS_MAX = 120_000
 
 export const once = (caller: Caller, asked: Asked): Promise<Told> => caller.ask(asked)
 
-/** Asks again and again until it is answered: for what can be asked twice, on a whole cluster. */
+/** Retries until the request succeeds. Requires an idempotent request and a healthy cluster. */
 export async function insist(caller: Caller, asked: Asked): Promise<Told> {
   const end = performance.now() + INSIST_MS_MAX
   for (;;) {
@@ -59,7 +58,7 @@ export async function insist(caller: Caller, asked: Asked): Promise<Told> {
   }
 }
 
-/** A caller over HTTP, with a session of its own; goes on to the next node when one fails it. */
+/** Has its own session, and switches to the next node after a connection or server error. */
 export class HttpCaller implements Caller {
   readonly name: string
   readonly session: string
@@ -70,7 +69,7 @@ export class HttpCaller implements Caller {
   #at: number
   #seen = ''
 
-  /** `first`: of `urls`, the one to begin with. */
+  /** `first` is the index of the URL to start with. */
   constructor(name: string, urls: readonly string[], headers: string, first: number) {
     this.name = name
     this.session = name
@@ -171,7 +170,7 @@ function answerOf(call: Call, revision: number, body: string): Answer {
   }
 }
 
-/** A caller through the client library, one of several of one client. */
+/** Uses the client library. Several callers share one client. */
 export class ClientCaller implements Caller {
   readonly name: string
   readonly session: string
@@ -188,7 +187,7 @@ export class ClientCaller implements Caller {
   async ask({ key, call, consistency }: Asked): Promise<Told> {
     try {
       const told = ok(await this.#answer(key, call, consistency))
-      // The library does not say how old a read may be.
+      // The client does not report staleness.
       return consistency === 'eventual' ? { ...told, stalenessMs: Number.POSITIVE_INFINITY } : told
     } catch (error) {
       if (!(error instanceof KeyMeshError)) throw error
@@ -203,7 +202,7 @@ export class ClientCaller implements Caller {
   }
 
   close(): void {
-    // The client is whoever made it's to close.
+    // The shared client is closed by its creator.
   }
 
   async #answer(key: string, call: Call, consistency: Asked['consistency']): Promise<Answer> {

@@ -2,23 +2,22 @@ import type { Random } from '../../src/platform/random.ts'
 import { checkCounter, type Increment } from '../simulation/checkers/counter.ts'
 import { type Asked, type Caller, insist, once } from './callers.ts'
 
-/** An increment under an idempotency key, sent until its fate is known, through any node. */
+/** An increment with an idempotency key. Any node may receive the retries. */
 interface Request {
   readonly id: number
   readonly counter: string
   readonly by: number
-  /** Every answer it ever had. */
+  /** All successful responses, which must be identical. */
   readonly answers: { readonly value: number; readonly revision: number }[]
 }
 
 const COUNTERS = 3
-/** Requests asked for again beside those that are new. */
+/** Number of recent requests that are candidates for a resend. */
 const OPEN_MAX = 20
 
 /**
- * Counters that callers add to. Half of the increments bear an idempotency key and are sent again
- * and again by whoever comes along, until one of them is told what came of it, and sometimes once
- * more: each counts once.
+ * The counter workload. Half of the HTTP increments have an idempotency key and are resent by
+ * random callers, even after they succeeded. Each increment must be applied only once.
  */
 export class Counters {
   readonly #prefix: string
@@ -34,7 +33,7 @@ export class Counters {
     for (let i = 0; i < COUNTERS; i++) this.#plain.set(`${prefix}${i}`, [])
   }
 
-  /** Makes one call; returns its code. Only callers over HTTP have idempotency keys. */
+  /** Sends one request and returns its error code, or '' on success. */
   one(caller: Caller): Promise<string> {
     const counter = [...this.#plain.keys()][this.#random.below(COUNTERS)] ?? ''
     const by = 1 + this.#random.below(3)
@@ -49,12 +48,12 @@ export class Counters {
     return this.#send(caller, request)
   }
 
-  /** Learns what came of every request, and reads the counters; returns what is not to be had. */
+  /** Completes all idempotent requests, reads the final values, and returns any problems. */
   async settle(caller: Caller): Promise<string[]> {
     const ills: string[] = []
     for (const request of this.#requests) {
       if (request.answers.length === 0) await this.#send(caller, request, insist)
-      if (request.answers.length === 0) ills.push(`nobody learns of request ${request.id}`)
+      if (request.answers.length === 0) ills.push(`request ${request.id} never succeeded`)
     }
     for (const counter of this.#plain.keys()) {
       const asked = { key: counter, call: { type: 'get' }, consistency: 'strong' } as const
@@ -62,16 +61,18 @@ export class Counters {
       const answer = outcome.type === 'ok' ? outcome.answer : undefined
       if (answer?.type === 'value') this.#finals.set(counter, Number(answer.value))
       else if (answer?.type === 'absent') this.#finals.set(counter, 0)
-      else ills.push(`${counter} cannot be read on a whole cluster: ${code}`)
+      else ills.push(`${counter} cannot be read on a healthy cluster: ${code}`)
     }
     return ills
   }
 
-  /** Requires: settled. Returns what is wrong. */
+  /** Returns the anomalies. Call `finish` first. */
   check(): string[] {
     const twice = this.#requests.flatMap(({ id, answers }) => {
       const different = new Set(answers.map((answer) => JSON.stringify(answer)))
-      return different.size > 1 ? [`request ${id} was answered ${[...different].join(', ')}`] : []
+      return different.size > 1
+        ? [`request ${id} got different responses: ${[...different].join(', ')}`]
+        : []
     })
     const wrong = [...this.#finals].flatMap(([counter, final]) => {
       const requests = this.#requests.filter((request) => request.counter === counter)

@@ -2,13 +2,10 @@ import type { Random } from '../../src/platform/random.ts'
 import { type Add, checkSet, type SetRead, wrongOf } from '../simulation/checkers/set.ts'
 import { type Caller, insist, once, type Told } from './callers.ts'
 
-/** Elements added before this many others are looked for less often. */
+/** Half of the reads choose among this many newest elements. */
 const RECENT = 50
 
-/**
- * A set that only grows: a key for each element. Callers add, and look for what was added, lately
- * or long ago, by whomever; what was there once must never be missed.
- */
+/** The set workload, with one key per element. An element that was visible must never disappear. */
 export class Elements {
   readonly #prefix: string
   readonly #random: Random
@@ -21,13 +18,12 @@ export class Elements {
     this.#random = random
   }
 
-  /** What was surely added, with its key and value. */
   get settled(): { readonly key: string; readonly value: string }[] {
     const sure = this.#adds.filter(({ outcome }) => outcome === 'ok')
     return sure.map(({ element }) => ({ key: element, value: valueAt(element) }))
   }
 
-  /** Makes one call; returns its code. */
+  /** Sends one request and returns its error code, or '' on success. */
   one(caller: Caller): Promise<string> {
     if (this.#adds.length === 0 || this.#random.below(2) === 0) return this.#add(caller)
     const recent = Math.min(RECENT, this.#adds.length)
@@ -35,17 +31,17 @@ export class Elements {
     return this.#look(caller, this.#adds.at(-1 - back)?.element ?? '')
   }
 
-  /** Looks for every element once more; returns what cannot be read. */
+  /** Reads every element and returns any problems. */
   async settle(caller: Caller): Promise<string[]> {
     const ills: string[] = []
     for (const { element } of this.#adds) {
       const code = await this.#look(caller, element, insist)
-      if (code !== '') ills.push(`${element} cannot be read on a whole cluster: ${code}`)
+      if (code !== '') ills.push(`${element} cannot be read on a healthy cluster: ${code}`)
     }
     return ills
   }
 
-  /** Requires: settled. Returns what is wrong. */
+  /** Returns the anomalies. Call `finish` first. */
   check(): string[] {
     return wrongOf(checkSet(this.#adds, this.#reads, 'keys'))
   }
@@ -55,7 +51,7 @@ export class Elements {
     const called = performance.now()
     const at = this.#adds.length
     const add = { client: caller.name, element, called }
-    // It counts as under way for whoever looks meanwhile.
+    // Record the add first, so that concurrent reads can choose the element.
     this.#adds.push({ ...add, returned: undefined, outcome: 'unknown' })
     const call = { type: 'put', value: valueAt(element) } as const
     const { outcome, code } = await caller.ask({ key: element, call, consistency: 'strong' })
@@ -80,7 +76,7 @@ export class Elements {
 
 export const valueAt = (element: string): string => `value of ${element}`
 
-/** Another value than was written is an element nobody added. */
+/** A wrong value is reported as an element that was never added. */
 function elementsShown(
   element: string,
   answer: Extract<Told['outcome'], { type: 'ok' }>['answer']

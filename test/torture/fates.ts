@@ -3,16 +3,16 @@ import type { Random } from '../../src/platform/random.ts'
 import type { Caller } from './callers.ts'
 import type { Ran, State } from './transactors.ts'
 
-/** So long a transaction may be undecided on a whole cluster. */
+/** The longest time a transaction may stay undecided on a healthy cluster. */
 const DECIDED_MS_MAX = 30_000
 const PAUSE_MS = 200
-/** Of those whose outcome is known one in so many is asked for as well. */
+/** One in this many committed transactions is also queried. */
 const ONE_IN = 4
 
-/** What is known of one transaction: more, once somebody asked for it. */
+/** The known outcome of a transaction. A status query may resolve an unknown outcome. */
 export interface Fate {
   outcome: 'ok' | 'failed' | 'unknown'
-  /** When it was known. */
+  /** The time at which the outcome became known. */
   returned: number | undefined
 }
 
@@ -22,20 +22,19 @@ interface Open {
 }
 
 /**
- * What became of transactions, told by their answers and by whoever is asked for them later: an
- * answer of either kind must be the truth. Who was told `committed` or `aborted` of an unknown one
- * knows its outcome from then on, so that the checkers hold the answer against all that was seen.
+ * Tracks transaction outcomes from responses and later status queries, which must agree. A query
+ * that resolves an unknown outcome updates the history, so the checkers verify the query too.
  */
 export class Fates {
-  /** What was answered to those who asked. */
+  /** Number of status queries by result. */
   readonly answers: Record<State, number> = {
     committed: 0,
     aborted: 0,
     pending: 0,
     gone: 0,
-    unasked: 0
+    unanswered: 0
   }
-  /** Of all transactions, as they were told at first. */
+  /** Number of transactions by the outcome in their original response. */
   readonly told = { ok: 0, failed: 0, unknown: 0 }
   readonly #random: Random
   #open: readonly Open[] = []
@@ -45,7 +44,7 @@ export class Fates {
     this.#random = random
   }
 
-  /** `ran` was answered just now. */
+  /** Must be called as soon as the result arrives, because it records the time. */
   of({ outcome, id }: Ran): Fate {
     const known = outcome === 'committed' ? 'ok' : 'failed'
     const fate: Fate =
@@ -58,7 +57,7 @@ export class Fates {
     return fate
   }
 
-  /** Asks for one of them; false: there is none, or this caller cannot ask. */
+  /** Queries one transaction. Returns false if there is none or the caller does not use HTTP. */
   async one(caller: Caller): Promise<boolean> {
     const open = this.#open[this.#random.below(Math.max(1, this.#open.length))]
     if (open === undefined || caller.transactor.type !== 'http') return false
@@ -66,31 +65,37 @@ export class Fates {
     return true
   }
 
-  /** Asks for all of them. Requires: a whole cluster. Returns what is still undecided. */
+  /**
+   * Queries all remaining transactions and reports the undecided ones. Requires a healthy cluster.
+   */
   async settle(caller: Caller): Promise<string[]> {
     const end = performance.now() + DECIDED_MS_MAX
     while (this.#open.length > 0 && performance.now() < end) {
       for (const open of this.#open) await this.#ask(caller, open)
       if (this.#open.length > 0) await wait(PAUSE_MS)
     }
-    return this.#open.map(({ id }) => `nobody knows of ${id} after ${DECIDED_MS_MAX} ms`)
+    return this.#open.map(
+      ({ id }) => `transaction ${id} is still undecided after ${DECIDED_MS_MAX} ms`
+    )
   }
 
-  /** What was told of transactions and is not true of them. */
+  /** Returns the contradictions between responses and status queries. */
   check(): readonly string[] {
     return this.#contradictions
   }
 
   async #ask(caller: Caller, open: Open): Promise<void> {
     const { transactor } = caller
-    if (transactor.type !== 'http') throw new Error('only over HTTP one can ask for a transaction')
+    if (transactor.type !== 'http') throw new Error('a status query requires an HTTP caller')
     const { id, fate } = open
     const before = fate.outcome
     const state = await transactor.stateOf(id)
     this.answers[state]++
-    if (state === 'unasked') return
+    if (state === 'unanswered') return
     if (contradicts(state, before) || (state !== 'pending' && contradicts(state, fate.outcome))) {
-      this.#contradictions.push(`${id} was ${fate.outcome}, and ${state} when asked for`)
+      this.#contradictions.push(
+        `transaction ${id} had the outcome ${fate.outcome}, but its status is ${state}`
+      )
     } else if (state === 'pending') return
     this.#open = this.#open.filter((other) => other !== open)
     if (fate.outcome !== 'unknown' || state === 'gone') return
@@ -99,7 +104,6 @@ export class Fates {
   }
 }
 
-/** Whether a transaction of known outcome cannot be told of so. */
 function contradicts(state: State, known: Fate['outcome']): boolean {
   if (known === 'unknown' || state === 'gone') return false
   return (state === 'committed') !== (known === 'ok')

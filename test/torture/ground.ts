@@ -3,18 +3,18 @@ import { once } from 'node:events'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 
-// Where a run takes place: in namespaces of its own, if it can have them. Then no process, network
-// or mount it makes outlives it, however it ends.
+// A torture run uses its own Linux namespaces if possible, so that its processes, networks and
+// mounts disappear even if it is killed.
 
 const OWN = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc']
-/** For who is not root: root in a namespace of users, where the system allows that. */
+/** Lets an unprivileged user act as root in a user namespace, if the system allows that. */
 const AS_ROOT = ['--user', '--map-root-user']
 const INSIDE = 'KEYMESH_TORTURE_INSIDE'
 
-/** Whether this process is the one inside. */
+/** True in the process that `runIsolated` starts. */
 export const isInside = process.env[INSIDE] !== undefined
 
-/** How `unshare` must be called to get namespaces; undefined: it cannot. */
+/** Returns the flags with which `unshare` works on this system, or undefined if none do. */
 export function wayInside(): readonly string[] | undefined {
   return [OWN, [...AS_ROOT, ...OWN]].find((way) => {
     const trial = 'ip link add hub type bridge && mount -t tmpfs none /run'
@@ -22,7 +22,7 @@ export function wayInside(): readonly string[] | undefined {
   })
 }
 
-/** Runs `program` inside to its end; returns its exit code. */
+/** Runs `program` in new namespaces and returns its exit code. */
 export async function runInside(
   way: readonly string[],
   program: URL,
@@ -38,7 +38,7 @@ export async function runInside(
   return code ?? 1
 }
 
-/** `unshare` keeps signals to itself: the one inside hears of them by the channel. */
+/** `unshare` does not forward signals, so the parent closes the IPC channel instead. */
 function passOn(child: ChildProcess): void {
   for (const signal of ['SIGINT', 'SIGTERM'] as const) {
     process.on(signal, () => {
@@ -47,7 +47,7 @@ function passOn(child: ChildProcess): void {
   }
 }
 
-/** Inside: has loopback; ends in order when told to, or when nobody is left to tell. */
+/** Enables loopback and shuts this process down when the IPC channel closes. */
 export function settleInside(): void {
   execFileSync('ip', ['link', 'set', 'lo', 'up'])
   process.channel?.unref()

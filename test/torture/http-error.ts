@@ -1,17 +1,17 @@
 import type { HttpAnswer } from '../../cluster/http-connection.ts'
 
-/** What a node says of a request it did not do. */
+/** The `error` object of a response body. */
 export interface HttpError {
   /** See docs/errors.md. */
   readonly code: string
   readonly outcome: string
-  /** Of the transaction that may have been committed. */
+  /** The id of a transaction with an unknown outcome. */
   readonly id?: string
 }
 
-/** Throws if the answer is none of ours. */
+/** Throws if the body is not a KeyMesh error. */
 export function errorOf({ status, body }: HttpAnswer): HttpError {
   const { error } = JSON.parse(body) as { error?: HttpError }
-  if (error === undefined) throw new Error(`${status} without a code: ${body}`)
+  if (error === undefined) throw new Error(`the ${status} response has no error object: ${body}`)
   return error
 }

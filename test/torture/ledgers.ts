@@ -5,7 +5,7 @@ import { Fates } from './fates.ts'
 import { Lists } from './lists.ts'
 import { Tallies } from './tallies.ts'
 
-/** Transactions over any keys: lists, accounts and tallies, and questions what became of some. */
+/** Combines the list, bank and mirrored-counter workloads with transaction status queries. */
 export class Ledgers {
   readonly #random: Random
   readonly #fates: Fates
@@ -21,12 +21,12 @@ export class Ledgers {
     this.#tallies = new Tallies(`${prefix}/tally`, random, this.#fates)
   }
 
-  /** Told at once; what was found out later is in the answers. */
+  /** Number of transactions by the outcome in their original response. */
   get counts(): Fates['told'] {
     return this.#fates.told
   }
 
-  /** What was answered to those who asked what became of a transaction. */
+  /** Number of status queries by result. */
   get answers(): Fates['answers'] {
     return this.#fates.answers
   }
@@ -35,7 +35,7 @@ export class Ledgers {
     return this.#lists.history
   }
 
-  /** Makes one transaction; returns its code. */
+  /** Runs one transaction or status query and returns its error code, or '' on success. */
   async one(caller: Caller): Promise<string> {
     const drawn = this.#random.below(12)
     if (drawn < 1 && (await this.#fates.one(caller))) return ''
@@ -44,8 +44,8 @@ export class Ledgers {
   }
 
   /**
-   * Learns what became of every transaction, and reads everything once more; returns what is not
-   * to be had. What is learned before the last read must be seen by it.
+   * Resolves all outcomes, reads the final state, and returns any problems. The outcomes come
+   * first, so that the final reads must reflect them.
    */
   async settle(caller: Caller): Promise<string[]> {
     const ills: string[] = []
@@ -55,7 +55,7 @@ export class Ledgers {
     return ills
   }
 
-  /** Requires: settled. Returns what is wrong. */
+  /** Returns the anomalies. Call `finish` first. */
   check(): string[] {
     const parts = [this.#fates, this.#lists, this.#accounts, this.#tallies]
     return parts.flatMap((part) => part.check())

@@ -6,27 +6,26 @@ import { type Caller, insist, once } from './callers.ts'
 import type { Fate, Fates } from './fates.ts'
 import type { ClientTransactor, Ran, Request } from './transactors.ts'
 
-/** In use at a time: few, so that transactions meet. */
+/** Few lists are active at a time, so that transactions conflict. */
 const LISTS = 4
-/** Of one transaction. */
+/** Per transaction. */
 const LISTS_TOUCHED_MAX = 3
-/** A list that is longer is left alone, and another one begun. */
+/** A new list is started when an active list exceeds this length. */
 const ELEMENTS_MAX = 40
 
 type Deed = Pick<Transaction, 'client' | 'called' | 'steps'>
 
-/** A list as a plain read showed it. */
+/** The result of a non-transactional read. */
 interface Shown {
   readonly key: string
-  /** Undefined: there is no such key. */
+  /** Undefined if the key does not exist. */
   readonly text: string | undefined
   readonly revision: number
 }
 
 /**
- * Lists that callers read and append to, several at once, by all that the library and HTTP offer,
- * and plain reads and compare-and-set appends beside them. All of it must be as if done one after
- * the other, in an order that fits real time.
+ * The list-append workload. It mixes every transaction API with single-key reads and
+ * compare-and-set appends. The history must be strictly serializable.
  */
 export class Lists {
   readonly #prefix: string
@@ -43,7 +42,7 @@ export class Lists {
     for (let i = 0; i < LISTS; i++) this.#begin()
   }
 
-  /** Makes one transaction; returns its code. */
+  /** Runs one transaction and returns its error code, or '' on success. */
   one(caller: Caller): Promise<string> {
     const drawn = this.#random.below(10)
     if (drawn < 1) return this.#look(caller, this.#list())
@@ -55,17 +54,17 @@ export class Lists {
     return this.#interact(caller, transactor, lists)
   }
 
-  /** Reads every list once more; returns what cannot be read. */
+  /** Reads every list and returns any problems. */
   async settle(caller: Caller): Promise<string[]> {
     const ills: string[] = []
     for (const list of this.#lists) {
       const code = await this.#look(caller, list, insist)
-      if (code !== '') ills.push(`${list} cannot be read on a whole cluster: ${code}`)
+      if (code !== '') ills.push(`${list} cannot be read on a healthy cluster: ${code}`)
     }
     return ills
   }
 
-  /** Requires: settled. Returns what is wrong. */
+  /** Returns the anomalies. Call `finish` first. */
   check(): string[] {
     return checkListAppend(this.history).map(({ message }) => message)
   }
@@ -74,7 +73,7 @@ export class Lists {
     return this.#history.map(({ deed, fate }) => ({ ...deed, ...fate }))
   }
 
-  /** A plain read. */
+  /** Reads one list outside a transaction. */
   async #look(caller: Caller, list: string, ask = once): Promise<string> {
     const called = performance.now()
     const { shown, code } = await this.#read(caller, list, ask)
@@ -82,7 +81,7 @@ export class Lists {
     return code
   }
 
-  /** Appends to one list by a plain compare-and-set. */
+  /** Appends to one list with a single-key compare-and-set. */
   async #append(caller: Caller, key: string): Promise<string> {
     const called = performance.now()
     const { shown, code } = await this.#read(caller, key)
@@ -99,7 +98,6 @@ export class Lists {
     return told.code
   }
 
-  /** Several lists at one moment. */
   async #snapshot(caller: Caller, lists: readonly string[]): Promise<string> {
     const called = performance.now()
     const ran = await caller.transactor.snapshot(lists)
@@ -108,7 +106,7 @@ export class Lists {
     return ran.code
   }
 
-  /** Appends if nothing has moved since it was read, else tells what is there instead. */
+  /** Appends if the lists are unchanged since they were read; otherwise reads them again. */
   async #compareAndSet(caller: Caller, lists: readonly string[]): Promise<string> {
     const called = performance.now()
     const shown: Shown[] = []
@@ -130,7 +128,7 @@ export class Lists {
     return ran.code
   }
 
-  /** `looked`: what is read along with the writes, by the last operations. */
+  /** `extraReads` are the keys that the request reads after its writes. */
   #draw(shown: readonly Shown[]): {
     readonly request: Request
     readonly steps: readonly Step[]
@@ -142,7 +140,7 @@ export class Lists {
       const element = this.#element()
       steps.push({ type: 'append', key, element })
       const put = { put: key, value: withElement(text, element) }
-      // What is deleted and begun anew is another key that looks the same.
+      // Deleting and recreating a key must have the same result as a put.
       return this.#random.below(3) === 0 ? [{ delete: key }, put] : [put]
     })
     const read = new Set(shown.map(({ key }) => key))
@@ -153,13 +151,13 @@ export class Lists {
     return { request, steps, looked }
   }
 
-  /** Lists only grow, so a value says as much as a revision. */
+  /** Lists only grow, so comparing values is equivalent to comparing revisions. */
   #condition({ key, text, revision }: Shown): Request['if'][number] {
     if (this.#random.below(2) === 0) return { key, revision }
     return text === undefined ? { key, exists: false } : { key, value: text }
   }
 
-  /** By a callback of the library, which may run several times. */
+  /** Uses an interactive transaction, whose callback may run several times. */
   async #interact(
     caller: Caller,
     transactor: ClientTransactor,
@@ -181,7 +179,7 @@ export class Lists {
       }
     })
     const last = attempts.pop()
-    // Of those that were tried again nothing may be left.
+    // Attempts that were retried must have no effect.
     for (const steps of attempts) this.#note({ caller, called, steps }, FAILED)
     if (last !== undefined) this.#note({ caller, called, steps: last }, ran)
     return ran.code
@@ -200,7 +198,8 @@ export class Lists {
     if (outcome.type !== 'ok') return { code }
     const { answer } = outcome
     if (answer.type === 'absent') return { shown: { key, text: undefined, revision: 0 }, code }
-    if (answer.type !== 'value') throw new Error(`a read was answered as ${answer.type}`)
+    if (answer.type !== 'value')
+      throw new Error(`a read returned the unexpected result ${answer.type}`)
     return { shown: { key, text: answer.value, revision: answer.revision }, code }
   }
 
@@ -223,7 +222,7 @@ export class Lists {
     return `e${++this.#elements}`
   }
 
-  /** One of the youngest. */
+  /** Picks one of the active lists. */
   #list(): string {
     return this.#lists.at(-1 - this.#random.below(LISTS)) as string
   }

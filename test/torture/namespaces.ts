@@ -5,14 +5,13 @@ import { CALLERS, type Network, type Place } from './network.ts'
 const BRIDGE = 'hub'
 const P2P_PORT = 7101
 const HTTP_PORT = 8101
-/** An address on the bridge that nobody has: what is sent to it is lost without a word. */
+/** An unassigned MAC address. Packets sent to it are dropped silently. */
 const NOBODY = '02:00:00:00:00:fe'
 
 /**
- * Nodes in network namespaces of their own, around a bridge in ours. A cut is silent, as a broken
- * switch is: the sender resolves the address of the other to a hardware address that nobody has, so
- * that packets are lost, in this direction only. Requires: this process has namespaces of its own
- * (see ground.ts), so that nothing is left of these when it ends.
+ * Connects one network namespace per node to a bridge. To block one direction silently, the
+ * sender's ARP entry for the receiver is set to an unassigned MAC address. This process must run in
+ * its own namespaces (isolation.ts), so that nothing remains when it exits.
  */
 export class Namespaces implements Network {
   readonly kind = 'namespaces'
@@ -54,7 +53,7 @@ export class Namespaces implements Network {
 
   close(): void {
     for (let node = 0; node < this.#nodes; node++) {
-      // With its namespace it would go, too, but some time later.
+      // Deleting the namespace would also delete the link, but asynchronously.
       ip('link', 'del', port(node))
       ip('netns', 'del', name(node))
     }
@@ -78,7 +77,7 @@ let isPrepared = false
 
 function prepareBridge(): void {
   if (isPrepared) return
-  // Names of namespaces are files: ours are to be seen by nobody else.
+  // Namespace names are files. A private mount hides them from other processes.
   mkdirSync('/run/netns', { recursive: true })
   execFileSync('mount', ['-t', 'tmpfs', 'none', '/run/netns'])
   ip('link', 'add', BRIDGE, 'address', hardware(CALLERS), 'type', 'bridge')

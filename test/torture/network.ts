@@ -1,28 +1,27 @@
-/** The party of those who call, beside nodes 0, 1, … */
+/** Identifies the clients in `Network.block`. Nodes are numbered from 0. */
 export const CALLERS = -1
 
-/** Where a node is. */
 export interface Place {
-  /** Multiaddress it listens on, and the one it tells others. */
+  /** `listen` and `announce` are multiaddrs. */
   readonly listen: string
   readonly announce: string
-  /** HOST:PORT of its HTTP API. */
+  /** HOST:PORT of the HTTP API. */
   readonly http: string
-  /** The command that starts it there. */
+  /** The command prefix that runs a node at this endpoint. */
   readonly launcher: readonly string[]
 }
 
-/** What lies between nodes, and between them and their callers. */
+/** A network of nodes and clients into which faults can be injected. */
 export interface Network {
   readonly kind: 'namespaces' | 'proxies'
-  /** Whether cuts keep callers from nodes, too. */
+  /** Whether `block` can separate all clients from a node. */
   readonly cutsCallers: boolean
   place(node: number): Place
-  /** From now on nothing that `from` sends gets to `to`; the other way is another cut. */
+  /** Blocks traffic in one direction. */
   cut(from: number, to: number): void
-  /** Ends all cuts. */
+  /** Unblocks all traffic. */
   mend(): void
-  /** Breaks every connection between nodes, in mid-message; false: this network cannot. */
+  /** Resets all connections between nodes. Returns false if the network does not support that. */
   reset(): boolean
   close(): void
 }

@@ -7,22 +7,22 @@ export interface Options {
   readonly minutes: number
   readonly only: readonly Fault[]
   readonly seed: string
-  /** 0: 3 or 5, as drawn. */
+  /** 0 chooses 3 or 5 at random. */
   readonly nodes: number
-  /** Undefined: namespaces if they can be had. */
+  /** Undefined selects namespaces if they are available. */
   readonly network: 'namespaces' | 'proxies' | undefined
   readonly directory: string | undefined
 }
 
 export const HELP = `npm run torture -- [options]
-  --minutes 10             how long; the round that is under way is finished
-  --only A,B               of ${FAULTS.map(({ name }) => name).join(', ')}
-  --seed TEXT              of the plan: the same faults in the same order
-  --nodes N                3 or 5 (default: as drawn)
-  --network KIND           namespaces (root, or unprivileged ones) or proxies (Linux)
-  --dir DIR                on which disk the data lie (default: that of temporary files)
+  --minutes 10             duration; the last round runs to completion
+  --only A,B               faults to inject: ${FAULTS.map(({ name }) => name).join(', ')}
+  --seed TEXT              the same seed injects the same faults in the same order
+  --nodes N                3 or 5 (default: random)
+  --network KIND           namespaces (needs root or user namespaces) or proxies (needs Linux)
+  --dir DIR                parent of the data directories (default: the temporary directory)
   --help
-Exit code 1: something was wrong; what is left of it is kept, and where is said.`
+Exit code 1 means that an anomaly was found. Data, logs and histories are then preserved.`
 
 const FLAGS = {
   minutes: { type: 'string', default: '10' },
@@ -34,17 +34,19 @@ const FLAGS = {
   help: { type: 'boolean', default: false }
 } as const
 
-/** Undefined: help was asked for. Throws Refused. */
+/** Returns undefined for --help. Throws a UserError for invalid options. */
 export function parseOptions(args: readonly string[]): Options | undefined {
   const { help, ...values } = flagsOf(args, FLAGS, HELP)
   if (help) return undefined
   const { network } = values
   const minutes = Number(values.minutes)
-  if (!(minutes > 0 && minutes <= 10_000)) throw new Refused('--minutes: from 0 to 10,000')
+  if (!(minutes > 0 && minutes <= 10_000))
+    throw new Refused(`--minutes must be above 0 and at most 10000; got ${values.minutes}`)
   const nodes = Number(values.nodes)
-  if (nodes !== 0 && nodes !== 3 && nodes !== 5) throw new Refused('--nodes: 3 or 5')
+  if (nodes !== 0 && nodes !== 3 && nodes !== 5)
+    throw new Refused(`--nodes must be 3 or 5; got ${values.nodes}`)
   if (network !== undefined && network !== 'namespaces' && network !== 'proxies') {
-    throw new Refused('--network: namespaces or proxies')
+    throw new Refused(`--network must be namespaces or proxies; got ${network}`)
   }
   const { only, seed, dir: directory } = values
   return { minutes, only: chosen(only), seed, nodes, network, directory }
@@ -55,6 +57,6 @@ function chosen(text: string | undefined): readonly Fault[] {
   return text.split(',').map((name) => {
     const found = FAULTS.find((fault) => fault.name === name)
     if (found !== undefined) return found
-    throw new Refused(`--only: ${FAULTS.map((one) => one.name).join(', ')}, not ${name}`)
+    throw new Refused(`--only accepts ${FAULTS.map((one) => one.name).join(', ')}; got ${name}`)
   })
 }

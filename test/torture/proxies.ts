@@ -5,19 +5,19 @@ import { join } from 'node:path'
 import { freePorts } from '../../cluster/ports.ts'
 import { CALLERS, type Network, type Place } from './network.ts'
 
-/** One connection through a proxy: who dialled whom, and both of its halves. */
+/** The two sockets of a proxied connection that `from` opened to `to`. */
 interface Pair {
   readonly from: number
   readonly to: number
   readonly near: Socket
-  /** Undefined until nothing is cut between the two. */
+  /** Undefined until both directions are unblocked. */
   far: Socket | undefined
 }
 
 /**
- * A TCP proxy in front of each node, on loopback: needs no rights at all. What is cut off waits in
- * the proxy; what is dialled meanwhile is taken and gets no further. Callers over HTTP do not come
- * this way. Linux only: who dialled is known by whose socket it is (/proc).
+ * Puts a loopback TCP proxy in front of each node, which needs no privileges. Blocked traffic is
+ * delayed, not dropped. HTTP clients bypass the proxies. Requires Linux, because the connecting
+ * node is identified through /proc.
  */
 export class Proxies implements Network {
   readonly kind = 'proxies'
@@ -28,9 +28,9 @@ export class Proxies implements Network {
   readonly #pairs = new Set<Pair>()
   readonly #cuts = new Set<string>()
 
-  /** Undefined: it can be had here. */
+  /** Undefined if proxies work on this system. */
   static get obstacle(): string | undefined {
-    return existsSync('/proc/net/tcp') ? undefined : 'proxies tell nodes apart by /proc: only Linux'
+    return existsSync('/proc/net/tcp') ? undefined : 'proxies require the /proc of Linux'
   }
 
   private constructor(ports: readonly number[], pids: () => readonly number[]) {
@@ -38,7 +38,7 @@ export class Proxies implements Network {
     this.#pids = pids
   }
 
-  /** `pids`: of the processes the nodes are at the time. */
+  /** `pids` returns the current process id of each node. */
   static async open(nodes: number, pids: () => readonly number[]): Promise<Proxies> {
     const proxies = new Proxies(await freePorts(3 * nodes), pids)
     for (let node = 0; node < nodes; node++) {
@@ -95,10 +95,10 @@ export class Proxies implements Network {
     this.#obey(pair)
   }
 
-  /** When one half is gone, so is the other. */
+  /** Closes both sockets when one closes. */
   #tie(pair: Pair, half: Socket): void {
     half.setNoDelay(true)
-    // What is wrong with one half is the other's to be told, and 'close' does that.
+    // The 'close' event follows every error.
     half.on('error', () => undefined)
     half.on('close', () => {
       this.#pairs.delete(pair)
@@ -120,14 +120,14 @@ export class Proxies implements Network {
       far.pipe(near)
       return
     }
-    // A pipe would read on by itself as soon as the other half has room.
+    // Unpipe first: a piped stream resumes by itself when its destination drains.
     if (isOut) near.unpipe(pair.far).pause()
     else if (near.isPaused()) near.pipe(pair.far)
     if (isBack) pair.far.unpipe(near).pause()
     else if (pair.far.isPaused()) pair.far.pipe(near)
   }
 
-  /** The node whose process holds the other end of `socket`. */
+  /** Returns the node that owns the other end of `socket`, or CALLERS. */
   #dialler(socket: Socket): number {
     const inode = inodeOf(socket.remotePort ?? 0, socket.localPort ?? 0)
     if (inode === undefined) return CALLERS
@@ -135,7 +135,7 @@ export class Proxies implements Network {
   }
 }
 
-/** The socket of this system that is connected from port `local` to port `remote` of loopback. */
+/** Returns the inode of the socket that is connected from port `local` to port `remote`. */
 function inodeOf(local: number, remote: number): string | undefined {
   const port = (number: number): string => number.toString(16).toUpperCase().padStart(4, '0')
   for (const line of readFileSync('/proc/net/tcp', 'latin1').split('\n')) {
@@ -154,12 +154,12 @@ function holds(pid: number, target: string): boolean {
       try {
         return readlinkSync(join(directory, fd)) === target
       } catch {
-        // Closed since it was listed.
+        // The descriptor was closed after it was listed.
         return false
       }
     })
   } catch {
-    // The process is gone, and so is whatever it dialled.
+    // The process has exited.
     return false
   }
 }

@@ -2,7 +2,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { parseMetrics, total } from '../unit/http/metrics-parser.ts'
 import type { Arena } from './arena.ts'
 
-/** On a whole cluster transactions leave nothing behind that is older. */
+/** A healthy cluster must clean up all transaction state within this time. */
 const REMAINS_MS_MAX = 30_000
 const POLL_MS = 200
 
@@ -13,16 +13,13 @@ const GAUGES = [
 ] as const
 
 export interface Remains {
-  /** From the call until nothing was left, or time was over. */
+  /** Time until the cleanup finished or timed out. */
   readonly tookMs: number
-  /** In words; empty: nothing. */
+  /** Descriptions of the remaining state; empty on success. */
   readonly left: readonly string[]
 }
 
-/**
- * Waits until no replica holds anything of a transaction. Requires: a whole cluster, and nobody
- * who writes.
- */
+/** Waits until no replica holds transaction state. Requires a healthy cluster without writers. */
 export async function remainsOf(arena: Arena): Promise<Remains> {
   const began = performance.now()
   for (;;) {
@@ -35,12 +32,12 @@ export async function remainsOf(arena: Arena): Promise<Remains> {
 
 async function remainsOn(arena: Arena, node: number): Promise<string[]> {
   const text = await arena.metrics(node)
-  if (text === undefined) return [`node ${node} does not tell what is left of transactions`]
+  if (text === undefined) return [`node ${node} does not report its metrics`]
   const scrape = parseMetrics(text)
   return GAUGES.flatMap((gauge) => {
     const value = total(scrape, gauge)
     return value === 0
       ? []
-      : [`node ${node}: ${gauge} is ${value} ${REMAINS_MS_MAX} ms after the last write`]
+      : [`node ${node}: ${gauge} is still ${value}, ${REMAINS_MS_MAX} ms after the last write`]
   })
 }

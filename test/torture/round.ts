@@ -15,28 +15,28 @@ export interface Round {
   readonly arena: Arena
   readonly callers: readonly Caller[]
   readonly random: Random
-  /** See Scene. */
+  /** Upper bound for the random durations of a fault. */
   readonly msMax: number
   readonly say: (what: string) => void
 }
 
-/** What became of one round. */
 export interface RoundReport {
   readonly fault: string
-  /** Single things done to the cluster. */
+  /** Number of injected faults. */
   readonly strikes: number
   readonly counts: Readonly<Record<'ok' | 'failed' | 'unknown', number>>
-  /** Of these, transactions. */
+  /** The transactions among `counts`. */
   readonly transactions: Readonly<Record<'ok' | 'failed' | 'unknown', number>>
-  /** What was told to those who asked what became of a transaction. */
+  /** Number of transaction status queries by result. */
   readonly answers: Readonly<Record<State, number>>
-  /** From the end of the fault until every node saw a whole cluster; undefined: never. */
+  /** Time from the end of the fault until the cluster was healthy; undefined if it never was. */
   readonly healedMs: number | undefined
-  /** From the last write until no replica held anything of a transaction; undefined: unknown. */
+  /**
+   * Time from the last write until all transaction state was removed; undefined if not measured.
+   */
   readonly goneMs: number | undefined
-  /** What was wrong, in words; empty: nothing. */
   readonly anomalies: readonly string[]
-  /** Keys and values that were settled: they must never be missed again. */
+  /** Acknowledged writes, which must survive all later rounds. */
   readonly settled: readonly { readonly key: string; readonly value: string }[]
 }
 
@@ -44,10 +44,7 @@ const CALLS_BEFORE = 150
 const CALLS_AFTER = 150
 const CALLS_MS_MAX = 120_000
 
-/**
- * One fault under load: callers work, it strikes, it ends, the cluster must be whole again and
- * serve, and everything that anybody was told must be the truth.
- */
+/** Injects one fault under load, waits for the cluster to recover, and checks the history. */
 export async function playRound(round: Round, fault: Fault): Promise<RoundReport> {
   const { arena, random, msMax } = round
   const workload = new Workload(round.name, random.fork('workload'))
@@ -68,7 +65,7 @@ export async function playRound(round: Round, fault: Fault): Promise<RoundReport
   const began = performance.now()
   const ill = await arena.healthy()
   const healedMs = ill === undefined ? Math.round(performance.now() - began) : undefined
-  if (ill !== undefined) anomalies.push(`not whole again: ${ill}`)
+  if (ill !== undefined) anomalies.push(`the cluster did not recover: ${ill}`)
   else await serves('after the fault', CALLS_AFTER)
   await workload.stop()
   const rest = ill === undefined ? await settle(round, workload) : undefined
@@ -85,7 +82,7 @@ export async function playRound(round: Round, fault: Fault): Promise<RoundReport
   return { fault: fault.name, strikes, ...told, ...times, anomalies, settled }
 }
 
-/** Requires: a whole cluster, and nobody who calls. */
+/** Requires a healthy cluster and a stopped workload. */
 async function settle(
   round: Round,
   workload: Workload
@@ -97,14 +94,14 @@ async function settle(
   return { ills: [...unread, ...left], goneMs: tookMs }
 }
 
-/** Over HTTP: one that can send idempotency keys. */
+/** Only HTTP callers can send idempotency keys. */
 function lastCaller({ callers }: Round): Caller {
   const found = callers.find(({ name }) => name.startsWith('http'))
-  if (found === undefined) throw new Error('a round needs a caller over HTTP')
+  if (found === undefined) throw new Error('a round requires an HTTP caller')
   return found
 }
 
-/** What is wrong with what anybody was told. Requires: settled. */
+/** Returns the anomalies. Call `Workload.finish` first. */
 export function checkHistory(history: History): string[] {
   const { counters, elements, ledgers } = history
   const rest = [counters, elements, ledgers].flatMap((part) => part.check())
@@ -131,7 +128,7 @@ function countsOf({ registers, counters, elements, ledgers }: History): RoundRep
   return counts
 }
 
-/** For whoever wants to know why. */
+/** Writes the histories next to the logs, for debugging. */
 function keep({ arena, name }: Round, { registers, ledgers }: History): void {
   const keepAs = (what: string, all: readonly object[]): void => {
     const file = join(arena.options.directory, `${name}.${what}.jsonl`)

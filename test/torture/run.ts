@@ -5,7 +5,7 @@ import { isInside, runInside, settleInside, wayInside } from './ground.ts'
 import { HELP, type Options, parseOptions } from './options.ts'
 import { torture } from './torture.ts'
 
-// `npm run torture`: real processes, hurt in every way this system allows, and checked.
+// `npm run torture` injects faults into real processes and checks the client histories.
 
 const options = asked(parseOptions, HELP)
 if (options !== undefined) await enter(options)
@@ -13,7 +13,7 @@ if (options !== undefined) await enter(options)
 async function enter(options: Options): Promise<void> {
   const way = isInside ? [] : wayInside()
   if (options.network === 'namespaces' && way === undefined) {
-    console.error('--network namespaces: they need root, or a system that gives them to users')
+    console.error('--network namespaces requires root or user namespaces; use --network proxies')
     process.exit(2)
   }
   if (isInside) settleInside()

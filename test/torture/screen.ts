@@ -4,7 +4,7 @@ import type { RoundReport } from './round.ts'
 
 export interface Outcome {
   readonly reports: readonly RoundReport[]
-  /** Faults that could not be had here, and why. */
+  /** The reason for each fault that this system cannot inject. */
   readonly skipped: ReadonlyMap<string, string>
   readonly anomalies: readonly string[]
   readonly options: { readonly seed: string }
@@ -15,16 +15,15 @@ export interface Outcome {
 const COLUMNS = [
   'fault',
   'rounds',
-  'strikes',
+  'injected',
   'answered',
   'failed',
   'unknown',
   'committed',
-  'whole again, ms',
-  'gone, ms'
+  'recovery, ms',
+  'cleanup, ms'
 ] as const
 
-/** What was done, what was checked, and what came of it. */
 export function screen(outcome: Outcome): string {
   const { reports, skipped, anomalies, isApart } = outcome
   const table = new Table({
@@ -46,16 +45,15 @@ export function screen(outcome: Outcome): string {
   const ground = isApart ? 'namespaces' : 'proxies'
   return [
     table.toString(),
-    `transactions asked for: ${answersOf(reports)}`,
-    ...[...skipped].map(([name, why]) => `not done: ${name}: ${why}`),
+    `transaction status queries: ${answersOf(reports)}`,
+    ...[...skipped].map(([name, why]) => `skipped ${name}: ${why}`),
     `${minutes} minutes, seed ${outcome.options.seed}, ${ground}`,
     anomalies.length === 0 ? 'verdict: no anomaly' : `verdict: ${anomalies.length} ANOMALIES`
   ].join('\n')
 }
 
-/** What those were told who asked what became of a transaction. */
 function answersOf(reports: readonly RoundReport[]): string {
-  const told = (['committed', 'aborted', 'pending', 'gone', 'unasked'] as const).map((state) => {
+  const told = (['committed', 'aborted', 'pending', 'gone', 'unanswered'] as const).map((state) => {
     return `${state} ${whole(reports.reduce((sum, { answers }) => sum + answers[state], 0))}`
   })
   return told.join(', ')

@@ -3,13 +3,13 @@ import type { Caller } from './callers.ts'
 import type { Ran } from './transactors.ts'
 
 const PAUSE_MS = 200
-/** Of one that is taken sooner or later; seconds, unless the machine is busy. */
+/** Success normally takes seconds; the limit allows for a busy machine. */
 const TAKEN_MS_MAX = 120_000
 
 export const snapshotOnce = ({ transactor }: Caller, keys: readonly string[]): Promise<Ran> =>
   transactor.snapshot(keys)
 
-/** Asks again and again until it is answered. Requires: a whole cluster. */
+/** Retries until the snapshot succeeds. Requires a healthy cluster. */
 export async function insistOnSnapshot(caller: Caller, keys: readonly string[]): Promise<Ran> {
   const end = performance.now() + TAKEN_MS_MAX
   for (;;) {

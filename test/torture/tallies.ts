@@ -6,18 +6,18 @@ import type { Fate, Fates } from './fates.ts'
 import { insistOnSnapshot, snapshotOnce } from './snapshots.ts'
 import type { ClientTransactor, Ran } from './transactors.ts'
 
-/** Keys of one tally, each in any partition. */
+/** Number of copies of the counter. The keys may be in different partitions. */
 const KEYS = 3
 
 interface Count {
   readonly client: string
   readonly by: number
   readonly fate: Fate
-  /** What each key was counted to; empty: nobody was told. */
+  /** The new value of each key; empty if the response had no values. */
   readonly values: readonly string[]
 }
 
-/** A counter that is kept under several keys, all counted up at once: they are always the same. */
+/** A counter stored under several keys that are incremented atomically and must stay equal. */
 export class Tallies {
   readonly #random: Random
   readonly #fates: Fates
@@ -32,7 +32,7 @@ export class Tallies {
     this.#keys = Array.from({ length: KEYS }, (_, i) => `${prefix}${i}`)
   }
 
-  /** Makes one transaction; returns its code. */
+  /** Runs one transaction and returns its error code, or '' on success. */
   async one(caller: Caller): Promise<string> {
     const drawn = this.#random.below(4)
     if (drawn < 1) return this.#look(caller)
@@ -43,13 +43,13 @@ export class Tallies {
     return this.#note(caller, by, await transactor.run({ if: [], ops, else: [] }))
   }
 
-  /** Reads it once more; returns why that is not to be had. */
+  /** Reads the final value and returns any problems. */
   async settle(caller: Caller): Promise<string[]> {
     const code = await this.#look(caller, insistOnSnapshot)
-    return code === '' ? [] : [`a tally cannot be read on a whole cluster: ${code}`]
+    return code === '' ? [] : [`the mirrored counter cannot be read on a healthy cluster: ${code}`]
   }
 
-  /** Requires: settled. Returns what is wrong. */
+  /** Returns the anomalies. Call `finish` first. */
   check(): string[] {
     const final = this.#final
     const wrong = this.#keys.flatMap((key, i) => {
@@ -58,14 +58,16 @@ export class Tallies {
     })
     const sure = this.#counts.filter(({ fate }) => fate.outcome === 'ok')
     const least = sure.reduce((sum, { by }) => sum + by, 0)
-    if (final < least) wrong.push(`${this.#keys[0]}: ${least} were committed, ${final} are there`)
+    if (final < least)
+      wrong.push(`${this.#keys[0]} is ${final}, but increments of ${least} were committed`)
     return [...this.#wrong, ...wrong]
   }
 
   async #look(caller: Caller, take = snapshotOnce): Promise<string> {
     const { outcome, values, code } = await take(caller, this.#keys)
     if (outcome !== 'committed') return code
-    if (new Set(values).size > 1) this.#wrong.push(`${this.#keys[0]} … are ${values.join(', ')}`)
+    if (new Set(values).size > 1)
+      this.#wrong.push(`the copies of ${this.#keys[0]} differ in a read: ${values.join(', ')}`)
     this.#final = Number(values[0] ?? 0)
     return ''
   }
@@ -81,7 +83,8 @@ export class Tallies {
 
   #note(caller: Caller, by: number, ran: Ran): string {
     const values = ran.values.map(String)
-    if (new Set(values).size > 1) this.#wrong.push(`${this.#keys[0]} … became ${values.join(', ')}`)
+    if (new Set(values).size > 1)
+      this.#wrong.push(`the copies of ${this.#keys[0]} differ after a write: ${values.join(', ')}`)
     this.#counts.push({ client: caller.name, by, fate: this.#fates.of(ran), values })
     return ran.code
   }
@@ -91,7 +94,7 @@ function incrementOf({ client, by, fate, values }: Count, key: number): Incremen
   return { client, by, outcome: outcomeOf(fate, values[key]) }
 }
 
-/** Of one that is known to be committed, and not to which value, `Tallies.check` counts. */
+/** A committed increment without a value is unknown here; `MirroredCounter.check` covers it. */
 function outcomeOf({ outcome }: Fate, value: string | undefined): Outcome {
   if (outcome === 'failed') return { type: 'failed' }
   if (value === undefined) return { type: 'unknown' }

@@ -9,7 +9,6 @@ import type { RoundReport } from './round.ts'
 import { screen } from './screen.ts'
 import { Trial } from './trial.ts'
 
-/** Then a new one is formed. */
 const ROUNDS_OF_A_CLUSTER = 8
 
 interface Run {
@@ -21,7 +20,7 @@ interface Run {
   readonly skipped: Map<string, string>
 }
 
-/** One cluster after the other, one fault after the other, to the first anomaly. */
+/** Runs rounds on a series of new clusters until the time is up or an anomaly is found. */
 export async function torture(stage: Stage, options: Options): Promise<number> {
   const random = seededRandom(options.seed)
   const began = performance.now()

@@ -2,36 +2,33 @@ import { type Check, type KeyMesh, KeyMeshError, type Tx, type TxnOp } from 'key
 import type { HttpAnswer } from '../../cluster/http-connection.ts'
 import { errorOf } from './http-error.ts'
 
-/** A transaction as both the library and the JSON of HTTP have it. */
+/** The client and the HTTP API accept the same structure. */
 export interface Request {
   readonly if: readonly Check<string>[]
   readonly ops: readonly TxnOp<string>[]
-  /** What is read instead if a condition does not hold. */
+  /** The reads that run if a condition fails. */
   readonly else: readonly { readonly get: string }[]
 }
 
-/** What somebody was told of a transaction. */
 export interface Ran {
-  /** `refused`: a condition did not hold. */
+  /** `refused` means that a condition failed. */
   readonly outcome: 'committed' | 'refused' | 'failed' | 'unknown'
-  /** Of each operation that was run: what was read or counted. */
+  /** The value that each executed operation returned. */
   readonly values: readonly (string | undefined)[]
-  /** Only over HTTP, and not of what wrote nothing. */
+  /** Present only for HTTP transactions that write. */
   readonly id?: string
   /** A code of docs/errors.md, `connection`, or '' for success. */
   readonly code: string
 }
 
-/** `gone`: nobody remembers it. `unasked`: nobody answered. */
-export type State = 'committed' | 'aborted' | 'pending' | 'gone' | 'unasked'
+/** `gone`: the cluster has no record of the transaction. `unanswered`: the query failed. */
+export type State = 'committed' | 'aborted' | 'pending' | 'gone' | 'unanswered'
 
-/** Somebody who runs transactions, one at a time. */
 export type Transactor = ClientTransactor | HttpTransactor
 
 const TIMEOUT_MS = 5_000
 const OPTIONS = { timeout: TIMEOUT_MS }
 
-/** Through the library: whatever it offers for the purpose. */
 export class ClientTransactor {
   readonly type = 'client'
   readonly #kv: KeyMesh<string>
@@ -53,7 +50,7 @@ export class ClientTransactor {
     })
   }
 
-  /** Keys as they were at one moment. */
+  /** Reads the keys atomically. */
   snapshot(keys: readonly string[]): Promise<Ran> {
     return told(async () => {
       const values = await this.#kv.getMany(keys, { ...OPTIONS, consistency: 'strong' })
@@ -70,7 +67,7 @@ export class ClientTransactor {
   }
 }
 
-/** Of the library, as `Ran` has it. */
+/** Converts a client error to a result. */
 async function told(run: () => Promise<Ran>): Promise<Ran> {
   try {
     return await run()
@@ -81,7 +78,6 @@ async function told(run: () => Promise<Ran>): Promise<Ran> {
   }
 }
 
-/** Over HTTP. */
 export class HttpTransactor {
   readonly type = 'http'
   readonly #ask: (method: 'GET' | 'POST', path: string, body?: string) => Promise<HttpAnswer>
@@ -108,15 +104,14 @@ export class HttpTransactor {
     return { outcome, values: json.results.map(shownBy), ...named, code: '' }
   }
 
-  /** Keys as they were at one moment. */
+  /** Reads the keys atomically. */
   snapshot(keys: readonly string[]): Promise<Ran> {
     return this.run({ if: [], ops: keys.map((get) => ({ get })), else: [] })
   }
 
-  /** What became of a transaction. */
   async stateOf(id: string): Promise<State> {
     const answer = await this.#ask('GET', `/v1/txn/${id}?timeout=${TIMEOUT_MS}`)
-    if (answer.status !== 200) return 'unasked'
+    if (answer.status !== 200) return 'unanswered'
     const { state } = JSON.parse(answer.body) as { state: State | 'unknown' }
     return state === 'unknown' ? 'gone' : state
   }
@@ -128,7 +123,7 @@ interface JsonOutcome {
   readonly results: readonly Result[]
 }
 
-/** Of one operation, in the library as over HTTP. */
+/** The result of one operation, from the client or the HTTP API. */
 type Result = object | null | undefined
 
 function shownBy(result: Result): string | undefined {

@@ -16,12 +16,12 @@ const CLIENTS = 2
 const CALLERS_OF_A_CLIENT = 3
 
 export interface TrialOptions {
-  /** Of its directory on the stage. */
+  /** Name of the cluster's directory in the sandbox. */
   readonly name: string
   readonly shape: Shape
-  /** Nodes in namespaces of their own; else behind proxies. */
+  /** If false, the nodes run behind proxies. */
   readonly isApart: boolean
-  /** Whatever lasts in a fault, lasts no longer than this. */
+  /** Upper bound for the random durations of a fault. */
   readonly msMax?: number
   readonly say: (what: string) => void
 }
@@ -39,7 +39,9 @@ export class Trial {
     this.#options = options
   }
 
-  /** Forms the cluster and lets its callers in. Throws Refused when it does not become whole. */
+  /**
+   * Starts the cluster and its callers. Throws a UserError if the cluster does not become healthy.
+   */
   static async open(stage: Stage, options: TrialOptions): Promise<Trial> {
     const { name, shape, isApart } = options
     const directory = join(stage.directory, name)
@@ -53,7 +55,7 @@ export class Trial {
     const trial = new Trial(arena, options)
     await arena.form()
     const ill = await arena.healthy()
-    if (ill !== undefined) throw new Refused(`a new cluster is not whole: ${ill}`)
+    if (ill !== undefined) throw new Refused(`the new cluster is not healthy: ${ill}`)
     await trial.#call()
     return trial
   }
@@ -73,7 +75,7 @@ export class Trial {
     }
   }
 
-  /** One round of `fault`; `name`: of the keys it uses. */
+  /** Runs one round. `name` is the prefix of the round's keys. */
   async play(name: string, fault: Fault, random: Random): Promise<RoundReport> {
     const { arena } = this
     const callers = this.#callers
@@ -81,7 +83,7 @@ export class Trial {
     return await playRound({ name, arena, callers, random, msMax, say }, fault)
   }
 
-  /** Reads everything that earlier rounds were sure of; returns what is not there. */
+  /** Reads the acknowledged writes of earlier rounds and describes the lost ones. */
   async recall(reports: readonly RoundReport[]): Promise<string[]> {
     const left = reports.flatMap(({ settled }) => settled).values()
     const missing: string[] = []
@@ -91,7 +93,9 @@ export class Trial {
         const { outcome } = await insist(caller, asked)
         const answer = outcome.type === 'ok' ? outcome.answer : outcome
         if (answer.type === 'value' && answer.value === value) continue
-        missing.push(`${key} was settled in an earlier round: ${JSON.stringify(answer)}`)
+        missing.push(
+          `${key} was acknowledged in an earlier round but reads as ${JSON.stringify(answer)}`
+        )
       }
     }
     await Promise.all(this.#callers.map(read))

@@ -7,14 +7,14 @@ import { READY_MS_MAX, Stage } from '../processes/harness.ts'
 import { type ReleasedBuild, releasedBuild } from '../processes/released.ts'
 import { type Build, ClientLoad, RollingTrio } from '../processes/rolling.ts'
 
-// `npm run torture:updates`: three nodes of the released build are updated one by one under the
-// load of released clients, and put back; in the end the cluster is upgraded. No call may fail.
+// `npm run torture:updates` updates three released nodes one by one under load from a released
+// client, rolls them back, and finally upgrades the cluster. No call may fail.
 
 const HELP = `npm run torture:updates -- [options]
-  --rounds 2     how often all nodes are updated and put back, before they stay updated
-  --calls 500    between two changes
+  --rounds 2     number of updates with a rollback before the final update
+  --calls 500    number of calls between two restarts
   --help
-Exit code 1: a call failed, or something that was acknowledged is lost.`
+Exit code 1 means that a call failed or an acknowledged write was lost.`
 
 interface Options {
   readonly rounds: number
@@ -36,8 +36,10 @@ function parseOptions(args: readonly string[]): Options | undefined {
   const { help, ...values } = flagsOf(args, flags, HELP)
   if (help) return undefined
   const [rounds, calls] = [Number(values.rounds), Number(values.calls)]
-  if (!(Number.isInteger(rounds) && rounds >= 0)) throw new Refused('--rounds: a whole number')
-  if (!(Number.isInteger(calls) && calls > 0)) throw new Refused('--calls: a number above 0')
+  if (!(Number.isInteger(rounds) && rounds >= 0))
+    throw new Refused(`--rounds must be a non-negative integer; got ${values.rounds}`)
+  if (!(Number.isInteger(calls) && calls > 0))
+    throw new Refused(`--calls must be a positive integer; got ${values.calls}`)
   return { rounds, calls }
 }
 
@@ -85,12 +87,12 @@ async function run(stage: Stage, { rounds, calls }: Options): Promise<number> {
     wrong.push(...(await load.lost(client, seeds)))
   }
   wrong.push(...load.failures.map(String))
-  console.log(wrong.length === 0 ? 'nothing failed, nothing is lost' : wrong.join('\n'))
+  console.log(wrong.length === 0 ? 'no call failed and no write was lost' : wrong.join('\n'))
   console.log(`slowest call: ${load.slowestMs.toFixed(0)} ms`)
   return wrong.length === 0 ? 0 : 1
 }
 
-/** Twice: to repeat it does no harm. Returns what was not as it should be. */
+/** Upgrades twice to check idempotence, and returns any problems. */
 async function upgrade(trio: RollingTrio): Promise<string[]> {
   const seed = (await trio.seeds()).flatMap((address) => ['--seed', address])
   const wrong: string[] = []
@@ -108,7 +110,7 @@ async function upgrade(trio: RollingTrio): Promise<string[]> {
   return wrong
 }
 
-/** Whoever comes with the released build from now on is told why it cannot take part. */
+/** Checks that the upgraded cluster rejects a node of the released build with a reason. */
 async function refusals(trio: RollingTrio, released: ReleasedBuild): Promise<string[]> {
   const [seed = ''] = await trio.seeds()
   const late = trio.join('late', 'released', seed)

@@ -7,30 +7,26 @@ import { Counters } from './counters.ts'
 import { Elements } from './elements.ts'
 import { Ledgers } from './ledgers.ts'
 
-/** Keys in use at a time. */
+/** Number of active keys. */
 const KEYS = 6
-/**
- * A key is left alone after so many calls with unknown outcome: the orders to look at double with
- * each.
- */
+/** A key is retired after this many unknown outcomes, because each doubles the checker's search. */
 const UNKNOWN_MAX = 8
-/** ... or after so many calls: a history is looked through as a whole. */
+/** A key is also retired after this many calls, to bound the length of its history. */
 const CALLS_MAX = 3_000
 const PAUSE_MS_MAX = 20
-/** A caller whose node is gone does not knock faster than this. */
+/** Back-off after a connection error. */
 const REFUSED_PAUSE_MS = 50
 
-/** What was called, until it is checked. */
 export interface History {
   readonly registers: readonly Seen[]
-  /** Keys that were left alone as well. */
+  /** Includes retired keys. */
   readonly keys: readonly string[]
   readonly counters: Counters
   readonly elements: Elements
   readonly ledgers: Ledgers
 }
 
-/** Many callers with random operations on few keys, and with transactions; all is kept. */
+/** Runs random single-key operations and transactions from many callers and records the history. */
 export class Workload {
   readonly #name: string
   readonly #random: Random
@@ -38,7 +34,7 @@ export class Workload {
   readonly #counters: Counters
   readonly #elements: Elements
   readonly #ledgers: Ledgers
-  /** Of each key in use: calls, and those of unknown outcome. */
+  /** The active keys, with their numbers of calls and unknown outcomes. */
   readonly #live: { name: string; calls: number; unknown: number }[] = []
   readonly #keys: string[] = []
   readonly #loops: Promise<void>[] = []
@@ -56,7 +52,7 @@ export class Workload {
     for (let i = 0; i < KEYS; i++) this.#replaceKey(i)
   }
 
-  /** Calls answered with success so far. */
+  /** Number of successful calls. */
   get answered(): number {
     return this.#answered
   }
@@ -71,7 +67,7 @@ export class Workload {
     for (const caller of callers) this.#loops.push(this.#loop(caller))
   }
 
-  /** Resolves when `count` more calls have succeeded, with false if not within the time. */
+  /** Waits until `count` further calls have succeeded. Returns false on timeout. */
   async more(count: number, withinMs: number): Promise<boolean> {
     const target = this.#answered + count
     const there = new Promise<boolean>((resolve) => {
@@ -84,22 +80,19 @@ export class Workload {
     return isThere
   }
 
-  /** Resolves when the calls under way have ended. */
+  /** Resolves when the calls in flight have completed. */
   async stop(): Promise<void> {
     this.#isOver = true
     await Promise.all(this.#loops)
   }
 
-  /**
-   * Reads everything once more, and learns what became of transactions. Requires: stopped, and a
-   * whole cluster.
-   */
+  /** Reads the final state and resolves unknown outcomes. Requires `stop` and a healthy cluster. */
   async settle(caller: Caller): Promise<string[]> {
     const unread: string[] = []
     for (const key of this.#keys) {
       const asked = { key, call: { type: 'get' }, consistency: 'strong' } as const
       const code = await this.#ask(caller, asked, insist)
-      if (code !== '') unread.push(`${key} cannot be read on a whole cluster: ${code}`)
+      if (code !== '') unread.push(`${key} cannot be read on a healthy cluster: ${code}`)
     }
     unread.push(...(await this.#counters.settle(caller)))
     unread.push(...(await this.#elements.settle(caller)))
@@ -159,7 +152,7 @@ export class Workload {
     return drawn < 11 ? { type: 'delete', ...condition } : { type: 'touch', ...condition }
   }
 
-  /** One that some answer told lately, of whichever key, or none. */
+  /** Returns the revision of a recent response for any key, or 0. */
   #knownRevision(): number {
     const lately = this.#history.at(-1 - this.#random.below(20))?.outcome
     if (lately?.type !== 'ok' || !('revision' in lately.answer)) return 0

@@ -8,7 +8,7 @@ import { pause, stutter } from './pauses.ts'
 import { rot } from './rot.ts'
 import { syncError } from './sync-errors.ts'
 
-/** Every way to hurt a cluster that goes on living. */
+/** The cluster must recover from each of these faults. */
 export const FAULTS: readonly Fault[] = [
   killOne,
   killMajority,

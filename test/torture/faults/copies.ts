@@ -8,11 +8,11 @@ import { Visit } from './guests.ts'
 
 const CALLS = 100
 const CALLS_MS_MAX = 60_000
-/** By then a node is let in, or knows why it is not. */
+/** The time within which a starting node must be admitted or rejected. */
 const TRIED_MS_MAX = 60_000
 const POLL_MS = 100
 
-/** Two nodes on two copies of one directory: the second one gets in nowhere. */
+/** Starts a second node on a copy of a data directory. The cluster must reject that node. */
 export const twin: Fault = {
   name: 'twin',
   obstacle: NO_OBSTACLE,
@@ -23,15 +23,16 @@ export const twin: Fault = {
     await takeCopy(scene, victim, copy)
     arena.start(victim)
     const ill = await arena.healthy()
-    if (ill !== undefined) return [`with a copy of a directory aside: ${ill}`]
-    note(`node ${victim} once more, on a copy of its data`)
+    if (ill !== undefined)
+      return [`the cluster is unhealthy after a data directory was copied: ${ill}`]
+    note(`start a duplicate of node ${victim} on a copy of its data`)
     const place = arena.options.nodes
     const process = arena.startAs({ place, data: copy, name: 'twin', node: -1 })
     return await mustStayOut(arena, { process, copy })
   }
 }
 
-/** An old copy put back, while the others have seen newer: they refuse it. */
+/** Restores an outdated copy of a data directory. The other nodes must reject it. */
 export const stale: Fault = {
   name: 'stale',
   obstacle: NO_OBSTACLE,
@@ -42,13 +43,14 @@ export const stale: Fault = {
     await takeCopy(scene, victim, copy as string)
     arena.start(victim)
     const ill = await arena.healthy()
-    if (ill !== undefined) return [`with a copy of a directory aside: ${ill}`]
+    if (ill !== undefined)
+      return [`the cluster is unhealthy after a data directory was copied: ${ill}`]
     await workload.more(CALLS, CALLS_MS_MAX)
     await arena.kill(victim)
     renameSync(arena.data(victim), newest as string)
     renameSync(copy as string, arena.data(victim))
     if (random.below(2) === 0) await restartOthers(scene, victim)
-    note(`an old copy of the data of node ${victim} put back`)
+    note(`restore an outdated copy of the data of node ${victim}`)
     const process = arena.start(victim)
     const ills = await mustStayOut(arena, { process, copy: arena.data(victim) })
     renameSync(newest as string, arena.data(victim))
@@ -56,7 +58,7 @@ export const stale: Fault = {
   }
 }
 
-/** Two nodes that got the directory of each other: each is the other then. */
+/** Swaps the data directories, and with them the identities, of two nodes. */
 export const swap: Fault = {
   name: 'swap',
   obstacle: NO_OBSTACLE,
@@ -72,7 +74,7 @@ export const swap: Fault = {
   }
 }
 
-/** The data of another cluster: the node must end and say so. */
+/** Starts a node on the data of another cluster. The node must exit with an explanation. */
 export const foreign: Fault = {
   name: 'foreign',
   obstacle: NO_OBSTACLE,
@@ -85,24 +87,27 @@ export const foreign: Fault = {
     await alone.ready(TRIED_MS_MAX)
     alone.kill('SIGKILL')
     await Promise.all([alone.ended(), arena.kill(victim)])
-    note(`node ${victim} on the data of another cluster`)
+    note(`start node ${victim} on the data of another cluster`)
     renameSync(arena.data(victim), own)
     renameSync(data, arena.data(victim))
     const process = arena.start(victim)
     arena.expectEnd(process, 2, 'SIGKILL')
-    const ending = await Promise.race([process.ended(), wait(TRIED_MS_MAX, 'no end')])
+    const ending = await Promise.race([process.ended(), wait(TRIED_MS_MAX, 'still running')])
     process.kill('SIGKILL')
     await process.ended()
     rmSync(arena.data(victim), { recursive: true })
     renameSync(own, arena.data(victim))
     if (ending === 2 && /^keymesh: .*belongs to cluster/m.test(process.log)) return []
-    return [`a node on the data of another cluster: ${ending}\n${process.log.slice(-1_500)}`]
+    return [
+      `a node with another cluster's data was not rejected ` +
+        `(${ending}):\n${process.log.slice(-1_500)}`
+    ]
   }
 }
 
 /**
- * All data of one node lost: it comes back as another node, and serves. When the old ones are found
- * again, that other node is a machine too many, and is removed.
+ * Restarts a node without its data; it must join with a new identity and serve. Then the original
+ * data is restored and the new identity is removed.
  */
 export const wipe: Fault = {
   name: 'wipe',
@@ -115,7 +120,7 @@ export const wipe: Fault = {
     )
     const [before] = (await arena.ids()).slice(victim)
     await arena.kill(victim)
-    note(`the data of node ${victim} lost`)
+    note(`wipe the data of node ${victim}`)
     renameSync(arena.data(victim), aside)
     const process = arena.start(victim)
     const isReady = await becomesReady(process)
@@ -127,12 +132,12 @@ export const wipe: Fault = {
     arena.start(victim)
     const ills = await new Visit(scene, spare).end()
     if (!isReady) return [`a node without its data is not ready:\n${process.log.slice(-1_500)}`]
-    if (after === before) return [`a node without its data is ${before} again`]
-    return serves ? ills : ['with a node that lost its data nobody is served']
+    if (after === before) return [`a wiped node reused its id ${before}`]
+    return serves ? ills : ['the cluster stopped serving after a node was wiped']
   }
 }
 
-/** Of a node that was stopped, or as it stands while it runs. */
+/** Kills the node and copies its data, in random order. */
 async function takeCopy({ arena, random }: Scene, node: number, copy: string): Promise<void> {
   if (random.below(2) === 0) {
     cpSync(arena.data(node), copy, { recursive: true })
@@ -150,7 +155,7 @@ async function restartOthers({ arena, note }: Scene, victim: number): Promise<vo
   for (const node of others) arena.start(node)
 }
 
-/** `process` must neither be ready nor end as if all were well. Its data are gone afterwards. */
+/** Checks that `process` logs a rejection and never becomes ready. Deletes `copy` afterwards. */
 async function mustStayOut(
   arena: Arena,
   { process, copy }: { process: NodeProcess; copy: string }
@@ -163,10 +168,10 @@ async function mustStayOut(
   rmSync(copy, { recursive: true })
   if (isIn) return [`a node on a copy of its data became ready:\n${log.slice(-1_500)}`]
   if (isTold(log)) return []
-  return [`a node on a copy of its data does not say why it is kept out:\n${log.slice(-1_500)}`]
+  return [`a node on a copy of its data logged no rejection:\n${log.slice(-1_500)}`]
 }
 
-/** Waits until it is ready, or says why it is not. */
+/** Waits until the node is ready (true), or logs a rejection or times out (false). */
 async function becomesReady(process: NodeProcess): Promise<boolean> {
   let isReady = false
   const ready = process.ready(TRIED_MS_MAX).then(

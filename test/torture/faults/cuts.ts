@@ -4,12 +4,12 @@ import type { Arena } from '../arena.ts'
 import { CALLERS } from '../network.ts'
 import { busiest, duration, type Fault, NO_OBSTACLE, one, type Scene, shuffled } from './fault.ts'
 
-/** Pairs of sender and receiver between whom nothing gets through. */
+/** Pairs of sender and receiver whose traffic is blocked. */
 type Cuts = readonly (readonly [from: number, to: number])[]
 
 const CUT_MS_MAX = 15_000
 
-/** One node alone, or two halves. */
+/** Isolates one node or the largest possible minority. */
 export const cut: Fault = {
   name: 'cut',
   obstacle: NO_OBSTACLE,
@@ -19,12 +19,12 @@ export const cut: Fault = {
     const alone = random.below(3) === 0 ? all.slice(0, all.length >> 1) : [await busiest(arena)]
     const others = all.filter((node) => !alone.includes(node))
     const callers = random.below(2) === 0 ? [] : [CALLERS]
-    await hold(scene, `cut off ${alone}`, between(alone, [...others, ...callers]))
+    await hold(scene, `isolate ${alone}`, between(alone, [...others, ...callers]))
     return []
   }
 }
 
-/** What one node sends is lost, or what is sent to it. */
+/** Blocks either the outgoing or the incoming traffic of one node. */
 export const oneWay: Fault = {
   name: 'one-way',
   obstacle: NO_OBSTACLE,
@@ -37,12 +37,12 @@ export const oneWay: Fault = {
     const cuts = some.map(
       (other) => (isDeaf ? [other, victim] : [victim, other]) as [number, number]
     )
-    await hold(scene, `node ${victim} is ${isDeaf ? 'deaf' : 'dumb'} to ${some}`, cuts)
+    await hold(scene, `node ${victim} cannot ${isDeaf ? 'receive from' : 'send to'} ${some}`, cuts)
     return []
   }
 }
 
-/** Everybody hears only the next, or just one pair does not hear each other. */
+/** Lets each node send only to its successor, or disconnects a single pair. */
 export const ring: Fault = {
   name: 'ring',
   obstacle: NO_OBSTACLE,
@@ -51,19 +51,19 @@ export const ring: Fault = {
     const all = shuffled(random, arena.all)
     if (random.below(2) === 0) {
       const [a = 0, b = 1] = all
-      await hold(scene, `cut between ${a} and ${b}`, between([a], [b]))
+      await hold(scene, `disconnect ${a} and ${b}`, between([a], [b]))
       return []
     }
     const next = (i: number): number => all[(i + 1) % all.length] as number
     const cuts = all.flatMap((from, i) =>
       all.filter((to) => to !== from && to !== next(i)).map((to) => [from, to] as const)
     )
-    await hold(scene, `each of ${all} is heard by the next only`, cuts)
+    await hold(scene, `each of ${all} reaches only the next`, cuts)
     return []
   }
 }
 
-/** Cuts that come and go faster than anybody can make up their mind. */
+/** Creates and heals random network partitions in quick succession. */
 export const flap: Fault = {
   name: 'flap',
   obstacle: NO_OBSTACLE,
@@ -71,7 +71,7 @@ export const flap: Fault = {
     const { arena, random, note } = scene
     const { network } = arena.options
     const times = 4 + random.below(8)
-    note(`cuts that come and go, ${times} times`)
+    note(`partition and heal the network ${times} times`)
     for (let left = times; left > 0; left--) {
       for (const [from, to] of randomCuts(arena, random)) network.cut(from, to)
       await wait(duration(scene, 100, 3_000))
@@ -82,15 +82,17 @@ export const flap: Fault = {
   }
 }
 
-/** Connections that break in the middle of a message. */
+/** Resets connections, possibly in the middle of a message. */
 export const reset: Fault = {
   name: 'reset',
   obstacle: ({ options }) =>
-    options.network.kind === 'proxies' ? undefined : 'only proxies break connections',
+    options.network.kind === 'proxies'
+      ? undefined
+      : 'resetting connections requires --network proxies',
   strike: async (scene) => {
     const { arena, random, note } = scene
     const times = 3 + random.below(10)
-    note(`all connections broken, ${times} times`)
+    note(`reset all connections ${times} times`)
     for (let left = times; left > 0; left--) {
       arena.options.network.reset()
       await wait(duration(scene, 20, 2_000))

@@ -2,51 +2,50 @@ import type { Random } from '../../../src/platform/random.ts'
 import type { Arena } from '../arena.ts'
 import type { Workload } from '../workload.ts'
 
-/** Where a fault strikes: a whole cluster with callers at work. */
+/** A fault starts on a healthy cluster with a running workload. */
 export interface Scene {
   readonly arena: Arena
   readonly workload: Workload
   readonly random: Random
-  /** Whatever lasts, lasts no longer than this. */
+  /** Upper bound for random durations. */
   readonly msMax: number
-  /** One thing was done to the cluster: said as it is done. */
+  /** Logs and counts one injected fault. */
   readonly note: (what: string) => void
 }
 
-/** A way to hurt a cluster. What it leaves behind, the end of the round heals. */
+/** A fault may leave nodes stopped or disconnected; the round heals the cluster afterwards. */
 export interface Fault {
-  /** One word, for `--only`. */
+  /** The value for `--only`. */
   readonly name: string
-  /** Why it cannot be had here; undefined: it can. */
+  /** Returns why this system cannot inject the fault, or undefined if it can. */
   readonly obstacle: (arena: Arena) => string | undefined
-  /** Returns what did not go as it must, in words. */
+  /** Returns the anomalies observed during the fault. */
   readonly strike: (scene: Scene) => Promise<string[]>
 }
 
 export const NO_OBSTACLE = (): undefined => undefined
 
-/** A random element. Requires: there is one. */
+/** `all` must not be empty. */
 export function one<T>(random: Random, all: readonly T[]): T {
   return all[random.below(all.length)] as T
 }
 
-/** In random order. */
 export function shuffled<T>(random: Random, all: readonly T[]): T[] {
   const left = [...all]
   return all.map(() => left.splice(random.below(left.length), 1)[0] as T)
 }
 
-/** More than half of the nodes. */
+/** Returns a random majority of the nodes. */
 export function majority(random: Random, nodes: readonly number[]): number[] {
   return shuffled(random, nodes).slice(0, Math.floor(nodes.length / 2) + 1)
 }
 
-/** From `min` to `max` milliseconds, short times as likely as long ones. */
+/** Returns a log-uniform duration from `min` to `max` milliseconds, capped at `msMax`. */
 export function duration({ random, msMax }: Scene, min: number, max: number): number {
   return Math.min(msMax, Math.round(min * (max / min) ** (random.below(1_000) / 1_000)))
 }
 
-/** The node that leads most, as somebody sees it; some node if nobody knows. */
+/** Returns the node that leads the most partitions, or any running node if that is unknown. */
 export async function busiest(arena: Arena): Promise<number> {
   const [first = 0] = arena.alive
   const status = await arena.status(first)

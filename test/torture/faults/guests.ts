@@ -5,13 +5,13 @@ import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { duration, type Fault, NO_OBSTACLE, one, type Scene } from './fault.ts'
 
 const POLL_MS = 200
-/** In which all that has to move does, though nodes are killed. */
+/** Time limit for moving replicas while nodes are being killed. */
 const MOVED_MS_MAX = 120_000
 const KILLS_MAX = 3
-/** A node that was removed ends with it. */
+/** The exit code of a removed node. */
 const REMOVED = 2
 
-/** A further node joins, gets its share and is removed again; nodes are killed at each moment. */
+/** Adds a node and removes it again, and kills random nodes while replicas move. */
 export const guest: Fault = {
   name: 'guest',
   obstacle: NO_OBSTACLE,
@@ -22,21 +22,21 @@ export const guest: Fault = {
   }
 }
 
-/** A node beside those of the arena. */
+/** A temporary member of the cluster. */
 export class Visit {
   readonly #scene: Scene
   readonly #data: string
   #process: NodeProcess
 
-  /** It joins on an empty directory, or comes back on its own. */
+  /** Starts the node. `data` is a new directory or that of an existing member. */
   constructor(scene: Scene, data: string) {
     this.#scene = scene
     this.#data = data
     this.#process = this.#start()
-    scene.note('a further node joins')
+    scene.note('add an extra node')
   }
 
-  /** Until it has replicas; returns what went wrong. */
+  /** Waits until the node has replicas and returns any problems. */
   async settle(): Promise<string[]> {
     const id = await this.#id()
     const has = await this.#underFire(async () => {
@@ -44,14 +44,14 @@ export class Visit {
       const status = await this.#scene.arena.status(node)
       return status?.nodes.some((one) => one.id === id && one.replicas > 0) === true
     })
-    return has ? [] : [`a node that joined got nothing:\n${this.#process.log.slice(-1_500)}`]
+    return has ? [] : [`the extra node received no replicas:\n${this.#process.log.slice(-1_500)}`]
   }
 
-  /** Has it removed, until it is gone; returns what went wrong. */
+  /** Removes the node, waits for its exit, and returns any problems. */
   async end(): Promise<string[]> {
     const { arena, note } = this.#scene
     const id = await this.#id()
-    note('it is removed')
+    note('remove the extra node')
     const isGone = await this.#underFire(async () => {
       await arena.remove(id)
       return this.#process.ending === REMOVED
@@ -59,10 +59,10 @@ export class Visit {
     this.#process.kill('SIGKILL')
     await this.#process.ended()
     rmSync(this.#data, { recursive: true })
-    return isGone ? [] : [`a removed node does not go:\n${this.#process.log.slice(-1_500)}`]
+    return isGone ? [] : [`the removed node did not exit:\n${this.#process.log.slice(-1_500)}`]
   }
 
-  /** Kills some node now and then until `isOver`. */
+  /** Polls `isOver` and kills up to KILLS_MAX nodes meanwhile. Returns false on timeout. */
   async #underFire(isOver: () => Promise<boolean>): Promise<boolean> {
     const { random } = this.#scene
     const end = performance.now() + MOVED_MS_MAX
@@ -79,7 +79,7 @@ export class Visit {
     const { arena, random, note } = this.#scene
     await wait(duration(this.#scene, 20, 2_000))
     const victim = one(random, [...arena.all, -1])
-    note(`kill -9 ${victim < 0 ? 'the further node' : victim} while partitions move`)
+    note(`kill -9 ${victim < 0 ? 'the extra node' : victim} while partitions move`)
     if (victim >= 0) {
       await arena.kill(victim)
       arena.start(victim)

@@ -10,7 +10,7 @@ import {
   shuffled
 } from './fault.ts'
 
-/** SIGKILL, as the OOM killer or a power cut of one machine would. */
+/** Sends SIGKILL to one node, as the OOM killer would. */
 export const killOne: Fault = {
   name: 'kill-one',
   obstacle: NO_OBSTACLE,
@@ -42,7 +42,7 @@ export const killAll: Fault = {
   }
 }
 
-/** One node is killed again and again, also while it starts. */
+/** Kills one node repeatedly, also during startup. */
 export const crashLoop: Fault = {
   name: 'crash-loop',
   obstacle: NO_OBSTACLE,
@@ -58,7 +58,7 @@ export const crashLoop: Fault = {
   }
 }
 
-/** One after the other, each as soon as the one before was started anew. */
+/** Kills and restarts each node in turn, without waiting for recovery. */
 export const killRound: Fault = {
   name: 'kill-round',
   obstacle: NO_OBSTACLE,
@@ -73,7 +73,7 @@ export const killRound: Fault = {
   }
 }
 
-/** Nodes told to stop, as for an update: each must end in order, and in time. */
+/** Sends SIGTERM, as a rolling update does. Each node must exit with 0. */
 export const stop: Fault = {
   name: 'stop',
   obstacle: NO_OBSTACLE,
@@ -91,7 +91,7 @@ export const stop: Fault = {
     const tookMs = Math.round(performance.now() - began)
     await wait(duration(scene, 20, 3_000))
     return endings.flatMap((ending, i) =>
-      ending === 0 ? [] : [`node ${victims[i]} ended with ${ending} after ${tookMs} ms of SIGTERM`]
+      ending === 0 ? [] : [`node ${victims[i]} exited with ${ending}, ${tookMs} ms after SIGTERM`]
     )
   }
 }

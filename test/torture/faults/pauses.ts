@@ -3,7 +3,7 @@ import type { Random } from '../../../src/platform/random.ts'
 import type { Arena } from '../arena.ts'
 import { busiest, duration, type Fault, majority, NO_OBSTACLE, one } from './fault.ts'
 
-/** SIGSTOP: a process that stands still, and goes on as if nothing had happened. */
+/** Pauses nodes with SIGSTOP. */
 export const pause: Fault = {
   name: 'pause',
   obstacle: NO_OBSTACLE,
@@ -11,7 +11,7 @@ export const pause: Fault = {
     const { arena, random, note } = scene
     const nodes = await victims(arena, random)
     const ms = duration(scene, 100, 15_000)
-    note(`stop ${nodes.join(', ')} for ${ms} ms`)
+    note(`pause ${nodes.join(', ')} for ${ms} ms`)
     arena.pause(...nodes)
     await wait(ms)
     arena.resume()
@@ -19,7 +19,7 @@ export const pause: Fault = {
   }
 }
 
-/** Stops and goes, longer and shorter than leaders are waited for. */
+/** Pauses nodes repeatedly, for both less and more than the election timeout. */
 export const stutter: Fault = {
   name: 'stutter',
   obstacle: NO_OBSTACLE,
@@ -27,7 +27,7 @@ export const stutter: Fault = {
     const { arena, random, note } = scene
     const nodes = await victims(arena, random)
     const times = 3 + random.below(8)
-    note(`stop and go ${nodes.join(', ')}, ${times} times`)
+    note(`pause and resume ${nodes.join(', ')}, ${times} times`)
     for (let left = times; left > 0; left--) {
       arena.pause(...nodes)
       await wait(duration(scene, 50, 2_500))

@@ -7,13 +7,13 @@ import { type Fault, NO_OBSTACLE, one } from './fault.ts'
 const DECIDED_MS_MAX = 120_000
 const CALLS = 50
 const CALLS_MS_MAX = 60_000
-/** A batch at the end of the newest segment may be torn, and is cut: that is no damage to find. */
+/** Spares the end of the newest segment, where recovery treats damage as a torn write. */
 const NEWEST_SHARE = 0.7
 const NEWEST_BYTES_MIN = 64 * 1024
 
 /**
- * A file of one node changed while it was down. It must refuse to start, and say which directory
- * and why, or know better; the others serve on. With the file as it was, it must come back.
+ * Corrupts a file of a stopped node. The node must either tolerate the damage or exit with an
+ * explanation, while the others keep serving. After the file is restored, the node must rejoin.
  */
 export const rot: Fault = {
   name: 'rot',
@@ -28,10 +28,10 @@ export const rot: Fault = {
     const process = arena.start(victim)
     const ills = await judge(process, damage)
     if (process.ending === undefined) {
-      // It knew better: then it has to serve, too, and that is checked as ever.
+      // The node tolerated the damage. The checkers verify any responses it sent.
       await arena.kill(victim)
     } else arena.expectEnd(process, process.ending)
-    if (!(await workload.more(CALLS, CALLS_MS_MAX))) ills.push('the others do not serve on')
+    if (!(await workload.more(CALLS, CALLS_MS_MAX))) ills.push('the other nodes stopped serving')
     damage.undo()
     return ills
   }
@@ -39,24 +39,28 @@ export const rot: Fault = {
 
 interface Damage {
   readonly what: string
-  /** Nothing that this node holds can be right without it. */
+  /** True if the node must refuse to start. */
   readonly isFatal: boolean
   readonly make: () => void
   readonly undo: () => void
 }
 
-/** Within its time it is ready, or has ended with 2 and one line for people. */
+/** The node must become ready, or exit with code 2 and a one-line message. */
 async function judge(process: NodeProcess, { what, isFatal }: Damage): Promise<string[]> {
   const ready = await process.ready(DECIDED_MS_MAX).then(
     () => true,
     () => false
   )
-  if (ready) return isFatal ? [`it serves in spite of it: ${what}`] : []
+  if (ready) return isFatal ? [`the node started despite fatal damage: ${what}`] : []
   const { ending } = process
-  if (ending === undefined) return [`neither ready nor ended after ${DECIDED_MS_MAX} ms: ${what}`]
+  if (ending === undefined)
+    return [`the node is still starting after ${DECIDED_MS_MAX} ms: ${what}`]
   const said = process.log.split('\n').filter((line) => line !== '' && !line.startsWith('{'))
   if (ending === 2 && said.length === 1) return []
-  return [`ended with ${ending} and ${said.length} lines: ${what}\n${process.log.slice(-1_500)}`]
+  return [
+    `the node exited with ${ending} and ${said.length} message lines: ` +
+      `${what}\n${process.log.slice(-1_500)}`
+  ]
 }
 
 function drawDamage(random: Random, data: string): Damage {
@@ -77,11 +81,11 @@ function drawDamage(random: Random, data: string): Damage {
   const drawn = random.below(6)
   if (drawn === 0) {
     const make = (): void => rmSync(file)
-    return { what: `${name} is gone`, isFatal, make, undo }
+    return { what: `${name} deleted`, isFatal, make, undo }
   }
   if (drawn === 1 && file !== newest) {
     const make = (): void => writeFileSync(file, bytes.subarray(0, at))
-    return { what: `${name} is cut to ${at} of ${length} bytes`, isFatal, make, undo }
+    return { what: `${name} truncated to ${at} of ${length} bytes`, isFatal, make, undo }
   }
   const bit = random.below(8)
   const make = (): void => {
@@ -94,7 +98,7 @@ function drawDamage(random: Random, data: string): Damage {
 
 const sizeOf = (file: string): number => readFileSync(file).length
 
-/** LevelDB's diary, its lock and directories are nothing to damage. */
+/** Excludes directories and LevelDB's LOG and LOCK files. */
 function isOfInterest(name: string): boolean {
   if (/^(node\.key|format)$/.test(name)) return true
   return /^log\/.|^state\/(.*\.(ldb|log)|CURRENT|MANIFEST-.*)$/.test(name)

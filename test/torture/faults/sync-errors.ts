@@ -5,16 +5,16 @@ import type { Random } from '../../../src/platform/random.ts'
 import type { Arena } from '../arena.ts'
 import { busiest, type Fault, majority, one } from './fault.ts'
 
-/** A node that goes on so long after its disk failed has not noticed. */
+/** A node must exit within this time after a failed sync. */
 const END_MS_MAX = 15_000
 
-/** The system refuses a sync: the node must end at once, with 1, and say why. */
+/** Makes fsync fail with EIO. The node must log the error and exit with 1. */
 export const syncError: Fault = {
   name: 'sync-error',
   obstacle: () => straceObstacle(),
   strike: async ({ arena, random, note }) => {
     const victims = await chosen(arena, random)
-    // Once, and all is well again, as on a disk that drops what it could not write; or for good.
+    // The sync fails either once, as on a disk that discards the failed write, or permanently.
     const when = `${1 + random.below(8)}${random.below(2) === 0 ? '+' : ''}`
     note(`sync number ${when} of a thread fails with EIO on ${victims.join(', ')}`)
     const ills = await Promise.all(victims.map((victim) => failSync(arena, victim, when)))
@@ -28,7 +28,7 @@ function straceObstacle(): string | undefined {
   straceWorks ??=
     spawnSync('strace', ['-e', 'inject=fdatasync:error=EIO', 'true'], { stdio: 'ignore' })
       .status === 0
-  return straceWorks ? undefined : 'strace is not here, or may not inject faults'
+  return straceWorks ? undefined : 'strace is not installed or is not permitted to inject faults'
 }
 
 async function chosen(arena: Arena, random: Random): Promise<readonly number[]> {
@@ -52,13 +52,13 @@ async function failSync(arena: Arena, node: number, when: string): Promise<strin
   await once(strace, 'close')
   if (ending === undefined) {
     await arena.kill(node)
-    // Where no majority is left, nothing is written any more.
+    // Without a majority nothing is written, so the failing sync may never happen.
     if (!said().includes('INJECTED')) return []
-    return [`node ${node} goes on ${END_MS_MAX} ms after its disk failed`]
+    return [`node ${node} is still running ${END_MS_MAX} ms after its disk failed`]
   }
-  if (ending !== 1) return [`node ${node} ended with ${ending} after its disk failed`]
+  if (ending !== 1) return [`node ${node} exited with ${ending} after its disk failed; expected 1`]
   if (/"level":"fatal".*"node terminated"/.test(process.log)) return []
-  return [`node ${node} ended without a word after its disk failed: ${process.log.slice(-500)}`]
+  return [`node ${node} logged no fatal error after its disk failed: ${process.log.slice(-500)}`]
 }
 
 function saidBy(child: ChildProcess): () => string {
