@@ -1,9 +1,9 @@
 import process from 'node:process'
 import { type ParseArgsOptionsConfig, parseArgs } from 'node:util'
-import { Refused } from './refused.ts'
+import { UserError } from './refused.ts'
 
 /** Throws a UserError that includes `help` if a flag is unknown or malformed. */
-export function flagsOf<const Options extends ParseArgsOptionsConfig>(
+export function parseFlags<const Options extends ParseArgsOptionsConfig>(
   args: readonly string[],
   options: Options,
   help: string
@@ -12,28 +12,28 @@ export function flagsOf<const Options extends ParseArgsOptionsConfig>(
     return parseArgs({ args: [...args], options }).values
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause)
-    throw new Refused(`${reason}\n${help}`, { cause })
+    throw new UserError(`${reason}\n${help}`, { cause })
   }
 }
 
 /** Parses a comma-separated subset of `all`. The result has the order of `all`. */
-export function chosen<Name extends string>(
+export function parseChoices<Name extends string>(
   flag: string,
   text: string,
   all: readonly Name[]
 ): Name[] {
-  const named = text.split(',')
-  const unknown = named.find((name) => !all.some((one) => one === name))
+  const names = text.split(',')
+  const unknown = names.find((name) => !all.some((one) => one === name))
   if (unknown !== undefined)
-    throw new Refused(`--${flag} accepts ${all.join(', ')}; got ${unknown}`)
-  return all.filter((one) => named.includes(one))
+    throw new UserError(`--${flag} accepts ${all.join(', ')}; got ${unknown}`)
+  return all.filter((one) => names.includes(one))
 }
 
 /**
  * Parses the arguments of this process. Prints `help` if `parse` returns undefined, and exits with
  * code 2 if `parse` throws a UserError.
  */
-export function asked<Options>(
+export function parseCommandLine<Options>(
   parse: (args: readonly string[]) => Options | undefined,
   help: string
 ): Options | undefined {
@@ -41,7 +41,7 @@ export function asked<Options>(
   try {
     options = parse(process.argv.slice(2))
   } catch (error) {
-    if (!(error instanceof Refused)) throw error
+    if (!(error instanceof UserError)) throw error
     console.error(error.message)
     process.exit(2)
   }

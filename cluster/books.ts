@@ -1,6 +1,6 @@
 import {
   accountKey,
-  type Opening,
+  type InitialState,
   priceOf,
   type Receipt,
   range,
@@ -15,26 +15,26 @@ export interface Books {
   readonly accounts: readonly number[]
 }
 
-interface Shown {
+interface TransactionResponse {
   readonly results: readonly ({ readonly value: string } | null)[]
 }
 
 const READ_MS_MAX = 30_000
 
 /** Reads all keys in one HTTP transaction. */
-export async function booksThrough(url: string, opening: Opening): Promise<Books> {
-  const products = range(opening.products)
+export async function readBooks(url: string, initial: InitialState): Promise<Books> {
+  const products = range(initial.products)
   const keys = [
     ...products.map(stockKey),
     ...products.map(tillKey),
-    ...range(opening.customers).map(accountKey)
+    ...range(initial.customers).map(accountKey)
   ]
   const response = await fetch(`${url}/v1/txn?timeout=${READ_MS_MAX}`, {
     method: 'POST',
     body: JSON.stringify({ ops: keys.map((get) => ({ get })) })
   })
   if (!response.ok) throw new Error(`${response.status} ${await response.text()}`)
-  const { results } = (await response.json()) as Shown
+  const { results } = (await response.json()) as TransactionResponse
   // A missing key becomes NaN, which fails the comparisons of the audit.
   const numbers = results.map((one) => Number(one?.value))
   const [tillsAt, accountsAt] = [products.length, 2 * products.length]
@@ -46,31 +46,36 @@ export async function booksThrough(url: string, opening: Opening): Promise<Books
 }
 
 /** Describes every difference between the books and the receipts. */
-export function faultsOf(books: Books, opening: Opening, receipts: readonly Receipt[]): string[] {
-  const faults: string[] = []
-  const sold = range(opening.products).map(() => 0)
-  for (const { product, pieces } of receipts) sold[product] = (sold[product] ?? 0) + pieces
-  for (const [product, pieces] of sold.entries()) {
+export function findDiscrepancies(
+  books: Books,
+  initial: InitialState,
+  receipts: readonly Receipt[]
+): string[] {
+  const discrepancies: string[] = []
+  const sold = range(initial.products).map(() => 0)
+  for (const { product, units } of receipts) sold[product] = (sold[product] ?? 0) + units
+  for (const [product, units] of sold.entries()) {
     const left = books.stock[product] as number
     const paid = books.tills[product] as number
-    if (left + pieces !== opening.pieces || left < 0) {
-      faults.push(
-        `product ${product}: ${left} left + ${pieces} sold; the initial stock was ` +
-          `${opening.pieces}`
+    if (left + units !== initial.units || left < 0) {
+      discrepancies.push(
+        `product ${product}: ${left} left + ${units} sold; the initial stock was ` +
+          `${initial.units}`
       )
     }
-    if (paid !== pieces * priceOf(product)) {
-      faults.push(
-        `product ${product}: ${paid} was paid for ${pieces} units at ${priceOf(product)} each`
+    if (paid !== units * priceOf(product)) {
+      discrepancies.push(
+        `product ${product}: ${paid} was paid for ${units} units at ${priceOf(product)} each`
       )
     }
   }
   const money = sum(books.tills) + sum(books.accounts)
-  const brought = opening.customers * opening.money
-  if (money !== brought) faults.push(`tills and accounts hold ${money}; expected ${brought}`)
+  const initialMoney = initial.customers * initial.money
+  if (money !== initialMoney)
+    discrepancies.push(`tills and accounts hold ${money}; expected ${initialMoney}`)
   if (books.accounts.some((account) => account < 0))
-    faults.push('an account has a negative balance')
-  return faults
+    discrepancies.push('an account has a negative balance')
+  return discrepancies
 }
 
 export function sum(numbers: readonly number[]): number {

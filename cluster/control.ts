@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
-import { Refused } from './refused.ts'
+import { UserError } from './refused.ts'
 import { readJson } from './shape.ts'
 
 // `--stop` reaches a running cluster through a loopback port and a secret, both stored in the data
@@ -11,7 +11,7 @@ import { readJson } from './shape.ts'
 
 const FILE = 'running.json'
 
-interface Running {
+interface ControlFile {
   readonly port: number
   readonly secret: string
 }
@@ -19,10 +19,10 @@ interface Running {
 /** Calls `stop` on a stop request. Closing the connection signals that the cluster has stopped. */
 export async function openControl(data: string, stop: () => void): Promise<{ close(): void }> {
   const secret = randomBytes(16).toString('hex')
-  const waiting = new Set<Socket>()
+  const sockets = new Set<Socket>()
   const server = createServer((socket) => {
-    waiting.add(socket)
-    socket.on('error', () => waiting.delete(socket))
+    sockets.add(socket)
+    socket.on('error', () => sockets.delete(socket))
     socket.once('data', (bytes) => {
       if (bytes.toString() === secret) stop()
     })
@@ -31,14 +31,14 @@ export async function openControl(data: string, stop: () => void): Promise<{ clo
   await once(server, 'listening')
   const address = server.address()
   const port = typeof address === 'object' && address !== null ? address.port : 0
-  const running: Running = { port, secret }
+  const control: ControlFile = { port, secret }
   const file = join(data, FILE)
-  writeFileSync(file, JSON.stringify(running), { mode: 0o600 })
+  writeFileSync(file, JSON.stringify(control), { mode: 0o600 })
   return {
     close: () => {
       rmSync(file, { force: true })
       server.close()
-      for (const socket of waiting) socket.destroy()
+      for (const socket of sockets) socket.destroy()
     }
   }
 }
@@ -53,28 +53,28 @@ export async function isRunning(data: string): Promise<boolean> {
 export async function stopRunning(data: string): Promise<boolean> {
   const socket = await dial(data)
   if (socket === undefined) return false
-  socket.write(read(data)?.secret ?? '')
+  socket.write(readControlFile(data)?.secret ?? '')
   await once(socket.resume(), 'close')
   return true
 }
 
 async function dial(data: string): Promise<Socket | undefined> {
-  const running = read(data)
-  if (running === undefined) return undefined
-  const socket = connect(running.port, '127.0.0.1')
+  const control = readControlFile(data)
+  if (control === undefined) return undefined
+  const socket = connect(control.port, '127.0.0.1')
   return await new Promise((resolve) => {
     socket.once('connect', () => resolve(socket))
     socket.once('error', () => resolve(undefined))
   })
 }
 
-function read(data: string): Running | undefined {
+function readControlFile(data: string): ControlFile | undefined {
   const file = join(data, FILE)
   if (!existsSync(file)) return undefined
   const remedy = 'stop any nodes that use this directory, then delete the file'
-  const running = readJson(file, remedy) as Partial<Running>
-  const { port = 0, secret } = running
-  const isWhole = Number.isInteger(port) && port > 0 && port < 65_536
-  if (!isWhole || typeof secret !== 'string') throw new Refused(`${file} is damaged: ${remedy}`)
+  const control = readJson(file, remedy) as Partial<ControlFile>
+  const { port = 0, secret } = control
+  const isValid = Number.isInteger(port) && port > 0 && port < 65_536
+  if (!isValid || typeof secret !== 'string') throw new UserError(`${file} is damaged: ${remedy}`)
   return { port, secret }
 }

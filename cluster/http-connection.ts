@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net'
 
-export interface HttpAnswer {
+export interface HttpResponse {
   /** 0 if the connection broke before the response arrived. */
   readonly status: number
   /** Status line and headers in lower case; empty if there was no response. */
@@ -19,26 +19,26 @@ const HEAD_END = '\r\n\r\n'
 export class HttpConnection {
   readonly #host: string
   readonly #port: number
-  readonly #common: string
+  readonly #commonHeaders: string
   #socket: Socket | undefined
   #isConnected = false
   #received = ''
-  #answer: ((answer: HttpAnswer) => void) | undefined
+  #onResponse: ((response: HttpResponse) => void) | undefined
 
   /** `headers` are sent with every request. Each header line must end with CR LF. */
   constructor(url: string, headers = '') {
     const { hostname, port } = new URL(url)
     this.#host = hostname
     this.#port = Number(port)
-    this.#common = `host: ${hostname}:${port}\r\n${headers}`
+    this.#commonHeaders = `host: ${hostname}:${port}\r\n${headers}`
   }
 
   /** Never rejects. The previous request must have completed. */
-  request(method: string, path: string, body = '', headers = ''): Promise<HttpAnswer> {
+  request(method: string, path: string, body = '', headers = ''): Promise<HttpResponse> {
     const length = method === 'GET' ? '' : `content-length: ${Buffer.byteLength(body)}\r\n`
-    const head = `${method} ${path} HTTP/1.1\r\n${this.#common}${headers}${length}`
+    const head = `${method} ${path} HTTP/1.1\r\n${this.#commonHeaders}${headers}${length}`
     return new Promise((resolve) => {
-      this.#answer = resolve
+      this.#onResponse = resolve
       this.#socket ??= this.#open()
       this.#socket.write(`${head}\r\n${body}`)
     })
@@ -57,14 +57,14 @@ export class HttpConnection {
     })
     socket.on('data', (text: string) => {
       this.#received += text
-      this.#look(socket)
+      this.#parse(socket)
     })
-    socket.on('error', (error) => this.#gone(socket, error.message))
-    socket.on('close', () => this.#gone(socket, 'the connection was closed'))
+    socket.on('error', (error) => this.#onClose(socket, error.message))
+    socket.on('close', () => this.#onClose(socket, 'the connection was closed'))
     return socket
   }
 
-  #look(socket: Socket): void {
+  #parse(socket: Socket): void {
     const end = this.#received.indexOf(HEAD_END)
     if (end < 0) return
     const head = this.#received.slice(0, end).toLowerCase()
@@ -73,14 +73,14 @@ export class HttpConnection {
     if (this.#received.length < bodyAt + length) return
     const body = this.#received.slice(bodyAt, bodyAt + length)
     if (/\r\nconnection: *close/.test(head)) this.#drop(socket)
-    this.#give({ status: Number(head.slice(9, 12)), head, body, isUnsent: false })
+    this.#complete({ status: Number(head.slice(9, 12)), head, body, isUnsent: false })
   }
 
-  #gone(socket: Socket, why: string): void {
+  #onClose(socket: Socket, reason: string): void {
     if (this.#socket !== socket) return
     const isUnsent = !this.#isConnected
     this.#drop(socket)
-    this.#give({ status: 0, head: '', body: why, isUnsent })
+    this.#complete({ status: 0, head: '', body: reason, isUnsent })
   }
 
   #drop(socket: Socket): void {
@@ -88,10 +88,10 @@ export class HttpConnection {
     socket.destroy()
   }
 
-  #give(answer: HttpAnswer): void {
+  #complete(response: HttpResponse): void {
     this.#received = ''
-    const give = this.#answer
-    this.#answer = undefined
-    give?.(answer)
+    const onResponse = this.#onResponse
+    this.#onResponse = undefined
+    onResponse?.(response)
   }
 }

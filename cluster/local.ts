@@ -8,10 +8,10 @@ import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { makeDirectory } from '../src/server/data/data-directory.ts'
 import { isRunning, openControl, stopRunning } from './control.ts'
-import { leadersKnown, type NodeProcess } from './nodes.ts'
-import { Refused } from './refused.ts'
-import { checkShape, type Shape, settle } from './shape.ts'
-import { type Plan, startNodes, stopNodes } from './together.ts'
+import { type NodeProcess, waitForLeaders } from './nodes.ts'
+import { UserError } from './refused.ts'
+import { checkTopology, resolveTopology, type Topology } from './shape.ts'
+import { type ClusterPlan, startNodes, stopNodes } from './together.ts'
 
 // `npm run cluster` runs a cluster on loopback, with one process per node.
 
@@ -41,78 +41,79 @@ async function main(): Promise<number> {
     console.log(HELP)
     return 0
   }
-  if (values.data === '') throw new Refused('--data is empty; pass a directory')
+  if (values.data === '') throw new UserError('--data is empty; pass a directory')
   const data = resolve(values.data)
   if (values.stop) {
     console.log((await stopRunning(data)) ? 'stopped' : `no cluster is running on ${values.data}`)
     return 0
   }
-  const asked = pick(values)
-  checkShape(asked)
-  const httpPort = count('http-port', values['http-port'], PORT_MAX)
-  const p2pPort = count('p2p-port', values['p2p-port'], PORT_MAX)
+  const requested = parseTopology(values)
+  checkTopology(requested)
+  const httpPort = parseInteger('http-port', values['http-port'], PORT_MAX)
+  const p2pPort = parseInteger('p2p-port', values['p2p-port'], PORT_MAX)
   if (await isRunning(data))
-    throw new Refused(`a cluster is already running on ${values.data}; stop it with --stop`)
+    throw new UserError(`a cluster is already running on ${values.data}; stop it with --stop`)
   if (values.fresh) rmSync(data, { recursive: true, force: true })
-  make(data)
+  createDataDirectory(data)
   if (values.detach) return await runDetached(data)
-  const shape = settle(data, asked)
-  return await run(data, shape, { httpPort, p2pPort })
+  const topology = resolveTopology(data, requested)
+  return await run(data, topology, { httpPort, p2pPort })
 }
 
-function pick(values: {
+function parseTopology(values: {
   readonly nodes?: string | undefined
   readonly replicas?: string | undefined
   readonly partitions?: string | undefined
-}): Partial<Shape> {
+}): Partial<Topology> {
   const { nodes, replicas, partitions } = values
   return {
-    ...(nodes === undefined ? {} : { nodes: count('nodes', nodes) }),
-    ...(replicas === undefined ? {} : { replicas: count('replicas', replicas) }),
-    ...(partitions === undefined ? {} : { partitions: count('partitions', partitions) })
+    ...(nodes === undefined ? {} : { nodes: parseInteger('nodes', nodes) }),
+    ...(replicas === undefined ? {} : { replicas: parseInteger('replicas', replicas) }),
+    ...(partitions === undefined ? {} : { partitions: parseInteger('partitions', partitions) })
   }
 }
 
-function count(name: string, text: string, max = 99_999): number {
+function parseInteger(name: string, text: string, max = 99_999): number {
   const value = Number(text)
   if (/^\d{1,5}$/.test(text) && value <= max) return value
-  throw new Refused(`--${name} must be an integer up to ${max}; got ${text}`)
+  throw new UserError(`--${name} must be an integer up to ${max}; got ${text}`)
 }
 
-function make(data: string): void {
+function createDataDirectory(data: string): void {
   try {
     makeDirectory(data)
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause)
-    throw new Refused(`--data: cannot create ${data}: ${reason}`, { cause })
+    throw new UserError(`--data: cannot create ${data}: ${reason}`, { cause })
   }
 }
 
 async function run(
   data: string,
-  shape: Shape,
+  topology: Topology,
   ports: { readonly httpPort: number; readonly p2pPort: number }
 ): Promise<number> {
-  const asked = Promise.withResolvers<void>()
+  const stopRequest = Promise.withResolvers<void>()
   let stopping = false
   const stop = (): void => {
     stopping = true
-    asked.resolve()
+    stopRequest.resolve()
   }
   process.on('SIGINT', stop)
   process.on('SIGTERM', stop)
   const control = await openControl(data, stop)
   const nodes: NodeProcess[] = []
-  const starting = startAll({ data, shape, ...ports }, nodes)
+  const starting = startAll({ data, topology, ...ports }, nodes)
   try {
-    const urls = await Promise.race([starting, asked.promise])
+    const urls = await Promise.race([starting, stopRequest.promise])
     if (urls === undefined) return 0
-    show(nodes, urls, await nodes[0]?.listening())
-    const endings = nodes.map(async (node, i) => {
-      const ending = await node.ended()
-      if (!stopping) console.log(`node ${i + 1} exited (${ending}); the other nodes keep running`)
+    printUsage(nodes, urls, await nodes[0]?.listening())
+    const exits = nodes.map(async (node, i) => {
+      const exitStatus = await node.exited()
+      if (!stopping)
+        console.log(`node ${i + 1} exited (${exitStatus}); the other nodes keep running`)
     })
-    await Promise.race([asked.promise, Promise.all(endings)])
+    await Promise.race([stopRequest.promise, Promise.all(exits)])
     stopping = true
     return 0
   } catch (error) {
@@ -131,13 +132,13 @@ async function run(
 }
 
 /** Starts all nodes; returns their URLs once every partition has a leader. */
-async function startAll(plan: Plan, nodes: NodeProcess[]): Promise<readonly string[]> {
+async function startAll(plan: ClusterPlan, nodes: NodeProcess[]): Promise<readonly string[]> {
   const urls = await startNodes(plan, nodes, READY_MS_MAX)
-  for (const url of urls) await leadersKnown(url, READY_MS_MAX)
+  for (const url of urls) await waitForLeaders(url, READY_MS_MAX)
   return urls
 }
 
-function show(nodes: readonly NodeProcess[], urls: readonly string[], seed = ''): void {
+function printUsage(nodes: readonly NodeProcess[], urls: readonly string[], seed = ''): void {
   const url = urls[0]
   console.log()
   nodes.forEach((node, i) => {
@@ -169,15 +170,15 @@ async function runDetached(data: string): Promise<number> {
   })
   closeSync(log)
   let code: number | null | undefined
-  child.once('exit', (ended) => {
-    code = ended ?? 1
+  child.once('exit', (exitCode) => {
+    code = exitCode ?? 1
   })
   await once(child, 'spawn')
-  let shown = 0
+  let printedLength = 0
   for (;;) {
     const text = existsSync(logFile) ? readFileSync(logFile, 'utf8') : ''
-    process.stdout.write(text.slice(shown))
-    shown = text.length
+    process.stdout.write(text.slice(printedLength))
+    printedLength = text.length
     if (/^ready: \d+ nodes$/m.test(text)) break
     if (code !== undefined) return code ?? 1
     await wait(POLL_MS)
@@ -191,6 +192,7 @@ try {
 } catch (error) {
   // These errors are written for users, so the stack trace is omitted.
   console.error(error instanceof Error ? error.message : error)
-  const ours = error instanceof Refused || (error as NodeJS.ErrnoException).code !== undefined
-  process.exitCode = ours ? 2 : 1
+  const isUserError =
+    error instanceof UserError || (error as NodeJS.ErrnoException).code !== undefined
+  process.exitCode = isUserError ? 2 : 1
 }

@@ -10,7 +10,7 @@ const MEMBER = fileURLToPath(new URL('./member.ts', import.meta.url))
 const POLL_MS = 25
 
 /** The exit code of a process, or the name of the signal that terminated it. */
-export type Ending = number | string
+export type ExitStatus = number | string
 
 export interface NodeProcessOptions {
   /** Added to the environment of this process. */
@@ -24,20 +24,20 @@ export class NodeProcess {
   readonly args: readonly string[]
   readonly logFile: string
   readonly #child: ChildProcess
-  readonly #logFrom: number
+  readonly #logOffset: number
   #stdout = ''
-  #ending: Ending | undefined
+  #exitStatus: ExitStatus | undefined
 
   /** The node stops when this process exits. */
   constructor(args: readonly string[], logFile: string, options: NodeProcessOptions = {}) {
     this.args = args
     this.logFile = logFile
     mkdirSync(dirname(logFile), { recursive: true })
-    this.#logFrom = existsSync(logFile) ? readFileSync(logFile).length : 0
+    this.#logOffset = existsSync(logFile) ? readFileSync(logFile).length : 0
     const log = openSync(logFile, 'a')
     const { environment = {}, launcher = [] } = options
-    const line = [...launcher, process.execPath, '--no-warnings', MEMBER, 'start', ...args]
-    this.#child = spawn(line[0] as string, line.slice(1), {
+    const argv = [...launcher, process.execPath, '--no-warnings', MEMBER, 'start', ...args]
+    this.#child = spawn(argv[0] as string, argv.slice(1), {
       stdio: ['ignore', 'pipe', log, 'ipc'],
       env: { ...process.env, ...environment }
     })
@@ -46,7 +46,7 @@ export class NodeProcess {
       this.#stdout += chunk.toString()
     })
     this.#child.on('exit', (code, signal) => {
-      this.#ending = code ?? signal ?? 'lost'
+      this.#exitStatus = code ?? signal ?? 'lost'
     })
   }
 
@@ -55,18 +55,18 @@ export class NodeProcess {
   }
 
   /** Undefined while the node is running. */
-  get ending(): Ending | undefined {
-    return this.#ending
+  get exitStatus(): ExitStatus | undefined {
+    return this.#exitStatus
   }
 
   /** The standard error output of this process, without earlier lines of the same file. */
   get log(): string {
-    return readFileSync(this.logFile).subarray(this.#logFrom).toString()
+    return readFileSync(this.logFile).subarray(this.#logOffset).toString()
   }
 
   /** Waits until the node listens and returns its libp2p address. */
   listening(): Promise<string> {
-    return this.#until('start listening', () => {
+    return this.#waitFor('start listening', () => {
       for (const line of this.log.split('\n')) {
         if (!line.includes('"msg":"listening"')) continue
         return (JSON.parse(line) as { readonly p2p: string }).p2p
@@ -77,7 +77,7 @@ export class NodeProcess {
 
   /** Waits for the `ready:` line and returns the node's HTTP URL. */
   ready(withinMs: number): Promise<string> {
-    return this.#until(
+    return this.#waitFor(
       'become ready',
       () => /^ready: http=(\S+) p2p=\S+$/m.exec(this.#stdout)?.[1],
       withinMs
@@ -85,22 +85,22 @@ export class NodeProcess {
   }
 
   kill(signal: NodeJS.Signals): void {
-    if (this.#ending === undefined) this.#child.kill(signal)
+    if (this.#exitStatus === undefined) this.#child.kill(signal)
   }
 
-  async ended(): Promise<Ending> {
-    if (this.#ending === undefined) await once(this.#child, 'exit')
-    return this.#ending as Ending
+  async exited(): Promise<ExitStatus> {
+    if (this.#exitStatus === undefined) await once(this.#child, 'exit')
+    return this.#exitStatus as ExitStatus
   }
 
-  async #until<T>(what: string, look: () => T | undefined, withinMs = 30_000): Promise<T> {
+  async #waitFor<T>(action: string, poll: () => T | undefined, withinMs = 30_000): Promise<T> {
     const end = performance.now() + withinMs
     for (;;) {
-      const found = look()
+      const found = poll()
       if (found !== undefined) return found
-      if (this.#ending !== undefined) throw new NodeEnded(this.#ending, this.log)
+      if (this.#exitStatus !== undefined) throw new NodeExitError(this.#exitStatus, this.log)
       if (performance.now() >= end) {
-        throw new Error(`the node did not ${what} within ${withinMs} ms\n${this.log}`)
+        throw new Error(`the node did not ${action} within ${withinMs} ms\n${this.log}`)
       }
       await wait(POLL_MS)
     }
@@ -108,14 +108,14 @@ export class NodeProcess {
 }
 
 /** A node exited while it was expected to start. */
-export class NodeEnded extends Error {
+export class NodeExitError extends Error {
   override readonly name = 'NodeEnded'
-  readonly ending: Ending
+  readonly exitStatus: ExitStatus
   readonly log: string
 
-  constructor(ending: Ending, log: string) {
-    super(lastPlainLine(log) ?? `a node exited with ${ending}:\n${log}`)
-    this.ending = ending
+  constructor(exitStatus: ExitStatus, log: string) {
+    super(lastPlainLine(log) ?? `a node exited with ${exitStatus}:\n${log}`)
+    this.exitStatus = exitStatus
     this.log = log
   }
 }
@@ -128,16 +128,16 @@ function lastPlainLine(log: string): string | undefined {
     .at(-1)
 }
 
-interface ClusterAnswer {
+interface ClusterResponse {
   readonly partitions: readonly { readonly leader: string | null }[]
 }
 
 /** Waits until the node at `url` knows a leader of every partition. */
-export async function leadersKnown(url: string, withinMs: number): Promise<void> {
+export async function waitForLeaders(url: string, withinMs: number): Promise<void> {
   const end = performance.now() + withinMs
   for (;;) {
     const response = await fetch(`${url}/v1/cluster`)
-    const body = response.ok ? ((await response.json()) as ClusterAnswer) : undefined
+    const body = response.ok ? ((await response.json()) as ClusterResponse) : undefined
     if (body?.partitions.every(({ leader }) => leader !== null)) return
     if (performance.now() >= end) {
       throw new Error(`not every partition has a leader after ${withinMs} ms`)

@@ -1,13 +1,13 @@
 import { parseArgs } from 'node:util'
 import type * as Client from '../src/client/index.ts'
-import { booksThrough, faultsOf, sum } from './books.ts'
-import { leadersKnown, type NodeProcess } from './nodes.ts'
-import { grouped } from './progress.ts'
-import { Refused } from './refused.ts'
-import { type Opening, type Order, type Placed, range, Shop } from './shop.ts'
-import { perform, type Stage } from './stage.ts'
-import { type Plan, startNode, startNodes } from './together.ts'
-import { type Incident, type Traded, trade } from './trade.ts'
+import { findDiscrepancies, readBooks, sum } from './books.ts'
+import { type NodeProcess, waitForLeaders } from './nodes.ts'
+import { formatCount } from './progress.ts'
+import { UserError } from './refused.ts'
+import { type InitialState, type Order, type OrderResult, range, Shop } from './shop.ts'
+import { runInSandbox, type Sandbox } from './stage.ts'
+import { type ClusterPlan, startNode, startNodes } from './together.ts'
+import { type Incident, type OrderReport, placeOrders } from './trade.ts'
 
 // `npm run demo:orders` places orders, each a transaction across partitions, while one of three
 // nodes is killed and restarted. An audit then checks stock, payments and receipts.
@@ -20,72 +20,72 @@ const READY_MS_MAX = 60_000
 const NODES = 3
 /** Fractions of the orders that are complete when the last node is killed and restarted. */
 const KILL_AT = 0.3
-const BACK_AT = 0.6
+const RESTART_AT = 0.6
 const PRODUCTS = 100
 const CUSTOMERS = 200
 const ORDERS_MAX = 1_000_000
 
-async function main(stage: Stage): Promise<number> {
-  const orders = ordersOf(asked())
-  const shape = { nodes: NODES, replicas: NODES, partitions: 64 }
-  const plan: Plan = { data: stage.directory, shape, httpPort: 0, p2pPort: 0 }
+async function main(sandbox: Sandbox): Promise<number> {
+  const orders = generateOrders(parseOrderCount())
+  const topology = { nodes: NODES, replicas: NODES, partitions: 64 }
+  const plan: ClusterPlan = { data: sandbox.directory, topology, httpPort: 0, p2pPort: 0 }
   const nodes: NodeProcess[] = []
-  stage.add({
+  sandbox.add({
     kill: (signal) => nodes.forEach((node) => void node.kill(signal)),
-    ended: () => Promise.all(nodes.map((node) => node.ended()))
+    exited: () => Promise.all(nodes.map((node) => node.exited()))
   })
   const urls = await startNodes(plan, nodes, READY_MS_MAX)
-  for (const url of urls) await leadersKnown(url, READY_MS_MAX)
+  for (const url of urls) await waitForLeaders(url, READY_MS_MAX)
   const kv = await connect({ seeds: await Promise.all(nodes.map((node) => node.listening())) })
   try {
-    const shop = new Shop(kv, openingFor(orders), mayPass)
-    const back = async (): Promise<void> => {
+    const shop = new Shop(kv, initialStateFor(orders), isRetryable)
+    const restartLastNode = async (): Promise<void> => {
       urls[NODES - 1] = await restart(plan, nodes)
     }
-    const faults = await play(shop, orders, urls, [
+    const discrepancies = await runOrders(shop, orders, urls, [
       { at: KILL_AT, run: async () => nodes.at(-1)?.kill('SIGKILL') },
-      { at: BACK_AT, run: back }
+      { at: RESTART_AT, run: restartLastNode }
     ])
-    for (const fault of faults) console.log(`  ${fault}`)
-    console.log(faults.length === 0 ? '\nthe books balance' : '\nthe books do not balance')
-    return faults.length === 0 ? 0 : 1
+    for (const discrepancy of discrepancies) console.log(`  ${discrepancy}`)
+    console.log(discrepancies.length === 0 ? '\nthe books balance' : '\nthe books do not balance')
+    return discrepancies.length === 0 ? 0 : 1
   } finally {
     await kv.close()
   }
 }
 
 /** Returns the discrepancies that the audit finds. `urls` is read after the last order. */
-async function play(
+async function runOrders(
   shop: Shop,
   orders: readonly Order[],
   urls: readonly string[],
   incidents: readonly Incident[]
 ): Promise<readonly string[]> {
   await shop.open()
-  const { pieces, money } = shop.opening
+  const { units, money } = shop.initial
   console.log(
-    `${PRODUCTS} products, ${grouped(pieces)} units of each; ${CUSTOMERS} customers with ` +
-      `${grouped(money)} each; ${NODES} nodes`
+    `${PRODUCTS} products, ${formatCount(units)} units of each; ${CUSTOMERS} customers with ` +
+      `${formatCount(money)} each; ${NODES} nodes`
   )
-  const traded = await trade(shop, orders, incidents)
-  tell(shop, traded)
-  return await audit(shop, urls, orders, traded)
+  const report = await placeOrders(shop, orders, incidents)
+  printReport(shop, report)
+  return await audit(shop, urls, orders, report)
 }
 
-function asked(): number {
+function parseOrderCount(): number {
   const { values } = parseArgs({ options: { orders: { type: 'string', default: '10000' } } })
   const orders = Number(values.orders)
   if (/^[1-9]\d{0,6}$/.test(values.orders) && orders <= ORDERS_MAX) return orders
-  throw new Refused(`--orders must be an integer from 1 to ${ORDERS_MAX}; got ${values.orders}`)
+  throw new UserError(`--orders must be an integer from 1 to ${ORDERS_MAX}; got ${values.orders}`)
 }
 
 /** The orders are deterministic and spread over all products and customers. */
-function ordersOf(orders: number): readonly Order[] {
+function generateOrders(orders: number): readonly Order[] {
   return range(orders).map((id) => ({
     id,
     product: (id * 37 + Math.floor(id / PRODUCTS)) % PRODUCTS,
     customer: (id * 91 + Math.floor(id / CUSTOMERS) * 7) % CUSTOMERS,
-    pieces: 1 + (id % 3)
+    units: 1 + (id % 3)
   }))
 }
 
@@ -93,34 +93,38 @@ function ordersOf(orders: number): readonly Order[] {
  * An average order buys 2 units at 12.5 each. Stock and money fall slightly short of that, so some
  * orders are declined.
  */
-function openingFor({ length }: readonly Order[]): Opening {
-  const pieces = Math.ceil((length * 2 * 0.97) / PRODUCTS)
+function initialStateFor({ length }: readonly Order[]): InitialState {
+  const units = Math.ceil((length * 2 * 0.97) / PRODUCTS)
   const money = Math.ceil((length * 24.5) / CUSTOMERS)
-  return { products: PRODUCTS, pieces, customers: CUSTOMERS, money }
+  return { products: PRODUCTS, units, customers: CUSTOMERS, money }
 }
 
 /** Includes unknown outcomes, because all writes of the demos are idempotent. */
-function mayPass(error: unknown): boolean {
+function isRetryable(error: unknown): boolean {
   return error instanceof KeyMeshError && (error.retryable || error.outcome === 'unknown')
 }
 
-async function restart(plan: Plan, nodes: NodeProcess[]): Promise<string> {
-  await nodes[NODES - 1]?.ended()
+async function restart(plan: ClusterPlan, nodes: NodeProcess[]): Promise<string> {
+  await nodes[NODES - 1]?.exited()
   const node = startNode(plan, NODES, ['--seed', (await nodes[0]?.listening()) ?? ''])
   nodes[NODES - 1] = node
   return await node.ready(READY_MS_MAX)
 }
 
-function tell({ outrun, repeated }: Shop, { answers, ms, longestMs, looks }: Traded): void {
-  const count = (answer: Placed): string => grouped(answers.filter((one) => one === answer).length)
-  const perSecond = grouped((answers.length / ms) * 1_000)
-  console.log(`  ${grouped(answers.length)} orders, ${perSecond} per second, the slowest in \
-${grouped(longestMs)} ms; node ${NODES} killed (SIGKILL) at ${KILL_AT * 100} %, started again at \
-${BACK_AT * 100} %
+function printReport(
+  { conflicts, retries }: Shop,
+  { results, ms, longestMs, snapshots }: OrderReport
+): void {
+  const count = (answer: OrderResult): string =>
+    formatCount(results.filter((one) => one === answer).length)
+  const perSecond = formatCount((results.length / ms) * 1_000)
+  console.log(`  ${formatCount(results.length)} orders, ${perSecond} per second, the slowest in \
+${formatCount(longestMs)} ms; node ${NODES} killed (SIGKILL) at ${KILL_AT * 100} %, started again at \
+${RESTART_AT * 100} %
   ${count('placed')} placed, ${count('no stock')} without stock, ${count('no money')} without money
-  ${grouped(outrun)} callbacks ran again after a conflict; ${repeated} calls \
+  ${formatCount(conflicts)} callbacks ran again after a conflict; ${retries} calls \
 were retried by the demo
-  ${grouped(looks)} snapshots of stock and till were checked meanwhile`)
+  ${formatCount(snapshots)} snapshots of stock and till were checked meanwhile`)
 }
 
 /**
@@ -130,31 +134,32 @@ async function audit(
   shop: Shop,
   urls: readonly string[],
   orders: readonly Order[],
-  { answers, disagreed }: Traded
+  { results, mismatches }: OrderReport
 ): Promise<readonly string[]> {
-  const faults = disagreed === 0 ? [] : [`stock and till disagreed in ${disagreed} snapshots`]
-  const kept = await shop.receipts(orders)
-  for (const [id, receipt] of kept.entries()) {
-    const told = answers[id]
-    if ((receipt !== undefined) === (told === 'placed')) continue
-    faults.push(`order ${id} returned "${told}" but has ${receipt ? 'a' : 'no'} receipt`)
+  const discrepancies =
+    mismatches === 0 ? [] : [`stock and till disagreed in ${mismatches} snapshots`]
+  const storedReceipts = await shop.receipts(orders)
+  for (const [id, receipt] of storedReceipts.entries()) {
+    const result = results[id]
+    if ((receipt !== undefined) === (result === 'placed')) continue
+    discrepancies.push(`order ${id} returned "${result}" but has ${receipt ? 'a' : 'no'} receipt`)
   }
-  const receipts = kept.filter((one) => one !== undefined)
-  const sold = grouped(sum(receipts.map(({ pieces }) => pieces)))
+  const receipts = storedReceipts.filter((one) => one !== undefined)
+  const sold = formatCount(sum(receipts.map(({ units }) => units)))
   for (const [i, url] of urls.entries()) {
-    const books = await booksThrough(url, shop.opening)
+    const books = await readBooks(url, shop.initial)
     const [stock, tills, accounts] = [books.stock, books.tills, books.accounts]
       .map(sum)
-      .map(grouped)
+      .map(formatCount)
     console.log(
       `  through node ${i + 1}: ${stock} units left + ${sold} sold; ${tills} in the tills + ` +
         `${accounts} with customers`
     )
-    for (const fault of faultsOf(books, shop.opening, receipts)) {
-      faults.push(`through node ${i + 1}: ${fault}`)
+    for (const discrepancy of findDiscrepancies(books, shop.initial, receipts)) {
+      discrepancies.push(`through node ${i + 1}: ${discrepancy}`)
     }
   }
-  return faults
+  return discrepancies
 }
 
-await perform(main)
+await runInSandbox(main)

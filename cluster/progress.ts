@@ -1,9 +1,9 @@
 import { SingleBar } from 'cli-progress'
 
 /** Starts a progress bar that disappears when stopped. Prints nothing without a terminal. */
-export function progress(what: string, total: number): SingleBar {
+export function startProgressBar(label: string, total: number): SingleBar {
   const bar = new SingleBar({
-    format: `  ${what} {bar} {value}/{total}  {eta} s to go`,
+    format: `  ${label} {bar} {value}/{total}  {eta} s to go`,
     barCompleteChar: '█',
     barIncompleteChar: '░',
     clearOnComplete: true,
@@ -14,6 +14,6 @@ export function progress(what: string, total: number): SingleBar {
 }
 
 /** Rounds and adds thousands separators: 12,345. */
-export function grouped(value: number): string {
+export function formatCount(value: number): string {
   return String(Math.round(value)).replace(/\B(?=(\d{3})+$)/g, ',')
 }

@@ -7,7 +7,7 @@ const END_OF_HEAD = '\r\n\r\n'
 /** Back-off after a 429 response. */
 const PAUSE_MS = 200
 
-export interface Expected {
+export interface ExpectedRecord {
   readonly key: string
   readonly value: string
 }
@@ -15,102 +15,107 @@ export interface Expected {
 /** Reads every record with strong consistency and returns how many are missing or wrong. */
 export async function countLost(
   url: string,
-  records: readonly Expected[],
+  records: readonly ExpectedRecord[],
   onRead: () => void
 ): Promise<number> {
   const { hostname, port } = new URL(url)
   const source = records.values()
   const lost = await Promise.all(
     Array.from({ length: CONNECTIONS }, () =>
-      readAlong(connect(Number(port), hostname), source, onRead)
+      readPipelined(connect(Number(port), hostname), source, onRead)
     )
   )
-  return lost.reduce((sum, some) => sum + some, 0)
+  return lost.reduce((sum, count) => sum + count, 0)
 }
 
 /** The pipelined requests of one connection. Responses arrive in request order. */
-class Questions {
-  readonly #source: Iterator<Expected>
-  readonly #asked: Expected[] = []
-  readonly #refused: Expected[] = []
+class Pipeline {
+  readonly #source: Iterator<ExpectedRecord>
+  readonly #inFlight: ExpectedRecord[] = []
+  readonly #retries: ExpectedRecord[] = []
 
-  constructor(source: Iterator<Expected>) {
+  constructor(source: Iterator<ExpectedRecord>) {
     this.#source = source
   }
 
   /** Number of records that are in flight or waiting for a retry. */
-  get owed(): number {
-    return this.#asked.length + this.#refused.length
+  get pending(): number {
+    return this.#inFlight.length + this.#retries.length
   }
 
   /** Returns the text of the requests that refill the pipeline. */
   next(): string {
     let requests = ''
-    while (this.#asked.length < DEPTH) {
-      const record: Expected | undefined = this.#refused.pop() ?? this.#source.next().value
+    while (this.#inFlight.length < DEPTH) {
+      const record: ExpectedRecord | undefined = this.#retries.pop() ?? this.#source.next().value
       if (record === undefined) break
-      this.#asked.push(record)
+      this.#inFlight.push(record)
       requests += `GET /v1/kv/${record.key}?timeout=30000 HTTP/1.1\r\nhost: localhost\r\n\r\n`
     }
     return requests
   }
 
-  answered(): Expected | undefined {
-    return this.#asked.shift()
+  takeOldest(): ExpectedRecord | undefined {
+    return this.#inFlight.shift()
   }
 
-  refused(record: Expected): void {
-    this.#refused.push(record)
+  retry(record: ExpectedRecord): void {
+    this.#retries.push(record)
   }
 }
 
 /** Reads records until `source` is exhausted and returns how many are missing or wrong. */
-function readAlong(
+function readPipelined(
   socket: Socket,
-  source: Iterator<Expected>,
+  source: Iterator<ExpectedRecord>,
   onRead: () => void
 ): Promise<number> {
-  const questions = new Questions(source)
+  const pipeline = new Pipeline(source)
   let pause: NodeJS.Timeout | undefined
   let lost = 0
   let rest: Buffer = Buffer.alloc(0)
-  const ask = (): void => {
+  const send = (): void => {
     if (pause !== undefined) return
-    const requests = questions.next()
+    const requests = pipeline.next()
     if (requests !== '') socket.write(requests)
-    else if (questions.owed === 0) socket.end()
+    else if (pipeline.pending === 0) socket.end()
   }
-  const askLater = (): void => {
+  const resume = (): void => {
     pause = undefined
-    ask()
+    send()
   }
   return new Promise((resolve, reject) => {
-    socket.on('connect', ask)
+    socket.on('connect', send)
     socket.on('error', reject)
     socket.on('close', () => {
       clearTimeout(pause)
-      if (questions.owed === 0) resolve(lost)
-      else reject(new Error(`the node closed the connection with ${questions.owed} reads pending`))
+      if (pipeline.pending === 0) resolve(lost)
+      else
+        reject(new Error(`the node closed the connection with ${pipeline.pending} reads pending`))
     })
     socket.on('data', (chunk: Buffer) => {
       rest = Buffer.concat([rest, chunk])
-      for (let answer = takeAnswer(rest); answer !== undefined; answer = takeAnswer(rest)) {
-        rest = rest.subarray(answer.length)
-        const record = questions.answered()
-        if (answer.status === 200 || answer.status === 404) {
-          if (answer.status === 404 || answer.body !== record?.value) lost++
+      for (
+        let response = parseResponse(rest);
+        response !== undefined;
+        response = parseResponse(rest)
+      ) {
+        rest = rest.subarray(response.length)
+        const record = pipeline.takeOldest()
+        if (response.status === 200 || response.status === 404) {
+          if (response.status === 404 || response.body !== record?.value) lost++
           onRead()
-        } else if (answer.status === 429 && record !== undefined) {
-          questions.refused(record)
-          pause ??= setTimeout(askLater, PAUSE_MS)
-        } else socket.destroy(new Error(`${record?.key}: ${answer.status} ${answer.body}`))
+        } else if (response.status === 429 && record !== undefined) {
+          pipeline.retry(record)
+          pause ??= setTimeout(resume, PAUSE_MS)
+        } else socket.destroy(new Error(`${record?.key}: ${response.status} ${response.body}`))
       }
-      ask()
+      send()
     })
   })
 }
 
-interface Answer {
+interface RawResponse {
   readonly status: number
   readonly body: string
   /** Size of head and body in bytes. */
@@ -118,7 +123,7 @@ interface Answer {
 }
 
 /** Parses the first response in `bytes`; returns undefined if that response is incomplete. */
-function takeAnswer(bytes: Buffer): Answer | undefined {
+function parseResponse(bytes: Buffer): RawResponse | undefined {
   const headEnd = bytes.indexOf(END_OF_HEAD)
   if (headEnd < 0) return undefined
   const head = bytes.subarray(0, headEnd).toString('latin1')

@@ -1,4 +1,4 @@
 /** An error that is printed for the user without a stack trace. */
-export class Refused extends Error {
+export class UserError extends Error {
   override readonly name = 'Refused'
 }

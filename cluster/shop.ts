@@ -2,10 +2,10 @@ import { setTimeout as wait } from 'node:timers/promises'
 import type * as Client from '../src/client/index.ts'
 
 /** The stock and money of the shop before the first order. */
-export interface Opening {
+export interface InitialState {
   readonly products: number
   /** Per product. */
-  readonly pieces: number
+  readonly units: number
   readonly customers: number
   /** Per customer. */
   readonly money: number
@@ -16,22 +16,22 @@ export interface Order {
   readonly id: number
   readonly product: number
   readonly customer: number
-  readonly pieces: number
+  readonly units: number
 }
 
 export interface Receipt {
   readonly product: number
-  readonly pieces: number
+  readonly units: number
   readonly paid: number
 }
 
 /** With `no stock` and `no money`, the order was declined and nothing was written. */
-export type Placed = 'placed' | 'no stock' | 'no money'
+export type OrderResult = 'placed' | 'no stock' | 'no money'
 
 /** A consistent snapshot of one product: the units sold and the money in its till. */
-interface Look {
+interface ProductSnapshot {
   readonly product: number
-  readonly missing: number
+  readonly sold: number
   readonly paid: number
 }
 
@@ -40,7 +40,7 @@ const BATCH_MAX = 500
 /** Delay before a retry. An election takes about a second. */
 const PAUSE_MS = 100
 /** A partition that has no majority for this many attempts is unlikely to recover. */
-const TRIES_MAX = 100
+const ATTEMPTS_MAX = 100
 
 export const stockKey = (product: number): string => `stock:${product}`
 export const tillKey = (product: number): string => `till:${product}`
@@ -52,23 +52,23 @@ export const priceOf = (product: number): number => 3 + (product % 20)
 
 /** Stock, tills, accounts and receipts are spread over all partitions and updated atomically. */
 export class Shop {
-  readonly opening: Opening
+  readonly initial: InitialState
   /** Number of calls retried after a failure or an unknown outcome. */
-  repeated = 0
+  retries = 0
   /** Number of transaction callbacks that ran again after a conflict with another order. */
-  outrun = 0
+  conflicts = 0
   readonly #kv: Client.KeyMesh
-  readonly #passes: (error: unknown) => boolean
+  readonly #isRetryable: (error: unknown) => boolean
 
-  constructor(kv: Client.KeyMesh, opening: Opening, passes: (error: unknown) => boolean) {
+  constructor(kv: Client.KeyMesh, initial: InitialState, isRetryable: (error: unknown) => boolean) {
     this.#kv = kv
-    this.opening = opening
-    this.#passes = passes
+    this.initial = initial
+    this.#isRetryable = isRetryable
   }
 
   async open(): Promise<void> {
-    const { products, pieces, customers, money } = this.opening
-    const shelves = range(products).map((i) => ({ put: stockKey(i), value: pieces }))
+    const { products, units, customers, money } = this.initial
+    const shelves = range(products).map((i) => ({ put: stockKey(i), value: units }))
     const tills = range(products).map((i) => ({ put: tillKey(i), value: 0 }))
     const accounts = range(customers).map((i) => ({ put: accountKey(i), value: money }))
     await this.#kv.batch([...shelves, ...tills, ...accounts])
@@ -78,15 +78,15 @@ export class Shop {
    * Writes stock, payment and receipt in one transaction. A retry after an unknown outcome is safe:
    * the transaction reads the receipt first, so only one attempt can commit.
    */
-  place(order: Order): Promise<Placed> {
-    return this.#patiently(() => this.#kv.transaction((tx) => this.#sell(tx, order)))
+  place(order: Order): Promise<OrderResult> {
+    return this.#withRetries(() => this.#kv.transaction((tx) => this.#sell(tx, order)))
   }
 
-  async look(number: number): Promise<Look> {
-    const product = number % this.opening.products
+  async readProduct(number: number): Promise<ProductSnapshot> {
+    const product = number % this.initial.products
     const keys = [stockKey(product), tillKey(product)]
-    const [stock = 0, paid = 0] = await this.#patiently(() => this.#kv.getMany<number>(keys))
-    return { product, missing: this.opening.pieces - stock, paid }
+    const [stock = 0, paid = 0] = await this.#withRetries(() => this.#kv.getMany<number>(keys))
+    return { product, sold: this.initial.units - stock, paid }
   }
 
   /** Returns the receipt of each order, or undefined for an order that was not placed. */
@@ -94,37 +94,37 @@ export class Shop {
     const found: (Receipt | undefined)[] = []
     for (let i = 0; i < orders.length; i += BATCH_MAX) {
       const keys = orders.slice(i, i + BATCH_MAX).map(({ id }) => receiptKey(id))
-      found.push(...(await this.#patiently(() => this.#kv.getMany<Receipt>(keys))))
+      found.push(...(await this.#withRetries(() => this.#kv.getMany<Receipt>(keys))))
     }
     return found
   }
 
-  async #sell(tx: Client.Tx, { id, product, customer, pieces }: Order): Promise<Placed> {
-    if (tx.attempt > 1) this.outrun++
-    const paid = pieces * priceOf(product)
+  async #sell(tx: Client.Tx, { id, product, customer, units }: Order): Promise<OrderResult> {
+    if (tx.attempt > 1) this.conflicts++
+    const paid = units * priceOf(product)
     const [receipt, stock = 0, money = 0] = await Promise.all([
       tx.get<Receipt>(receiptKey(id)),
       tx.get<number>(stockKey(product)),
       tx.get<number>(accountKey(customer))
     ])
     if (receipt !== undefined) return 'placed'
-    if (stock < pieces) return 'no stock'
+    if (stock < units) return 'no stock'
     if (money < paid) return 'no money'
-    tx.put(stockKey(product), stock - pieces)
+    tx.put(stockKey(product), stock - units)
     tx.put(accountKey(customer), money - paid)
     tx.increment(tillKey(product), paid)
-    tx.put(receiptKey(id), { product, pieces, paid } satisfies Receipt)
+    tx.put(receiptKey(id), { product, units, paid } satisfies Receipt)
     return 'placed'
   }
 
   /** `run` must be idempotent. */
-  async #patiently<T>(run: () => Promise<T>): Promise<T> {
-    for (let tries = 1; ; tries++) {
+  async #withRetries<T>(run: () => Promise<T>): Promise<T> {
+    for (let attempts = 1; ; attempts++) {
       try {
         return await run()
       } catch (error) {
-        if (tries >= TRIES_MAX || !this.#passes(error)) throw error
-        this.repeated++
+        if (attempts >= ATTEMPTS_MAX || !this.#isRetryable(error)) throw error
+        this.retries++
         await wait(PAUSE_MS)
       }
     }

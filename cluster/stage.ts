@@ -4,22 +4,22 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import process from 'node:process'
-import { Refused } from './refused.ts'
+import { UserError } from './refused.ts'
 
 /** A process or a group of processes. */
-export interface Started {
+export interface ManagedProcess {
   kill(signal: NodeJS.Signals): void
   /** Resolves immediately if the process has already exited. */
-  ended(): Promise<unknown>
+  exited(): Promise<unknown>
 }
 
 /** Time between SIGTERM and SIGKILL. */
 const STOP_MS_MAX = 15_000
 
 /** Owns the processes and the temporary directory of one run, and cleans up both on disposal. */
-export class Stage implements AsyncDisposable {
+export class Sandbox implements AsyncDisposable {
   readonly directory: string
-  readonly #started: Started[] = []
+  readonly #processes: ManagedProcess[] = []
   #disposing: Promise<void> | undefined
   #isKept = false
 
@@ -28,14 +28,14 @@ export class Stage implements AsyncDisposable {
     this.directory = mkdtempSync(join(parent, 'keymesh-stage-'))
   }
 
-  get isEnding(): boolean {
+  get isDisposing(): boolean {
     return this.#disposing !== undefined
   }
 
-  add<T extends Started>(started: T): T {
-    this.#started.push(started)
-    if (this.isEnding) started.kill('SIGKILL')
-    return started
+  add<T extends ManagedProcess>(child: T): T {
+    this.#processes.push(child)
+    if (this.isDisposing) child.kill('SIGKILL')
+    return child
   }
 
   /** Preserves the directory for debugging. */
@@ -44,7 +44,7 @@ export class Stage implements AsyncDisposable {
   }
 
   /** Cleans up synchronously, for use in an `exit` handler. */
-  abandon(): void {
+  disposeSync(): void {
     this.#killAll()
     this.#remove()
   }
@@ -55,15 +55,15 @@ export class Stage implements AsyncDisposable {
   }
 
   async #dispose(): Promise<void> {
-    for (const started of this.#started) started.kill('SIGTERM')
+    for (const child of this.#processes) child.kill('SIGTERM')
     const force = setTimeout(() => this.#killAll(), STOP_MS_MAX)
-    await Promise.all(this.#started.map((started) => started.ended()))
+    await Promise.all(this.#processes.map((child) => child.exited()))
     clearTimeout(force)
     this.#remove()
   }
 
   #killAll(): void {
-    for (const started of this.#started) started.kill('SIGKILL')
+    for (const child of this.#processes) child.kill('SIGKILL')
   }
 
   #remove(): void {
@@ -73,14 +73,14 @@ export class Stage implements AsyncDisposable {
   }
 }
 
-export function startedChild(child: ChildProcess): Started {
-  const isOver = (): boolean => child.exitCode !== null || child.signalCode !== null
+export function manageChild(child: ChildProcess): ManagedProcess {
+  const hasExited = (): boolean => child.exitCode !== null || child.signalCode !== null
   return {
     kill: (signal) => {
-      if (!isOver()) child.kill(signal)
+      if (!hasExited()) child.kill(signal)
     },
-    ended: async () => {
-      if (!isOver() && child.pid !== undefined) await once(child, 'exit')
+    exited: async () => {
+      if (!hasExited() && child.pid !== undefined) await once(child, 'exit')
     }
   }
 }
@@ -89,27 +89,27 @@ export function startedChild(child: ChildProcess): Started {
  * Runs `main` in a sandbox, cleans up and exits. The exit code is the result of `main`, 1 if `main`
  * throws, or 130 after Ctrl-C.
  */
-export async function perform(
-  play: (stage: Stage) => Promise<number>,
+export async function runInSandbox(
+  main: (sandbox: Sandbox) => Promise<number>,
   parent?: string
 ): Promise<void> {
-  const stage = new Stage(parent)
+  const sandbox = new Sandbox(parent)
   let interrupted = false
   const interrupt = (): void => {
     interrupted = true
-    void stage[Symbol.asyncDispose]().then(() => process.exit(130))
+    void sandbox[Symbol.asyncDispose]().then(() => process.exit(130))
   }
   process.on('SIGINT', interrupt)
   process.on('SIGTERM', interrupt)
-  process.once('exit', () => stage.abandon())
+  process.once('exit', () => sandbox.disposeSync())
   try {
-    process.exitCode = await play(stage)
+    process.exitCode = await main(sandbox)
   } catch (error) {
     process.exitCode = 1
     // After an interrupt, errors are the expected result of stopping the processes.
-    if (!interrupted) console.error(error instanceof Refused ? error.message : error)
+    if (!interrupted) console.error(error instanceof UserError ? error.message : error)
   } finally {
-    await stage[Symbol.asyncDispose]()
+    await sandbox[Symbol.asyncDispose]()
   }
   process.exit(interrupted ? 130 : process.exitCode)
 }

@@ -1,10 +1,10 @@
 import { join } from 'node:path'
 import { NodeProcess } from './nodes.ts'
-import type { Shape } from './shape.ts'
+import type { Topology } from './shape.ts'
 
-export interface Plan {
+export interface ClusterPlan {
   readonly data: string
-  readonly shape: Shape
+  readonly topology: Topology
   /** The port of node 1; the other nodes use the following ports. 0 selects free ports. */
   readonly httpPort: number
   readonly p2pPort: number
@@ -15,13 +15,13 @@ export interface Plan {
  * they are ready. Each node is added to `nodes` immediately, so the caller can abort the start.
  */
 export async function startNodes(
-  plan: Plan,
+  plan: ClusterPlan,
   nodes: NodeProcess[],
   withinMs: number
 ): Promise<string[]> {
-  const { nodes: total, replicas, partitions } = plan.shape
-  const forming = ['--bootstrap', '--expect', total, '--replicas', replicas]
-  nodes.push(startNode(plan, 1, [...forming, '--partitions', partitions].map(String)))
+  const { nodes: total, replicas, partitions } = plan.topology
+  const bootstrapArgs = ['--bootstrap', '--expect', total, '--replicas', replicas]
+  nodes.push(startNode(plan, 1, [...bootstrapArgs, '--partitions', partitions].map(String)))
   const seed = await nodes[0]?.listening()
   for (let number = 2; number <= total; number++) {
     nodes.push(startNode(plan, number, ['--seed', seed ?? '']))
@@ -30,11 +30,15 @@ export async function startNodes(
 }
 
 /** Nodes are numbered from 1. */
-export function startNode(plan: Plan, number: number, more: readonly string[]): NodeProcess {
-  const at = (first: number): number => (first === 0 ? 0 : first + number - 1)
+export function startNode(
+  plan: ClusterPlan,
+  number: number,
+  extraArgs: readonly string[]
+): NodeProcess {
+  const portFrom = (first: number): number => (first === 0 ? 0 : first + number - 1)
   const args = ['--data', join(plan.data, `node-${number}`)]
-  args.push('--listen', `/ip4/127.0.0.1/tcp/${at(plan.p2pPort)}`)
-  args.push('--http', `127.0.0.1:${at(plan.httpPort)}`, ...more)
+  args.push('--listen', `/ip4/127.0.0.1/tcp/${portFrom(plan.p2pPort)}`)
+  args.push('--http', `127.0.0.1:${portFrom(plan.httpPort)}`, ...extraArgs)
   // Fail immediately if a port is in use.
   const environment = { KEYMESH_START_TIMEOUT: '0s' }
   return new NodeProcess(args, join(plan.data, `node-${number}.log`), { environment })
@@ -43,5 +47,5 @@ export function startNode(plan: Plan, number: number, more: readonly string[]): 
 /** Sends SIGTERM to all nodes and waits until they have exited. */
 export async function stopNodes(nodes: readonly NodeProcess[]): Promise<void> {
   for (const node of nodes) node.kill('SIGTERM')
-  await Promise.all(nodes.map((node) => node.ended()))
+  await Promise.all(nodes.map((node) => node.exited()))
 }

@@ -4,7 +4,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { FACTS_FILE, sumFacts } from './report/facts.ts'
-import { countReport, type SuiteResult, screen, type VitestReport } from './report/summary.ts'
+import {
+  countReport,
+  formatSummary,
+  type SuiteResult,
+  type VitestReport
+} from './report/summary.ts'
 
 // `npm test`: every step in turn, silent while it passes, and one screen at the end. A step that
 // fails prints all it had to say and the others go on: one run shows everything that is wrong.
@@ -71,7 +76,7 @@ async function main(): Promise<number> {
     process.stdout.write(`\r${step.name} ${failed === 0 ? 'ok' : 'FAILED'}\n`)
     results.push(...suites)
   }
-  console.log(screen(results, sumFacts(factsFile), performance.now() - began))
+  console.log(formatSummary(results, sumFacts(factsFile), performance.now() - began))
   rmSync(scratch, { recursive: true })
   return results.some((suite) => suite.failed > 0) ? 1 : 0
 }

@@ -1,4 +1,4 @@
-import type { Stage } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import { filled, type Job, keysOf, type Outcome, type Settings } from '../load/job.ts'
 import { CLIENT, HTTP } from '../load/subjects.ts'
 import { Generator } from '../rig/generator.ts'
@@ -24,16 +24,16 @@ export interface BuildCluster {
 export const HTTP_WARM_SHARE = 0.2
 
 export async function startBuild(
-  stage: Stage,
+  sandbox: Sandbox,
   { name, program, client }: NamedBuild,
   { keys, valueBytes, partitions }: Options
 ): Promise<BuildCluster> {
-  const { nodes, seeds, urls } = await startKeyMesh(stage, NODES, partitions, program)
+  const { nodes, seeds, urls } = await startKeyMesh(sandbox, NODES, partitions, program)
   return {
     async target(api) {
       const [script, targets] = api === 'client' ? [CLIENT, seeds] : [HTTP, urls]
       const settings: Settings = { api: 'keymesh', targets, client, keys, valueBytes, partitions }
-      const generator = await Generator.start<Job, Outcome>(stage, script, settings)
+      const generator = await Generator.start<Job, Outcome>(sandbox, script, settings)
       return { name, api, generator, pids: nodes.map(({ pid }) => pid) }
     },
     async fill() {

@@ -1,4 +1,4 @@
-import { Refused } from '../../cluster/refused.ts'
+import { UserError } from '../../cluster/refused.ts'
 import { isTransaction, type Job, type Load, type Outcome } from '../load/job.ts'
 import { sum } from '../load/results.ts'
 import { whole } from '../rig/figures.ts'
@@ -94,7 +94,7 @@ async function measure(
   const [failure] = outcome.failed
   if (failure !== undefined) {
     const { count, code, example } = failure
-    throw new Refused(`${name}, ${api}, ${job.load}: ${count} calls failed (${code}): ${example}`)
+    throw new UserError(`${name}, ${api}, ${job.load}: ${count} calls failed (${code}): ${example}`)
   }
   const calls = outcome.operations
   const latencies = new Latencies()

@@ -1,4 +1,4 @@
-import { Refused } from '../../cluster/refused.ts'
+import { UserError } from '../../cluster/refused.ts'
 import { count } from '../load/options.ts'
 
 /** The options that `bench:compare` and `bench:peers` share. */
@@ -50,7 +50,7 @@ type Values = Record<Exclude<keyof typeof FLAGS, 'dir' | 'json' | 'help'>, strin
 export function optionsOf(values: Values): Options {
   const seconds = Number(values.seconds)
   if (!(seconds >= 0.1 && seconds <= 600)) {
-    throw new Refused(`--seconds: a number from 0.1 to 600, not ${values.seconds}`)
+    throw new UserError(`--seconds: a number from 0.1 to 600, not ${values.seconds}`)
   }
   return {
     seconds,

@@ -1,7 +1,7 @@
 import { pathToFileURL } from 'node:url'
-import { asked, chosen, flagsOf } from '../../cluster/asked.ts'
-import { Refused } from '../../cluster/refused.ts'
-import { perform, Stage } from '../../cluster/stage.ts'
+import { parseChoices, parseCommandLine, parseFlags } from '../../cluster/asked.ts'
+import { UserError } from '../../cluster/refused.ts'
+import { runInSandbox, Sandbox } from '../../cluster/stage.ts'
 import { DEFAULT_LOADS, isTransaction, type Load } from '../load/job.ts'
 import { count } from '../load/options.ts'
 import { whole } from '../rig/figures.ts'
@@ -53,41 +53,42 @@ const COMPARE_FLAGS = {
 const NEW_KEYS_MAX = 1_000
 const WARM_STEPS = 4
 
-const options = asked(parseOptions, HELP)
-if (options !== undefined) await perform((stage) => compare(stage, options), options.directory)
+const options = parseCommandLine(parseOptions, HELP)
+if (options !== undefined)
+  await runInSandbox((sandbox) => compare(sandbox, options), options.directory)
 
 function parseOptions(args: readonly string[]): CompareOptions | undefined {
   if (args.includes('--help')) return undefined
   const [revision, ...flags] = args
   if (revision === undefined || revision.startsWith('-')) {
-    throw new Refused(`the first argument must be the commit to compare with\n${HELP}`)
+    throw new UserError(`the first argument must be the commit to compare with\n${HELP}`)
   }
-  const values = flagsOf(flags, COMPARE_FLAGS, HELP)
+  const values = parseFlags(flags, COMPARE_FLAGS, HELP)
   const baseline = resolveCommit(revision)
   if (baseline === undefined) {
-    throw new Refused(`no commit ${revision} in this clone: check the name, or fetch the history`)
+    throw new UserError(`no commit ${revision} in this clone: check the name, or fetch the history`)
   }
   return {
     ...optionsOf(values),
     baseline,
-    only: chosen('only', values.only, ['new', 'warm']),
+    only: parseChoices('only', values.only, ['new', 'warm']),
     apis: values.http ? ['client', 'HTTP'] : ['client'],
-    loads: chosen('loads', values.loads, DEFAULT_LOADS),
+    loads: parseChoices('loads', values.loads, DEFAULT_LOADS),
     newRounds: count('new-rounds', values['new-rounds'], 100),
     newPuts: count('new-puts', values['new-puts'], CALLS_MAX)
   }
 }
 
-async function compare(stage: Stage, options: CompareOptions): Promise<number> {
+async function compare(sandbox: Sandbox, options: CompareOptions): Promise<number> {
   const { baseline, only, newRounds, warmPuts, rounds, seconds } = options
   const builds = [
     { name: baseline, ...buildAt(pathToFileURL(`${buildCommit(baseline)}/`)) },
     { name: 'current', ...CURRENT_BUILD }
   ]
-  const machine = await machineOf(stage.directory)
+  const machine = await machineOf(sandbox.directory)
   const samples = {
-    new: only.includes('new') ? await measureNew(stage, builds, options) : [],
-    warm: only.includes('warm') ? await measureWarm(stage, builds, options) : []
+    new: only.includes('new') ? await measureNew(sandbox, builds, options) : [],
+    warm: only.includes('warm') ? await measureWarm(sandbox, builds, options) : []
   }
   const titles = {
     new: `New nodes: the first calls of ${newRounds} clusters per build`,
@@ -103,7 +104,7 @@ async function compare(stage: Stage, options: CompareOptions): Promise<number> {
 }
 
 async function measureNew(
-  stage: Stage,
+  sandbox: Sandbox,
   builds: readonly NamedBuild[],
   options: CompareOptions
 ): Promise<Sample[]> {
@@ -111,7 +112,7 @@ async function measureNew(
   for (let round = 0; round < options.newRounds; round++) {
     for (const api of options.apis) {
       for (const build of orderOf(builds, round)) {
-        samples.push(...(await measureFirstCalls(stage, build, api, options)))
+        samples.push(...(await measureFirstCalls(sandbox, build, api, options)))
       }
     }
   }
@@ -120,14 +121,14 @@ async function measureNew(
 
 /** Measures by count, so that both builds have served the same calls when each load starts. */
 async function measureFirstCalls(
-  parent: Stage,
+  parent: Sandbox,
   build: NamedBuild,
   api: Api,
   options: CompareOptions
 ): Promise<Sample[]> {
-  const stage = childStage(parent)
+  const sandbox = childStage(parent)
   const keys = Math.min(options.keys, NEW_KEYS_MAX)
-  const cluster = await startBuild(stage, build, { ...options, keys })
+  const cluster = await startBuild(sandbox, build, { ...options, keys })
   const target = await cluster.target(api)
   const firstAfterPuts = options.loads.find((load) => load !== 'put')
   const samples: Sample[] = []
@@ -139,19 +140,19 @@ async function measureFirstCalls(
     samples.push(sample)
   }
   // The data is discarded, so a graceful shutdown would only take time.
-  stage.abandon()
-  await stage[Symbol.asyncDispose]()
+  sandbox.disposeSync()
+  await sandbox[Symbol.asyncDispose]()
   return samples
 }
 
 async function measureWarm(
-  stage: Stage,
+  sandbox: Sandbox,
   builds: readonly NamedBuild[],
   options: CompareOptions
 ): Promise<Sample[]> {
   const targets: Target[] = []
   for (const build of builds) {
-    const cluster = await startBuild(childStage(stage), build, options)
+    const cluster = await startBuild(childStage(sandbox), build, options)
     await cluster.fill()
     for (const api of options.apis) targets.push(await cluster.target(api))
   }
@@ -168,8 +169,8 @@ async function measureWarm(
 }
 
 /** A stage with its own directory, which ends with its parent at the latest. */
-function childStage(parent: Stage): Stage {
-  const child = new Stage(parent.directory)
-  parent.add({ kill: () => child.abandon(), ended: () => child[Symbol.asyncDispose]() })
+function childStage(parent: Sandbox): Sandbox {
+  const child = new Sandbox(parent.directory)
+  parent.add({ kill: () => child.disposeSync(), exited: () => child[Symbol.asyncDispose]() })
   return child
 }

@@ -5,7 +5,7 @@ import Table from 'cli-table3'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { NodeProcess } from '../../cluster/nodes.ts'
 import { countLost } from '../../cluster/readback.ts'
-import { perform, type Stage } from '../../cluster/stage.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/stage.ts'
 import type { ClusterStatus } from '../../src/http/cluster-status.ts'
 import { type Call, Loops } from '../faults/callers.ts'
 import { atMost, isMet, verdictRow } from '../faults/verdicts.ts'
@@ -35,9 +35,9 @@ const { values } = parseArgs({
 const keys = Array.from({ length: Number(values.mib) * 128 }, (_, i) => `filled/${i}`)
 const partitions = Number(values.partitions)
 
-async function run(stage: Stage): Promise<number> {
-  console.log(machineLine(await machineOf(stage.directory)))
-  const { urls, seeds } = await startKeyMesh(stage, 3, partitions)
+async function run(sandbox: Sandbox): Promise<number> {
+  console.log(machineLine(await machineOf(sandbox.directory)))
+  const { urls, seeds } = await startKeyMesh(sandbox, 3, partitions)
   const [url = ''] = urls
   const kv = await openClient(seeds)
   await fillKeys(kv, keys, Buffer.from(VALUE))
@@ -50,7 +50,7 @@ async function run(stage: Stage): Promise<number> {
   )
   const joiners: Joiner[] = []
   const grown = await load.during('growing to 5 nodes', async () => {
-    for (const name of ['four', 'five']) joiners.push(await startJoiner(stage, name, seeds))
+    for (const name of ['four', 'five']) joiners.push(await startJoiner(sandbox, name, seeds))
     await untilRebalanced(url, 5)
   })
   const shrunk = await load.during('shrinking to 3 nodes', async () => {
@@ -58,7 +58,7 @@ async function run(stage: Stage): Promise<number> {
       const answer = await fetch(`${url}/v1/cluster/nodes/${id}`, { method: 'DELETE' })
       if (!answer.ok) throw new Error(await answer.text())
     }
-    await Promise.all(joiners.map(({ node }) => node.ended()))
+    await Promise.all(joiners.map(({ node }) => node.exited()))
   })
   await kv.close()
   const records = [
@@ -74,11 +74,15 @@ interface Joiner {
   readonly id: string
 }
 
-async function startJoiner(stage: Stage, name: string, seeds: readonly string[]): Promise<Joiner> {
-  const data = join(stage.directory, name)
+async function startJoiner(
+  sandbox: Sandbox,
+  name: string,
+  seeds: readonly string[]
+): Promise<Joiner> {
+  const data = join(sandbox.directory, name)
   const own = ['--data', data, '--listen', '/ip4/127.0.0.1/tcp/0', '--http', '127.0.0.1:0']
   const args = [...own, ...seeds.flatMap((seed) => ['--seed', seed])]
-  const node = stage.add(new NodeProcess(args, `${data}.log`))
+  const node = sandbox.add(new NodeProcess(args, `${data}.log`))
   await node.ready(READY_MS_MAX)
   const address = await node.listening()
   return { node, id: address.slice(address.lastIndexOf('/') + 1) }
@@ -168,4 +172,4 @@ function report(intervals: readonly Phase[], lost: number): number {
   return verdicts.every(isMet) ? 0 : 1
 }
 
-await perform(run, values.dir)
+await runInSandbox(run, values.dir)

@@ -1,6 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
-import { type HttpAnswer, HttpConnection } from '../../cluster/http-connection.ts'
+import { HttpConnection, type HttpResponse } from '../../cluster/http-connection.ts'
 
 /** How one call ended; `code` is '' if it succeeded. */
 export interface CallResult {
@@ -60,7 +60,7 @@ function isPut(n: number, keys: readonly string[]): boolean {
   return Math.floor(n / keys.length) % 2 === 0
 }
 
-function endedBy({ status, body }: HttpAnswer): CallResult {
+function endedBy({ status, body }: HttpResponse): CallResult {
   if (status === 200) return SUCCESS
   if (status === 0) return { code: 'connection', message: body }
   const code = /"code":"(\w+)"/.exec(body)?.[1] ?? String(status)

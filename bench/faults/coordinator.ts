@@ -1,6 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
-import type { Stage } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
@@ -59,8 +59,8 @@ const ADDED_S_MAX = 0.5
 const VALUE = new Uint8Array(100).fill(0x61)
 
 /** Kills coordinators under a light load of transactions, and writes to the keys they held. */
-export async function coordinator(stage: Stage, options: Options): Promise<Coordinator> {
-  const cluster = await RestartableCluster.form(stage, 'coordinator', options)
+export async function coordinator(sandbox: Sandbox, options: Options): Promise<Coordinator> {
+  const cluster = await RestartableCluster.form(sandbox, 'coordinator', options)
   const load = new TransactionLoad(await openClient(cluster.seeds), options.partitions)
   // A separate client writes after the kill, so it knows nothing of the transactions in flight.
   const kv = await openClient(cluster.seeds)

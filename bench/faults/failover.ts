@@ -1,7 +1,7 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { KeyMesh } from 'keymesh'
-import { Refused } from '../../cluster/refused.ts'
-import type { Stage } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/refused.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import { at, rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { type Call, clientCall, Log, Loops, type Sample } from './callers.ts'
@@ -45,8 +45,8 @@ const PAUSE_MS = 50
 const CALM_MS = 2_000
 
 /** Kills each node in turn, and times the first write to each partition that it led. */
-export async function failover(stage: Stage, options: Options): Promise<Failover> {
-  const cluster = await RestartableCluster.form(stage, 'failover', options)
+export async function failover(sandbox: Sandbox, options: Options): Promise<Failover> {
+  const cluster = await RestartableCluster.form(sandbox, 'failover', options)
   const keys = keyOfEach(options.partitions)
   const kv = await openClient(cluster.seeds)
   const load = new LightLoad(kv, keys)
@@ -100,7 +100,7 @@ function phase({ requests, longestMs, failed }: Log): Phase {
 
 function summary(kills: readonly Kill[]) {
   const all = kills.flatMap(({ ms }) => ms).sort((a, b) => a - b)
-  if (all.length === 0) throw new Refused('none of the killed nodes led a partition')
+  if (all.length === 0) throw new UserError('none of the killed nodes led a partition')
   return { medianMs: at(all, 0.5), p90Ms: at(all, 0.9), worstMs: all.at(-1) ?? 0 }
 }
 

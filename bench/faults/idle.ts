@@ -1,6 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import { Refused } from '../../cluster/refused.ts'
-import type { Stage } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/refused.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import { cpuMicros, residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
@@ -26,8 +26,8 @@ const LOAD_LOOPS = 64
 const LOAD_KEYS = 20_000
 
 /** Measures CPU and memory of an idle cluster, when it is new and after a load. */
-export async function idle(stage: Stage, options: Options): Promise<Idle> {
-  const cluster = await RestartableCluster.form(stage, 'idle', options)
+export async function idle(sandbox: Sandbox, options: Options): Promise<Idle> {
+  const cluster = await RestartableCluster.form(sandbox, 'idle', options)
   const formed = await rest(cluster, options)
   logProgress('idle, new', formed)
   await load(cluster, options.loadSeconds)
@@ -51,7 +51,7 @@ async function rest(
     const resident = residentBytes(pid)
     const first = before[i]
     if (after === undefined || first === undefined || resident === undefined) {
-      throw new Refused('measuring the CPU and memory of a process needs Linux')
+      throw new UserError('measuring the CPU and memory of a process needs Linux')
     }
     return {
       cpuPercent: rounded(((after - first) / micros) * 100),
@@ -74,7 +74,7 @@ async function load(cluster: RestartableCluster, seconds: number): Promise<void>
   await kv.close()
   const [failed] = log.failed
   if (failed !== undefined) {
-    throw new Refused(`the load before the idle phase failed: ${failed.code}: ${failed.example}`)
+    throw new UserError(`the load before the idle phase failed: ${failed.code}: ${failed.example}`)
   }
 }
 

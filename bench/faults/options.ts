@@ -1,5 +1,5 @@
-import { chosen, flagsOf } from '../../cluster/asked.ts'
-import { Refused } from '../../cluster/refused.ts'
+import { parseChoices, parseFlags } from '../../cluster/asked.ts'
+import { UserError } from '../../cluster/refused.ts'
 
 export type Experiment = 'failover' | 'coordinator' | 'stop' | 'idle' | 'overload'
 
@@ -53,16 +53,16 @@ const FLAGS = {
 
 /** Returns undefined for `--help`. Throws Refused for an invalid option. */
 export function parseOptions(args: readonly string[]): Options | undefined {
-  const values = flagsOf(args, FLAGS, HELP)
+  const values = parseFlags(args, FLAGS, HELP)
   if (values.help) return undefined
   const number = (name: string, text: string | undefined, usual: number, max = 10_000): number => {
     const value = Number(text ?? usual)
     if (Number.isInteger(value) && value >= 1 && value <= max) return value
-    throw new Refused(`--${name}: a whole number from 1 to ${max}, not ${text}`)
+    throw new UserError(`--${name}: a whole number from 1 to ${max}, not ${text}`)
   }
   const { quick } = values
   return {
-    only: chosen('only', values.only, EXPERIMENTS),
+    only: parseChoices('only', values.only, EXPERIMENTS),
     nodes: number('nodes', values.nodes, 3, 9),
     partitions: number('partitions', values.partitions, 64, 4_096),
     kills: number('kills', values.kills, quick ? 2 : 12),

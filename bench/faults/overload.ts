@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Stage } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import { cpuMicros, residentBytes } from '../rig/cpu.ts'
 import { at, rounded } from '../rig/figures.ts'
 import { Generator } from '../rig/generator.ts'
@@ -58,8 +58,8 @@ const MEMORY_EVERY_MS = 500
 const CALM_LIMIT_MS_MIN = 100
 
 /** Offers far more load than the cluster can serve, and measures shedding and recovery. */
-export async function overload(stage: Stage, options: Options): Promise<Overload> {
-  const cluster = await RestartableCluster.form(stage, 'overload', options)
+export async function overload(sandbox: Sandbox, options: Options): Promise<Overload> {
+  const cluster = await RestartableCluster.form(sandbox, 'overload', options)
   const ways = [
     { way: 'client' as const, targets: cluster.seeds },
     { way: 'http' as const, targets: cluster.urls }
@@ -67,7 +67,7 @@ export async function overload(stage: Stage, options: Options): Promise<Overload
   const loads = await Promise.all(
     ways.map(({ way, targets }) => {
       const settings: OverloadSettings = { way, targets, keys: KEYS }
-      return Generator.start<OverloadJob, OverloadOutcome>(stage, GENERATOR, settings)
+      return Generator.start<OverloadJob, OverloadOutcome>(sandbox, GENERATOR, settings)
     })
   )
   const peak = await findPeak(loads, options)
@@ -85,7 +85,7 @@ export async function overload(stage: Stage, options: Options): Promise<Overload
   await wait(AFTER_SECONDS * 1_000)
   memory.stop()
   await probe.stop()
-  const nodesAlive = cluster.nodes.filter(({ ending }) => ending === undefined).length
+  const nodesAlive = cluster.nodes.filter(({ exitStatus }) => exitStatus === undefined).length
   await cluster.stop()
   return {
     peak,
@@ -166,8 +166,8 @@ class Memory {
   constructor(cluster: RestartableCluster) {
     this.mebibytes = cluster.nodes.map(() => [])
     this.#timer = setInterval(() => {
-      cluster.nodes.forEach(({ pid, ending }, i) => {
-        const bytes = ending === undefined ? residentBytes(pid) : undefined
+      cluster.nodes.forEach(({ pid, exitStatus }, i) => {
+        const bytes = exitStatus === undefined ? residentBytes(pid) : undefined
         if (bytes !== undefined) this.mebibytes[i]?.push(Math.round(bytes / 2 ** 20))
       })
     }, MEMORY_EVERY_MS)

@@ -1,9 +1,9 @@
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
-import { leadersKnown, NodeProcess } from '../../cluster/nodes.ts'
+import { NodeProcess, waitForLeaders } from '../../cluster/nodes.ts'
 import { freePorts } from '../../cluster/ports.ts'
-import { Refused } from '../../cluster/refused.ts'
-import type { Stage } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/refused.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import type { ClusterStatus } from '../../src/http/cluster-status.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
 
@@ -19,23 +19,23 @@ export class RestartableCluster {
   readonly seeds: string[] = []
   /** Node ids, in the order of the nodes. */
   readonly ids: string[] = []
-  readonly #stage: Stage
+  readonly #sandbox: Sandbox
   readonly #directory: string
   readonly #args: (readonly string[])[] = []
 
-  private constructor(stage: Stage, name: string, partitions: number) {
-    this.#stage = stage
-    this.#directory = join(stage.directory, name)
+  private constructor(sandbox: Sandbox, name: string, partitions: number) {
+    this.#sandbox = sandbox
+    this.#directory = join(sandbox.directory, name)
     this.partitions = partitions
   }
 
   /** `name` is its subdirectory in the directory of the run. */
   static async form(
-    stage: Stage,
+    sandbox: Sandbox,
     name: string,
     shape: { readonly nodes: number; readonly partitions: number }
   ): Promise<RestartableCluster> {
-    const cluster = new RestartableCluster(stage, name, shape.partitions)
+    const cluster = new RestartableCluster(sandbox, name, shape.partitions)
     const ports = await freePorts(2 * shape.nodes)
     const listen = (i: number): string => `/ip4/127.0.0.1/tcp/${ports[2 * i]}`
     const forming = ['--bootstrap', '--expect', String(shape.nodes)]
@@ -52,8 +52,8 @@ export class RestartableCluster {
     cluster.urls.push(...(await Promise.all(cluster.nodes.map((node) => node.ready(READY_MS_MAX)))))
     cluster.seeds.push(...(await Promise.all(cluster.nodes.map((node) => node.listening()))))
     cluster.ids.push(...cluster.seeds.map((seed) => seed.split('/p2p/')[1] ?? ''))
-    for (const url of cluster.urls) await leadersKnown(url, READY_MS_MAX)
-    if (!(await cluster.#isBalanced(0))) throw new Refused('the leaders did not become balanced')
+    for (const url of cluster.urls) await waitForLeaders(url, READY_MS_MAX)
+    if (!(await cluster.#isBalanced(0))) throw new UserError('the leaders did not become balanced')
     return cluster
   }
 
@@ -64,7 +64,7 @@ export class RestartableCluster {
   /** The cluster status that node `i` reports. */
   async status(i: number): Promise<ClusterStatus> {
     const response = await fetch(`${this.urls[i]}/v1/cluster`)
-    if (!response.ok) throw new Refused(`node ${i + 1} answered ${response.status}`)
+    if (!response.ok) throw new UserError(`node ${i + 1} answered ${response.status}`)
     return (await response.json()) as ClusterStatus
   }
 
@@ -76,8 +76,8 @@ export class RestartableCluster {
 
   /** A running node other than `i`. */
   other(i: number): number {
-    const found = this.nodes.findIndex(({ ending }, j) => j !== i && ending === undefined)
-    if (found < 0) throw new Refused('no node is left')
+    const found = this.nodes.findIndex(({ exitStatus }, j) => j !== i && exitStatus === undefined)
+    if (found < 0) throw new UserError('no node is left')
     return found
   }
 
@@ -102,7 +102,7 @@ export class RestartableCluster {
   /** Stops all nodes gracefully. */
   async stop(): Promise<void> {
     for (const node of this.nodes) node.kill('SIGTERM')
-    await Promise.all(this.nodes.map((node) => node.ended()))
+    await Promise.all(this.nodes.map((node) => node.exited()))
   }
 
   /** Waits until each partition is led by the first of its replicas, as node `i` sees it. */
@@ -118,12 +118,12 @@ export class RestartableCluster {
 
   #start(i: number): void {
     const logFile = join(this.#directory, `node-${i + 1}.log`)
-    this.nodes[i] = this.#stage.add(new NodeProcess(this.#args[i] ?? [], logFile))
+    this.nodes[i] = this.#sandbox.add(new NodeProcess(this.#args[i] ?? [], logFile))
   }
 
   #at(i: number): NodeProcess {
     const node = this.nodes[i]
-    if (node === undefined) throw new Refused(`there is no node ${i + 1}`)
+    if (node === undefined) throw new UserError(`there is no node ${i + 1}`)
     return node
   }
 }

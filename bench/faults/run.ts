@@ -2,8 +2,8 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import Table from 'cli-table3'
-import { asked } from '../../cluster/asked.ts'
-import { perform, type Stage } from '../../cluster/stage.ts'
+import { parseCommandLine } from '../../cluster/asked.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/stage.ts'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { rounded, whole } from '../rig/figures.ts'
 import { commitOf, machineLine, machineOf } from '../rig/machine.ts'
@@ -23,29 +23,29 @@ await loadHash()
 
 const STALLED_MS_MAX = 100
 
-const options = asked(parseOptions, HELP)
+const options = parseCommandLine(parseOptions, HELP)
 if (options !== undefined) await main(options)
 
 async function main(options: Options): Promise<void> {
-  await perform(async (stage) => {
-    const results = await measure(stage, options)
+  await runInSandbox(async (sandbox) => {
+    const results = await measure(sandbox, options)
     report(results, options)
     return results.verdicts.every(({ met }) => met) ? 0 : 1
   }, options.directory)
 }
 
-async function measure(stage: Stage, options: Options): Promise<Results> {
-  const machine = await machineOf(stage.directory)
+async function measure(sandbox: Sandbox, options: Options): Promise<Results> {
+  const machine = await machineOf(sandbox.directory)
   console.log(machineLine(machine))
   const { directory, json, ...settings } = options
   const { only } = options
   const delay = monitorEventLoopDelay({ resolution: 10 })
   delay.enable()
-  const failed = only.includes('failover') ? await failover(stage, options) : null
-  const coordinated = only.includes('coordinator') ? await coordinator(stage, options) : null
-  const stops = only.includes('stop') ? await stopping(stage, options) : null
-  const idled = only.includes('idle') ? await idle(stage, options) : null
-  const loaded = only.includes('overload') ? await overload(stage, options) : null
+  const failed = only.includes('failover') ? await failover(sandbox, options) : null
+  const coordinated = only.includes('coordinator') ? await coordinator(sandbox, options) : null
+  const stops = only.includes('stop') ? await stopping(sandbox, options) : null
+  const idled = only.includes('idle') ? await idle(sandbox, options) : null
+  const loaded = only.includes('overload') ? await overload(sandbox, options) : null
   const verdicts = [
     ...(failed === null ? [] : failoverVerdicts(failed)),
     ...(coordinated === null ? [] : coordinatorVerdicts(coordinated)),

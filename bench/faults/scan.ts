@@ -1,6 +1,6 @@
 import { parseArgs } from 'node:util'
 import { bytes, connect, type KeyMesh } from 'keymesh'
-import { perform, type Stage } from '../../cluster/stage.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/stage.ts'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
@@ -25,8 +25,8 @@ const { values } = parseArgs({
 })
 const keyCount = Number(values.keys)
 
-async function run(stage: Stage): Promise<number> {
-  const cluster = await RestartableCluster.form(stage, 'scan', {
+async function run(sandbox: Sandbox): Promise<number> {
+  const cluster = await RestartableCluster.form(sandbox, 'scan', {
     nodes: 3,
     partitions: Number(values.partitions)
   })
@@ -71,4 +71,4 @@ async function measure(
   console.log(JSON.stringify({ name, keysPerSecond: Math.round(middle), nodeMiB: grown }))
 }
 
-await perform(run)
+await runInSandbox(run)

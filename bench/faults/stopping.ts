@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Stage } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { type Call, clientCall, httpCaller, Log, Loops, type Sample } from './callers.ts'
@@ -36,8 +36,8 @@ const BEFORE_MS = 3_000
 const AFTER_MS = 2_000
 
 /** Stops each node in turn, under load from clients and from HTTP callers of the other nodes. */
-export async function stopping(stage: Stage, options: Options): Promise<Stop[]> {
-  const cluster = await RestartableCluster.form(stage, 'stopping', options)
+export async function stopping(sandbox: Sandbox, options: Options): Promise<Stop[]> {
+  const cluster = await RestartableCluster.form(sandbox, 'stopping', options)
   const stops: Stop[] = []
   for (let node = 0; node < options.nodes; node++) {
     const stop = await stopOne(cluster, node)
@@ -63,7 +63,7 @@ async function stopOne(cluster: RestartableCluster, node: number): Promise<Stop>
   logs = during
   const began = performance.now()
   cluster.nodes[node]?.kill('SIGTERM')
-  const exitCode = (await cluster.nodes[node]?.ended()) ?? 'lost'
+  const exitCode = (await cluster.nodes[node]?.exited()) ?? 'lost'
   const tookMs = performance.now() - began
   await wait(AFTER_MS)
   logs = back

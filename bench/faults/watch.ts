@@ -1,7 +1,7 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
-import { perform, type Stage } from '../../cluster/stage.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/stage.ts'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { RestartableCluster } from './restartable-cluster.ts'
@@ -21,8 +21,8 @@ const POLL_MS = 100
 const { values } = parseArgs({ options: { changes: { type: 'string', default: '1000000' } } })
 const wanted = Number(values.changes)
 
-async function run(stage: Stage): Promise<number> {
-  const cluster = await RestartableCluster.form(stage, 'watch', { nodes: 3, partitions: 8 })
+async function run(sandbox: Sandbox): Promise<number> {
+  const cluster = await RestartableCluster.form(sandbox, 'watch', { nodes: 3, partitions: 8 })
   const kv = await openClient(cluster.seeds)
   const began = performance.now()
   let isOver = false
@@ -35,7 +35,7 @@ async function run(stage: Stage): Promise<number> {
     const due = wait(KILL_EVERY_MS)
     const node = kills % 3
     cluster.nodes[node]?.kill('SIGKILL')
-    await cluster.nodes[node]?.ended()
+    await cluster.nodes[node]?.exited()
     await cluster.startAgain(node)
     await due
   }
@@ -100,4 +100,4 @@ function numberOf(value: Uint8Array = new Uint8Array()): number {
   return Number(new TextDecoder().decode(value))
 }
 
-await perform(run)
+await runInSandbox(run)

@@ -1,4 +1,4 @@
-import type { HttpAnswer, HttpConnection } from '../../cluster/http-connection.ts'
+import type { HttpConnection, HttpResponse } from '../../cluster/http-connection.ts'
 import { base64 } from '../rig/etcd.ts'
 import { type HttpCall, httpCall } from './http-calls.ts'
 import type { Settings } from './job.ts'
@@ -34,7 +34,7 @@ export async function swap(
   api: Settings['api'],
   pair: Pair
 ): Promise<Committed> {
-  let answer: HttpAnswer = { status: 0, head: '', body: 'no attempt was made', isUnsent: true }
+  let answer: HttpResponse = { status: 0, head: '', body: 'no attempt was made', isUnsent: true }
   for (let attempts = 0; attempts < ATTEMPTS_MAX; attempts++) {
     const found: Found[] = []
     for (const key of pair) {
@@ -49,11 +49,11 @@ export async function swap(
   return { code: 'moved', body: answer.body }
 }
 
-async function send(connection: HttpConnection, call: HttpCall): Promise<HttpAnswer> {
+async function send(connection: HttpConnection, call: HttpCall): Promise<HttpResponse> {
   return await connection.request(call.method, call.path, call.body?.toString() ?? '')
 }
 
-function foundIn(api: Settings['api'], { head, body }: HttpAnswer): Found {
+function foundIn(api: Settings['api'], { head, body }: HttpResponse): Found {
   if (api === 'keymesh') {
     return { value: body, revision: Number(/\r\nkeymesh-revision: (\d+)/.exec(head)?.[1]) }
   }

@@ -1,5 +1,5 @@
-import { chosen, flagsOf } from '../../cluster/asked.ts'
-import { Refused } from '../../cluster/refused.ts'
+import { parseChoices, parseFlags } from '../../cluster/asked.ts'
+import { UserError } from '../../cluster/refused.ts'
 import { DEFAULT_LOADS, isTransaction, LOADS, type Load } from './job.ts'
 
 export type Api = 'client' | 'http' | 'etcd'
@@ -67,28 +67,28 @@ const FLAGS = {
 
 /** Returns undefined for `--help`. Throws Refused for an invalid option. */
 export function parseOptions(args: readonly string[]): Options | undefined {
-  const values = flagsOf(args, FLAGS, HELP)
+  const values = parseFlags(args, FLAGS, HELP)
   if (values.help) return undefined
   const isQuick = values.quick
   const text = (given: string | undefined, usual: number, quick: number): number =>
     given === undefined ? (isQuick ? quick : usual) : Number(given)
   const seconds = text(values.seconds, 5, 1)
-  if (!(seconds >= 0.1 && seconds <= 600)) throw new Refused('--seconds: from 0.1 to 600')
+  if (!(seconds >= 0.1 && seconds <= 600)) throw new UserError('--seconds: from 0.1 to 600')
   const warmUpSeconds = text(values['warm-up'], 4, 1)
   if (!(warmUpSeconds >= 0.1 && warmUpSeconds <= 600)) {
-    throw new Refused('--warm-up: from 0.1 to 600')
+    throw new UserError('--warm-up: from 0.1 to 600')
   }
-  const loads = chosen('loads', values.loads, LOADS)
+  const loads = parseChoices('loads', values.loads, LOADS)
   const keys = count('keys', values.keys, KEYS_MAX)
   if (keys < 2 && loads.some(isTransaction))
-    throw new Refused('--keys: transactions need at least 2')
+    throw new UserError('--keys: transactions need at least 2')
   const inFlight = values['in-flight']?.split(',').map((n) => count('in-flight', n, IN_FLIGHT_MAX))
   return {
     seconds,
     rampMs: seconds * 200,
     warmUpSeconds,
     rounds: count('rounds', String(text(values.rounds, 3, 1)), 100),
-    only: chosen('only', values.only, APIS),
+    only: parseChoices('only', values.only, APIS),
     loads,
     inFlight,
     nodes: count('nodes', values.nodes, 9),
@@ -104,5 +104,5 @@ export function parseOptions(args: readonly string[]): Options | undefined {
 export function count(name: string, text: string, max: number): number {
   const value = Number(text)
   if (/^\d+$/.test(text) && value >= 1 && value <= max) return value
-  throw new Refused(`--${name}: a whole number from 1 to ${max}, not ${text}`)
+  throw new UserError(`--${name}: a whole number from 1 to ${max}, not ${text}`)
 }

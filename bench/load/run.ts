@@ -1,8 +1,8 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { asked } from '../../cluster/asked.ts'
-import { perform, type Stage } from '../../cluster/stage.ts'
+import { parseCommandLine } from '../../cluster/asked.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/stage.ts'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { etcdVersion } from '../rig/etcd.ts'
 import { commitOf, isInMemory, machineLine, machineOf } from '../rig/machine.ts'
@@ -20,12 +20,12 @@ await loadHash()
 
 const RESULTS = fileURLToPath(new URL('../results/', import.meta.url))
 
-const options = asked(parseOptions, HELP)
+const options = parseCommandLine(parseOptions, HELP)
 if (options !== undefined) await main(options)
 
 async function main(options: Options): Promise<void> {
-  await perform(async (stage) => {
-    const results = await measure(stage, options)
+  await runInSandbox(async (sandbox) => {
+    const results = await measure(sandbox, options)
     await report(results, options)
     const failures = results.figures.flatMap(({ failed }) => failed)
     if (failures.length > 0) console.error('operations failed: see above')
@@ -33,14 +33,14 @@ async function main(options: Options): Promise<void> {
   }, options.directory)
 }
 
-async function measure(stage: Stage, options: Options): Promise<Results> {
-  const machine = await machineOf(stage.directory)
+async function measure(sandbox: Sandbox, options: Options): Promise<Results> {
+  const machine = await machineOf(sandbox.directory)
   console.log(machineLine(machine))
   if (isInMemory(machine)) console.log('The data is on tmpfs, where syncs are free: use --dir.')
   const asked = options.only.includes('etcd')
   const etcd = asked ? (etcdVersion() ?? null) : null
   if (asked && etcd === null) console.log('etcd is not on the PATH and is left out.')
-  const subjects = await openSubjects(stage, options)
+  const subjects = await openSubjects(sandbox, options)
   const figures = await runRounds(subjects, options)
   const { nodes, partitions, keys, valueBytes, seconds, rampMs, rounds, warmUpSeconds } = options
   const rampSeconds = rampMs / 1_000

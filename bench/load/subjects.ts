@@ -1,5 +1,5 @@
-import { Refused } from '../../cluster/refused.ts'
-import type { Stage } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/refused.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import { etcdVersion, fillEtcd, startEtcd } from '../rig/etcd.ts'
 import { Generator } from '../rig/generator.ts'
 import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
@@ -35,18 +35,19 @@ export const CLIENT = new URL('./client-generator.ts', import.meta.url)
 export const HTTP = new URL('./http-generator.ts', import.meta.url)
 
 /** Starts the clusters that are needed, with all keys written, and a generator for each API. */
-export async function openSubjects(stage: Stage, options: Options): Promise<Subject[]> {
+export async function openSubjects(sandbox: Sandbox, options: Options): Promise<Subject[]> {
   const found: Subject[] = []
-  if (options.only.some((api) => api !== 'etcd')) found.push(...(await openKeyMesh(stage, options)))
+  if (options.only.some((api) => api !== 'etcd'))
+    found.push(...(await openKeyMesh(sandbox, options)))
   if (options.only.includes('etcd')) {
-    const theirs = await openEtcd(stage, options)
+    const theirs = await openEtcd(sandbox, options)
     if (theirs !== undefined) found.push(theirs)
   }
   return found
 }
 
-async function openKeyMesh(stage: Stage, options: Options): Promise<Subject[]> {
-  const cluster = await startKeyMesh(stage, options.nodes, options.partitions)
+async function openKeyMesh(sandbox: Sandbox, options: Options): Promise<Subject[]> {
+  const cluster = await startKeyMesh(sandbox, options.nodes, options.partitions)
   logProgress(`${options.nodes} KeyMesh nodes are ready`)
   const value = filled(options.valueBytes)
   const kv = await openClient(cluster.seeds)
@@ -56,23 +57,23 @@ async function openKeyMesh(stage: Stage, options: Options): Promise<Subject[]> {
   const found: Subject[] = []
   if (options.only.includes('client')) {
     const settings = settingsOf('keymesh', cluster.seeds, options)
-    const generator = await Generator.start<Job, Outcome>(stage, CLIENT, settings)
+    const generator = await Generator.start<Job, Outcome>(sandbox, CLIENT, settings)
     found.push({ api: 'client', generator, ...of, refused: new Map() })
   }
   if (options.only.includes('http')) {
     const settings = settingsOf('keymesh', cluster.urls, options)
-    found.push({ api: 'http', ...of, ...(await openHttp(stage, settings, options.loads)) })
+    found.push({ api: 'http', ...of, ...(await openHttp(sandbox, settings, options.loads)) })
   }
   return found
 }
 
-async function openEtcd(stage: Stage, options: Options): Promise<Subject | undefined> {
+async function openEtcd(sandbox: Sandbox, options: Options): Promise<Subject | undefined> {
   if (etcdVersion() === undefined) return undefined
-  const etcd = await startEtcd(stage, options.nodes)
+  const etcd = await startEtcd(sandbox, options.nodes)
   logProgress(`${options.nodes} etcd nodes are ready`)
   await fillEtcd(etcd.urls[0] ?? '', allKeys(options), filled(options.valueBytes))
   const settings = settingsOf('etcd', etcd.urls, options)
-  const http = await openHttp(stage, settings, options.loads)
+  const http = await openHttp(sandbox, settings, options.loads)
   return { api: 'etcd', pids: etcd.pids, logged: [], ...http }
 }
 
@@ -82,11 +83,11 @@ function allKeys({ keys, loads }: Options): string[] {
 }
 
 async function openHttp(
-  stage: Stage,
+  sandbox: Sandbox,
   settings: Settings,
   loads: readonly Load[]
 ): Promise<Pick<Subject, 'generator' | 'refused'>> {
-  const generator = await Generator.start<Job, Outcome>(stage, HTTP, settings)
+  const generator = await Generator.start<Job, Outcome>(sandbox, HTTP, settings)
   const refused = new Map<Load, string>()
   for (const load of loads) {
     if (isLockLoad(load)) {
@@ -95,7 +96,7 @@ async function openHttp(
     }
     const answer = await refusal(settings, load)
     if (answer === undefined) continue
-    if (load !== 'eventual') throw new Refused(`${settings.api} refuses ${load}: ${answer}`)
+    if (load !== 'eventual') throw new UserError(`${settings.api} refuses ${load}: ${answer}`)
     refused.set(load, answer)
   }
   return { generator, refused }
@@ -117,7 +118,7 @@ async function refusal(settings: Settings, load: HttpLoad): Promise<string | und
       ? isCommitted(settings.api, Buffer.from(answer).toString())
       : holdsValue(settings.api, answer, value))
   if (isRight) return undefined
-  throw new Refused(`${settings.api} answers ${load} with another value than was written`)
+  throw new UserError(`${settings.api} answers ${load} with another value than was written`)
 }
 
 function sample(settings: Settings, load: HttpLoad, value: Uint8Array): HttpCall {

@@ -2,8 +2,8 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
 import Table from 'cli-table3'
-import { Refused } from '../../cluster/refused.ts'
-import { perform } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/refused.ts'
+import { runInSandbox } from '../../cluster/stage.ts'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { digits } from '../rig/figures.ts'
 import { commitOf, machineLine, machineOf } from '../rig/machine.ts'
@@ -44,17 +44,17 @@ const { values } = parseArgs({
   }
 })
 if (values.help) console.log(HELP)
-else await perform(async (stage) => await main(stage.directory))
+else await runInSandbox(async (sandbox) => await main(sandbox.directory))
 
 async function main(directory: string): Promise<number> {
   const seconds = Number(values.seconds)
-  if (!(seconds > 0)) throw new Refused(`--seconds: more than 0, not ${values.seconds}`)
+  if (!(seconds > 0)) throw new UserError(`--seconds: more than 0, not ${values.seconds}`)
   const machine = await machineOf(directory)
   console.log(machineLine(machine))
   const sections: Section[] = []
   for (const name of values.only.split(',')) {
     const bench = BENCHES[name]
-    if (bench === undefined) throw new Refused(`--only: ${NAMES}, not ${name}`)
+    if (bench === undefined) throw new UserError(`--only: ${NAMES}, not ${name}`)
     for (const section of await bench(seconds, directory)) {
       sections.push(section)
       show(section)

@@ -14,8 +14,8 @@ export const etcd: Peer = {
   hasJit: false,
   version: etcdVersion,
 
-  async start(stage, nodes) {
-    const { urls, pids } = await startEtcd(stage, nodes)
+  async start(sandbox, nodes) {
+    const { urls, pids } = await startEtcd(sandbox, nodes)
     return { ports: urls.map((url) => Number(new URL(url).port)), pids }
   },
 

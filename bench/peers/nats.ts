@@ -20,16 +20,16 @@ export const nats: Peer = {
   hasJit: false,
   version: () => versionOf(PROGRAM, ['--version']),
 
-  async start(stage, nodes) {
+  async start(sandbox, nodes) {
     const free = await freePorts(2 * nodes)
     const ports = free.splice(0, nodes)
     const routes = free.map((port) => `nats://${HOST}:${port}`)
     const servers = routes.map((route, i) => {
       const name = `nats-${i + 1}`
       const args = ['--name', name, '--addr', HOST, '--port', String(ports[i])]
-      args.push('--jetstream', '--store_dir', join(stage.directory, name))
+      args.push('--jetstream', '--store_dir', join(sandbox.directory, name))
       args.push('--cluster_name', 'bench', '--cluster', route, '--routes', routes.join(','))
-      return startServer(stage, name, [PROGRAM, ...args])
+      return startServer(sandbox, name, [PROGRAM, ...args])
     })
     for (const port of ports) await untilReady(servers, () => createBucket(port, nodes))
     return { ports, pids: servers.map(({ pid }) => pid) }

@@ -1,4 +1,4 @@
-import type { Stage } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 
 /** What a system guarantees as it is configured here, in the words of the table. */
 export interface Guarantees {
@@ -17,7 +17,7 @@ export interface Peer extends Guarantees {
   /** Undefined if the server is not installed. */
   version(): string | undefined
   /** Starts an empty cluster on loopback, and resolves when it serves. */
-  start(stage: Stage, nodes: number): Promise<PeerCluster>
+  start(sandbox: Sandbox, nodes: number): Promise<PeerCluster>
   connect(ports: readonly number[]): Promise<PeerClient>
 }
 

@@ -21,17 +21,17 @@ export const redis: Peer = {
   hasJit: false,
   version: () => versionOf(PROGRAM, ['--version']),
 
-  async start(stage, nodes) {
+  async start(sandbox, nodes) {
     const busPorts = await freePorts(2 * nodes)
     const ports = busPorts.splice(0, nodes)
     const servers = ports.map((port, i) => {
       const name = `redis-${i + 1}`
-      const data = join(stage.directory, name)
+      const data = join(sandbox.directory, name)
       mkdirSync(data)
       const args = ['--bind', HOST, '--port', String(port), '--dir', data]
       args.push('--cluster-enabled', 'yes', '--cluster-port', String(busPorts[i]))
       args.push('--appendonly', 'yes', '--appendfsync', 'everysec', '--save', '')
-      return startServer(stage, name, [PROGRAM, ...args])
+      return startServer(sandbox, name, [PROGRAM, ...args])
     })
     await untilReady(servers, () => Promise.all(ports.map((port) => clusterCommand(port, 'INFO'))))
     const firstSlot = (node: number): number => Math.floor((SLOTS * node) / nodes)

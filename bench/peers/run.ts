@@ -1,6 +1,6 @@
-import { asked, chosen, flagsOf } from '../../cluster/asked.ts'
-import { Refused } from '../../cluster/refused.ts'
-import { perform, type Stage } from '../../cluster/stage.ts'
+import { parseChoices, parseCommandLine, parseFlags } from '../../cluster/asked.ts'
+import { UserError } from '../../cluster/refused.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/stage.ts'
 import { HTTP_WARM_SHARE, startBuild } from '../compare/cluster.ts'
 import { measureRounds, type Sample, type Target, warmUp } from '../compare/measure.ts'
 import { FLAGS, FLAGS_HELP, NODES, type Options, optionsOf } from '../compare/options.ts'
@@ -50,24 +50,29 @@ ${FLAGS_HELP}
 Servers come from the PATH, or from BENCH_ETCD, BENCH_NATS, BENCH_REDIS and
 BENCH_ZOOKEEPER_CLASSPATH.`
 
-const options = asked(parseOptions, HELP)
-if (options !== undefined) await perform((stage) => compare(stage, options), options.directory)
+const options = parseCommandLine(parseOptions, HELP)
+if (options !== undefined)
+  await runInSandbox((sandbox) => compare(sandbox, options), options.directory)
 
 function parseOptions(args: readonly string[]): PeersOptions | undefined {
-  const values = flagsOf(args, { ...FLAGS, only: { type: 'string', default: NAMES.join() } }, HELP)
+  const values = parseFlags(
+    args,
+    { ...FLAGS, only: { type: 'string', default: NAMES.join() } },
+    HELP
+  )
   if (values.help) return undefined
-  return { ...optionsOf(values), only: chosen('only', values.only, NAMES) }
+  return { ...optionsOf(values), only: parseChoices('only', values.only, NAMES) }
 }
 
-async function compare(stage: Stage, options: PeersOptions): Promise<number> {
-  const machine = await machineOf(stage.directory)
+async function compare(sandbox: Sandbox, options: PeersOptions): Promise<number> {
+  const machine = await machineOf(sandbox.directory)
   const systems: System[] = []
   for (const name of options.only) {
     const started =
-      name === 'keymesh' ? openKeyMesh(stage, options) : openPeer(stage, name, options)
+      name === 'keymesh' ? openKeyMesh(sandbox, options) : openPeer(sandbox, name, options)
     systems.push(...(await started))
   }
-  if (systems.length === 0) throw new Refused('none of the chosen systems is installed')
+  if (systems.length === 0) throw new UserError('none of the chosen systems is installed')
   for (const system of systems) {
     await warmUp(system, LOADS, options.warmPuts * system.warmShare, options)
   }
@@ -81,9 +86,9 @@ async function compare(stage: Stage, options: PeersOptions): Promise<number> {
   return 0
 }
 
-async function openKeyMesh(stage: Stage, options: Options): Promise<System[]> {
+async function openKeyMesh(sandbox: Sandbox, options: Options): Promise<System[]> {
   console.error('starting KeyMesh')
-  const cluster = await startBuild(stage, { name: 'KeyMesh', ...CURRENT_BUILD }, options)
+  const cluster = await startBuild(sandbox, { name: 'KeyMesh', ...CURRENT_BUILD }, options)
   await cluster.fill()
   const guarantees = { syncsOnMajority: 'yes', reads: 'linearizable' }
   return [
@@ -92,7 +97,7 @@ async function openKeyMesh(stage: Stage, options: Options): Promise<System[]> {
   ]
 }
 
-async function openPeer(stage: Stage, id: PeerName, options: Options): Promise<System[]> {
+async function openPeer(sandbox: Sandbox, id: PeerName, options: Options): Promise<System[]> {
   const peer = PEERS[id]
   const version = peer.version()
   if (version === undefined) {
@@ -101,14 +106,14 @@ async function openPeer(stage: Stage, id: PeerName, options: Options): Promise<S
   }
   const name = `${peer.title} ${version}`
   console.error(`starting ${name}`)
-  const { ports, pids } = await peer.start(stage, NODES)
+  const { ports, pids } = await peer.start(sandbox, NODES)
   const { keys, valueBytes, partitions } = options
   const settings: PeerSettings = { peer: id, ports, keys, valueBytes }
   const system: System = {
     name,
     api: `\`${peer.library}\``,
     pids,
-    generator: await Generator.start<Job, Outcome>(stage, GENERATOR, settings),
+    generator: await Generator.start<Job, Outcome>(sandbox, GENERATOR, settings),
     syncsOnMajority: peer.syncsOnMajority,
     reads: peer.reads,
     warmShare: peer.hasJit ? 1 : NATIVE_WARM_SHARE
@@ -117,7 +122,7 @@ async function openPeer(stage: Stage, id: PeerName, options: Options): Promise<S
   // Only etcd has an HTTP API to compare with that of KeyMesh.
   const targets = ports.map((port) => `http://${HOST}:${port}`)
   const http: Settings = { api: 'etcd', targets, keys, valueBytes, partitions }
-  const generator = await Generator.start<Job, Outcome>(stage, HTTP, http)
+  const generator = await Generator.start<Job, Outcome>(sandbox, HTTP, http)
   return [system, { ...system, api: 'HTTP', generator }]
 }
 

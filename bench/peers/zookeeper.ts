@@ -30,19 +30,19 @@ export const zookeeper: Peer = {
   version: () =>
     versionOf('java', ['-cp', CLASSPATH, 'org.apache.zookeeper.version.VersionInfoMain']),
 
-  async start(stage, nodes) {
+  async start(sandbox, nodes) {
     const free = await freePorts(3 * nodes)
     const ports = free.splice(0, nodes)
     const members = ports.map((_, i) => `server.${i + 1}=${HOST}:${free[i]}:${free[nodes + i]}`)
     const servers = ports.map((port, i) => {
       const name = `zookeeper-${i + 1}`
-      const data = join(stage.directory, name)
+      const data = join(sandbox.directory, name)
       const file = join(data, 'zoo.cfg')
       const listen = [`clientPort=${port}`, `clientPortAddress=${HOST}`, 'admin.enableServer=false']
       mkdirSync(data)
       writeFileSync(join(data, 'myid'), String(i + 1))
       writeFileSync(file, [`dataDir=${data}`, ...TIMING, ...listen, ...members].join('\n'))
-      return startServer(stage, name, ['java', HEAP, '-cp', CLASSPATH, MAIN, file])
+      return startServer(sandbox, name, ['java', HEAP, '-cp', CLASSPATH, MAIN, file])
     })
     await untilReady(servers, () => Promise.all(ports.map(checkInQuorum)))
     return { ports, pids: servers.map(({ pid }) => pid) }

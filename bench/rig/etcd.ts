@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import process from 'node:process'
 import { freePorts } from '../../cluster/ports.ts'
-import { Refused } from '../../cluster/refused.ts'
-import type { Stage } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/refused.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import { startServer, untilReady, versionOf } from './server.ts'
 
 /** A running local etcd cluster. */
@@ -21,7 +21,7 @@ export function etcdVersion(): string | undefined {
 }
 
 /** Starts etcd with its default settings, which sync every write. */
-export async function startEtcd(stage: Stage, count: number): Promise<Etcd> {
+export async function startEtcd(sandbox: Sandbox, count: number): Promise<Etcd> {
   const ports = await freePorts(2 * count)
   const members = Array.from({ length: count }, (_, i) => ({
     name: `etcd-${i + 1}`,
@@ -30,11 +30,11 @@ export async function startEtcd(stage: Stage, count: number): Promise<Etcd> {
   }))
   const together = members.map(({ name, peer }) => `${name}=${peer}`).join(',')
   const servers = members.map(({ name, client, peer }) => {
-    const args = ['--name', name, '--data-dir', join(stage.directory, name)]
+    const args = ['--name', name, '--data-dir', join(sandbox.directory, name)]
     args.push('--listen-client-urls', client, '--advertise-client-urls', client)
     args.push('--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer)
     args.push('--initial-cluster', together, '--initial-cluster-state', 'new')
-    return startServer(stage, name, [PROGRAM, ...args], plainEnvironment())
+    return startServer(sandbox, name, [PROGRAM, ...args], plainEnvironment())
   })
   const urls = members.map(({ client }) => client)
   await untilReady(servers, () => Promise.all(urls.map(checkHealth)))
@@ -55,7 +55,8 @@ export async function fillEtcd(
       method: 'POST',
       body: JSON.stringify({ success })
     })
-    if (!response.ok) throw new Refused(`etcd rejected the initial keys: ${await response.text()}`)
+    if (!response.ok)
+      throw new UserError(`etcd rejected the initial keys: ${await response.text()}`)
     await response.arrayBuffer()
   }
 }

@@ -2,8 +2,8 @@ import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
-import { Refused } from '../../cluster/refused.ts'
-import { type Stage, startedChild } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/refused.ts'
+import { manageChild, type Sandbox } from '../../cluster/stage.ts'
 
 /** A generator sends `ready` once, then one message per job. */
 type Message<Outcome> =
@@ -19,19 +19,19 @@ export class Generator<Job extends object, Outcome> {
   private constructor(child: ChildProcess) {
     this.#child = child
     this.#over = once(child, 'exit').then(([code, signal]) => {
-      throw new Refused(`a load generator exited with ${code ?? signal}`)
+      throw new UserError(`a load generator exited with ${code ?? signal}`)
     })
   }
 
   /** `program` must call `serve`, and reads `settings` with `settingsOf`. */
   static async start<Job extends object, Outcome>(
-    stage: Stage,
+    sandbox: Sandbox,
     program: URL,
     settings: object
   ): Promise<Generator<Job, Outcome>> {
     const path = fileURLToPath(program)
     const child = fork(path, [JSON.stringify(settings)], { execArgv: ['--no-warnings'] })
-    stage.add(startedChild(child))
+    sandbox.add(manageChild(child))
     const generator = new Generator<Job, Outcome>(child)
     await generator.#next()
     return generator
@@ -45,7 +45,7 @@ export class Generator<Job extends object, Outcome> {
     this.#child.send(job)
     const reply = await this.#next()
     if (reply.type !== 'outcome')
-      throw new Refused(`a load generator sent an unexpected ${reply.type}`)
+      throw new UserError(`a load generator sent an unexpected ${reply.type}`)
     return reply.outcome
   }
 
@@ -53,7 +53,7 @@ export class Generator<Job extends object, Outcome> {
     const [reply] = (await Promise.race([once(this.#child, 'message'), this.#over])) as [
       Message<Outcome>
     ]
-    if (reply.type === 'fault') throw new Refused(reply.message)
+    if (reply.type === 'fault') throw new UserError(reply.message)
     return reply
   }
 }

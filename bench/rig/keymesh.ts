@@ -1,7 +1,7 @@
 import process from 'node:process'
 import type { KeyMesh } from 'keymesh'
-import { leadersKnown, type NodeProcess } from '../../cluster/nodes.ts'
-import type { Stage } from '../../cluster/stage.ts'
+import { type NodeProcess, waitForLeaders } from '../../cluster/nodes.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import { startNodes } from '../../cluster/together.ts'
 
 /** A running local cluster in which every partition has a leader. */
@@ -34,23 +34,23 @@ const FILLING = 128
  * to run. It is passed through the environment, so clusters must start one at a time.
  */
 export async function startKeyMesh(
-  stage: Stage,
+  sandbox: Sandbox,
   count: number,
   partitions: number,
   program = CURRENT_BUILD.program
 ): Promise<Cluster> {
-  const shape = { nodes: count, replicas: Math.min(3, count), partitions }
+  const topology = { nodes: count, replicas: Math.min(3, count), partitions }
   const nodes: NodeProcess[] = []
-  stage.add({
+  sandbox.add({
     kill: (signal) => {
       for (const node of nodes) node.kill(signal)
     },
-    ended: () => Promise.all(nodes.map((node) => node.ended()))
+    exited: () => Promise.all(nodes.map((node) => node.exited()))
   })
-  const plan = { data: stage.directory, shape, httpPort: 0, p2pPort: 0 }
+  const plan = { data: sandbox.directory, topology, httpPort: 0, p2pPort: 0 }
   process.env.MEMBER_PROGRAM = program
   const urls = await startNodes(plan, nodes, READY_MS_MAX)
-  for (const url of urls) await leadersKnown(url, READY_MS_MAX)
+  for (const url of urls) await waitForLeaders(url, READY_MS_MAX)
   const seeds = await Promise.all(nodes.map((node) => node.listening()))
   return { nodes, urls, seeds }
 }

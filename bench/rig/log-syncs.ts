@@ -1,4 +1,4 @@
-import { Refused } from '../../cluster/refused.ts'
+import { UserError } from '../../cluster/refused.ts'
 import { at, rounded } from './figures.ts'
 
 /** The log syncs of all nodes during an interval. */
@@ -35,7 +35,7 @@ export async function syncCounts(urls: readonly string[]): Promise<SyncCounts> {
 async function countsOf(url: string): Promise<SyncCounts> {
   const response = await fetch(`${url}/metrics`)
   const text = await response.text()
-  if (!response.ok) throw new Refused(`${url}/metrics answers ${response.status}: ${text}`)
+  if (!response.ok) throw new UserError(`${url}/metrics answers ${response.status}: ${text}`)
   const buckets = [...text.matchAll(BUCKET)].map(([, bound, count]) => {
     return {
       ms: bound === '+Inf' ? Number.POSITIVE_INFINITY : Number(bound) * 1_000,
@@ -43,7 +43,7 @@ async function countsOf(url: string): Promise<SyncCounts> {
     }
   })
   const sum = SUM.exec(text)?.[1]
-  if (buckets.length === 0 || sum === undefined) throw new Refused(`${url}: no ${NAME}`)
+  if (buckets.length === 0 || sum === undefined) throw new UserError(`${url}: no ${NAME}`)
   return { sumMs: Number(sum) * 1_000, buckets }
 }
 

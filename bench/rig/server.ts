@@ -3,8 +3,8 @@ import { closeSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import process from 'node:process'
 import { setTimeout as wait } from 'node:timers/promises'
-import { Refused } from '../../cluster/refused.ts'
-import { type Stage, startedChild } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/refused.ts'
+import { manageChild, type Sandbox } from '../../cluster/stage.ts'
 
 /** A server process of another system, such as etcd. */
 export interface Server {
@@ -26,16 +26,16 @@ export function versionOf(program: string, args: readonly string[]): string | un
 
 /** Runs the command until the stage ends, with its output in `NAME.log`. */
 export function startServer(
-  stage: Stage,
+  sandbox: Sandbox,
   name: string,
   [program, ...args]: readonly [string, ...string[]],
   env = process.env
 ): Server {
-  const logFile = join(stage.directory, `${name}.log`)
+  const logFile = join(sandbox.directory, `${name}.log`)
   const log = openSync(logFile, 'a')
   const child = spawn(program, args, { stdio: ['ignore', log, log], env })
   closeSync(log)
-  stage.add(startedChild(child))
+  sandbox.add(manageChild(child))
   const hasExited = (): boolean => child.exitCode !== null || child.signalCode !== null
   return { name, pid: child.pid ?? 0, logFile, hasExited }
 }
@@ -54,7 +54,7 @@ export async function untilReady(
       const failed = servers.find((server) => server.hasExited() || performance.now() >= deadline)
       if (failed !== undefined) {
         const log = readFileSync(failed.logFile, 'utf8').slice(-LOG_TAIL_LENGTH)
-        throw new Refused(`${failed.name} did not become ready (${error}). Its log ends:\n${log}`)
+        throw new UserError(`${failed.name} did not become ready (${error}). Its log ends:\n${log}`)
       }
     }
     await wait(POLL_MS)

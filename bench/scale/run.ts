@@ -2,7 +2,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
 import Table from 'cli-table3'
-import { Refused } from '../../cluster/refused.ts'
+import { UserError } from '../../cluster/refused.ts'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { digits, rounded } from '../rig/figures.ts'
 import { commitOf } from '../rig/machine.ts'
@@ -53,7 +53,7 @@ async function main(): Promise<void> {
   let last: LargeCluster | undefined
   for (const size of values.sizes.split(',')) {
     const [nodes = 0, partitions = 0] = size.split('x').map(Number)
-    if (!(nodes > 0 && partitions > 0)) throw new Refused(`--sizes: such as 3x64, not ${size}`)
+    if (!(nodes > 0 && partitions > 0)) throw new UserError(`--sizes: such as 3x64, not ${size}`)
     last = new LargeCluster(nodes, partitions)
     const formedMs = last.form()
     const idle = last.measure(0)

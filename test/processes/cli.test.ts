@@ -6,19 +6,19 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { COMMANDS } from '../../src/cli/commands.ts'
 import { PROTOCOL_VERSION } from '../../src/protocol/handshake.ts'
 import { type RunOptions, runCommand, spawnCommand } from './command.ts'
-import { READY_MS_MAX, Stage, Trio } from './harness.ts'
+import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from './harness.ts'
 
 // Runs the command against a one-node cluster and checks its output and exit code.
 
-const stage = new Stage()
+const sandbox = new NodeSandbox()
 let seed = ''
 
 beforeAll(async () => {
-  const node = stage.start('node', ['--bootstrap', '--partitions', '4', '--replicas', '1'])
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '4', '--replicas', '1'])
   await node.ready(READY_MS_MAX)
   seed = await node.listening()
 })
-afterAll(() => stage[Symbol.asyncDispose]())
+afterAll(() => sandbox[Symbol.asyncDispose]())
 
 async function keymesh(args: readonly string[], options: RunOptions = {}) {
   const environment = { KEYMESH_SEED: seed, KEYMESH_TIMEOUT: '60s', ...options.environment }
@@ -26,19 +26,19 @@ async function keymesh(args: readonly string[], options: RunOptions = {}) {
   return { code, stdout: stdout.toString(), stderr }
 }
 
-const answer = (code: number, stdout: string, stderr = '') => ({ code, stdout, stderr })
+const output = (code: number, stdout: string, stderr = '') => ({ code, stdout, stderr })
 
 test('put, get and delete print results to stdout and errors to stderr', async () => {
-  const steps: readonly (readonly [line: string[], ReturnType<typeof answer>])[] = [
-    [['put', 'a', 'one'], answer(0, 'written at revision 1\n')],
-    [['get', 'a'], answer(0, 'one')],
-    [['get', 'a', '--json'], answer(0, '{"key":"a","value":"one","revision":1}\n')],
-    [['put', 'a', 'two', '--if-revision', '1', '--json'], answer(0, '{"revision":2}\n')],
-    [['--seed', seed, 'get', 'a', '--consistency', 'session'], answer(0, 'two')],
-    [['delete', 'a'], answer(0, 'deleted at revision 3\n')],
-    [['delete', 'a'], answer(1, 'there was no key "a"\n')],
-    [['delete', 'a', '--json'], answer(1, '{"existed":false}\n')],
-    [['get', 'a'], answer(1, '', 'keymesh: there is no key "a" (not_found)\n')]
+  const steps: readonly (readonly [line: string[], ReturnType<typeof output>])[] = [
+    [['put', 'a', 'one'], output(0, 'written at revision 1\n')],
+    [['get', 'a'], output(0, 'one')],
+    [['get', 'a', '--json'], output(0, '{"key":"a","value":"one","revision":1}\n')],
+    [['put', 'a', 'two', '--if-revision', '1', '--json'], output(0, '{"revision":2}\n')],
+    [['--seed', seed, 'get', 'a', '--consistency', 'session'], output(0, 'two')],
+    [['delete', 'a'], output(0, 'deleted at revision 3\n')],
+    [['delete', 'a'], output(1, 'there was no key "a"\n')],
+    [['delete', 'a', '--json'], output(1, '{"existed":false}\n')],
+    [['get', 'a'], output(1, '', 'keymesh: there is no key "a" (not_found)\n')]
   ]
   for (const [line, expected] of steps)
     expect(await keymesh(line), line.join(' ')).toEqual(expected)
@@ -46,16 +46,16 @@ test('put, get and delete print results to stdout and errors to stderr', async (
 
 test('scan and delete by prefix cover exactly the matching keys, in order', async () => {
   for (const name of ['b', 'a', 'c']) await keymesh(['put', `scan:${name}`, `of ${name}`])
-  const steps: readonly (readonly [line: string[], ReturnType<typeof answer>])[] = [
-    [['scan', '--prefix', 'scan:'], answer(0, 'scan:a\tof a\nscan:b\tof b\nscan:c\tof c\n')],
+  const steps: readonly (readonly [line: string[], ReturnType<typeof output>])[] = [
+    [['scan', '--prefix', 'scan:'], output(0, 'scan:a\tof a\nscan:b\tof b\nscan:c\tof c\n')],
     [
       ['scan', '--start', 'scan:b', '--end', 'scan:z', '--keys-only'],
-      answer(0, 'scan:b\nscan:c\n')
+      output(0, 'scan:b\nscan:c\n')
     ],
-    [['scan', '--prefix', 'scan:', '--reverse', '--limit', '1'], answer(0, 'scan:c\tof c\n')],
-    [['scan', '--prefix', 'no:', '--json'], answer(0, '{"entries":[]}\n')],
-    [['delete', '--prefix', 'scan:'], answer(0, 'deleted 3 keys\n')],
-    [['delete', '--prefix', 'scan:', '--json'], answer(1, '{"deleted":0}\n')]
+    [['scan', '--prefix', 'scan:', '--reverse', '--limit', '1'], output(0, 'scan:c\tof c\n')],
+    [['scan', '--prefix', 'no:', '--json'], output(0, '{"entries":[]}\n')],
+    [['delete', '--prefix', 'scan:'], output(0, 'deleted 3 keys\n')],
+    [['delete', '--prefix', 'scan:', '--json'], output(1, '{"deleted":0}\n')]
   ]
   for (const [line, expected] of steps)
     expect(await keymesh(line), line.join(' ')).toEqual(expected)
@@ -89,7 +89,7 @@ test('a failed condition exits with 1 and writes nothing', async () => {
       /^keymesh: the key is at revision \d+, but revision 99 .*\(conflict\)\n$/
     )
   })
-  expect(await keymesh(['get', 'cas'])).toEqual(answer(0, 'mine'))
+  expect(await keymesh(['get', 'cas'])).toEqual(output(0, 'mine'))
 })
 
 test('get reports the remaining TTL in milliseconds', async () => {
@@ -118,7 +118,7 @@ test('binary keys and values survive a round trip', async () => {
 })
 
 test('a directory as standard input is rejected instead of read as empty', async () => {
-  const directory = openSync(stage.directory, 'r')
+  const directory = openSync(sandbox.directory, 'r')
   const line = ['put', 'directory', '-']
   const child = spawnCommand(line, { environment: { KEYMESH_SEED: seed }, stdin: directory })
   expect(await once(child, 'close')).toEqual([2, null])
@@ -128,10 +128,10 @@ test('a directory as standard input is rejected instead of read as empty', async
 
 test('arguments after -- are not parsed as options', async () => {
   expect(await keymesh(['put', '--', '--json', '-v --x'])).toMatchObject({ code: 0 })
-  expect(await keymesh(['get', '--', '--json'])).toEqual(answer(0, '-v --x'))
+  expect(await keymesh(['get', '--', '--json'])).toEqual(output(0, '-v --x'))
   expect(await keymesh(['put', 'minus', '-5'])).toMatchObject({ code: 0 })
   expect(await keymesh(['put', 'empty', ''])).toMatchObject({ code: 0 })
-  expect(await keymesh(['get', 'empty'])).toEqual(answer(0, ''))
+  expect(await keymesh(['get', 'empty'])).toEqual(output(0, ''))
 })
 
 test('invalid usage prints a one-line message and exits with 2', async () => {
@@ -167,8 +167,8 @@ test('invalid usage prints a one-line message and exits with 2', async () => {
     [['--timeout', '5s', 'start'], /^keymesh: --timeout: this command has no such option\n$/]
   ]
   for (const [line, stderr] of refused) {
-    const shown = await keymesh(line)
-    expect(shown, line.join(' ')).toEqual(answer(2, '', expect.stringMatching(stderr) as string))
+    const result = await keymesh(line)
+    expect(result, line.join(' ')).toEqual(output(2, '', expect.stringMatching(stderr) as string))
   }
   const json = await keymesh(['get', '--json'])
   expect(json).toMatchObject({ code: 2, stderr: '' })
@@ -176,7 +176,7 @@ test('invalid usage prints a one-line message and exits with 2', async () => {
 })
 
 test('settings are read from the environment and from a file', async () => {
-  const config = join(stage.directory, 'client.json')
+  const config = join(sandbox.directory, 'client.json')
   writeFileSync(config, JSON.stringify({ seed, timeout: 4_000, json: true, data: '/nowhere' }))
   const environment = { KEYMESH_SEED: '', KEYMESH_CONFIG: config }
   const absent = await keymesh(['get', 'nothing'], { environment })
@@ -184,7 +184,7 @@ test('settings are read from the environment and from a file', async () => {
   expect(JSON.parse(absent.stdout)).toMatchObject({ error: { code: 'not_found' } })
   writeFileSync(config, JSON.stringify({ seed, data: 5 }))
   expect(await keymesh(['get', 'nothing'], { environment })).toEqual(
-    answer(2, '', `keymesh: data in ${config}: must be text\n`)
+    output(2, '', `keymesh: data in ${config}: must be text\n`)
   )
 })
 
@@ -194,9 +194,9 @@ test('an unreachable seed or a wrong cluster key exits with 3', async () => {
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo
   await once(server.close(), 'close')
-  const nobody = ['--seed', `/ip4/127.0.0.1/tcp/${port}`, '--timeout', '3s']
-  expect(await keymesh(['put', 'a', 'b', ...nobody])).toEqual(
-    answer(
+  const unreachable = ['--seed', `/ip4/127.0.0.1/tcp/${port}`, '--timeout', '3s']
+  expect(await keymesh(['put', 'a', 'b', ...unreachable])).toEqual(
+    output(
       3,
       '',
       expect.stringMatching(
@@ -209,9 +209,9 @@ test('an unreachable seed or a wrong cluster key exits with 3', async () => {
 })
 
 test('status, nodes and partitions describe a one-node cluster', async () => {
-  const whole = await keymesh(['status'])
-  expect(whole).toMatchObject({ code: 0, stderr: '' })
-  expect(whole.stdout).toMatch(/^healthy: .*partitions {2}4 of 4 have a leader\n/ms)
+  const status = await keymesh(['status'])
+  expect(status).toMatchObject({ code: 0, stderr: '' })
+  expect(status.stdout).toMatch(/^healthy: .*partitions {2}4 of 4 have a leader\n/ms)
   expect(JSON.parse((await keymesh(['status', '--json'])).stdout)).toMatchObject({
     state: 'healthy',
     nodes: { total: 1, up: 1, down: [] },
@@ -242,11 +242,11 @@ test('status, nodes and partitions describe a one-node cluster', async () => {
 })
 
 test('the last running node reports that the cluster has no majority', async () => {
-  await using own = new Stage()
-  const trio = await new Trio(own).form(4)
-  const environment = { KEYMESH_SEED: (await trio.nodes[0]?.listening()) ?? '' }
+  await using clusterSandbox = new NodeSandbox()
+  const cluster = await new ThreeNodeCluster(clusterSandbox).bootstrap(4)
+  const environment = { KEYMESH_SEED: (await cluster.nodes[0]?.listening()) ?? '' }
   expect(await keymesh(['status'], { environment })).toMatchObject({ code: 0 })
-  await Promise.all([trio.kill(1), trio.kill(2)])
+  await Promise.all([cluster.kill(1), cluster.kill(2)])
   await expect
     .poll(async () => (await keymesh(['status'], { environment })).stdout, { timeout: 40_000 })
     .toMatch(/^unavailable: 4 partitions have no leader; 2 nodes are down; the system group/)
@@ -291,7 +291,7 @@ test('a closed output pipe exits with 0, and SIGINT exits with 130', async () =>
 })
 
 /** Prints the URLs of all loaded modules to stderr on exit. */
-const TELL_MODULES = preloaded(`
+const PRINT_MODULES = preloaded(`
 import { registerHooks } from 'node:module'
 const urls = []
 registerHooks({ load: (url, context, next) => { urls.push(url); return next(url, context) } })
@@ -303,19 +303,19 @@ function preloaded(code: string): readonly string[] {
 }
 
 test('a client command loads no server modules', async () => {
-  const execArguments = TELL_MODULES
-  const { stderr: ofGet } = await keymesh(['get', 'nothing'], { execArguments })
-  expect(ofGet).toMatch(/\/libp2p\//)
-  for (const foreign of ['classic-level', 'fastify', 'pino', 'start.js', 'machine.js']) {
-    const loaded = ofGet.split(' ').filter((url) => url.includes(foreign))
+  const execArguments = PRINT_MODULES
+  const { stderr: getModules } = await keymesh(['get', 'nothing'], { execArguments })
+  expect(getModules).toMatch(/\/libp2p\//)
+  for (const serverModule of ['classic-level', 'fastify', 'pino', 'start.js', 'machine.js']) {
+    const loaded = getModules.split(' ').filter((url) => url.includes(serverModule))
     expect(
       loaded.filter((url) => !url.includes('/client/')),
-      foreign
+      serverModule
     ).toEqual([])
   }
-  const { stderr: ofWrongUse } = await keymesh(['get', '--nonsense'], { execArguments })
-  expect(ofWrongUse).toMatch(/unknown option.*commander/s)
-  expect(ofWrongUse).not.toContain('libp2p')
+  const { stderr: usageModules } = await keymesh(['get', '--nonsense'], { execArguments })
+  expect(usageModules).toMatch(/unknown option.*commander/s)
+  expect(usageModules).not.toContain('libp2p')
 })
 
 test('an unsupported Node.js version is reported in one line', async () => {
@@ -323,15 +323,15 @@ test('an unsupported Node.js version is reported in one line', async () => {
     const versions = { ...process.versions, node: '22.11.0' }
     Object.defineProperty(process, 'versions', { value: versions })`)
   expect(await keymesh(['get', 'a'], { execArguments })).toEqual(
-    answer(2, '', 'keymesh needs Node.js 22.12 or newer; this is 22.11.0\n')
+    output(2, '', 'keymesh needs Node.js 22.12 or newer; this is 22.11.0\n')
   )
 })
 
 test('help is printed for --help and when the command is missing', async () => {
-  const asked = await keymesh(['--help'])
-  expect(asked).toMatchObject({ code: 0, stderr: '' })
-  expect(await keymesh([])).toEqual(answer(2, '', asked.stdout))
-  expect(await keymesh(['--json'])).toEqual(answer(2, '', asked.stdout))
+  const help = await keymesh(['--help'])
+  expect(help).toMatchObject({ code: 0, stderr: '' })
+  expect(await keymesh([])).toEqual(output(2, '', help.stdout))
+  expect(await keymesh(['--json'])).toEqual(output(2, '', help.stdout))
   for (const command of COMMANDS) {
     const { code, stdout } = await keymesh([...command.name.split(' '), '--help'])
     expect(code).toBe(0)

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../src/client/index.ts'
 import type * as NodeModule from '../../src/server/index.ts'
-import { Stage } from './harness.ts'
+import { NodeSandbox } from './harness.ts'
 
 // Tests authentication, cancellation and validation of the built client against a real node.
 
@@ -12,17 +12,17 @@ const { connect } = (await import(dist('client/index.js'))) as typeof ClientModu
 const KEY = '5a'.repeat(32)
 /** `connect` retries until this timeout. On a busy machine the first attempt takes seconds. */
 const REFUSED_MS = 8_000
-const stage = new Stage()
+const sandbox = new NodeSandbox()
 let node: NodeModule.Node
 beforeAll(async () => {
   const listen = ['/ip4/127.0.0.1/tcp/0']
-  const data = stage.directory
+  const data = sandbox.directory
   node = await createNode({ data, listen, http: 'off', bootstrap: true, clusterKey: KEY })
   await node.ready
 })
 afterAll(async () => {
   await node.stop()
-  await stage[Symbol.asyncDispose]()
+  await sandbox[Symbol.asyncDispose]()
 })
 
 test('connecting requires the cluster key, as hex digits or bytes', async () => {
@@ -54,8 +54,8 @@ test('the /p2p/ID of a seed is optional, and is verified if present', async () =
     code: 'unavailable',
     message: expect.stringContaining('the id of the node differs')
   }
-  const stranger = connect({ seeds, clusterKey: KEY, timeout: REFUSED_MS })
-  await expect(stranger).rejects.toMatchObject(failed)
+  const wrongPeer = connect({ seeds, clusterKey: KEY, timeout: REFUSED_MS })
+  await expect(wrongPeer).rejects.toMatchObject(failed)
   const both = await connect({ seeds: [seeds, bare], clusterKey: KEY })
   await both.close()
 })
@@ -78,13 +78,13 @@ test('an aborted call is either not applied or reports an unknown outcome', asyn
   })
   const outcomes = await Promise.all(calls)
   const done = outcomes.filter((outcome) => outcome === 'done').length
-  const open = outcomes.filter((outcome) => outcome !== 'done' && outcome !== reason)
+  const uncertain = outcomes.filter((outcome) => outcome !== 'done' && outcome !== reason)
   const unknown = { code: 'unknown_outcome', outcome: 'unknown', retryable: false, cause: reason }
-  for (const error of open) expect(error).toMatchObject(unknown)
+  for (const error of uncertain) expect(error).toMatchObject(unknown)
   expect(done).toBeGreaterThanOrEqual(50)
-  const counted = Number(await kv.get('count')) - 1
-  expect(counted).toBeGreaterThanOrEqual(done)
-  expect(counted).toBeLessThanOrEqual(done + open.length)
+  const count = Number(await kv.get('count')) - 1
+  expect(count).toBeGreaterThanOrEqual(done)
+  expect(count).toBeLessThanOrEqual(done + uncertain.length)
   await kv.close()
   await expect(kv.get('count')).rejects.toMatchObject({ code: 'closed' })
 })

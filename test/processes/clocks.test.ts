@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
-import { get, READY_MS_MAX, Stage } from './harness.ts'
+import { get, NodeSandbox, READY_MS_MAX } from './harness.ts'
 
 // The node preloads a module that shifts Date.now() by an offset read from a file.
 
@@ -10,17 +10,17 @@ const CLOCK = `import { readFileSync } from 'node:fs'
 const now = Date.now
 Date.now = () => now() + Number(readFileSync(process.env.CLOCK_OFF_MS, 'utf8'))`
 
-const stage = new Stage()
-afterAll(() => stage[Symbol.asyncDispose]())
+const sandbox = new NodeSandbox()
+afterAll(() => sandbox[Symbol.asyncDispose]())
 
 test('a clock jump, with or without a restart, expires no key early', async () => {
-  const file = join(stage.directory, 'off')
-  const preload = join(stage.directory, 'clock.mjs')
+  const file = join(sandbox.directory, 'off')
+  const preload = join(sandbox.directory, 'clock.mjs')
   writeFileSync(preload, CLOCK)
   const set = (ms: number): void => writeFileSync(file, String(ms))
   set(0)
   const environment = { NODE_OPTIONS: `--import=${preload}`, CLOCK_OFF_MS: file }
-  const start = (args: readonly string[] = []) => stage.start('node', args, environment)
+  const start = (args: readonly string[] = []) => sandbox.start('node', args, environment)
   let node = start(['--bootstrap', '--partitions', '2', '--replicas', '1'])
   let url = await node.ready(READY_MS_MAX)
   const put = { method: 'PUT', body: 'here' }
@@ -30,7 +30,7 @@ test('a clock jump, with or without a restart, expires no key early', async () =
   expect(await get(url, 'session')).toEqual({ status: 200, text: 'here' })
   for (const ms of [HOUR_MS, 3 * HOUR_MS, 0]) {
     node.kill('SIGTERM')
-    await node.ended()
+    await node.exited()
     set(ms)
     node = start()
     url = await node.ready(READY_MS_MAX)

@@ -5,20 +5,20 @@ import { createServer } from 'node:net'
 import { join, resolve } from 'node:path'
 import process from 'node:process'
 import { afterAll, beforeEach, expect, test } from 'vitest'
-import { Stage } from './harness.ts'
+import { NodeSandbox } from './harness.ts'
 
 // Runs `keymesh dev` in a project that has the package installed, and runs the examples it prints.
 
 const ROOT = resolve(import.meta.dirname, '../..')
 const BIN = join(ROOT, 'bin', 'keymesh.js')
 
-const stage = new Stage()
+const sandbox = new NodeSandbox()
 const started: ChildProcess[] = []
 let folder = ''
 let folders = 0
 
 beforeEach(() => {
-  folder = join(stage.directory, `folder-${++folders}`)
+  folder = join(sandbox.directory, `folder-${++folders}`)
   mkdirSync(join(folder, 'node_modules'), { recursive: true })
   symlinkSync(ROOT, join(folder, 'node_modules', 'keymesh'), 'junction')
 })
@@ -29,7 +29,7 @@ afterAll(async () => {
       await once(child, 'exit')
     }
   }
-  await stage[Symbol.asyncDispose]()
+  await sandbox[Symbol.asyncDispose]()
 })
 
 const ENVIRONMENT = Object.fromEntries(
@@ -37,7 +37,7 @@ const ENVIRONMENT = Object.fromEntries(
 )
 
 /** A `keymesh dev` process in `folder`, with its captured output. */
-class Dev {
+class DevProcess {
   readonly child: ChildProcess
   stdout = ''
   stderr = ''
@@ -60,7 +60,7 @@ class Dev {
   }
 
   /** Waits until the store is ready and returns the standard output. */
-  async serves(): Promise<string> {
+  async ready(): Promise<string> {
     await expect
       .poll(() => this.stdout !== '' || this.child.exitCode !== null, { timeout: 60_000 })
       .toBe(true)
@@ -68,13 +68,13 @@ class Dev {
     return this.stdout
   }
 
-  async ended(): Promise<unknown> {
+  async exited(): Promise<unknown> {
     return (await this.#closed)[0]
   }
 
   async stop(): Promise<unknown> {
     this.child.kill('SIGINT')
-    return await this.ended()
+    return await this.exited()
   }
 }
 
@@ -92,23 +92,23 @@ function program(text: string): string {
 
 test('the printed examples work, and the data persists and is ignored by git', async () => {
   git('init', '--quiet')
-  const first = new Dev()
-  const text = await first.serves()
+  const first = new DevProcess()
+  const text = await first.ready()
   const curls = lines(text, /^ {2}curl .*$/gm)
   expect(curls.map(run)).toEqual([expect.stringContaining('"revision":1'), 'hello'])
   expect(program(text)).toBe("{ name: 'Ada' }\n")
   expect(git('status', '--short', '--untracked-files=all')).not.toContain('keymesh-data')
 
-  const second = new Dev()
-  expect(await second.ended()).toBe(1)
+  const second = new DevProcess()
+  expect(await second.exited()).toBe(1)
   expect(second.stderr).toMatch(
     /^keymesh: keymesh is already running on \.\/keymesh-data; .*--data directory\n$/
   )
   expect(await first.stop()).toBe(0)
   expect(first.stderr).toBe('')
 
-  const again = new Dev('--json')
-  const { http, seeds, nodes } = JSON.parse(await again.serves())
+  const again = new DevProcess('--json')
+  const { http, seeds, nodes } = JSON.parse(await again.ready())
   expect(await (await fetch(`${http}/v1/kv/greeting`)).text()).toBe('hello')
   expect([seeds.length, nodes.length, nodes[0].pid]).toEqual([1, 1, again.child.pid])
   await again.stop()
@@ -120,18 +120,18 @@ test('a busy default port is avoided, and a busy explicit port is an error', asy
   other.once('error', () => {})
   other.listen(8101, '127.0.0.1')
   await Promise.race([once(other, 'listening'), once(other, 'error')])
-  const free = new Dev('--json')
-  const { http } = JSON.parse(await free.serves())
+  const free = new DevProcess('--json')
+  const { http } = JSON.parse(await free.ready())
   expect(http).not.toBe('http://127.0.0.1:8101')
   expect((await fetch(`${http}/readyz`)).status).toBe(200)
 
-  const taken = new Dev('--data', 'other', '--http', http.slice('http://'.length))
-  expect(await taken.ended()).toBe(1)
+  const taken = new DevProcess('--data', 'other', '--http', http.slice('http://'.length))
+  expect(await taken.exited()).toBe(1)
   expect(taken.stderr).toMatch(
     /^keymesh: cannot listen on 127\.0\.0\.1:\d+: the address is in use\n$/
   )
-  const json = new Dev('--data', 'other', '--http', http.slice('http://'.length), '--json')
-  expect(await json.ended()).toBe(1)
+  const json = new DevProcess('--data', 'other', '--http', http.slice('http://'.length), '--json')
+  expect(await json.exited()).toBe(1)
   expect(JSON.parse(json.stdout)).toMatchObject({ error: { code: 'unavailable', retryable: true } })
   expect(json.stderr).toBe('')
   await free.stop()
@@ -139,12 +139,12 @@ test('a busy default port is avoided, and a busy explicit port is an error', asy
 })
 
 test('three nodes tolerate a killed node, which can be restarted', async () => {
-  const first = new Dev()
-  run(lines(await first.serves(), /^ {2}curl -X .*$/gm)[0] ?? '')
+  const first = new DevProcess()
+  run(lines(await first.ready(), /^ {2}curl -X .*$/gm)[0] ?? '')
   await first.stop()
 
-  const grown = new Dev('--nodes', '3')
-  const text = await grown.serves()
+  const grown = new DevProcess('--nodes', '3')
+  const text = await grown.ready()
   expect(text).toMatch(/^3 nodes are running/)
   await expect.poll(() => grown.stdout, { timeout: 100_000 }).toMatch(/^ {2}kill .*$/m)
   run(lines(grown.stdout, /^ {2}kill .*$/gm)[0] ?? '')
@@ -157,22 +157,22 @@ test('three nodes tolerate a killed node, which can be restarted', async () => {
   expect(run(write)).toContain('"revision":2')
 
   const [, words = ''] = /npx keymesh (start .*)/.exec(grown.stderr) ?? []
-  const back = spawn(process.execPath, [BIN, ...words.split(' ')], {
+  const restarted = spawn(process.execPath, [BIN, ...words.split(' ')], {
     cwd: folder,
     env: ENVIRONMENT,
     stdio: ['ignore', 'pipe', 'ignore']
   })
-  started.push(back)
-  await once(back.stdout, 'data')
-  back.kill('SIGINT')
-  await once(back, 'exit')
+  started.push(restarted)
+  await once(restarted.stdout, 'data')
+  restarted.kill('SIGINT')
+  await once(restarted, 'exit')
   expect(await grown.stop()).toBe(0)
 
-  const fewer = new Dev('--nodes', '1')
-  expect(await fewer.ended()).toBe(2)
+  const fewer = new DevProcess('--nodes', '1')
+  expect(await fewer.exited()).toBe(2)
   expect(fewer.stderr).toMatch(/holds a cluster of 3 nodes, which cannot run with 1; omit --nodes/)
-  const same = new Dev('--json')
-  const { nodes } = JSON.parse(await same.serves())
+  const same = new DevProcess('--json')
+  const { nodes } = JSON.parse(await same.ready())
   expect(nodes.length).toBe(3)
   // The other nodes exit even if their parent is killed.
   same.child.kill('SIGKILL')
@@ -190,14 +190,14 @@ test('three nodes tolerate a killed node, which can be restarted', async () => {
 test('an interrupted start exits silently, and the next start works', async () => {
   const files = ['.gitignore', 'node.key', 'format']
   for (const file of files) {
-    const dev = new Dev('--nodes', '2', '--data', `data-${file}`)
+    const dev = new DevProcess('--nodes', '2', '--data', `data-${file}`)
     const path = join(folder, `data-${file}`, file)
     await expect.poll(() => existsSync(path), { interval: 2, timeout: 60_000 }).toBe(true)
     expect(await dev.stop()).toBe(0)
     expect([dev.stdout, dev.stderr]).toEqual(['', ''])
   }
-  const dev = new Dev('--data', `data-${files[1]}`)
-  await dev.serves()
+  const dev = new DevProcess('--data', `data-${files[1]}`)
+  await dev.ready()
   await dev.stop()
 })
 
@@ -214,8 +214,8 @@ test('invalid options are rejected before anything is written', async () => {
     [['--http', 'x'], /^keymesh: http: not HOST:PORT/]
   ]
   for (const [args, line] of refused) {
-    const dev = new Dev(...args)
-    expect(await dev.ended(), args.join(' ')).toBe(2)
+    const dev = new DevProcess(...args)
+    expect(await dev.exited(), args.join(' ')).toBe(2)
     expect(dev.stderr).toMatch(line)
     expect(existsSync(join(folder, 'keymesh-data'))).toBe(false)
   }

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { Logger } from '../../src/platform/logger.ts'
 import type * as NodeModule from '../../src/server/index.ts'
-import { get, Stage } from './harness.ts'
+import { get, NodeSandbox } from './harness.ts'
 
 const { createNode } = (await import(
   new URL('../../dist/server/index.js', import.meta.url).href
@@ -13,8 +13,8 @@ const { createNode } = (await import(
 const FREE = { listen: ['/ip4/127.0.0.1/tcp/0'], http: '127.0.0.1:0' }
 
 test('an embedded node serves its local client and HTTP requests', async () => {
-  await using stage = new Stage()
-  const options = { ...FREE, data: stage.directory, bootstrap: true, partitions: 4 }
+  await using sandbox = new NodeSandbox()
+  const options = { ...FREE, data: sandbox.directory, bootstrap: true, partitions: 4 }
   const node = await createNode(options)
   await node.ready
   expect(await node.kv.put('key', { a: 1 })).toEqual({ revision: 1 })
@@ -32,8 +32,8 @@ test('an embedded node serves its local client and HTTP requests', async () => {
 })
 
 test('stop() completes pending writes and releases locks', async () => {
-  await using stage = new Stage()
-  const data = stage.directory
+  await using sandbox = new NodeSandbox()
+  const data = sandbox.directory
   const node = await createNode({ ...FREE, http: 'off', data, bootstrap: true, partitions: 4 })
   await node.ready
   const lock = await node.kv.lock('job', { ttl: 600_000 })
@@ -48,15 +48,15 @@ test('stop() completes pending writes and releases locks', async () => {
 })
 
 test('changed bootstrap settings are ignored with a warning', async () => {
-  await using stage = new Stage()
+  await using sandbox = new NodeSandbox()
   const lines: unknown[] = []
   const logger: Logger = {
     log: (level, event, fields) => level === 'warn' && lines.push([event, fields])
   }
-  const options = { ...FREE, data: stage.directory, bootstrap: true, logger }
-  const lives = [{ partitions: 4 }, { partitions: 4, replicas: 3 }, {}, { partitions: 8 }]
-  for (const asked of lives) {
-    const node = await createNode({ ...options, ...asked })
+  const options = { ...FREE, data: sandbox.directory, bootstrap: true, logger }
+  const restarts = [{ partitions: 4 }, { partitions: 4, replicas: 3 }, {}, { partitions: 8 }]
+  for (const settings of restarts) {
+    const node = await createNode({ ...options, ...settings })
     await node.ready
     await node.stop()
   }
@@ -65,19 +65,21 @@ test('changed bootstrap settings are ignored with a warning', async () => {
 })
 
 test('invalid options reject and leave no resources open', async () => {
-  await using stage = new Stage()
-  const options = { ...FREE, data: stage.directory }
+  await using sandbox = new NodeSandbox()
+  const options = { ...FREE, data: sandbox.directory }
   await expect(createNode({ ...options, partitions: 3 })).rejects.toThrow(/power of two/)
-  const nobody = ['/ip4/127.0.0.1/tcp/1/p2p/xyz']
-  await expect(createNode({ ...options, seeds: nobody })).rejects.toThrow(/seed: must be HOST:PORT/)
-  const announce = createNode({ ...options, announce: nobody })
+  const malformed = ['/ip4/127.0.0.1/tcp/1/p2p/xyz']
+  await expect(createNode({ ...options, seeds: malformed })).rejects.toThrow(
+    /seed: must be HOST:PORT/
+  )
+  const announce = createNode({ ...options, announce: malformed })
   await expect(announce).rejects.toThrow(/announce: must be HOST:PORT/)
   const log: string[] = []
   const logger: Logger = { log: (level, event) => level === 'warn' && log.push(event) }
   const node = await createNode({ ...options, logger })
   expect(log).toEqual(['node belongs to no cluster'])
   const port = Number(node.http?.port)
-  const other = { ...options, data: `${stage.directory}/other`, http: `127.0.0.1:${port}` }
+  const other = { ...options, data: `${sandbox.directory}/other`, http: `127.0.0.1:${port}` }
   await expect(createNode(other)).rejects.toThrow(/cannot listen on 127.0.0.1/)
   const second = await createNode({ ...other, http: 'off' })
   await Promise.all([node.stop(), second.stop()])
@@ -85,16 +87,16 @@ test('invalid options reject and leave no resources open', async () => {
 })
 
 test('after a disk failure, calls reject in time and the process survives', async () => {
-  await using stage = new Stage()
+  await using sandbox = new NodeSandbox()
   const failed = Promise.withResolvers<string>()
   const onFatal = (fault: Error): void => failed.resolve(fault.message)
-  const options = { ...FREE, data: stage.directory, bootstrap: true, onFatal }
+  const options = { ...FREE, data: sandbox.directory, bootstrap: true, onFatal }
   const node = await createNode({ ...options, partitions: 1, replicas: 1 })
   await node.ready
   const lock = await node.kv.lock('job', { ttl: 1_000 })
   const lost = once(lock.signal, 'abort')
   // Block the temporary file to which the next cluster map is written.
-  mkdirSync(join(stage.directory, 'log', 'cluster-map~'))
+  mkdirSync(join(sandbox.directory, 'log', 'cluster-map~'))
   const change = { method: 'PATCH', body: '{"replicas":2}' }
   const changed = fetch(new URL('/v1/cluster', node.http), change).catch(() => undefined)
   expect(await failed.promise).toMatch(/cluster-map/)
@@ -110,16 +112,16 @@ test('after a disk failure, calls reject in time and the process survives', asyn
 })
 
 test('a node keeps running if another cluster takes the address of a member', async () => {
-  await using stage = new Stage()
+  await using sandbox = new NodeSandbox()
   const two = { http: 'off', partitions: 1, replicas: 2 }
-  const [a, b, other] = ['a', 'b', 'other'].map((name) => join(stage.directory, name))
+  const [a, b, other] = ['a', 'b', 'other'].map((name) => join(sandbox.directory, name))
   const first = await createNode({ ...FREE, ...two, data: a ?? '', bootstrap: true, expect: 2 })
   const second = await createNode({ ...FREE, ...two, data: b ?? '', seeds: [first.p2p] })
   await Promise.all([first.ready, second.ready])
   await Promise.all([first.stop(), second.stop()])
   const listen = [first.p2p.replace(/\/p2p\/.*$/, '')]
-  const stranger = await createNode({ http: 'off', data: other ?? '', listen, bootstrap: true })
-  await stranger.ready
+  const foreignNode = await createNode({ http: 'off', data: other ?? '', listen, bootstrap: true })
+  await foreignNode.ready
   const refused = Promise.withResolvers<void>()
   const logger: Logger = {
     log: (_, event) => {
@@ -129,5 +131,5 @@ test('a node keeps running if another cluster takes the address of a member', as
   const onFatal = (fault: Error): void => refused.reject(fault)
   const again = await createNode({ ...FREE, ...two, data: b ?? '', logger, onFatal })
   await refused.promise
-  await Promise.all([again.stop(), stranger.stop()])
+  await Promise.all([again.stop(), foreignNode.stop()])
 })

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as NodeModule from '../../src/server/index.ts'
 import { Consumer } from './consumer.ts'
-import { Stage } from './harness.ts'
+import { NodeSandbox } from './harness.ts'
 
 // Goal: what the pages show compiles against the published types and runs. Method: the examples of
 // a page in one program, each in a block of its own, against a node of this process.
@@ -43,9 +43,9 @@ function programOf(page: string): string {
 test.each(['docs/client.md', 'docs/locks.md', 'README.md'])(
   'the examples of %s run',
   async (page) => {
-    await using stage = new Stage()
+    await using sandbox = new NodeSandbox()
     const listen = ['/ip4/127.0.0.1/tcp/0']
-    const node = await createNode({ data: stage.directory, listen, http: 'off', bootstrap: true })
+    const node = await createNode({ data: sandbox.directory, listen, http: 'off', bootstrap: true })
     await node.ready
     try {
       await consumer.compile('page', programOf(page))

@@ -2,7 +2,7 @@ import { gunzipSync, gzipSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../src/client/index.ts'
 import type * as NodeModule from '../../src/server/index.ts'
-import { Stage } from './harness.ts'
+import { NodeSandbox } from './harness.ts'
 
 // The client reads values that were stored over HTTP. An undecodable value affects only its key.
 
@@ -13,11 +13,11 @@ const { bytes, connect, json, msgpack } = (await import(
 )) as typeof ClientModule
 
 const LARGE = '{"id":9007199254740993}'
-const stage = new Stage()
+const sandbox = new NodeSandbox()
 let node: NodeModule.Node
 beforeAll(async () => {
   const listen = ['/ip4/127.0.0.1/tcp/0']
-  node = await createNode({ data: stage.directory, listen, http: '127.0.0.1:0', bootstrap: true })
+  node = await createNode({ data: sandbox.directory, listen, http: '127.0.0.1:0', bootstrap: true })
   await node.ready
   await store('a', '{"name":"Ada"}')
   await store('b', LARGE)
@@ -25,7 +25,7 @@ beforeAll(async () => {
 })
 afterAll(async () => {
   await node.stop()
-  await stage[Symbol.asyncDispose]()
+  await sandbox[Symbol.asyncDispose]()
 })
 
 async function store(key: string, body: string): Promise<void> {

@@ -15,12 +15,12 @@ const NO_SETTINGS = Object.fromEntries(
 )
 
 /** Owns the node processes and data of a test. Disposal kills the nodes and deletes the data. */
-export class Stage implements AsyncDisposable {
+export class NodeSandbox implements AsyncDisposable {
   readonly directory: string
-  readonly #started: NodeProcess[] = []
+  readonly #nodes: NodeProcess[] = []
 
-  constructor(within = tmpdir()) {
-    this.directory = mkdtempSync(join(within, 'keymesh-processes-'))
+  constructor(parent = tmpdir()) {
+    this.directory = mkdtempSync(join(parent, 'keymesh-processes-'))
   }
 
   /** Runs `keymesh start` on free ports, with the data directory `name`. */
@@ -29,8 +29,8 @@ export class Stage implements AsyncDisposable {
     args: readonly string[],
     environment: Readonly<Record<string, string>> = {}
   ): NodeProcess {
-    const own = ['--data', join(this.directory, name), '--listen', '/ip4/127.0.0.1/tcp/0']
-    return this.run(name, [...own, '--http', '127.0.0.1:0', ...args], { environment })
+    const baseArgs = ['--data', join(this.directory, name), '--listen', '/ip4/127.0.0.1/tcp/0']
+    return this.run(name, [...baseArgs, '--http', '127.0.0.1:0', ...args], { environment })
   }
 
   /** Runs `keymesh start` with only the given arguments. */
@@ -38,39 +38,39 @@ export class Stage implements AsyncDisposable {
     const log = join(this.directory, `${name}.log`)
     const environment = { ...NO_SETTINGS, ...options.environment }
     const node = new NodeProcess(args, log, { ...options, environment })
-    this.#started.push(node)
+    this.#nodes.push(node)
     return node
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const node of this.#started) node.kill('SIGKILL')
-    await Promise.all(this.#started.map((node) => node.ended()))
+    for (const node of this.#nodes) node.kill('SIGKILL')
+    await Promise.all(this.#nodes.map((node) => node.exited()))
     rmSync(this.directory, { recursive: true, force: true })
   }
 }
 
 /** Node 0 bootstraps the cluster. */
-export class Trio {
-  readonly #stage: Stage
+export class ThreeNodeCluster {
+  readonly #sandbox: NodeSandbox
   readonly #args: readonly string[]
   readonly nodes: NodeProcess[] = []
   urls: string[] = []
 
-  constructor(stage: Stage, args: readonly string[] = []) {
-    this.#stage = stage
+  constructor(sandbox: NodeSandbox, args: readonly string[] = []) {
+    this.#sandbox = sandbox
     this.#args = args
   }
 
-  async form(partitions: number): Promise<this> {
-    const forming = ['--bootstrap', '--expect', '3', '--partitions', String(partitions)]
-    await this.#startAll(forming)
+  async bootstrap(partitions: number): Promise<this> {
+    const bootstrapArgs = ['--bootstrap', '--expect', '3', '--partitions', String(partitions)]
+    await this.#startAll(bootstrapArgs)
     return this
   }
 
   /** Restarts node `i` on new ports, with `seedNode` as its seed. */
   async restart(i: number, seedNode: number): Promise<void> {
     const seed = await this.#at(seedNode).listening()
-    this.nodes[i] = this.#stage.start(`node-${i}`, [...this.#args, '--seed', seed])
+    this.nodes[i] = this.#sandbox.start(`node-${i}`, [...this.#args, '--seed', seed])
     this.urls[i] = await this.#at(i).ready(READY_MS_MAX)
   }
 
@@ -80,28 +80,28 @@ export class Trio {
   }
 
   /** Keeps a failed test from affecting the next one. */
-  async mend(): Promise<void> {
-    const gone = [0, 1, 2].filter((i) => this.nodes[i]?.ending !== undefined)
-    if (gone.length === 3) await this.restartAll()
-    else for (const i of gone) await this.restart(i, this.#alive())
+  async restartExited(): Promise<void> {
+    const exited = [0, 1, 2].filter((i) => this.nodes[i]?.exitStatus !== undefined)
+    if (exited.length === 3) await this.restartAll()
+    else for (const i of exited) await this.restart(i, this.#firstRunning())
   }
 
   async kill(i: number): Promise<void> {
     this.#at(i).kill('SIGKILL')
-    await this.#at(i).ended()
+    await this.#at(i).exited()
   }
 
   async #startAll(first: readonly string[]): Promise<void> {
-    this.nodes[0] = this.#stage.start('node-0', [...this.#args, ...first])
+    this.nodes[0] = this.#sandbox.start('node-0', [...this.#args, ...first])
     const seed = await this.nodes[0].listening()
     for (const i of [1, 2]) {
-      this.nodes[i] = this.#stage.start(`node-${i}`, [...this.#args, '--seed', seed])
+      this.nodes[i] = this.#sandbox.start(`node-${i}`, [...this.#args, '--seed', seed])
     }
     this.urls = await Promise.all(this.nodes.map((node) => node.ready(READY_MS_MAX)))
   }
 
-  #alive(): number {
-    return this.nodes.findIndex(({ ending }) => ending === undefined)
+  #firstRunning(): number {
+    return this.nodes.findIndex(({ exitStatus }) => exitStatus === undefined)
   }
 
   #at(i: number): NodeProcess {
@@ -109,20 +109,20 @@ export class Trio {
   }
 }
 
-export interface Answer {
+export interface TextResponse {
   readonly status: number
   readonly text: string
 }
 
-export async function put(url: string, key: string, value: string): Promise<Answer> {
-  return await answer(fetch(`${url}/v1/kv/${key}`, { method: 'PUT', body: value }))
+export async function put(url: string, key: string, value: string): Promise<TextResponse> {
+  return await readResponse(fetch(`${url}/v1/kv/${key}`, { method: 'PUT', body: value }))
 }
 
-export async function get(url: string, key: string): Promise<Answer> {
-  return await answer(fetch(`${url}/v1/kv/${key}`))
+export async function get(url: string, key: string): Promise<TextResponse> {
+  return await readResponse(fetch(`${url}/v1/kv/${key}`))
 }
 
-async function answer(coming: Promise<Response>): Promise<Answer> {
-  const response = await coming
+async function readResponse(request: Promise<Response>): Promise<TextResponse> {
+  const response = await request
   return { status: response.status, text: await response.text() }
 }

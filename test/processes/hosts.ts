@@ -5,7 +5,7 @@ import { join } from 'node:path'
 
 const BRIDGE = 'hub'
 /** Sets up the namespaces, prints a line, and keeps them alive until standard input closes. */
-const GROUND = [
+const SETUP_SCRIPT = [
   'mount -t tmpfs none /run && mkdir /run/netns',
   'mount --bind "$1" /etc/hosts',
   `ip link add ${BRIDGE} type bridge && ip link set ${BRIDGE} up`,
@@ -17,15 +17,15 @@ const GROUND = [
  * namespaces disappear when their last process exits.
  */
 export class Hosts implements AsyncDisposable {
-  readonly #ground: ChildProcess
-  readonly #names: string
+  readonly #holder: ChildProcess
+  readonly #hostsFile: string
   readonly #network: string
   readonly #addresses = new Map<string, string>()
-  #given = 0
+  #addressCount = 0
 
-  private constructor(ground: ChildProcess, names: string, network: string) {
-    this.#ground = ground
-    this.#names = names
+  private constructor(holder: ChildProcess, hostsFile: string, network: string) {
+    this.#holder = holder
+    this.#hostsFile = hostsFile
     this.#network = network
   }
 
@@ -34,15 +34,15 @@ export class Hosts implements AsyncDisposable {
    * bytes of every address; public addresses are safe, because no packet leaves the namespaces.
    */
   static async open(directory: string, network = '10.78.0'): Promise<Hosts | string> {
-    const names = join(directory, 'hosts')
-    writeFileSync(names, '')
-    const args = ['--net', '--mount', 'sh', '-c', GROUND, 'sh', names]
-    const trial = spawnSync('unshare', args, { input: '' })
-    if (trial.status !== 0)
-      return `namespaces are unavailable: ${trial.error ?? trial.stderr}`.trim()
-    const ground = spawn('unshare', args, { stdio: ['pipe', 'pipe', 'inherit'] })
-    await once(ground.stdout, 'data')
-    return new Hosts(ground, names, network)
+    const hostsFile = join(directory, 'hosts')
+    writeFileSync(hostsFile, '')
+    const args = ['--net', '--mount', 'sh', '-c', SETUP_SCRIPT, 'sh', hostsFile]
+    const probe = spawnSync('unshare', args, { input: '' })
+    if (probe.status !== 0)
+      return `namespaces are unavailable: ${probe.error ?? probe.stderr}`.trim()
+    const holder = spawn('unshare', args, { stdio: ['pipe', 'pipe', 'inherit'] })
+    await once(holder.stdout, 'data')
+    return new Hosts(holder, hostsFile, network)
   }
 
   /** Adds a host whose name does not resolve until `move` is called. */
@@ -57,30 +57,30 @@ export class Hosts implements AsyncDisposable {
 
   /** Replaces the host's address with one that has never been used. */
   move(name: string): void {
-    const address = `${this.#network}.${++this.#given}`
+    const address = `${this.#network}.${++this.#addressCount}`
     this.#run('ip', '-n', name, 'address', 'flush', 'dev', 'eth0')
     this.#run('ip', '-n', name, 'address', 'add', `${address}/24`, 'dev', 'eth0')
     this.#addresses.set(name, address)
     const lines = [...this.#addresses].map(([known, at]) => `${at} ${known}\n`)
-    writeFileSync(this.#names, `127.0.0.1 localhost\n${lines.join('')}`)
+    writeFileSync(this.#hostsFile, `127.0.0.1 localhost\n${lines.join('')}`)
   }
 
   /** Returns the command prefix that runs a program on the host `name`. */
   launcher(name: string): readonly string[] {
-    return [...this.#inside(), 'ip', 'netns', 'exec', name]
+    return [...this.#nsenter(), 'ip', 'netns', 'exec', name]
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#ground.stdin?.end()
-    if (this.#ground.exitCode === null) await once(this.#ground, 'exit')
+    this.#holder.stdin?.end()
+    if (this.#holder.exitCode === null) await once(this.#holder, 'exit')
   }
 
-  #inside(): readonly string[] {
-    return ['nsenter', '--target', String(this.#ground.pid), '--net', '--mount']
+  #nsenter(): readonly string[] {
+    return ['nsenter', '--target', String(this.#holder.pid), '--net', '--mount']
   }
 
   #run(...command: readonly string[]): void {
-    const [program = '', ...args] = [...this.#inside(), ...command]
+    const [program = '', ...args] = [...this.#nsenter(), ...command]
     execFileSync(program, args, { stdio: ['ignore', 'ignore', 'pipe'] })
   }
 }

@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { Consumer } from './consumer.ts'
-import { Stage } from './harness.ts'
+import { NodeSandbox } from './harness.ts'
 
 // The package builds from a clone without node_modules, as in `npm install git+…` and `npm pack`,
 // and runs on every supported major version of Node.js.
@@ -14,18 +14,18 @@ const ROOT = resolve(import.meta.dirname, '../..')
 const SOURCES = ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json']
 const NEWER = ['24.21.0', '26.10.0']
 
-const stage = new Stage()
+const sandbox = new NodeSandbox()
 const consumer = new Consumer()
 beforeAll(async () => {
   await consumer.install()
 })
 afterAll(async () => {
   consumer[Symbol.dispose]()
-  await stage[Symbol.asyncDispose]()
+  await sandbox[Symbol.asyncDispose]()
 })
 
 test('a clone without node_modules builds the complete package', async () => {
-  const clone = join(stage.directory, 'clone')
+  const clone = join(sandbox.directory, 'clone')
   for (const name of [...SOURCES, 'scripts', 'src']) {
     cpSync(join(ROOT, name), join(clone, name), { recursive: true })
   }
@@ -64,7 +64,7 @@ test.each(NEWER)('a node and a client run on Node.js %s', async (version) => {
     await kv.close()
     await node.stop()`
   )
-  const args = [join(consumer.directory, 'both.mjs'), join(stage.directory, version)]
+  const args = [join(consumer.directory, 'both.mjs'), join(sandbox.directory, version)]
   const { stdout } = await run(await nodeOf(version), args, { timeout: 60_000 })
   expect(stdout).toBe(`${version} [ 1, 2 ]\n`)
 })

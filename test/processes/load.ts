@@ -22,7 +22,7 @@ export class Load {
   }
 
   /** Resolves after `count` further writes are acknowledged. */
-  more(count: number): Promise<void> {
+  waitForWrites(count: number): Promise<void> {
     const target = this.acknowledged.length + count
     return new Promise((resolve) => this.#waiting.push({ count: target, resolve }))
   }
@@ -42,12 +42,12 @@ export class Load {
         // The node is down, so the outcome is unknown.
         () => 0
       )
-      if (status === 200) this.#note(key)
+      if (status === 200) this.#record(key)
       else this.unanswered++
     }
   }
 
-  #note(key: string): void {
+  #record(key: string): void {
     this.acknowledged.push(key)
     while (this.#waiting.some(({ count }) => count <= this.acknowledged.length)) {
       const due = this.#waiting.findIndex(({ count }) => count <= this.acknowledged.length)

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { get, put, Stage } from './harness.ts'
+import { get, NodeSandbox, put } from './harness.ts'
 
 // Tests the program behind `npm run cluster`.
 
@@ -42,9 +42,9 @@ function isAlive(pid: number): boolean {
 }
 
 test('the cluster serves, stops with its parent, and keeps its topology', async () => {
-  await using stage = new Stage()
-  const shape = ['--nodes', '3', '--partitions', '8', '--data', stage.directory, ...PORTS]
-  const first = local(...shape)
+  await using sandbox = new NodeSandbox()
+  const topology = ['--nodes', '3', '--partitions', '8', '--data', sandbox.directory, ...PORTS]
+  const first = local(...topology)
   const text = await output(first, /^ready: 3 nodes$/m)
   expect(text).toMatch(/ready: 3 nodes\n$/)
   expect(text).toMatch(/curl .*\n +npx node .*connect.*\n +npx autocannon/)
@@ -55,29 +55,29 @@ test('the cluster serves, stops with its parent, and keeps its topology', async 
   first.kill('SIGKILL')
   await expect.poll(() => pids.some(isAlive), { timeout: 20_000 }).toBe(false)
 
-  const other = local('--nodes', '5', '--data', stage.directory, ...PORTS)
+  const other = local('--nodes', '5', '--data', sandbox.directory, ...PORTS)
   expect(await output(other)).toMatch(/^.* holds a cluster with --nodes 3: .*\n$/)
   expect(other.exitCode).toBe(2)
 
-  const detached = local('--data', stage.directory, '--detach', ...PORTS)
+  const detached = local('--data', sandbox.directory, '--detach', ...PORTS)
   const again = await output(detached)
   expect(again).toMatch(/ready: 3 nodes\n$/)
   const url = /node 3 +(http:\S+)/.exec(again)?.[1] ?? ''
   expect(await get(url, 'kept')).toEqual({ status: 200, text: 'value' })
-  expect(await output(local('--stop', '--data', stage.directory))).toBe('stopped\n')
+  expect(await output(local('--stop', '--data', sandbox.directory))).toBe('stopped\n')
   await expect(get(url, 'kept')).rejects.toThrow()
 })
 
 test('Ctrl-C during startup stops the cluster silently', async () => {
-  await using stage = new Stage()
+  await using sandbox = new NodeSandbox()
   // A terminal sends SIGINT to all processes of the group.
   const child = spawn(
     process.execPath,
-    ['--no-warnings', LOCAL, '--data', stage.directory, ...PORTS],
+    ['--no-warnings', LOCAL, '--data', sandbox.directory, ...PORTS],
     { stdio: 'pipe', detached: true }
   )
   const text = output(child)
-  const log = join(stage.directory, 'node-2.log')
+  const log = join(sandbox.directory, 'node-2.log')
   await expect.poll(() => existsSync(log), { interval: 5, timeout: 60_000 }).toBe(true)
   process.kill(-(child.pid ?? 0), 'SIGINT')
   expect(await text).toBe('')
@@ -85,8 +85,8 @@ test('Ctrl-C during startup stops the cluster silently', async () => {
 })
 
 test('invalid options are rejected before anything is written', async () => {
-  await using stage = new Stage()
-  const data = join(stage.directory, 'data')
+  await using sandbox = new NodeSandbox()
+  const data = join(sandbox.directory, 'data')
   const refused: readonly (readonly [args: string[], line: RegExp])[] = [
     [['--partitions', '3'], /^partitions: must be a power of two, not 3\n$/],
     [['--nodes', '0'], /^nodes: must be an integer from 1 to 100, not 0\n$/],
@@ -105,8 +105,8 @@ test('invalid options are rejected before anything is written', async () => {
 })
 
 test('the error for a damaged file includes its path', async () => {
-  await using stage = new Stage()
-  const data = stage.directory
+  await using sandbox = new NodeSandbox()
+  const data = sandbox.directory
   for (const name of ['cluster.json', 'running.json']) {
     const file = join(data, name)
     for (const content of ['{"nodes":', '7', '{}']) {

@@ -6,26 +6,26 @@ import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { spawnCommand } from './command.ts'
-import { READY_MS_MAX, Stage } from './harness.ts'
+import { NodeSandbox, READY_MS_MAX } from './harness.ts'
 
 // `keymesh lock` must hold the lock as long as any process of its command is running.
 
 const BIN = fileURLToPath(new URL('../../bin/keymesh.js', import.meta.url))
-const stage = new Stage()
+const sandbox = new NodeSandbox()
 let url = ''
 let environment: Readonly<Record<string, string>> = {}
 
 beforeAll(async () => {
-  const node = stage.start('node', ['--bootstrap', '--partitions', '4'])
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
   url = await node.ready(READY_MS_MAX)
   environment = { KEYMESH_SEED: await node.listening() }
 })
-afterAll(() => stage[Symbol.asyncDispose]())
+afterAll(() => sandbox[Symbol.asyncDispose]())
 
 /** Writes a script that runs `work` in an orphaned background process. */
 function script(name: string, work: string): { readonly file: string; worker(): Promise<number> } {
-  const pidFile = join(stage.directory, `${name}.pid`)
-  const file = join(stage.directory, `${name}.sh`)
+  const pidFile = join(sandbox.directory, `${name}.pid`)
+  const file = join(sandbox.directory, `${name}.sh`)
   writeFileSync(file, `ulimit -c 0\n(sh -c 'echo $$ > ${pidFile}; ${work}' &)\nsleep 41\n`)
   const read = (): string => (existsSync(pidFile) ? readFileSync(pidFile, 'utf8').trim() : '')
   return {
@@ -78,17 +78,17 @@ test.each([
 })
 
 test('the lock is held until the last process has exited', async () => {
-  const done = join(stage.directory, 'done')
+  const done = join(sandbox.directory, 'done')
   const onTerm = `while [ ! -e ${done} ]; do sleep 0.05; done; exit`
   const work = `trap "${onTerm}" TERM; while :; do sleep 0.05; done`
   const { file, worker } = script('slow', work)
   const child = lock('slow', 'sh', file)
   const pid = await worker()
   child.kill('SIGTERM')
-  let said = ''
+  let stderr = ''
   for await (const chunk of child.stderr ?? []) {
-    said += String(chunk)
-    if (said.includes('keymesh: processes started by sh are still running')) break
+    stderr += String(chunk)
+    if (stderr.includes('keymesh: processes started by sh are still running')) break
   }
   expect([isAlive(pid), await isHeld('slow')]).toEqual([true, true])
   writeFileSync(done, '')
@@ -126,9 +126,9 @@ function inTerminal(line: string): ChildProcess {
 
 test('the command can read from the terminal, and Ctrl-C terminates it', async () => {
   const { file, worker } = script('terminal', 'exec sleep 42')
-  const asks = join(stage.directory, 'asks.sh')
-  writeFileSync(asks, `read -r word </dev/tty; echo "got $word"; exec sh ${file}\n`)
-  const child = inTerminal(`${process.execPath} ${BIN} lock terminal -- sh ${asks}`)
+  const promptScript = join(sandbox.directory, 'asks.sh')
+  writeFileSync(promptScript, `read -r word </dev/tty; echo "got $word"; exec sh ${file}\n`)
+  const child = inTerminal(`${process.execPath} ${BIN} lock terminal -- sh ${promptScript}`)
   child.stdin?.write('secret\n')
   let text = ''
   child.stdout?.on('data', (chunk: Buffer) => {
@@ -144,16 +144,16 @@ test('the command can read from the terminal, and Ctrl-C terminates it', async (
 
 test('nohup protects both a locked command and a node from SIGHUP', async () => {
   const { file, worker } = script('nohup', 'exec sleep 42')
-  const out = join(stage.directory, 'nohup.out')
-  const data = join(stage.directory, 'kept')
+  const out = join(sandbox.directory, 'nohup.out')
+  const data = join(sandbox.directory, 'kept')
   const free = '--listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0'
   const lines = [
     `nohup ${process.execPath} ${BIN} lock nohup -- sh ${file} >${out} 2>&1 & echo $!`,
     `nohup ${process.execPath} ${BIN} start --data ${data} ${free} 2>${out}.log >&2 & echo $!; wait`
   ]
-  const shell = spawn('bash', ['-c', lines.join('\n')], { env: { ...process.env, ...environment } })
+  const bash = spawn('bash', ['-c', lines.join('\n')], { env: { ...process.env, ...environment } })
   let pids: number[] = []
-  shell.stdout.on('data', (chunk: Buffer) => {
+  bash.stdout.on('data', (chunk: Buffer) => {
     pids = [...pids, ...String(chunk).trim().split('\n').map(Number)]
   })
   onTestFinished(() => {
@@ -169,6 +169,6 @@ test('nohup protects both a locked command and a node from SIGHUP', async () => 
   expect(readFileSync(`${out}.log`, 'utf8')).toContain('"signal":"SIGTERM"')
   expect([isAlive(command), isAlive(work), await isHeld('nohup')]).toEqual([true, true, true])
   process.kill(command, 'SIGTERM')
-  await once(shell, 'exit')
+  await once(bash, 'exit')
   expect(isAlive(work)).toBe(false)
 })

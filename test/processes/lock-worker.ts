@@ -9,12 +9,12 @@ const { connect, KeyMeshError } = (await import(dist)) as typeof ClientModule
 
 const [seeds = '', key = '', ttl = ''] = process.argv.slice(2)
 const kv = await connect({ seeds: seeds.split(',') })
-let isOver = false
+let isDone = false
 process.stdin.once('data', () => {
-  isOver = true
+  isDone = true
 })
 process.stdout.write('connected\n')
-while (!isOver) process.stdout.write(`${await count()}\n`)
+while (!isDone) process.stdout.write(`${await count()}\n`)
 await kv.close()
 process.stdin.destroy()
 

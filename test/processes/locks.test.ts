@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../src/client/index.ts'
 import { seededRandom } from '../../src/platform/random.ts'
 import { runCommand, spawnCommand } from './command.ts'
-import { Stage, Trio } from './harness.ts'
+import { NodeSandbox, ThreeNodeCluster } from './harness.ts'
 
 // Tests locks through the client, HTTP and the command line, while holders and nodes fail.
 
@@ -20,26 +20,26 @@ const WAITERS = 500
 const TTL_MS = 1_000
 const STOPS = 8
 
-const stage = new Stage()
-let trio: Trio
+const sandbox = new NodeSandbox()
+let cluster: ThreeNodeCluster
 let seeds: string[] = []
 
 beforeAll(async () => {
-  trio = await new Trio(stage).form(8)
-  seeds = await Promise.all(trio.nodes.map((node) => node.listening()))
+  cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))
 }, TEST_MS_MAX)
-afterAll(() => stage[Symbol.asyncDispose]())
+afterAll(() => sandbox[Symbol.asyncDispose]())
 
-interface Told {
+interface JsonResponse {
   readonly status: number
   readonly json: Readonly<Record<string, unknown>>
 }
 
-async function http(node: number, line: string, json?: unknown): Promise<Told> {
+async function http(node: number, line: string, json?: unknown): Promise<JsonResponse> {
   const [method = '', path = ''] = line.split(' ')
   const body = json === undefined ? {} : { body: JSON.stringify(json) }
-  const response = await fetch(`${trio.urls[node]}${path}`, { method, ...body })
-  return { status: response.status, json: (await response.json()) as Told['json'] }
+  const response = await fetch(`${cluster.urls[node]}${path}`, { method, ...body })
+  return { status: response.status, json: (await response.json()) as JsonResponse['json'] }
 }
 
 const keymesh = (...args: string[]) =>
@@ -52,12 +52,12 @@ test('a lock acquired through one node is renewed and released through others', 
   const refused = await http(1, 'POST /v1/locks/job', { wait: 0 })
   expect(refused).toMatchObject({ status: 409, json: { error: { code: 'locked', owner: 'me' } } })
   expect(await http(2, 'PUT /v1/locks/job', { token })).toMatchObject({ status: 200 })
-  const shown = await http(1, 'GET /v1/locks/job')
-  expect(shown.json).toMatchObject({ held: true, token, owner: 'me', waiters: 0 })
+  const status = await http(1, 'GET /v1/locks/job')
+  expect(status.json).toMatchObject({ held: true, token, owner: 'me', waiters: 0 })
   const fence = { 'keymesh-fence-key': 'job', 'keymesh-fence-token': String(token) }
   const put = { method: 'PUT', body: 'x', headers: fence }
   for (const key of ['a', 'b', 'c', 'd']) {
-    const response = await fetch(`${trio.urls[2]}/v1/kv/${key}`, put)
+    const response = await fetch(`${cluster.urls[2]}/v1/kv/${key}`, put)
     expect([key, response.status]).toEqual([key, 200])
   }
   expect(await http(2, `DELETE /v1/locks/job?token=${token}`)).toMatchObject({ status: 200 })
@@ -67,7 +67,7 @@ test('a lock acquired through one node is renewed and released through others', 
   })
   expect((await http(0, 'GET /v1/locks/job')).json).toEqual({ held: false, token })
   for (const key of ['a', 'b', 'c', 'd']) {
-    const response = await fetch(`${trio.urls[1]}/v1/kv/${key}`, put)
+    const response = await fetch(`${cluster.urls[1]}/v1/kv/${key}`, put)
     expect([key, response.status]).toEqual([key, 412])
   }
 })
@@ -75,12 +75,12 @@ test('a lock acquired through one node is renewed and released through others', 
 test('a waiter that disconnects is removed from the queue', async () => {
   const { token } = (await http(0, 'POST /v1/locks/way')).json
   const controller = new AbortController()
-  const gone = fetch(`${trio.urls[1]}/v1/locks/way`, {
+  const abandoned = fetch(`${cluster.urls[1]}/v1/locks/way`, {
     method: 'POST',
     body: '{"wait":60000,"ttl":60000}',
     signal: controller.signal
   })
-  gone.catch(() => {})
+  abandoned.catch(() => {})
   while ((await http(2, 'GET /v1/locks/way')).json.waiters !== 1);
   controller.abort()
   while ((await http(2, 'GET /v1/locks/way')).json.waiters !== 0);
@@ -106,10 +106,10 @@ test(
       // Wait until this waiter is queued, so that the arrival order is known.
       while ((await http(i % 3, 'GET /v1/locks/many')).json.waiters !== i + 1);
     }
-    const began = performance.now()
+    const startedAt = performance.now()
     await first.release()
     await Promise.all(all)
-    const took = performance.now() - began
+    const took = performance.now() - startedAt
     expect(order).toEqual(Array.from({ length: WAITERS }, (_, i) => i))
     expect(tokens).toEqual(tokens.toSorted((a, b) => a - b))
     expect(took / WAITERS).toBeLessThan(100)
@@ -156,19 +156,19 @@ test(
       // Also kill random nodes, which may include the leader of the lock's partition.
       if (stop % 3 === 1) {
         const node = random.below(3)
-        await trio.kill(node)
-        await trio.restart(node, (node + 1) % 3)
+        await cluster.kill(node)
+        await cluster.restart(node, (node + 1) % 3)
       }
       await pause(3 * TTL_MS)
       child.kill('SIGCONT')
     }
     await Promise.all(workers.map((worker) => worker.end()))
-    seeds = await Promise.all(trio.nodes.map((node) => node.listening()))
+    seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))
     await using kv = await connect({ seeds, timeout: 30_000 })
     const count = (await kv.get<number>('count')) ?? 0
-    const said = workers.flatMap(({ lines }) => lines.map((line) => line.split(' ')))
-    const done = said.filter(([what]) => what === 'ok').map(([, number]) => Number(number))
-    const unknown = said.filter(([what]) => what === 'unknown')
+    const output = workers.flatMap(({ lines }) => lines.map((line) => line.split(' ')))
+    const done = output.filter(([what]) => what === 'ok').map(([, number]) => Number(number))
+    const unknown = output.filter(([what]) => what === 'unknown')
     expect(new Set(done).size).toBe(done.length)
     expect(count).toBeGreaterThanOrEqual(done.length)
     expect(count).toBeLessThanOrEqual(done.length + unknown.length)
@@ -198,15 +198,15 @@ test('`keymesh lock` runs a command and returns its exit code', async () => {
 test('`keymesh lock` sends SIGTERM to the command when the lock is lost', async () => {
   const line = ['lock', 'lost', '--ttl', '5s', '--', 'sleep', '60']
   const child = spawnCommand(line, { environment: { KEYMESH_SEED: seeds.join(',') } })
-  let said = ''
+  let output = ''
   child.stderr?.on('data', (chunk: Buffer) => {
-    said += String(chunk)
+    output += String(chunk)
   })
   while ((await http(1, 'GET /v1/locks/lost')).json.held !== true);
   const { token } = (await http(1, 'GET /v1/locks/lost')).json
   await http(1, `DELETE /v1/locks/lost?token=${token}`)
   const [code] = (await once(child, 'exit')) as [number]
-  expect([code, said]).toEqual([143, 'keymesh: the lock is lost; sending SIGTERM to sleep\n'])
+  expect([code, output]).toEqual([143, 'keymesh: the lock is lost; sending SIGTERM to sleep\n'])
 })
 
 test('`keymesh lock` forwards a signal and releases the lock', async () => {
@@ -235,9 +235,9 @@ test('a stopping node rejects its waiters and removes them from the queue', asyn
   const { token } = (await http(0, 'POST /v1/locks/parting', { ttl: 60_000 })).json
   const waiting = http(2, 'POST /v1/locks/parting', { wait: 60_000, ttl: 60_000 })
   while ((await http(1, 'GET /v1/locks/parting')).json.waiters !== 1);
-  trio.nodes[2]?.kill('SIGTERM')
+  cluster.nodes[2]?.kill('SIGTERM')
   expect(await waiting).toMatchObject({ status: 503, json: { error: { code: 'unavailable' } } })
-  await trio.nodes[2]?.ended()
+  await cluster.nodes[2]?.exited()
   while ((await http(1, 'GET /v1/locks/parting')).json.waiters !== 0);
   expect(await http(0, `DELETE /v1/locks/parting?token=${token}`)).toMatchObject({ status: 200 })
 })

@@ -37,12 +37,12 @@ function writeUntilKilled(lines: number): Promise<number> {
 test('entries reported as durable survive SIGKILL', async () => {
   let before = 0
   for (const lines of [3, 50, 120]) {
-    const told = await writeUntilKilled(lines)
-    expect(told).toBeGreaterThan(before)
+    const durableIndex = await writeUntilKilled(lines)
+    expect(durableIndex).toBeGreaterThan(before)
     const log = openLog(openFiles(directory), { segmentBytes: 64 * 1024 })
     const start = log.groups()[0]?.start
     const last = start?.lastIndex ?? 0
-    expect(last).toBeGreaterThanOrEqual(told)
+    expect(last).toBeGreaterThanOrEqual(durableIndex)
     const entries = log.entries(1, 2, last + 1, Number.POSITIVE_INFINITY)
     expect(entries.every(({ index, data }) => data.every((byte) => byte === index % 256))).toBe(
       true

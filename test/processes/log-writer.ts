@@ -10,7 +10,7 @@ if (found === undefined) {
   log.create(1, 1, { index: 1, term: 1, configuration }, { term: 1, vote: 0 })
 }
 
-function turn(): void {
+function appendBatch(): void {
   for (let i = 0; i < 5; i++) {
     last++
     log.append(1, [{ index: last, term: 1, kind: 'command', data: new Uint8Array(300).fill(last) }])
@@ -19,8 +19,8 @@ function turn(): void {
   log.commit((fault) => {
     if (fault !== undefined) throw fault
     process.stdout.write(`${upTo}\n`)
-    setImmediate(turn)
+    setImmediate(appendBatch)
   })
 }
 
-turn()
+appendBatch()

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { NodeProcess } from '../../cluster/nodes.ts'
 import { runCommand } from './command.ts'
-import { put, READY_MS_MAX, Stage, Trio } from './harness.ts'
+import { NodeSandbox, put, READY_MS_MAX, ThreeNodeCluster } from './harness.ts'
 import { Load } from './load.ts'
 
 // Adds, drains and removes nodes with the command line while clients are writing.
@@ -12,22 +12,22 @@ interface Member {
   readonly url: string
 }
 
-const stage = new Stage()
+const sandbox = new NodeSandbox()
 let members: readonly [Member, Member, Member, Member]
 let writersUrls: readonly string[]
 let load: Load
 
 beforeAll(async () => {
-  const trio = await new Trio(stage).form(8)
-  writersUrls = trio.urls
+  const cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  writersUrls = cluster.urls
   load = new Load('member', () => writersUrls)
-  await load.more(100)
-  const [first, second, third] = trio.nodes as [NodeProcess, NodeProcess, NodeProcess]
-  const fourth = stage.start('fourth', ['--seed', await first.listening()])
+  await load.waitForWrites(100)
+  const [first, second, third] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
+  const fourth = sandbox.start('fourth', ['--seed', await first.listening()])
   members = [await member(first), await member(second), await member(third), await member(fourth)]
   writersUrls = members.map(({ url }) => url)
 })
-afterAll(() => stage[Symbol.asyncDispose]())
+afterAll(() => sandbox[Symbol.asyncDispose]())
 
 async function member(node: NodeProcess): Promise<Member> {
   const url = await node.ready(READY_MS_MAX)
@@ -36,55 +36,57 @@ async function member(node: NodeProcess): Promise<Member> {
 }
 
 /** Runs `keymesh cluster` with these arguments. */
-async function cluster(...words: string[]): Promise<{ code: number | string; said: string }> {
+async function runClusterCommand(
+  ...words: string[]
+): Promise<{ code: number | string; output: string }> {
   const seed = await members[3].node.listening()
   const environment = { KEYMESH_SEED: seed, KEYMESH_TIMEOUT: '60s' }
   const { code, stdout, stderr } = await runCommand(['cluster', ...words], { environment })
-  return { code, said: `${stdout}${stderr}` }
+  return { code, output: `${stdout}${stderr}` }
 }
 
 /** Returns the number of replicas on each node. */
-async function shares(): Promise<readonly number[]> {
+async function replicaCounts(): Promise<readonly number[]> {
   const answer = await fetch(`${members[3].url}/v1/cluster`)
   const { nodes } = (await answer.json()) as { nodes: { id: string; replicas: number }[] }
   return members.map(({ id }) => nodes.find((node) => node.id === id)?.replicas ?? 0)
 }
 
 /** Polls, because a node's view of the others may be a second old. */
-const expectShares = (wanted: readonly number[]): Promise<void> =>
-  expect.poll(shares, { timeout: READY_MS_MAX }).toEqual(wanted)
+const expectReplicaCounts = (expected: readonly number[]): Promise<void> =>
+  expect.poll(replicaCounts, { timeout: READY_MS_MAX }).toEqual(expected)
 
 test('a new node receives its share of the replicas', async () => {
-  await expectShares([6, 6, 6, 6])
+  await expectReplicaCounts([6, 6, 6, 6])
 })
 
 test('drain moves all replicas off a node, and undrain moves them back', async () => {
   const { id, url } = members[1]
   const name = id.slice(-8)
-  const drained = await cluster('drain', name, '--wait')
-  expect(drained).toEqual({ code: 0, said: expect.stringContaining('is drained') })
-  await expectShares([8, 0, 8, 8])
+  const drained = await runClusterCommand('drain', name, '--wait')
+  expect(drained).toEqual({ code: 0, output: expect.stringContaining('is drained') })
+  await expectReplicaCounts([8, 0, 8, 8])
   expect((await fetch(`${url}/readyz`)).status).toBe(503)
   expect((await put(url, 'through', 'a drained node')).status).toBe(200)
-  expect((await cluster('undrain', name)).code).toBe(0)
-  await expectShares([6, 6, 6, 6])
+  expect((await runClusterCommand('undrain', name)).code).toBe(0)
+  await expectReplicaCounts([6, 6, 6, 6])
 })
 
 test('a removed node exits and cannot rejoin', async () => {
   const [{ node, id }, second, third, fourth] = members
   writersUrls = [second.url, third.url, fourth.url]
-  const removed = await cluster('remove', id, '--wait')
-  expect(removed).toEqual({ code: 0, said: expect.stringContaining('is removed') })
-  expect(await node.ended()).toBe(2)
-  await expectShares([0, 8, 8, 8])
-  const again = stage.start('node-0', ['--seed', await fourth.node.listening()])
-  expect(await again.ended()).toBe(2)
-  const refused = await cluster('remove', second.id)
-  expect(refused).toEqual({ code: 1, said: expect.stringContaining('too_few_nodes') })
+  const removed = await runClusterCommand('remove', id, '--wait')
+  expect(removed).toEqual({ code: 0, output: expect.stringContaining('is removed') })
+  expect(await node.exited()).toBe(2)
+  await expectReplicaCounts([0, 8, 8, 8])
+  const again = sandbox.start('node-0', ['--seed', await fourth.node.listening()])
+  expect(await again.exited()).toBe(2)
+  const refused = await runClusterCommand('remove', second.id)
+  expect(refused).toEqual({ code: 1, output: expect.stringContaining('too_few_nodes') })
 })
 
 test('the membership changes lost no acknowledged write', async () => {
-  await load.more(100)
+  await load.waitForWrites(100)
   await load.stop()
   await load.expectAll(writersUrls)
 })

@@ -1,21 +1,21 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { connect } from '../../src/client/connect.ts'
 import { fallen, parseMetrics, type Scrape, total } from '../unit/http/metrics-parser.ts'
-import { get, put, Stage, Trio } from './harness.ts'
+import { get, NodeSandbox, put, ThreeNodeCluster } from './harness.ts'
 
 // Compares the metrics of a running cluster with the requests and faults of the test.
 
-const stage = new Stage()
-let trio: Trio
+const sandbox = new NodeSandbox()
+let cluster: ThreeNodeCluster
 
 beforeAll(async () => {
-  trio = await new Trio(stage).form(16)
+  cluster = await new ThreeNodeCluster(sandbox).bootstrap(16)
 })
-afterAll(() => stage[Symbol.asyncDispose]())
+afterAll(() => sandbox[Symbol.asyncDispose]())
 
 async function scrapes(): Promise<Scrape[]> {
   return await Promise.all(
-    trio.urls.map(async (url) => parseMetrics(await (await fetch(`${url}/metrics`)).text()))
+    cluster.urls.map(async (url) => parseMetrics(await (await fetch(`${url}/metrics`)).text()))
   )
 }
 
@@ -34,11 +34,11 @@ test('the first scrape contains no NaN or placeholder values', async () => {
 })
 
 test('HTTP and client requests are counted exactly', async () => {
-  const [url = '', other = ''] = trio.urls
+  const [url = '', other = ''] = cluster.urls
   for (let i = 0; i < 30; i++) expect((await put(url, `k${i}`, 'v')).status).toBe(200)
   for (let i = 0; i < 20; i++) expect((await get(other, `k${i}`)).status).toBe(200)
   expect((await get(url, 'absent')).status).toBe(404)
-  const seeds = (await trio.nodes[0]?.listening()) ?? ''
+  const seeds = (await cluster.nodes[0]?.listening()) ?? ''
   await using kv = await connect({ seeds })
   for (let i = 0; i < 10; i++) await kv.increment(`n${i}`, 1)
 
@@ -48,21 +48,21 @@ test('HTTP and client requests are counted exactly', async () => {
   expect(http({ call: 'get', status: '200' })).toBe(20)
   expect(http({ code: 'not_found' })).toBe(1)
   expect(total(all[0] as Scrape, 'keymesh_http_requests_total', { call: 'put' })).toBe(30)
-  const asked = (labels: object): number => sum(all, 'keymesh_requests_total', labels)
-  expect(asked({ kind: 'put', code: 'ok' })).toBe(30)
-  expect(asked({ kind: 'get', code: 'ok' })).toBe(21)
-  expect(asked({ kind: 'increment', code: 'ok', door: 'client' })).toBe(10)
-  expect(asked({ kind: 'increment', code: 'ok' })).toBe(10)
+  const requests = (labels: object): number => sum(all, 'keymesh_requests_total', labels)
+  expect(requests({ kind: 'put', code: 'ok' })).toBe(30)
+  expect(requests({ kind: 'get', code: 'ok' })).toBe(21)
+  expect(requests({ kind: 'increment', code: 'ok', door: 'client' })).toBe(10)
+  expect(requests({ kind: 'increment', code: 'ok' })).toBe(10)
 })
 
 test('metrics describe the groups, the log and the links', async () => {
   const names = ['groups', 'groups_led', 'groups_leaderless', 'ready']
-  const told = async (): Promise<number[]> => {
+  const readGauges = async (): Promise<number[]> => {
     const all = await scrapes()
     return names.map((name) => sum(all, `keymesh_${name}`))
   }
   // Poll, because leadership may move between the scrapes of two nodes.
-  await expect.poll(told).toEqual([3 * 17, 17, 0, 3])
+  await expect.poll(readGauges).toEqual([3 * 17, 17, 0, 3])
   for (const scrape of await scrapes()) {
     const syncs = total(scrape, 'keymesh_log_sync_duration_seconds_count')
     expect(syncs).toBeGreaterThan(10)
@@ -83,14 +83,14 @@ test('metrics describe the groups, the log and the links', async () => {
 
 test('a lost link is reported, and no counter decreases when it returns', async () => {
   const before = await scrapes()
-  await trio.kill(2)
+  await cluster.kill(2)
   await expect
     .poll(async () => {
-      const scrape = parseMetrics(await (await fetch(`${trio.urls[0]}/metrics`)).text())
+      const scrape = parseMetrics(await (await fetch(`${cluster.urls[0]}/metrics`)).text())
       return total(scrape, 'keymesh_peer_links') - clientLinks(scrape)
     })
     .toBe(1)
-  await trio.restart(2, 0)
+  await cluster.restart(2, 0)
   const after = await scrapes()
   for (const i of [0, 1]) expect(fallen(before[i] as Scrape, after[i] as Scrape)).toEqual([])
 })

@@ -3,7 +3,7 @@ import { dirname, join, resolve } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as NodeModule from '../../src/server/index.ts'
 import { Consumer } from './consumer.ts'
-import { Stage } from './harness.ts'
+import { NodeSandbox } from './harness.ts'
 
 // Tests the packed tarball from a separate project: contents, types, imports and bundling.
 
@@ -43,22 +43,22 @@ test('publint and attw report no problems', async () => {
 test('the package contains no test code', () => {
   const top = readdirSync(consumer.installed).sort()
   expect(top).toEqual(['CHANGELOG.md', 'LICENSE', 'README.md', 'bin', 'dist', 'package.json'])
-  const rooms = readdirSync(join(consumer.installed, 'dist'))
-  expect(rooms).not.toContain('simulation')
+  const folders = readdirSync(join(consumer.installed, 'dist'))
+  expect(folders).not.toContain('simulation')
 })
 
 /** Maps every package file reachable from `entry` to its external imports. */
-function reach(entry: string): Map<string, string[]> {
+function importGraph(entry: string): Map<string, string[]> {
   const found = new Map<string, string[]>()
   const open = [entry]
   for (let file = open.pop(); file !== undefined; file = open.pop()) {
     if (found.has(file)) continue
-    const outside: string[] = []
-    found.set(file, outside)
+    const external: string[] = []
+    found.set(file, external)
     const source = readFileSync(file, 'utf8')
     for (const [, name = ''] of source.matchAll(/(?:\bfrom|\bimport)\s*\(?\s*'([^']+)'/g)) {
       if (name.startsWith('.')) open.push(resolve(dirname(file), name))
-      else outside.push(name)
+      else external.push(name)
     }
   }
   return found
@@ -66,15 +66,15 @@ function reach(entry: string): Map<string, string[]> {
 
 test('the client imports no Node.js module or addon, and TCP in one file only', () => {
   const dist = join(consumer.installed, 'dist')
-  const graph = reach(join(dist, 'client', 'index.js'))
+  const graph = importGraph(join(dist, 'client', 'index.js'))
   expect(graph.size).toBeGreaterThan(30)
-  const outside = [...graph].flatMap(([file, names]) => names.map((name) => [name, file] as const))
-  expect(outside.filter(([name]) => name.startsWith('node:'))).toEqual([])
-  expect(outside.map(([name]) => name)).not.toContain('classic-level')
+  const external = [...graph].flatMap(([file, names]) => names.map((name) => [name, file] as const))
+  expect(external.filter(([name]) => name.startsWith('node:'))).toEqual([])
+  expect(external.map(([name]) => name)).not.toContain('classic-level')
   // `msgpackr` itself would load its string extractor, an addon; this entry does not.
-  const packers = outside.filter(([name]) => name.startsWith('msgpackr'))
+  const packers = external.filter(([name]) => name.startsWith('msgpackr'))
   expect(new Set(packers.map(([name]) => name))).toEqual(new Set(['msgpackr/pack']))
-  const sockets = outside.filter(([name]) => /tcp|websockets|quic|webrtc/.test(name))
+  const sockets = external.filter(([name]) => /tcp|websockets|quic|webrtc/.test(name))
   expect(sockets.map(([name, file]) => [name, file.slice(dist.length + 1)])).toEqual([
     ['@libp2p/tcp', expect.stringMatching(/^transport\/libp2p/)]
   ])
@@ -161,14 +161,14 @@ const { createNode } = (await import(
 )) as typeof NodeModule
 
 test('a strict TypeScript program compiles, runs and exits', async () => {
-  await using stage = new Stage()
+  await using sandbox = new NodeSandbox()
   const listen = ['/ip4/127.0.0.1/tcp/0']
-  const node = await createNode({ data: stage.directory, listen, http: 'off', bootstrap: true })
+  const node = await createNode({ data: sandbox.directory, listen, http: 'off', bootstrap: true })
   await node.ready
   try {
     await consumer.compile('program', PROGRAM)
-    const told = await consumer.start('program', [node.p2p])
-    expect(told.trim().split('\n')).toEqual([
+    const output = await consumer.start('program', [node.p2p])
+    expect(output.trim().split('\n')).toEqual([
       'unused',
       'Ada true',
       'true true ConflictError',
@@ -187,15 +187,15 @@ test('a strict TypeScript program compiles, runs and exits', async () => {
 })
 
 test('require() and esbuild bundles work for the client and the node', async () => {
-  await using stage = new Stage()
+  await using sandbox = new NodeSandbox()
   writeFileSync(join(consumer.directory, 'plain.cjs'), COMMONJS)
-  expect(await consumer.run('plain.cjs', [join(stage.directory, 'plain')])).toBe('1\n')
+  expect(await consumer.run('plain.cjs', [join(sandbox.directory, 'plain')])).toBe('1\n')
   const bundle = ['--bundle', '--platform=node', '--log-level=error', '--external:classic-level']
   await consumer.check('esbuild', ['plain.cjs', ...bundle, '--outfile=bundle.cjs'])
-  expect(await consumer.run('bundle.cjs', [join(stage.directory, 'bundle')])).toBe('1\n')
+  expect(await consumer.run('bundle.cjs', [join(sandbox.directory, 'bundle')])).toBe('1\n')
 
   const listen = ['/ip4/127.0.0.1/tcp/0']
-  const data = join(stage.directory, 'node')
+  const data = join(sandbox.directory, 'node')
   const node = await createNode({ data, listen, http: 'off', bootstrap: true })
   try {
     await node.ready

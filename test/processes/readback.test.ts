@@ -9,12 +9,12 @@ test('countLost retries after 429 and counts missing and wrong values', async ()
     ['/v1/kv/a', 'one'],
     ['/v1/kv/b', 'two']
   ])
-  const asked = new Set<string>()
+  const requestedPaths = new Set<string>()
   const server = createServer(({ url = '' }, response) => {
     const path = url.replace(/\?.*/, '')
     const value = known.get(path)
-    response.statusCode = asked.has(path) ? (value === undefined ? 404 : 200) : 429
-    asked.add(path)
+    response.statusCode = requestedPaths.has(path) ? (value === undefined ? 404 : 200) : 429
+    requestedPaths.add(path)
     response.end(value ?? '')
   })
   server.listen(0, '127.0.0.1')

@@ -2,34 +2,34 @@ import { cpSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'n
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { runCommand } from './command.ts'
-import { get, put, READY_MS_MAX, Stage, Trio } from './harness.ts'
+import { get, NodeSandbox, put, READY_MS_MAX, ThreeNodeCluster } from './harness.ts'
 import { Load } from './load.ts'
 import { releasedBuild } from './released.ts'
 
 // Two of three nodes are lost permanently under load, and `keymesh recover` restores the third.
 
 const TEST_MS_MAX = 240_000
-const stage = new Stage()
-const data = join(stage.directory, 'node-0')
-let trio: Trio
+const sandbox = new NodeSandbox()
+const data = join(sandbox.directory, 'node-0')
+let cluster: ThreeNodeCluster
 /** A lock token and a session from before the recovery. */
 let token = 0
 let session = ''
-const once = { 'idempotency-key': 'pay-1', 'content-type': 'application/json' }
+const idempotencyHeaders = { 'idempotency-key': 'pay-1', 'content-type': 'application/json' }
 /** Names of the acknowledged two-key transactions. */
 const sales: string[] = []
 
-interface Told {
+interface JsonResponse {
   readonly status: number
   readonly session: string
   readonly json: Readonly<Record<string, unknown>>
 }
 
-async function post(url: string, path: string, body: unknown, headers = {}): Promise<Told> {
+async function post(url: string, path: string, body: unknown, headers = {}): Promise<JsonResponse> {
   const type = { 'content-type': 'application/json' }
   const sent = { method: 'POST', headers: { ...type, ...headers }, body: JSON.stringify(body) }
   const response = await fetch(`${url}${path}`, sent)
-  const json = (await response.json()) as Told['json']
+  const json = (await response.json()) as JsonResponse['json']
   return { status: response.status, session: response.headers.get('keymesh-session') ?? '', json }
 }
 
@@ -39,7 +39,7 @@ async function sell(worker: number): Promise<void> {
     const name = `${worker}-${i}`
     const ops = [`sold:${name}`, `paid:${name}`].map((key) => ({ put: key, value: name }))
     try {
-      const { status } = await post(trio.urls[worker] ?? '', '/v1/txn', { ops })
+      const { status } = await post(cluster.urls[worker] ?? '', '/v1/txn', { ops })
       if (status === 200) sales.push(name)
     } catch {
       return
@@ -60,29 +60,29 @@ function filesIn(directory: string): readonly string[] {
 }
 
 /** Returns how many of `keys` exist. */
-async function found(url: string, keys: readonly string[]): Promise<number> {
+async function countExisting(url: string, keys: readonly string[]): Promise<number> {
   const answers = await Promise.all(keys.map((key) => get(url, key)))
   return answers.filter(({ status }) => status === 200).length
 }
 
 beforeAll(async () => {
-  trio = await new Trio(stage).form(8)
-  const [url = ''] = trio.urls
-  const load = new Load('lost', () => trio.urls)
+  cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  const [url = ''] = cluster.urls
+  const load = new Load('lost', () => cluster.urls)
   void [0, 1, 2].map(sell)
   token = Number((await post(url, '/v1/locks/job', { ttl: 600_000 })).json.token)
-  const paid = await post(url, '/v1/kv/balance/increment', { by: 5 }, once)
+  const paid = await post(url, '/v1/kv/balance/increment', { by: 5 }, idempotencyHeaders)
   session = paid.session
   expect([token > 0, paid.status]).toEqual([true, 200])
-  await load.more(300)
+  await load.waitForWrites(300)
   const running = await recover()
   expect([running.code, running.stderr]).toEqual([2, expect.stringContaining('is in use')])
-  for (const i of [0, 1, 2]) await trio.kill(i)
+  for (const i of [0, 1, 2]) await cluster.kill(i)
   await load.stop()
-  rmSync(join(stage.directory, 'node-1'), { recursive: true })
-  renameSync(join(stage.directory, 'node-2'), join(stage.directory, 'mislaid'))
+  rmSync(join(sandbox.directory, 'node-1'), { recursive: true })
+  renameSync(join(sandbox.directory, 'node-2'), join(sandbox.directory, 'mislaid'))
 }, TEST_MS_MAX)
-afterAll(() => stage[Symbol.asyncDispose]())
+afterAll(() => sandbox[Symbol.asyncDispose]())
 
 test('a dry run reports the surviving data and changes no file', async () => {
   const before = filesIn(data)
@@ -100,17 +100,17 @@ test(
     expect(code).toBe(0)
     const { transactions, kept, clusterId } = JSON.parse(stdout.toString())
     expect(readdirSync(kept).sort()).toEqual(['log', 'state'])
-    const node = stage.start('node-0', [])
+    const node = sandbox.start('node-0', [])
     const url = await node.ready(READY_MS_MAX)
-    trio.nodes[0] = node
-    trio.urls = [url]
+    cluster.nodes[0] = node
+    cluster.urls = [url]
     const status = await fetch(`${url}/v1/cluster`)
     expect(await status.json()).toMatchObject({ clusterId, nodes: { length: 1 } })
-    const sold = await found(
+    const sold = await countExisting(
       url,
       sales.map((name) => `sold:${name}`)
     )
-    const paid = await found(
+    const paid = await countExisting(
       url,
       sales.map((name) => `paid:${name}`)
     )
@@ -122,7 +122,7 @@ test(
     expect([late.status, await late.text()]).toEqual([412, expect.stringContaining('fenced')])
     const headers = { 'keymesh-session': session }
     expect((await fetch(`${url}/v1/kv/balance`, { headers })).status).toBe(400)
-    const again = await post(url, '/v1/kv/balance/increment', { by: 5 }, once)
+    const again = await post(url, '/v1/kv/balance/increment', { by: 5 }, idempotencyHeaders)
     expect(again).toMatchObject({ status: 200, json: { value: 5 } })
     expect((await get(url, 'balance')).text).toBe('5')
   },
@@ -132,8 +132,8 @@ test(
 test(
   'new nodes join and keep the data when the recovered node is killed',
   async () => {
-    const seed = await trio.nodes[0]?.listening()
-    const joined = ['new-1', 'new-2'].map((name) => stage.start(name, ['--seed', seed ?? '']))
+    const seed = await cluster.nodes[0]?.listening()
+    const joined = ['new-1', 'new-2'].map((name) => sandbox.start(name, ['--seed', seed ?? '']))
     const urls = await Promise.all(joined.map((node) => node.ready(READY_MS_MAX)))
     const replicas = async (): Promise<readonly number[]> => {
       const answer = await fetch(`${urls[0]}/v1/cluster`)
@@ -145,12 +145,12 @@ test(
     const copied = await runCommand(['cluster', 'set', 'replicas', '3', '--wait'], { environment })
     expect(copied.code).toBe(0)
     expect((await put(urls[0] ?? '', 'after', 'the loss')).status).toBe(200)
-    await trio.kill(0)
+    await cluster.kill(0)
     await expect.poll(async () => (await get(urls[1] ?? '', 'after')).text).toBe('the loss')
     await expect.poll(async () => (await get(urls[1] ?? '', 'balance')).text).toBe('5')
     // A node of the old cluster tries to join the new one.
-    const mislaid = stage.start('mislaid', ['--seed', (await joined[0]?.listening()) ?? ''])
-    expect(await mislaid.ended()).toBe(2)
+    const oldMember = sandbox.start('mislaid', ['--seed', (await joined[0]?.listening()) ?? ''])
+    expect(await oldMember.exited()).toBe(2)
   },
   TEST_MS_MAX
 )
@@ -158,25 +158,25 @@ test(
 test(
   'recovery requires --accept-data-loss if a partition has no replica',
   async () => {
-    const forming = ['--bootstrap', '--expect', '2', '--replicas', '1', '--partitions', '4']
-    const half = stage.start('half', forming)
-    const other = stage.start('other', ['--seed', await half.listening()])
+    const bootstrapArgs = ['--bootstrap', '--expect', '2', '--replicas', '1', '--partitions', '4']
+    const half = sandbox.start('half', bootstrapArgs)
+    const other = sandbox.start('other', ['--seed', await half.listening()])
     const urls = await Promise.all([half, other].map((node) => node.ready(READY_MS_MAX)))
     const keys = Array.from({ length: 20 }, (_, i) => `key-${i}`)
     for (const key of keys) expect((await put(urls[0] ?? '', key, 'value')).status).toBe(200)
     for (const node of [half, other]) {
       node.kill('SIGKILL')
-      await node.ended()
+      await node.exited()
     }
-    const args = ['recover', '--data', join(stage.directory, 'half')]
+    const args = ['recover', '--data', join(sandbox.directory, 'half')]
     const refused = await runCommand(args)
-    const told = expect.stringMatching(
+    const message = expect.stringMatching(
       /Empty, this disk has no replica of it: \d.*--accept-data-loss/s
     )
-    expect([refused.code, refused.stdout.toString()]).toEqual([1, told])
+    expect([refused.code, refused.stdout.toString()]).toEqual([1, message])
     expect((await runCommand([...args, '--accept-data-loss'])).code).toBe(0)
-    const url = await stage.start('half', []).ready(READY_MS_MAX)
-    const left = await found(url, keys)
+    const url = await sandbox.start('half', []).ready(READY_MS_MAX)
+    const left = await countExisting(url, keys)
     expect([left > 0, left < keys.length]).toEqual([true, true])
     for (const key of keys) expect((await put(url, key, 'new')).status).toBe(200)
   },
@@ -200,26 +200,26 @@ function killedAfter(count: number): readonly string[] {
 test(
   'a recovery that was killed at any step can be run again',
   async () => {
-    const [original, copy] = ['alone', 'copy'].map((name) => join(stage.directory, name)) as [
+    const [original, copy] = ['alone', 'copy'].map((name) => join(sandbox.directory, name)) as [
       string,
       string
     ]
     // The released build writes the data, so the test also covers its format.
     const program = releasedBuild()?.program
     const environment = program === undefined ? {} : { MEMBER_PROGRAM: program }
-    const alone = stage.start('alone', ['--bootstrap', '--partitions', '2'], environment)
+    const alone = sandbox.start('alone', ['--bootstrap', '--partitions', '2'], environment)
     expect((await put(await alone.ready(READY_MS_MAX), 'key', 'value')).status).toBe(200)
     alone.kill('SIGKILL')
-    await alone.ended()
+    await alone.exited()
     const args = ['recover', '--data', copy, '--json']
-    let halves = 0
+    let partialRecoveries = 0
     for (let count = 1; ; count++) {
       cpSync(original, copy, { recursive: true })
       const killed = await runCommand(args, { execArguments: killedAfter(count) })
       if (killed.code === 0) break
       expect(killed.code).toBe('SIGKILL')
       if (!existsSync(join(copy, 'log'))) {
-        halves++
+        partialRecoveries++
         const start = await runCommand(['start', '--data', copy])
         expect([start.code, start.stderr]).toEqual([
           2,
@@ -233,8 +233,8 @@ test(
       expect(names).toEqual(['before-recovery-1', 'format', 'log', 'node.key', 'state'])
       rmSync(copy, { recursive: true })
     }
-    expect(halves).toBeGreaterThan(2)
-    const node = stage.start('copy', [])
+    expect(partialRecoveries).toBeGreaterThan(2)
+    const node = sandbox.start('copy', [])
     expect((await get(await node.ready(READY_MS_MAX), 'key')).text).toBe('value')
   },
   TEST_MS_MAX

@@ -1,26 +1,26 @@
 import { setTimeout as pause } from 'node:timers/promises'
-import { leadersKnown, type NodeProcess } from '../../cluster/nodes.ts'
+import { type NodeProcess, waitForLeaders } from '../../cluster/nodes.ts'
 import type * as ClientModule from '../../src/client/index.ts'
-import { READY_MS_MAX, type Stage } from './harness.ts'
+import { type NodeSandbox, READY_MS_MAX } from './harness.ts'
 
 export type Build = 'released' | 'current'
 
 /** A three-node cluster of the released build whose nodes can be restarted with another build. */
-export class RollingTrio {
-  readonly #stage: Stage
+export class RollingCluster {
+  readonly #sandbox: NodeSandbox
   readonly #released: string
   readonly nodes: NodeProcess[] = []
   urls: string[] = []
 
   /** `released` is the path of the released `bin/keymesh.js`. */
-  constructor(stage: Stage, released: string) {
-    this.#stage = stage
+  constructor(sandbox: NodeSandbox, released: string) {
+    this.#sandbox = sandbox
     this.#released = released
   }
 
-  async form(partitions: number): Promise<this> {
-    const forming = ['--bootstrap', '--expect', '3', '--partitions', String(partitions)]
-    this.nodes[0] = this.#start(0, 'released', forming)
+  async bootstrap(partitions: number): Promise<this> {
+    const bootstrapArgs = ['--bootstrap', '--expect', '3', '--partitions', String(partitions)]
+    this.nodes[0] = this.#start(0, 'released', bootstrapArgs)
     const seed = await this.nodes[0].listening()
     for (const i of [1, 2]) this.nodes[i] = this.#start(i, 'released', ['--seed', seed])
     this.urls = await Promise.all(this.nodes.map((node) => node.ready(READY_MS_MAX)))
@@ -35,8 +35,8 @@ export class RollingTrio {
   async replace(i: number, build: Build): Promise<void> {
     const node = this.nodes[i] as NodeProcess
     node.kill('SIGTERM')
-    const ending = await node.ended()
-    if (ending !== 0) throw new Error(`node ${i} exited with ${ending}:\n${node.log}`)
+    const exitStatus = await node.exited()
+    if (exitStatus !== 0) throw new Error(`node ${i} exited with ${exitStatus}:\n${node.log}`)
     const seeds = await Promise.all([1, 2].map((n) => this.nodes[(i + n) % 3]?.listening()))
     this.nodes[i] = this.#start(
       i,
@@ -44,8 +44,8 @@ export class RollingTrio {
       seeds.flatMap((seed) => ['--seed', seed ?? ''])
     )
     this.urls[i] = await (this.nodes[i] as NodeProcess).ready(READY_MS_MAX)
-    await leadersKnown(this.urls[i] as string, READY_MS_MAX)
-    await this.#linked()
+    await waitForLeaders(this.urls[i] as string, READY_MS_MAX)
+    await this.#waitUntilAllUp()
   }
 
   /** Starts an additional node. */
@@ -55,11 +55,11 @@ export class RollingTrio {
 
   #start(name: string | number, build: Build, args: readonly string[]): NodeProcess {
     const environment = build === 'released' ? { MEMBER_PROGRAM: this.#released } : {}
-    return this.#stage.start(`node-${name}`, args, environment)
+    return this.#sandbox.start(`node-${name}`, args, environment)
   }
 
   /** Waits until every node sees all nodes as up, so that the next one can be replaced. */
-  async #linked(): Promise<void> {
+  async #waitUntilAllUp(): Promise<void> {
     const end = performance.now() + READY_MS_MAX
     for (const url of this.urls) {
       for (;;) {
@@ -89,7 +89,7 @@ export class ClientLoad {
   #transfers = 0
   readonly #kv: ClientModule.KeyMesh
   readonly #writers: Promise<void>[]
-  #isOver = false
+  #isDone = false
 
   private constructor(kv: ClientModule.KeyMesh) {
     this.#kv = kv
@@ -102,13 +102,13 @@ export class ClientLoad {
   }
 
   /** Waits until `count` further calls have completed. */
-  async more(count: number): Promise<void> {
+  async waitForCalls(count: number): Promise<void> {
     const target = this.calls + count
     while (this.calls < target) await pause(10)
   }
 
   async stop(): Promise<void> {
-    this.#isOver = true
+    this.#isDone = true
     await Promise.all(this.#writers)
     await this.#kv.close()
   }
@@ -134,7 +134,7 @@ export class ClientLoad {
   }
 
   async #write(writer: number): Promise<void> {
-    for (let i = 0; !this.#isOver; i++) {
+    for (let i = 0; !this.#isDone; i++) {
       const key = `${writer}-${i}`
       const ok = await this.#call(() => this.#kv.put(key, `of ${key}`))
       const counted = ok && (await this.#call(() => this.#kv.increment('count')))
@@ -150,7 +150,7 @@ export class ClientLoad {
   }
 
   async #call(run: () => Promise<unknown>): Promise<boolean> {
-    const began = performance.now()
+    const startedAt = performance.now()
     try {
       await run()
       return true
@@ -159,7 +159,7 @@ export class ClientLoad {
       return false
     } finally {
       this.calls++
-      this.slowestMs = Math.max(this.slowestMs, performance.now() - began)
+      this.slowestMs = Math.max(this.slowestMs, performance.now() - startedAt)
     }
   }
 }

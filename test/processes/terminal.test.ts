@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { join, resolve } from 'node:path'
 import process from 'node:process'
 import { afterAll, expect, test } from 'vitest'
-import { Stage } from './harness.ts'
+import { NodeSandbox } from './harness.ts'
 
 // On a terminal, `keymesh start` logs plain text and ends with the next steps for the user. The
 // `script` command provides the terminal.
@@ -11,7 +11,7 @@ import { Stage } from './harness.ts'
 const BIN = resolve(import.meta.dirname, '../../bin/keymesh.js')
 const FREE = ['--listen', '/ip4/127.0.0.1/tcp/0', '--http', '127.0.0.1:0']
 
-const stage = new Stage()
+const sandbox = new NodeSandbox()
 const started: ChildProcess[] = []
 afterAll(async () => {
   for (const child of started) {
@@ -20,7 +20,7 @@ afterAll(async () => {
       await once(child, 'exit')
     }
   }
-  await stage[Symbol.asyncDispose]()
+  await sandbox[Symbol.asyncDispose]()
 })
 
 /** Returns the terminal output up to `last`, and the output after Ctrl-C. */
@@ -36,7 +36,7 @@ async function onTerminal(
     readonly environment?: Readonly<Record<string, string>>
   }
 ): Promise<readonly [before: string, after: string]> {
-  const words = [process.execPath, BIN, 'start', '--data', join(stage.directory, data)]
+  const words = [process.execPath, BIN, 'start', '--data', join(sandbox.directory, data)]
   const line = [...words, ...FREE, ...args].map((word) => `'${word}'`).join(' ')
   const { NO_COLOR: _, FORCE_COLOR: __, ...own } = process.env
   const child = spawn('script', ['-qec', `exec ${line}`, '/dev/null'], {

@@ -6,20 +6,20 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { Stage } from '../../cluster/stage.ts'
+import { Sandbox } from '../../cluster/stage.ts'
 import { seededRandom } from '../../src/platform/random.ts'
 import { reportFacts } from '../report/facts.ts'
-import { stale } from '../torture/faults/copies.ts'
-import { cut, oneWay, reset } from '../torture/faults/cuts.ts'
+import { restoreOldData } from '../torture/faults/copies.ts'
+import { isolate, oneWay, reset } from '../torture/faults/cuts.ts'
 import type { Fault } from '../torture/faults/fault.ts'
-import { guest } from '../torture/faults/guests.ts'
+import { addAndRemoveNode } from '../torture/faults/guests.ts'
 import { killAll, killMajority, stop } from '../torture/faults/kills.ts'
 import { pause } from '../torture/faults/pauses.ts'
-import { rot } from '../torture/faults/rot.ts'
+import { corruptFile } from '../torture/faults/rot.ts'
 import { syncError } from '../torture/faults/sync-errors.ts'
 import { Proxies } from '../torture/proxies.ts'
 import type { RoundReport } from '../torture/round.ts'
-import { Trial } from '../torture/trial.ts'
+import { RoundRunner } from '../torture/trial.ts'
 
 // Runs one short round of `npm run torture` for each kind of fault.
 
@@ -30,21 +30,21 @@ const FAULT_MS_MAX = 2_500
 const random = seededRandom('short')
 const reports: RoundReport[] = []
 /** The injected faults, for failure messages. */
-const said: string[] = []
-let stage: Stage
-let trial: Trial | undefined
+const faultLog: string[] = []
+let sandbox: Sandbox
+let runner: RoundRunner | undefined
 
 beforeAll(async () => {
-  stage = new Stage()
-  if (Proxies.obstacle !== undefined) return
-  const shape = { nodes: 3, replicas: 3, partitions: 4 }
-  const say = (what: string): void => void said.push(what)
-  const options = { name: 'torture', shape, isApart: false, msMax: FAULT_MS_MAX, say }
-  trial = await Trial.open(stage, options)
+  sandbox = new Sandbox()
+  if (Proxies.skipReason !== undefined) return
+  const topology = { nodes: 3, replicas: 3, partitions: 4 }
+  const log = (message: string): void => void faultLog.push(message)
+  const options = { name: 'torture', topology, usesNamespaces: false, msMax: FAULT_MS_MAX, log }
+  runner = await RoundRunner.open(sandbox, options)
 })
 afterAll(async () => {
-  await trial?.close()
-  await stage[Symbol.asyncDispose]()
+  await runner?.close()
+  await sandbox[Symbol.asyncDispose]()
 })
 
 const FAULTS: readonly Fault[] = [
@@ -52,40 +52,40 @@ const FAULTS: readonly Fault[] = [
   killAll,
   stop,
   pause,
-  cut,
+  isolate,
   oneWay,
   reset,
   syncError,
-  rot,
-  stale,
-  guest
+  corruptFile,
+  restoreOldData,
+  addAndRemoveNode
 ]
 
 for (const fault of FAULTS) {
   test(`the history has no anomaly under the fault ${fault.name}`, async (context) => {
-    const obstacle = Proxies.obstacle ?? (trial && fault.obstacle(trial.arena))
-    if (trial === undefined || obstacle !== undefined) {
-      context.skip(obstacle)
+    const skipReason = Proxies.skipReason ?? (runner && fault.skipReason(runner.cluster))
+    if (runner === undefined || skipReason !== undefined) {
+      context.skip(skipReason)
       return
     }
-    const report = await trial.play(fault.name, fault, random.fork(fault.name))
+    const report = await runner.run(fault.name, fault, random.fork(fault.name))
     reports.push(report)
     const { ok, failed, unknown } = report.counts
-    reportFacts({ faults: report.strikes, operations: ok + failed + unknown })
-    expect(report.anomalies, said.join('\n')).toEqual([])
-    expect(report.strikes).toBeGreaterThan(0)
+    reportFacts({ faults: report.injections, operations: ok + failed + unknown })
+    expect(report.anomalies, faultLog.join('\n')).toEqual([])
+    expect(report.injections).toBeGreaterThan(0)
     expect(ok).toBeGreaterThan(100)
   })
 }
 
 test('writes acknowledged in any round survive all later rounds', async (context) => {
-  if (trial === undefined) context.skip(Proxies.obstacle)
-  expect(reports.flatMap(({ settled }) => settled).length).toBeGreaterThan(100)
-  expect(await trial?.recall(reports)).toEqual([])
+  if (runner === undefined) context.skip(Proxies.skipReason)
+  expect(reports.flatMap(({ acknowledged }) => acknowledged).length).toBeGreaterThan(100)
+  expect(await runner?.findLostWrites(reports)).toEqual([])
 })
 
 /** Collects the output until it matches `until` or the process exits. */
-async function printed(child: ChildProcess, until: RegExp): Promise<string> {
+async function readOutput(child: ChildProcess, until: RegExp): Promise<string> {
   let text = ''
   const found = new Promise<void>((resolve) => {
     child.stdout?.on('data', (chunk: Buffer) => {
@@ -109,12 +109,12 @@ function processesWith(text: string): number[] {
 }
 
 test('an interrupted torture run leaves no processes or files', async (context) => {
-  if (Proxies.obstacle !== undefined) context.skip(Proxies.obstacle)
+  if (Proxies.skipReason !== undefined) context.skip(Proxies.skipReason)
   const parent = mkdtempSync(join(tmpdir(), 'keymesh-torture-test-'))
   const args = ['--no-warnings', TORTURE, '--nodes', '3', '--only', 'pause', '--dir', parent]
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
   const closed = once(child, 'close')
-  expect(await printed(child, /r1 pause/)).toMatch(/c1: 3 nodes, \d+ partitions\nc1-r1 pause/)
+  expect(await readOutput(child, /r1 pause/)).toMatch(/c1: 3 nodes, \d+ partitions\nc1-r1 pause/)
   expect(processesWith(parent).length).toBeGreaterThanOrEqual(4)
   child.kill('SIGINT')
   expect((await closed)[0]).toBe(130)

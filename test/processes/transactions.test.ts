@@ -1,46 +1,46 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { runCommand } from './command.ts'
-import { Stage, Trio } from './harness.ts'
+import { NodeSandbox, ThreeNodeCluster } from './harness.ts'
 
 // Tests transactions over HTTP and the command line on a three-node cluster.
 
 const ACCOUNTS = Array.from({ length: 12 }, (_, i) => `account:${i}`)
 const START = 100
-const TELLERS = 6
+const WORKERS = 6
 const TRANSFERS = 40
 const TEST_MS_MAX = 120_000
 
-const stage = new Stage()
-let trio: Trio
+const sandbox = new NodeSandbox()
+let cluster: ThreeNodeCluster
 
 beforeAll(async () => {
-  trio = await new Trio(stage).form(8)
+  cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
 }, TEST_MS_MAX)
-afterAll(() => stage[Symbol.asyncDispose]())
+afterAll(() => sandbox[Symbol.asyncDispose]())
 
-interface Answered {
+interface TransactionResponse {
   readonly status: number
   readonly session: string | null
   readonly json: {
     readonly id?: string | null
     readonly committed?: boolean
     readonly failed?: readonly number[]
-    readonly results?: readonly Shown[]
+    readonly results?: readonly OperationResult[]
     readonly state?: string
     readonly error?: { readonly code: string; readonly outcome: string; readonly id?: string }
   }
 }
 
-type Shown = { readonly value?: string | number; readonly revision?: number } | null
+type OperationResult = { readonly value?: string | number; readonly revision?: number } | null
 
-async function txn(node: number, json: unknown, timeoutMs = 20_000): Promise<Answered> {
-  const url = `${trio.urls[node]}/v1/txn?timeout=${timeoutMs}`
-  return await told(fetch(url, { method: 'POST', body: JSON.stringify(json) }))
+async function txn(node: number, json: unknown, timeoutMs = 20_000): Promise<TransactionResponse> {
+  const url = `${cluster.urls[node]}/v1/txn?timeout=${timeoutMs}`
+  return await readResponse(fetch(url, { method: 'POST', body: JSON.stringify(json) }))
 }
 
-async function told(coming: Promise<Response>): Promise<Answered> {
-  const response = await coming
-  const json = (await response.json()) as Answered['json']
+async function readResponse(request: Promise<Response>): Promise<TransactionResponse> {
+  const response = await request
+  const json = (await response.json()) as TransactionResponse['json']
   return { status: response.status, session: response.headers.get('keymesh-session'), json }
 }
 
@@ -63,7 +63,7 @@ test('all writes of a transaction are visible through every node', async () => {
     expect(read.json.results).toEqual(
       keys.map((_, i) => ({ value: `v${i}`, revision: revisions[i] }))
     )
-    const url = `${trio.urls[node]}/v1/kv/e?consistency=session`
+    const url = `${cluster.urls[node]}/v1/kv/e?consistency=session`
     const headers = { 'keymesh-session': written.session ?? '' }
     expect(await (await fetch(url, { headers })).text()).toBe('v4')
   }
@@ -104,14 +104,17 @@ interface Tally {
 }
 
 /** Runs transfers through the nodes in turn and counts the outcomes. */
-async function teller(of: number, tally: Tally): Promise<void> {
+async function runTransfers(worker: number, tally: Tally): Promise<void> {
   for (let i = 0; i < TRANSFERS; i++) {
-    const from = ACCOUNTS[(of + i * 5) % ACCOUNTS.length] as string
-    const to = ACCOUNTS[(of + i * 7 + 1) % ACCOUNTS.length] as string
+    const from = ACCOUNTS[(worker + i * 5) % ACCOUNTS.length] as string
+    const to = ACCOUNTS[(worker + i * 7 + 1) % ACCOUNTS.length] as string
     if (from === to) continue
     try {
       const ops = [{ increment: from, by: -1 }, { increment: to, by: 1 }, { get: from }]
-      const { status, json } = await txn((of + i) % 3, { if: [{ key: from, exists: true }], ops })
+      const { status, json } = await txn((worker + i) % 3, {
+        if: [{ key: from, exists: true }],
+        ops
+      })
       if (status === 200 && json.committed) tally.committed++
       if (json.error?.outcome === 'unknown') tally.unknown++
       if (json.error?.id !== undefined) tally.unknownIds.push(json.error.id)
@@ -127,19 +130,21 @@ test(
   async () => {
     await txn(0, { ops: ACCOUNTS.map((put) => ({ put, value: String(START) })) }, 60_000)
     const tally: Tally = { committed: 0, unknown: 0, unknownIds: [] }
-    const tellers = Array.from({ length: TELLERS }, (_, i) => teller(i, tally))
-    await expect.poll(() => tally.committed, { timeout: 60_000 }).toBeGreaterThan(TELLERS)
-    await trio.kill(1)
+    const workers = Array.from({ length: WORKERS }, (_, i) => runTransfers(i, tally))
+    await expect.poll(() => tally.committed, { timeout: 60_000 }).toBeGreaterThan(WORKERS)
+    await cluster.kill(1)
     const before = tally.committed
-    await Promise.all(tellers)
+    await Promise.all(workers)
     expect(tally.committed).toBeGreaterThan(before)
     expect(sum(await balances(0))).toBe(ACCOUNTS.length * START)
-    await trio.restart(1, 0)
+    await cluster.restart(1, 0)
     for (const node of [0, 1, 2]) {
       expect(sum(await balances(node))).toBe(ACCOUNTS.length * START)
     }
     for (const id of tally.unknownIds) {
-      const { status, json } = await told(fetch(`${trio.urls[2]}/v1/txn/${id}?timeout=20000`))
+      const { status, json } = await readResponse(
+        fetch(`${cluster.urls[2]}/v1/txn/${id}?timeout=20000`)
+      )
       expect([status, json.id]).toEqual([200, id])
       expect(['committed', 'aborted', 'unknown']).toContain(json.state)
     }
@@ -148,7 +153,7 @@ test(
 )
 
 test('`keymesh txn` runs transactions from standard input', async () => {
-  const seed = (await trio.nodes[0]?.listening()) ?? ''
+  const seed = (await cluster.nodes[0]?.listening()) ?? ''
   const keymesh = async (args: readonly string[], stdin: string | Uint8Array) => {
     const environment = { KEYMESH_SEED: seed, KEYMESH_TIMEOUT: '60s' }
     const { code, stdout, stderr } = await runCommand(args, { stdin, environment })
@@ -186,10 +191,10 @@ test('`keymesh txn` runs transactions from standard input', async () => {
       stderr: expect.stringMatching(stderr)
     })
   }
-  const nobody = `${'0'.repeat(32)}-1-1`
-  expect(await keymesh(['txn', '--id', nobody, '--json'], '')).toEqual({
+  const unknownId = `${'0'.repeat(32)}-1-1`
+  expect(await keymesh(['txn', '--id', unknownId, '--json'], '')).toEqual({
     code: 4,
-    stdout: `{"id":"${nobody}","state":"unknown"}\n`,
+    stdout: `{"id":"${unknownId}","state":"unknown"}\n`,
     stderr: ''
   })
   expect(await keymesh(['txn'], 'increment seat')).toMatchObject({

@@ -8,26 +8,26 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
 import { spawnCommand } from './command.ts'
-import { put, READY_MS_MAX, Stage } from './harness.ts'
+import { NodeSandbox, put, READY_MS_MAX } from './harness.ts'
 
 // A stalled or closed output pipe must not block a node, or keep a command from exiting.
 
 const BIN = fileURLToPath(new URL('../../bin/keymesh.js', import.meta.url))
 /** At level `debug` each request logs two or more lines, so this overflows any pipe buffer. */
 const PUTS = 1_500
-const AT_ONCE = 50
+const CONCURRENCY = 50
 
-function gone(child: ChildProcess): ChildProcess {
+function killAfterTest(child: ChildProcess): ChildProcess {
   onTestFinished(() => void child.kill('SIGKILL'))
   return child
 }
 
 /** Starts a node with `errors` as its standard error. */
-function startNode(stage: Stage, name: string, errors: number | 'pipe'): ChildProcess {
-  const own = ['--data', join(stage.directory, name), '--listen', '/ip4/127.0.0.1/tcp/0']
+function startNode(sandbox: NodeSandbox, name: string, errors: number | 'pipe'): ChildProcess {
+  const own = ['--data', join(sandbox.directory, name), '--listen', '/ip4/127.0.0.1/tcp/0']
   const alone = ['--bootstrap', '--partitions', '4', '--replicas', '1', '--log-level', 'debug']
   const args = [BIN, 'start', ...own, '--http', '127.0.0.1:0', ...alone]
-  return gone(spawn(process.execPath, args, { stdio: ['ignore', 'pipe', errors] }))
+  return killAfterTest(spawn(process.execPath, args, { stdio: ['ignore', 'pipe', errors] }))
 }
 
 async function readyUrl({ stdout }: ChildProcess): Promise<string> {
@@ -46,8 +46,8 @@ async function linesDropped(url: string): Promise<number> {
 }
 
 async function putMany(url: string): Promise<void> {
-  for (let i = 0; i < PUTS; i += AT_ONCE) {
-    const answers = Array.from({ length: AT_ONCE }, (_, j) => put(url, `key-${i + j}`, 'value'))
+  for (let i = 0; i < PUTS; i += CONCURRENCY) {
+    const answers = Array.from({ length: CONCURRENCY }, (_, j) => put(url, `key-${i + j}`, 'value'))
     for (const { status } of await Promise.all(answers)) expect(status).toBe(200)
   }
 }
@@ -70,12 +70,12 @@ async function readAll(pipe: number): Promise<string> {
 }
 
 test('a node serves and stops although its log pipe is not read', async () => {
-  await using stage = new Stage()
-  const pipe = join(stage.directory, 'log')
+  await using sandbox = new NodeSandbox()
+  const pipe = join(sandbox.directory, 'log')
   execFileSync('mkfifo', [pipe])
-  const held = openSync(pipe, constants.O_RDWR | constants.O_NONBLOCK)
+  const reader = openSync(pipe, constants.O_RDWR | constants.O_NONBLOCK)
   const errors = openSync(pipe, constants.O_WRONLY)
-  const node = startNode(stage, 'node', errors)
+  const node = startNode(sandbox, 'node', errors)
   closeSync(errors)
   const url = await readyUrl(node)
   await putMany(url)
@@ -83,7 +83,7 @@ test('a node serves and stops although its log pipe is not read', async () => {
   expect(dropped).toBeGreaterThan(0)
 
   // When reading resumes, the node writes the buffered lines and the number of dropped lines.
-  const lines = (await readAll(held)).trim().split('\n')
+  const lines = (await readAll(reader)).trim().split('\n')
   const parsed = lines.map((line) => JSON.parse(line) as { msg: string; lines?: number })
   const reported = parsed.filter(({ msg }) => msg === 'log lines were dropped')
   const sum = reported.reduce((total, { lines: count = 0 }) => total + count, 0)
@@ -92,12 +92,12 @@ test('a node serves and stops although its log pipe is not read', async () => {
   await putMany(url)
   node.kill('SIGTERM')
   expect(await once(node, 'exit')).toEqual([0, null])
-  closeSync(held)
+  closeSync(reader)
 })
 
 test('a node serves and stops although its log socket is not read', async () => {
-  await using stage = new Stage()
-  const node = startNode(stage, 'node', 'pipe')
+  await using sandbox = new NodeSandbox()
+  const node = startNode(sandbox, 'node', 'pipe')
   const url = await readyUrl(node)
   await putMany(url)
   expect(await linesDropped(url)).toBeGreaterThan(0)
@@ -108,10 +108,10 @@ test('a node serves and stops although its log socket is not read', async () => 
 })
 
 test('a slow reader still receives the error with which a node exits', async () => {
-  await using stage = new Stage()
-  const full = join(stage.directory, 'full')
+  await using sandbox = new NodeSandbox()
+  const full = join(sandbox.directory, 'full')
   execFileSync('mkfifo', [full])
-  const held = openSync(full, constants.O_RDWR | constants.O_NONBLOCK)
+  const reader = openSync(full, constants.O_RDWR | constants.O_NONBLOCK)
   execFileSync('sh', ['-c', `head -c 65536 /dev/zero | tr '\\0' '\\n' > ${full}`])
   const errors = openSync(full, constants.O_WRONLY)
   const node = spawn(process.execPath, [BIN, 'start', '--partitions', '3'], {
@@ -121,17 +121,17 @@ test('a slow reader still receives the error with which a node exits', async () 
   const ended = once(node, 'exit')
   // The test cannot observe when the node starts to wait for the reader.
   let text = ''
-  while (!text.includes('power of two')) text += await readAll(held)
+  while (!text.includes('power of two')) text += await readAll(reader)
   expect(await ended).toEqual([2, null])
-  closeSync(held)
+  closeSync(reader)
 })
 
 test('a command with a blocked output exits on the first signal', async () => {
-  await using stage = new Stage()
-  const node = stage.start('node', ['--bootstrap', '--partitions', '4'])
+  await using sandbox = new NodeSandbox()
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
   const url = await node.ready(READY_MS_MAX)
   const environment = { KEYMESH_SEED: await node.listening() }
-  const watch = gone(spawnCommand(['watch', '--prefix', '', '--json'], { environment }))
+  const watch = killAfterTest(spawnCommand(['watch', '--prefix', '', '--json'], { environment }))
   const output = watch.stdout as Readable
   await once(output, 'readable')
   const value = 'x'.repeat(100_000)

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../src/client/index.ts'
-import { get, put, Stage, Trio } from './harness.ts'
+import { get, NodeSandbox, put, ThreeNodeCluster } from './harness.ts'
 
 // Watches must not miss, repeat or reorder changes when nodes are killed or the watch moves to
 // another node.
@@ -9,18 +9,18 @@ const dist = new URL('../../dist/client/index.js', import.meta.url).href
 const { connect } = (await import(dist)) as typeof ClientModule
 
 const KEYS = 40
-const stage = new Stage()
-const trio = new Trio(stage)
+const sandbox = new NodeSandbox()
+const cluster = new ThreeNodeCluster(sandbox)
 beforeAll(async () => {
-  await trio.form(8)
+  await cluster.bootstrap(8)
 })
 afterAll(async () => {
-  await stage[Symbol.asyncDispose]()
+  await sandbox[Symbol.asyncDispose]()
 })
 
 const seedsOf = async (): Promise<string[]> =>
   await Promise.all(
-    trio.nodes.filter((node) => node.ending === undefined).map((node) => node.listening())
+    cluster.nodes.filter((node) => node.exitStatus === undefined).map((node) => node.listening())
   )
 
 /** Writes the round number to every key, with retries. */
@@ -60,9 +60,9 @@ test('a client watch continues across leader failures', async () => {
     const writing = write(kv, round)
     if (round % 2 === 1) {
       const victim = (round >> 1) % 3
-      await trio.kill(victim)
+      await cluster.kill(victim)
       await writing
-      await trio.restart(victim, (victim + 1) % 3)
+      await cluster.restart(victim, (victim + 1) % 3)
     }
     await writing
   }
@@ -108,7 +108,7 @@ async function events(url: string, enough: number, lastId?: string): Promise<Eve
 }
 
 test('an HTTP watch resumes on another node after its last event', async () => {
-  const [first = '', second = ''] = trio.urls
+  const [first = '', second = ''] = cluster.urls
   const [begin] = await events(first, 0)
   expect(begin?.type).toBe('progress')
   for (let i = 0; i < 6; i++) expect((await put(second, `h:${i}`, `${i}`)).status).toBe(200)

@@ -59,38 +59,38 @@ function addFile(suite: SuiteResult, file: VitestReport['testResults'][number]):
 }
 
 /** The last line is always `N passed, N failed`. */
-export function screen(
+export function formatSummary(
   results: readonly SuiteResult[],
   facts: Required<Facts>,
   ms: number
 ): string {
   const lines = ['', 'suite        passed  failed          time']
   for (const { name, passed, failed, skipped, ms: suiteMs } of results) {
-    const counts = `${name.padEnd(11)}${number(passed, 8)}${number(failed, 8)}`
+    const counts = `${name.padEnd(11)}${formatCount(passed, 8)}${formatCount(failed, 8)}`
     const notes = skipped === 0 ? '' : `  (${skipped} skipped)`
-    lines.push(`${counts}${duration(suiteMs).padStart(14)}${notes}`)
+    lines.push(`${counts}${formatDuration(suiteMs).padStart(14)}${notes}`)
   }
   if (facts.seeds > 0) {
     const hours = (facts.simulatedMs / 3_600_000).toFixed(2)
-    lines.push('', `simulated ${hours} h of clusters from ${number(facts.seeds)} seeds`)
+    lines.push('', `simulated ${hours} h of clusters from ${formatCount(facts.seeds)} seeds`)
     for (const line of spreadLines(facts.clusters)) lines.push(`  ${line}`)
   } else lines.push('')
-  lines.push(`injected ${number(facts.faults)} faults`)
-  lines.push(`checked ${number(facts.operations)} client operations`)
-  lines.push(`took ${duration(ms)}`, '')
+  lines.push(`injected ${formatCount(facts.faults)} faults`)
+  lines.push(`checked ${formatCount(facts.operations)} client operations`)
+  lines.push(`took ${formatDuration(ms)}`, '')
   const passed = results.reduce((sum, suite) => sum + suite.passed, 0)
   const failed = results.reduce((sum, suite) => sum + suite.failed, 0)
   lines.push(`${passed} passed, ${failed} failed`)
   return lines.join('\n')
 }
 
-function number(value: number, width = 0): string {
+function formatCount(value: number, width = 0): string {
   return String(value)
     .replace(/\B(?=(\d{3})+$)/g, ',')
     .padStart(width)
 }
 
-function duration(ms: number): string {
+function formatDuration(ms: number): string {
   if (ms < 60_000) return `${(ms / 1_000).toFixed(1)} s`
   return `${Math.floor(ms / 60_000)} min ${Math.round((ms % 60_000) / 1_000)} s`
 }

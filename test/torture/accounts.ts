@@ -1,48 +1,49 @@
 import type { Random } from '../../src/platform/random.ts'
 import { type BankRead, checkBank, type Transfer } from '../simulation/checkers/bank.ts'
 import type { Caller } from './callers.ts'
-import type { Fate, Fates } from './fates.ts'
-import { insistOnSnapshot, snapshotOnce } from './snapshots.ts'
-import type { ClientTransactor, Ran, Request } from './transactors.ts'
+import type { StatusTracker, TransactionStatus } from './fates.ts'
+import { snapshotOnce, snapshotUntilOk } from './snapshots.ts'
+import type { ClientTransactor, Request, TransactionResult } from './transactors.ts'
 
 const ACCOUNTS = 5
 const AMOUNT_MAX = 9
 
-type Deed = Omit<Transfer, 'returned' | 'outcome'>
-type Move = Omit<Deed, 'called'>
+type Invocation = Omit<Transfer, 'returned' | 'outcome'>
+type Move = Omit<Invocation, 'called'>
 
 /** The bank workload: transfers between accounts must preserve the total. */
 export class Accounts {
   readonly #random: Random
-  readonly #fates: Fates
+  readonly #tracker: StatusTracker
   readonly #accounts: readonly string[]
-  readonly #transfers: { readonly deed: Deed; readonly fate: Fate }[] = []
+  readonly #transfers: { readonly invocation: Invocation; readonly status: TransactionStatus }[] =
+    []
   readonly #reads: BankRead[] = []
 
-  constructor(prefix: string, random: Random, fates: Fates) {
+  constructor(prefix: string, random: Random, tracker: StatusTracker) {
     this.#random = random
-    this.#fates = fates
+    this.#tracker = tracker
     this.#accounts = Array.from({ length: ACCOUNTS }, (_, i) => `${prefix}${i}`)
   }
 
   /** Runs one transaction and returns its error code, or '' on success. */
-  one(caller: Caller): Promise<string> {
-    const drawn = this.#random.below(8)
-    if (drawn < 1) return this.#look(caller)
+  step(caller: Caller): Promise<string> {
+    const choice = this.#random.below(8)
+    if (choice < 1) return this.#readBalances(caller)
     const from = this.#random.below(ACCOUNTS)
     const to = (from + 1 + this.#random.below(ACCOUNTS - 1)) % ACCOUNTS
     const amount = 1 + this.#random.below(AMOUNT_MAX)
     const names = { from: this.#accounts[from] as string, to: this.#accounts[to] as string }
     const move = { type: 'transfer', client: caller.name, ...names, amount } as const
-    if (drawn < 4) return this.#add(caller, move)
+    if (choice < 4) return this.#transferByIncrement(caller, move)
     const { transactor } = caller
-    if (transactor.type === 'http' || drawn < 6) return this.#replace(caller, move)
-    return this.#interact(transactor, move)
+    if (transactor.type === 'http' || choice < 6) return this.#transferByCompareAndSet(caller, move)
+    return this.#runInteractive(transactor, move)
   }
 
   /** Reads the final balances and returns any problems. */
-  async settle(caller: Caller): Promise<string[]> {
-    const code = await this.#look(caller, insistOnSnapshot)
+  async finish(caller: Caller): Promise<string[]> {
+    const code = await this.#readBalances(caller, snapshotUntilOk)
     return code === '' ? [] : [`the accounts cannot be read on a healthy cluster: ${code}`]
   }
 
@@ -50,12 +51,14 @@ export class Accounts {
   check(): string[] {
     const opening = new Map(this.#accounts.map((account) => [account, 0]))
     const closing = this.#reads.at(-1)?.balances ?? new Map<string, number>()
-    const transfers = this.#transfers.map(({ deed, fate }): Transfer => ({ ...deed, ...fate }))
+    const transfers = this.#transfers.map(
+      ({ invocation, status }): Transfer => ({ ...invocation, ...status })
+    )
     const bank = { opening, closing, isGuarded: false }
     return checkBank([...transfers, ...this.#reads], bank).map(({ message }) => message)
   }
 
-  async #look(caller: Caller, take = snapshotOnce): Promise<string> {
+  async #readBalances(caller: Caller, take = snapshotOnce): Promise<string> {
     const called = performance.now()
     const { outcome, values, code } = await take(caller, this.#accounts)
     if (outcome !== 'committed') return code
@@ -66,47 +69,47 @@ export class Accounts {
   }
 
   /** Transfers with increments, without reading the balances. */
-  async #add(caller: Caller, move: Move): Promise<string> {
+  async #transferByIncrement(caller: Caller, move: Move): Promise<string> {
     const { from, to, amount } = move
     const ops = [
       { increment: from, by: -amount },
       { increment: to, by: amount }
     ]
     const called = performance.now()
-    return this.#note(move, called, await caller.transactor.run({ if: [], ops, else: [] }))
+    return this.#record(move, called, await caller.transactor.run({ if: [], ops, else: [] }))
   }
 
   /** Transfers with a compare-and-set on both balances. */
-  async #replace(caller: Caller, move: Move): Promise<string> {
+  async #transferByCompareAndSet(caller: Caller, move: Move): Promise<string> {
     const called = performance.now()
     const checks: Request['if'][number][] = []
     const ops: Request['ops'][number][] = []
     for (const [key, by] of changesOf(move)) {
-      const asked = { key, call: { type: 'get' }, consistency: 'strong' } as const
-      const { outcome, code } = await caller.ask(asked)
+      const request = { key, call: { type: 'get' }, consistency: 'strong' } as const
+      const { outcome, code } = await caller.send(request)
       if (outcome.type !== 'ok') return code
       const { answer } = outcome
       const found = answer.type === 'value' ? answer : { value: '0', revision: 0 }
       checks.push({ key, revision: found.revision })
       ops.push({ put: key, value: String(Number(found.value) + by) })
     }
-    return this.#note(move, called, await caller.transactor.run({ if: checks, ops, else: [] }))
+    return this.#record(move, called, await caller.transactor.run({ if: checks, ops, else: [] }))
   }
 
-  async #interact(transactor: ClientTransactor, move: Move): Promise<string> {
+  async #runInteractive(transactor: ClientTransactor, move: Move): Promise<string> {
     const called = performance.now()
-    const ran = await transactor.transaction(async (tx) => {
+    const result = await transactor.transaction(async (tx) => {
       for (const [key, by] of changesOf(move)) {
         const balance = Number((await tx.get(key)) ?? 0)
         tx.put(key, String(balance + by))
       }
     })
-    return this.#note(move, called, ran)
+    return this.#record(move, called, result)
   }
 
-  #note(move: Move, called: number, ran: Ran): string {
-    this.#transfers.push({ deed: { ...move, called }, fate: this.#fates.of(ran) })
-    return ran.code
+  #record(move: Move, called: number, result: TransactionResult): string {
+    this.#transfers.push({ invocation: { ...move, called }, status: this.#tracker.track(result) })
+    return result.code
   }
 }
 

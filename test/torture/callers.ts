@@ -1,13 +1,13 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
-import { type HttpAnswer, HttpConnection } from '../../cluster/http-connection.ts'
+import { HttpConnection, type HttpResponse } from '../../cluster/http-connection.ts'
 import type { Outcome } from '../simulation/checkers/linearizable.ts'
 import type { Near } from '../simulation/checkers/near-reads.ts'
 import type { Answer, Call } from '../simulation/checkers/register.ts'
 import { errorOf } from './http-error.ts'
 import { ClientTransactor, HttpTransactor, type Transactor } from './transactors.ts'
 
-export interface Asked {
+export interface KeyRequest {
   readonly key: string
   readonly call: Call
   /** Applies to reads only. */
@@ -16,7 +16,7 @@ export interface Asked {
   readonly idempotencyKey?: string
 }
 
-export interface Told {
+export interface KeyResult {
   readonly outcome: Outcome
   /** 0 except for `eventual` reads. */
   readonly stalenessMs: number
@@ -30,31 +30,36 @@ export interface Caller {
   /** Callers with the same session share its consistency guarantees. */
   readonly session: string
   readonly transactor: Transactor
-  ask(asked: Asked): Promise<Told>
+  send(request: KeyRequest): Promise<KeyResult>
   close(): void
 }
 
 export const TIMEOUT_MS = 5_000
 /** A node that has not even reported a timeout by then is paused or unreachable. */
-const PATIENCE_MS = 7_000
-const INSIST_PAUSE_MS = 200
+const RESPONSE_MS_MAX = 7_000
+const RETRY_DELAY_MS = 200
 const FAILED: Outcome = { type: 'failed' }
 const UNKNOWN: Outcome = { type: 'unknown' }
 
-const ok = (answer: Answer): Told => ({ outcome: { type: 'ok', answer }, stalenessMs: 0, code: '' })
+const ok = (answer: Answer): KeyResult => ({
+  outcome: { type: 'ok', answer },
+  stalenessMs: 0,
+  code: ''
+})
 
 /** Success normally takes seconds; the limit allows for a busy machine. */
-const INSIST_MS_MAX = 120_000
+const RETRY_MS_MAX = 120_000
 
-export const once = (caller: Caller, asked: Asked): Promise<Told> => caller.ask(asked)
+export const sendOnce = (caller: Caller, request: KeyRequest): Promise<KeyResult> =>
+  caller.send(request)
 
 /** Retries until the request succeeds. Requires an idempotent request and a healthy cluster. */
-export async function insist(caller: Caller, asked: Asked): Promise<Told> {
-  const end = performance.now() + INSIST_MS_MAX
+export async function sendUntilOk(caller: Caller, request: KeyRequest): Promise<KeyResult> {
+  const end = performance.now() + RETRY_MS_MAX
   for (;;) {
-    const told = await caller.ask(asked)
-    if (told.outcome.type === 'ok' || performance.now() > end) return told
-    await wait(INSIST_PAUSE_MS)
+    const result = await caller.send(request)
+    if (result.outcome.type === 'ok' || performance.now() > end) return result
+    await wait(RETRY_DELAY_MS)
   }
 }
 
@@ -66,41 +71,42 @@ export class HttpCaller implements Caller {
     this.#send(method, path, { body, headers: '' })
   )
   readonly #connections: readonly HttpConnection[]
-  #at: number
-  #seen = ''
+  #nodeIndex: number
+  #sessionToken = ''
 
   /** `first` is the index of the URL to start with. */
   constructor(name: string, urls: readonly string[], headers: string, first: number) {
     this.name = name
     this.session = name
     this.#connections = urls.map((url) => new HttpConnection(url, headers))
-    this.#at = first % urls.length
+    this.#nodeIndex = first % urls.length
   }
 
-  async ask(asked: Asked): Promise<Told> {
-    const { method, path, body, headers } = requestOf(asked)
+  async send(request: KeyRequest): Promise<KeyResult> {
+    const { method, path, body, headers } = requestOf(request)
     const answer = await this.#send(method, path, { body, headers })
     const stalenessMs = Number(headerOf(answer, 'keymesh-staleness-ms') ?? 0)
-    return { ...toldBy(asked.call, answer), stalenessMs }
+    return { ...parseResult(request.call, answer), stalenessMs }
   }
 
   async #send(
     method: string,
     path: string,
     { body, headers }: { readonly body: string; readonly headers: string }
-  ): Promise<HttpAnswer> {
-    const connection = this.#connections[this.#at] as HttpConnection
-    const seen = this.#seen === '' ? '' : `keymesh-session: ${this.#seen}\r\n`
-    const patience = setTimeout(() => connection.close(), PATIENCE_MS)
-    const answer = await connection.request(method, path, body, `${headers}${seen}`)
-    clearTimeout(patience)
-    if (answer.status === 0 || answer.status >= 500) this.moveOn()
-    this.#seen = headerOf(answer, 'keymesh-session') ?? this.#seen
+  ): Promise<HttpResponse> {
+    const connection = this.#connections[this.#nodeIndex] as HttpConnection
+    const sessionHeader =
+      this.#sessionToken === '' ? '' : `keymesh-session: ${this.#sessionToken}\r\n`
+    const timer = setTimeout(() => connection.close(), RESPONSE_MS_MAX)
+    const answer = await connection.request(method, path, body, `${headers}${sessionHeader}`)
+    clearTimeout(timer)
+    if (answer.status === 0 || answer.status >= 500) this.switchNode()
+    this.#sessionToken = headerOf(answer, 'keymesh-session') ?? this.#sessionToken
     return answer
   }
 
-  moveOn(): void {
-    this.#at = (this.#at + 1) % this.#connections.length
+  switchNode(): void {
+    this.#nodeIndex = (this.#nodeIndex + 1) % this.#connections.length
   }
 
   close(): void {
@@ -108,7 +114,7 @@ export class HttpCaller implements Caller {
   }
 }
 
-function requestOf({ key, call, consistency, idempotencyKey }: Asked): {
+function requestOf({ key, call, consistency, idempotencyKey }: KeyRequest): {
   readonly method: string
   readonly path: string
   readonly body: string
@@ -136,11 +142,11 @@ function requestOf({ key, call, consistency, idempotencyKey }: Asked): {
   }
 }
 
-function headerOf({ head }: HttpAnswer, name: string): string | undefined {
+function headerOf({ head }: HttpResponse, name: string): string | undefined {
   return new RegExp(`\\r\\n${name}: *([^\\r]*)`).exec(head)?.[1]
 }
 
-function toldBy(call: Call, answer: HttpAnswer): Told {
+function parseResult(call: Call, answer: HttpResponse): KeyResult {
   const { status, body, isUnsent } = answer
   if (status === 0) {
     return { outcome: isUnsent ? FAILED : UNKNOWN, stalenessMs: 0, code: 'connection' }
@@ -184,11 +190,13 @@ export class ClientCaller implements Caller {
     this.#kv = kv
   }
 
-  async ask({ key, call, consistency }: Asked): Promise<Told> {
+  async send({ key, call, consistency }: KeyRequest): Promise<KeyResult> {
     try {
-      const told = ok(await this.#answer(key, call, consistency))
+      const result = ok(await this.#execute(key, call, consistency))
       // The client does not report staleness.
-      return consistency === 'eventual' ? { ...told, stalenessMs: Number.POSITIVE_INFINITY } : told
+      return consistency === 'eventual'
+        ? { ...result, stalenessMs: Number.POSITIVE_INFINITY }
+        : result
     } catch (error) {
       if (!(error instanceof KeyMeshError)) throw error
       const { code, outcome } = error
@@ -205,7 +213,7 @@ export class ClientCaller implements Caller {
     // The shared client is closed by its creator.
   }
 
-  async #answer(key: string, call: Call, consistency: Asked['consistency']): Promise<Answer> {
+  async #execute(key: string, call: Call, consistency: KeyRequest['consistency']): Promise<Answer> {
     const options = { timeout: TIMEOUT_MS }
     if (call.type === 'get') {
       const entry = await this.#kv.getEntry(key, { ...options, consistency })

@@ -1,6 +1,6 @@
 import type { Random } from '../../src/platform/random.ts'
 import { checkCounter, type Increment } from '../simulation/checkers/counter.ts'
-import { type Asked, type Caller, insist, once } from './callers.ts'
+import { type Caller, type KeyRequest, sendOnce, sendUntilOk } from './callers.ts'
 
 /** An increment with an idempotency key. Any node may receive the retries. */
 interface Request {
@@ -13,7 +13,7 @@ interface Request {
 
 const COUNTERS = 3
 /** Number of recent requests that are candidates for a resend. */
-const OPEN_MAX = 20
+const RECENT_MAX = 20
 
 /**
  * The counter workload. Half of the HTTP increments have an idempotency key and are resent by
@@ -34,68 +34,68 @@ export class Counters {
   }
 
   /** Sends one request and returns its error code, or '' on success. */
-  one(caller: Caller): Promise<string> {
+  step(caller: Caller): Promise<string> {
     const counter = [...this.#plain.keys()][this.#random.below(COUNTERS)] ?? ''
     const by = 1 + this.#random.below(3)
     if (!caller.name.startsWith('http') || this.#random.below(2) === 0) {
       return this.#add(caller, counter, by)
     }
-    const open = this.#requests.slice(-OPEN_MAX)
-    const again = open[this.#random.below(2 * OPEN_MAX)]
-    if (again !== undefined) return this.#send(caller, again)
+    const recent = this.#requests.slice(-RECENT_MAX)
+    const resend = recent[this.#random.below(2 * RECENT_MAX)]
+    if (resend !== undefined) return this.#send(caller, resend)
     const request = { id: this.#requests.length, counter, by, answers: [] }
     this.#requests.push(request)
     return this.#send(caller, request)
   }
 
   /** Completes all idempotent requests, reads the final values, and returns any problems. */
-  async settle(caller: Caller): Promise<string[]> {
-    const ills: string[] = []
+  async finish(caller: Caller): Promise<string[]> {
+    const problems: string[] = []
     for (const request of this.#requests) {
-      if (request.answers.length === 0) await this.#send(caller, request, insist)
-      if (request.answers.length === 0) ills.push(`request ${request.id} never succeeded`)
+      if (request.answers.length === 0) await this.#send(caller, request, sendUntilOk)
+      if (request.answers.length === 0) problems.push(`request ${request.id} never succeeded`)
     }
     for (const counter of this.#plain.keys()) {
-      const asked = { key: counter, call: { type: 'get' }, consistency: 'strong' } as const
-      const { outcome, code } = await insist(caller, asked)
+      const keyRequest = { key: counter, call: { type: 'get' }, consistency: 'strong' } as const
+      const { outcome, code } = await sendUntilOk(caller, keyRequest)
       const answer = outcome.type === 'ok' ? outcome.answer : undefined
       if (answer?.type === 'value') this.#finals.set(counter, Number(answer.value))
       else if (answer?.type === 'absent') this.#finals.set(counter, 0)
-      else ills.push(`${counter} cannot be read on a healthy cluster: ${code}`)
+      else problems.push(`${counter} cannot be read on a healthy cluster: ${code}`)
     }
-    return ills
+    return problems
   }
 
   /** Returns the anomalies. Call `finish` first. */
   check(): string[] {
-    const twice = this.#requests.flatMap(({ id, answers }) => {
+    const inconsistent = this.#requests.flatMap(({ id, answers }) => {
       const different = new Set(answers.map((answer) => JSON.stringify(answer)))
       return different.size > 1
         ? [`request ${id} got different responses: ${[...different].join(', ')}`]
         : []
     })
-    const wrong = [...this.#finals].flatMap(([counter, final]) => {
+    const anomalies = [...this.#finals].flatMap(([counter, final]) => {
       const requests = this.#requests.filter((request) => request.counter === counter)
       const increments = [...(this.#plain.get(counter) ?? []), ...requests.map(increment)]
-      return checkCounter(increments, final).map((what) => `${counter}: ${what}`)
+      return checkCounter(increments, final).map((message) => `${counter}: ${message}`)
     })
-    return [...twice, ...wrong]
+    return [...inconsistent, ...anomalies]
   }
 
   async #add(caller: Caller, key: string, by: number): Promise<string> {
-    const asked = { key, call: { type: 'increment', by }, consistency: 'strong' } as const
-    const { outcome, code } = await caller.ask(asked)
+    const keyRequest = { key, call: { type: 'increment', by }, consistency: 'strong' } as const
+    const { outcome, code } = await caller.send(keyRequest)
     this.counts[outcome.type]++
     this.#plain.get(key)?.push({ client: caller.name, by, outcome })
     return code
   }
 
-  async #send(caller: Caller, request: Request, ask = once): Promise<string> {
+  async #send(caller: Caller, request: Request, send = sendOnce): Promise<string> {
     const { counter: key, by } = request
     const idempotencyKey = `${this.#prefix}-${request.id}`
     const call = { type: 'increment', by } as const
-    const asked: Asked = { key, call, consistency: 'strong', idempotencyKey }
-    const { outcome, code } = await ask(caller, asked)
+    const keyRequest: KeyRequest = { key, call, consistency: 'strong', idempotencyKey }
+    const { outcome, code } = await send(caller, keyRequest)
     this.counts[outcome.type]++
     if (outcome.type === 'ok' && outcome.answer.type === 'counted') {
       const { value, revision } = outcome.answer

@@ -1,6 +1,6 @@
 import type { Random } from '../../src/platform/random.ts'
 import { type Add, checkSet, type SetRead, wrongOf } from '../simulation/checkers/set.ts'
-import { type Caller, insist, once, type Told } from './callers.ts'
+import { type Caller, type KeyResult, sendOnce, sendUntilOk } from './callers.ts'
 
 /** Half of the reads choose among this many newest elements. */
 const RECENT = 50
@@ -18,27 +18,27 @@ export class Elements {
     this.#random = random
   }
 
-  get settled(): { readonly key: string; readonly value: string }[] {
-    const sure = this.#adds.filter(({ outcome }) => outcome === 'ok')
-    return sure.map(({ element }) => ({ key: element, value: valueAt(element) }))
+  get acknowledged(): { readonly key: string; readonly value: string }[] {
+    const successes = this.#adds.filter(({ outcome }) => outcome === 'ok')
+    return successes.map(({ element }) => ({ key: element, value: valueAt(element) }))
   }
 
   /** Sends one request and returns its error code, or '' on success. */
-  one(caller: Caller): Promise<string> {
+  step(caller: Caller): Promise<string> {
     if (this.#adds.length === 0 || this.#random.below(2) === 0) return this.#add(caller)
     const recent = Math.min(RECENT, this.#adds.length)
     const back = this.#random.below(this.#random.below(2) === 0 ? recent : this.#adds.length)
-    return this.#look(caller, this.#adds.at(-1 - back)?.element ?? '')
+    return this.#read(caller, this.#adds.at(-1 - back)?.element ?? '')
   }
 
   /** Reads every element and returns any problems. */
-  async settle(caller: Caller): Promise<string[]> {
-    const ills: string[] = []
+  async finish(caller: Caller): Promise<string[]> {
+    const problems: string[] = []
     for (const { element } of this.#adds) {
-      const code = await this.#look(caller, element, insist)
-      if (code !== '') ills.push(`${element} cannot be read on a healthy cluster: ${code}`)
+      const code = await this.#read(caller, element, sendUntilOk)
+      if (code !== '') problems.push(`${element} cannot be read on a healthy cluster: ${code}`)
     }
-    return ills
+    return problems
   }
 
   /** Returns the anomalies. Call `finish` first. */
@@ -54,20 +54,20 @@ export class Elements {
     // Record the add first, so that concurrent reads can choose the element.
     this.#adds.push({ ...add, returned: undefined, outcome: 'unknown' })
     const call = { type: 'put', value: valueAt(element) } as const
-    const { outcome, code } = await caller.ask({ key: element, call, consistency: 'strong' })
+    const { outcome, code } = await caller.send({ key: element, call, consistency: 'strong' })
     this.counts[outcome.type]++
     const returned = outcome.type === 'unknown' ? undefined : performance.now()
     this.#adds[at] = { ...add, returned, outcome: outcome.type }
     return code
   }
 
-  async #look(caller: Caller, element: string, ask = once): Promise<string> {
+  async #read(caller: Caller, element: string, send = sendOnce): Promise<string> {
     const called = performance.now()
-    const asked = { key: element, call: { type: 'get' }, consistency: 'strong' } as const
-    const { outcome, code } = await ask(caller, asked)
+    const request = { key: element, call: { type: 'get' }, consistency: 'strong' } as const
+    const { outcome, code } = await send(caller, request)
     this.counts[outcome.type]++
     if (outcome.type !== 'ok') return code
-    const elements = elementsShown(element, outcome.answer)
+    const elements = elementsIn(element, outcome.answer)
     const read = { client: caller.name, called, returned: performance.now(), elements }
     this.#reads.push({ ...read, asked: new Set([element]) })
     return code
@@ -77,9 +77,9 @@ export class Elements {
 export const valueAt = (element: string): string => `value of ${element}`
 
 /** A wrong value is reported as an element that was never added. */
-function elementsShown(
+function elementsIn(
   element: string,
-  answer: Extract<Told['outcome'], { type: 'ok' }>['answer']
+  answer: Extract<KeyResult['outcome'], { type: 'ok' }>['answer']
 ): string[] {
   if (answer.type !== 'value') return []
   return [answer.value === valueAt(element) ? element : `${element} with ${answer.value}`]

@@ -1,4 +1,4 @@
-import type { HttpAnswer } from '../../cluster/http-connection.ts'
+import type { HttpResponse } from '../../cluster/http-connection.ts'
 
 /** The `error` object of a response body. */
 export interface HttpError {
@@ -10,7 +10,7 @@ export interface HttpError {
 }
 
 /** Throws if the body is not a KeyMesh error. */
-export function errorOf({ status, body }: HttpAnswer): HttpError {
+export function errorOf({ status, body }: HttpResponse): HttpError {
   const { error } = JSON.parse(body) as { error?: HttpError }
   if (error === undefined) throw new Error(`the ${status} response has no error object: ${body}`)
   return error

@@ -1,34 +1,34 @@
 import type { Random } from '../../src/platform/random.ts'
 import { Accounts } from './accounts.ts'
 import type { Caller } from './callers.ts'
-import { Fates } from './fates.ts'
+import { StatusTracker } from './fates.ts'
 import { Lists } from './lists.ts'
-import { Tallies } from './tallies.ts'
+import { MirroredCounter } from './tallies.ts'
 
 /** Combines the list, bank and mirrored-counter workloads with transaction status queries. */
-export class Ledgers {
+export class TransactionWorkload {
   readonly #random: Random
-  readonly #fates: Fates
+  readonly #tracker: StatusTracker
   readonly #lists: Lists
   readonly #accounts: Accounts
-  readonly #tallies: Tallies
+  readonly #counter: MirroredCounter
 
   constructor(prefix: string, random: Random) {
     this.#random = random
-    this.#fates = new Fates(random)
-    this.#lists = new Lists(`${prefix}/list`, random, this.#fates)
-    this.#accounts = new Accounts(`${prefix}/account`, random, this.#fates)
-    this.#tallies = new Tallies(`${prefix}/tally`, random, this.#fates)
+    this.#tracker = new StatusTracker(random)
+    this.#lists = new Lists(`${prefix}/list`, random, this.#tracker)
+    this.#accounts = new Accounts(`${prefix}/account`, random, this.#tracker)
+    this.#counter = new MirroredCounter(`${prefix}/tally`, random, this.#tracker)
   }
 
   /** Number of transactions by the outcome in their original response. */
-  get counts(): Fates['told'] {
-    return this.#fates.told
+  get counts(): StatusTracker['counts'] {
+    return this.#tracker.counts
   }
 
   /** Number of status queries by result. */
-  get answers(): Fates['answers'] {
-    return this.#fates.answers
+  get queryResults(): StatusTracker['queryResults'] {
+    return this.#tracker.queryResults
   }
 
   get lists(): Lists['history'] {
@@ -36,28 +36,28 @@ export class Ledgers {
   }
 
   /** Runs one transaction or status query and returns its error code, or '' on success. */
-  async one(caller: Caller): Promise<string> {
-    const drawn = this.#random.below(12)
-    if (drawn < 1 && (await this.#fates.one(caller))) return ''
-    if (drawn < 6) return this.#lists.one(caller)
-    return drawn < 10 ? this.#accounts.one(caller) : this.#tallies.one(caller)
+  async step(caller: Caller): Promise<string> {
+    const choice = this.#random.below(12)
+    if (choice < 1 && (await this.#tracker.step(caller))) return ''
+    if (choice < 6) return this.#lists.step(caller)
+    return choice < 10 ? this.#accounts.step(caller) : this.#counter.step(caller)
   }
 
   /**
    * Resolves all outcomes, reads the final state, and returns any problems. The outcomes come
    * first, so that the final reads must reflect them.
    */
-  async settle(caller: Caller): Promise<string[]> {
-    const ills: string[] = []
-    for (const part of [this.#fates, this.#lists, this.#accounts, this.#tallies]) {
-      ills.push(...(await part.settle(caller)))
+  async finish(caller: Caller): Promise<string[]> {
+    const problems: string[] = []
+    for (const part of [this.#tracker, this.#lists, this.#accounts, this.#counter]) {
+      problems.push(...(await part.finish(caller)))
     }
-    return ills
+    return problems
   }
 
   /** Returns the anomalies. Call `finish` first. */
   check(): string[] {
-    const parts = [this.#fates, this.#lists, this.#accounts, this.#tallies]
+    const parts = [this.#tracker, this.#lists, this.#accounts, this.#counter]
     return parts.flatMap((part) => part.check())
   }
 }

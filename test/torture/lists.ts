@@ -2,9 +2,9 @@ import type { TxnOp } from 'keymesh'
 import type { Random } from '../../src/platform/random.ts'
 import { checkListAppend } from '../simulation/checkers/list-append.ts'
 import type { Step, Transaction } from '../simulation/checkers/transactions.ts'
-import { type Caller, insist, once } from './callers.ts'
-import type { Fate, Fates } from './fates.ts'
-import type { ClientTransactor, Ran, Request } from './transactors.ts'
+import { type Caller, sendOnce, sendUntilOk } from './callers.ts'
+import type { StatusTracker, TransactionStatus } from './fates.ts'
+import type { ClientTransactor, Request, TransactionResult } from './transactors.ts'
 
 /** Few lists are active at a time, so that transactions conflict. */
 const LISTS = 4
@@ -13,10 +13,10 @@ const LISTS_TOUCHED_MAX = 3
 /** A new list is started when an active list exceeds this length. */
 const ELEMENTS_MAX = 40
 
-type Deed = Pick<Transaction, 'client' | 'called' | 'steps'>
+type Invocation = Pick<Transaction, 'client' | 'called' | 'steps'>
 
 /** The result of a non-transactional read. */
-interface Shown {
+interface ListRead {
   readonly key: string
   /** Undefined if the key does not exist. */
   readonly text: string | undefined
@@ -30,38 +30,38 @@ interface Shown {
 export class Lists {
   readonly #prefix: string
   readonly #random: Random
-  readonly #fates: Fates
-  readonly #history: { readonly deed: Deed; readonly fate: Fate }[] = []
+  readonly #tracker: StatusTracker
+  readonly #history: { readonly invocation: Invocation; readonly status: TransactionStatus }[] = []
   readonly #lists: string[] = []
   #elements = 0
 
-  constructor(prefix: string, random: Random, fates: Fates) {
+  constructor(prefix: string, random: Random, tracker: StatusTracker) {
     this.#prefix = prefix
     this.#random = random
-    this.#fates = fates
-    for (let i = 0; i < LISTS; i++) this.#begin()
+    this.#tracker = tracker
+    for (let i = 0; i < LISTS; i++) this.#addList()
   }
 
   /** Runs one transaction and returns its error code, or '' on success. */
-  one(caller: Caller): Promise<string> {
-    const drawn = this.#random.below(10)
-    if (drawn < 1) return this.#look(caller, this.#list())
-    if (drawn < 3) return this.#append(caller, this.#list())
-    const lists = this.#some()
-    if (drawn < 4) return this.#snapshot(caller, lists)
+  step(caller: Caller): Promise<string> {
+    const choice = this.#random.below(10)
+    if (choice < 1) return this.#readOne(caller, this.#pickList())
+    if (choice < 3) return this.#append(caller, this.#pickList())
+    const lists = this.#pickLists()
+    if (choice < 4) return this.#snapshot(caller, lists)
     const { transactor } = caller
-    if (transactor.type === 'http' || drawn < 6) return this.#compareAndSet(caller, lists)
-    return this.#interact(caller, transactor, lists)
+    if (transactor.type === 'http' || choice < 6) return this.#compareAndSet(caller, lists)
+    return this.#runInteractive(caller, transactor, lists)
   }
 
   /** Reads every list and returns any problems. */
-  async settle(caller: Caller): Promise<string[]> {
-    const ills: string[] = []
+  async finish(caller: Caller): Promise<string[]> {
+    const problems: string[] = []
     for (const list of this.#lists) {
-      const code = await this.#look(caller, list, insist)
-      if (code !== '') ills.push(`${list} cannot be read on a healthy cluster: ${code}`)
+      const code = await this.#readOne(caller, list, sendUntilOk)
+      if (code !== '') problems.push(`${list} cannot be read on a healthy cluster: ${code}`)
     }
-    return ills
+    return problems
   }
 
   /** Returns the anomalies. Call `finish` first. */
@@ -70,95 +70,96 @@ export class Lists {
   }
 
   get history(): Transaction[] {
-    return this.#history.map(({ deed, fate }) => ({ ...deed, ...fate }))
+    return this.#history.map(({ invocation, status }) => ({ ...invocation, ...status }))
   }
 
   /** Reads one list outside a transaction. */
-  async #look(caller: Caller, list: string, ask = once): Promise<string> {
+  async #readOne(caller: Caller, list: string, send = sendOnce): Promise<string> {
     const called = performance.now()
-    const { shown, code } = await this.#read(caller, list, ask)
-    if (shown !== undefined) this.#note({ caller, called, steps: [readStep(shown)] }, OK)
+    const { current, code } = await this.#read(caller, list, send)
+    if (current !== undefined) this.#record({ caller, called, steps: [readStep(current)] }, OK)
     return code
   }
 
   /** Appends to one list with a single-key compare-and-set. */
   async #append(caller: Caller, key: string): Promise<string> {
     const called = performance.now()
-    const { shown, code } = await this.#read(caller, key)
-    if (shown === undefined) return code
-    const element = this.#element()
-    const value = withElement(shown.text, element)
-    const call = { type: 'put', value, ifRevision: shown.revision } as const
-    const told = await caller.ask({ key, call, consistency: 'strong' })
-    const { outcome } = told
+    const { current, code } = await this.#read(caller, key)
+    if (current === undefined) return code
+    const element = this.#nextElement()
+    const value = withElement(current.text, element)
+    const call = { type: 'put', value, ifRevision: current.revision } as const
+    const result = await caller.send({ key, call, consistency: 'strong' })
+    const { outcome } = result
     const isWritten = outcome.type === 'ok' && outcome.answer.type === 'written'
     const ended = outcome.type === 'unknown' ? 'unknown' : isWritten ? 'committed' : 'failed'
-    const steps: Step[] = [readStep(shown), { type: 'append', key, element }]
-    this.#note({ caller, called, steps }, { outcome: ended, values: [], code: told.code })
-    return told.code
+    const steps: Step[] = [readStep(current), { type: 'append', key, element }]
+    this.#record({ caller, called, steps }, { outcome: ended, values: [], code: result.code })
+    return result.code
   }
 
   async #snapshot(caller: Caller, lists: readonly string[]): Promise<string> {
     const called = performance.now()
-    const ran = await caller.transactor.snapshot(lists)
-    const steps = ran.outcome === 'committed' ? readSteps(lists, ran.values) : []
-    this.#note({ caller, called, steps }, ran)
-    return ran.code
+    const result = await caller.transactor.snapshot(lists)
+    const steps = result.outcome === 'committed' ? readSteps(lists, result.values) : []
+    this.#record({ caller, called, steps }, result)
+    return result.code
   }
 
   /** Appends if the lists are unchanged since they were read; otherwise reads them again. */
   async #compareAndSet(caller: Caller, lists: readonly string[]): Promise<string> {
     const called = performance.now()
-    const shown: Shown[] = []
+    const current: ListRead[] = []
     for (const list of lists) {
       const read = await this.#read(caller, list)
-      if (read.shown === undefined) return read.code
-      shown.push(read.shown)
+      if (read.current === undefined) return read.code
+      current.push(read.current)
     }
-    const { request, steps, looked } = this.#draw(shown)
+    const { request, steps, extraReads } = this.#draw(current)
     const sent = performance.now()
-    const ran = await caller.transactor.run(request)
-    const { outcome, values } = ran
-    const seen = outcome === 'committed' ? readSteps(looked, values.slice(-looked.length)) : []
-    this.#note({ caller, called, steps: [...steps, ...seen] }, ran)
+    const result = await caller.transactor.run(request)
+    const { outcome, values } = result
+    const seen =
+      outcome === 'committed' ? readSteps(extraReads, values.slice(-extraReads.length)) : []
+    this.#record({ caller, called, steps: [...steps, ...seen] }, result)
     if (outcome === 'refused') {
       const instead = { caller, called: sent, steps: readSteps(lists, values) }
-      this.#note(instead, OK)
+      this.#record(instead, OK)
     }
-    return ran.code
+    return result.code
   }
 
   /** `extraReads` are the keys that the request reads after its writes. */
-  #draw(shown: readonly Shown[]): {
+  #draw(current: readonly ListRead[]): {
     readonly request: Request
     readonly steps: readonly Step[]
-    readonly looked: readonly string[]
+    readonly extraReads: readonly string[]
   } {
-    const steps: Step[] = shown.map(readStep)
-    const writes = shown.flatMap(({ key, text }): TxnOp<string>[] => {
+    const steps: Step[] = current.map(readStep)
+    const writes = current.flatMap(({ key, text }): TxnOp<string>[] => {
       if (this.#random.below(3) === 0) return []
-      const element = this.#element()
+      const element = this.#nextElement()
       steps.push({ type: 'append', key, element })
       const put = { put: key, value: withElement(text, element) }
       // Deleting and recreating a key must have the same result as a put.
       return this.#random.below(3) === 0 ? [{ delete: key }, put] : [put]
     })
-    const read = new Set(shown.map(({ key }) => key))
-    const looked = [this.#list()].filter((list) => !read.has(list))
-    const ops = [...writes, ...looked.map((get) => ({ get }))]
-    const otherwise = shown.map(({ key }) => ({ get: key }))
-    const request = { if: shown.map((one) => this.#condition(one)), ops, else: otherwise }
-    return { request, steps, looked }
+    const read = new Set(current.map(({ key }) => key))
+    const extraReads = [this.#pickList()].filter((list) => !read.has(list))
+    const ops = [...writes, ...extraReads.map((get) => ({ get }))]
+    const otherwise = current.map(({ key }) => ({ get: key }))
+    const request = { if: current.map((step) => this.#condition(step)), ops, else: otherwise }
+    return { request, steps, extraReads }
   }
 
   /** Lists only grow, so comparing values is equivalent to comparing revisions. */
-  #condition({ key, text, revision }: Shown): Request['if'][number] {
+  #condition({ key, text, revision }: ListRead): Request['if'][number] {
     if (this.#random.below(2) === 0) return { key, revision }
     return text === undefined ? { key, exists: false } : { key, value: text }
   }
 
   /** Uses an interactive transaction, whose callback may run several times. */
-  async #interact(
+  async #runInteractive(
     caller: Caller,
     transactor: ClientTransactor,
     lists: readonly string[]
@@ -166,79 +167,82 @@ export class Lists {
     const called = performance.now()
     const attempts: Step[][] = []
     const appended = new Set(lists.filter(() => this.#random.below(3) > 0))
-    const ran = await transactor.transaction(async (tx) => {
+    const result = await transactor.transaction(async (tx) => {
       const steps: Step[] = []
       attempts.push(steps)
       const values = await tx.getMany(lists)
       steps.push(...readSteps(lists, values))
       for (const [i, key] of lists.entries()) {
         if (!appended.has(key)) continue
-        const element = this.#element()
+        const element = this.#nextElement()
         steps.push({ type: 'append', key, element })
         tx.put(key, withElement(values[i], element))
       }
     })
     const last = attempts.pop()
     // Attempts that were retried must have no effect.
-    for (const steps of attempts) this.#note({ caller, called, steps }, FAILED)
-    if (last !== undefined) this.#note({ caller, called, steps: last }, ran)
-    return ran.code
+    for (const steps of attempts) this.#record({ caller, called, steps }, FAILED)
+    if (last !== undefined) this.#record({ caller, called, steps: last }, result)
+    return result.code
   }
 
   async #read(
     caller: Caller,
     key: string,
-    ask = once
-  ): Promise<{ readonly shown?: Shown; readonly code: string }> {
-    const { outcome, code } = await ask(caller, {
+    send = sendOnce
+  ): Promise<{ readonly current?: ListRead; readonly code: string }> {
+    const { outcome, code } = await send(caller, {
       key,
       call: { type: 'get' },
       consistency: 'strong'
     })
     if (outcome.type !== 'ok') return { code }
     const { answer } = outcome
-    if (answer.type === 'absent') return { shown: { key, text: undefined, revision: 0 }, code }
+    if (answer.type === 'absent') return { current: { key, text: undefined, revision: 0 }, code }
     if (answer.type !== 'value')
       throw new Error(`a read returned the unexpected result ${answer.type}`)
-    return { shown: { key, text: answer.value, revision: answer.revision }, code }
+    return { current: { key, text: answer.value, revision: answer.revision }, code }
   }
 
-  #note(
-    { caller, called, steps }: Pick<Deed, 'called' | 'steps'> & { readonly caller: Caller },
-    ran: Ran
+  #record(
+    { caller, called, steps }: Pick<Invocation, 'called' | 'steps'> & { readonly caller: Caller },
+    result: TransactionResult
   ): void {
-    this.#history.push({ deed: { client: caller.name, called, steps }, fate: this.#fates.of(ran) })
+    this.#history.push({
+      invocation: { client: caller.name, called, steps },
+      status: this.#tracker.track(result)
+    })
     for (const step of steps) {
       if (step.type !== 'read' || step.elements.length <= ELEMENTS_MAX) continue
-      if (this.#lists.lastIndexOf(step.key) >= this.#lists.length - LISTS) this.#begin()
+      if (this.#lists.lastIndexOf(step.key) >= this.#lists.length - LISTS) this.#addList()
     }
   }
 
-  #begin(): void {
+  #addList(): void {
     this.#lists.push(`${this.#prefix}${this.#lists.length}`)
   }
 
-  #element(): string {
+  #nextElement(): string {
     return `e${++this.#elements}`
   }
 
   /** Picks one of the active lists. */
-  #list(): string {
+  #pickList(): string {
     return this.#lists.at(-1 - this.#random.below(LISTS)) as string
   }
 
-  #some(): readonly string[] {
+  #pickLists(): readonly string[] {
     const count = 1 + this.#random.below(LISTS_TOUCHED_MAX)
-    return [...new Set(Array.from({ length: count }, () => this.#list()))]
+    return [...new Set(Array.from({ length: count }, () => this.#pickList()))]
   }
 }
 
-const OK: Ran = { outcome: 'committed', values: [], code: '' }
-const FAILED: Ran = { outcome: 'failed', values: [], code: '' }
+const OK: TransactionResult = { outcome: 'committed', values: [], code: '' }
+const FAILED: TransactionResult = { outcome: 'failed', values: [], code: '' }
 
 const elementsOf = (text: string | undefined): string[] => text?.split(' ') ?? []
 
-const readStep = ({ key, text }: Omit<Shown, 'revision'>): Step => {
+const readStep = ({ key, text }: Omit<ListRead, 'revision'>): Step => {
   return { type: 'read', key, elements: elementsOf(text) }
 }
 

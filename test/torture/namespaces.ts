@@ -1,12 +1,12 @@
 import { execFileSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
-import { CALLERS, type Network, type Place } from './network.ts'
+import { CALLERS, type Endpoint, type Network } from './network.ts'
 
 const BRIDGE = 'hub'
 const P2P_PORT = 7101
 const HTTP_PORT = 8101
 /** An unassigned MAC address. Packets sent to it are dropped silently. */
-const NOBODY = '02:00:00:00:00:fe'
+const UNASSIGNED_MAC = '02:00:00:00:00:fe'
 
 /**
  * Connects one network namespace per node to a bridge. To block one direction silently, the
@@ -15,36 +15,36 @@ const NOBODY = '02:00:00:00:00:fe'
  */
 export class Namespaces implements Network {
   readonly kind = 'namespaces'
-  readonly cutsCallers = true
+  readonly canBlockCallers = true
   readonly #nodes: number
-  readonly #cuts = new Set<string>()
+  readonly #blocked = new Set<string>()
 
   constructor(nodes: number) {
     this.#nodes = nodes
     prepareBridge()
     for (let node = 0; node < nodes; node++) this.#add(node)
     for (const from of this.#parties()) {
-      for (const to of this.#parties()) if (from !== to) resolve(from, to, hardware(to))
+      for (const to of this.#parties()) if (from !== to) setArpEntry(from, to, macAddress(to))
     }
   }
 
-  place(node: number): Place {
+  endpoint(node: number): Endpoint {
     const listen = `/ip4/${address(node)}/tcp/${P2P_PORT}`
     const launcher = ['ip', 'netns', 'exec', name(node)]
     return { listen, announce: listen, http: `${address(node)}:${HTTP_PORT}`, launcher }
   }
 
-  cut(from: number, to: number): void {
-    this.#cuts.add(`${from} ${to}`)
-    resolve(from, to, NOBODY)
+  block(from: number, to: number): void {
+    this.#blocked.add(`${from} ${to}`)
+    setArpEntry(from, to, UNASSIGNED_MAC)
   }
 
-  mend(): void {
-    for (const cut of this.#cuts) {
+  heal(): void {
+    for (const cut of this.#blocked) {
       const [from = 0, to = 0] = cut.split(' ').map(Number)
-      resolve(from, to, hardware(to))
+      setArpEntry(from, to, macAddress(to))
     }
-    this.#cuts.clear()
+    this.#blocked.clear()
   }
 
   reset(): boolean {
@@ -68,7 +68,7 @@ export class Namespaces implements Network {
     ip('link', 'add', port(node), 'type', 'veth', 'peer', 'name', 'eth0', 'netns', name(node))
     ip('link', 'set', port(node), 'master', BRIDGE, 'up')
     ip('-n', name(node), 'link', 'set', 'lo', 'up')
-    ip('-n', name(node), 'link', 'set', 'eth0', 'address', hardware(node), 'up')
+    ip('-n', name(node), 'link', 'set', 'eth0', 'address', macAddress(node), 'up')
     ip('-n', name(node), 'addr', 'add', `${address(node)}/24`, 'dev', 'eth0')
   }
 }
@@ -80,13 +80,13 @@ function prepareBridge(): void {
   // Namespace names are files. A private mount hides them from other processes.
   mkdirSync('/run/netns', { recursive: true })
   execFileSync('mount', ['-t', 'tmpfs', 'none', '/run/netns'])
-  ip('link', 'add', BRIDGE, 'address', hardware(CALLERS), 'type', 'bridge')
+  ip('link', 'add', BRIDGE, 'address', macAddress(CALLERS), 'type', 'bridge')
   ip('link', 'set', BRIDGE, 'up')
   ip('addr', 'add', `${address(CALLERS)}/24`, 'dev', BRIDGE)
   isPrepared = true
 }
 
-function resolve(from: number, to: number, at: string): void {
+function setArpEntry(from: number, to: number, at: string): void {
   const where = from === CALLERS ? [] : ['-n', name(from)]
   const device = from === CALLERS ? BRIDGE : 'eth0'
   ip(...where, 'neigh', 'replace', address(to), 'lladdr', at, 'dev', device, 'nud', 'permanent')
@@ -95,7 +95,7 @@ function resolve(from: number, to: number, at: string): void {
 const name = (node: number): string => `node${node}`
 const port = (node: number): string => `port${node}`
 const address = (party: number): string => `10.77.0.${party + 2}`
-const hardware = (party: number): string => `02:00:00:00:00:${String(party + 2).padStart(2, '0')}`
+const macAddress = (party: number): string => `02:00:00:00:00:${String(party + 2).padStart(2, '0')}`
 
 function ip(...args: readonly string[]): void {
   execFileSync('ip', args, { stdio: ['ignore', 'ignore', 'pipe'] })

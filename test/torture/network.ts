@@ -1,7 +1,7 @@
 /** Identifies the clients in `Network.block`. Nodes are numbered from 0. */
 export const CALLERS = -1
 
-export interface Place {
+export interface Endpoint {
   /** `listen` and `announce` are multiaddrs. */
   readonly listen: string
   readonly announce: string
@@ -15,12 +15,12 @@ export interface Place {
 export interface Network {
   readonly kind: 'namespaces' | 'proxies'
   /** Whether `block` can separate all clients from a node. */
-  readonly cutsCallers: boolean
-  place(node: number): Place
+  readonly canBlockCallers: boolean
+  endpoint(node: number): Endpoint
   /** Blocks traffic in one direction. */
-  cut(from: number, to: number): void
+  block(from: number, to: number): void
   /** Unblocks all traffic. */
-  mend(): void
+  heal(): void
   /** Resets all connections between nodes. Returns false if the network does not support that. */
   reset(): boolean
   close(): void

@@ -1,5 +1,5 @@
-import { flagsOf } from '../../cluster/asked.ts'
-import { Refused } from '../../cluster/refused.ts'
+import { parseFlags } from '../../cluster/asked.ts'
+import { UserError } from '../../cluster/refused.ts'
 import { FAULTS } from './faults/all.ts'
 import type { Fault } from './faults/fault.ts'
 
@@ -36,27 +36,27 @@ const FLAGS = {
 
 /** Returns undefined for --help. Throws a UserError for invalid options. */
 export function parseOptions(args: readonly string[]): Options | undefined {
-  const { help, ...values } = flagsOf(args, FLAGS, HELP)
+  const { help, ...values } = parseFlags(args, FLAGS, HELP)
   if (help) return undefined
   const { network } = values
   const minutes = Number(values.minutes)
   if (!(minutes > 0 && minutes <= 10_000))
-    throw new Refused(`--minutes must be above 0 and at most 10000; got ${values.minutes}`)
+    throw new UserError(`--minutes must be above 0 and at most 10000; got ${values.minutes}`)
   const nodes = Number(values.nodes)
   if (nodes !== 0 && nodes !== 3 && nodes !== 5)
-    throw new Refused(`--nodes must be 3 or 5; got ${values.nodes}`)
+    throw new UserError(`--nodes must be 3 or 5; got ${values.nodes}`)
   if (network !== undefined && network !== 'namespaces' && network !== 'proxies') {
-    throw new Refused(`--network must be namespaces or proxies; got ${network}`)
+    throw new UserError(`--network must be namespaces or proxies; got ${network}`)
   }
   const { only, seed, dir: directory } = values
-  return { minutes, only: chosen(only), seed, nodes, network, directory }
+  return { minutes, only: parseFaults(only), seed, nodes, network, directory }
 }
 
-function chosen(text: string | undefined): readonly Fault[] {
+function parseFaults(text: string | undefined): readonly Fault[] {
   if (text === undefined) return FAULTS
   return text.split(',').map((name) => {
     const found = FAULTS.find((fault) => fault.name === name)
     if (found !== undefined) return found
-    throw new Refused(`--only accepts ${FAULTS.map((one) => one.name).join(', ')}; got ${name}`)
+    throw new UserError(`--only accepts ${FAULTS.map((one) => one.name).join(', ')}; got ${name}`)
   })
 }

@@ -3,15 +3,15 @@ import { existsSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { connect, createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { freePorts } from '../../cluster/ports.ts'
-import { CALLERS, type Network, type Place } from './network.ts'
+import { CALLERS, type Endpoint, type Network } from './network.ts'
 
 /** The two sockets of a proxied connection that `from` opened to `to`. */
 interface Pair {
   readonly from: number
   readonly to: number
-  readonly near: Socket
+  readonly inbound: Socket
   /** Undefined until both directions are unblocked. */
-  far: Socket | undefined
+  outbound: Socket | undefined
 }
 
 /**
@@ -21,15 +21,15 @@ interface Pair {
  */
 export class Proxies implements Network {
   readonly kind = 'proxies'
-  readonly cutsCallers = false
+  readonly canBlockCallers = false
   readonly #ports: readonly number[]
   readonly #pids: () => readonly number[]
   readonly #servers: Server[] = []
   readonly #pairs = new Set<Pair>()
-  readonly #cuts = new Set<string>()
+  readonly #blocked = new Set<string>()
 
   /** Undefined if proxies work on this system. */
-  static get obstacle(): string | undefined {
+  static get skipReason(): string | undefined {
     return existsSync('/proc/net/tcp') ? undefined : 'proxies require the /proc of Linux'
   }
 
@@ -49,36 +49,36 @@ export class Proxies implements Network {
     return proxies
   }
 
-  place(node: number): Place {
+  endpoint(node: number): Endpoint {
     const multiaddr = (which: number): string => `/ip4/127.0.0.1/tcp/${this.#port(node, which)}`
     const http = `127.0.0.1:${this.#port(node, 2)}`
     return { listen: multiaddr(0), announce: multiaddr(1), http, launcher: [] }
   }
 
-  cut(from: number, to: number): void {
-    this.#cuts.add(`${from} ${to}`)
-    for (const pair of this.#pairs) this.#obey(pair)
+  block(from: number, to: number): void {
+    this.#blocked.add(`${from} ${to}`)
+    for (const pair of this.#pairs) this.#applyBlocks(pair)
   }
 
-  mend(): void {
-    this.#cuts.clear()
-    for (const pair of this.#pairs) this.#obey(pair)
+  heal(): void {
+    this.#blocked.clear()
+    for (const pair of this.#pairs) this.#applyBlocks(pair)
   }
 
   reset(): boolean {
-    for (const { from, near, far } of this.#pairs) {
+    for (const { from, inbound, outbound } of this.#pairs) {
       if (from === CALLERS) continue
-      near.resetAndDestroy()
-      far?.resetAndDestroy()
+      inbound.resetAndDestroy()
+      outbound?.resetAndDestroy()
     }
     return true
   }
 
   close(): void {
     for (const server of this.#servers) server.close()
-    for (const { near, far } of this.#pairs) {
-      near.destroy()
-      far?.destroy()
+    for (const { inbound, outbound } of this.#pairs) {
+      inbound.destroy()
+      outbound?.destroy()
     }
   }
 
@@ -86,45 +86,45 @@ export class Proxies implements Network {
     return this.#ports[3 * node + which] ?? 0
   }
 
-  #accept(near: Socket, to: number): void {
-    const from = this.#dialler(near)
-    const pair: Pair = { from, to, near, far: undefined }
+  #accept(inbound: Socket, to: number): void {
+    const from = this.#dialler(inbound)
+    const pair: Pair = { from, to, inbound, outbound: undefined }
     this.#pairs.add(pair)
-    this.#tie(pair, near)
-    near.pause()
-    this.#obey(pair)
+    this.#closeTogether(pair, inbound)
+    inbound.pause()
+    this.#applyBlocks(pair)
   }
 
   /** Closes both sockets when one closes. */
-  #tie(pair: Pair, half: Socket): void {
-    half.setNoDelay(true)
+  #closeTogether(pair: Pair, socket: Socket): void {
+    socket.setNoDelay(true)
     // The 'close' event follows every error.
-    half.on('error', () => undefined)
-    half.on('close', () => {
+    socket.on('error', () => undefined)
+    socket.on('close', () => {
       this.#pairs.delete(pair)
-      pair.near.destroy()
-      pair.far?.destroy()
+      pair.inbound.destroy()
+      pair.outbound?.destroy()
     })
   }
 
-  #obey(pair: Pair): void {
-    const { from, to, near } = pair
-    const isOut = this.#cuts.has(`${from} ${to}`)
-    const isBack = this.#cuts.has(`${to} ${from}`)
-    if (pair.far === undefined) {
-      if (isOut || isBack || near.destroyed) return
-      const far = connect(this.#port(to, 0), '127.0.0.1')
-      pair.far = far
-      this.#tie(pair, far)
-      near.pipe(far)
-      far.pipe(near)
+  #applyBlocks(pair: Pair): void {
+    const { from, to, inbound } = pair
+    const isForwardBlocked = this.#blocked.has(`${from} ${to}`)
+    const isReverseBlocked = this.#blocked.has(`${to} ${from}`)
+    if (pair.outbound === undefined) {
+      if (isForwardBlocked || isReverseBlocked || inbound.destroyed) return
+      const outbound = connect(this.#port(to, 0), '127.0.0.1')
+      pair.outbound = outbound
+      this.#closeTogether(pair, outbound)
+      inbound.pipe(outbound)
+      outbound.pipe(inbound)
       return
     }
     // Unpipe first: a piped stream resumes by itself when its destination drains.
-    if (isOut) near.unpipe(pair.far).pause()
-    else if (near.isPaused()) near.pipe(pair.far)
-    if (isBack) pair.far.unpipe(near).pause()
-    else if (pair.far.isPaused()) pair.far.pipe(near)
+    if (isForwardBlocked) inbound.unpipe(pair.outbound).pause()
+    else if (inbound.isPaused()) inbound.pipe(pair.outbound)
+    if (isReverseBlocked) pair.outbound.unpipe(inbound).pause()
+    else if (pair.outbound.isPaused()) pair.outbound.pipe(inbound)
   }
 
   /** Returns the node that owns the other end of `socket`, or CALLERS. */

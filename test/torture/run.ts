@@ -1,24 +1,24 @@
 import process from 'node:process'
-import { asked } from '../../cluster/asked.ts'
-import { perform } from '../../cluster/stage.ts'
-import { isInside, runInside, settleInside, wayInside } from './ground.ts'
+import { parseCommandLine } from '../../cluster/asked.ts'
+import { runInSandbox } from '../../cluster/stage.ts'
+import { findUnshareFlags, isIsolated, runIsolated, setUpIsolation } from './ground.ts'
 import { HELP, type Options, parseOptions } from './options.ts'
 import { torture } from './torture.ts'
 
 // `npm run torture` injects faults into real processes and checks the client histories.
 
-const options = asked(parseOptions, HELP)
+const options = parseCommandLine(parseOptions, HELP)
 if (options !== undefined) await enter(options)
 
 async function enter(options: Options): Promise<void> {
-  const way = isInside ? [] : wayInside()
-  if (options.network === 'namespaces' && way === undefined) {
+  const flags = isIsolated ? [] : findUnshareFlags()
+  if (options.network === 'namespaces' && flags === undefined) {
     console.error('--network namespaces requires root or user namespaces; use --network proxies')
     process.exit(2)
   }
-  if (isInside) settleInside()
-  else if (way !== undefined) {
-    process.exit(await runInside(way, new URL(import.meta.url), process.argv.slice(2)))
+  if (isIsolated) setUpIsolation()
+  else if (flags !== undefined) {
+    process.exit(await runIsolated(flags, new URL(import.meta.url), process.argv.slice(2)))
   }
-  await perform((stage) => torture(stage, options), options.directory)
+  await runInSandbox((sandbox) => torture(sandbox, options), options.directory)
 }

@@ -8,7 +8,7 @@ export interface Outcome {
   readonly skipped: ReadonlyMap<string, string>
   readonly anomalies: readonly string[]
   readonly options: { readonly seed: string }
-  readonly isApart: boolean
+  readonly usesNamespaces: boolean
   readonly tookMs: number
 }
 
@@ -24,8 +24,8 @@ const COLUMNS = [
   'cleanup, ms'
 ] as const
 
-export function screen(outcome: Outcome): string {
-  const { reports, skipped, anomalies, isApart } = outcome
+export function formatSummary(outcome: Outcome): string {
+  const { reports, skipped, anomalies, usesNamespaces } = outcome
   const table = new Table({
     head: [...COLUMNS],
     style: { head: [], border: [] },
@@ -42,21 +42,23 @@ export function screen(outcome: Outcome): string {
   }
   table.push(row('all', reports))
   const minutes = (outcome.tookMs / 60_000).toFixed(1)
-  const ground = isApart ? 'namespaces' : 'proxies'
+  const network = usesNamespaces ? 'namespaces' : 'proxies'
   return [
     table.toString(),
-    `transaction status queries: ${answersOf(reports)}`,
+    `transaction status queries: ${formatQueryResults(reports)}`,
     ...[...skipped].map(([name, why]) => `skipped ${name}: ${why}`),
-    `${minutes} minutes, seed ${outcome.options.seed}, ${ground}`,
+    `${minutes} minutes, seed ${outcome.options.seed}, ${network}`,
     anomalies.length === 0 ? 'verdict: no anomaly' : `verdict: ${anomalies.length} ANOMALIES`
   ].join('\n')
 }
 
-function answersOf(reports: readonly RoundReport[]): string {
-  const told = (['committed', 'aborted', 'pending', 'gone', 'unanswered'] as const).map((state) => {
-    return `${state} ${whole(reports.reduce((sum, { answers }) => sum + answers[state], 0))}`
-  })
-  return told.join(', ')
+function formatQueryResults(reports: readonly RoundReport[]): string {
+  const counts = (['committed', 'aborted', 'pending', 'gone', 'unanswered'] as const).map(
+    (state) => {
+      return `${state} ${whole(reports.reduce((sum, { queryResults }) => sum + queryResults[state], 0))}`
+    }
+  )
+  return counts.join(', ')
 }
 
 function row(name: string, reports: readonly RoundReport[]): string[] {
@@ -65,17 +67,17 @@ function row(name: string, reports: readonly RoundReport[]): string[] {
   return [
     name,
     whole(reports.length),
-    sum(({ strikes }) => strikes),
+    sum(({ injections }) => injections),
     sum(({ counts }) => counts.ok),
     sum(({ counts }) => counts.failed),
     sum(({ counts }) => counts.unknown),
     sum(({ transactions }) => transactions.ok),
-    spread(reports.flatMap(({ healedMs }) => healedMs ?? [])),
-    spread(reports.flatMap(({ goneMs }) => goneMs ?? []))
+    formatTimes(reports.flatMap(({ healedMs }) => healedMs ?? [])),
+    formatTimes(reports.flatMap(({ cleanupMs }) => cleanupMs ?? []))
   ]
 }
 
-function spread(times: readonly number[]): string {
+function formatTimes(times: readonly number[]): string {
   const sorted = times.toSorted((a, b) => a - b)
   if (sorted.length === 0) return ''
   return `${whole(at(sorted, 0.5))}, at most ${whole(sorted.at(-1) ?? 0)}`

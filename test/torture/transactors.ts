@@ -1,5 +1,5 @@
 import { type Check, type KeyMesh, KeyMeshError, type Tx, type TxnOp } from 'keymesh'
-import type { HttpAnswer } from '../../cluster/http-connection.ts'
+import type { HttpResponse } from '../../cluster/http-connection.ts'
 import { errorOf } from './http-error.ts'
 
 /** The client and the HTTP API accept the same structure. */
@@ -10,7 +10,7 @@ export interface Request {
   readonly else: readonly { readonly get: string }[]
 }
 
-export interface Ran {
+export interface TransactionResult {
   /** `refused` means that a condition failed. */
   readonly outcome: 'committed' | 'refused' | 'failed' | 'unknown'
   /** The value that each executed operation returned. */
@@ -37,30 +37,30 @@ export class ClientTransactor {
     this.#kv = kv
   }
 
-  run({ if: checks, ops, else: otherwise }: Request): Promise<Ran> {
-    return told(async () => {
+  run({ if: checks, ops, else: otherwise }: Request): Promise<TransactionResult> {
+    return catchClientError(async () => {
       const writes = ops.flatMap((op) => ('get' in op ? [] : [op]))
       if (checks.length === 0 && writes.length === ops.length) {
         const results = await this.#kv.batch(writes, OPTIONS)
-        return { outcome: 'committed', values: results.map(shownBy), code: '' }
+        return { outcome: 'committed', values: results.map(resultValue), code: '' }
       }
       const done = await this.#kv.txn({ if: checks, ops, else: otherwise }, OPTIONS)
       const outcome = done.committed ? 'committed' : 'refused'
-      return { outcome, values: done.results.map(shownBy), code: '' }
+      return { outcome, values: done.results.map(resultValue), code: '' }
     })
   }
 
   /** Reads the keys atomically. */
-  snapshot(keys: readonly string[]): Promise<Ran> {
-    return told(async () => {
+  snapshot(keys: readonly string[]): Promise<TransactionResult> {
+    return catchClientError(async () => {
       const values = await this.#kv.getMany(keys, { ...OPTIONS, consistency: 'strong' })
       return { outcome: 'committed', values, code: '' }
     })
   }
 
   /** `body` runs once for each attempt; only the last one can have been committed. */
-  transaction(body: (tx: Tx<string>) => Promise<void>): Promise<Ran> {
-    return told(async () => {
+  transaction(body: (tx: Tx<string>) => Promise<void>): Promise<TransactionResult> {
+    return catchClientError(async () => {
       await this.#kv.transaction(body, OPTIONS)
       return { outcome: 'committed', values: [], code: '' }
     })
@@ -68,7 +68,7 @@ export class ClientTransactor {
 }
 
 /** Converts a client error to a result. */
-async function told(run: () => Promise<Ran>): Promise<Ran> {
+async function catchClientError(run: () => Promise<TransactionResult>): Promise<TransactionResult> {
   try {
     return await run()
   } catch (error) {
@@ -80,15 +80,17 @@ async function told(run: () => Promise<Ran>): Promise<Ran> {
 
 export class HttpTransactor {
   readonly type = 'http'
-  readonly #ask: (method: 'GET' | 'POST', path: string, body?: string) => Promise<HttpAnswer>
+  readonly #send: (method: 'GET' | 'POST', path: string, body?: string) => Promise<HttpResponse>
 
-  constructor(ask: (method: 'GET' | 'POST', path: string, body?: string) => Promise<HttpAnswer>) {
-    this.#ask = ask
+  constructor(
+    send: (method: 'GET' | 'POST', path: string, body?: string) => Promise<HttpResponse>
+  ) {
+    this.#send = send
   }
 
-  async run(request: Request): Promise<Ran> {
+  async run(request: Request): Promise<TransactionResult> {
     const path = `/v1/txn?timeout=${TIMEOUT_MS}`
-    const answer = await this.#ask('POST', path, JSON.stringify(request))
+    const answer = await this.#send('POST', path, JSON.stringify(request))
     if (answer.status === 0) {
       const outcome = answer.isUnsent ? 'failed' : 'unknown'
       return { outcome, values: [], code: 'connection' }
@@ -101,16 +103,16 @@ export class HttpTransactor {
     const json = JSON.parse(answer.body) as JsonOutcome
     const outcome = json.committed ? 'committed' : 'refused'
     const named = json.id === null ? {} : { id: json.id }
-    return { outcome, values: json.results.map(shownBy), ...named, code: '' }
+    return { outcome, values: json.results.map(resultValue), ...named, code: '' }
   }
 
   /** Reads the keys atomically. */
-  snapshot(keys: readonly string[]): Promise<Ran> {
+  snapshot(keys: readonly string[]): Promise<TransactionResult> {
     return this.run({ if: [], ops: keys.map((get) => ({ get })), else: [] })
   }
 
   async stateOf(id: string): Promise<State> {
-    const answer = await this.#ask('GET', `/v1/txn/${id}?timeout=${TIMEOUT_MS}`)
+    const answer = await this.#send('GET', `/v1/txn/${id}?timeout=${TIMEOUT_MS}`)
     if (answer.status !== 200) return 'unanswered'
     const { state } = JSON.parse(answer.body) as { state: State | 'unknown' }
     return state === 'unknown' ? 'gone' : state
@@ -126,7 +128,7 @@ interface JsonOutcome {
 /** The result of one operation, from the client or the HTTP API. */
 type Result = object | null | undefined
 
-function shownBy(result: Result): string | undefined {
+function resultValue(result: Result): string | undefined {
   const value: unknown =
     result === null || result === undefined ? undefined : Reflect.get(result, 'value')
   return value === undefined ? undefined : String(value)

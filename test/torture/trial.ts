@@ -1,96 +1,96 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, type KeyMesh, text } from 'keymesh'
-import { Refused } from '../../cluster/refused.ts'
-import type { Stage } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/refused.ts'
+import type { Sandbox } from '../../cluster/stage.ts'
 import type { Random } from '../../src/platform/random.ts'
-import { Arena, HTTP_HEADERS, type Shape } from './arena.ts'
-import { type Caller, ClientCaller, HttpCaller, insist } from './callers.ts'
+import { HTTP_HEADERS, type Topology, TortureCluster } from './arena.ts'
+import { type Caller, ClientCaller, HttpCaller, sendUntilOk } from './callers.ts'
 import type { Fault } from './faults/fault.ts'
 import { Namespaces } from './namespaces.ts'
 import { Proxies } from './proxies.ts'
-import { playRound, type RoundReport } from './round.ts'
+import { type RoundReport, runRound } from './round.ts'
 
 const HTTP_CALLERS = 6
 const CLIENTS = 2
-const CALLERS_OF_A_CLIENT = 3
+const CALLERS_PER_CLIENT = 3
 
-export interface TrialOptions {
+export interface RoundRunnerOptions {
   /** Name of the cluster's directory in the sandbox. */
   readonly name: string
-  readonly shape: Shape
+  readonly topology: Topology
   /** If false, the nodes run behind proxies. */
-  readonly isApart: boolean
+  readonly usesNamespaces: boolean
   /** Upper bound for the random durations of a fault. */
   readonly msMax?: number
-  readonly say: (what: string) => void
+  readonly log: (message: string) => void
 }
 
 /** One cluster with its callers. */
-export class Trial {
-  readonly arena: Arena
+export class RoundRunner {
+  readonly cluster: TortureCluster
   readonly #clients: KeyMesh<string>[] = []
   readonly #callers: Caller[] = []
 
-  readonly #options: TrialOptions
+  readonly #options: RoundRunnerOptions
 
-  private constructor(arena: Arena, options: TrialOptions) {
-    this.arena = arena
+  private constructor(cluster: TortureCluster, options: RoundRunnerOptions) {
+    this.cluster = cluster
     this.#options = options
   }
 
   /**
    * Starts the cluster and its callers. Throws a UserError if the cluster does not become healthy.
    */
-  static async open(stage: Stage, options: TrialOptions): Promise<Trial> {
-    const { name, shape, isApart } = options
-    const directory = join(stage.directory, name)
+  static async open(sandbox: Sandbox, options: RoundRunnerOptions): Promise<RoundRunner> {
+    const { name, topology, usesNamespaces } = options
+    const directory = join(sandbox.directory, name)
     mkdirSync(directory)
-    const places = shape.nodes + 1
-    let arena: Arena | undefined
-    const network = isApart
-      ? new Namespaces(places)
-      : await Proxies.open(places, () => arena?.pids ?? [])
-    arena = new Arena({ stage, directory, network, ...shape })
-    const trial = new Trial(arena, options)
-    await arena.form()
-    const ill = await arena.healthy()
-    if (ill !== undefined) throw new Refused(`the new cluster is not healthy: ${ill}`)
-    await trial.#call()
-    return trial
+    const endpoints = topology.nodes + 1
+    let cluster: TortureCluster | undefined
+    const network = usesNamespaces
+      ? new Namespaces(endpoints)
+      : await Proxies.open(endpoints, () => cluster?.pids ?? [])
+    cluster = new TortureCluster({ sandbox, directory, network, ...topology })
+    const runner = new RoundRunner(cluster, options)
+    await cluster.bootstrap()
+    const problem = await cluster.waitUntilHealthy()
+    if (problem !== undefined) throw new UserError(`the new cluster is not healthy: ${problem}`)
+    await runner.#connectCallers()
+    return runner
   }
 
-  async #call(): Promise<void> {
-    const urls = this.arena.all.map((node) => this.arena.url(node))
+  async #connectCallers(): Promise<void> {
+    const urls = this.cluster.all.map((node) => this.cluster.url(node))
     for (let i = 0; i < HTTP_CALLERS; i++) {
       this.#callers.push(new HttpCaller(`http-${i}`, urls, HTTP_HEADERS, i))
     }
     for (let i = 0; i < CLIENTS; i++) {
-      const { clusterKey } = Arena
-      const kv = await connect({ seeds: this.arena.seeds, codec: text, clusterKey })
+      const { clusterKey } = TortureCluster
+      const kv = await connect({ seeds: this.cluster.seeds, codec: text, clusterKey })
       this.#clients.push(kv)
-      for (let j = 0; j < CALLERS_OF_A_CLIENT; j++) {
+      for (let j = 0; j < CALLERS_PER_CLIENT; j++) {
         this.#callers.push(new ClientCaller(`client-${i}-${j}`, `client-${i}`, kv))
       }
     }
   }
 
   /** Runs one round. `name` is the prefix of the round's keys. */
-  async play(name: string, fault: Fault, random: Random): Promise<RoundReport> {
-    const { arena } = this
+  async run(name: string, fault: Fault, random: Random): Promise<RoundReport> {
+    const { cluster } = this
     const callers = this.#callers
-    const { say, msMax = Number.POSITIVE_INFINITY } = this.#options
-    return await playRound({ name, arena, callers, random, msMax, say }, fault)
+    const { log, msMax = Number.POSITIVE_INFINITY } = this.#options
+    return await runRound({ name, cluster, callers, random, msMax, log }, fault)
   }
 
   /** Reads the acknowledged writes of earlier rounds and describes the lost ones. */
-  async recall(reports: readonly RoundReport[]): Promise<string[]> {
-    const left = reports.flatMap(({ settled }) => settled).values()
+  async findLostWrites(reports: readonly RoundReport[]): Promise<string[]> {
+    const left = reports.flatMap(({ acknowledged }) => acknowledged).values()
     const missing: string[] = []
     const read = async (caller: Caller): Promise<void> => {
       for (const { key, value } of left) {
-        const asked = { key, call: { type: 'get' }, consistency: 'strong' } as const
-        const { outcome } = await insist(caller, asked)
+        const request = { key, call: { type: 'get' }, consistency: 'strong' } as const
+        const { outcome } = await sendUntilOk(caller, request)
         const answer = outcome.type === 'ok' ? outcome.answer : outcome
         if (answer.type === 'value' && answer.value === value) continue
         missing.push(
@@ -105,6 +105,6 @@ export class Trial {
   async close(): Promise<void> {
     for (const caller of this.#callers) caller.close()
     await Promise.all(this.#clients.map((kv) => kv.close()))
-    await this.arena.end()
+    await this.cluster.end()
   }
 }

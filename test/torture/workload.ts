@@ -2,10 +2,10 @@ import { setTimeout as wait } from 'node:timers/promises'
 import type { Random } from '../../src/platform/random.ts'
 import type { Seen } from '../simulation/checkers/near-reads.ts'
 import type { Call } from '../simulation/checkers/register.ts'
-import { type Asked, type Caller, insist, once } from './callers.ts'
+import { type Caller, type KeyRequest, sendOnce, sendUntilOk } from './callers.ts'
 import { Counters } from './counters.ts'
 import { Elements } from './elements.ts'
-import { Ledgers } from './ledgers.ts'
+import { TransactionWorkload } from './ledgers.ts'
 
 /** Number of active keys. */
 const KEYS = 6
@@ -23,7 +23,7 @@ export interface History {
   readonly keys: readonly string[]
   readonly counters: Counters
   readonly elements: Elements
-  readonly ledgers: Ledgers
+  readonly transactions: TransactionWorkload
 }
 
 /** Runs random single-key operations and transactions from many callers and records the history. */
@@ -33,22 +33,22 @@ export class Workload {
   readonly #history: Seen[] = []
   readonly #counters: Counters
   readonly #elements: Elements
-  readonly #ledgers: Ledgers
+  readonly #transactions: TransactionWorkload
   /** The active keys, with their numbers of calls and unknown outcomes. */
-  readonly #live: { name: string; calls: number; unknown: number }[] = []
+  readonly #active: { name: string; calls: number; unknown: number }[] = []
   readonly #keys: string[] = []
   readonly #loops: Promise<void>[] = []
   readonly #waiting: { readonly count: number; readonly resolve: () => void }[] = []
   #values = 0
   #answered = 0
-  #isOver = false
+  #isDone = false
 
   constructor(name: string, random: Random) {
     this.#name = name
     this.#random = random
     this.#counters = new Counters(`${name}/count`, random)
     this.#elements = new Elements(`${name}/set`, random)
-    this.#ledgers = new Ledgers(`${name}/ledger`, random)
+    this.#transactions = new TransactionWorkload(`${name}/ledger`, random)
     for (let i = 0; i < KEYS; i++) this.#replaceKey(i)
   }
 
@@ -59,8 +59,8 @@ export class Workload {
 
   get history(): History {
     const [registers, keys] = [this.#history, this.#keys]
-    const [counters, elements, ledgers] = [this.#counters, this.#elements, this.#ledgers]
-    return { registers, keys, counters, elements, ledgers }
+    const [counters, elements, transactions] = [this.#counters, this.#elements, this.#transactions]
+    return { registers, keys, counters, elements, transactions }
   }
 
   start(callers: readonly Caller[]): void {
@@ -68,71 +68,71 @@ export class Workload {
   }
 
   /** Waits until `count` further calls have succeeded. Returns false on timeout. */
-  async more(count: number, withinMs: number): Promise<boolean> {
+  async waitForCalls(count: number, withinMs: number): Promise<boolean> {
     const target = this.#answered + count
-    const there = new Promise<boolean>((resolve) => {
+    const reached = new Promise<boolean>((resolve) => {
       this.#waiting.push({ count: target, resolve: () => resolve(true) })
     })
     const control = new AbortController()
-    const late = wait(withinMs, false, { signal: control.signal }).catch(() => false)
-    const isThere = await Promise.race([there, late])
+    const timeout = wait(withinMs, false, { signal: control.signal }).catch(() => false)
+    const isReached = await Promise.race([reached, timeout])
     control.abort()
-    return isThere
+    return isReached
   }
 
   /** Resolves when the calls in flight have completed. */
   async stop(): Promise<void> {
-    this.#isOver = true
+    this.#isDone = true
     await Promise.all(this.#loops)
   }
 
   /** Reads the final state and resolves unknown outcomes. Requires `stop` and a healthy cluster. */
-  async settle(caller: Caller): Promise<string[]> {
+  async finish(caller: Caller): Promise<string[]> {
     const unread: string[] = []
     for (const key of this.#keys) {
-      const asked = { key, call: { type: 'get' }, consistency: 'strong' } as const
-      const code = await this.#ask(caller, asked, insist)
+      const request = { key, call: { type: 'get' }, consistency: 'strong' } as const
+      const code = await this.#send(caller, request, sendUntilOk)
       if (code !== '') unread.push(`${key} cannot be read on a healthy cluster: ${code}`)
     }
-    unread.push(...(await this.#counters.settle(caller)))
-    unread.push(...(await this.#elements.settle(caller)))
-    unread.push(...(await this.#ledgers.settle(caller)))
+    unread.push(...(await this.#counters.finish(caller)))
+    unread.push(...(await this.#elements.finish(caller)))
+    unread.push(...(await this.#transactions.finish(caller)))
     return unread
   }
 
   async #loop(caller: Caller): Promise<void> {
-    while (!this.#isOver) {
-      const code = await this.#one(caller)
-      if (code === '') this.#note()
+    while (!this.#isDone) {
+      const code = await this.#step(caller)
+      if (code === '') this.#countSuccess()
       const pause = this.#random.below(PAUSE_MS_MAX)
       await wait(code === 'connection' ? REFUSED_PAUSE_MS : pause)
     }
   }
 
-  #one(caller: Caller): Promise<string> {
-    const drawn = this.#random.below(16)
-    if (drawn < 1) return this.#counters.one(caller)
-    if (drawn < 3) return this.#elements.one(caller)
-    if (drawn < 9) return this.#ledgers.one(caller)
+  #step(caller: Caller): Promise<string> {
+    const choice = this.#random.below(16)
+    if (choice < 1) return this.#counters.step(caller)
+    if (choice < 3) return this.#elements.step(caller)
+    if (choice < 9) return this.#transactions.step(caller)
     const at = this.#random.below(KEYS)
-    const live = this.#live[at]
-    if (live === undefined || live.unknown >= UNKNOWN_MAX || live.calls >= CALLS_MAX) {
+    const active = this.#active[at]
+    if (active === undefined || active.unknown >= UNKNOWN_MAX || active.calls >= CALLS_MAX) {
       this.#replaceKey(at)
     }
-    const key = this.#live[at]?.name ?? ''
+    const key = this.#active[at]?.name ?? ''
     const call = this.#draw()
     const consistency = call.type === 'get' ? this.#drawConsistency() : 'strong'
-    return this.#ask(caller, { key, call, consistency })
+    return this.#send(caller, { key, call, consistency })
   }
 
-  async #ask(caller: Caller, asked: Asked, ask = once): Promise<string> {
-    const { key, call, consistency } = asked
-    const live = this.#live.find(({ name }) => name === key)
-    if (live !== undefined) live.calls++
+  async #send(caller: Caller, request: KeyRequest, send = sendOnce): Promise<string> {
+    const { key, call, consistency } = request
+    const active = this.#active.find(({ name }) => name === key)
+    if (active !== undefined) active.calls++
     const called = performance.now()
-    const { outcome, stalenessMs, code } = await ask(caller, asked)
+    const { outcome, stalenessMs, code } = await send(caller, request)
     const isUnknown = outcome.type === 'unknown'
-    if (isUnknown && call.type !== 'get' && live !== undefined) live.unknown++
+    if (isUnknown && call.type !== 'get' && active !== undefined) active.unknown++
     const returned = isUnknown ? undefined : performance.now()
     const { name: client, session } = caller
     const seen = { client, session, key, called, returned, call, outcome }
@@ -144,34 +144,34 @@ export class Workload {
   #draw(): Call {
     const below = (bound: number): number => this.#random.below(bound)
     const condition = below(4) === 0 ? { ifRevision: this.#knownRevision() } : {}
-    const drawn = below(12)
-    if (drawn < 5) return { type: 'get' }
-    if (drawn < 8) return { type: 'put', value: `v${++this.#values}`, ...condition }
-    if (drawn < 9) return { type: 'put', value: String(below(100)), ...condition }
-    if (drawn < 10) return { type: 'increment', by: 1 + below(3) }
-    return drawn < 11 ? { type: 'delete', ...condition } : { type: 'touch', ...condition }
+    const choice = below(12)
+    if (choice < 5) return { type: 'get' }
+    if (choice < 8) return { type: 'put', value: `v${++this.#values}`, ...condition }
+    if (choice < 9) return { type: 'put', value: String(below(100)), ...condition }
+    if (choice < 10) return { type: 'increment', by: 1 + below(3) }
+    return choice < 11 ? { type: 'delete', ...condition } : { type: 'touch', ...condition }
   }
 
   /** Returns the revision of a recent response for any key, or 0. */
   #knownRevision(): number {
-    const lately = this.#history.at(-1 - this.#random.below(20))?.outcome
-    if (lately?.type !== 'ok' || !('revision' in lately.answer)) return 0
-    return lately.answer.revision
+    const recent = this.#history.at(-1 - this.#random.below(20))?.outcome
+    if (recent?.type !== 'ok' || !('revision' in recent.answer)) return 0
+    return recent.answer.revision
   }
 
-  #drawConsistency(): Asked['consistency'] {
-    const drawn = this.#random.below(10)
-    if (drawn < 6) return 'strong'
-    return drawn < 8 ? 'session' : 'eventual'
+  #drawConsistency(): KeyRequest['consistency'] {
+    const choice = this.#random.below(10)
+    if (choice < 6) return 'strong'
+    return choice < 8 ? 'session' : 'eventual'
   }
 
   #replaceKey(at: number): void {
     const name = `${this.#name}/${this.#keys.length}`
     this.#keys.push(name)
-    this.#live[at] = { name, calls: 0, unknown: 0 }
+    this.#active[at] = { name, calls: 0, unknown: 0 }
   }
 
-  #note(): void {
+  #countSuccess(): void {
     this.#answered++
     for (let i = this.#waiting.length - 1; i >= 0; i--) {
       if ((this.#waiting[i]?.count ?? 0) > this.#answered) continue

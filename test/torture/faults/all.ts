@@ -1,11 +1,11 @@
-import { foreign, stale, swap, twin, wipe } from './copies.ts'
-import { cut, flap, oneWay, reset, ring } from './cuts.ts'
+import { duplicateNode, restoreOldData, swapData, useForeignData, wipe } from './copies.ts'
+import { flap, isolate, oneWay, reset, ring } from './cuts.ts'
 import type { Fault } from './fault.ts'
-import { guest } from './guests.ts'
+import { addAndRemoveNode } from './guests.ts'
 import { crashLoop, killAll, killMajority, killOne, killRound, stop } from './kills.ts'
 import { mixed } from './mixed.ts'
 import { pause, stutter } from './pauses.ts'
-import { rot } from './rot.ts'
+import { corruptFile } from './rot.ts'
 import { syncError } from './sync-errors.ts'
 
 /** The cluster must recover from each of these faults. */
@@ -18,18 +18,18 @@ export const FAULTS: readonly Fault[] = [
   stop,
   pause,
   stutter,
-  cut,
+  isolate,
   oneWay,
   ring,
   flap,
   reset,
   syncError,
-  rot,
-  twin,
-  stale,
-  swap,
-  foreign,
+  corruptFile,
+  duplicateNode,
+  restoreOldData,
+  swapData,
+  useForeignData,
   wipe,
-  guest,
+  addAndRemoveNode,
   mixed
 ]

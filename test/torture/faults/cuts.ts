@@ -1,25 +1,34 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Random } from '../../../src/platform/random.ts'
-import type { Arena } from '../arena.ts'
+import type { TortureCluster } from '../arena.ts'
 import { CALLERS } from '../network.ts'
-import { busiest, duration, type Fault, NO_OBSTACLE, one, type Scene, shuffled } from './fault.ts'
+import {
+  ALWAYS_SUPPORTED,
+  type Fault,
+  type FaultContext,
+  findBusiestNode,
+  pick,
+  randomDuration,
+  shuffled
+} from './fault.ts'
 
 /** Pairs of sender and receiver whose traffic is blocked. */
-type Cuts = readonly (readonly [from: number, to: number])[]
+type BlockedLinks = readonly (readonly [from: number, to: number])[]
 
-const CUT_MS_MAX = 15_000
+const BLOCK_MS_MAX = 15_000
 
 /** Isolates one node or the largest possible minority. */
-export const cut: Fault = {
+export const isolate: Fault = {
   name: 'cut',
-  obstacle: NO_OBSTACLE,
-  strike: async (scene) => {
-    const { arena, random } = scene
-    const all = shuffled(random, arena.all)
-    const alone = random.below(3) === 0 ? all.slice(0, all.length >> 1) : [await busiest(arena)]
+  skipReason: ALWAYS_SUPPORTED,
+  inject: async (context) => {
+    const { cluster, random } = context
+    const all = shuffled(random, cluster.all)
+    const alone =
+      random.below(3) === 0 ? all.slice(0, all.length >> 1) : [await findBusiestNode(cluster)]
     const others = all.filter((node) => !alone.includes(node))
     const callers = random.below(2) === 0 ? [] : [CALLERS]
-    await hold(scene, `isolate ${alone}`, between(alone, [...others, ...callers]))
+    await blockLinks(context, `isolate ${alone}`, between(alone, [...others, ...callers]))
     return []
   }
 }
@@ -27,17 +36,22 @@ export const cut: Fault = {
 /** Blocks either the outgoing or the incoming traffic of one node. */
 export const oneWay: Fault = {
   name: 'one-way',
-  obstacle: NO_OBSTACLE,
-  strike: async (scene) => {
-    const { arena, random } = scene
-    const victim = random.below(3) === 0 ? one(random, arena.all) : await busiest(arena)
-    const others = arena.all.filter((node) => node !== victim)
-    const some = random.below(3) === 0 ? [one(random, others)] : others
-    const isDeaf = random.below(2) === 0
-    const cuts = some.map(
-      (other) => (isDeaf ? [other, victim] : [victim, other]) as [number, number]
+  skipReason: ALWAYS_SUPPORTED,
+  inject: async (context) => {
+    const { cluster, random } = context
+    const victim =
+      random.below(3) === 0 ? pick(random, cluster.all) : await findBusiestNode(cluster)
+    const others = cluster.all.filter((node) => node !== victim)
+    const some = random.below(3) === 0 ? [pick(random, others)] : others
+    const isInbound = random.below(2) === 0
+    const links = some.map(
+      (other) => (isInbound ? [other, victim] : [victim, other]) as [number, number]
     )
-    await hold(scene, `node ${victim} cannot ${isDeaf ? 'receive from' : 'send to'} ${some}`, cuts)
+    await blockLinks(
+      context,
+      `node ${victim} cannot ${isInbound ? 'receive from' : 'send to'} ${some}`,
+      links
+    )
     return []
   }
 }
@@ -45,20 +59,20 @@ export const oneWay: Fault = {
 /** Lets each node send only to its successor, or disconnects a single pair. */
 export const ring: Fault = {
   name: 'ring',
-  obstacle: NO_OBSTACLE,
-  strike: async (scene) => {
-    const { arena, random } = scene
-    const all = shuffled(random, arena.all)
+  skipReason: ALWAYS_SUPPORTED,
+  inject: async (context) => {
+    const { cluster, random } = context
+    const all = shuffled(random, cluster.all)
     if (random.below(2) === 0) {
       const [a = 0, b = 1] = all
-      await hold(scene, `disconnect ${a} and ${b}`, between([a], [b]))
+      await blockLinks(context, `disconnect ${a} and ${b}`, between([a], [b]))
       return []
     }
     const next = (i: number): number => all[(i + 1) % all.length] as number
-    const cuts = all.flatMap((from, i) =>
+    const links = all.flatMap((from, i) =>
       all.filter((to) => to !== from && to !== next(i)).map((to) => [from, to] as const)
     )
-    await hold(scene, `each of ${all} reaches only the next`, cuts)
+    await blockLinks(context, `each of ${all} reaches only the next`, links)
     return []
   }
 }
@@ -66,17 +80,17 @@ export const ring: Fault = {
 /** Creates and heals random network partitions in quick succession. */
 export const flap: Fault = {
   name: 'flap',
-  obstacle: NO_OBSTACLE,
-  strike: async (scene) => {
-    const { arena, random, note } = scene
-    const { network } = arena.options
+  skipReason: ALWAYS_SUPPORTED,
+  inject: async (context) => {
+    const { cluster, random, log } = context
+    const { network } = cluster.options
     const times = 4 + random.below(8)
-    note(`partition and heal the network ${times} times`)
+    log(`partition and heal the network ${times} times`)
     for (let left = times; left > 0; left--) {
-      for (const [from, to] of randomCuts(arena, random)) network.cut(from, to)
-      await wait(duration(scene, 100, 3_000))
-      network.mend()
-      await wait(duration(scene, 20, 1_000))
+      for (const [from, to] of randomLinks(cluster, random)) network.block(from, to)
+      await wait(randomDuration(context, 100, 3_000))
+      network.heal()
+      await wait(randomDuration(context, 20, 1_000))
     }
     return []
   }
@@ -85,37 +99,41 @@ export const flap: Fault = {
 /** Resets connections, possibly in the middle of a message. */
 export const reset: Fault = {
   name: 'reset',
-  obstacle: ({ options }) =>
+  skipReason: ({ options }) =>
     options.network.kind === 'proxies'
       ? undefined
       : 'resetting connections requires --network proxies',
-  strike: async (scene) => {
-    const { arena, random, note } = scene
+  inject: async (context) => {
+    const { cluster, random, log } = context
     const times = 3 + random.below(10)
-    note(`reset all connections ${times} times`)
+    log(`reset all connections ${times} times`)
     for (let left = times; left > 0; left--) {
-      arena.options.network.reset()
-      await wait(duration(scene, 20, 2_000))
+      cluster.options.network.reset()
+      await wait(randomDuration(context, 20, 2_000))
     }
     return []
   }
 }
 
-function randomCuts(arena: Arena, random: Random): Cuts {
-  const pairs = arena.all.flatMap((from) => arena.all.map((to) => [from, to] as const))
-  const cuts = pairs.filter(([from, to]) => from !== to && random.below(2) === 0)
-  return cuts.length > 0 ? cuts : between([0], [1])
+function randomLinks(cluster: TortureCluster, random: Random): BlockedLinks {
+  const pairs = cluster.all.flatMap((from) => cluster.all.map((to) => [from, to] as const))
+  const links = pairs.filter(([from, to]) => from !== to && random.below(2) === 0)
+  return links.length > 0 ? links : between([0], [1])
 }
 
-function between(some: readonly number[], others: readonly number[]): Cuts {
+function between(some: readonly number[], others: readonly number[]): BlockedLinks {
   return some.flatMap((a) => others.flatMap((b) => [[a, b] as const, [b, a] as const]))
 }
 
-async function hold(scene: Scene, what: string, cuts: Cuts): Promise<void> {
-  const { arena, note } = scene
-  const ms = duration(scene, 200, CUT_MS_MAX)
-  note(`${what} for ${ms} ms`)
-  for (const [from, to] of cuts) arena.options.network.cut(from, to)
+async function blockLinks(
+  context: FaultContext,
+  message: string,
+  links: BlockedLinks
+): Promise<void> {
+  const { cluster, log } = context
+  const ms = randomDuration(context, 200, BLOCK_MS_MAX)
+  log(`${message} for ${ms} ms`)
+  for (const [from, to] of links) cluster.options.network.block(from, to)
   await wait(ms)
-  arena.options.network.mend()
+  cluster.options.network.heal()
 }

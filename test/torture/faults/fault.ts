@@ -1,16 +1,16 @@
 import type { Random } from '../../../src/platform/random.ts'
-import type { Arena } from '../arena.ts'
+import type { TortureCluster } from '../arena.ts'
 import type { Workload } from '../workload.ts'
 
 /** A fault starts on a healthy cluster with a running workload. */
-export interface Scene {
-  readonly arena: Arena
+export interface FaultContext {
+  readonly cluster: TortureCluster
   readonly workload: Workload
   readonly random: Random
   /** Upper bound for random durations. */
   readonly msMax: number
   /** Logs and counts one injected fault. */
-  readonly note: (what: string) => void
+  readonly log: (message: string) => void
 }
 
 /** A fault may leave nodes stopped or disconnected; the round heals the cluster afterwards. */
@@ -18,15 +18,15 @@ export interface Fault {
   /** The value for `--only`. */
   readonly name: string
   /** Returns why this system cannot inject the fault, or undefined if it can. */
-  readonly obstacle: (arena: Arena) => string | undefined
+  readonly skipReason: (cluster: TortureCluster) => string | undefined
   /** Returns the anomalies observed during the fault. */
-  readonly strike: (scene: Scene) => Promise<string[]>
+  readonly inject: (context: FaultContext) => Promise<string[]>
 }
 
-export const NO_OBSTACLE = (): undefined => undefined
+export const ALWAYS_SUPPORTED = (): undefined => undefined
 
 /** `all` must not be empty. */
-export function one<T>(random: Random, all: readonly T[]): T {
+export function pick<T>(random: Random, all: readonly T[]): T {
   return all[random.below(all.length)] as T
 }
 
@@ -41,20 +41,20 @@ export function majority(random: Random, nodes: readonly number[]): number[] {
 }
 
 /** Returns a log-uniform duration from `min` to `max` milliseconds, capped at `msMax`. */
-export function duration({ random, msMax }: Scene, min: number, max: number): number {
+export function randomDuration({ random, msMax }: FaultContext, min: number, max: number): number {
   return Math.min(msMax, Math.round(min * (max / min) ** (random.below(1_000) / 1_000)))
 }
 
 /** Returns the node that leads the most partitions, or any running node if that is unknown. */
-export async function busiest(arena: Arena): Promise<number> {
-  const [first = 0] = arena.alive
-  const status = await arena.status(first)
+export async function findBusiestNode(cluster: TortureCluster): Promise<number> {
+  const [first = 0] = cluster.alive
+  const status = await cluster.status(first)
   const led = new Map<string, number>()
   for (const { leader } of status?.partitions ?? []) {
     if (leader !== null) led.set(leader, (led.get(leader) ?? 0) + 1)
   }
   const [most] = [...led].sort((a, b) => b[1] - a[1])
-  const ids = await arena.ids()
+  const ids = await cluster.ids()
   const node = ids.indexOf(most?.[0] ?? 'nobody')
-  return arena.alive.includes(node) ? node : first
+  return cluster.alive.includes(node) ? node : first
 }

@@ -1,20 +1,27 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Random } from '../../../src/platform/random.ts'
-import type { Arena } from '../arena.ts'
-import { busiest, duration, type Fault, majority, NO_OBSTACLE, one } from './fault.ts'
+import type { TortureCluster } from '../arena.ts'
+import {
+  ALWAYS_SUPPORTED,
+  type Fault,
+  findBusiestNode,
+  majority,
+  pick,
+  randomDuration
+} from './fault.ts'
 
 /** Pauses nodes with SIGSTOP. */
 export const pause: Fault = {
   name: 'pause',
-  obstacle: NO_OBSTACLE,
-  strike: async (scene) => {
-    const { arena, random, note } = scene
-    const nodes = await victims(arena, random)
-    const ms = duration(scene, 100, 15_000)
-    note(`pause ${nodes.join(', ')} for ${ms} ms`)
-    arena.pause(...nodes)
+  skipReason: ALWAYS_SUPPORTED,
+  inject: async (context) => {
+    const { cluster, random, log } = context
+    const nodes = await victims(cluster, random)
+    const ms = randomDuration(context, 100, 15_000)
+    log(`pause ${nodes.join(', ')} for ${ms} ms`)
+    cluster.pause(...nodes)
     await wait(ms)
-    arena.resume()
+    cluster.resume()
     return []
   }
 }
@@ -22,31 +29,31 @@ export const pause: Fault = {
 /** Pauses nodes repeatedly, for both less and more than the election timeout. */
 export const stutter: Fault = {
   name: 'stutter',
-  obstacle: NO_OBSTACLE,
-  strike: async (scene) => {
-    const { arena, random, note } = scene
-    const nodes = await victims(arena, random)
+  skipReason: ALWAYS_SUPPORTED,
+  inject: async (context) => {
+    const { cluster, random, log } = context
+    const nodes = await victims(cluster, random)
     const times = 3 + random.below(8)
-    note(`pause and resume ${nodes.join(', ')}, ${times} times`)
+    log(`pause and resume ${nodes.join(', ')}, ${times} times`)
     for (let left = times; left > 0; left--) {
-      arena.pause(...nodes)
-      await wait(duration(scene, 50, 2_500))
-      arena.resume()
-      await wait(duration(scene, 5, 1_000))
+      cluster.pause(...nodes)
+      await wait(randomDuration(context, 50, 2_500))
+      cluster.resume()
+      await wait(randomDuration(context, 5, 1_000))
     }
     return []
   }
 }
 
-async function victims(arena: Arena, random: Random): Promise<readonly number[]> {
+async function victims(cluster: TortureCluster, random: Random): Promise<readonly number[]> {
   switch (random.below(5)) {
     case 0:
-      return arena.all
+      return cluster.all
     case 1:
-      return majority(random, arena.all)
+      return majority(random, cluster.all)
     case 2:
-      return [one(random, arena.all)]
+      return [pick(random, cluster.all)]
     default:
-      return [await busiest(arena)]
+      return [await findBusiestNode(cluster)]
   }
 }
