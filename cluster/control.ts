@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
-import { UserError } from './refused.ts'
-import { readJson } from './shape.ts'
+import { UserError } from './arguments.ts'
+import { readJson } from './topology.ts'
 
 // `--stop` reaches a running cluster through a loopback port and a secret, both stored in the data
 // directory. A stored process id would be unsafe, because the system reuses ids.

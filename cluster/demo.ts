@@ -5,10 +5,10 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { parseArgs } from 'node:util'
 import type * as Client from '../src/client/index.ts'
+import { type ClusterPlan, startNode, startNodes, stopNodes } from './launch.ts'
 import { type NodeProcess, waitForLeaders } from './nodes.ts'
 import { formatCount, startProgressBar } from './progress.ts'
 import { countLost, type ExpectedRecord } from './readback.ts'
-import { type ClusterPlan, startNode, startNodes, stopNodes } from './together.ts'
 
 // `npm run demo` writes the world's cities to three nodes, kills one node during the load, and
 // reads every record back through each node.
@@ -128,7 +128,7 @@ async function readAll(
     bar.stop()
     const rate = (records.length / (performance.now() - startedAt)) * 1_000
     console.log(
-      `  read through node ${i + 1}: ${formatCount(records.length)}, ${formatCount(rate)} per second`
+      `  read through node ${i + 1}: ${formatCount(read)}, ${formatCount(rate)} per second`
     )
   }
   console.log(`\n${formatCount(lost)} lost`)

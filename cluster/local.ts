@@ -7,11 +7,11 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { makeDirectory } from '../src/server/data/data-directory.ts'
+import { UserError } from './arguments.ts'
 import { isRunning, openControl, stopRunning } from './control.ts'
+import { type ClusterPlan, startNodes, stopNodes } from './launch.ts'
 import { type NodeProcess, waitForLeaders } from './nodes.ts'
-import { UserError } from './refused.ts'
-import { checkTopology, resolveTopology, type Topology } from './shape.ts'
-import { type ClusterPlan, startNodes, stopNodes } from './together.ts'
+import { checkTopology, resolveTopology, type Topology } from './topology.ts'
 
 // `npm run cluster` runs a cluster on loopback, with one process per node.
 

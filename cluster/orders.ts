@@ -1,13 +1,13 @@
 import { parseArgs } from 'node:util'
 import type * as Client from '../src/client/index.ts'
+import { UserError } from './arguments.ts'
 import { findDiscrepancies, readBooks, sum } from './books.ts'
+import { type ClusterPlan, startNode, startNodes } from './launch.ts'
 import { type NodeProcess, waitForLeaders } from './nodes.ts'
+import { type Incident, type OrderReport, placeOrders } from './order-load.ts'
 import { formatCount } from './progress.ts'
-import { UserError } from './refused.ts'
+import { runInSandbox, type Sandbox } from './sandbox.ts'
 import { type InitialState, type Order, type OrderResult, range, Shop } from './shop.ts'
-import { runInSandbox, type Sandbox } from './stage.ts'
-import { type ClusterPlan, startNode, startNodes } from './together.ts'
-import { type Incident, type OrderReport, placeOrders } from './trade.ts'
 
 // `npm run demo:orders` places orders, each a transaction across partitions, while one of three
 // nodes is killed and restarted. An audit then checks stock, payments and receipts.
@@ -119,7 +119,7 @@ function printReport(
     formatCount(results.filter((one) => one === answer).length)
   const perSecond = formatCount((results.length / ms) * 1_000)
   console.log(`  ${formatCount(results.length)} orders, ${perSecond} per second, the slowest in \
-${formatCount(longestMs)} ms; node ${NODES} killed (SIGKILL) at ${KILL_AT * 100} %, started again at \
+${formatCount(longestMs)} ms; node ${NODES} killed (SIGKILL) at ${KILL_AT * 100} %, restarted at \
 ${RESTART_AT * 100} %
   ${count('placed')} placed, ${count('no stock')} without stock, ${count('no money')} without money
   ${formatCount(conflicts)} callbacks ran again after a conflict; ${retries} calls \

@@ -1,4 +1,4 @@
-import type { Sandbox } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
 import { filled, type Job, keysOf, type Outcome, type Settings } from '../load/job.ts'
 import { CLIENT, HTTP } from '../load/subjects.ts'
 import { Generator } from '../rig/generator.ts'

@@ -1,4 +1,4 @@
-import { UserError } from '../../cluster/refused.ts'
+import { UserError } from '../../cluster/arguments.ts'
 import { isTransaction, type Job, type Load, type Outcome } from '../load/job.ts'
 import { sum } from '../load/results.ts'
 import { whole } from '../rig/figures.ts'

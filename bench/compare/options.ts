@@ -1,4 +1,4 @@
-import { UserError } from '../../cluster/refused.ts'
+import { UserError } from '../../cluster/arguments.ts'
 import { count } from '../load/options.ts'
 
 /** The options that `bench:compare` and `bench:peers` share. */

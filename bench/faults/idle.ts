@@ -1,6 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import { UserError } from '../../cluster/refused.ts'
-import type { Sandbox } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/arguments.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
 import { cpuMicros, residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'

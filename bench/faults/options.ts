@@ -1,5 +1,4 @@
-import { parseChoices, parseFlags } from '../../cluster/asked.ts'
-import { UserError } from '../../cluster/refused.ts'
+import { parseChoices, parseFlags, UserError } from '../../cluster/arguments.ts'
 
 export type Experiment = 'failover' | 'coordinator' | 'stop' | 'idle' | 'overload'
 

@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Sandbox } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
 import { cpuMicros, residentBytes } from '../rig/cpu.ts'
 import { at, rounded } from '../rig/figures.ts'
 import { Generator } from '../rig/generator.ts'

@@ -1,9 +1,9 @@
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
+import { UserError } from '../../cluster/arguments.ts'
 import { NodeProcess, waitForLeaders } from '../../cluster/nodes.ts'
 import { freePorts } from '../../cluster/ports.ts'
-import { UserError } from '../../cluster/refused.ts'
-import type { Sandbox } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
 import type { ClusterStatus } from '../../src/http/cluster-status.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
 

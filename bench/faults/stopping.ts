@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Sandbox } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { type Call, clientCall, httpCaller, Log, Loops, type Sample } from './callers.ts'

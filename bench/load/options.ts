@@ -1,5 +1,4 @@
-import { parseChoices, parseFlags } from '../../cluster/asked.ts'
-import { UserError } from '../../cluster/refused.ts'
+import { parseChoices, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { DEFAULT_LOADS, isTransaction, LOADS, type Load } from './job.ts'
 
 export type Api = 'client' | 'http' | 'etcd'

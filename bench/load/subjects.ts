@@ -1,5 +1,5 @@
-import { UserError } from '../../cluster/refused.ts'
-import type { Sandbox } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/arguments.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
 import { etcdVersion, fillEtcd, startEtcd } from '../rig/etcd.ts'
 import { Generator } from '../rig/generator.ts'
 import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'

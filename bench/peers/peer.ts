@@ -1,4 +1,4 @@
-import type { Sandbox } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
 
 /** What a system guarantees as it is configured here, in the words of the table. */
 export interface Guarantees {

@@ -1,6 +1,5 @@
-import { parseChoices, parseCommandLine, parseFlags } from '../../cluster/asked.ts'
-import { UserError } from '../../cluster/refused.ts'
-import { runInSandbox, type Sandbox } from '../../cluster/stage.ts'
+import { parseChoices, parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { HTTP_WARM_SHARE, startBuild } from '../compare/cluster.ts'
 import { measureRounds, type Sample, type Target, warmUp } from '../compare/measure.ts'
 import { FLAGS, FLAGS_HELP, NODES, type Options, optionsOf } from '../compare/options.ts'

@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import process from 'node:process'
+import { UserError } from '../../cluster/arguments.ts'
 import { freePorts } from '../../cluster/ports.ts'
-import { UserError } from '../../cluster/refused.ts'
-import type { Sandbox } from '../../cluster/stage.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
 import { startServer, untilReady, versionOf } from './server.ts'
 
 /** A running local etcd cluster. */

@@ -2,8 +2,8 @@ import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
-import { UserError } from '../../cluster/refused.ts'
-import { manageChild, type Sandbox } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/arguments.ts'
+import { manageChild, type Sandbox } from '../../cluster/sandbox.ts'
 
 /** A generator sends `ready` once, then one message per job. */
 type Message<Outcome> =

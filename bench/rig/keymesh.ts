@@ -1,8 +1,8 @@
 import process from 'node:process'
 import type { KeyMesh } from 'keymesh'
+import { startNodes } from '../../cluster/launch.ts'
 import { type NodeProcess, waitForLeaders } from '../../cluster/nodes.ts'
-import type { Sandbox } from '../../cluster/stage.ts'
-import { startNodes } from '../../cluster/together.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
 
 /** A running local cluster in which every partition has a leader. */
 export interface Cluster {

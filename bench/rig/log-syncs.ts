@@ -1,4 +1,4 @@
-import { UserError } from '../../cluster/refused.ts'
+import { UserError } from '../../cluster/arguments.ts'
 import { at, rounded } from './figures.ts'
 
 /** The log syncs of all nodes during an interval. */

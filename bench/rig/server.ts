@@ -3,8 +3,8 @@ import { closeSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import process from 'node:process'
 import { setTimeout as wait } from 'node:timers/promises'
-import { UserError } from '../../cluster/refused.ts'
-import { manageChild, type Sandbox } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/arguments.ts'
+import { manageChild, type Sandbox } from '../../cluster/sandbox.ts'
 
 /** A server process of another system, such as etcd. */
 export interface Server {

@@ -1,5 +1,4 @@
-import { parseFlags } from '../../cluster/asked.ts'
-import { UserError } from '../../cluster/refused.ts'
+import { parseFlags, UserError } from '../../cluster/arguments.ts'
 import { FAULTS } from './faults/all.ts'
 import type { Fault } from './faults/fault.ts'
 

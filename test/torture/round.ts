@@ -3,12 +3,12 @@ import { join } from 'node:path'
 import type { Random } from '../../src/platform/random.ts'
 import { byKey, checkLinearizable } from '../simulation/checkers/linearizable.ts'
 import { checkNearReads } from '../simulation/checkers/near-reads.ts'
-import type { TortureCluster } from './arena.ts'
 import type { Caller } from './callers.ts'
+import type { TortureCluster } from './cluster.ts'
 import type { Fault } from './faults/fault.ts'
-import { waitForCleanup } from './remains.ts'
+import { waitForCleanup } from './transaction-cleanup.ts'
 import type { State } from './transactors.ts'
-import { type History, Workload } from './workload.ts'
+import { type History, Workload } from './workloads/workload.ts'
 
 export interface Round {
   readonly name: string

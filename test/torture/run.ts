@@ -1,7 +1,7 @@
 import process from 'node:process'
-import { parseCommandLine } from '../../cluster/asked.ts'
-import { runInSandbox } from '../../cluster/stage.ts'
-import { findUnshareFlags, isIsolated, runIsolated, setUpIsolation } from './ground.ts'
+import { parseCommandLine } from '../../cluster/arguments.ts'
+import { runInSandbox } from '../../cluster/sandbox.ts'
+import { findUnshareFlags, isIsolated, runIsolated, setUpIsolation } from './isolation.ts'
 import { HELP, type Options, parseOptions } from './options.ts'
 import { torture } from './torture.ts'
 

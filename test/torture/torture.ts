@@ -1,13 +1,13 @@
-import { UserError } from '../../cluster/refused.ts'
-import type { Sandbox } from '../../cluster/stage.ts'
+import { UserError } from '../../cluster/arguments.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
 import { type Random, seededRandom } from '../../src/platform/random.ts'
-import type { Topology, TortureCluster } from './arena.ts'
+import type { Topology, TortureCluster } from './cluster.ts'
 import type { Fault } from './faults/fault.ts'
-import { isIsolated } from './ground.ts'
+import { isIsolated } from './isolation.ts'
 import type { Options } from './options.ts'
 import type { RoundReport } from './round.ts'
-import { formatSummary } from './screen.ts'
-import { RoundRunner } from './trial.ts'
+import { RoundRunner } from './round-runner.ts'
+import { formatSummary } from './summary.ts'
 
 const ROUNDS_PER_CLUSTER = 8
 

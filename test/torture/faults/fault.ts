@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/platform/random.ts'
-import type { TortureCluster } from '../arena.ts'
-import type { Workload } from '../workload.ts'
+import type { TortureCluster } from '../cluster.ts'
+import type { Workload } from '../workloads/workload.ts'
 
 /** A fault starts on a healthy cluster with a running workload. */
 export interface FaultContext {

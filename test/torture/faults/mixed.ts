@@ -1,6 +1,6 @@
-import { flap, isolate, oneWay, ring } from './cuts.ts'
 import { ALWAYS_SUPPORTED, type Fault, pick } from './fault.ts'
 import { crashLoop, killAll, killMajority, killOne, killRound, stop } from './kills.ts'
+import { flap, isolate, oneWay, ring } from './network-partitions.ts'
 import { pause, stutter } from './pauses.ts'
 
 const NETWORK_FAULTS = [isolate, oneWay, ring, flap]

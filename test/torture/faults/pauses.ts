@@ -1,6 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Random } from '../../../src/platform/random.ts'
-import type { TortureCluster } from '../arena.ts'
+import type { TortureCluster } from '../cluster.ts'
 import {
   ALWAYS_SUPPORTED,
   type Fault,

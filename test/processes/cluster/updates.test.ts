@@ -1,0 +1,128 @@
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import type { NodeProcess } from '../../../cluster/nodes.ts'
+import type * as ClientModule from '../../../src/client/index.ts'
+import { runCommand } from '../command.ts'
+import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { releasedBuild } from '../released.ts'
+import { ClientLoad, RollingCluster } from '../rolling.ts'
+
+// Runs nodes, data and clients of the released build together with the current build. `npm run
+// torture:updates` tests a complete rolling update, a rollback and the cluster upgrade.
+
+const CURRENT = new URL('../../../dist/client/index.js', import.meta.url).href
+
+/** Allows for a busy machine. */
+const LONG_TIMEOUT = ['--timeout', '60s']
+
+const released = releasedBuild()
+const sandbox = new NodeSandbox()
+afterAll(() => sandbox[Symbol.asyncDispose]())
+
+async function request(url: string, line: string, body?: object): Promise<unknown> {
+  const [method = '', path = ''] = line.split(' ')
+  const json = body === undefined ? {} : { body: JSON.stringify(body) }
+  const answer = await fetch(url + path, { method, ...json })
+  return [answer.status, answer.headers.get('etag'), await answer.text()]
+}
+
+/** Reads a key with the msgpack codec. */
+async function readCounter(member: NodeProcess, key: string): Promise<unknown> {
+  const { connect, msgpack } = (await import(CURRENT)) as typeof ClientModule
+  await using kv = await connect({ seeds: await member.listening() })
+  return await kv.namespace('', { codec: msgpack() }).get(key)
+}
+
+/** Stores a value with Content-Encoding and returns the header that a read gets back. */
+async function encodingOf(url: string): Promise<string | null> {
+  const page = `${url}/v1/kv/page`
+  const headers = { 'content-encoding': 'x-own' }
+  expect((await fetch(page, { method: 'PUT', body: 'p', headers })).status).toBe(200)
+  return (await fetch(page)).headers.get('content-encoding')
+}
+
+describe.skipIf(released === undefined)('updates', () => {
+  // This code also runs when the suite is skipped.
+  const program = released?.program ?? ''
+  const client = released?.module('client/index.js') ?? ''
+  let cluster: RollingCluster
+  let load: ClientLoad
+
+  beforeAll(async () => {
+    cluster = await new RollingCluster(sandbox, program).bootstrap(8)
+    load = await ClientLoad.start(client, await cluster.seeds())
+  })
+
+  test('one of three nodes is updated under load, and an upgrade is rejected', async () => {
+    await load.waitForCalls(100)
+    await cluster.replace(1, 'current')
+    await load.waitForCalls(100)
+    expect(load.failures).toEqual([])
+    const [seed = ''] = await cluster.seeds()
+    const { code, stderr } = await runCommand([
+      'cluster',
+      'upgrade',
+      '--seed',
+      seed,
+      ...LONG_TIMEOUT
+    ])
+    expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 1.*\(too_few_nodes\)/)])
+  })
+
+  test('the node is rolled back without a failed call or a lost write', async () => {
+    await cluster.replace(1, 'released')
+    await load.waitForCalls(100)
+    await load.stop()
+    expect(load.failures).toEqual([])
+    const seeds = await cluster.seeds()
+    expect(await load.lost(client, seeds)).toEqual([])
+    expect(await load.lost(CURRENT, seeds)).toEqual([])
+  })
+
+  test('released data is readable, and an upgrade locks out the released build', async () => {
+    const environment = { MEMBER_PROGRAM: program }
+    const old = sandbox.start('single', ['--bootstrap', '--partitions', '4'], environment)
+    const before = await old.ready(READY_MS_MAX)
+    await Promise.all(Array.from({ length: 300 }, (_, i) => put(before, `k${i}`, `v${i}`)))
+    await request(before, 'POST /v1/kv/hits/increment', { by: 7 })
+    await request(before, 'POST /v1/txn', {
+      ops: [
+        { put: 'a', value: 1 },
+        { put: 'b', value: 2 }
+      ]
+    })
+    await request(before, 'POST /v1/locks/held', { ttl: 600_000, owner: 'somebody' })
+    const keys = [...Array.from({ length: 300 }, (_, i) => `k${i}`), 'hits', 'a', 'b']
+    const readAll = (url: string): Promise<unknown[]> =>
+      Promise.all(keys.map((key) => request(url, `GET /v1/kv/${key}`)))
+    const written = await readAll(before)
+    old.kill('SIGKILL')
+    await old.exited()
+
+    const node = sandbox.start('single', [])
+    const url = await node.ready(READY_MS_MAX)
+    expect(await readAll(url)).toEqual(written)
+    // The released build does not mark counters, so msgpack decodes the ASCII digit 7.
+    const counter = (): Promise<unknown> => readCounter(node, 'hits')
+    expect(await counter()).toBe('7'.charCodeAt(0))
+    expect(await encodingOf(url)).toBeNull()
+    expect(await request(url, 'GET /v1/locks/held')).toMatchObject([
+      200,
+      null,
+      expect.stringContaining('"owner":"somebody"')
+    ])
+    expect(await request(url, 'POST /v1/cluster/upgrade')).toMatchObject([
+      200,
+      null,
+      expect.stringContaining('"clusterVersion":2')
+    ])
+    expect(await readAll(url)).toEqual(written)
+    await request(url, 'POST /v1/kv/hits/increment', { by: 1 })
+    expect(await counter()).toBe(8)
+    expect(await encodingOf(url)).toBe('x-own')
+    node.kill('SIGTERM')
+    expect(await node.exited()).toBe(0)
+    const downgraded = sandbox.start('single', [], environment)
+    expect(await downgraded.exited()).toBe(2)
+    expect(downgraded.log).toMatch(/format version 2.*this one knows 1/)
+  })
+})

@@ -1,0 +1,70 @@
+import { execFile } from 'node:child_process'
+import { cpSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { promisify } from 'node:util'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { Consumer } from '../consumer.ts'
+import { NodeSandbox } from '../harness.ts'
+
+// The package builds from a clone without node_modules, as in `npm install git+…` and `npm pack`,
+// and runs on every supported major version of Node.js.
+
+const run = promisify(execFile)
+const ROOT = resolve(import.meta.dirname, '../../..')
+const SOURCES = ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json']
+const NEWER = ['24.21.0', '26.10.0']
+
+const sandbox = new NodeSandbox()
+const consumer = new Consumer()
+beforeAll(async () => {
+  await consumer.install()
+})
+afterAll(async () => {
+  consumer[Symbol.dispose]()
+  await sandbox[Symbol.asyncDispose]()
+})
+
+test('a clone without node_modules builds the complete package', async () => {
+  const clone = join(sandbox.directory, 'clone')
+  for (const name of [...SOURCES, 'scripts', 'src']) {
+    cpSync(join(ROOT, name), join(clone, name), { recursive: true })
+  }
+  // npm runs this script before `npm pack` and when it installs from git.
+  await run('npm', ['run', 'prepare'], { cwd: clone })
+  for (const file of ['client/index.js', 'client/index.d.ts', 'node/index.js', 'cli/main.js']) {
+    expect(existsSync(join(clone, 'dist', file)), file).toBe(true)
+  }
+  expect(existsSync(join(clone, 'node_modules'))).toBe(false)
+})
+
+/** Installs a version of Node.js from npm unless it is cached, and returns the executable. */
+async function nodeOf(version: string): Promise<string> {
+  const directory = join(ROOT, 'node_modules', '.cache', 'keymesh', `node-${version}`)
+  const program = join(directory, 'node_modules', 'node', 'bin', 'node')
+  if (!existsSync(program)) {
+    mkdirSync(directory, { recursive: true })
+    writeFileSync(join(directory, 'package.json'), '{}')
+    await run('npm', ['install', '--no-save', `node@${version}`], { cwd: directory })
+  }
+  return program
+}
+
+test.each(NEWER)('a node and a client run on Node.js %s', async (version) => {
+  writeFileSync(
+    join(consumer.directory, 'both.mjs'),
+    `import { connect } from 'keymesh'
+    import { createNode } from 'keymesh/node'
+    const data = process.argv[2]
+    const listen = ['/ip4/127.0.0.1/tcp/0']
+    const node = await createNode({ data, listen, http: 'off', bootstrap: true })
+    await node.ready
+    const kv = await connect({ seeds: node.p2p })
+    await kv.batch([{ put: 'a', value: 1 }, { put: 'b', value: 2 }])
+    console.log(process.versions.node, await kv.getMany(['a', 'b']))
+    await kv.close()
+    await node.stop()`
+  )
+  const args = [join(consumer.directory, 'both.mjs'), join(sandbox.directory, version)]
+  const { stdout } = await run(await nodeOf(version), args, { timeout: 60_000 })
+  expect(stdout).toBe(`${version} [ 1, 2 ]\n`)
+})

@@ -1,0 +1,113 @@
+import { randomBytes } from 'node:crypto'
+import { setTimeout as wait } from 'node:timers/promises'
+import { afterAll, expect, test } from 'vitest'
+import { parseMetrics, total } from '../../unit/http/metrics-parser.ts'
+import { NodeSandbox, READY_MS_MAX, type TextResponse } from '../harness.ts'
+import { SmallDisk } from './small-disk.ts'
+
+// On a full disk a node keeps running and rejects writes until space is available again.
+
+const MIB = 1024 * 1024
+
+const opened: AsyncDisposable[] = []
+afterAll(async () => {
+  for (const one of opened) await one[Symbol.asyncDispose]()
+})
+
+/** Creates a sandbox on a small disk, or returns the reason why that is not possible. */
+function openSandbox(
+  mebibytes: number
+): { readonly disk: SmallDisk; readonly sandbox: NodeSandbox } | string {
+  const disk = SmallDisk.open(mebibytes)
+  if (typeof disk === 'string') return disk
+  const sandbox = new NodeSandbox(disk.directory)
+  opened.push({
+    [Symbol.asyncDispose]: async () => {
+      await sandbox[Symbol.asyncDispose]()
+      disk[Symbol.dispose]()
+    }
+  })
+  return { disk, sandbox }
+}
+
+const request = async (url: string, path: string, init?: RequestInit): Promise<TextResponse> => {
+  const response = await fetch(`${url}${path}`, init)
+  return { status: response.status, text: await response.text() }
+}
+
+/** Polls `holds` every 100 ms for up to 20 s. */
+async function until(what: string, holds: () => Promise<boolean>): Promise<void> {
+  for (let tries = 0; !(await holds()); tries++) {
+    if (tries === 200) throw new Error(`timed out waiting until ${what}`)
+    await wait(100)
+  }
+}
+
+const levels = (urls: readonly string[]): Promise<number[]> =>
+  Promise.all(
+    urls.map(async (url) =>
+      total(parseMetrics((await request(url, '/metrics')).text), 'keymesh_disk_level')
+    )
+  )
+
+const unflushed = async (url: string): Promise<number> =>
+  total(parseMetrics((await request(url, '/metrics')).text), 'keymesh_overlay_bytes')
+
+const REFUSED = { code: 'unavailable', outcome: 'not_applied', retryable: true }
+
+/** Writes until disk space is low and returns the acknowledged entries. */
+async function writeUntilRefused(url: string): Promise<Map<string, string>> {
+  const acknowledged = new Map<string, string>()
+  for (let i = 0; i < 400; i++) {
+    const value = randomBytes(150_000).toString('hex')
+    const startedAt = performance.now()
+    const { status, text } = await request(url, `/v1/kv/k${i}`, { method: 'PUT', body: value })
+    if (status === 200) {
+      acknowledged.set(`k${i}`, value)
+      continue
+    }
+    // A leadership transfer can leave the outcome of a write unknown.
+    if (status === 504) continue
+    expect([status, JSON.parse(text)]).toMatchObject([503, { error: REFUSED }])
+    expect(performance.now() - startedAt).toBeLessThan(4_000)
+    return acknowledged
+  }
+  throw new Error('the small disk accepted 400 values of 300 KB')
+}
+
+test('deleting keys frees disk space', async ({ skip }) => {
+  const fixture = openSandbox(64)
+  if (typeof fixture === 'string') return skip(fixture)
+  const node = fixture.sandbox.start('node', ['--bootstrap', '--partitions', '2'])
+  const url = await node.ready(READY_MS_MAX)
+  const acknowledged = await writeUntilRefused(url)
+  expect(acknowledged.size).toBeGreaterThan(10)
+  for (const key of acknowledged.keys()) {
+    expect((await request(url, `/v1/kv/${key}`, { method: 'DELETE' })).status).toBe(200)
+  }
+  await until('the disk has enough free space', async () => (await levels([url]))[0] === 0)
+  expect((await request(url, '/v1/kv/key', { method: 'PUT', body: 'v' })).status).toBe(200)
+  expect(node.exitStatus).toBeUndefined()
+}, 120_000)
+
+test('deleted keys are compacted when another program fills the disk', async ({ skip }) => {
+  const fixture = openSandbox(64)
+  if (typeof fixture === 'string') return skip(fixture)
+  const node = fixture.sandbox.start('node', ['--bootstrap', '--partitions', '2'])
+  const url = await node.ready(READY_MS_MAX)
+  const keys = Array.from({ length: 50 }, (_, i) => `k${i}`)
+  const body = randomBytes(150_000).toString('hex')
+  for (const key of keys) {
+    expect((await request(url, `/v1/kv/${key}`, { method: 'PUT', body })).status).toBe(200)
+  }
+  for (const key of keys) {
+    expect((await request(url, `/v1/kv/${key}`, { method: 'DELETE' })).status).toBe(200)
+  }
+  await until('the write-back cache is flushed', async () => (await unflushed(url)) === 0)
+  // The low level may be too brief to observe, so check the freed space. Log truncation frees at
+  // most 8 MiB; more can only come from the 15 MB of deleted values.
+  fixture.disk.fill(fixture.disk.freeBytes - 26 * MIB)
+  await until('the deleted values are compacted', async () => fixture.disk.freeBytes > 36 * MIB)
+  await until('the disk has enough free space', async () => (await levels([url]))[0] === 0)
+  expect(node.exitStatus).toBeUndefined()
+}, 120_000)

@@ -1,0 +1,157 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import process from 'node:process'
+import { fileURLToPath } from 'node:url'
+import { expect, test } from 'vitest'
+import type { Sample } from '../../../bench/compare/measure.ts'
+import { comparisonTable } from '../../../bench/compare/report.ts'
+import type { Results as FaultResults } from '../../../bench/faults/results.ts'
+import { isTransaction } from '../../../bench/load/job.ts'
+import type { Results } from '../../../bench/load/results.ts'
+
+// The benchmarks run, report and clean up. The tests use the shortest possible runs.
+
+const RUN = fileURLToPath(new URL('../../../bench/load/run.ts', import.meta.url))
+const FAULTS = fileURLToPath(new URL('../../../bench/faults/run.ts', import.meta.url))
+const COMPARE = fileURLToPath(new URL('../../../bench/compare/run.ts', import.meta.url))
+const PEERS = fileURLToPath(new URL('../../../bench/peers/run.ts', import.meta.url))
+
+interface Run {
+  readonly child: ReturnType<typeof spawn>
+  readonly output: () => string
+}
+
+function run(...args: readonly string[]): Run {
+  const quick = ['--quick', '--seconds', '0.3', '--warm-up', '0.1', '--keys', '300']
+  return start(RUN, [...quick, '--partitions', '4', ...args])
+}
+
+function start(program: string, args: readonly string[], env = process.env): Run {
+  const child = spawn(process.execPath, ['--no-warnings', program, ...args], { env })
+  let text = ''
+  child.stdout.on('data', (chunk) => {
+    text += chunk
+  })
+  child.stderr.on('data', (chunk) => {
+    text += chunk
+  })
+  return { child, output: () => text }
+}
+
+test('a run measures every load and cleans up', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
+  const file = join(directory, 'out.json')
+  const dir = ['--dir', directory]
+  const { child, output } = run('--only', 'client,http', '--in-flight', '4', '--json', file, ...dir)
+  const [code] = await once(child, 'close')
+  expect([code, output()]).toEqual([0, expect.stringContaining('written: ')])
+  const results = JSON.parse(readFileSync(file, 'utf8')) as Results
+  expect(results.figures.map(({ api, load }) => `${api} ${load}`)).toEqual([
+    ...['client put', 'http put', 'client get', 'http get'],
+    ...['client eventual', 'http eventual', 'client mix', 'http mix'],
+    ...['client txn', 'http txn', 'client tagged', 'http tagged', 'client rmw', 'http rmw']
+  ])
+  expect(output()).toContain('Transactions beside single puts')
+  for (const { load, refused, failed, perSecond, ms, logSyncs } of results.figures) {
+    expect(failed).toEqual([])
+    if (refused !== null) continue
+    expect(perSecond.min).toBeGreaterThan(0)
+    if (load === 'put' || isTransaction(load)) expect(logSyncs?.count).toBeGreaterThan(0)
+    expect(ms.p50).toBeGreaterThan(0)
+    expect(ms.p999).toBeGreaterThanOrEqual(ms.p50)
+  }
+  expect(readFileSync(join(directory, 'out.svg'), 'utf8')).toMatch(/^<svg [\s\S]*strong get/)
+  expect(readdirSync(directory).sort()).toEqual(['out.json', 'out.svg'])
+  rmSync(directory, { recursive: true })
+})
+
+test('an interrupted run stops its processes', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
+  const { child, output } = run('--only', 'http', '--dir', directory)
+  await expect.poll(output, { timeout: 100_000 }).toContain('KeyMesh nodes are ready')
+  const [sandbox] = readdirSync(directory)
+  expect(existsSync(join(directory, sandbox ?? '', 'node-1'))).toBe(true)
+  child.kill('SIGINT')
+  const [code] = await once(child, 'close')
+  expect(code).toBe(130)
+  expect(readdirSync(directory)).toEqual([])
+  rmSync(directory, { recursive: true })
+})
+
+test('invalid options are rejected with a one-line message', async () => {
+  for (const [args, line] of [
+    [['--only', 'disk'], /^--only accepts client, http, etcd; got disk\n$/],
+    [['--loads', 'txn', '--keys', '1'], /^--keys: transactions need at least 2\n$/],
+    [['--rounds', '0'], /^--rounds: a whole number from 1 to 100, not 0\n$/]
+  ] as const) {
+    const { child, output } = run(...args)
+    const [code] = await once(child, 'close')
+    expect([code, output()]).toEqual([2, expect.stringMatching(line)])
+  }
+})
+
+test('a failover is timed for each partition the killed node led', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
+  const file = join(directory, 'out.json')
+  const small = ['--quick', '--only', 'failover', '--kills', '1', '--partitions', '8']
+  const { child, output } = start(FAULTS, [...small, '--dir', directory, '--json', file])
+  const [code] = await once(child, 'close')
+  // Whether targets are met depends on the machine, so only their evaluation is checked.
+  expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringContaining('written:')])
+  const { failover, verdicts } = JSON.parse(readFileSync(file, 'utf8')) as FaultResults
+  const [kill] = failover?.kills ?? []
+  expect(kill?.ledPartitions).toBeGreaterThan(0)
+  expect(kill?.ms.length).toBe(kill?.ledPartitions)
+  expect(kill?.leadersBackMs).toBeGreaterThan(0)
+  expect(verdicts.map(({ met }) => met).includes(false)).toBe(code === 1)
+  expect(readdirSync(directory)).toEqual(['out.json'])
+  rmSync(directory, { recursive: true })
+})
+
+test('a killed coordinator is timed separately from plain failover', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
+  const file = join(directory, 'out.json')
+  const small = ['--quick', '--only', 'coordinator', '--kills', '1', '--partitions', '8']
+  const { child, output } = start(FAULTS, [...small, '--dir', directory, '--json', file])
+  const [code] = await once(child, 'close')
+  expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringContaining('written:')])
+  const { coordinator } = JSON.parse(readFileSync(file, 'utf8')) as FaultResults
+  const [kill] = coordinator?.kills ?? []
+  expect(kill?.failoverMs.length).toBeGreaterThan(0)
+  expect(kill?.othersMs.length).toBeGreaterThan(0)
+  expect((kill?.failoverMs.length ?? 0) + (kill?.othersMs.length ?? 0)).toBe(8)
+  expect(kill?.beforeMs.length).toBe(8)
+  expect(coordinator?.load.requests).toBeGreaterThan(0)
+  expect(coordinator?.load.failed).toEqual([])
+  rmSync(directory, { recursive: true })
+})
+
+test('builds are compared round by round', () => {
+  const fixed = { api: 'client', load: 'put', calls: 1, p99Ms: 1, clientMicros: 10 } as const
+  const rounds = (name: string, rates: readonly number[]): Sample[] =>
+    rates.map((perSecond) => ({ ...fixed, name, perSecond, nodesMicros: Number.NaN }))
+  const samples = [...rounds('old', [100, 400, 200]), ...rounds('current', [200, 600, 100])]
+  expect(comparisonTable(samples, 'old').split('\n').slice(2)).toEqual([
+    '| put, client | old | 200 (100-400) | - | 10 (10-10) |',
+    '|  | current | 200 (100-600) | - | 10 (10-10) |',
+    '|  | ratio | 1.50 (0.50-2.00) | - | 1.00 (1.00-1.00) |'
+  ])
+})
+
+test('a comparison with an unknown commit is rejected', async () => {
+  const { child, output } = start(COMPARE, ['no-such-commit'])
+  const [code] = await once(child, 'close')
+  expect([code, output()]).toEqual([2, expect.stringMatching(/^no commit no-such-commit /)])
+})
+
+test('a peer that is not installed is named and left out', async () => {
+  const small = '--warm-puts 30 --rounds 1 --seconds 0.1 --keys 50 --partitions 2 --in-flight 4'
+  const env = { ...process.env, BENCH_NATS: 'no-such-program' }
+  const { child, output } = start(PEERS, ['--only', 'keymesh,nats', ...small.split(' ')], env)
+  const [code] = await once(child, 'close')
+  expect([code, output()]).toEqual([0, expect.stringContaining('apt-get install nats-server')])
+  expect(output()).toMatch(/\| KeyMesh \| client \| yes .*\n\| KeyMesh \| HTTP \| yes .*\n\n/)
+})

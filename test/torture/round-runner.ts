@@ -1,0 +1,110 @@
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { connect, type KeyMesh, text } from 'keymesh'
+import { UserError } from '../../cluster/arguments.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
+import type { Random } from '../../src/platform/random.ts'
+import { type Caller, ClientCaller, HttpCaller, sendUntilOk } from './callers.ts'
+import { HTTP_HEADERS, type Topology, TortureCluster } from './cluster.ts'
+import type { Fault } from './faults/fault.ts'
+import { Namespaces } from './namespaces.ts'
+import { Proxies } from './proxies.ts'
+import { type RoundReport, runRound } from './round.ts'
+
+const HTTP_CALLERS = 6
+const CLIENTS = 2
+const CALLERS_PER_CLIENT = 3
+
+export interface RoundRunnerOptions {
+  /** Name of the cluster's directory in the sandbox. */
+  readonly name: string
+  readonly topology: Topology
+  /** If false, the nodes run behind proxies. */
+  readonly usesNamespaces: boolean
+  /** Upper bound for the random durations of a fault. */
+  readonly msMax?: number
+  readonly log: (message: string) => void
+}
+
+/** One cluster with its callers. */
+export class RoundRunner {
+  readonly cluster: TortureCluster
+  readonly #clients: KeyMesh<string>[] = []
+  readonly #callers: Caller[] = []
+
+  readonly #options: RoundRunnerOptions
+
+  private constructor(cluster: TortureCluster, options: RoundRunnerOptions) {
+    this.cluster = cluster
+    this.#options = options
+  }
+
+  /**
+   * Starts the cluster and its callers. Throws a UserError if the cluster does not become healthy.
+   */
+  static async open(sandbox: Sandbox, options: RoundRunnerOptions): Promise<RoundRunner> {
+    const { name, topology, usesNamespaces } = options
+    const directory = join(sandbox.directory, name)
+    mkdirSync(directory)
+    const endpoints = topology.nodes + 1
+    let cluster: TortureCluster | undefined
+    const network = usesNamespaces
+      ? new Namespaces(endpoints)
+      : await Proxies.open(endpoints, () => cluster?.pids ?? [])
+    cluster = new TortureCluster({ sandbox, directory, network, ...topology })
+    const runner = new RoundRunner(cluster, options)
+    await cluster.bootstrap()
+    const problem = await cluster.waitUntilHealthy()
+    if (problem !== undefined) throw new UserError(`the new cluster is not healthy: ${problem}`)
+    await runner.#connectCallers()
+    return runner
+  }
+
+  async #connectCallers(): Promise<void> {
+    const urls = this.cluster.all.map((node) => this.cluster.url(node))
+    for (let i = 0; i < HTTP_CALLERS; i++) {
+      this.#callers.push(new HttpCaller(`http-${i}`, urls, HTTP_HEADERS, i))
+    }
+    for (let i = 0; i < CLIENTS; i++) {
+      const { clusterKey } = TortureCluster
+      const kv = await connect({ seeds: this.cluster.seeds, codec: text, clusterKey })
+      this.#clients.push(kv)
+      for (let j = 0; j < CALLERS_PER_CLIENT; j++) {
+        this.#callers.push(new ClientCaller(`client-${i}-${j}`, `client-${i}`, kv))
+      }
+    }
+  }
+
+  /** Runs one round. `name` is the prefix of the round's keys. */
+  async run(name: string, fault: Fault, random: Random): Promise<RoundReport> {
+    const { cluster } = this
+    const callers = this.#callers
+    const { log, msMax = Number.POSITIVE_INFINITY } = this.#options
+    return await runRound({ name, cluster, callers, random, msMax, log }, fault)
+  }
+
+  /** Reads the acknowledged writes of earlier rounds and describes the lost ones. */
+  async findLostWrites(reports: readonly RoundReport[]): Promise<string[]> {
+    const left = reports.flatMap(({ acknowledged }) => acknowledged).values()
+    const missing: string[] = []
+    const read = async (caller: Caller): Promise<void> => {
+      for (const { key, value } of left) {
+        const request = { key, call: { type: 'get' }, consistency: 'strong' } as const
+        const { outcome } = await sendUntilOk(caller, request)
+        const answer = outcome.type === 'ok' ? outcome.answer : outcome
+        if (answer.type === 'value' && answer.value === value) continue
+        missing.push(
+          `${key} was acknowledged in an earlier round but reads as ${JSON.stringify(answer)}`
+        )
+      }
+    }
+    await Promise.all(this.#callers.map(read))
+    return missing
+  }
+
+  async close(): Promise<void> {
+    for (const caller of this.#callers) caller.close()
+    await Promise.all(this.#clients.map((kv) => kv.close()))
+    await this.cluster.end()
+  }
+}
