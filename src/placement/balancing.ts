@@ -5,6 +5,43 @@ import type { HashRing } from './hash-ring.ts'
 const RING_WALK_MAX = 32
 /** `spreadOverZones` stops after this many failed searches: more would hardly succeed. */
 const FAILED_SEARCHES_MAX = 16
+const LOAD_FACTOR_MAX = 1.1
+/** Absorbs floating-point error before rounding. */
+const EPSILON = 1e-9
+/** Enough to reach full floating-point precision. */
+const BISECTION_STEPS = 100
+
+interface Hop {
+  /** Undefined at the start of a chain. */
+  readonly previous: Hop | undefined
+  readonly node: number
+  /** The partition that moves from `previous.node` to `node`. */
+  readonly partition: number
+}
+
+export interface PlannedNode {
+  readonly id: string
+  /** The failure domain. If empty, the node is a domain of its own. */
+  readonly zone: string
+  /** Capacity relative to the others. Default 1. */
+  readonly weight?: number
+}
+
+export interface Share {
+  /** Index of the node's failure domain. */
+  readonly zone: number
+  /** The fractional number of replicas that the node should hold. */
+  readonly ideal: number
+  readonly low: number
+  /** The maximum: `ideal` times LOAD_FACTOR_MAX, rounded up. */
+  readonly bound: number
+}
+
+interface Bucket {
+  readonly weight: number
+  readonly min: number
+  readonly max: number
+}
 
 /** Caches the nodes nearest to each partition on the ring, nearest first. */
 export class RingNeighbours {
@@ -320,20 +357,12 @@ export class Assignment {
   }
 }
 
-interface Hop {
-  /** Undefined at the start of a chain. */
-  readonly previous: Hop | undefined
-  readonly node: number
-  /** The partition that moves from `previous.node` to `node`. */
-  readonly partition: number
-}
-
 /**
  * Frees capacity for one replica on one of `candidates` by the shortest chain of moves that ends at
  * a node with capacity. No move makes the zone spread worse or involves `pinnedPartition`. Returns
  * the freed node, or undefined if there is no such chain.
  */
-export function freeCapacity(
+function freeCapacity(
   assignment: Assignment,
   candidates: readonly number[],
   pinnedPartition: number
@@ -372,28 +401,6 @@ function applyChain(assignment: Assignment, last: Hop): number {
   }
   return hop.node
 }
-
-export interface PlannedNode {
-  readonly id: string
-  /** The failure domain. If empty, the node is a domain of its own. */
-  readonly zone: string
-  /** Capacity relative to the others. Default 1. */
-  readonly weight?: number
-}
-
-export interface Share {
-  /** Index of the node's failure domain. */
-  readonly zone: number
-  /** The fractional number of replicas that the node should hold. */
-  readonly ideal: number
-  readonly low: number
-  /** The maximum: `ideal` times LOAD_FACTOR_MAX, rounded up. */
-  readonly bound: number
-}
-
-const LOAD_FACTOR_MAX = 1.1
-/** Absorbs floating-point error before rounding. */
-const EPSILON = 1e-9
 
 /**
  * Computes each node's share of the replicas. Spreading a partition over as many zones as possible
@@ -446,15 +453,6 @@ function replicasPerZoneMax(zones: readonly number[][], replicas: number): numbe
     if (sum(zones.map((members) => Math.min(members.length, perZone))) >= replicas) return perZone
   }
 }
-
-interface Bucket {
-  readonly weight: number
-  readonly min: number
-  readonly max: number
-}
-
-/** Enough to reach full floating-point precision. */
-const BISECTION_STEPS = 100
 
 /** Distributes `total` by weight within each bucket's bounds, which must allow a solution. */
 function distribute(total: number, buckets: readonly Bucket[]): readonly number[] {

@@ -8,6 +8,39 @@ import type { Configuration, Index, Term } from '../raft/types.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 
+/** A learner that lags by at most this many entries counts as caught up. */
+const LAG_ENTRIES_MAX = 256
+
+/** A leader's view of its group. */
+export interface GroupStatus {
+  readonly self: ReplicaId
+  /** The latest configuration, which must be committed. */
+  readonly configuration: Configuration
+  readonly configurationIndex: Index
+  readonly lastIndex: Index
+  /** Returns undefined for the leader itself. */
+  readonly progress: (replica: ReplicaId) => ProgressView | undefined
+  readonly isDamaged: IsDamaged
+}
+
+/** Whether the group's replica on `node` has a damaged state. */
+type IsDamaged = (node: NodeId) => boolean
+
+export type MembershipStep =
+  | { readonly type: 'change'; readonly configuration: Configuration }
+  /** The leader is the only member left to remove. */
+  | { readonly type: 'transfer'; readonly to: ReplicaId }
+
+export interface LogPosition {
+  readonly term: Term
+  readonly index: Index
+}
+
+/** The latest configuration in a replica's own log, which need not be committed. */
+export interface KnownConfiguration extends LogPosition {
+  readonly configuration: Configuration
+}
+
 /**
  * Changes the members of the groups that this node leads, one step at a time, until they match the
  * cluster map. Each step is a Raft configuration change, so an outdated map is still safe.
@@ -60,29 +93,6 @@ export class MembershipChanger {
     this.#host.markDirty(replica)
   }
 }
-
-/** A leader's view of its group. */
-export interface GroupStatus {
-  readonly self: ReplicaId
-  /** The latest configuration, which must be committed. */
-  readonly configuration: Configuration
-  readonly configurationIndex: Index
-  readonly lastIndex: Index
-  /** Returns undefined for the leader itself. */
-  readonly progress: (replica: ReplicaId) => ProgressView | undefined
-  readonly isDamaged: IsDamaged
-}
-
-/** Whether the group's replica on `node` has a damaged state. */
-export type IsDamaged = (node: NodeId) => boolean
-
-export type MembershipStep =
-  | { readonly type: 'change'; readonly configuration: Configuration }
-  /** The leader is the only member left to remove. */
-  | { readonly type: 'transfer'; readonly to: ReplicaId }
-
-/** A learner that lags by at most this many entries counts as caught up. */
-const LAG_ENTRIES_MAX = 256
 
 /**
  * The next step towards the members in `placement`, or undefined if the group is done or must wait.
@@ -215,16 +225,6 @@ function changeTo(members: readonly Member[], desired: readonly Member[]): Membe
   }
   const sorted = [...members].sort((a, b) => rank(a) - rank(b) || a.replica - b.replica)
   return { type: 'change', configuration: { members: sorted } }
-}
-
-export interface LogPosition {
-  readonly term: Term
-  readonly index: Index
-}
-
-/** The latest configuration in a replica's own log, which need not be committed. */
-export interface KnownConfiguration extends LogPosition {
-  readonly configuration: Configuration
 }
 
 /**

@@ -3,7 +3,8 @@ import type { ClusterMap, Member } from '../protocol/cluster-map.ts'
 import type { PlacementChange, PlacementTarget } from '../protocol/cluster-operation.ts'
 import { type GroupId, groupOfPartition, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import { candidateNodes } from '../state/cluster.ts'
-import { type PlannedNode, plan, planSystem } from './planner.ts'
+import type { PlannedNode } from './balancing.ts'
+import { plan, planSystem } from './planner.ts'
 
 /** The system leader's view of the cluster. These are hints; safety does not depend on them. */
 export interface ClusterHealth {

@@ -14,9 +14,9 @@ import {
 } from './balancing.ts'
 import { HashRing } from './hash-ring.ts'
 
-export type { PlannedNode }
+const UNDERLOADED_RATIO = 0.75
 
-export interface PlanInput {
+interface PlanInput {
   /** The nodes that may hold replicas (neither draining nor dead), in any order. */
   readonly nodes: readonly PlannedNode[]
   readonly settings: Pick<ClusterSettings, 'partitions' | 'replicas'>
@@ -35,6 +35,13 @@ export interface Move {
   readonly partition: number
   readonly add: readonly NodeId[]
   readonly remove: readonly NodeId[]
+}
+
+/** An augmenting path: `node` takes over `partition`, which frees capacity on `via.node`. */
+interface LeaderPath {
+  readonly node: number
+  readonly partition: number
+  readonly via: LeaderPath | undefined
 }
 
 /**
@@ -115,8 +122,6 @@ function indexesOf(indexes: ReadonlyMap<NodeId, number>, ids: readonly NodeId[])
   return [...found]
 }
 
-const UNDERLOADED_RATIO = 0.75
-
 function underloadedNodes(assignment: Assignment): ReadonlySet<number> {
   const isUnderloaded = (node: number): boolean =>
     assignment.load(node) < Math.floor(assignment.share(node).ideal * UNDERLOADED_RATIO)
@@ -137,19 +142,12 @@ function movesBetween(
   return moves
 }
 
-/** An augmenting path: `node` takes over `partition`, which frees capacity on `via.node`. */
-interface LeaderPath {
-  readonly node: number
-  readonly partition: number
-  readonly via: LeaderPath | undefined
-}
-
 /**
  * Chooses a leader for each partition so that no node leads more than its load divided by
  * `replicas`, rounded up. A solution always exists, by the integrality theorem for flows. Current
  * leaders (`before`) stay where possible.
  */
-export function chooseLeaders(
+function chooseLeaders(
   assignment: Assignment,
   before: readonly (number | undefined)[],
   replicas: number

@@ -1,10 +1,10 @@
 import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
-import { type Command, decodeCommand, isDecisionType, type Operation } from '../protocol/command.ts'
+import { type Command, encodeCommand, isDecisionType, type Operation } from '../protocol/command.ts'
 import type { Code, RoutingCode } from '../protocol/errors.ts'
 import type { NodeId } from '../protocol/ids.ts'
 import type { LockName } from '../protocol/lock.ts'
 import type { Reply } from '../protocol/request.ts'
-import { writeResult } from '../protocol/result.ts'
+import { type Result, writeResult } from '../protocol/result.ts'
 import { decodeScan, type ScanRequest } from '../protocol/scan.ts'
 import {
   readTransactionId,
@@ -14,13 +14,21 @@ import {
 import type { FinalResult, StateMachine } from '../state/state-machine.ts'
 import { type Blocker, isLockCheck } from '../state/transactions.ts'
 
+const NO_SESSION = { session: '0'.repeat(32), seq: 0, ackedUpTo: 0, knownApplied: 0 } as const
+const NO_BODY = new Uint8Array(0)
+const REJECTION_MESSAGES = {
+  session_expired: 'the partition no longer knows this session; the client must start a new one',
+  stale_request: 'the client has already acknowledged this request, so its result is gone',
+  overloaded: 'the partition cannot store more sessions or unacknowledged results'
+} as const
+
 /** A reply before the request handler adds the request id and the map epoch. */
 export type ReplyContent = Omit<Reply, 'id' | 'epoch'>
 
 /** Sends the reply to one request. */
 export interface Responder {
   /** Only the first reply is sent, and none after the caller has cancelled. */
-  respond(answer: ReplyContent): void
+  respond(reply: ReplyContent): void
   /**
    * Whether the request is answered, cancelled or past its deadline. A passed deadline sends a
    * definite rejection, so call this only while the request has had no visible effect.
@@ -28,7 +36,10 @@ export interface Responder {
   isExpired(now: number): boolean
 }
 
-const NO_BODY = new Uint8Array(0)
+/** A transaction command as the client sends it. */
+export type Transact = Command & {
+  readonly operation: Extract<TransactionOperation, { readonly type: 'transact' }>
+}
 
 export function ok(applied: number, body: Uint8Array = NO_BODY): ReplyContent {
   return { outcome: 'ok', code: '', message: '', applied, leader: '', waitMs: 0, body }
@@ -51,9 +62,13 @@ export function unknown(message: string): ReplyContent {
 }
 
 /** Rejects a malformed request and returns undefined. */
-export function readCommand(bytes: Uint8Array, responder: Responder): Command | undefined {
+export function decodeOrReject<T>(
+  bytes: Uint8Array,
+  decode: (bytes: Uint8Array) => T,
+  responder: Responder
+): T | undefined {
   try {
-    return decodeCommand(bytes)
+    return decode(bytes)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
     responder.respond(rejected('invalid_argument', error.message))
@@ -61,60 +76,47 @@ export function readCommand(bytes: Uint8Array, responder: Responder): Command | 
   }
 }
 
-const REJECTION_MESSAGES = {
-  session_expired: 'the partition no longer knows this session; the client must start a new one',
-  stale_request: 'the client has already acknowledged this request, so its result is gone',
-  overloaded: 'the partition cannot store more sessions or unacknowledged results'
-} as const
+/** Like `read(new ByteReader(bytes))`, but throws Malformed if bytes are left over. */
+export function readWhole<T>(bytes: Uint8Array, read: (reader: ByteReader) => T): T {
+  const reader = new ByteReader(bytes)
+  const value = read(reader)
+  reader.end()
+  return value
+}
 
-export function commandReply(applied: number, answer: FinalResult): ReplyContent {
-  if (answer.type === 'rejected') {
-    return rejected(answer.code, REJECTION_MESSAGES[answer.code], {
-      applied: answer.applied,
-      waitMs: 100
-    })
-  }
+/** Encodes a command that the leader issues itself. It has no session, so it must be idempotent. */
+export function leaderCommand(operation: Operation): Uint8Array {
+  return encodeCommand({ ...NO_SESSION, operation })
+}
+
+export function commandReply(applied: number, final: FinalResult): ReplyContent {
+  if (final.type !== 'rejected') return resultReply(applied, final.result)
+  const details = { applied: final.applied, waitMs: 100 }
+  return rejected(final.code, REJECTION_MESSAGES[final.code], details)
+}
+
+export function resultReply(applied: number, result: Result): ReplyContent {
   const writer = new ByteWriter(32)
-  writeResult(writer, answer.result)
+  writeResult(writer, result)
   return ok(applied, writer.finish())
 }
 
-/** Rejects a malformed request and returns undefined. */
+export function outcomeReply(state: StateMachine, id: TransactionId): ReplyContent {
+  return resultReply(state.applied.index, state.transactions.outcome(id))
+}
+
 export function readScan(bytes: Uint8Array, responder: Responder): ScanRequest | undefined {
-  try {
-    return decodeScan(bytes)
-  } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    responder.respond(rejected('invalid_argument', error.message))
-    return undefined
-  }
+  return decodeOrReject(bytes, decodeScan, responder)
 }
 
 /** Returns undefined if the request is malformed. */
 export function readOutcomeRequest(bytes: Uint8Array): TransactionId | undefined {
   try {
-    const reader = new ByteReader(bytes)
-    const id = readTransactionId(reader)
-    reader.end()
-    return id
+    return readWhole(bytes, readTransactionId)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
     return undefined
   }
-}
-
-export function outcomeReply(
-  { transactions, applied }: StateMachine,
-  id: TransactionId
-): ReplyContent {
-  const writer = new ByteWriter(8)
-  writeResult(writer, transactions.outcome(id))
-  return ok(applied.index, writer.finish())
-}
-
-/** A transaction command as the client sends it. */
-export type Transact = Command & {
-  readonly operation: Extract<TransactionOperation, { readonly type: 'transact' }>
 }
 
 export function isMultiGroup(command: Command): command is Transact {

@@ -5,7 +5,7 @@ import type { Index } from '../raft/types.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-export interface ConsistencyCheckOptions {
+interface ConsistencyCheckOptions {
   readonly self: NodeId
   readonly broadcast: (claims: readonly DigestClaim[]) => void
   /** Called when a local replica has diverged and must stop serving. */

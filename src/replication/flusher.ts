@@ -19,7 +19,7 @@ export interface NodeRecordSource {
   take(): readonly StateWrite[]
 }
 
-export interface FlushOptions extends TruncationOptions {
+interface FlushOptions extends TruncationOptions {
   readonly clock: Clock
   readonly nodeRecords: NodeRecordSource
   readonly flushMs: number

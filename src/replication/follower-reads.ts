@@ -8,7 +8,7 @@ import type { TrustedClock } from './group-clock.ts'
 import type { ReadIndex } from './read-index.ts'
 import type { Replica } from './replica.ts'
 
-export interface FollowerReadsOptions {
+interface FollowerReadsOptions {
   readonly clock: Clock
   readonly trusted: TrustedClock
   readonly timers: Timers

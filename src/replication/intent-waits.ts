@@ -22,7 +22,7 @@ export interface IntentResolver {
 }
 
 /** The intent that a read found, and the value that the intent would replace. */
-export interface IntentConflict {
+interface IntentConflict {
   readonly intent: Intent
   readonly old: KeyRecord | undefined
 }

@@ -7,7 +7,7 @@ import type { IntentWaits } from './intent-waits.ts'
 import { Proposal } from './proposals.ts'
 import type { ReadIndex, ReadReplica } from './read-index.ts'
 
-export interface LeaderReplica extends ReadReplica {
+interface LeaderReplica extends ReadReplica {
   readonly intentWaits: IntentWaits
 }
 

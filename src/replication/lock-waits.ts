@@ -1,22 +1,29 @@
 import { probe } from '../platform/code-probe.ts'
-import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
-import { type Command, encodeCommand } from '../protocol/command.ts'
+import { type Command } from '../protocol/command.ts'
 import { groupName } from '../protocol/ids.ts'
 import { LOCK_BATCH_MAX } from '../protocol/limits.ts'
 import {
   encodeLockView,
-  type LockEntryId,
   type LockExpiry,
   type LockName,
   type LockResult,
   readLockEntryId,
   readLockName
 } from '../protocol/lock.ts'
-import { writeResult } from '../protocol/result.ts'
 import type { LockEntry, LockListener } from '../state/locks.ts'
 import { keyText } from '../state/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
-import { keysUnlockedBy, ok, type ReplyContent, type Responder, rejected } from './commands.ts'
+import {
+  decodeOrReject,
+  keysUnlockedBy,
+  leaderCommand,
+  ok,
+  type ReplyContent,
+  type Responder,
+  readWhole,
+  rejected,
+  resultReply
+} from './commands.ts'
 import type { HostCounts } from './ports.ts'
 import type { ReplicaView } from './replica-view.ts'
 
@@ -24,9 +31,17 @@ import type { ReplicaView } from './replica-view.ts'
 const WAITING_MAX = 10_000
 const RETRY_LATER = { waitMs: 100 } as const
 const LOST: LockResult = { type: 'lost' }
-const NO_SESSION = { session: '0'.repeat(32), seq: 0, ackedUpTo: 0, knownApplied: 0 } as const
 /** Expiry commands need no reply: the timers fire again if a command is lost. */
 const NO_RESPONDER: Responder = { respond: () => {}, isExpired: () => false }
+const NO_WRITES: readonly PendingCommand[] = []
+/** An expiry that has not taken effect is proposed again after this delay. */
+const RETRY_MS = 500
+/**
+ * A longer gap between ticks means that the process was paused and could not receive renewals. The
+ * gap counts as one TICK_MS, not as zero, so that locks still expire on a slow leader.
+ */
+const GAP_MS_MIN = 300
+const TICK_MS = 100
 
 interface PendingCommand {
   readonly bytes: Uint8Array
@@ -39,14 +54,18 @@ interface BlockedWrites {
   waiting: PendingCommand[]
 }
 
-const NO_WRITES: readonly PendingCommand[] = []
-
 type LockReplica = Pick<
   ReplicaView,
   'group' | 'state' | 'clock' | 'isLeader' | 'notLeader' | 'mutate'
 >
 
 type LockCounts = Pick<HostCounts, 'lockGrants' | 'lockExpirations'>
+
+interface Timer {
+  readonly lock: LockName
+  /** Monotonic ms. */
+  dueAt: number
+}
 
 /**
  * The leader's side of a group's locks: expires queue entries that are not renewed, and holds
@@ -119,10 +138,10 @@ export class LockWaits implements LockListener {
     const now = this.#now()
     if (this.#count > 0) this.#dropExpired(now)
     if (!this.#isLeader) return
-    const places = this.#timers.takeDue(now)
-    if (places.length > 0) {
-      const operation = { type: 'expire', entries: places } as const
-      this.#replica.mutate(encodeCommand({ ...NO_SESSION, operation }), NO_RESPONDER)
+    const entries = this.#timers.takeDue(now)
+    if (entries.length > 0) {
+      const operation = { type: 'expire', entries } as const
+      this.#replica.mutate(leaderCommand(operation), NO_RESPONDER)
     }
   }
 
@@ -165,13 +184,13 @@ export class LockWaits implements LockListener {
       probe('replication: a request waits for a lock grant')
       this.#grantWaiters.delete(entry)
       this.#count -= responders.length
-      for (const responder of responders) responder.respond(this.#replyWith(this.#resultOf(entry)))
+      for (const responder of responders) responder.respond(this.#grantReply(entry))
     }
   }
 
   /** Serves a `lock` request. Leadership must have been confirmed. */
   view(body: Uint8Array, responder: Responder): void {
-    const name = parse(body, readLockName, responder)
+    const name = decodeOrReject(body, (bytes) => readWhole(bytes, readLockName), responder)
     if (name === undefined) return
     const { locks, applied } = this.#replica.state
     const now = this.#now()
@@ -182,11 +201,11 @@ export class LockWaits implements LockListener {
 
   /** Serves an `await-grant` request. Leadership must have been confirmed. */
   awaitGrant(body: Uint8Array, responder: Responder): void {
-    const request = parse<LockEntryId>(body, readLockEntryId, responder)
+    const request = decodeOrReject(body, (bytes) => readWhole(bytes, readLockEntryId), responder)
     if (request === undefined) return
     const entry = this.#replica.state.locks.entry(request, request.number)
     if (entry === undefined || entry.token > 0) {
-      responder.respond(this.#replyWith(this.#resultOf(entry)))
+      responder.respond(this.#grantReply(entry))
       return
     }
     if (this.#rejectIfCannotWait(responder)) return
@@ -219,15 +238,10 @@ export class LockWaits implements LockListener {
     return waiting
   }
 
-  #resultOf(entry: LockEntry | undefined): LockResult {
-    if (entry === undefined || this.#removedEntries.has(entry)) return LOST
-    return { type: 'granted', token: entry.token, ttlMs: entry.ttlMs }
-  }
-
-  #replyWith(result: LockResult): ReplyContent {
-    const writer = new ByteWriter(32)
-    writeResult(writer, result)
-    return ok(this.#replica.state.applied.index, writer.finish())
+  #grantReply(entry: LockEntry | undefined): ReplyContent {
+    const { index } = this.#replica.state.applied
+    if (entry === undefined || this.#removedEntries.has(entry)) return resultReply(index, LOST)
+    return resultReply(index, { type: 'granted', token: entry.token, ttlMs: entry.ttlMs })
   }
 
   #dropExpired(now: number): void {
@@ -245,7 +259,7 @@ export class LockWaits implements LockListener {
     }
   }
 
-  #rejectAll(answer: ReplyContent): void {
+  #rejectAll(reply: ReplyContent): void {
     const writes = [...this.#blockedWrites.values()].map(({ waiting }) =>
       waiting.map(({ responder }) => responder)
     )
@@ -254,41 +268,9 @@ export class LockWaits implements LockListener {
     this.#blockedWrites.clear()
     this.#changedEntries = []
     this.#count = 0
-    for (const responders of all) for (const responder of responders) responder.respond(answer)
+    for (const responders of all) for (const responder of responders) responder.respond(reply)
   }
 }
-
-function parse<T>(
-  body: Uint8Array,
-  read: (reader: ByteReader) => T,
-  responder: Responder
-): T | undefined {
-  try {
-    const reader = new ByteReader(body)
-    const value = read(reader)
-    reader.end()
-    return value
-  } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    responder.respond(rejected('invalid_argument', error.message))
-    return undefined
-  }
-}
-
-interface Timer {
-  readonly lock: LockName
-  /** Monotonic ms. */
-  dueAt: number
-}
-
-/** An expiry that has not taken effect is proposed again after this delay. */
-const RETRY_MS = 500
-/**
- * A longer gap between ticks means that the process was paused and could not receive renewals. The
- * gap counts as one TICK_MS, not as zero, so that locks still expire on a slow leader.
- */
-const GAP_MS_MIN = 300
-const TICK_MS = 100
 
 /** One timer per lock queue entry. It restarts when the entry is created, renewed or granted. */
 export class LockTimers {
@@ -296,10 +278,6 @@ export class LockTimers {
   /** No timer is due before this time. */
   #earliest = Number.POSITIVE_INFINITY
   #tickedAt = Number.POSITIVE_INFINITY
-
-  get count(): number {
-    return this.#timers.size
-  }
 
   start(lock: LockName, entry: LockEntry, now: number): void {
     const dueAt = now + entry.ttlMs

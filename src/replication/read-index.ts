@@ -5,6 +5,11 @@ import type { ConfirmGroup } from '../protocol/node-messages.ts'
 import type { Index, Term } from '../raft/types.ts'
 import type { ReplicaView } from './replica-view.ts'
 
+/** An older round is repeated, since its frames may have been lost. */
+const ROUND_AGE_MS_MAX = 300
+/** A read fails after this many rounds, so that the caller has time to try another node. */
+const ROUNDS_MAX = 2
+
 export interface ReadReplica extends ReplicaView {
   readonly waits: ApplyWaits
 }
@@ -37,10 +42,19 @@ interface Round {
   readonly groups: Map<GroupId, GroupRound>
 }
 
-/** An older round is repeated, since its frames may have been lost. */
-const ROUND_AGE_MS_MAX = 300
-/** A read fails after this many rounds, so that the caller has time to try another node. */
-const ROUNDS_MAX = 2
+/** A read that waits until the state is known to be current. */
+export interface PendingRead {
+  run(): void
+  /** Called instead of `run` if this replica cannot serve the read. */
+  fail(): void
+  /** See `Responder.isExpired`. An expired read may be dropped without `run` or `fail`. */
+  isExpired(now: number): boolean
+}
+
+interface ApplyWait {
+  readonly index: Index
+  readonly read: PendingRead
+}
 
 /**
  * ReadIndex (Raft thesis, section 6.4) for all groups of a node. The strong reads of a turn share
@@ -234,20 +248,6 @@ function dropExpired(groups: Map<GroupId, GroupRound>, now: number): void {
 /** Whether the replica is the addressee and is still in the leader's term. */
 export function followsLeader({ id, raft }: ReadReplica, requested: ConfirmGroup): boolean {
   return id === requested.to && raft.currentTerm === requested.term
-}
-
-/** A read that waits until the state is known to be current. */
-export interface PendingRead {
-  run(): void
-  /** Called instead of `run` if this replica cannot serve the read. */
-  fail(): void
-  /** See `Responder.isExpired`. An expired read may be dropped without `run` or `fail`. */
-  isExpired(now: number): boolean
-}
-
-interface ApplyWait {
-  readonly index: Index
-  readonly read: PendingRead
 }
 
 /** The reads of one replica that wait for an entry to be committed or applied. */

@@ -2,9 +2,8 @@ import { assert } from '../platform/assert.ts'
 import type { Clock } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { Placement } from '../protocol/cluster-map.ts'
-import type { Operation } from '../protocol/command.ts'
-import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
-import { groupName } from '../protocol/ids.ts'
+import { decodeCommand, type Operation } from '../protocol/command.ts'
+import { type GroupId, groupName, type NodeId, type ReplicaId } from '../protocol/ids.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, Term } from '../raft/types.ts'
 import { encodeBody } from '../state/log-entry.ts'
@@ -13,17 +12,17 @@ import type { NodeLog } from '../storage/log.ts'
 import {
   blockerOf,
   commandReply,
+  decodeOrReject,
   isMultiGroup,
   lookupResult,
   type ReplyContent,
   type Responder,
-  readCommand,
   rejected,
   type Transact,
   unknown
 } from './commands.ts'
 import { type DiskSpace, diskSpaceRejection, mustDropAppend } from './disk-space.ts'
-import { GroupClock, StalenessTracker, type TrustedClock } from './group-clock.ts'
+import { GroupClock, type TrustedClock } from './group-clock.ts'
 import { type IntentResolver, IntentWaits } from './intent-waits.ts'
 import { LeaderReads } from './leader-reads.ts'
 import { LockWaits } from './lock-waits.ts'
@@ -31,9 +30,14 @@ import type { HostCounts, ReplicaObserver } from './ports.ts'
 import { type OnBlocked, Proposal } from './proposals.ts'
 import { ApplyWaits, type ReadIndex } from './read-index.ts'
 import type { ReplicaView } from './replica-view.ts'
+import { StalenessTracker } from './staleness-tracker.ts'
 
 /** A proposal is submitted before the end of the turn once it reaches this size. */
 const ENTRY_BYTES_MAX = 512 * 1024
+const NONE: readonly Message[] = []
+/** Digests are kept at fixed indexes, because busy replicas are rarely at the same index. */
+const CHECKPOINT_ENTRIES = 1_000
+const CHECKPOINTS_MAX = 4
 
 /** What a replica needs from its host. */
 export interface ReplicaDeps {
@@ -212,7 +216,7 @@ export class Replica implements ReplicaView {
       responder.respond(this.notLeader())
       return
     }
-    const command = readCommand(bytes, responder)
+    const command = decodeOrReject(bytes, decodeCommand, responder)
     if (command === undefined) return
     const storedResult = lookupResult(this.state, command)
     if (storedResult !== undefined) {
@@ -440,10 +444,8 @@ export class Replica implements ReplicaView {
   }
 }
 
-const NONE: readonly Message[] = []
-
 /** The batches that one replica wrote to the log and that are not durable yet, oldest first. */
-export class UnsyncedBatches {
+class UnsyncedBatches {
   readonly #batches: PersistBatch[] = []
 
   /** Returns undefined if `ready` has nothing to persist. */
@@ -477,12 +479,8 @@ export class UnsyncedBatches {
   }
 }
 
-/** Digests are kept at fixed indexes, because busy replicas are rarely at the same index. */
-const CHECKPOINT_ENTRIES = 1_000
-const CHECKPOINTS_MAX = 4
-
 /** The state digests at the last few multiples of CHECKPOINT_ENTRIES. */
-export class Checkpoints {
+class Checkpoints {
   /** Oldest first. */
   readonly #digests: { readonly index: Index; readonly digest: string }[] = []
 
@@ -502,7 +500,7 @@ export class Checkpoints {
 }
 
 /** Maps the replicas of one group to their nodes. */
-export class ReplicaLocations {
+class ReplicaLocations {
   readonly #raft: Raft
   readonly #nodes = new Map<ReplicaId, NodeId>()
   #placement: Placement

@@ -21,6 +21,18 @@ import { redirectToLeader } from './follower-reads.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
+/** Allows 4 large or 16 small concurrent reads. Each uses a store thread and up to 1 MiB. */
+const READ_COST_MAX = 16
+const LARGE_PAGE_COST = 4
+/** Small pages are common: a scan over many partitions requests a few entries from each. */
+const SMALL_ENTRIES_MAX = 64
+const NO_KEYS: RangePage = { entries: [], next: undefined }
+/** The limit applies per page. */
+const STATUS_QUERIES_MAX = 64
+/** The approximate size of an entry without its key and value. */
+const ENTRY_BYTES = 16
+const NO_VALUE = new Uint8Array(0)
+
 /** A request for one page. */
 export interface Scan {
   readonly replica: Replica
@@ -31,14 +43,22 @@ export interface Scan {
   readonly responder: Responder
 }
 
-/** Allows 4 large or 16 small concurrent reads. Each uses a store thread and up to 1 MiB. */
-const READ_COST_MAX = 16
-const LARGE_PAGE_COST = 4
-/** Small pages are common: a scan over many partitions requests a few entries from each. */
-const SMALL_ENTRIES_MAX = 64
-const NO_KEYS: RangePage = { entries: [], next: undefined }
-/** The limit applies per page. */
-const STATUS_QUERIES_MAX = 64
+/** A page before its intents are checked. */
+interface VisiblePage {
+  readonly entries: readonly ScanEntry[]
+  readonly next: Uint8Array | undefined
+  readonly observedExpiry: ObservedExpiry | undefined
+}
+
+/** The group's state at the moment when a page was read. */
+interface ReadPoint {
+  readonly applied: Index
+  /** The time of the last applied entry. */
+  readonly time: number
+  /** The group clock, which may be ahead of `time`. */
+  readonly now: number
+  readonly heldKeys: readonly HeldKey[]
+}
 
 /**
  * Serves scans page by page. A page shows its group at a single moment, so it ends before any key
@@ -56,10 +76,6 @@ export class Scans {
     this.#host = host
     this.#cache = cache
     this.#fatal = fatal
-  }
-
-  get waiting(): number {
-    return this.#waiting.length
   }
 
   answer(scan: Scan): void {
@@ -256,31 +272,11 @@ function singleKeyPage(answer: ReplyContent, key: Uint8Array, request: ScanReque
   return { ...answer, body: encodeScanPage(page) }
 }
 
-/** A page before its intents are checked. */
-export interface VisiblePage {
-  readonly entries: readonly ScanEntry[]
-  readonly next: Uint8Array | undefined
-  readonly observedExpiry: ObservedExpiry | undefined
-}
-
-/** The group's state at the moment when a page was read. */
-export interface ReadPoint {
-  readonly applied: Index
-  /** The time of the last applied entry. */
-  readonly time: number
-  /** The group clock, which may be ahead of `time`. */
-  readonly now: number
-  readonly heldKeys: readonly HeldKey[]
-}
-
-/** The approximate size of an entry without its key and value. */
-const ENTRY_BYTES = 16
-
 /**
  * Filters out expired keys and applies the page limits. If a key has expired by the clock but no
  * entry has recorded that time yet, an `eventual` scan skips it and other scans end before it.
  */
-export function visiblePage(
+function visiblePage(
   rows: RangePage,
   request: ScanRequest,
   { point, consistency }: { readonly point: ReadPoint; readonly consistency: Consistency }
@@ -320,15 +316,13 @@ export function visiblePage(
   return { entries, next: restFrom(next, request), observedExpiry }
 }
 
-const NO_VALUE = new Uint8Array(0)
-
 /** The continuation bound for a next page that starts with `key`. */
-export function boundAt(key: Uint8Array, { reverse }: ScanRequest): Uint8Array {
+function boundAt(key: Uint8Array, { reverse }: ScanRequest): Uint8Array {
   return reverse ? keyAfter(key) : key
 }
 
 /** The continuation bound for a next page that starts after `key`. */
-export function boundAfter(key: Uint8Array, request: ScanRequest): Uint8Array | undefined {
+function boundAfter(key: Uint8Array, request: ScanRequest): Uint8Array | undefined {
   return restFrom(request.reverse ? key : keyAfter(key), request)
 }
 
@@ -345,10 +339,7 @@ function restFrom(
 }
 
 /** The span covered by a page whose continuation bound is `next`. */
-export function spanUpTo(
-  next: Uint8Array | undefined,
-  { start, end, reverse }: ScanRequest
-): KeySpan {
+function spanUpTo(next: Uint8Array | undefined, { start, end, reverse }: ScanRequest): KeySpan {
   if (next === undefined) return { start, end }
   return reverse ? { start: next, end } : { start, end: next }
 }
@@ -357,16 +348,12 @@ export function isWithin(key: Uint8Array, { start, end }: KeySpan): boolean {
   return compareBytes(key, start) >= 0 && (end === undefined || compareBytes(key, end) < 0)
 }
 
-export function madeNoProgress(next: Uint8Array | undefined, request: ScanRequest): boolean {
+function madeNoProgress(next: Uint8Array | undefined, request: ScanRequest): boolean {
   const bound = request.reverse ? request.end : request.start
   return next !== undefined && bound !== undefined && equalBytes(next, bound)
 }
 
-export function truncateBefore(
-  page: VisiblePage,
-  key: Uint8Array,
-  request: ScanRequest
-): VisiblePage {
+function truncateBefore(page: VisiblePage, key: Uint8Array, request: ScanRequest): VisiblePage {
   const next = boundAt(key, request)
   const span = spanUpTo(next, request)
   return { ...page, entries: page.entries.filter((entry) => isWithin(entry.key, span)), next }

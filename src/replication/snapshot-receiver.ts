@@ -7,7 +7,7 @@ import type { SnapshotMetadata } from '../raft/types.ts'
 import { IntegrityCheck } from '../state/integrity-check.ts'
 import type { SnapshotWriter } from '../storage/write-back-cache.ts'
 
-export interface ReceiverDeps {
+interface ReceiverDeps {
   /** Reports that every chunk below `next` is durable. */
   readonly acknowledge: (next: number) => void
   /** Called when all chunks are durable and the snapshot can be installed. */

@@ -16,6 +16,20 @@ import { REPLACE_NODE } from '../storage/errors.ts'
 import type { GroupView } from '../storage/write-back-cache.ts'
 import type { Replica } from './replica.ts'
 
+const NOTHING = new Uint8Array(0)
+const RESEND_MS = 1_000
+/** A transfer fails after this long without a reply. Raft requests another if necessary. */
+const SILENCE_MS_MAX = 10_000
+/**
+ * A transfer resumes if its link returns within this time. Otherwise a large snapshot would never
+ * complete over an unstable link.
+ */
+export const DISCONNECTED_MS_MAX = 60_000
+/** Unused rate accumulates for at most this long. */
+const BURST_MS = 50
+/** A changed rate takes effect within this time. */
+const WAIT_MS_MAX = 100
+
 /** These limits apply only to the sender, so nodes may use different values. */
 export interface SnapshotLimits {
   /** The maximum of unacknowledged bytes per transfer. */
@@ -26,7 +40,7 @@ export interface SnapshotLimits {
   readonly snapshotPageEntries: number
 }
 
-export interface SenderDeps {
+interface SenderDeps {
   /** Returns false if the chunk was not sent; it is then resent after a timeout. */
   readonly send: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   readonly isLinked: (node: NodeId) => boolean
@@ -40,7 +54,7 @@ export interface SenderDeps {
   readonly onEnd: (sender: SnapshotSender, ok: boolean) => void
 }
 
-export interface SenderOptions {
+interface SenderOptions {
   readonly replica: Replica
   readonly to: ReplicaId
   readonly node: NodeId
@@ -55,16 +69,11 @@ interface Chunk {
   readonly page: Uint8Array
 }
 
-const NOTHING = new Uint8Array(0)
-
-const RESEND_MS = 1_000
-/** A transfer fails after this long without a reply. Raft requests another if necessary. */
-const SILENCE_MS_MAX = 10_000
-/**
- * A transfer resumes if its link returns within this time. Otherwise a large snapshot would never
- * complete over an unstable link.
- */
-export const DISCONNECTED_MS_MAX = 60_000
+interface RateLimiterOptions {
+  readonly clock: Clock
+  readonly timers: Timers
+  readonly bytesPerSecond: () => number
+}
 
 /** Streams one group's flushed state to one follower, using a sliding window. */
 export class SnapshotSender {
@@ -256,17 +265,6 @@ export class SnapshotSender {
 }
 
 const entryBytes = ([key, value]: StateEntry): number => key.length + value.length
-
-export interface RateLimiterOptions {
-  readonly clock: Clock
-  readonly timers: Timers
-  readonly bytesPerSecond: () => number
-}
-
-/** Unused rate accumulates for at most this long. */
-const BURST_MS = 50
-/** A changed rate takes effect within this time. */
-const WAIT_MS_MAX = 100
 
 /** A token bucket shared by all transfers of a node, so that the rate holds for their sum. */
 export class RateLimiter {

@@ -21,7 +21,7 @@ import {
   SnapshotSender
 } from './snapshot-sender.ts'
 
-export interface SnapshotOptions {
+interface SnapshotOptions {
   readonly clock: Clock
   readonly timers: Timers
   /** The current rate limit for all outgoing transfers together. */

@@ -4,7 +4,7 @@ import type { Index } from '../raft/types.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-export interface StalenessDeps {
+interface StalenessDeps {
   readonly host: ReplicaHost
   readonly timers: Timers
   /** `node` is the presumed leader of `groups`. */

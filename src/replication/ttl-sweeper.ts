@@ -1,11 +1,10 @@
 import { probe } from '../platform/code-probe.ts'
-import { encodeCommand } from '../protocol/command.ts'
 import { SYSTEM_GROUP } from '../protocol/ids.ts'
 import { EXPIRY_SPAN, readExpiryKey } from '../state/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
 import type { RangePage } from '../storage/range-read.ts'
 import type { WriteBackCache } from '../storage/write-back-cache.ts'
-import type { ReplyContent } from './commands.ts'
+import { leaderCommand, type ReplyContent } from './commands.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
@@ -14,7 +13,6 @@ const KEYS_MAX = 256
 const KEY_BYTES_MAX = 64 * 1024
 /** The pause after a sweep that failed or skipped keys held by transactions. */
 const BACKOFF_MS = 500
-const NO_SESSION = { session: '0'.repeat(32), seq: 0, ackedUpTo: 0, knownApplied: 0 } as const
 
 interface ExpiredKeys {
   readonly keys: readonly Uint8Array[]
@@ -89,10 +87,7 @@ export class TtlSweeper {
       state.expiries.schedule(0)
       this.#backOff(replica)
     }
-    replica.mutate(encodeCommand({ ...NO_SESSION, operation: { type: 'sweep', keys } }), {
-      respond,
-      isExpired
-    })
+    replica.mutate(leaderCommand({ type: 'sweep', keys }), { respond, isExpired })
   }
 
   #backOff(replica: Replica): void {

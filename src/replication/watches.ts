@@ -1,6 +1,5 @@
 import type { Clock } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
-import { Malformed } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { KeySpan } from '../protocol/scan.ts'
 import {
@@ -14,10 +13,26 @@ import {
 } from '../protocol/watch.ts'
 import { changedKey, changedRecord, type KeyChange } from '../state/keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
-import { ok, type Responder, rejected } from './commands.ts'
+import { decodeOrReject, ok, type Responder, rejected } from './commands.ts'
 import type { Replica } from './replica.ts'
+import { History, type HistoryEntry } from './watch-history.ts'
 
-export interface WatchesOptions {
+const WAITING_MAX = 10_000
+/** The limit applies to the sum over all pending watches. */
+const WATCHED_GROUPS_MAX = 200_000
+const HOLD_MS_MAX = 10_000
+/** Caps the page size that a client may request. */
+const PAGE_BYTES_MAX = 256 * 1024
+/** Limits the work per request to a few milliseconds. */
+const SCANNED_CHANGES_MAX = 20_000
+/** A replica with a higher staleness may be missing changes and does not serve watches. */
+const STALE_MS = 5_000
+/** The part of a history that is evicted at a time when the node exceeds its limit. */
+const EVICTED_RATIO = 1 / 8
+const NONE: readonly WatchedChange[] = []
+const RETRY_MS = 500
+
+interface WatchesOptions {
   readonly clock: Clock
   readonly limits: HistoryLimits
   readonly get: (group: GroupId) => Replica | undefined
@@ -44,25 +59,17 @@ interface ReplicaHistory {
   countedBytes: number
 }
 
-const WAITING_MAX = 10_000
-/** The limit applies to the sum over all pending watches. */
-const WATCHED_GROUPS_MAX = 200_000
-const HOLD_MS_MAX = 10_000
-/** Caps the page size that a client may request. */
-const PAGE_BYTES_MAX = 256 * 1024
-/** Limits the work per request to a few milliseconds. */
-const SCANNED_CHANGES_MAX = 20_000
-/** A replica with a higher staleness may be missing changes and does not serve watches. */
-const STALE_MS = 5_000
-/** The part of a history that is evicted at a time when the node exceeds its limit. */
-const EVICTED_RATIO = 1 / 8
-const NONE: readonly WatchedChange[] = []
-const RETRY_MS = 500
-
 /** How many more bytes a reply may contain, and how many more changes it may scan. */
 interface Budget {
   bytes: number
   changes: number
+}
+
+export interface HistoryLimits {
+  /** The first two limits apply per group. */
+  readonly historyChangesMax: number
+  readonly historyBytesMax: number
+  readonly nodeHistoryBytesMax: number
 }
 
 /**
@@ -131,15 +138,8 @@ export class Watches {
   }
 
   handle(body: Uint8Array, responder: Responder): void {
-    let request: WatchQuery
-    try {
-      request = decodeWatchQuery(body)
-    } catch (error) {
-      if (!(error instanceof Malformed)) throw error
-      responder.respond(rejected('invalid_argument', error.message))
-      return
-    }
-    this.poll(request, responder)
+    const request = decodeOrReject(body, decodeWatchQuery, responder)
+    if (request !== undefined) this.poll(request, responder)
   }
 
   /** Replies as soon as there is something to report, or after `holdMs`. */
@@ -364,106 +364,4 @@ function toWatchedChange(change: KeyChange, key: Uint8Array, ordinal: number): W
   const record = changedRecord(change)
   const result = { position, ordinal, key, revision, value: record?.value, expired }
   return record?.attributes === undefined ? result : { ...result, attributes: record.attributes }
-}
-
-export interface HistoryLimits {
-  /** The first two limits apply per group. */
-  readonly historyChangesMax: number
-  readonly historyBytesMax: number
-  readonly nodeHistoryBytesMax: number
-}
-
-/** `ordinal` is the index of the change within its command. */
-export interface HistoryEntry {
-  readonly change: KeyChange
-  readonly ordinal: number
-}
-
-/** The memory of an entry without its key and record, measured with a heap snapshot. */
-const ENTRY_BYTES = 290
-/** The array is compacted only after this many evictions. */
-const EVICTED_ENTRIES_MIN = 1_024
-
-/** The recent changes of one group, in memory. The changes of a command are evicted together. */
-export class History {
-  /** Ordered by position. The elements before `#first` are evicted. */
-  #entries: (HistoryEntry | undefined)[] = []
-  #first = 0
-  #bytes = 0
-  /** Every change after this position is in the history. */
-  #compactedUpTo: number
-
-  constructor(compactedUpTo: number) {
-    this.#compactedUpTo = compactedUpTo
-  }
-
-  get compactedUpTo(): number {
-    return this.#compactedUpTo
-  }
-
-  get count(): number {
-    return this.#entries.length - this.#first
-  }
-
-  get bytes(): number {
-    return this.#bytes
-  }
-
-  /** Positions must not decrease. */
-  add(change: KeyChange): void {
-    const last = this.#entries.at(-1)
-    const ordinal = last?.change.position === change.position ? last.ordinal + 1 : 0
-    this.#entries.push({ change, ordinal })
-    this.#bytes += bytesOf(change)
-  }
-
-  /** The position of the latest change, or 0 if there is none. */
-  get latest(): number {
-    return this.#entries.at(-1)?.change.position ?? 0
-  }
-
-  /** Yields the changes after `position`, which must be at least `compactedUpTo`. */
-  *after(position: number): Iterable<HistoryEntry> {
-    for (let i = this.#find(position); i < this.#entries.length; i++) {
-      yield this.#entries[i] as HistoryEntry
-    }
-  }
-
-  /** Evicts the oldest commands until both limits hold. The last command always stays. */
-  shrink(changesMax: number, bytesMax: number): void {
-    while (this.count > changesMax || this.#bytes > bytesMax) {
-      if (this.#entries[this.#first]?.change.position === this.latest) break
-      this.#evictOldest()
-    }
-    if (this.#first < EVICTED_ENTRIES_MIN || this.#first * 2 < this.#entries.length) return
-    this.#entries = this.#entries.slice(this.#first)
-    this.#first = 0
-  }
-
-  #evictOldest(): void {
-    const { position } = (this.#entries[this.#first] as HistoryEntry).change
-    this.#compactedUpTo = position
-    for (;;) {
-      const entry = this.#entries[this.#first]
-      if (entry === undefined || entry.change.position !== position) return
-      this.#bytes -= bytesOf(entry.change)
-      this.#entries[this.#first++] = undefined
-    }
-  }
-
-  /** The index of the first entry after `position`. */
-  #find(position: number): number {
-    let low = this.#first
-    let high = this.#entries.length
-    while (low < high) {
-      const middle = (low + high) >>> 1
-      if ((this.#entries[middle] as HistoryEntry).change.position > position) high = middle
-      else low = middle + 1
-    }
-    return low
-  }
-}
-
-function bytesOf({ rowKey, record }: KeyChange): number {
-  return ENTRY_BYTES + rowKey.length + (record?.length ?? 0)
 }

@@ -1,7 +1,7 @@
 import { type Disk, isOutOfSpace } from '../platform/disk.ts'
 import { utf8, utf8Text } from '../protocol/bytes.ts'
 
-export interface ReserveOptions {
+interface ReserveOptions {
   /** The full size of the reserve; 0 disables it. */
   readonly bytesMax: number
   /** Returns incompressible bytes. */

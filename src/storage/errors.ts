@@ -1,12 +1,16 @@
-/** The log is damaged or unreadable. The node must not start. */
-export class LogCorrupt extends Error {
-  override readonly name = 'LogCorrupt'
-}
-
 export const DATA_LOST =
   'This node has lost acknowledged data, so it will not start. Remove the node from the ' +
   'cluster, and start it again with an empty data directory: it rejoins as a new node and ' +
   'copies its data from the others.'
+/** The advice for damage that a node cannot repair. */
+export const REPLACE_NODE =
+  'This node cannot continue. Remove it from the cluster and start it with an empty data ' +
+  'directory: it rejoins as a new node and copies its data from the others.'
+
+/** The log is damaged or unreadable. The node must not start. */
+export class LogCorrupt extends Error {
+  override readonly name = 'LogCorrupt'
+}
 
 export function segmentDamaged(file: string, offset: number, reason: string): LogCorrupt {
   return new LogCorrupt(`log segment ${file} is damaged at byte ${offset}: ${reason}. ${DATA_LOST}`)
@@ -40,8 +44,3 @@ export class StoreNewer extends Error {
 export class StoreUnsupported extends Error {
   override readonly name = 'StoreUnsupported'
 }
-
-/** The advice for damage that a node cannot repair. */
-export const REPLACE_NODE =
-  'This node cannot continue. Remove it from the cluster and start it with an empty data ' +
-  'directory: it rejoins as a new node and copies its data from the others.'

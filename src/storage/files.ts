@@ -10,6 +10,12 @@ const NAME = /^[a-z0-9.-]+$/
 const TEMPORARY_SUFFIX = '~'
 /** Cached read descriptors. The log reads the same few segments repeatedly. */
 const READERS_MAX = 8
+const UNKNOWN: DiskSpace = {
+  freeBytes: Number.POSITIVE_INFINITY,
+  totalBytes: Number.POSITIVE_INFINITY
+}
+/** Protects against a file system that hangs. */
+const STAT_MS_MAX = 5_000
 
 /** Opens a directory of the real file system as a Disk, creating it if necessary. */
 export function openFiles(directory: string): Disk {
@@ -176,18 +182,9 @@ export function spaceUnder(directory: string): DiskSpace {
     const blockBytes = blockBytesOf(directory, bsize)
     return { freeBytes: bavail * blockBytes, totalBytes: blocks * blockBytes }
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause)
-    throw new DiskFault(`cannot determine the free space of ${directory}: ${reason}`, { cause })
+    throw toDiskFault(`determine the free space of ${directory}`, cause)
   }
 }
-
-const UNKNOWN: DiskSpace = {
-  freeBytes: Number.POSITIVE_INFINITY,
-  totalBytes: Number.POSITIVE_INFINITY
-}
-
-/** Protects against a file system that hangs. */
-const STAT_MS_MAX = 5_000
 /** Block sizes by directory. A changed `bsize` indicates a different file system. */
 const known = new Map<string, { readonly bsize: number; readonly blockBytes: number }>()
 

@@ -28,7 +28,7 @@ const DAMAGE_IO_ERROR =
   /^IO error: .*(: (No such file or directory|Invalid argument|Is a directory|Not a directory)|\/)$/
 const WRITE_BUFFER_BYTES = 16 * 1024 * 1024
 
-export interface LevelOptions {
+interface LevelOptions {
   /** LevelDB's memtable size. Default 16 MiB, which holds several flushes of 2 MiB. */
   readonly writeBufferBytes?: number
 }

@@ -255,7 +255,7 @@ export class EntryCursor {
     if (payload.length < 12) throw new Malformed('the entries are truncated')
     this.#bytes = payload
     this.#view = new DataView(payload.buffer, payload.byteOffset, payload.byteLength)
-    this.first = this.#u64(0)
+    this.first = readU64(this.#view, 0)
     this.count = this.#view.getUint32(8, true)
     this.#next = this.first
   }
@@ -268,7 +268,7 @@ export class EntryCursor {
     }
     const at = this.#at
     if (at + ENTRY_BYTES > this.#bytes.length) throw new Malformed('the entries are truncated')
-    const term: Term = this.#u64(at)
+    const term: Term = readU64(this.#view, at)
     const kind = KINDS[this.#bytes[at + 8] as number]
     const end = at + ENTRY_BYTES + this.#view.getUint32(at + 9, true)
     if (kind === undefined || end > this.#bytes.length)
@@ -280,10 +280,6 @@ export class EntryCursor {
 
   *[Symbol.iterator](): Generator<Entry, void> {
     for (let entry = this.next(); entry !== undefined; entry = this.next()) yield entry
-  }
-
-  #u64(at: number): number {
-    return this.#view.getUint32(at + 4, true) * 0x1_0000_0000 + this.#view.getUint32(at, true)
   }
 }
 

@@ -328,7 +328,9 @@ const damagedAt = ({ segment, offset }: RecordPosition, reason: string): Error =
 export function readOnlyDisk(disk: Disk): Disk {
   const truncated = new Map<string, number>()
   const size = (name: string): number => truncated.get(name) ?? disk.size(name)
-  const refuse = (): never => assertUnchanged()
+  const refuse = (): never => {
+    assert(false, 'cannot write to a read-only disk')
+  }
   return {
     list: () => disk.list(),
     size,
@@ -343,8 +345,4 @@ export function readOnlyDisk(disk: Disk): Disk {
     replace: refuse,
     syncDirectory: refuse
   }
-}
-
-function assertUnchanged(): never {
-  assert(false, 'cannot write to a read-only disk')
 }

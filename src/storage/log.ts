@@ -2,14 +2,7 @@ import { assert } from '../platform/assert.ts'
 import { type AppendFile, type Disk, DiskFault } from '../platform/disk.ts'
 import type { GroupId, ReplicaId } from '../protocol/ids.ts'
 import { encodeSnapshotMetadata } from '../raft/codec.ts'
-import type {
-  Configuration,
-  Entry,
-  HardState,
-  Index,
-  RaftStart,
-  SnapshotMetadata
-} from '../raft/types.ts'
+import type { Entry, HardState, Index, RaftStart, SnapshotMetadata } from '../raft/types.ts'
 import { GroupIndex, type IndexRange, type RecordPosition, type RecordRun } from './log-index.ts'
 import {
   type EntryCursor,
@@ -23,6 +16,10 @@ import {
 } from './log-records.ts'
 import { cursorOf, type RecoveredLog, recover, segmentName } from './log-recovery.ts'
 import type { Segment, Segments } from './log-segments.ts'
+
+const SEGMENT_BYTES = 64 * 1024 * 1024
+/** A record is closed at this size, because reading one entry reads its whole record. */
+const RECORD_DATA_BYTES = 64 * 1024
 
 export interface RecoveredGroup {
   readonly group: GroupId
@@ -72,16 +69,10 @@ export interface NodeLog {
   close(done: () => void): void
 }
 
-export type { Configuration }
-
-export interface LogOptions {
+interface LogOptions {
   /** A new segment starts once the current one reaches this size. Default 64 MiB. */
   readonly segmentBytes?: number
 }
-
-const SEGMENT_BYTES = 64 * 1024 * 1024
-/** A record is closed at this size, because reading one entry reads its whole record. */
-const RECORD_DATA_BYTES = 64 * 1024
 
 type Done = (fault: DiskFault | undefined) => void
 

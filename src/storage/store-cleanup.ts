@@ -24,6 +24,13 @@ import type { WriteQueue } from './write-queue.ts'
 
 /** Delete batches are small, so that they do not delay a flush for long. */
 const BATCH_KEYS = 512
+/** Compaction waits this long after the last delete, since deletes come in bursts. */
+const QUIET_MS = 1_000
+
+interface Range {
+  first: Uint8Array
+  last: Uint8Array
+}
 
 /**
  * Deletes stale generations in the background. A generation's marker is deleted last, so that the
@@ -141,14 +148,6 @@ export class StaleDataCleaner {
       else this.#onFault(fault)
     })
   }
-}
-
-/** Compaction waits this long after the last delete, since deletes come in bursts. */
-const QUIET_MS = 1_000
-
-interface Range {
-  first: Uint8Array
-  last: Uint8Array
 }
 
 /**

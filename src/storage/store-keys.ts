@@ -17,7 +17,7 @@ export const VERSION_KEY: Uint8Array = Uint8Array.of(0x00, 0x76)
 const POINTER = 0x70
 const STALE = 0x67
 /** The length of the prefix before a sub-key. */
-export const PREFIX_BYTES = 9
+const PREFIX_BYTES = 9
 
 export interface Pointer {
   readonly generation: Generation

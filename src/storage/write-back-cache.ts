@@ -29,7 +29,7 @@ import { WriteQueue } from './write-queue.ts'
 export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 type Done = (fault: DiskFault | undefined) => void
 
-export interface WriteBackCacheOptions {
+interface WriteBackCacheOptions {
   /** Called when a background read or write fails. The node must stop. */
   readonly onFault: (fault: DiskFault) => void
   /** The memory for clean records. Default 16 MiB. */

@@ -43,6 +43,35 @@ interface ActiveTransaction {
   unresolved: number
 }
 
+export type CommandOutcome =
+  | { readonly type: 'result'; readonly result: Result; readonly applied: number }
+  /** The command had no effect and never will. `waitMs` is the retry delay after overload. */
+  | {
+      readonly type: 'refused'
+      readonly code: string
+      readonly message: string
+      readonly waitMs: number
+    }
+  | { readonly type: 'unknown' }
+
+/** Called exactly once. */
+export type OutcomeCallback = (outcome: CommandOutcome) => void
+
+/** The local leader of the group that holds a transaction's record. */
+export interface Anchor {
+  readonly group: GroupId
+  /** The current term if the replica leads, otherwise 0. */
+  readonly term: number
+  record(id: TransactionRecord['id']): TransactionRecord | undefined
+  records(): Iterable<TransactionRecord>
+  propose(command: Uint8Array, onOutcome: OutcomeCallback): void
+}
+
+/** Sends a command to a group's leader, with retries. It keeps its own session and number. */
+export interface CommandSender {
+  send(group: GroupId, command: Uint8Array, timeoutMs: number, onOutcome: OutcomeCallback): void
+}
+
 /**
  * Runs two-phase commit for the transactions whose anchors this node leads (docs/transactions.md).
  * Only the anchor's log decides; the state in this class may be lost at any moment. The protocol is
@@ -67,10 +96,6 @@ export class Coordinator {
 
   get running(): number {
     return this.#running.size
-  }
-
-  isRunning(id: TransactionId): boolean {
-    return this.#running.has(transactionName(id))
   }
 
   /** The anchor must lead and have no stored result for `command`, which has several parts. */
@@ -346,35 +371,6 @@ function clientOutcome(outcome: CommandOutcome): CommandOutcome {
 
 function notify(running: ActiveTransaction, outcome: CommandOutcome): void {
   for (const onOutcome of running.callbacks.splice(0)) onOutcome(outcome)
-}
-
-export type CommandOutcome =
-  | { readonly type: 'result'; readonly result: Result; readonly applied: number }
-  /** The command had no effect and never will. `waitMs` is the retry delay after overload. */
-  | {
-      readonly type: 'refused'
-      readonly code: string
-      readonly message: string
-      readonly waitMs: number
-    }
-  | { readonly type: 'unknown' }
-
-/** Called exactly once. */
-export type OutcomeCallback = (outcome: CommandOutcome) => void
-
-/** The local leader of the group that holds a transaction's record. */
-export interface Anchor {
-  readonly group: GroupId
-  /** The current term if the replica leads, otherwise 0. */
-  readonly term: number
-  record(id: TransactionRecord['id']): TransactionRecord | undefined
-  records(): Iterable<TransactionRecord>
-  propose(command: Uint8Array, onOutcome: OutcomeCallback): void
-}
-
-/** Sends a command to a group's leader, with retries. It keeps its own session and number. */
-export interface CommandSender {
-  send(group: GroupId, command: Uint8Array, timeoutMs: number, onOutcome: OutcomeCallback): void
 }
 
 /** Encodes an idempotent command that any node may send. */

@@ -21,6 +21,13 @@ export interface ResolutionCounts {
   readonly incomplete: number
 }
 
+interface UnresolvedTransaction {
+  readonly id: TransactionId
+  readonly anchor: GroupId
+  record: TransactionRecord | undefined
+  readonly parts: Map<GroupId, PreparedPart>
+}
+
 /**
  * The transaction decisions that the logs of one disk prove. The logs end at different moments, so
  * one may hold a decision that another lacks, and any may end with uncommitted entries.
@@ -88,13 +95,6 @@ function participantDecision(
     if (memo?.type === 'result' && memo.result.type === 'ended') return memo.result.committed
   }
   return undefined
-}
-
-interface UnresolvedTransaction {
-  readonly id: TransactionId
-  readonly anchor: GroupId
-  record: TransactionRecord | undefined
-  readonly parts: Map<GroupId, PreparedPart>
 }
 
 /**

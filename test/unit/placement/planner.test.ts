@@ -1,12 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { sharesOf } from '../../../src/placement/balancing.ts'
-import {
-  initialPlacement,
-  type Plan,
-  type PlannedNode,
-  plan
-} from '../../../src/placement/planner.ts'
+import { type PlannedNode, sharesOf } from '../../../src/placement/balancing.ts'
+import { initialPlacement, type Plan, plan } from '../../../src/placement/planner.ts'
 
 // The rules of `plan` hold for clusters that grow and shrink at random.
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { StalenessTracker } from '../../../src/replication/group-clock.ts'
+import { StalenessTracker } from '../../../src/replication/staleness-tracker.ts'
 
 // A state counts as current from the time of a query once it reaches the reported index.
 

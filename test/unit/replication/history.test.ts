@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
-import { History } from '../../../src/replication/watches.ts'
+import { History } from '../../../src/replication/watch-history.ts'
 
 const change = (position: number, key = 'ka') => {
   const record = new Uint8Array(100)
