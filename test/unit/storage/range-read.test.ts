@@ -3,7 +3,7 @@ import { PAGE_BYTES } from '../../../src/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import type { RangePage } from '../../../src/storage/range-read.ts'
-import { CacheHarness } from './overlay-harness.ts'
+import { CacheHarness } from './cache-harness.ts'
 
 // Range reads start at random moments while random writes and flushes continue.
 

@@ -10,7 +10,7 @@ import {
   type StateEntry,
   WriteBackCache
 } from '../../../src/storage/write-back-cache.ts'
-import { asEntries, asText, CacheHarness } from './overlay-harness.ts'
+import { asEntries, asText, CacheHarness } from './cache-harness.ts'
 
 function pages(harness: CacheHarness, view: GroupView, limit: number): StateEntry[][] {
   const all: StateEntry[][] = []

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { CommandOutcome } from '../../../src/two-phase-commit/coordinator.ts'
-import { Harness, refused, SESSION, transfer } from './stage.ts'
+import { Harness, refused, SESSION, transfer } from './harness.ts'
 
 // A coordinator decides once, reports only decided outcomes and cleans up, even if commands are
 // lost, rejected or delayed. The tests deliver each command to real state machines by hand.

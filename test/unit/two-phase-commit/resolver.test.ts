@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { AnchoredTransaction } from '../../../src/protocol/transaction.ts'
 import type { CommandOutcome } from '../../../src/two-phase-commit/coordinator.ts'
-import { Harness, SESSION, transfer } from './stage.ts'
+import { Harness, SESSION, transfer } from './harness.ts'
 
 // A query returns an outcome read after the call, and only the anchor's decision resolves a part.
 

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { GroupId } from '../../../src/protocol/ids.ts'
 import type { CommandOutcome, Transact } from '../../../src/two-phase-commit/coordinator.ts'
-import { Harness, SESSION, type SentCommand, transfer } from './stage.ts'
+import { Harness, SESSION, type SentCommand, transfer } from './harness.ts'
 
 // Under lost, duplicate and late commands, leader changes and retries, a transaction applies once
 // in all groups or in none, and its client gets the true outcome. Each transaction adds a distinct

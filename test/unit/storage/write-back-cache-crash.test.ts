@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { SnapshotWriter } from '../../../src/storage/write-back-cache.ts'
-import { asEntries, CacheHarness } from './overlay-harness.ts'
+import { asEntries, CacheHarness } from './cache-harness.ts'
 
 type Content = Record<string, string>
 
