@@ -1,51 +1,35 @@
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import process from 'node:process'
 import { parseArgs } from 'node:util'
 import type * as Client from '../src/client/index.ts'
-import { type ClusterPlan, startNode, startNodes, stopNodes } from './launch.ts'
-import { type NodeProcess, waitForLeaders } from './nodes.ts'
+import { DemoCluster, isRetryable, NODES } from './demo-cluster.ts'
 import { formatCount, startProgressBar } from './progress.ts'
 import { countLost, type ExpectedRecord } from './readback.ts'
+import { runInSandbox, type Sandbox } from './sandbox.ts'
 
 // `npm run demo` writes the world's cities to three nodes, kills one node during the load, and
 // reads every record back through each node.
 
-const { connect, KeyMeshError } = (await import(
-  new URL('../dist/client/index.js', import.meta.url).href
-)) as typeof Client
-
-const READY_MS_MAX = 60_000
 /** Number of puts in flight. */
 const CONCURRENCY = 256
 /** Fraction of the records that is written before the node is killed. */
 const KILL_AT = 0.4
-const NODES = 3
 
-async function main(): Promise<number> {
+async function main(sandbox: Sandbox): Promise<number> {
   const { values } = parseArgs({ options: { records: { type: 'string', default: '1000000' } } })
   if (!/^[1-9]\d{0,8}$/.test(values.records)) {
     console.error(`--records must be an integer from 1 to 999999999; got ${values.records}`)
     return 2
   }
   const records = readCities().slice(0, Number(values.records))
-  const data = mkdtempSync(join(tmpdir(), 'keymesh-demo-'))
-  const topology = { nodes: NODES, replicas: NODES, partitions: 64 }
-  const plan: ClusterPlan = { data, topology, httpPort: 0, p2pPort: 0 }
-  const nodes: NodeProcess[] = []
-  try {
-    console.log(`${formatCount(records.length)} cities (GeoNames, CC BY 4.0), ${NODES} nodes`)
-    const urls = await startNodes(plan, nodes, READY_MS_MAX)
-    for (const url of urls) await waitForLeaders(url, READY_MS_MAX)
-    await load(nodes, records)
-    urls[NODES - 1] = await restart(plan, nodes)
-    return await readAll(urls, records)
-  } finally {
-    await stopNodes(nodes)
-    rmSync(data, { recursive: true, force: true })
-  }
+  console.log(`${formatCount(records.length)} cities (GeoNames, CC BY 4.0), ${NODES} nodes`)
+  const cluster = await new DemoCluster(sandbox).start()
+  await load(cluster, records)
+  const startedAt = performance.now()
+  await cluster.restartLastNode()
+  const restartMs = formatCount(performance.now() - startedAt)
+  console.log(`  node ${NODES} is back and ready after ${restartMs} ms`)
+  return await readAll(cluster.urls, records)
 }
 
 function readCities(): ExpectedRecord[] {
@@ -55,12 +39,8 @@ function readCities(): ExpectedRecord[] {
 }
 
 /** Writes all records and kills the last node at KILL_AT. */
-async function load(
-  nodes: readonly NodeProcess[],
-  records: readonly ExpectedRecord[]
-): Promise<void> {
-  const seeds = await Promise.all(nodes.map((node) => node.listening()))
-  const kv = await connect({ seeds })
+async function load(cluster: DemoCluster, records: readonly ExpectedRecord[]): Promise<void> {
+  const kv = await cluster.connect()
   const bar = startProgressBar('writing', records.length)
   const startedAt = performance.now()
   let next = 0
@@ -74,7 +54,7 @@ async function load(
       longestMs = Math.max(longestMs, performance.now() - sent)
       written++
       bar.update(written)
-      if (written === Math.floor(records.length * KILL_AT)) nodes.at(-1)?.kill('SIGKILL')
+      if (written === Math.ceil(records.length * KILL_AT)) cluster.killLastNode()
     }
   }
   await Promise.all(Array.from({ length: CONCURRENCY }, worker))
@@ -96,23 +76,9 @@ async function putUntilAcknowledged(kv: Client.KeyMesh, record: ExpectedRecord):
       await kv.put(record.key, value)
       return retries
     } catch (error) {
-      const isRetryable =
-        error instanceof KeyMeshError && (error.retryable || error.outcome === 'unknown')
-      if (!isRetryable) throw error
+      if (!isRetryable(error)) throw error
     }
   }
-}
-
-async function restart(plan: ClusterPlan, nodes: NodeProcess[]): Promise<string> {
-  const startedAt = performance.now()
-  const seed = await nodes[0]?.listening()
-  const node = startNode(plan, NODES, ['--seed', seed ?? ''])
-  nodes[NODES - 1] = node
-  const url = await node.ready(READY_MS_MAX)
-  console.log(
-    `  node ${NODES} is back and ready after ${formatCount(performance.now() - startedAt)} ms`
-  )
-  return url
 }
 
 async function readAll(
@@ -135,4 +101,4 @@ async function readAll(
   return lost === 0 ? 0 : 1
 }
 
-process.exitCode = await main()
+await runInSandbox(main)

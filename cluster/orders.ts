@@ -1,9 +1,7 @@
 import { parseArgs } from 'node:util'
-import type * as Client from '../src/client/index.ts'
 import { UserError } from './arguments.ts'
 import { findDiscrepancies, readBooks, sum } from './books.ts'
-import { type ClusterPlan, startNode, startNodes } from './launch.ts'
-import { type NodeProcess, waitForLeaders } from './nodes.ts'
+import { DemoCluster, isRetryable, NODES } from './demo-cluster.ts'
 import { type Incident, type OrderReport, placeOrders } from './order-load.ts'
 import { formatCount } from './progress.ts'
 import { runInSandbox, type Sandbox } from './sandbox.ts'
@@ -12,12 +10,6 @@ import { type InitialState, type Order, type OrderResult, range, Shop } from './
 // `npm run demo:orders` places orders, each a transaction across partitions, while one of three
 // nodes is killed and restarted. An audit then checks stock, payments and receipts.
 
-const { connect, KeyMeshError } = (await import(
-  new URL('../dist/client/index.js', import.meta.url).href
-)) as typeof Client
-
-const READY_MS_MAX = 60_000
-const NODES = 3
 /** Fractions of the orders that are complete when the last node is killed and restarted. */
 const KILL_AT = 0.3
 const RESTART_AT = 0.6
@@ -27,24 +19,13 @@ const ORDERS_MAX = 1_000_000
 
 async function main(sandbox: Sandbox): Promise<number> {
   const orders = generateOrders(parseOrderCount())
-  const topology = { nodes: NODES, replicas: NODES, partitions: 64 }
-  const plan: ClusterPlan = { data: sandbox.directory, topology, httpPort: 0, p2pPort: 0 }
-  const nodes: NodeProcess[] = []
-  sandbox.add({
-    kill: (signal) => nodes.forEach((node) => void node.kill(signal)),
-    exited: () => Promise.all(nodes.map((node) => node.exited()))
-  })
-  const urls = await startNodes(plan, nodes, READY_MS_MAX)
-  for (const url of urls) await waitForLeaders(url, READY_MS_MAX)
-  const kv = await connect({ seeds: await Promise.all(nodes.map((node) => node.listening())) })
+  const cluster = await new DemoCluster(sandbox).start()
+  const kv = await cluster.connect()
   try {
     const shop = new Shop(kv, initialStateFor(orders), isRetryable)
-    const restartLastNode = async (): Promise<void> => {
-      urls[NODES - 1] = await restart(plan, nodes)
-    }
-    const discrepancies = await runOrders(shop, orders, urls, [
-      { at: KILL_AT, run: async () => nodes.at(-1)?.kill('SIGKILL') },
-      { at: RESTART_AT, run: restartLastNode }
+    const discrepancies = await runOrders(shop, orders, cluster.urls, [
+      { at: KILL_AT, run: async () => cluster.killLastNode() },
+      { at: RESTART_AT, run: () => cluster.restartLastNode() }
     ])
     for (const discrepancy of discrepancies) console.log(`  ${discrepancy}`)
     console.log(discrepancies.length === 0 ? '\nthe books balance' : '\nthe books do not balance')
@@ -97,18 +78,6 @@ function initialStateFor({ length }: readonly Order[]): InitialState {
   const units = Math.ceil((length * 2 * 0.97) / PRODUCTS)
   const money = Math.ceil((length * 24.5) / CUSTOMERS)
   return { products: PRODUCTS, units, customers: CUSTOMERS, money }
-}
-
-/** Includes unknown outcomes, because all writes of the demos are idempotent. */
-function isRetryable(error: unknown): boolean {
-  return error instanceof KeyMeshError && (error.retryable || error.outcome === 'unknown')
-}
-
-async function restart(plan: ClusterPlan, nodes: NodeProcess[]): Promise<string> {
-  await nodes[NODES - 1]?.exited()
-  const node = startNode(plan, NODES, ['--seed', (await nodes[0]?.listening()) ?? ''])
-  nodes[NODES - 1] = node
-  return await node.ready(READY_MS_MAX)
 }
 
 function printReport(

@@ -6,10 +6,12 @@ import { expect, test } from 'vitest'
 
 // Runs the demos with small inputs.
 
-const ORDERS = fileURLToPath(new URL('../../../cluster/orders.ts', import.meta.url))
-
-async function run(orders: string): Promise<{ readonly code: unknown; readonly text: string }> {
-  const child = spawn(process.execPath, ['--no-warnings', ORDERS, '--orders', orders])
+async function run(
+  demo: string,
+  ...args: readonly string[]
+): Promise<{ readonly code: unknown; readonly text: string }> {
+  const program = fileURLToPath(new URL(`../../../cluster/${demo}.ts`, import.meta.url))
+  const child = spawn(process.execPath, ['--no-warnings', program, ...args])
   let text = ''
   for (const stream of [child.stdout, child.stderr]) {
     stream.on('data', (chunk: Buffer) => {
@@ -20,8 +22,15 @@ async function run(orders: string): Promise<{ readonly code: unknown; readonly t
   return { code, text }
 }
 
+test('the cities demo loses no record although a node is killed', async () => {
+  const { code, text } = await run('demo', '--records', '2000')
+  expect(text.match(/read through node \d: 2,000/g), text).toHaveLength(3)
+  expect(text).toMatch(/^0 lost$/m)
+  expect(code).toBe(0)
+})
+
 test('the orders demo balances its books although a node is killed', async () => {
-  const { code, text } = await run('500')
+  const { code, text } = await run('orders', '--orders', '500')
   expect(text).toMatch(/^ {2}500 orders, .* node 3 killed \(SIGKILL\) at 30 %/m)
   expect(text).toMatch(/^ {2}[1-9]\d* placed, \d+ without stock, \d+ without money$/m)
   const books = [...text.matchAll(/^ {2}through node \d: (.*)$/gm)].map(([, shown]) => shown)
@@ -36,6 +45,6 @@ test('the orders demo balances its books although a node is killed', async () =>
 test('the orders demo rejects an invalid --orders', async () => {
   for (const orders of ['0', '1e3', '9999999']) {
     const text = `--orders must be an integer from 1 to 1000000; got ${orders}\n`
-    expect(await run(orders)).toEqual({ code: 1, text })
+    expect(await run('orders', '--orders', orders)).toEqual({ code: 1, text })
   }
 })
