@@ -1,13 +1,15 @@
 import { defineConfig } from 'vitest/config'
+import { scaled } from './test/scale.ts'
 
 /**
- * One project a kind of test (docs/testing.md). A file is a process of its own, so that what it does
- * to memory, disks and native addons is its own affair.
+ * One project per kind of test (docs/testing.md). With `isolate`, each file gets its own process,
+ * so that its use of memory, disks and native addons cannot affect other files.
  */
 const suite = (name: string, include: string[], testTimeout: number, isolate = true) => ({
   test: {
     name,
     include,
+    exclude: scaled(['test/processes/*/**/*.long.test.ts'], []),
     testTimeout,
     hookTimeout: testTimeout,
     isolate,
@@ -15,12 +17,12 @@ const suite = (name: string, include: string[], testTimeout: number, isolate = t
   }
 })
 
-/** Files of plain code take turns in one process: most of their time was for loading it anew. */
-const plainSuite = (name: string, testTimeout: number) =>
+/** The files share a process, because loading the modules takes longer than most of the tests. */
+const sharedSuite = (name: string, testTimeout: number) =>
   suite(name, [`test/${name}/**/*.test.ts`], testTimeout, false)
 
 const processes = suite('processes', ['test/processes/**/*.test.ts'], 120_000)
-/** What real nodes do in the end they may do late on a busy machine. */
+/** Real nodes can be slow on a busy machine. */
 const POLL = { timeout: 30_000 }
 
 export default defineConfig({
@@ -29,13 +31,13 @@ export default defineConfig({
     maxWorkers: 2,
     projects: [
       suite('tidy', ['test/tidy.test.ts', 'test/tidy/*.test.ts'], 60_000),
-      plainSuite('unit', 20_000),
-      plainSuite('scenario', 20_000),
+      sharedSuite('unit', 20_000),
+      sharedSuite('scenario', 20_000),
       suite('model', ['test/model/**/*.test.ts'], 60_000),
       suite('contract', ['test/contract/**/*.test.ts'], 30_000),
-      // As many times longer as it makes more runs: see docs/testing.md.
+      // KEYMESH_FUZZ multiplies the number of runs.
       suite('fuzz', ['test/fuzz/**/*.test.ts'], 60_000 * Number(process.env.KEYMESH_FUZZ ?? 1)),
-      plainSuite('simulation', 300_000),
+      sharedSuite('simulation', 300_000),
       { test: { ...processes.test, expect: { poll: POLL } } }
     ]
   }

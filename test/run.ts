@@ -1,130 +1,163 @@
 import { spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { constants, getPriority, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { parseArgs } from 'node:util'
+import { parseChoices, parseCommandLine, parseFlags, UserError } from '../cluster/arguments.ts'
 import { FACTS_FILE, sumFacts } from './report/facts.ts'
 import {
   countReport,
+  formatDuration,
   formatSummary,
   type SuiteResult,
   type VitestReport
 } from './report/summary.ts'
+import { BUILD, longParts, SHORT_SEEDS, type Step, shortSteps } from './steps.ts'
 
-// `npm test`: every step in turn, silent while it passes, and one screen at the end. A step that
-// fails prints all it had to say and the others go on: one run shows everything that is wrong.
+// Runs `npm test` and `npm run test:long`. A step's output is printed only if the step fails. The
+// remaining steps still run, so one run shows every failure.
 
-/**
- * `suites` are vitest projects, run together; `counts` says that the command ends its output with
- * `N passed, N failed`; any other step is one test, passed if it exits with 0.
- */
-interface Step {
-  readonly name: string
-  readonly command: readonly string[]
-  readonly suites?: readonly string[]
-  readonly counts?: true
+interface Options {
+  readonly steps: readonly Step[]
+  readonly isLong: boolean
 }
 
-interface Ended {
+interface RunContext {
+  /** A temporary directory for reports. */
+  readonly directory: string
+  readonly env: NodeJS.ProcessEnv
+}
+
+interface CommandResult {
   readonly code: number
   readonly output: string
 }
 
-/** A step that hangs is ended after this long, so that a run always comes to its last line. */
+/** A step that hangs is killed after this time, so that the run still prints its summary. */
 const STEP_MINUTES_MAX = 25
+const PARTS = longParts()
+const PART_NAMES = PARTS.map(({ name }) => name)
 
-/** Simulated clusters of every `npm test`, an hour and a half of their time. */
-const SEEDS_DEFAULT = '200'
+const HELP = `npm test -- [--seeds ${SHORT_SEEDS}]
+npm run test:long -- [--part NAME,NAME | --commit HASH]
+  --seeds N        number of simulated seeds
+  --part NAME      default: all of ${PART_NAMES.join(', ')}
+  --commit HASH    run the one part that CI runs for this commit`
 
-// `npm test -- --seeds 100` for a shorter run.
-const { values: options } = parseArgs({
-  options: { seeds: { type: 'string', default: SEEDS_DEFAULT } }
-})
-const root = process.cwd()
-const scratch = mkdtempSync(join(tmpdir(), 'keymesh-test-'))
-const factsFile = join(scratch, 'facts.jsonl')
-/** Hundreds of processes load the same modules: a tenth of their start is to compile them. */
-const compiled = join(scratch, 'compiled')
+const FLAGS = {
+  seeds: { type: 'string', default: String(SHORT_SEEDS) },
+  long: { type: 'boolean', default: false },
+  part: { type: 'string' },
+  commit: { type: 'string' },
+  help: { type: 'boolean', default: false }
+} as const
 
-const STEPS: readonly Step[] = [
-  { name: 'types', command: ['tsc', '--noEmit'] },
-  { name: 'lint', command: ['biome', 'check', '--error-on-warnings'] },
-  { name: 'build', command: ['npm', 'run', '--silent', 'build'] },
-  tests('fast', ['tidy', 'unit', 'scenario', 'model', 'contract', 'fuzz']),
-  tests('simulation', ['simulation']),
-  {
-    name: 'seeds',
-    command: ['node', 'test/simulation/run.ts', '--seeds', options.seeds],
-    counts: true
-  },
-  tests('processes', ['processes'])
-]
-
-function tests(name: string, suites: readonly string[]): Step {
-  const projects = suites.flatMap((suite) => ['--project', suite])
-  return { name, suites, command: ['vitest', 'run', ...projects] }
+function parseOptions(args: readonly string[]): Options | undefined {
+  const { seeds, long, part, commit, help } = parseFlags(args, FLAGS, HELP)
+  if (help) return undefined
+  if (part !== undefined) {
+    const names = parseChoices('part', part, PART_NAMES)
+    return { steps: PARTS.filter(({ name }) => names.includes(name)), isLong: true }
+  }
+  if (commit !== undefined) {
+    if (!/^[0-9a-f]{7,}$/.test(commit)) {
+      throw new UserError(`--commit must be a hash of at least 7 hex digits; got ${commit}`)
+    }
+    const index = Number.parseInt(commit.slice(0, 7), 16) % PARTS.length
+    return { steps: PARTS.slice(index, index + 1), isLong: true }
+  }
+  if (!/^[1-9]\d*$/.test(seeds))
+    throw new UserError(`--seeds must be a positive integer; got ${seeds}`)
+  return { steps: long ? PARTS : shortSteps(Number(seeds)), isLong: long }
 }
 
-async function main(): Promise<number> {
-  const began = performance.now()
+async function main({ steps, isLong }: Options): Promise<number> {
+  const startedAt = performance.now()
+  const directory = mkdtempSync(join(tmpdir(), 'keymesh-test-'))
+  const factsFile = join(directory, 'facts.jsonl')
   writeFileSync(factsFile, '')
-  const results: SuiteResult[] = []
-  for (const step of STEPS) {
-    process.stdout.write(`${step.name} …`)
-    const suites = await runStep(step)
-    const failed = suites.reduce((sum, suite) => sum + suite.failed, 0)
-    process.stdout.write(`\r${step.name} ${failed === 0 ? 'ok' : 'FAILED'}\n`)
-    results.push(...suites)
+  const env = {
+    ...process.env,
+    ...(isLong ? { KEYMESH_LONG: '1' } : {}),
+    [FACTS_FILE]: factsFile,
+    // Hundreds of processes load the same modules.
+    NODE_COMPILE_CACHE: join(directory, 'compiled')
   }
-  console.log(formatSummary(results, sumFacts(factsFile), performance.now() - began))
-  rmSync(scratch, { recursive: true })
+  const context = { directory, env }
+  console.log(`running ${steps.map(({ name }) => name).join(', ')}`)
+  const build = await runStep(BUILD, context)
+  const background = steps.filter((step) => step.isBackground)
+  const foreground = steps.filter((step) => !step.isBackground)
+  const lanes = await Promise.all([runSteps(background, context), runSteps(foreground, context)])
+  const results = [...build, ...lanes.flat()]
+  console.log(formatSummary(results, sumFacts(factsFile), performance.now() - startedAt))
+  rmSync(directory, { recursive: true })
   return results.some((suite) => suite.failed > 0) ? 1 : 0
 }
 
-async function runStep(step: Step): Promise<SuiteResult[]> {
-  const began = performance.now()
-  const json = join(scratch, `${step.name}.json`)
-  const reporters = ['--reporter=dot', '--reporter=json', `--outputFile.json=${json}`]
-  const ended = await run(step.suites ? [...step.command, ...reporters] : step.command)
-  const results = step.suites
-    ? countReport(readReport(json), step.suites, ended.code, root)
-    : [plainResult(step, ended, performance.now() - began)]
-  if (results.some((suite) => suite.failed > 0)) process.stdout.write(`\n${ended.output}\n`)
+async function runSteps(steps: readonly Step[], context: RunContext): Promise<SuiteResult[]> {
+  const results: SuiteResult[] = []
+  for (const step of steps) results.push(...(await runStep(step, context)))
   return results
 }
 
-function plainResult({ name, counts }: Step, { code, output }: Ended, ms: number): SuiteResult {
-  const one = { name, passed: code === 0 ? 1 : 0, failed: code === 0 ? 0 : 1, skipped: 0, ms }
-  const line = counts === undefined ? null : /(\d+) passed, (\d+) failed\s*$/.exec(output)
-  if (line === null) return counts === undefined ? one : { ...one, passed: 0, failed: 1 }
-  return { ...one, passed: Number(line[1]), failed: Math.max(Number(line[2]), one.failed) }
+async function runStep(step: Step, { directory, env }: RunContext): Promise<SuiteResult[]> {
+  const { name, suites } = step
+  const startedAt = performance.now()
+  const json = join(directory, `${name}.json`)
+  const reporters = ['--reporter=dot', '--reporter=json', `--outputFile.json=${json}`]
+  const result = await runCommand(step, suites ? reporters : [], env)
+  const ms = performance.now() - startedAt
+  const results = suites
+    ? countReport(readReport(json), suites, result.code, process.cwd())
+    : [countOutput(step, result, ms)]
+  const hasFailed = results.some((suite) => suite.failed > 0)
+  if (hasFailed) console.log(result.output)
+  console.log(`${name} ${hasFailed ? 'FAILED' : 'ok'} (${formatDuration(ms)})`)
+  return results.length === 1 ? results.map((suite) => ({ ...suite, name, ms })) : results
 }
 
-/** No report at all (vitest could not start) counts like one in which no suite had a test. */
+function countOutput(step: Step, { code, output }: CommandResult, ms: number): SuiteResult {
+  const failed = code === 0 ? 0 : 1
+  const result = { name: step.name, passed: 1 - failed, failed, skipped: 0, ms }
+  if (!step.printsCounts) return result
+  const counts = /(\d+) passed, (\d+) failed\s*$/.exec(output)
+  if (counts === null) return { ...result, passed: 0, failed: 1 }
+  return { ...result, passed: Number(counts[1]), failed: Math.max(Number(counts[2]), failed) }
+}
+
+/** If vitest wrote no report, every suite is empty and therefore fails. */
 function readReport(file: string): VitestReport {
   if (!existsSync(file)) return { testResults: [] }
   return JSON.parse(readFileSync(file, 'utf8')) as VitestReport
 }
 
-function run(command: readonly string[]): Promise<Ended> {
-  const [name = '', ...args] = command
-  const child = spawn(name, args, {
-    cwd: root,
-    env: { ...process.env, [FACTS_FILE]: factsFile, NODE_COMPILE_CACHE: compiled },
+function runCommand(
+  step: Step,
+  extraArgs: readonly string[],
+  env: NodeJS.ProcessEnv
+): Promise<CommandResult> {
+  const [program = '', ...args] = [...step.command, ...extraArgs]
+  const child = spawn(program, args, {
+    env,
     stdio: ['ignore', 'pipe', 'pipe'],
     timeout: STEP_MINUTES_MAX * 60_000,
     killSignal: 'SIGKILL'
   })
+  if (step.isBackground && child.pid !== undefined) {
+    // A higher number is a lower priority, and only root may raise a priority.
+    setPriority(child.pid, Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
+  }
   const chunks: Buffer[] = []
   child.stdout.on('data', (chunk: Buffer) => chunks.push(chunk))
   child.stderr.on('data', (chunk: Buffer) => chunks.push(chunk))
   return new Promise((resolve, reject) => {
     child.on('error', reject)
     child.on('close', (code, signal) => {
-      const note = signal === null ? '' : `\nended by ${signal}\n`
+      const note = signal === null ? '' : `\nterminated by ${signal}\n`
       resolve({ code: code ?? 1, output: Buffer.concat(chunks).toString() + note })
     })
   })
 }
 
-process.exitCode = await main()
+const options = parseCommandLine(parseOptions, HELP)
+if (options !== undefined) process.exitCode = await main(options)

@@ -64,9 +64,9 @@ export function formatSummary(
   facts: Required<Facts>,
   ms: number
 ): string {
-  const lines = ['', 'suite        passed  failed          time']
+  const lines = ['', 'suite            passed  failed          time']
   for (const { name, passed, failed, skipped, ms: suiteMs } of results) {
-    const counts = `${name.padEnd(11)}${formatCount(passed, 8)}${formatCount(failed, 8)}`
+    const counts = `${name.padEnd(15)}${formatCount(passed, 8)}${formatCount(failed, 8)}`
     const notes = skipped === 0 ? '' : `  (${skipped} skipped)`
     lines.push(`${counts}${formatDuration(suiteMs).padStart(14)}${notes}`)
   }
@@ -90,9 +90,10 @@ function formatCount(value: number, width = 0): string {
     .padStart(width)
 }
 
-function formatDuration(ms: number): string {
+export function formatDuration(ms: number): string {
   if (ms < 60_000) return `${(ms / 1_000).toFixed(1)} s`
-  return `${Math.floor(ms / 60_000)} min ${Math.round((ms % 60_000) / 1_000)} s`
+  const seconds = Math.round(ms / 1_000)
+  return `${Math.floor(seconds / 60)} min ${seconds % 60} s`
 }
 
 /** `test/unit/raft/log.test.ts` belongs to `unit`, and `test/tidy.test.ts` to `tidy`. */

@@ -9,6 +9,7 @@ import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
 import { spawnCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { longTest } from '../long-test.ts'
 
 // A stalled or closed output pipe must not block a node, or keep a command from exiting.
 
@@ -95,7 +96,7 @@ test('a node serves and stops although its log pipe is not read', async () => {
   closeSync(reader)
 })
 
-test('a node serves and stops although its log socket is not read', async () => {
+longTest('a node serves and stops although its log socket is not read', async () => {
   await using sandbox = new NodeSandbox()
   const node = startNode(sandbox, 'node', 'pipe')
   const url = await readyUrl(node)
@@ -126,7 +127,7 @@ test('a slow reader still receives the error with which a node exits', async () 
   closeSync(reader)
 })
 
-test('a command with a blocked output exits on the first signal', async () => {
+longTest('a command with a blocked output exits on the first signal', async () => {
   await using sandbox = new NodeSandbox()
   const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
   const url = await node.ready(READY_MS_MAX)

@@ -7,6 +7,7 @@ import { COMMANDS } from '../../../src/cli/commands.ts'
 import { PROTOCOL_VERSION } from '../../../src/protocol/handshake.ts'
 import { type RunOptions, runCommand, spawnCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { longTest } from '../long-test.ts'
 
 // Runs the command against a one-node cluster and checks its output and exit code.
 
@@ -44,7 +45,7 @@ test('put, get and delete print results to stdout and errors to stderr', async (
     expect(await keymesh(line), line.join(' ')).toEqual(expected)
 })
 
-test('scan and delete by prefix cover exactly the matching keys, in order', async () => {
+longTest('scan and delete by prefix cover exactly the matching keys, in order', async () => {
   for (const name of ['b', 'a', 'c']) await keymesh(['put', `scan:${name}`, `of ${name}`])
   const steps: readonly (readonly [line: string[], ReturnType<typeof output>])[] = [
     [['scan', '--prefix', 'scan:'], output(0, 'scan:a\tof a\nscan:b\tof b\nscan:c\tof c\n')],
@@ -92,7 +93,7 @@ test('a failed condition exits with 1 and writes nothing', async () => {
   expect(await keymesh(['get', 'cas'])).toEqual(output(0, 'mine'))
 })
 
-test('get reports the remaining TTL in milliseconds', async () => {
+longTest('get reports the remaining TTL in milliseconds', async () => {
   await keymesh(['put', 'brief', 'x', '--ttl', '5m'])
   const { expiresIn } = JSON.parse((await keymesh(['get', 'brief', '--json'])).stdout)
   expect(expiresIn).toBeGreaterThan(200_000)
@@ -101,7 +102,7 @@ test('get reports the remaining TTL in milliseconds', async () => {
   expect(await keymesh(['get', 'brief'])).toMatchObject({ code: 1 })
 })
 
-test('binary keys and values survive a round trip', async () => {
+longTest('binary keys and values survive a round trip', async () => {
   const value = Uint8Array.from({ length: 1_048_576 }, (_, i) => (i * 7) % 256)
   expect(await keymesh(['put', 'bytes', '-'], { stdin: value })).toMatchObject({ code: 0 })
   const { stdout } = await runCommand(['get', 'bytes'], { environment: { KEYMESH_SEED: seed } })
@@ -126,7 +127,7 @@ test('a directory as standard input is rejected instead of read as empty', async
   expect(await keymesh(['get', 'directory'])).toMatchObject({ code: 1 })
 })
 
-test('arguments after -- are not parsed as options', async () => {
+longTest('arguments after -- are not parsed as options', async () => {
   expect(await keymesh(['put', '--', '--json', '-v --x'])).toMatchObject({ code: 0 })
   expect(await keymesh(['get', '--', '--json'])).toEqual(output(0, '-v --x'))
   expect(await keymesh(['put', 'minus', '-5'])).toMatchObject({ code: 0 })
@@ -188,7 +189,7 @@ test('settings are read from the environment and from a file', async () => {
   )
 })
 
-test('an unreachable seed or a wrong cluster key exits with 3', async () => {
+longTest('an unreachable seed or a wrong cluster key exits with 3', async () => {
   // Open and close a server to get a port without a listener.
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -241,7 +242,7 @@ test('status, nodes and partitions describe a one-node cluster', async () => {
   )
 })
 
-test('the last running node reports that the cluster has no majority', async () => {
+longTest('the last running node reports that the cluster has no majority', async () => {
   await using clusterSandbox = new NodeSandbox()
   const cluster = await new ThreeNodeCluster(clusterSandbox).bootstrap(4)
   const environment = { KEYMESH_SEED: (await cluster.nodes[0]?.listening()) ?? '' }

@@ -7,6 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { spawnCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { longTest } from '../long-test.ts'
 
 // `keymesh lock` must hold the lock as long as any process of its command is running.
 
@@ -96,7 +97,7 @@ test('the lock is held until the last process has exited', async () => {
   expect([isAlive(pid), await isHeld('slow')]).toEqual([false, false])
 })
 
-test('losing the lock terminates all processes of the command', async () => {
+longTest('losing the lock terminates all processes of the command', async () => {
   const { file, worker } = script('lost', 'exec sleep 42')
   const child = lock('lost', 'sh', file)
   const pid = await worker()
@@ -106,7 +107,7 @@ test('losing the lock terminates all processes of the command', async () => {
   expect(isAlive(pid)).toBe(false)
 })
 
-test('if `keymesh lock` is killed, the command ends before the lock expires', async () => {
+longTest('if `keymesh lock` is killed, the command ends before the lock expires', async () => {
   const { file, worker } = script('killed', 'trap "" TERM; while :; do sleep 0.05; done')
   const child = lock('killed', 'sh', file)
   const pid = await worker()
@@ -142,7 +143,7 @@ test('the command can read from the terminal, and Ctrl-C terminates it', async (
   expect(await isHeld('terminal')).toBe(false)
 })
 
-test('nohup protects both a locked command and a node from SIGHUP', async () => {
+longTest('nohup protects both a locked command and a node from SIGHUP', async () => {
   const { file, worker } = script('nohup', 'exec sleep 42')
   const out = join(sandbox.directory, 'nohup.out')
   const data = join(sandbox.directory, 'kept')

@@ -5,6 +5,7 @@ import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { waitForLeaders } from '../../../cluster/nodes.ts'
 import { get, NodeSandbox, put, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
 import { Load } from '../load.ts'
+import { longTest } from '../long-test.ts'
 
 // Kills and restarts the processes of a three-node cluster.
 
@@ -13,6 +14,8 @@ const BUSY_MS = 10_000
 
 const sandbox = new NodeSandbox()
 let cluster: ThreeNodeCluster
+/** The idempotency tests share one crash of all nodes, because a restart is expensive. */
+const checksAfterCrash: (() => Promise<void>)[] = []
 
 beforeAll(async () => {
   cluster = await new ThreeNodeCluster(sandbox).bootstrap(16)
@@ -55,16 +58,6 @@ test('killing one node under load loses no acknowledged write', async () => {
   await load.expectAll(cluster.urls)
 })
 
-test('killing all nodes under load loses no acknowledged write', async () => {
-  const load = new Load('all', () => cluster.urls)
-  await load.waitForWrites(500)
-  for (const node of cluster.nodes) node.kill('SIGKILL')
-  await load.stop()
-  await Promise.all(cluster.nodes.map((node) => node.exited()))
-  await cluster.restartAll()
-  await load.expectAll(cluster.urls)
-})
-
 /** Increments a counter with an idempotency key, and retries until the response is final. */
 async function increment(url: string, text: string, by = 1): Promise<string> {
   for (;;) {
@@ -80,7 +73,7 @@ async function increment(url: string, text: string, by = 1): Promise<string> {
   }
 }
 
-test('an idempotent increment is replayed on any node and after a crash', async () => {
+test('an idempotent increment is replayed on any node', async () => {
   const idempotencyKeys = Array.from({ length: 20 }, (_, i) => `order ${i}`)
   const sendToAll = (text: string): Promise<string[]> =>
     Promise.all(cluster.urls.map((url) => increment(url, text)))
@@ -90,12 +83,11 @@ test('an idempotent increment is replayed on any node and after a crash', async 
   for (const [answer] of first) expect(answer).toMatch(counted)
   const conflicting = (): Promise<string> => increment(cluster.urls[1] ?? '', 'order 3', 2)
   expect(await conflicting()).toMatch(/^422 null .*"idempotency_reused"/)
-  for (const node of cluster.nodes) node.kill('SIGKILL')
-  await Promise.all(cluster.nodes.map((node) => node.exited()))
-  await cluster.restartAll()
-  expect(await Promise.all(idempotencyKeys.map(sendToAll))).toEqual(first)
-  expect(await conflicting()).toMatch(/^422 null .*"idempotency_reused"/)
-  expect(await get(cluster.urls[0] ?? '', 'hits')).toEqual({ status: 200, text: '20' })
+  checksAfterCrash.push(async () => {
+    expect(await Promise.all(idempotencyKeys.map(sendToAll))).toEqual(first)
+    expect(await conflicting()).toMatch(/^422 null .*"idempotency_reused"/)
+    expect(await get(cluster.urls[0] ?? '', 'hits')).toEqual({ status: 200, text: '20' })
+  })
 })
 
 /** Runs a transaction with an idempotency key, and retries until the response is final. */
@@ -133,14 +125,28 @@ test('an idempotent transaction is replayed, whether or not it committed', async
   expect(first.at(-1)?.[0]).toMatch(/^200 .*"committed":false,"failed":\[0\].*"value":"10"/)
   const conflicting = { ops: [{ increment: 'stock', by: 5 }] }
   expect(await transact(cluster.urls[1] ?? '', 'sale 3', conflicting)).toMatch(/^422 .*_reused"/)
+  checksAfterCrash.push(async () => {
+    await transact(cluster.urls[0] ?? '', 'one more', sale)
+    expect(await sendAllTransactions()).toEqual(first)
+    for (const key of keys) {
+      expect(await get(cluster.urls[2] ?? '', key)).toEqual({ status: 200, text: '11' })
+    }
+  })
+})
+
+test('killing all nodes under load loses no acknowledged write', async () => {
+  const load = new Load('all', () => cluster.urls)
+  await load.waitForWrites(500)
   for (const node of cluster.nodes) node.kill('SIGKILL')
+  await load.stop()
   await Promise.all(cluster.nodes.map((node) => node.exited()))
   await cluster.restartAll()
-  await transact(cluster.urls[0] ?? '', 'one more', sale)
-  expect(await sendAllTransactions()).toEqual(first)
-  for (const key of keys) {
-    expect(await get(cluster.urls[2] ?? '', key)).toEqual({ status: 200, text: '11' })
-  }
+  await load.expectAll(cluster.urls)
+})
+
+test('idempotent requests are also replayed after the crash', async () => {
+  expect(checksAfterCrash).toHaveLength(2)
+  for (const check of checksAfterCrash) await check()
 })
 
 test('an idempotent lock request or delete by prefix is replayed', async () => {
@@ -193,7 +199,7 @@ test('requests fail in time without a majority and succeed when it returns', asy
   expect([status, ['kept', 'lost or not'].includes(text)]).toEqual([200, true])
 })
 
-test('a fourth node joins and serves requests', async () => {
+longTest('a fourth node joins and serves requests', async () => {
   await put(cluster.urls[0] as string, 'before', 'it joined')
   const seed = await cluster.nodes[0]?.listening()
   const fourth = sandbox.start('fourth', ['--seed', seed ?? ''])

@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { seededRandom } from '../../../src/platform/random.ts'
+import { scaled } from '../../scale.ts'
 import { runCommand, spawnCommand } from '../command.ts'
 import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
 
@@ -15,10 +16,10 @@ const dist = new URL('../../../dist/client/index.js', import.meta.url).href
 const { connect } = (await import(dist)) as typeof ClientModule
 const WORKER = fileURLToPath(new URL('./lock-worker.ts', import.meta.url))
 const TEST_MS_MAX = 120_000
-const WAITERS = 500
+const WAITERS = scaled(50, 500)
 /** Short, so that paused holders lose the lock. */
 const TTL_MS = 1_000
-const STOPS = 8
+const STOPS = scaled(2, 8)
 
 const sandbox = new NodeSandbox()
 let cluster: ThreeNodeCluster
@@ -162,6 +163,8 @@ test(
       await pause(3 * TTL_MS)
       child.kill('SIGCONT')
     }
+    const writes = () => workers.flatMap(({ lines }) => lines).filter((line) => /^ok /.test(line))
+    await expect.poll(() => writes().length).toBeGreaterThan(50)
     await Promise.all(workers.map((worker) => worker.end()))
     seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))
     await using kv = await connect({ seeds, timeout: 30_000 })

@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { scaled } from '../../scale.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
 
@@ -7,7 +8,7 @@ import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
 const ACCOUNTS = Array.from({ length: 12 }, (_, i) => `account:${i}`)
 const START = 100
 const WORKERS = 6
-const TRANSFERS = 40
+const TRANSFERS = scaled(15, 40)
 const TEST_MS_MAX = 120_000
 
 const sandbox = new NodeSandbox()

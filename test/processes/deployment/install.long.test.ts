@@ -12,7 +12,7 @@ import { NodeSandbox } from '../harness.ts'
 const run = promisify(execFile)
 const ROOT = resolve(import.meta.dirname, '../../..')
 const SOURCES = ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json']
-const NEWER = ['24.21.0', '26.10.0']
+const NODE_VERSIONS = ['22.23.3', '24.21.0', '26.10.0']
 
 const sandbox = new NodeSandbox()
 const consumer = new Consumer()
@@ -31,14 +31,14 @@ test('a clone without node_modules builds the complete package', async () => {
   }
   // npm runs this script before `npm pack` and when it installs from git.
   await run('npm', ['run', 'prepare'], { cwd: clone })
-  for (const file of ['client/index.js', 'client/index.d.ts', 'node/index.js', 'cli/main.js']) {
+  for (const file of ['client/index.js', 'client/index.d.ts', 'server/index.js', 'cli/main.js']) {
     expect(existsSync(join(clone, 'dist', file)), file).toBe(true)
   }
   expect(existsSync(join(clone, 'node_modules'))).toBe(false)
 })
 
 /** Installs a version of Node.js from npm unless it is cached, and returns the executable. */
-async function nodeOf(version: string): Promise<string> {
+async function installNode(version: string): Promise<string> {
   const directory = join(ROOT, 'node_modules', '.cache', 'keymesh', `node-${version}`)
   const program = join(directory, 'node_modules', 'node', 'bin', 'node')
   if (!existsSync(program)) {
@@ -49,7 +49,7 @@ async function nodeOf(version: string): Promise<string> {
   return program
 }
 
-test.each(NEWER)('a node and a client run on Node.js %s', async (version) => {
+test.each(NODE_VERSIONS)('a node and a client run on Node.js %s', async (version) => {
   writeFileSync(
     join(consumer.directory, 'both.mjs'),
     `import { connect } from 'keymesh'
@@ -65,6 +65,6 @@ test.each(NEWER)('a node and a client run on Node.js %s', async (version) => {
     await node.stop()`
   )
   const args = [join(consumer.directory, 'both.mjs'), join(sandbox.directory, version)]
-  const { stdout } = await run(await nodeOf(version), args, { timeout: 60_000 })
+  const { stdout } = await run(await installNode(version), args, { timeout: 60_000 })
   expect(stdout).toBe(`${version} [ 1, 2 ]\n`)
 })

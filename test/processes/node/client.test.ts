@@ -2,6 +2,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
 import type * as NodeModule from '../../../src/server/index.ts'
 import { NodeSandbox } from '../harness.ts'
+import { longTest } from '../long-test.ts'
 
 // Tests authentication, cancellation and validation of the built client against a real node.
 
@@ -45,7 +46,7 @@ test('connecting requires the cluster key, as hex digits or bytes', async () => 
   )
 })
 
-test('the /p2p/ID of a seed is optional, and is verified if present', async () => {
+longTest('the /p2p/ID of a seed is optional, and is verified if present', async () => {
   const [bare = ''] = node.p2p.split('/p2p/')
   await using kv = await connect({ seeds: bare, clusterKey: KEY })
   expect(await kv.has('nothing')).toBe(false)

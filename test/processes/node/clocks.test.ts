@@ -1,6 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
+import { scaled } from '../../scale.ts'
 import { get, NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
 // The node preloads a module that shifts Date.now() by an offset read from a file.
@@ -28,7 +29,7 @@ test('a clock jump, with or without a restart, expires no key early', async () =
   set(HOUR_MS)
   await expect.poll(() => node.log).toMatch(/"byMs":3[56]\d{5},.*"msg":"system clock jumped"/)
   expect(await get(url, 'session')).toEqual({ status: 200, text: 'here' })
-  for (const ms of [HOUR_MS, 3 * HOUR_MS, 0]) {
+  for (const ms of scaled([3 * HOUR_MS], [HOUR_MS, 3 * HOUR_MS, 0])) {
     node.kill('SIGTERM')
     await node.exited()
     set(ms)

@@ -1,4 +1,4 @@
-/* Emulates unusual file systems through LD_PRELOAD. See file-systems.test.ts. */
+/* Emulates unusual file systems through LD_PRELOAD. See file-systems.long.test.ts. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>

@@ -7,6 +7,7 @@ import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { longTest } from '../long-test.ts'
 
 // `keymesh start` reports a startup error in one line on stderr. The exit code is 2 if an operator
 // must act, and 1 if a later attempt may succeed.
@@ -57,7 +58,7 @@ test('flags override the environment, which overrides the file', async () => {
   expect(node.log).toBe('')
 })
 
-test('an unavailable address or a missing file exits with 1', async () => {
+longTest('an unavailable address or a missing file exits with 1', async () => {
   await using sandbox = new NodeSandbox()
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
@@ -82,7 +83,7 @@ test('an unavailable address or a missing file exits with 1', async () => {
   taken.close()
 })
 
-test('a node waits for its key file, its port and its data directory', async () => {
+longTest('a node waits for its key file, its port and its data directory', async () => {
   await using sandbox = new NodeSandbox()
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
@@ -109,7 +110,7 @@ test('a node waits for its key file, its port and its data directory', async () 
   expect(await third.exited()).toBe(0)
 })
 
-test('an unwritable data directory exits with 2', async () => {
+longTest('an unwritable data directory exits with 2', async () => {
   await using sandbox = new NodeSandbox()
   const impossible = sandbox.run('data', ['--data', '/proc/keymesh', '--http', 'off'])
   expect(await startupError(impossible)).toMatch(/cannot create \/proc\/keymesh/)
@@ -140,7 +141,7 @@ test('only one process can use a data directory at a time', async () => {
   expect(first.exitStatus).toBeUndefined()
 })
 
-test('a data directory that is damaged or belongs to another node is rejected', async () => {
+longTest('a data directory that is damaged or belongs to another node is rejected', async () => {
   await using sandbox = new NodeSandbox()
   const first = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
   const url = await first.ready(READY_MS_MAX)
@@ -179,7 +180,7 @@ test('a data directory that is damaged or belongs to another node is rejected', 
   }
 })
 
-test('two connected nodes that both have --bootstrap exit', async () => {
+longTest('two connected nodes that both have --bootstrap exit', async () => {
   await using sandbox = new NodeSandbox()
   const bootstrapArgs = ['--bootstrap', '--expect', '2', '--partitions', '4']
   const first = sandbox.start('first', bootstrapArgs)
@@ -187,7 +188,7 @@ test('two connected nodes that both have --bootstrap exit', async () => {
   for (const node of [first, second]) expect(await startupError(node)).toMatch(/bootstrap/)
 })
 
-test('a node cannot join without the cluster key', async () => {
+longTest('a node cannot join without the cluster key', async () => {
   await using sandbox = new NodeSandbox()
   const first = sandbox.start('first', ['--bootstrap', '--partitions', '4'], {
     KEYMESH_CLUSTER_KEY: KEY

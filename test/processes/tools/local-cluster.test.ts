@@ -6,6 +6,7 @@ import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 import { get, NodeSandbox, put } from '../harness.ts'
+import { longTest } from '../long-test.ts'
 
 // Tests the program behind `npm run cluster`.
 
@@ -41,7 +42,7 @@ function isAlive(pid: number): boolean {
   }
 }
 
-test('the cluster serves, stops with its parent, and keeps its topology', async () => {
+longTest('the cluster serves, stops with its parent, and keeps its topology', async () => {
   await using sandbox = new NodeSandbox()
   const topology = ['--nodes', '3', '--partitions', '8', '--data', sandbox.directory, ...PORTS]
   const first = local(...topology)
@@ -68,7 +69,7 @@ test('the cluster serves, stops with its parent, and keeps its topology', async 
   await expect(get(url, 'kept')).rejects.toThrow()
 })
 
-test('Ctrl-C during startup stops the cluster silently', async () => {
+longTest('Ctrl-C during startup stops the cluster silently', async () => {
   await using sandbox = new NodeSandbox()
   // A terminal sends SIGINT to all processes of the group.
   const child = spawn(

@@ -1,0 +1,70 @@
+import { readdirSync } from 'node:fs'
+
+/** A step without `suites` and `printsCounts` counts as one test, which passes on exit code 0. */
+export interface Step {
+  readonly name: string
+  readonly command: readonly string[]
+  /** The vitest projects that the command runs. */
+  readonly suites?: readonly string[]
+  /** The command's last line is `N passed, N failed`. */
+  readonly printsCounts?: true
+  /**
+   * Runs at low priority beside the other steps, on the CPU time that waiting tests leave unused.
+   * Only for steps that have no timeouts of their own.
+   */
+  readonly isBackground?: true
+}
+
+/** `npm test` simulates seeds 1 to SHORT_SEEDS, and `npm run test:long` the following ones. */
+export const SHORT_SEEDS = 30
+const LONG_SEEDS = 200
+const MUTANT_SHARDS = 3
+
+/** Runs before all other steps. */
+export const BUILD: Step = { name: 'build', command: ['npm', 'run', '--silent', 'build'] }
+
+/** The steps of `npm test`. Together they must take at most six minutes on two cores. */
+export function shortSteps(seedCount: number): Step[] {
+  return [
+    { name: 'types', command: ['tsc', '--noEmit'], isBackground: true },
+    { name: 'lint', command: ['biome', 'check', '--error-on-warnings'], isBackground: true },
+    { ...seeds(1, seedCount), isBackground: true },
+    vitest('processes', ['processes']),
+    vitest('in-process', ['tidy', 'unit', 'scenario', 'model', 'contract', 'fuzz', 'simulation'])
+  ]
+}
+
+/**
+ * The parts of `npm run test:long`, which run with KEYMESH_LONG=1. Each should take at most four
+ * minutes on two cores. Every folder of test/processes is a part.
+ */
+export function longParts(): Step[] {
+  const folders = readdirSync(new URL('processes', import.meta.url), { withFileTypes: true })
+    .filter((entry) => entry.isDirectory())
+    .map(({ name }) => name)
+    .sort()
+  return [
+    vitest('models', ['unit', 'scenario', 'model', 'contract', 'fuzz']),
+    vitest('simulation', ['simulation']),
+    seeds(SHORT_SEEDS + 1, LONG_SEEDS),
+    ...folders.map((name) => vitest(name, ['processes'], `test/processes/${name}/`)),
+    { name: 'rolling-update', command: ['node', '--no-warnings', 'test/torture/updates.ts'] },
+    ...Array.from({ length: MUTANT_SHARDS }, (_, i) => mutants(i + 1))
+  ]
+}
+
+function vitest(name: string, suites: readonly string[], ...args: readonly string[]): Step {
+  const projects = suites.flatMap((suite) => ['--project', suite])
+  return { name, suites, command: ['vitest', 'run', ...projects, ...args] }
+}
+
+function seeds(first: number, count: number): Step {
+  const command = ['node', 'test/simulation/run.ts', '--from', `${first}`, '--seeds', `${count}`]
+  return { name: 'seeds', command, printsCounts: true }
+}
+
+function mutants(shard: number): Step {
+  const args = ['--shard', `${shard}/${MUTANT_SHARDS}`]
+  const command = ['npm', 'run', '--silent', 'mutants', '--', ...args]
+  return { name: `mutants-${shard}`, command, printsCounts: true }
+}
