@@ -33,8 +33,7 @@ const pages = [...FOLDERS, 'docs', 'bin', '.ci']
 const markdown = pages.filter(({ path }) => path.endsWith('.md'))
 
 test('folders import only lower layers', () => {
-  // The driver creates the key queues of its callers.
-  expect(imports.layerViolations(src)).toEqual([expect.stringMatching(/^src.routing.driver/)])
+  expect(imports.layerViolations(src)).toEqual([])
 })
 
 test('pure layers import only pure layers', () => {

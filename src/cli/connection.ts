@@ -1,8 +1,8 @@
 import type { CallOptions, KeyMesh } from '../client/api.ts'
 import { bytes } from '../client/codecs.ts'
-import { openKeyMesh } from '../client/keymesh.ts'
+import { backendOf, openKeyMesh } from '../client/keymesh.ts'
 import type { ClusterView } from '../protocol/cluster-map.ts'
-import type { RequestRouter } from '../routing/driver.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
 import type { ConnectionSettings } from './client-settings.ts'
 import { printMessage } from './output.ts'
 
@@ -13,7 +13,7 @@ export async function withClient<T>(
   work: (kv: KeyMesh<Uint8Array>, options: CallOptions) => Promise<T>
 ): Promise<T> {
   const { router, defaults } = await open(connection, signal)
-  await using kv = openKeyMesh(router, defaults, bytes)
+  await using kv = openKeyMesh(backendOf(router), defaults, bytes)
   return await work(kv, { signal })
 }
 

@@ -3,14 +3,14 @@ import { toUint8Array } from '../protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../protocol/errors.ts'
 import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
 import { loadHash } from '../protocol/partitioning.ts'
-import { RequestRouter } from '../routing/driver.ts'
+import { RequestRouter } from '../routing/request-router.ts'
 import { openLibp2p } from '../transport/libp2p.ts'
 import { isDialable } from '../transport/libp2p-host.ts'
 import { multiaddrOf, type Transport } from '../transport/transport.ts'
 import type { Codec, ConnectOptions, KeyMesh, Multiaddr } from './api.ts'
 import { checkCodec, checkConsistency, checkNames, checkSignal, checkTimeout } from './arguments.ts'
 import { jsonOrText } from './codecs.ts'
-import { type Defaults, openKeyMesh } from './keymesh.ts'
+import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
 
 const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
   'seeds',
@@ -40,7 +40,7 @@ export async function connect<V>(
   checkNames(options, OPTIONS)
   const codec = checkCodec(options.codec) ?? jsonOrText<V>()
   const { router, defaults } = await openClient(options)
-  return openKeyMesh(router, defaults, codec)
+  return openKeyMesh(backendOf(router), defaults, codec)
 }
 
 export interface ClientConnection {

@@ -1,7 +1,8 @@
+import type { CallContext } from '../operations/call-context.ts'
+import { createCallContext } from '../operations/call-context.ts'
 import { type FencedOutcome, writeFenced } from '../operations/fenced-write.ts'
 import type { LockManager } from '../operations/lock-manager.ts'
 import type { LockOutcome } from '../operations/lock-renewal.ts'
-import type { CallContext } from '../operations/retry-loop.ts'
 import { type ReadManyOutcome, readMany } from '../operations/snapshot-read.ts'
 import { runTransaction } from '../operations/transaction.ts'
 import type {
@@ -23,7 +24,7 @@ import {
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { ReadRecord } from '../protocol/read.ts'
 import type { KeyResult } from '../protocol/result.ts'
-import type { RequestRouter } from '../routing/driver.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
 import type { CallOperation, CallOutcome } from '../routing/types.ts'
 import type {
   CallOptions,
@@ -84,25 +85,33 @@ const CALLBACK_TIMEOUT_MS = 30_000
 const CLOSED = 'the client is closed; connect again'
 
 /** Provided by `connect` for a remote client, and by `createNode` for an embedded node. */
-export type ClientContext = CallContext & Pick<RequestRouter, 'close' | 'view'>
+export interface ClientBackend extends Pick<RequestRouter, 'close'> {
+  readonly context: CallContext
+}
 
-/** Builds the public API on a started context. Closing the client closes the context. */
+export function backendOf(router: RequestRouter): ClientBackend {
+  return { context: createCallContext(router), close: router.close.bind(router) }
+}
+
+/** Builds the public API on a started backend. Closing the client closes the backend. */
 export function openKeyMesh<V = unknown>(
-  context: ClientContext,
+  backend: ClientBackend,
   defaults: Defaults,
   codec: Codec<V> = jsonOrText<V>()
 ): KeyMesh<V> {
   const shared = {
     isClosed: false,
     pending: new WaitGroup(),
-    locks: context.turns.locksOf(context),
+    backend,
+    locks: backend.context.locks,
     watches: new Set<never>()
   }
-  return new KeyMeshClient(context, defaults, new Namespace(codec), shared)
+  return new KeyMeshClient(backend.context, defaults, new Namespace(codec), shared)
 }
 
 /** State shared by a client and all its namespaces. */
 interface SharedState {
+  readonly backend: ClientBackend
   isClosed: boolean
   /** Running operations that consist of several requests; `close` waits for them. */
   readonly pending: WaitGroup
@@ -111,13 +120,13 @@ interface SharedState {
 }
 
 class KeyMeshClient<V> implements KeyMesh<V> {
-  readonly #context: ClientContext
+  readonly #context: CallContext
   readonly #defaults: Defaults
   readonly #namespace: Namespace<V>
   readonly #shared: SharedState
 
   constructor(
-    context: ClientContext,
+    context: CallContext,
     defaults: Defaults,
     namespace: Namespace<V>,
     shared: SharedState
@@ -318,7 +327,10 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     const closed = failure('closed', CLOSED)
     this.#shared.isClosed = true
     for (const watch of watches) void watch.return()
-    return closeGracefully({ context: this.#context, locks, pending }, closed)
+    return closeGracefully(
+      { context: this.#context, backend: this.#shared.backend, locks, pending },
+      closed
+    )
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -2,7 +2,7 @@ import type { LockManager } from '../operations/lock-manager.ts'
 import type { Cancel } from '../platform/clock.ts'
 import type { WaitGroup } from '../platform/wait-group.ts'
 import { errorOf, type Failure, failure } from '../protocol/errors.ts'
-import type { RequestRouter } from '../routing/driver.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
 
 type Outcome = { readonly ok: true } | { readonly ok: false; readonly failure: Failure }
 
@@ -44,14 +44,15 @@ const CLOSE_GRACE_MS = 5_000
 const LOCK_RELEASE_MS = 1_000
 
 interface CloseDeps {
-  readonly context: Pick<RequestRouter, 'clock' | 'close' | 'timers'>
+  readonly context: Pick<RequestRouter, 'clock' | 'timers'>
+  readonly backend: Pick<RequestRouter, 'close'>
   readonly pending: WaitGroup
   readonly locks: LockManager
 }
 
 /** Waits for pending operations before it releases the locks, which they may use as fences. */
 export function closeGracefully(
-  { context, pending, locks }: CloseDeps,
+  { context, backend, pending, locks }: CloseDeps,
   reason: Failure
 ): Promise<void> {
   const { clock, timers } = context
@@ -62,7 +63,7 @@ export function closeGracefully(
       for (const cancel of cancels) cancel()
       resolve()
     }
-    const close = (): void => context.close(done, Math.max(0, deadline - clock.monotonic()))
+    const close = (): void => backend.close(done, Math.max(0, deadline - clock.monotonic()))
     const releaseLocks = (): void => locks.end(reason, close)
     const cancels = [
       timers.after(CLOSE_GRACE_MS - LOCK_RELEASE_MS, releaseLocks),

@@ -1,5 +1,6 @@
+import type { CallContext } from '../operations/call-context.ts'
 import type { KeyModes, LockMode } from '../operations/key-queues.ts'
-import { type CallContext, type OnReady, RetryLoop } from '../operations/retry-loop.ts'
+import { type OnReady, RetryLoop } from '../operations/retry-loop.ts'
 import {
   asReadFailure,
   hasSameRevisions,
@@ -215,7 +216,7 @@ function firstAttemptUses(readSet: ReadSet, pending: PendingWrites): KeyModes {
   for (const name of readSet.keys()) uses.set(name, 'shared')
   for (const { key } of pending.all()) {
     const name = nameOfKey(key)
-    uses.set(name, uses.has(name) ? 'sole' : 'shared')
+    uses.set(name, uses.has(name) ? 'exclusive' : 'shared')
   }
   return uses
 }

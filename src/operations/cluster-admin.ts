@@ -2,7 +2,7 @@ import type { Cancel, Clock } from '../platform/clock.ts'
 import type { OperatorChange, PlacementStatus } from '../protocol/cluster-operation.ts'
 import { type Code, type Failure, failure } from '../protocol/errors.ts'
 import { SYSTEM_GROUP } from '../protocol/ids.ts'
-import type { RequestRouter } from '../routing/driver.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
 import type { RequestOptions } from '../routing/types.ts'
 
 const STATUS_UNKNOWN = markRepeatable(

@@ -5,7 +5,8 @@ import type { DataOperation } from '../protocol/key-operation.ts'
 import type { AbortReason, KeyResult } from '../protocol/result.ts'
 import type { Check, LockCheck } from '../protocol/transaction.ts'
 import type { ObservedGroup, RequestOptions } from '../routing/types.ts'
-import { type CallContext, RetryLoop } from './retry-loop.ts'
+import type { CallContext } from './call-context.ts'
+import { RetryLoop } from './retry-loop.ts'
 import { keyModesOf } from './transaction-steps.ts'
 
 /** A write to one key that is applied only while a lock is held. */

@@ -2,7 +2,7 @@ import type { Cancel } from '../platform/clock.ts'
 import { TIMEOUT_MS_MAX } from '../protocol/limits.ts'
 import type { Granted, LockEntryId, Lost } from '../protocol/lock.ts'
 import type { CallOutcome } from '../routing/types.ts'
-import type { CallContext } from './retry-loop.ts'
+import type { BaseContext } from './queued-call.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
 /** Shared waiters polled per lock. The others learn of their grant at their next renewal. */
@@ -35,12 +35,12 @@ class WatchedEntry {
  * the queue order. Polls only reduce latency: renewals report grants too.
  */
 export class GrantWatch {
-  readonly #context: CallContext
+  readonly #context: BaseContext
   /** The waiters of each lock, in ticket order. */
   readonly #queues = new Map<string, WatchedEntry[]>()
   #polls = 0
 
-  constructor(context: CallContext) {
+  constructor(context: BaseContext) {
     this.#context = context
   }
 

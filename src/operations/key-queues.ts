@@ -1,6 +1,4 @@
 import { assert } from '../platform/assert.ts'
-import { LockManager } from './lock-manager.ts'
-import type { CallContext } from './retry-loop.ts'
 
 /** Further transactions run without queueing; the queues only avoid aborts. */
 const WAITING_MAX = 16_384
@@ -11,10 +9,7 @@ const UNQUEUED: QueueSlot = { isGranted: true, release: () => {} }
 const CONTENDED_MS = 500
 const KEYS_MAX = 1_000
 
-export const CALLS_IN_FLIGHT_MAX = 512
-const CALLS_WAITING_MAX = 65_536
-
-export type LockMode = 'sole' | 'shared'
+export type LockMode = 'exclusive' | 'shared'
 
 /** The keys of a transaction, by `nameOfKey`. */
 export type KeyModes = ReadonlyMap<string, LockMode>
@@ -31,11 +26,6 @@ interface KeyQueue {
   holders: number
   /** The mode of the holders. */
   mode: LockMode
-}
-
-export interface Slot {
-  readonly isGranted: boolean
-  release(): void
 }
 
 class KeyWaiter implements QueueSlot {
@@ -129,12 +119,12 @@ export class KeyQueues {
 
   #grantWaiters(key: string, queue: KeyQueue): void {
     if (queue.waiters.size === queue.holders) return
-    if (queue.holders > 0 && queue.mode === 'sole') return
+    if (queue.holders > 0 && queue.mode === 'exclusive') return
     let index = 0
     for (const waiter of queue.waiters) {
       if (index++ < queue.holders) continue
-      const mode = waiter.modes.get(key) ?? 'sole'
-      if (queue.holders > 0 && (mode === 'sole' || queue.mode === 'sole')) return
+      const mode = waiter.modes.get(key) ?? 'exclusive'
+      if (queue.holders > 0 && (mode === 'exclusive' || queue.mode === 'exclusive')) return
       grant(queue, mode)
       waiter.blockedOn.delete(key)
       if (!waiter.isGranted) continue
@@ -188,91 +178,5 @@ export class ContendedKeys {
       this.#until.delete(name)
     }
     return false
-  }
-}
-
-class QueuedSlot implements Slot {
-  readonly onGranted: () => void
-  readonly #release: (slot: QueuedSlot) => void
-  isGranted = false
-  #isReleased = false
-
-  constructor(onGranted: () => void, release: (slot: QueuedSlot) => void) {
-    this.onGranted = onGranted
-    this.#release = release
-  }
-
-  release(): void {
-    assert(!this.#isReleased, 'a slot is released only once')
-    this.#isReleased = true
-    this.#release(this)
-  }
-}
-
-/** A counting semaphore with a bounded FIFO queue. */
-export class Semaphore {
-  readonly capacity: number
-  readonly #waitingMax: number
-  readonly #waiting = new Set<QueuedSlot>()
-  #holders = 0
-  #isNotifying = false
-
-  constructor(capacity: number, waitingMax: number) {
-    this.capacity = capacity
-    this.#waitingMax = waitingMax
-  }
-
-  get waiting(): number {
-    return this.#waiting.size
-  }
-
-  /** Returns undefined if the queue is full. `onGranted` is called only if the slot has to wait. */
-  acquire(onGranted: () => void): Slot | undefined {
-    const isFull = this.#holders >= this.capacity || this.#waiting.size > 0
-    if (isFull && this.#waiting.size >= this.#waitingMax) return undefined
-    const slot = new QueuedSlot(onGranted, (released) => this.#release(released))
-    if (isFull) this.#waiting.add(slot)
-    else this.#grant(slot)
-    return slot
-  }
-
-  #grant(slot: QueuedSlot): void {
-    slot.isGranted = true
-    this.#holders++
-  }
-
-  #release(slot: QueuedSlot): void {
-    if (slot.isGranted) this.#holders--
-    else this.#waiting.delete(slot)
-    this.#notify()
-  }
-
-  #notify(): void {
-    if (this.#isNotifying) return
-    this.#isNotifying = true
-    while (this.#holders < this.capacity) {
-      const [next] = this.#waiting
-      if (next === undefined) break
-      this.#waiting.delete(next)
-      this.#grant(next)
-      next.onGranted()
-    }
-    this.#isNotifying = false
-  }
-}
-
-export class Turns {
-  readonly keyQueues = new KeyQueues()
-  readonly limiter: Semaphore
-  readonly contendedKeys = new ContendedKeys()
-  #locks: LockManager | undefined
-
-  constructor(callsInFlightMax = CALLS_IN_FLIGHT_MAX) {
-    this.limiter = new Semaphore(callsInFlightMax, CALLS_WAITING_MAX)
-  }
-
-  locksOf(context: CallContext): LockManager {
-    this.#locks ??= new LockManager(context)
-    return this.#locks
   }
 }

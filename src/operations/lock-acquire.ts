@@ -15,15 +15,15 @@ import {
   type Renewals,
   type ReplyInfo
 } from './lock-renewal.ts'
+import type { BaseContext } from './queued-call.ts'
 import { QueuedCall } from './queued-call.ts'
-import type { CallContext } from './retry-loop.ts'
 
 const ACQUIRE_RETRY_MS = 250
 /** A grant older than this share of its TTL is renewed before the caller gets it. */
 const FRESH_SHARE = 1 / 2
 
 export interface LockDeps {
-  readonly context: CallContext
+  readonly context: BaseContext
   readonly renewals: Renewals
   readonly watch: GrantWatch
   /** Cancelled requests whose queue entry or lock has not been released yet. */
@@ -296,7 +296,7 @@ export class LockRequest {
 
 /** Best effort: if the release fails, the lock expires after its TTL. */
 export function releaseGrant(
-  context: Pick<CallContext, 'call'>,
+  context: Pick<BaseContext, 'call'>,
   { key, guard, token }: Grant,
   options: RequestOptions,
   done: () => void = () => {}

@@ -15,7 +15,7 @@ import {
   type RenewalListener,
   Renewals
 } from './lock-renewal.ts'
-import type { CallContext } from './retry-loop.ts'
+import type { BaseContext } from './queued-call.ts'
 
 const CANCELLED = failure('unavailable', 'the call was cancelled')
 
@@ -37,7 +37,7 @@ export class LockManager {
   readonly #requests = new Set<LockRequest>()
   #closeReason: Failure | undefined
 
-  constructor(context: CallContext) {
+  constructor(context: BaseContext) {
     const renewals = new Renewals(context)
     this.#deps = { context, renewals, watch: new GrantWatch(context), cleanups: new WaitGroup() }
   }
@@ -97,7 +97,7 @@ export class LockManager {
 /** A held lock, which several handles can share. */
 export class HeldLock implements RenewalListener {
   readonly grant: Grant
-  readonly #context: CallContext
+  readonly #context: BaseContext
   readonly #deps: HeldLockDeps
   readonly #renewal: Renewal
   #controller: AbortController | undefined
@@ -106,7 +106,7 @@ export class HeldLock implements RenewalListener {
   #abortReason: Failure | undefined
   #onReleased: OnReleased[] = []
 
-  constructor(context: CallContext, grant: Grant, deps: HeldLockDeps) {
+  constructor(context: BaseContext, grant: Grant, deps: HeldLockDeps) {
     this.grant = grant
     this.#context = context
     this.#deps = deps

@@ -6,7 +6,7 @@ import { LOCK_BATCH_MAX } from '../protocol/limits.ts'
 import type { LockEntryId, LockName, RenewalStatus } from '../protocol/lock.ts'
 import { type TimerEntry, TimerQueue } from '../routing/timer-queue.ts'
 import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
-import type { CallContext } from './retry-loop.ts'
+import type { BaseContext } from './queued-call.ts'
 
 /** Retry delay and timeout of a renewal, as shares of the shortest TTL in its batch. */
 const RETRY_SHARE = 1 / 20
@@ -131,7 +131,7 @@ class RenewedEntry implements LeasedEntry, Renewal, TimerEntry {
 
 /** Renews the lock entries of one client, batched into one command per group. */
 export class Renewals {
-  readonly #context: CallContext
+  readonly #context: BaseContext
   readonly #timerQueue = new TimerQueue<RenewedEntry>()
   readonly #byGroup = new Map<GroupId, Set<RenewedEntry>>()
   /** Groups with a renewal in flight. */
@@ -141,7 +141,7 @@ export class Renewals {
   /** Wall clock minus monotonic clock at the last check. */
   #wallOffset: number
 
-  constructor(context: CallContext) {
+  constructor(context: BaseContext) {
     this.#context = context
     this.#wallOffset = context.clock.wall() - context.clock.monotonic()
   }

@@ -2,9 +2,9 @@ import type { Cancel } from '../platform/clock.ts'
 import { PESSIMISTIC_LOCKS_MAX } from '../protocol/limits.ts'
 import type { LockCheck, Work } from '../protocol/transaction.ts'
 import type { RequestOptions } from '../routing/types.ts'
+import type { CallContext } from './call-context.ts'
 import type { KeyModes, LockMode } from './key-queues.ts'
 import type { HeldLock, LockManager } from './lock-manager.ts'
-import type { CallContext } from './retry-loop.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
 /** How long a crashed client blocks the keys that it has locked. */
@@ -33,7 +33,7 @@ export class PessimisticLocks {
 
   constructor(context: CallContext, modes: KeyModes) {
     this.#context = context
-    this.#locks = context.turns.locksOf(context)
+    this.#locks = context.locks
     this.#modes = lockableKeys(modes)
   }
 
@@ -77,7 +77,7 @@ export class PessimisticLocks {
   markReleased(checks: readonly LockCheck[]): void {
     for (const { key } of checks) {
       const held = this.#held.get(nameOfKey(key))
-      if (held?.mode === 'sole') held.lock.markReleased()
+      if (held?.mode === 'exclusive') held.lock.markReleased()
     }
   }
 
@@ -100,8 +100,8 @@ export class PessimisticLocks {
     this.#cancel = this.#locks.acquire(spec, options, (outcome) => {
       if (this.#isDone) return
       if (outcome.ok) {
-        const { clock, turns } = this.#context
-        if (outcome.waited) turns.contendedKeys.add(name, clock.monotonic())
+        const { clock, contendedKeys } = this.#context
+        if (outcome.waited) contendedKeys.add(name, clock.monotonic())
         this.#held.set(name, { mode, lock: this.#locks.hold(outcome.grant, options) })
       }
       done(outcome.ok)
@@ -112,5 +112,5 @@ export class PessimisticLocks {
 /** The first keys in byte order; key names sort like their bytes. */
 function lockableKeys(modes: KeyModes): KeyModes {
   const names = [...modes.keys()].sort().slice(0, PESSIMISTIC_LOCKS_MAX)
-  return new Map(names.map((name) => [name, modes.get(name) ?? 'sole']))
+  return new Map(names.map((name) => [name, modes.get(name) ?? 'exclusive']))
 }

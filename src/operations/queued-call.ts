@@ -1,16 +1,21 @@
 import type { Cancel } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
+import { type BackOffPolicy, backOff } from '../routing/retry.ts'
+import type { Semaphore, Slot } from '../routing/semaphore.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
-import type { Slot } from './key-queues.ts'
-import type { CallContext } from './retry-loop.ts'
 
 /** Random back-off, added to the retry time that the node requests. */
-const FIRST_WAIT_MS = 20
-const WAIT_MS_MAX = 500
+const BACK_OFF: BackOffPolicy = { firstMs: 20, maxMs: 500, jitter: 'full' }
+
+/** The part of a `CallContext` that single calls and locks need. */
+export interface BaseContext extends Pick<RequestRouter, 'call' | 'clock' | 'timers' | 'random'> {
+  readonly limiter: Semaphore
+}
 
 export interface Caller {
-  readonly context: CallContext
+  readonly context: BaseContext
   readonly options: RequestOptions
   /** Negative after the deadline. */
   readonly remainingMs: number
@@ -45,13 +50,13 @@ export class QueuedCall {
 
   start(): void {
     const { context, remainingMs } = this.#caller
-    const slot = context.turns.limiter.acquire(() => {
+    const slot = context.limiter.acquire(() => {
       this.#stopTimer()
       this.#send()
     })
     this.#slot = slot
     if (slot === undefined) this.#onOverloaded(this.#limitFailure())
-    else if (slot.isGranted) this.#send()
+    else if (slot.state === 'granted') this.#send()
     else {
       probe('operations: a call of a transaction waits for a slot')
       this.#stopTimer = context.timers.after(Math.max(0, remainingMs), () =>
@@ -88,8 +93,8 @@ export class QueuedCall {
 
   #onOverloaded(rejection: Failure): void {
     const { context, isDone, remainingMs } = this.#caller
-    const bound = Math.min(WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** Math.min(this.#rejections++, 10))
-    const waitMs = (rejection.retryAfterMs ?? 0) + 1 + context.random.below(bound)
+    const waitMs =
+      (rejection.retryAfterMs ?? 0) + backOff(this.#rejections++, context.random, BACK_OFF)
     if (isDone || this.#isCancelled || waitMs >= remainingMs) {
       this.#end(rejection)
       return
@@ -108,13 +113,15 @@ export class QueuedCall {
   }
 
   #releaseSlot(): void {
-    const slot = this.#slot
+    if (this.#slot === undefined) return
+    const { limiter } = this.#caller.context
+    limiter.release(this.#slot)
     this.#slot = undefined
-    slot?.release()
+    limiter.grantQueued()
   }
 
   #limitFailure(): Failure {
-    const { capacity, waiting } = this.#caller.context.turns.limiter
+    const { capacity, waiting } = this.#caller.context.limiter
     const message =
       `this client has ${capacity} transaction requests in flight, the maximum, and ${waiting} ` +
       'more are queued'

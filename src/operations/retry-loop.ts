@@ -1,34 +1,21 @@
-import type { Cancel, Clock, Timers } from '../platform/clock.ts'
+import type { Cancel } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
-import type { Random } from '../platform/random.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import type { IdempotentTransaction } from '../protocol/idempotency.ts'
 import type { AbortReason } from '../protocol/result.ts'
 import type { Work } from '../protocol/transaction.ts'
+import { type BackOffPolicy, backOff } from '../routing/retry.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
-import type { KeyModes, QueueSlot, Turns } from './key-queues.ts'
+import type { CallContext } from './call-context.ts'
+import type { KeyModes, QueueSlot } from './key-queues.ts'
 import { PessimisticLocks } from './pessimistic-locks.ts'
 import { QueuedCall } from './queued-call.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
-export interface CallContext {
-  call(
-    operation: CallOperation,
-    options: RequestOptions,
-    done: (outcome: CallOutcome) => void
-  ): Cancel
-  readonly clock: Clock
-  readonly timers: Timers
-  readonly random: Random
-  readonly turns: Turns
-}
-
 /** Called without an error when the transaction may proceed. */
 export type OnReady = (error: Failure | undefined) => void
 
-/** Random back-off between attempts. */
-const FIRST_WAIT_MS = 5
-const WAIT_MS_MAX = 500
+const BACK_OFF: BackOffPolicy = { firstMs: 5, maxMs: 500, jitter: 'full' }
 /**
  * From this attempt on, groups are prepared sequentially. That is slower, but one of several
  * conflicting transactions always commits.
@@ -178,14 +165,14 @@ export class RetryLoop {
 
   #isContended({ checks, writes }: Work): boolean {
     const names = (): readonly string[] => [...checks, ...writes].map(({ key }) => nameOfKey(key))
-    const { clock, turns } = this.context
-    return turns.contendedKeys.hasAny(names, clock.monotonic())
+    const { clock, contendedKeys } = this.context
+    return contendedKeys.hasAny(names, clock.monotonic())
   }
 
   /** Backs off after an abort, queues for the keys, then calls `onReady`. */
   retry(why: AbortReason, modes: KeyModes, onReady: OnReady): void {
-    const bound = Math.min(WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** Math.min(this.#backOffs++, 10))
-    const resumeAt = this.context.clock.monotonic() + 1 + this.context.random.below(bound)
+    const delayMs = backOff(this.#backOffs++, this.context.random, BACK_OFF)
+    const resumeAt = this.context.clock.monotonic() + delayMs
     this.#lastAbort = why
     this.#aborts++
     if (isConflict(why)) this.#conflicts++
@@ -239,7 +226,7 @@ export class RetryLoop {
   }
 
   mustQueue(getModes: () => KeyModes): boolean {
-    const { keyQueues } = this.context.turns
+    const { keyQueues } = this.context
     return keyQueues.size > 0 && !keyQueues.areFree(getModes())
   }
 
@@ -254,7 +241,7 @@ export class RetryLoop {
       return
     }
     this.releaseKeys()
-    const slot = this.context.turns.keyQueues.acquire(modes, () => {
+    const slot = this.context.keyQueues.acquire(modes, () => {
       this.#startHoldTimer()
       this.#resume(undefined)
     })
@@ -311,7 +298,7 @@ export class RetryLoop {
     if (this.#queueEntry === undefined || !this.#queueEntry.slot.isGranted) return false
     for (const [key, mode] of modes) {
       const held = this.#queueEntry.modes.get(key)
-      if (held !== mode && held !== 'sole') return false
+      if (held !== mode && held !== 'exclusive') return false
     }
     return true
   }

@@ -7,7 +7,7 @@ import type { ObservedExpiry } from '../protocol/read.ts'
 import type { Consistency } from '../protocol/request.ts'
 import { type KeySpan, keyAfter, type ScanEntry } from '../protocol/scan.ts'
 import type { CallOperation, CallOutcome, MinApplied, ObservedGroup } from '../routing/types.ts'
-import type { CallContext } from './retry-loop.ts'
+import type { CallContext } from './call-context.ts'
 
 /** The buffer for all groups together; pages in flight can add as much again. */
 const PREFETCH_BYTES = 4 * 1024 * 1024

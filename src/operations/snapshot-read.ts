@@ -6,8 +6,9 @@ import type { ReadRecord } from '../protocol/read.ts'
 import type { Consistency } from '../protocol/request.ts'
 import type { TransactionRef } from '../protocol/transaction.ts'
 import type { CallOutcome, ObservedGroup, RequestOptions } from '../routing/types.ts'
+import type { CallContext } from './call-context.ts'
 import type { KeyModes } from './key-queues.ts'
-import { type CallContext, type OnReady, RetryLoop } from './retry-loop.ts'
+import { type OnReady, RetryLoop } from './retry-loop.ts'
 import {
   distinct,
   nameOfKey,

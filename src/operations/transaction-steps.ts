@@ -103,7 +103,7 @@ export function sharedModes(keys: readonly Uint8Array[]): KeyModes {
 
 export function keyModesOf(keys: readonly Uint8Array[], written: readonly Uint8Array[]): KeyModes {
   const modes = new Map<string, LockMode>(sharedModes(keys))
-  for (const key of written) modes.set(nameOfKey(key), 'sole')
+  for (const key of written) modes.set(nameOfKey(key), 'exclusive')
   return modes
 }
 

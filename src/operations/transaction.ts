@@ -13,8 +13,9 @@ import type {
 import type { Check, LockCheck, TransactionRef, Work } from '../protocol/transaction.ts'
 import { groupOf } from '../routing/transaction-plan.ts'
 import type { CallOutcome, ObservedGroup, RequestOptions } from '../routing/types.ts'
+import type { CallContext } from './call-context.ts'
 import type { KeyModes } from './key-queues.ts'
-import { type CallContext, type OnReady, RetryLoop } from './retry-loop.ts'
+import { type OnReady, RetryLoop } from './retry-loop.ts'
 import { groupsOf, readAll, toReadSet, validateReads } from './snapshot-read.ts'
 import {
   decodeStoredReads,

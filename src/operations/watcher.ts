@@ -1,7 +1,6 @@
 import type { Cancel } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { Random } from '../platform/random.ts'
-import type { ClusterView } from '../protocol/cluster-map.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
 import type { KeySpan } from '../protocol/scan.ts'
@@ -12,7 +11,7 @@ import {
   type WatchVerdict
 } from '../protocol/watch.ts'
 import type { CallOutcome } from '../routing/types.ts'
-import type { CallContext } from './retry-loop.ts'
+import type { CallContext } from './call-context.ts'
 import {
   formatCursor,
   formatPosition,
@@ -50,9 +49,7 @@ const MISS_RETRY_MS = 400
  */
 const UNAVAILABLE_MS = 3_000
 
-export interface WatchContext extends Pick<CallContext, 'call' | 'clock' | 'timers' | 'random'> {
-  readonly view: ClusterView | undefined
-}
+export type WatchContext = Pick<CallContext, 'call' | 'clock' | 'timers' | 'random' | 'view'>
 
 export interface WatchSpec {
   readonly span: KeySpan

@@ -8,10 +8,11 @@ import type { ObservedExpiry } from '../protocol/read.ts'
 import type { Consistency, Reply } from '../protocol/request.ts'
 import { encodeScan } from '../protocol/scan.ts'
 import { writeTransactionId } from '../protocol/transaction.ts'
+import type { Slot } from './semaphore.ts'
 import type { Ticket } from './session.ts'
 import type { TimerEntry } from './timer-queue.ts'
 import type { Plan } from './transaction-plan.ts'
-import type { CallOperation, ClientInput, MinApplied } from './types.ts'
+import type { CallOperation, CallOutcome, MinApplied, RequestOptions } from './types.ts'
 
 const EMPTY = new Uint8Array(0)
 const NO_MINIMUM: MinApplied = { applied: 0 }
@@ -19,8 +20,7 @@ const NO_MINIMUM: MinApplied = { applied: 0 }
 /** The initial `Call.hedgeMs` of leader requests and of follower reads. */
 const HEDGE_MS = 1_000
 const READ_HEDGE_MS = 200
-const NEVER = Number.POSITIVE_INFINITY
-const NO_NODES: readonly NodeId[] = []
+export const NO_NODES: readonly NodeId[] = []
 
 /** A request that is waiting for its reply. */
 export interface SentRequest {
@@ -42,15 +42,16 @@ export type CallState = 'waiting' | 'sent' | 'backoff'
 /** An operation in progress. Each request sent for it, first or retry, is called a copy. */
 export interface Call extends TimerEntry {
   readonly type: 'call'
-  readonly id: number
   readonly operation: CallOperation
+  readonly done: (outcome: CallOutcome) => void
   readonly timeoutMs: number
   readonly deadline: number
   readonly trace: string
-  readonly principal: string
   readonly admitted: boolean
   readonly queues: boolean
   state: CallState
+  /** Set for calls with `queues`. */
+  limiterSlot: Slot | undefined
   /** Undefined until the map is known. For a transaction, the route of its anchor. */
   route: GroupRoute | undefined
   plan: Plan | undefined
@@ -222,11 +223,11 @@ export function rejectionFailure(call: Call, reply: Reply): Failure {
 }
 
 /** A synthetic reply to a request that was not sent. */
-export function localOverload(message: string, waitMs: number): Reply {
+export function localRejection(code: Reply['code'], message: string, waitMs: number): Reply {
   return {
     id: 0,
     outcome: 'rejected',
-    code: 'overloaded',
+    code,
     message,
     applied: 0,
     leader: '',
@@ -238,7 +239,7 @@ export function localOverload(message: string, waitMs: number): Reply {
 
 export function throttledReply(waitMs: number): Reply {
   const message = `the node for this request is overloaded. ${CODES.overloaded.advice}`
-  return localOverload(message, waitMs)
+  return localRejection('overloaded', message, waitMs)
 }
 
 /** Only reads fail with `timeout`: that code does not say whether a write was applied. */
@@ -268,25 +269,25 @@ function retryAfter(reply: Reply): { retryAfterMs?: number } {
 }
 
 export function newCall(
-  input: ClientInput & { readonly type: 'call' },
-  now: number,
-  random: Random
+  operation: CallOperation,
+  options: RequestOptions,
+  done: Call['done'],
+  { now, random }: { readonly now: number; readonly random: Random }
 ): Call {
-  const { operation } = input
   const isFollowerRead = !needsLeader({ operation })
   return {
     type: 'call',
     at: 0,
     slot: -1,
-    id: input.call,
     operation,
-    timeoutMs: input.timeoutMs,
-    deadline: now + input.timeoutMs,
-    trace: input.trace ?? '',
-    principal: input.principal ?? '',
-    admitted: input.admitted ?? false,
-    queues: input.queues ?? false,
+    done,
+    timeoutMs: options.timeoutMs,
+    deadline: now + options.timeoutMs,
+    trace: options.trace ?? '',
+    admitted: options.admitted ?? false,
+    queues: options.queues ?? false,
     state: 'waiting',
+    limiterSlot: undefined,
     route: undefined,
     plan: undefined,
     body: bodyOf(operation),
@@ -296,7 +297,7 @@ export function newCall(
     attempt: 0,
     rejection: undefined,
     resumeAt: 0,
-    hedgeMs: hedgeDelayOf(operation, input.timeoutMs),
+    hedgeMs: hedgeDelayOf(operation, options.timeoutMs),
     hedgeAt: 0,
     randomOffset: isFollowerRead ? random.below(0x1_0000) : 0,
     rejectedBy: NO_NODES
@@ -306,7 +307,7 @@ export function newCall(
 function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
   // Long polls are never hedged.
   if (operation.kind === 'watch') return timeoutMs
-  if (operation.kind === 'await-grant') return NEVER
+  if (operation.kind === 'await-grant') return Number.POSITIVE_INFINITY
   return needsLeader({ operation }) ? HEDGE_MS : READ_HEDGE_MS
 }
 

@@ -1,9 +1,9 @@
 import { probe } from '../platform/code-probe.ts'
 import type { Random } from '../platform/random.ts'
 import type { NodeId } from '../protocol/ids.ts'
+import type { DialFailure } from '../transport/transport.ts'
 import { Relays } from './forwarding.ts'
 import { backOff } from './retry.ts'
-import type { ClientInput } from './types.ts'
 
 /** Longer than the dial timeout of any transport. */
 const DIAL_TIMEOUT_MS = 10_000
@@ -24,10 +24,14 @@ interface Dial {
   dialling: boolean
   /** Why the last dial failed, for error messages. */
   reason: string
-  failure: DialInput['failure']
+  failure: DialError['failure'] | undefined
 }
 
-type DialInput = ClientInput & { readonly type: 'dial-failed' }
+export interface DialError {
+  readonly address: string
+  readonly failure: DialFailure | 'wrong-cluster'
+  readonly reason: string
+}
 
 /** Dial failures that no retry can fix. */
 export type Rejection = 'wrong-key' | 'wrong-cluster'
@@ -139,7 +143,7 @@ export class Connections {
     return addresses
   }
 
-  onDialFailed({ address, reason = 'failed', failure }: DialInput, now: number): void {
+  onDialFailed({ address, reason, failure }: DialError, now: number): void {
     const dial = this.#dials.get(address)
     if (dial === undefined) return
     this.#fail(dial, now, reason)

@@ -4,15 +4,16 @@ import { encodeCommand } from '../protocol/command.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import { type NodeId, type SessionId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import { TIMEOUT_MS_MAX } from '../protocol/limits.ts'
-import type { Reply } from '../protocol/request.ts'
+import type { Request } from '../protocol/request.ts'
 import {
   type Call,
+  cancelFailure,
   consistencyOf,
   type GroupRoute,
-  isMutation,
   loadClassOf,
   mayApply,
   minAppliedOf,
+  NO_NODES,
   needsLeader,
   rejectionFailure,
   type SentRequest,
@@ -20,27 +21,14 @@ import {
   unknownOutcome
 } from './call.ts'
 import type { Fetcher, RouterDeps } from './map-refresh.ts'
-import type { ReplicaSelector, Target } from './replica-selection.ts'
+import type { ReplicaSelector } from './replica-selection.ts'
 import { transactionOf } from './reply.ts'
-import { backOff, retryActionOf } from './retry.ts'
+import { backOff } from './retry.ts'
 import { Session } from './session.ts'
 import type { CallOperation, CallOutcome } from './types.ts'
 
-const REQUEST_KINDS = {
-  get: 'get',
-  scan: 'scan',
-  mutate: 'mutate',
-  transact: 'mutate',
-  forward: 'mutate',
-  outcome: 'outcome',
-  lock: 'mutate',
-  'lock-view': 'lock',
-  'await-grant': 'await-grant',
-  watch: 'watch',
-  position: 'position',
-  prospect: 'prospect'
-} as const
-
+/** `Call.hedgeMs` doubles with each hedge, up to this limit. */
+const HEDGE_MS_MAX = 4_000
 /**
  * Limits how often a session is abandoned, because its groups keep its last results for a million
  * entries and ten minutes.
@@ -56,9 +44,7 @@ const QUEUED_TOO_LONG = failure(
 
 /** Numbers, sends and completes calls; see `CallState`. */
 export class Dispatcher {
-  readonly calls = new Map<number, Call>()
-  readonly #line = new Set<Call>()
-  #inside = 0
+  readonly calls = new Set<Call>()
   readonly #deps: RouterDeps
   readonly #fetcher: Fetcher
   readonly #selector: ReplicaSelector
@@ -78,45 +64,18 @@ export class Dispatcher {
     return this.#session.id
   }
 
-  enter(call: Call, insideMax: number, now: number): void {
-    this.calls.set(call.id, call)
-    if (call.queues && this.#inside >= insideMax) {
+  submit(call: Call, now: number): void {
+    this.calls.add(call)
+    if (call.queues) call.limiterSlot = this.#deps.limiter.acquire(() => this.#onDequeued(call))
+    if (call.limiterSlot?.state !== 'queued') this.#route(call, now)
+    else {
       probe('routing: a call waits for a slot')
-      this.#line.add(call)
       this.#deps.timerQueue.set(call, call.deadline)
-      return
     }
-    this.#letIn(call, now)
-  }
-
-  get unqueued(): number {
-    return this.calls.size - this.#line.size - this.#inside
-  }
-
-  get hasLine(): boolean {
-    return this.#line.size > 0
-  }
-
-  enterMore(insideMax: number, now: number): void {
-    if (this.#inside >= insideMax || this.#line.size === 0) return
-    for (const call of this.#line) {
-      if (call.deadline - now < call.timeoutMs * REMAINING_SHARE_MIN) {
-        this.fail(call, QUEUED_TOO_LONG, now)
-        continue
-      }
-      this.#line.delete(call)
-      this.#letIn(call, now)
-      if (this.#inside >= insideMax) return
-    }
-  }
-
-  #letIn(call: Call, now: number): void {
-    if (call.queues) this.#inside++
-    this.route(call, now)
   }
 
   /** Finds the group of a call and sends it. Waits for the cluster map if there is none. */
-  route(call: Call, now: number): void {
+  #route(call: Call, now: number): void {
     const { map } = this.#deps.leaders
     if (map === undefined) {
       this.#unrouted.add(call)
@@ -130,11 +89,125 @@ export class Dispatcher {
 
   /** Sends the call now, or as soon as the route allows. */
   send(call: Call, route: GroupRoute, now: number): void {
+    const leader = this.#readyLeader(call, route, now)
+    if (leader !== undefined) {
+      this.#sendCopy(call, leader, now)
+      return
+    }
     call.state = 'waiting'
     call.hedgeAt = now + call.hedgeMs
     route.waiting.add(call)
     this.schedule(call)
     this.#trySend(call, route, now)
+  }
+
+  /** The fast path: returns the leader if it is known and linked, and nothing delays the call. */
+  #readyLeader(call: Call, route: GroupRoute, now: number): NodeId | undefined {
+    const { leader, knownApplied, notBefore } = route
+    if (leader === undefined || !needsLeader(call) || call.copies.length > 0) return undefined
+    const { connections, throttle } = this.#deps
+    const canEncode = call.plan === undefined && knownApplied !== undefined
+    const isReady = (canEncode || call.body !== undefined) && now >= notBefore
+    return isReady && connections.isLinked(leader) && !throttle.isActive(now) ? leader : undefined
+  }
+
+  #sendCopy(call: Call, node: NodeId, now: number): SentRequest {
+    const { requests, connections, leaders, links } = this.#deps
+    const route = call.route as GroupRoute
+    const { operation } = call
+    const consistency = consistencyOf(operation)
+    call.body ??= this.#encode(call, route)
+    const copy = requests.add(call, node, connections.linkTo(node, now), now)
+    call.copies.push(copy)
+    route.waiting.delete(call)
+    call.state = 'sent'
+    call.hedgeAt = now + call.hedgeMs
+    this.schedule(call)
+    links.send(copy, {
+      id: copy.id,
+      kind: requestKindOf(operation),
+      clusterId: leaders.map?.clusterId ?? '',
+      group: route.group,
+      epoch: leaders.epoch,
+      timeoutMs: Math.min(TIMEOUT_MS_MAX, Math.max(1, Math.ceil(call.deadline - now))),
+      consistency,
+      minApplied: consistency === 'session' ? minAppliedOf(operation, route).applied : 0,
+      principal: '',
+      trace: call.trace,
+      body: call.body
+    })
+    return copy
+  }
+
+  /** Assigns the sequence number of a mutation and encodes its command. */
+  #encode(call: Call, route: GroupRoute): Uint8Array {
+    const { operation, plan } = call
+    const ticket = this.#session.begin(plan?.map(({ group }) => group) ?? [route.group])
+    call.ticket = ticket
+    const knownAppliedOf = ({ group, knownApplied = 0 }: GroupRoute): number =>
+      ticket.session.knownApplied(ticket, group, knownApplied)
+    const { seq, ackedUpTo } = ticket
+    const session = ticket.session.id
+    if (operation.kind === 'mutate' || operation.kind === 'lock') {
+      const knownApplied = knownAppliedOf(route)
+      return encodeCommand({
+        session,
+        seq,
+        ackedUpTo,
+        knownApplied,
+        operation: operation.operation
+      })
+    }
+    assert(
+      operation.kind === 'transact' && plan !== undefined,
+      `a ${operation.kind} call needs no sequence number`
+    )
+    const parts = plan.map(({ group, checks, writes }) => {
+      return { group, knownApplied: knownAppliedOf(this.#deps.leaders.of(group)), checks, writes }
+    })
+    const { inOrder, idempotent } = operation
+    const knownApplied = parts[0]?.knownApplied ?? 0
+    const idempotency = idempotent === undefined ? {} : { idempotent }
+    const transact = { type: 'transact', inOrder, parts, ...idempotency } as const
+    return encodeCommand({ session, seq, ackedUpTo, knownApplied, operation: transact })
+  }
+
+  #onDequeued(call: Call): void {
+    const now = this.#deps.clock.monotonic()
+    const isLate = call.deadline - now < call.timeoutMs * REMAINING_SHARE_MIN
+    if (isLate) this.fail(call, QUEUED_TOO_LONG, now)
+    else this.#route(call, now)
+  }
+
+  /** Continues a call whose timer has fired before its deadline. */
+  resume(call: Call, now: number): void {
+    if (call.route === undefined) this.#route(call, now)
+    else if (call.state === 'backoff') this.send(call, call.route, now)
+    else this.#hedge(call, call.route, now)
+  }
+
+  /** Tries another node, and keeps waiting for the copies already in flight. */
+  #hedge(call: Call, route: GroupRoute, now: number): void {
+    const { leaders, connections, latencies } = this.#deps
+    call.hedgeMs = Math.min(HEDGE_MS_MAX, call.hedgeMs * 2)
+    call.hedgeAt = now + call.hedgeMs
+    this.schedule(call)
+    this.#fetcher.refreshMap(now)
+    call.rejectedBy = NO_NODES
+    if (call.state === 'sent') {
+      if (needsLeader(call)) route.isSuspect = true
+      else
+        for (const copy of call.copies) latencies.recordSilence(copy.node, now - copy.sentAt, now)
+      const node = this.#selector.selectHedge(call, route, now)
+      if (node !== undefined) {
+        probe('routing: a request is hedged to another node')
+        this.#sendCopy(call, node, now)
+      }
+    } else if (route.leader !== undefined && !connections.isLinked(route.leader)) {
+      leaders.invalidate(route, route.leader)
+    }
+    if (route.probe?.owner === call) route.probe = undefined
+    this.sendWaiting(route, now)
   }
 
   retryLater(call: Call, now: number, waitMs = 0): void {
@@ -192,18 +265,13 @@ export class Dispatcher {
     }
     const waitMs = this.#shedMs(call, target.node, now)
     if (waitMs === 0) {
-      this.sendCopy(call, target, now)
+      const copy = this.#sendCopy(call, target.node, now)
+      if (target.isProbe) route.probe = copy
       return
     }
     call.rejection = throttledReply(waitMs)
     if (call.queues) this.retryLater(call, now, waitMs)
     else this.fail(call, rejectionFailure(call, call.rejection), now)
-  }
-
-  shedMs(kind: CallOperation['kind'], key: Uint8Array, now: number): number {
-    const { leaders, throttle } = this.#deps
-    const leader = leaders.leaderFor(key)
-    return leader === undefined ? 0 : throttle.waitMs(leader, loadClassOf({ kind }), now)
   }
 
   /** Mutations in doubt must be resolved and nodes must register, so neither is throttled. */
@@ -213,68 +281,10 @@ export class Dispatcher {
     return this.#deps.throttle.waitMs(node, loadClassOf(call.operation), now)
   }
 
-  sendCopy(call: Call, target: Target, now: number): void {
-    const { requests, connections, leaders } = this.#deps
-    const route = call.route as GroupRoute
-    const { operation } = call
-    const consistency = consistencyOf(operation)
-    call.body ??= this.#encode(call, route)
-    const remainingMs = Math.min(TIMEOUT_MS_MAX, Math.max(1, Math.ceil(call.deadline - now)))
-    const request = {
-      kind: REQUEST_KINDS[operation.kind],
-      clusterId: leaders.map?.clusterId ?? '',
-      group: route.group,
-      epoch: leaders.epoch,
-      timeoutMs: remainingMs,
-      consistency,
-      minApplied: consistency === 'session' ? minAppliedOf(operation, route).applied : 0,
-      principal: call.principal,
-      trace: call.trace,
-      body: call.body
-    }
-    const { node } = target
-    const copy = requests.send({ node, link: connections.linkTo(node, now), now }, request, call)
-    call.copies.push(copy)
-    if (target.isProbe) route.probe = copy
-    route.waiting.delete(call)
-    call.state = 'sent'
-    call.hedgeAt = now + call.hedgeMs
-    this.schedule(call)
-  }
-
-  /** Assigns the sequence number of a mutation and encodes its command. */
-  #encode(call: Call, route: GroupRoute): Uint8Array {
-    const { operation, plan } = call
-    const ticket = this.#session.begin(plan?.map(({ group }) => group) ?? [route.group])
-    call.ticket = ticket
-    const knownAppliedOf = ({ group, knownApplied = 0 }: GroupRoute): number =>
-      ticket.session.knownApplied(ticket, group, knownApplied)
-    const numbers = { session: ticket.session.id, seq: ticket.seq, ackedUpTo: ticket.ackedUpTo }
-    if (operation.kind === 'mutate' || operation.kind === 'lock') {
-      return encodeCommand({
-        ...numbers,
-        knownApplied: knownAppliedOf(route),
-        operation: operation.operation
-      })
-    }
-    assert(
-      operation.kind === 'transact' && plan !== undefined,
-      `a ${operation.kind} call needs no sequence number`
-    )
-    const parts = plan.map(({ group, checks, writes }) => {
-      return { group, knownApplied: knownAppliedOf(this.#deps.leaders.of(group)), checks, writes }
-    })
-    const { inOrder, idempotent } = operation
-    const knownApplied = parts[0]?.knownApplied ?? 0
-    const idempotency = idempotent === undefined ? {} : { idempotent }
-    const transact = { type: 'transact', inOrder, parts, ...idempotency } as const
-    return encodeCommand({ ...numbers, knownApplied, operation: transact })
-  }
-
   onMap(now: number): void {
     for (const call of this.#unrouted) {
       this.#unrouted.delete(call)
-      this.route(call, now)
+      this.#route(call, now)
     }
     this.sendAllWaiting(now)
   }
@@ -307,6 +317,12 @@ export class Dispatcher {
     this.retryLater(call, now)
   }
 
+  cancel(call: Call, now: number): void {
+    probe('routing: a call is cancelled')
+    for (const copy of call.copies) this.#deps.links.cancel(copy)
+    this.fail(call, cancelFailure(call), now)
+  }
+
   fail(call: Call, failed: Failure, now: number): void {
     const id = failed.outcome === 'unknown' ? transactionOf(call) : undefined
     this.complete(call, { ok: false, failure: failed, ...(id === undefined ? {} : { id }) }, now)
@@ -314,17 +330,16 @@ export class Dispatcher {
 
   /** Every call ends here, exactly once. */
   complete(call: Call, outcome: CallOutcome, now: number): void {
-    const { timerQueue, requests } = this.#deps
-    const { route } = call
-    this.calls.delete(call.id)
-    const wasInside = call.queues && !this.#line.delete(call)
-    if (wasInside) this.#inside--
+    if (!this.calls.delete(call)) return
+    const { timerQueue, requests, limiter, defer } = this.#deps
+    const { route, limiterSlot, done } = call
+    if (limiterSlot !== undefined) limiter.release(limiterSlot)
     this.#unrouted.delete(call)
     for (const { group } of call.plan ?? []) this.#deps.leaders.of(group).unencoded.delete(call)
     timerQueue.remove(call)
     for (const copy of call.copies) requests.forget(copy)
     this.#releaseTicket(call, outcome, now)
-    requests.emit({ type: 'complete', call: call.id, outcome })
+    defer(() => done(outcome))
     if (route === undefined) return
     route.waiting.delete(call)
     if (route.probe?.owner !== call) return
@@ -353,132 +368,7 @@ export class Dispatcher {
   }
 }
 
-const NO_NODES: readonly NodeId[] = []
-
-export interface ReplyContext {
-  readonly call: Call
-  readonly route: GroupRoute
-  readonly node: NodeId
-  readonly reply: Reply
-}
-
-/** Retries or fails a call after one of its copies was rejected without being applied. */
-export class RejectionHandler {
-  readonly #deps: RouterDeps
-  readonly #fetcher: Fetcher
-  readonly #selector: ReplicaSelector
-  readonly #dispatcher: Dispatcher
-
-  constructor(
-    deps: RouterDeps,
-    fetcher: Fetcher,
-    selector: ReplicaSelector,
-    dispatcher: Dispatcher
-  ) {
-    this.#deps = deps
-    this.#fetcher = fetcher
-    this.#selector = selector
-    this.#dispatcher = dispatcher
-  }
-
-  handle(context: ReplyContext, now: number): void {
-    const { call, reply } = context
-    call.rejection = reply
-    if (call.operation.kind === 'watch' && reply.code !== 'wrong_epoch') {
-      // The watcher chooses another replica itself.
-      const { code, message } = reply
-      const failed = code === 'invalid_argument' ? rejectionFailure(call, reply) : undefined
-      this.#dispatcher.fail(call, failed ?? failure('unavailable', `${code}: ${message}`), now)
-      return
-    }
-    switch (retryActionOf(reply.code)) {
-      case 'redirect':
-        this.#redirect(context, now)
-        return
-      case 'refresh':
-        probe('routing: the cluster map is out of date')
-        this.#fetcher.refreshMap(now)
-        this.#dispatcher.retryLater(call, now)
-        return
-      case 'later':
-        this.#dispatcher.retryLater(call, now)
-        return
-      case 'shed':
-        this.#onOverloaded(context, now)
-        return
-      case 'fail':
-        // Another copy may have been applied, so retry until a reply gives the result.
-        if (mayApply(call) || call.copies.length > 0)
-          this.#dispatcher.retryLater(call, now, reply.waitMs)
-        else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
-        return
-      case 'renumber':
-        // A forwarded command belongs to another client's session and cannot be renumbered.
-        if (call.operation.kind === 'forward') {
-          this.#stop(call, reply, now)
-          return
-        }
-        probe('routing: a command is renumbered')
-        this.#dispatcher.renumber(call, now)
-        return
-      default:
-        this.#stop(call, reply, now)
-    }
-  }
-
-  /** Fails the call, unless another copy of a mutation may still get a reply. */
-  #stop(call: Call, reply: Reply, now: number): void {
-    if (isMutation(call) && call.copies.length > 0) {
-      probe('routing: one copy is rejected while another is in flight')
-      this.#dispatcher.schedule(call)
-    } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
-  }
-
-  #redirect(context: ReplyContext, now: number): void {
-    const { call, route, node, reply } = context
-    const { leaders } = this.#deps
-    if (needsLeader(call)) leaders.onNotLeader(route, reply, node, now)
-    else if (route.leader === undefined && reply.leader !== '')
-      leaders.setLeader(route, reply.leader)
-    if (route.leader === undefined) this.#fetcher.refreshMap(now)
-    if (!needsLeader(call)) {
-      call.rejectedBy = [...call.rejectedBy, node]
-      if (call.copies.length === 0 && !this.#selector.hasReplica(call, route, now)) {
-        probe('routing: no replica has caught up with the session')
-        call.rejectedBy = NO_NODES
-        this.#dispatcher.retryLater(call, now)
-        return
-      }
-    }
-    call.attempt++
-    this.#dispatcher.send(call, route, now)
-  }
-
-  /**
-   * Calls with `queues` are retried until their deadline. Other calls fail immediately, because
-   * retries would add load.
-   */
-  #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
-    // A rejection with an applied index comes from one group; the node itself is not overloaded.
-    const load = loadClassOf(call.operation)
-    if (reply.applied === 0) this.#deps.throttle.onRejected(node, load, reply.waitMs, now)
-    if (mayApply(call) || call.copies.length > 0) {
-      this.#dispatcher.retryLater(call, now, reply.waitMs)
-      return
-    }
-    if (!needsLeader(call)) {
-      call.rejectedBy = [...call.rejectedBy, node]
-      if (this.#selector.hasReplica(call, route, now)) {
-        this.#dispatcher.send(call, route, now)
-        return
-      }
-    }
-    // The node did not say whether it is the leader, so probe another member next.
-    if (route.leader === undefined) this.#deps.leaders.invalidate(route, node)
-    if (call.queues) {
-      call.rejectedBy = NO_NODES
-      probe('routing: a call is retried after overloaded')
-      this.#dispatcher.retryLater(call, now, reply.waitMs)
-    } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
-  }
+function requestKindOf({ kind }: CallOperation): Request['kind'] {
+  if (kind === 'transact' || kind === 'forward' || kind === 'lock') return 'mutate'
+  return kind === 'lock-view' ? 'lock' : kind
 }

@@ -1,3 +1,4 @@
+import type { Clock } from '../platform/clock.ts'
 import type { Random } from '../platform/random.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import { type ClusterView, decodeClusterView } from '../protocol/cluster-map.ts'
@@ -8,7 +9,9 @@ import type { Connections } from './connections.ts'
 import type { InFlightRequests } from './in-flight.ts'
 import type { LatencyTracker } from './latency.ts'
 import type { LeaderCache } from './leader-cache.ts'
+import type { NodeLinks } from './node-links.ts'
 import { backOff } from './retry.ts'
+import type { Semaphore } from './semaphore.ts'
 import type { Throttle } from './throttle.ts'
 import type { TimerQueue } from './timer-queue.ts'
 
@@ -21,13 +24,18 @@ const DIALS_MAX = 3
 const EMPTY = new Uint8Array(0)
 
 export interface RouterDeps {
+  readonly clock: Clock
   readonly random: Random
+  readonly links: NodeLinks
+  readonly limiter: Semaphore
   readonly requests: InFlightRequests
   readonly connections: Connections
   readonly leaders: LeaderCache
   readonly latencies: LatencyTracker
   readonly throttle: Throttle
   readonly timerQueue: TimerQueue<Call | GroupRoute | Fetch>
+  /** Runs `task` at the end of the current event, when the router's state is consistent. */
+  readonly defer: (task: () => void) => void
 }
 
 /** Fetches the cluster map and applied indexes, trying one node at a time. */
@@ -211,7 +219,9 @@ export class Fetcher {
   #send(fetch: Fetch, node: NodeId, now: number): Fetch['request'] {
     const { requests, connections, leaders } = this.#deps
     const { route } = fetch
-    const request = {
+    const sent = requests.add(fetch, node, connections.linkTo(node, now), now)
+    this.#deps.links.send(sent, {
+      id: sent.id,
       kind: route === undefined ? 'map' : 'basis',
       clusterId: leaders.map?.clusterId ?? '',
       group: route?.group ?? SYSTEM_GROUP,
@@ -222,8 +232,8 @@ export class Fetcher {
       principal: '',
       trace: '',
       body: EMPTY
-    } as const
-    return requests.send({ node, link: connections.linkTo(node, now), now }, request, fetch)
+    })
+    return sent
   }
 }
 

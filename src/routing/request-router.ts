@@ -1,436 +1,372 @@
-import { unreachable } from '../platform/assert.ts'
-import { probe } from '../platform/code-probe.ts'
-import { Malformed } from '../protocol/bytes.ts'
+import type { Cancel, Clock, Timers } from '../platform/clock.ts'
+import type { Random } from '../platform/random.ts'
 import type { ClusterView } from '../protocol/cluster-map.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
-import type { NodeId, SessionId } from '../protocol/ids.ts'
-import { mergeExpiries } from '../protocol/read.ts'
-import type { Reply } from '../protocol/request.ts'
+import type { GroupId, NodeId, SessionId } from '../protocol/ids.ts'
 import {
   type Call,
-  cancelFailure,
   deadlineFailure,
-  type Fetch,
-  type GroupRoute,
-  isMutation,
   loadClassOf,
-  localOverload,
   mayApply,
-  needsLeader,
   newCall,
-  type SentRequest,
   unknownOutcome
 } from './call.ts'
 import { Connections } from './connections.ts'
-import { Dispatcher, RejectionHandler, type ReplyContext } from './dispatch.ts'
+import { Dispatcher } from './dispatch.ts'
 import { InFlightRequests } from './in-flight.ts'
 import { LatencyTracker } from './latency.ts'
 import { LeaderCache } from './leader-cache.ts'
 import { Fetcher, type RouterDeps } from './map-refresh.ts'
+import { type LinkHandlers, NodeLinks } from './node-links.ts'
 import { ReplicaSelector } from './replica-selection.ts'
-import { decodeOutcome } from './reply.ts'
+import { ReplyHandler } from './reply-handler.ts'
+import { Semaphore } from './semaphore.ts'
 import { Throttle } from './throttle.ts'
 import { TimerQueue } from './timer-queue.ts'
-import type {
-  CallOperation,
-  CallOutcome,
-  ClientEffect,
-  ClientInput,
-  ClientOptions
-} from './types.ts'
+import type { CallOperation, CallOutcome, RequestOptions, RouterOptions } from './types.ts'
 
-const INSIDE_MAX = 1_024
+/** More concurrent calls would only queue on the nodes. */
+const CONCURRENCY_MAX = 1_024
 const IN_FLIGHT_MAX = 100_000
-/** The patience of a call is doubled each time it ends, up to this. */
-const PATIENCE_MAX_MS = 4_000
 const OVERLOADED_RETRY_MS = 100
-/** While one address rejects this client, nodes at others have so long to restart. */
-const RESTARTING_MS = 3_000
-/** The same for a client that has not seen its cluster yet. */
-const CONNECTING_MS = 700
-/** What fills the queue to a node leaves within a turn or two. */
-const QUEUE_FULL = localOverload('the queue to the node is full', 20)
+/** How long unreachable addresses may take to respond while another one rejects this client. */
+const RESTART_GRACE_MS = 3_000
+/** Replaces RESTART_GRACE_MS until the first map arrives. */
+const CONNECT_GRACE_MS = 700
+const CLOSE_GRACE_MS = 5_000
+/** The delay of `onOutOfReach`, which gives pending dials time to complete. */
+const OUT_OF_REACH_MS = 3_500
 
-type Transacted = CallOutcome & { readonly ok: true; readonly kind: 'transact' }
-
-const NO_NODES: readonly NodeId[] = []
+interface Startup {
+  readonly onReady: () => void
+  readonly onFailure: (failed: Failure) => void
+  readonly waits: boolean
+}
 
 /**
- * The client: finds the leader of each key's group, sends, retries what is safe to retry, and tells
- * each caller once what became of its call. Pure: time comes with each input, chance from `random`,
- * and what it wants done it returns. One machine serves any number of callers.
+ * Sends each call to the leader or a replica of its group, and retries until the deadline. The
+ * client library, the local client of a node and the simulator all use this class.
  *
- * Exactly once: all copies of a mutation are the same bytes, so that the group's session table
- * answers a repetition. A call is reported `not_applied` only when every copy of it was refused or
- * none was sent; one copy without an answer makes it `unknown`.
+ * All copies of a mutation are identical, so the group's session table applies it at most once. A
+ * failure is `not_applied` only if every copy that was sent has been rejected.
+ *
+ * Each event (call, reply, link change, timer) first updates the state and then runs the `done`
+ * callbacks. So a callback may start or cancel calls, close the router, or throw.
  */
-export class ClientMachine {
+export class RequestRouter {
+  readonly clock: Clock
+  readonly timers: Timers
+  /** For callers; independent of the router's own random numbers. */
+  readonly random: Random
+  readonly #options: RouterOptions
   readonly #deps: RouterDeps
   readonly #fetcher: Fetcher
-  readonly #selector: ReplicaSelector
-  readonly #dispatch: Dispatcher
-  readonly #refusals: RejectionHandler
-  readonly #inFlightMax: number
-  readonly #insideMax: number
-  readonly #unqueuedMax: number
-  #alarm = Number.POSITIVE_INFINITY
+  readonly #dispatcher: Dispatcher
+  readonly #replies: ReplyHandler
+  readonly #onClosed: (() => void)[] = []
+  #deferred: (() => void)[] = []
+  #isRunningDeferred = false
+  #timerAt = Number.POSITIVE_INFINITY
+  #stopTimer: Cancel = () => {}
+  #stopReport: Cancel | undefined
+  #startup: Startup | undefined
+  #phase: 'open' | 'draining' | 'stopping' | 'closed' = 'open'
 
-  constructor(options: ClientOptions) {
-    const { random, seeds, self } = options
-    const requests = new InFlightRequests()
-    const dial = (address: string): void => requests.emit({ type: 'dial', address })
+  constructor(options: RouterOptions) {
+    const { clock, random, seeds, transport, local } = options
+    this.#options = options
+    this.clock = clock
+    this.timers = options.timers
+    const dial = local === undefined ? (address: string) => transport.dial(address) : undefined
     this.#deps = {
+      clock,
       random,
-      requests,
-      connections: new Connections(seeds, random, self === undefined ? dial : undefined),
+      links: new NodeLinks(options, this.#linkHandlers()),
+      requests: new InFlightRequests(),
+      connections: new Connections(seeds, random, dial),
       leaders: new LeaderCache(random),
       latencies: new LatencyTracker(),
+      limiter: new Semaphore(options.concurrencyMax ?? CONCURRENCY_MAX),
       throttle: new Throttle(random),
-      timerQueue: new TimerQueue()
+      timerQueue: new TimerQueue(),
+      defer: (task) => this.#deferred.push(task)
     }
+    const selector = new ReplicaSelector(this.#deps, local?.self)
     this.#fetcher = new Fetcher(this.#deps)
-    this.#selector = new ReplicaSelector(this.#deps, self)
-    this.#inFlightMax = options.inFlightMax ?? IN_FLIGHT_MAX
-    this.#insideMax = options.concurrencyMax ?? INSIDE_MAX
-    this.#unqueuedMax = options.unqueuedMax ?? Number.POSITIVE_INFINITY
-    this.#dispatch = new Dispatcher(this.#deps, this.#fetcher, this.#selector)
-    this.#refusals = new RejectionHandler(this.#deps, this.#fetcher, this.#selector, this.#dispatch)
+    this.#dispatcher = new Dispatcher(this.#deps, this.#fetcher, selector)
+    this.#replies = new ReplyHandler(this.#deps, this.#fetcher, selector, this.#dispatcher)
+    this.random = random.fork('calls')
   }
 
-  /** What it knows of the cluster; undefined before the first map came. */
+  /**
+   * Connects and calls `onReady` when the cluster map is known. Calls `onFailure` instead if the
+   * cluster rejects this client or, unless `waits` is set, is not running. Call only once.
+   */
+  start(
+    onReady: () => void,
+    onFailure: (failed: Failure) => void = () => {},
+    { waits }: { readonly waits: boolean } = { waits: true }
+  ): void {
+    this.#startup = { onReady, onFailure, waits }
+    this.#deps.links.start()
+    this.#handle((now) => this.#fetcher.refreshMap(now))
+  }
+
+  /** `done` is called exactly once: possibly synchronously, and also after cancellation. */
+  call(
+    operation: CallOperation,
+    options: RequestOptions,
+    done: (outcome: CallOutcome) => void
+  ): Cancel {
+    if (this.#phase !== 'open') {
+      done({ ok: false, failure: failure('closed', 'this client was closed; open another one') })
+      return () => {}
+    }
+    const now = this.clock.monotonic()
+    const overload = this.#checkLimits(options)
+    if (overload !== undefined) {
+      this.#deferred.push(() => done({ ok: false, failure: overload }))
+      this.#endEvent(now)
+      return () => {}
+    }
+    const call = newCall(operation, options, done, { now, random: this.#deps.random })
+    this.#fetcher.refreshMapIfOld(now)
+    this.#dispatcher.submit(call, now)
+    this.#endEvent(now)
+    return () => this.#cancel(call)
+  }
+
+  /** Rejects new calls, cancels those still running after `graceMs`, and stops the transport. */
+  close(done: () => void, graceMs = CLOSE_GRACE_MS): void {
+    if (this.#phase === 'closed') {
+      done()
+      return
+    }
+    this.#onClosed.push(done)
+    if (this.#phase !== 'open') return
+    this.#phase = 'draining'
+    this.#startup = undefined
+    const stopGrace = this.timers.after(graceMs, () => {
+      for (const call of [...this.#dispatcher.calls]) this.#cancel(call)
+    })
+    this.#onClosed.push(stopGrace)
+    this.#stopIfDrained()
+  }
+
+  /** Called by the local node whenever its view of the cluster changes. */
+  updateView(view: ClusterView): void {
+    this.#handle((now) => {
+      if (!this.#deps.leaders.adopt(view, true)) return
+      this.#fetcher.onMap(now)
+      this.#dispatcher.onMap(now)
+    })
+  }
+
+  /** Called by the local node when `node` reports that it leads `group`. */
+  setLeader(group: GroupId, node: NodeId): void {
+    this.#handle((now) => {
+      const route = this.#deps.leaders.of(group)
+      this.#deps.leaders.confirmLeader(route, node)
+      this.#dispatcher.sendWaiting(route, now)
+    })
+  }
+
+  /** Undefined until the first map arrives. */
   get view(): ClusterView | undefined {
     return this.#deps.leaders.view
   }
 
-  /** Calls without an answer. */
   get inFlight(): number {
-    return this.#dispatch.calls.size
+    return this.#dispatcher.calls.size
   }
 
-  /** Whether some node refuses calls just now. */
-  isShedding(now: number): boolean {
-    return this.#deps.throttle.isActive(now)
+  /** The session of new mutations. */
+  get session(): SessionId {
+    return this.#dispatcher.session
   }
 
-  /**
-   * How long to wait, in ms, before a call that only the leader of `key` can answer; 0: it may be
-   * made at once, and then as `admitted`. What a call does about it itself comes later and costs
-   * more.
-   */
-  shedMs(kind: CallOperation['kind'], key: Uint8Array, now: number): number {
-    return this.#dispatch.shedMs(kind, key, now)
-  }
-
-  /** An id that no request of this machine has. */
+  /** Reserves an id for a request that other code sends on the same links. */
   newRequestId(): number {
     return this.#deps.requests.newId()
   }
 
-  /** Of mutations first sent now. */
-  get session(): SessionId {
-    return this.#dispatch.session
+  /** Whether calls to any node are being throttled. */
+  get isShedding(): boolean {
+    return this.#deps.throttle.isActive(this.clock.monotonic())
   }
 
-  /** For messages: what stands between us and the cluster; empty when nothing does. */
-  get problem(): string {
+  /**
+   * Checks the throttle for the leader of `key` before the caller spends work on a request.
+   * Returns the retry delay, or 0 if the call may be made now with `admitted`.
+   */
+  shedMs(kind: CallOperation['kind'], key: Uint8Array): number {
+    const leader = this.#deps.leaders.leaderFor(key)
+    if (leader === undefined) return 0
+    return this.#deps.throttle.waitMs(leader, loadClassOf({ kind }), this.clock.monotonic())
+  }
+
+  /** For error messages; empty if there is a link and a map. */
+  get connectionProblem(): string {
     const { connections, leaders } = this.#deps
-    if (connections.links.length === 0) return `no link${connections.dialErrors}`
+    if (connections.links.length === 0) return `not connected${connections.dialErrors}`
     return leaders.map === undefined ? 'no cluster map yet' : ''
   }
 
-  /** For messages: addresses of nodes that cannot be dialled, each with the reason. */
-  get outOfReach(): readonly string[] {
-    return this.#deps.connections.unreachableAddresses(this.view?.unreachable ?? [])
-  }
-
-  /** Begins to look for a map without a call, as `call` would. */
-  start(now: number): readonly ClientEffect[] {
-    this.#fetcher.refreshMap(now)
-    return this.#settle()
-  }
-
-  /** `now` in milliseconds, monotonic. The effects are to be carried out in order. */
-  step(input: ClientInput, now: number): readonly ClientEffect[] {
-    switch (input.type) {
-      case 'call':
-        this.#call(input, now)
-        break
-      case 'cancel':
-        this.#cancel(input.call, now)
-        // More may be given up in this turn: nobody is let in before.
-        if (this.#dispatch.hasLine) this.#wakeAt(now)
-        return this.#settle()
-      case 'link-up':
-        this.#deps.connections.onLinkUp(input.node, input.relays ?? false, now)
-        this.#fetcher.onLinkUp(now)
-        this.#dispatch.sendAllWaiting(now)
-        break
-      case 'link-down':
-        this.#linkDown(input.node, now)
-        break
-      case 'dial-failed':
-        this.#deps.connections.onDialFailed(input, now)
-        this.#dispatch.sendAllWaiting(now)
-        break
-      case 'reply':
-        this.#reply(input.node, input.reply, now)
-        break
-      case 'unsent':
-        this.#unsent(input.node, input.request, now)
-        break
-      case 'view':
-        if (this.#deps.leaders.adopt(input.view, true)) {
-          this.#fetcher.onMap(now)
-          this.#dispatch.onMap(now)
-        }
-        break
-      case 'leader': {
-        const route = this.#deps.leaders.of(input.group)
-        this.#deps.leaders.confirmLeader(route, input.node)
-        this.#dispatch.sendWaiting(route, now)
-        break
-      }
-      case 'wake':
-        this.#wake(now)
-        break
-      default:
-        unreachable(input)
-    }
-    this.#dispatch.enterMore(this.#insideMax, now)
-    if (this.#deps.connections.isRejected) this.#endRejected(now)
-    return this.#settle()
-  }
-
-  /** Why no node will serve this client, whatever it calls; undefined: one may. */
-  rejection(now: number): Failure | undefined {
+  /** Set once every responding node has rejected this client's cluster key or cluster id. */
+  get rejection(): Failure | undefined {
     const { connections, leaders } = this.#deps
-    const graceMs = leaders.map === undefined ? CONNECTING_MS : RESTARTING_MS
-    const rejection = connections.rejection(now, graceMs)
+    const graceMs = leaders.map === undefined ? CONNECT_GRACE_MS : RESTART_GRACE_MS
+    const rejection = connections.rejection(this.clock.monotonic(), graceMs)
     if (rejection === undefined) return undefined
-    const code = rejection === 'wrong-key' ? 'unauthenticated' : 'wrong_cluster'
-    const reason =
-      rejection === 'wrong-key' ? 'the cluster has another key' : 'another cluster answers'
+    const isKey = rejection === 'wrong-key'
+    const code = isKey ? 'unauthenticated' : 'wrong_cluster'
+    const reason = isKey ? 'the cluster has another key' : 'the nodes belong to another cluster'
     return failure(code, `${reason}${connections.dialErrors}. ${CODES[code].advice}`)
   }
 
-  /** Why a client that does not wait for its cluster gives up; undefined: it may be there. */
-  get absence(): Failure | undefined {
-    const { connections } = this.#deps
-    if (connections.haveAllSeedsFailed)
-      return failure('unavailable', `no node can be reached${connections.dialErrors}`)
-    if (!this.#fetcher.hasMapFetchFailed) return undefined
-    return failure('unavailable', 'the node that answers belongs to no cluster yet')
+  #checkLimits({ queues = false }: RequestOptions): Failure | undefined {
+    const { inFlightMax = IN_FLIGHT_MAX, unqueuedMax = Number.POSITIVE_INFINITY } = this.#options
+    const { holders, waiting } = this.#deps.limiter
+    const isFull = !queues && this.inFlight - holders - waiting >= unqueuedMax
+    if (!isFull && this.inFlight < inFlightMax) return undefined
+    const limit = isFull ? unqueuedMax : inFlightMax
+    const message = `${limit} calls are in flight, the maximum; retry when some have completed`
+    return { ...failure('overloaded', message), retryAfterMs: OVERLOADED_RETRY_MS }
   }
 
-  #endRejected(now: number): void {
-    const failed = this.rejection(now)
-    if (failed === undefined) return
-    for (const call of [...this.#dispatch.calls.values()]) {
-      this.#dispatch.fail(call, mayApply(call) ? unknownOutcome(failed.message) : failed, now)
-    }
+  #cancel(call: Call): void {
+    if (!this.#dispatcher.calls.has(call)) return
+    const now = this.clock.monotonic()
+    this.#dispatcher.cancel(call, now)
+    // Queued calls start from the timer, because the caller may cancel them next.
+    this.#armTimer(this.#deps.limiter.waiting > 0 ? now : this.#deps.timerQueue.next, now)
+    this.#runDeferred()
   }
 
-  #settle(): readonly ClientEffect[] {
-    const { timerQueue, requests } = this.#deps
-    if (timerQueue.next < this.#alarm) this.#wakeAt(timerQueue.next)
-    return requests.drain()
-  }
-
-  #wakeAt(at: number): void {
-    this.#alarm = at
-    this.#deps.requests.emit({ type: 'wake-at', at })
-  }
-
-  #wake(now: number): void {
-    this.#alarm = Number.POSITIVE_INFINITY
-    const { timerQueue } = this.#deps
-    for (let due = timerQueue.take(now); due !== undefined; due = timerQueue.take(now)) {
-      if (due.type === 'call') this.#attend(due, now)
-      else if (due.type === 'fetch') this.#fetcher.run(due, now)
-      else this.#dispatch.sendWaiting(due, now)
-    }
-  }
-
-  #call(input: ClientInput & { type: 'call' }, now: number): void {
-    const isFull = input.queues !== true && this.#dispatch.unqueued >= this.#unqueuedMax
-    if (isFull || this.inFlight >= this.#inFlightMax) {
-      const message = `${this.inFlight} calls are in flight already; wait for some to end`
-      const failed = { ...failure('overloaded', message), retryAfterMs: OVERLOADED_RETRY_MS }
-      const outcome: CallOutcome = { ok: false, failure: failed }
-      this.#deps.requests.emit({ type: 'complete', call: input.call, outcome })
-      return
-    }
-    const call = newCall(input, now, this.#deps.random)
-    this.#fetcher.refreshMapIfOld(now)
-    this.#dispatch.enter(call, this.#insideMax, now)
-  }
-
-  /** The time of a call has come: its end, its next try, or the end of its patience. */
-  #attend(call: Call, now: number): void {
-    const { route } = call
-    if (now >= call.deadline) this.#dispatch.fail(call, deadlineFailure(call, this.problem), now)
-    else if (route === undefined) this.#dispatch.route(call, now)
-    else if (call.state === 'backoff') this.#dispatch.send(call, route, now)
-    else this.#lose(call, route, now)
-  }
-
-  /** Patience is over. Its copies stay where they are; another node may know better. */
-  #lose(call: Call, route: GroupRoute, now: number): void {
-    const { leaders, connections, latencies } = this.#deps
-    call.hedgeMs = Math.min(PATIENCE_MAX_MS, call.hedgeMs * 2)
-    call.hedgeAt = now + call.hedgeMs
-    this.#dispatch.schedule(call)
-    this.#fetcher.refreshMap(now)
-    call.rejectedBy = NO_NODES
-    if (call.state === 'sent') {
-      if (needsLeader(call)) route.isSuspect = true
-      else
-        for (const copy of call.copies) latencies.recordSilence(copy.node, now - copy.sentAt, now)
-      const node = this.#selector.selectHedge(call, route, now)
-      if (node !== undefined) {
-        probe('client: asks another node while one is silent')
-        this.#dispatch.sendCopy(call, { node, isProbe: false }, now)
+  #linkHandlers(): LinkHandlers {
+    return {
+      clusterId: () => this.view?.map.clusterId ?? '',
+      onReply: (link, reply) => this.#handle((now) => this.#replies.onReply(link, reply, now)),
+      onUp: (node, canRelay) =>
+        this.#handle((now) => {
+          this.#deps.connections.onLinkUp(node, canRelay, now)
+          this.#fetcher.onLinkUp(now)
+          this.#dispatcher.sendAllWaiting(now)
+        }),
+      onDown: (node) => this.#handle((now) => this.#replies.onLinkDown(node, now)),
+      onDialFailed: (error) =>
+        this.#handle((now) => {
+          this.#deps.connections.onDialFailed(error, now)
+          this.#dispatcher.sendAllWaiting(now)
+        }),
+      onUnsent: (sent, rejection) =>
+        this.#deferred.push(() =>
+          this.#handle((now) => {
+            if (rejection === undefined) this.#replies.onQueueFull(sent, now)
+            else this.#replies.onReply(sent.link, rejection, now)
+          })
+        ),
+      onRelayed: () => {
+        this.#stopReport ??= this.timers.after(OUT_OF_REACH_MS, () => this.#reportOutOfReach())
       }
-    } else if (route.leader !== undefined && !connections.isLinked(route.leader)) {
-      leaders.invalidate(route, route.leader)
     }
-    if (route.probe?.owner === call) route.probe = undefined
-    this.#dispatch.sendWaiting(route, now)
   }
 
-  #reply(link: NodeId, reply: Reply, now: number): void {
-    const pending = this.#deps.requests.take(link, reply.id)
-    if (pending === undefined) return
-    const { node } = pending
-    if (node !== link) this.#relayed(node, reply, now)
-    // Epochs of other clusters mean nothing here, and a map tells its cluster and epoch itself.
-    const ours = reply.code !== 'wrong_cluster' && !isForMap(pending.owner)
-    if (ours) this.#fetcher.onEpoch(reply.epoch, node, now)
-    if (pending.owner.type === 'fetch') {
-      this.#errandAnswered(pending.owner, reply, now)
-      return
+  #onTimer(now: number): void {
+    const { timerQueue } = this.#deps
+    this.#timerAt = Number.POSITIVE_INFINITY
+    for (let due = timerQueue.take(now); due !== undefined; due = timerQueue.take(now)) {
+      if (due.type === 'fetch') this.#fetcher.run(due, now)
+      else if (due.type === 'route') this.#dispatcher.sendWaiting(due, now)
+      else if (now < due.deadline) this.#dispatcher.resume(due, now)
+      else this.#dispatcher.fail(due, deadlineFailure(due, this.connectionProblem), now)
     }
-    const call = pending.owner
-    const route = call.route as GroupRoute
-    this.#dispatch.dropCopy(call, route, pending)
-    if (call.operation.kind === 'get' && !needsLeader(call) && reply.outcome === 'ok') {
-      this.#deps.latencies.record(node, now - pending.sentAt, now)
+  }
+
+  #handle(event: (now: number) => void): void {
+    if (this.#phase === 'stopping' || this.#phase === 'closed') return
+    const now = this.clock.monotonic()
+    event(now)
+    this.#endEvent(now)
+  }
+
+  #endEvent(now: number): void {
+    const { limiter, connections, timerQueue } = this.#deps
+    limiter.grantQueued()
+    const rejection = connections.isRejected ? this.rejection : undefined
+    if (rejection !== undefined) {
+      for (const call of [...this.#dispatcher.calls]) {
+        const failed = mayApply(call) ? unknownOutcome(rejection.message) : rejection
+        this.#dispatcher.fail(call, failed, now)
+      }
     }
-    const answer = { call, route, node, reply }
-    if (reply.outcome === 'ok') this.#accepted(answer, now)
-    else if (reply.outcome === 'unknown') this.#leftOpen(answer, now)
-    else this.#refusals.handle(answer, now)
-    this.#dispatch.sendWaiting(route, now)
+    this.#armTimer(timerQueue.next, now)
+    this.#runDeferred()
   }
 
-  /** `closed` is the answer of the relay itself: it has no link to `node`. */
-  #relayed(node: NodeId, { code }: Reply, now: number): void {
-    const { relays } = this.#deps.connections
-    if (code === 'closed') relays.onMiss(node, now)
-    else relays.onReply(node, now)
+  /** Keeps a timer that is due before `at`, because firing too early is harmless. */
+  #armTimer(at: number, now: number): void {
+    if (at >= this.#timerAt) return
+    this.#timerAt = at
+    this.#stopTimer()
+    this.#stopTimer = this.timers.after(Math.max(0, at - now), () => {
+      this.#deps.links.closeSilent(this.clock.monotonic())
+      this.#handle((time) => this.#onTimer(time))
+    })
   }
 
-  /** That copy surely did nothing, and the node did not refuse it: its queue is waited for. */
-  #unsent(link: NodeId, request: number, now: number): void {
-    const pending = this.#deps.requests.take(link, request)
-    if (pending === undefined) return
-    if (pending.owner.type === 'fetch') {
-      this.#fetcher.retryLater(pending.owner, now)
-      return
-    }
-    const call = pending.owner
-    const route = call.route as GroupRoute
-    this.#dispatch.dropCopy(call, route, pending)
-    call.rejection = QUEUE_FULL
-    this.#dispatch.retryLater(call, now, QUEUE_FULL.waitMs)
-    this.#dispatch.sendWaiting(route, now)
-  }
-
-  #errandAnswered(fetch: Fetch, reply: Reply, now: number): void {
-    if (!this.#fetcher.onReply(fetch, reply, now)) return
-    if (fetch.route === undefined) this.#dispatch.onMap(now)
-    else this.#dispatch.sendWaiting(fetch.route, now)
-  }
-
-  #accepted(answer: ReplyContext, now: number): void {
-    const { call, route, node, reply } = answer
-    let outcome: CallOutcome
+  /** Callbacks never nest: those added by a running callback run after it returns. */
+  #runDeferred(): void {
+    if (this.#isRunningDeferred) return
+    this.#isRunningDeferred = true
+    let count = 0
     try {
-      outcome = decodeOutcome(call, route, reply, this.#deps.leaders.map?.settings.partitions ?? 1)
+      while (count < this.#deferred.length) this.#deferred[count++]?.()
     } catch (error) {
-      if (!(error instanceof Malformed)) throw error
-      const bad = { ...reply, message: `bad answer: ${error.message}` }
-      this.#leftOpen({ ...answer, reply: bad }, now)
+      // The remaining callbacks and a pending `close` must still complete.
+      this.timers.soon(() => this.#runDeferred())
+      throw error
+    } finally {
+      if (count > 0) this.#deferred = this.#deferred.slice(count)
+      this.#isRunningDeferred = false
+    }
+    if (this.#startup !== undefined) this.#checkStartup(this.#startup)
+    this.#stopIfDrained()
+  }
+
+  #checkStartup({ onReady, onFailure, waits }: Startup): void {
+    if (this.view !== undefined) {
+      this.#startup = undefined
+      onReady()
       return
     }
-    this.#deps.leaders.observeApplied(route.group, reply.applied, node)
-    if (outcome.ok && 'observedExpiry' in outcome && outcome.observedExpiry !== undefined) {
-      route.observedExpiry = mergeExpiries(route.observedExpiry, outcome.observedExpiry)
-    }
-    if (outcome.ok && outcome.kind === 'transact') this.#transacted(call, outcome)
-    if (outcome.ok && outcome.kind === 'watch') {
-      // Whoever was shown a change reads nothing older in his session.
-      for (const { group, applied } of outcome.pages)
-        this.#deps.leaders.observeApplied(group, applied, node)
-    }
-    if (call.operation.kind !== 'watch') {
-      this.#deps.throttle.onAccepted(node, loadClassOf(call.operation))
-    }
-    if (needsLeader(call)) this.#deps.leaders.confirmLeader(route, node)
-    this.#dispatch.complete(call, outcome, now)
+    const failed = this.rejection ?? (waits ? undefined : this.#noClusterFailure())
+    if (failed === undefined) return
+    this.#startup = undefined
+    onFailure(failed)
   }
 
-  #transacted({ route, plan = [] }: Call, { decision, groups }: Transacted): void {
-    const { leaders } = this.#deps
-    for (const { group, applied } of groups) {
-      if (group !== route?.group) leaders.observeApplied(group, applied, undefined)
-    }
-    if (decision.type !== 'aborted' || decision.why !== 'ended') return
-    // Perhaps because the basis of a part was too old to open the session there: the next attempt
-    // asks for another.
-    for (const { group } of plan)
-      if (group !== route?.group) leaders.of(group).knownApplied = undefined
+  #noClusterFailure(): Failure | undefined {
+    const { haveAllSeedsFailed, dialErrors } = this.#deps.connections
+    if (haveAllSeedsFailed) return failure('unavailable', `no node can be reached${dialErrors}`)
+    if (!this.#fetcher.hasMapFetchFailed) return undefined
+    return failure('unavailable', 'the node is running, but belongs to no cluster yet')
   }
 
-  /** This copy was handed over and its fate is not known there: the same bytes will find out. */
-  #leftOpen(answer: ReplyContext, now: number): void {
-    const { call, route, node, reply } = answer
-    probe('client: a node cannot tell what became of a write')
-    if (isMutation(call)) call.inDoubt = true
-    call.rejection = reply
-    if (route.leader === node) this.#deps.leaders.invalidate(route, node)
-    this.#dispatch.retryLater(call, now)
+  #reportOutOfReach(): void {
+    const addresses = this.#deps.connections.unreachableAddresses(this.view?.unreachable ?? [])
+    if (addresses.length > 0) this.#options.onOutOfReach?.(addresses)
+    else this.#stopReport = undefined
   }
 
-  #linkDown(node: NodeId, now: number): void {
-    const { requests, connections, leaders } = this.#deps
-    connections.onLinkDown(node, now)
-    for (const route of leaders.all()) if (route.leader === node) leaders.invalidate(route, node)
-    for (const pending of requests.takeAll(node)) {
-      if (pending.owner.type === 'fetch') this.#fetcher.retryLater(pending.owner, now)
-      else this.#copyLost(pending.owner, pending, now)
-    }
-    this.#dispatch.sendAllWaiting(now)
+  #stopIfDrained(): void {
+    if (this.#phase !== 'draining' || this.inFlight > 0 || this.#deferred.length > 0) return
+    this.#phase = 'stopping'
+    this.#stopTimer()
+    this.#stopReport?.()
+    this.#options.transport.stop(() => {
+      this.#phase = 'closed'
+      for (const done of this.#onClosed.splice(0)) done()
+    })
   }
-
-  #copyLost(call: Call, copy: SentRequest, now: number): void {
-    const route = call.route as GroupRoute
-    this.#dispatch.dropCopy(call, route, copy)
-    probe('client: a link ends with calls on it')
-    if (isMutation(call)) call.inDoubt = true
-    if (call.state === 'sent' && call.copies.length === 0) this.#dispatch.send(call, route, now)
-  }
-
-  #cancel(id: number, now: number): void {
-    const call = this.#dispatch.calls.get(id)
-    if (call === undefined) return
-    probe('client: a caller stops waiting')
-    const failed = cancelFailure(call)
-    for (const copy of call.copies) this.#deps.requests.cancel(copy)
-    this.#dispatch.fail(call, failed, now)
-  }
-}
-
-function isForMap(purpose: Call | Fetch): boolean {
-  return purpose.type === 'fetch' && purpose.route === undefined
 }

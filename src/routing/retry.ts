@@ -1,16 +1,20 @@
 import type { Random } from '../platform/random.ts'
 import type { Code, RoutingCode } from '../protocol/errors.ts'
 
-const FIRST_MS = 20
-const MAX_MS = 500
+export interface BackOffPolicy {
+  readonly firstMs: number
+  readonly maxMs: number
+  /** `full` randomizes the whole delay, `equal` only its upper half. */
+  readonly jitter: 'full' | 'equal'
+}
 
-/**
- * How long to wait after `attempt` failures in a row (0: the first): doubling from 20 ms to 500 ms,
- * the upper half of it by chance, so that callers who failed together do not come back together.
- */
-export function backOff(attempt: number, random: Random): number {
-  const whole = Math.min(MAX_MS, FIRST_MS * 2 ** Math.min(attempt, 10))
-  return whole / 2 + random.below(whole / 2 + 1)
+const DEFAULT_BACK_OFF: BackOffPolicy = { firstMs: 20, maxMs: 500, jitter: 'equal' }
+
+/** Exponential back-off with jitter, in milliseconds. `attempt` counts from 0. */
+export function backOff(attempt: number, random: Random, policy = DEFAULT_BACK_OFF): number {
+  const max = Math.min(policy.maxMs, policy.firstMs * 2 ** attempt)
+  const min = policy.jitter === 'full' ? 1 : max / 2
+  return min + random.below(max - min + 1)
 }
 
 /**

@@ -1,5 +1,5 @@
+import type { Clock, Timers } from '../platform/clock.ts'
 import type { Random } from '../platform/random.ts'
-import type { ClusterView } from '../protocol/cluster-map.ts'
 import type { PlacementStatus } from '../protocol/cluster-operation.ts'
 import type { Operation } from '../protocol/command.ts'
 import type { Failure } from '../protocol/errors.ts'
@@ -27,7 +27,7 @@ import type {
 import type { ScanPage, ScanRequest } from '../protocol/scan.ts'
 import type { Check, TransactionRef } from '../protocol/transaction.ts'
 import type { WatchPage } from '../protocol/watch.ts'
-import type { DialFailure } from '../transport/transport.ts'
+import type { Transport } from '../transport/transport.ts'
 
 /** The state of one group that a session has seen. Its reads must not return older data. */
 export interface MinApplied {
@@ -204,75 +204,35 @@ export interface ObservedGroup {
   readonly applied: number
 }
 
-export type ClientInput =
-  /** Every call gets exactly one `complete`. Requires: `call` never used before. */
-  | {
-      readonly type: 'call'
-      readonly call: number
-      readonly operation: CallOperation
-      readonly timeoutMs: number
-      readonly trace?: string
-      readonly principal?: string
-      /** `shedMs` let it pass already: it is not refused on this side any more. */
-      readonly admitted?: boolean
-      /** See DriverCall. */
-      readonly queues?: boolean
-    }
-  /** The caller no longer waits. `complete` follows at once, unless it came already. */
-  | { readonly type: 'cancel'; readonly call: number }
-  /** `relays`: the node sends on requests for nodes that are out of reach. */
-  | { readonly type: 'link-up'; readonly node: NodeId; readonly relays?: boolean }
-  /** Nothing more will come from this link: requests sent on it stay unanswered. */
-  | { readonly type: 'link-down'; readonly node: NodeId }
-  /** `reason` in a few words, for messages. */
-  | {
-      readonly type: 'dial-failed'
-      readonly address: string
-      readonly reason?: string
-      readonly failure?: DialFailure | 'wrong-cluster'
-    }
-  | { readonly type: 'reply'; readonly node: NodeId; readonly reply: Reply }
-  /** The queue to the link of `node` was full: `request` did not leave. */
-  | { readonly type: 'unsent'; readonly node: NodeId; readonly request: number }
-  /** For a machine that lives in a node: what the node itself knows, whenever it changes. */
-  | { readonly type: 'view'; readonly view: ClusterView }
-  /** Likewise: since now `node` leads `group`, as `node` says itself. */
-  | { readonly type: 'leader'; readonly group: GroupId; readonly node: NodeId }
-  /** The time asked for with `wake-at` has come. Too early is harmless. */
-  | { readonly type: 'wake' }
+export type RouterTransport = Pick<Transport, 'start' | 'dial' | 'send' | 'close' | 'stop'>
 
-export type ClientEffect =
-  /**
-   * One that cannot be sent is to be answered with `link-down` or `unsent`. `link` is the linked
-   * node that gets it: `node` itself, or one that is to send it on.
-   */
-  | {
-      readonly type: 'send'
-      readonly node: NodeId
-      readonly link: NodeId
-      readonly request: Request
-    }
-  /** Tells the node that request `id` was sent to that nobody waits for it any more. */
-  | { readonly type: 'cancel'; readonly link: NodeId; readonly id: number }
-  | { readonly type: 'complete'; readonly call: number; readonly outcome: CallOutcome }
-  /** `link-up`, or `dial-failed` with this very address, is to follow. */
-  | { readonly type: 'dial'; readonly address: string }
-  /** Replaces the time asked for before: there is one alarm. */
-  | { readonly type: 'wake-at'; readonly at: number }
+/** The node in which a router runs. Requests to it are passed as objects, not as frames. */
+export interface LocalNode {
+  readonly self: NodeId
+  /** Never calls `onReply` synchronously. The body of the reply belongs to the router. */
+  request(request: Request, onReply: (reply: Reply) => void): void
+  cancel(id: number): void
+}
 
-export interface ClientOptions {
+export interface RouterOptions {
+  /** The router starts and stops the transport. */
+  readonly transport: RouterTransport
+  readonly clock: Clock
+  readonly timers: Timers
   /** Generates session ids, which must be unique: use a secure source outside simulations. */
   readonly random: Random
   /** The addresses used to find the cluster. Empty inside a node. */
   readonly seeds: readonly string[]
-  /** The node in which the router runs, if any. Such a router never dials. */
-  readonly self?: NodeId
+  /** A router inside a node uses the node's links and never dials. */
+  readonly local?: LocalNode
   /** The limit of unfinished calls; further calls fail with `overloaded`. Default 100,000. */
   readonly inFlightMax?: number
   /** How many calls with `queues` run concurrently. Default 1,024. */
   readonly concurrencyMax?: number
   /** The limit of unfinished calls without `queues`. Unlimited by default. */
   readonly unqueuedMax?: number
+  /** Called at most once, if requests are relayed because these addresses cannot be dialled. */
+  readonly onOutOfReach?: (addresses: readonly string[]) => void
 }
 
 export interface RequestOptions {

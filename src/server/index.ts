@@ -1,3 +1,5 @@
+import { createLocalContext } from './local-client.ts'
+
 export type { NodeOptions }
 
 /** A node in the caller's process. */
@@ -18,7 +20,6 @@ export interface Node<V = unknown> extends AsyncDisposable {
 import type { Codec, KeyMesh } from '../client/api.ts'
 import { jsonOrText } from '../client/codecs.ts'
 import { openKeyMesh } from '../client/keymesh.ts'
-import { Turns } from '../operations/key-queues.ts'
 import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
 import type { NodeOptions } from './options.ts'
 import { STOPPING, startNode } from './start-node.ts'
@@ -31,25 +32,14 @@ export async function createNode<V = unknown>(
   options: NodeOptions & { readonly codec?: Codec<V> }
 ): Promise<Node<V>> {
   const { server, http, p2p, ready, stop } = await startNode(options)
-  const { clock, timers, random } = server.localClient
   // Separate from the HTTP API's queues, so that closing `kv` does not affect them.
-  const turns = new Turns()
+  const context = createLocalContext(server)
   const stopNode = (): Promise<void> => {
-    turns.locksOf(context).end(STOPPING, () => {})
+    context.locks.end(STOPPING, () => {})
     return stop()
   }
-  const context = {
-    call: server.call,
-    clock,
-    timers,
-    random,
-    turns,
-    get view() {
-      return server.view()
-    },
-    close: (done: () => void) => void stopNode().then(done)
-  }
+  const close = (done: () => void): void => void stopNode().then(done)
   const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
-  const kv = openKeyMesh(context, defaults, options.codec ?? jsonOrText<V>())
+  const kv = openKeyMesh({ context, close }, defaults, options.codec ?? jsonOrText<V>())
   return { kv, http, p2p, ready, stop: stopNode, [Symbol.asyncDispose]: stopNode }
 }

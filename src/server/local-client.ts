@@ -1,8 +1,11 @@
+import { type CallContext, createCallContext } from '../operations/call-context.ts'
 import type { Clock, Timers } from '../platform/clock.ts'
 import type { Random } from '../platform/random.ts'
-import { concatBytes } from '../protocol/bytes.ts'
+import type { ClusterView } from '../protocol/cluster-map.ts'
 import { encodeHello, type Hello } from '../protocol/handshake.ts'
-import { RequestRouter } from '../routing/driver.ts'
+import type { Reply, Request } from '../protocol/request.ts'
+import { RequestRouter } from '../routing/request-router.ts'
+import type { LocalNode, RouterTransport } from '../routing/types.ts'
 import type { Link, PeerId, Transport, TransportHandlers } from '../transport/transport.ts'
 
 /**
@@ -12,6 +15,13 @@ import type { Link, PeerId, Transport, TransportHandlers } from '../transport/tr
 const FORWARD_FILL_MAX = 1 / 16
 /** Smaller frames are always forwarded. */
 const LARGE_BYTES = 16 * 1024
+/**
+ * The limit on calls in flight for the HTTP API and the node itself. Calls of `createNode().kv` are
+ * queued instead, as in any client.
+ */
+const CALLS_MAX = 10_000
+
+type LocalHandler = Pick<LocalNode, 'request' | 'cancel'>
 
 /** Whether a request can be queued for `peer` without delaying Raft messages. */
 export function mayForward(
@@ -25,28 +35,42 @@ export function mayForward(
 }
 
 /**
- * The transport of the node's local client. Frames for this node go to its request handler, and
- * other frames use the node's existing links.
+ * Connects the node's local client. Requests for this node reach its request handler as objects,
+ * at the end of the event-loop turn, so that router and handler never call into each other.
+ * Requests for other nodes use the node's existing links.
  */
-export class LocalTransport implements Transport {
+export class LocalTransport implements RouterTransport, LocalNode {
   readonly self: PeerId
   readonly #outer: Transport
   readonly #timers: Timers
-  readonly #onLocalFrame: (frame: Uint8Array) => void
+  readonly #node: LocalHandler
   #handlers: TransportHandlers | undefined
-  #toSelf: Uint8Array[] = []
-  #fromSelf: Uint8Array[] = []
+  readonly #requests: (() => void)[] = []
+  readonly #replies: (() => void)[] = []
   #isScheduled = false
 
-  constructor(outer: Transport, timers: Timers, onLocalFrame: (frame: Uint8Array) => void) {
+  constructor(outer: Transport, timers: Timers, node: LocalHandler) {
     this.self = outer.self
     this.#outer = outer
     this.#timers = timers
-    this.#onLocalFrame = onLocalFrame
+    this.#node = node
   }
 
-  addresses(): readonly string[] {
-    return []
+  request(request: Request, onReply: (reply: Reply) => void): void {
+    // The body of a get is the caller's key, which the caller may reuse after a timeout. Other
+    // bodies are encoded once and never modified, so they can be shared.
+    const own =
+      request.kind === 'get' ? { ...request, body: new Uint8Array(request.body) } : request
+    const respond = (reply: Reply): void => {
+      // Callers get views into the body, which must not alias a cache or a shared slab.
+      const copy = { ...reply, body: new Uint8Array(reply.body) }
+      this.#defer(this.#replies, () => onReply(copy))
+    }
+    this.#defer(this.#requests, () => this.#node.request(own, respond))
+  }
+
+  cancel(id: number): void {
+    this.#defer(this.#requests, () => this.#node.cancel(id))
   }
 
   start(handlers: TransportHandlers): void {
@@ -56,16 +80,7 @@ export class LocalTransport implements Transport {
   dial(): void {}
 
   send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
-    if (peer !== this.self) {
-      return mayForward(this.#outer, peer, parts) && this.#outer.send(peer, parts)
-    }
-    this.#toSelf.push(concatBytes(parts))
-    this.#schedule()
-    return true
-  }
-
-  fill(peer: PeerId): number {
-    return peer === this.self ? 0 : this.#outer.fill(peer)
+    return mayForward(this.#outer, peer, parts) && this.#outer.send(peer, parts)
   }
 
   close(): void {}
@@ -97,31 +112,16 @@ export class LocalTransport implements Transport {
     this.#handlers?.frame(peer, frame, 'main')
   }
 
-  reply(parts: readonly Uint8Array[]): void {
-    this.#fromSelf.push(concatBytes(parts))
-    this.#schedule()
-  }
-
-  #schedule(): void {
+  #defer(queue: (() => void)[], task: () => void): void {
+    queue.push(task)
     if (this.#isScheduled) return
     this.#isScheduled = true
     this.#timers.soon(() => {
       this.#isScheduled = false
-      const requests = this.#toSelf
-      const replies = this.#fromSelf
-      this.#toSelf = []
-      this.#fromSelf = []
-      for (const frame of requests) this.#onLocalFrame(frame)
-      for (const frame of replies) this.frame(this.self, frame)
+      for (const run of [...this.#requests.splice(0), ...this.#replies.splice(0)]) run()
     })
   }
 }
-
-/**
- * The limit on calls in flight for the HTTP API and the node itself. Calls of `createNode().kv` are
- * queued instead, as in any client.
- */
-const CALLS_MAX = 10_000
 
 /** Returns a `call` function whose callbacks are suppressed once the node is closed. */
 export function callsUntilClosed(
@@ -139,7 +139,24 @@ export function openLocalClient(
   platform: { readonly clock: Clock; readonly timers: Timers; readonly random: Random }
 ): RequestRouter {
   const random = platform.random.fork('gateway')
-  const { self } = transport
-  const options = { seeds: [], unqueuedMax: CALLS_MAX, transport, random, self }
+  const options = { seeds: [], unqueuedMax: CALLS_MAX, transport, random, local: transport }
   return new RequestRouter({ ...platform, ...options })
+}
+
+/** Each context has its own transaction queues and locks. */
+export function createLocalContext(server: {
+  readonly localClient: RequestRouter
+  readonly call: RequestRouter['call']
+  view(): ClusterView | undefined
+}): CallContext {
+  const { clock, timers, random } = server.localClient
+  return createCallContext({
+    call: server.call,
+    clock,
+    timers,
+    random,
+    get view() {
+      return server.view()
+    }
+  })
 }

@@ -50,7 +50,7 @@ import { decodeGroupMessages } from '../raft/codec.ts'
 import type { Entry } from '../raft/types.ts'
 import { type ReplyContent, rejected } from '../replication/commands.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
-import type { RequestRouter } from '../routing/driver.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
 import { checkEntry } from '../state/log-entry.ts'
 import type { Channel, DialFailure, Link, PeerId, Transport } from '../transport/transport.ts'
 import type { ClusterClock } from './cluster/cluster-clock.ts'
@@ -248,14 +248,10 @@ export class MessageHandler {
     this.#node.maps.failIfDuplicateOf(clusterId)
   }
 
-  onLocalFrame(bytes: Uint8Array): void {
-    const { requestHandler, localTransport } = this.#node
-    const frame = decodeFrame(bytes)
-    if (frame.kind === FRAME.cancel) this.#onCancel(localTransport.self, frame)
-    if (frame.kind !== FRAME.request) return
-    const request = decodeRequest(frame.head, frame.body)
+  onLocalRequest(request: Request, onReply: (reply: Reply) => void): void {
+    const { requestHandler, localTransport, versions } = this.#node
     requestHandler.handle(localTransport.self, request, (answer) => {
-      localTransport.reply(this.#encodeReply(localTransport.self, request, answer))
+      onReply(this.#toReply(versions.own, request, answer))
     })
   }
 
@@ -378,16 +374,24 @@ export class MessageHandler {
     return operation.type === 'register-node' && decodeNodeRecord(operation.node).id === peer
   }
 
-  /** Encodes for the version of `peer`. A forwarded reply keeps its original epoch. */
   #encodeReply(
     peer: PeerId,
-    { id, kind }: Request,
+    request: Request,
     answer: ReplyContent | Omit<Reply, 'id'>
   ): readonly Uint8Array[] {
     const version = this.#node.versions.of(peer) ?? 1
+    return encodeReply(this.#toReply(version, request, answer), version)
+  }
+
+  /** Uses the formats of `version`. A forwarded reply keeps its original epoch. */
+  #toReply(
+    version: number,
+    { id, kind }: Request,
+    answer: ReplyContent | Omit<Reply, 'id'>
+  ): Reply {
     const body = answer.outcome === 'ok' ? downgradeBody(version, kind, answer.body) : answer.body
     const epoch = 'epoch' in answer ? answer.epoch : (this.#node.membership.map?.epoch ?? 0)
-    return encodeReply({ ...answer, body, id, epoch }, version)
+    return { ...answer, body, id, epoch }
   }
 
   #onNodeFrame(

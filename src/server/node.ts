@@ -5,7 +5,7 @@ import { PROTOCOL_VERSION } from '../protocol/handshake.ts'
 import { isYounger, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
-import type { RequestRouter } from '../routing/driver.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
 import type { Link, PeerId } from '../transport/transport.ts'
 import { ClusterClock } from './cluster/cluster-clock.ts'
 import { checkSuperseded } from './cluster/duplicate-cluster.ts'
@@ -135,8 +135,9 @@ export class NodeServer implements NodeComponents {
     this.services = this.#createServices(identity, rollbackDetector)
     this.requestLog = new RequestLog({ ...options, host: this.host })
     this.requestHandler = this.#createRequestHandler(this.host)
-    this.localTransport = new LocalTransport(transport, timers, (frame) => {
-      if (!isClosed()) this.#messages.onLocalFrame(frame)
+    this.localTransport = new LocalTransport(transport, timers, {
+      request: (request, onReply) => isClosed() || this.#messages.onLocalRequest(request, onReply),
+      cancel: (id) => isClosed() || this.requestHandler.cancel(transport.self, id)
     })
     this.localClient = openLocalClient(this.localTransport, {
       ...ports,

@@ -7,7 +7,7 @@ import { hash64 } from '../protocol/partitioning.ts'
 import type { Request } from '../protocol/request.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import { keyOf } from '../routing/call.ts'
-import type { RequestRouter } from '../routing/driver.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 import type { Caller } from './cluster/peer-links.ts'
 

@@ -31,6 +31,7 @@ import {
 import { UnusableData } from './data/identity.ts'
 import { closeStore, Lifecycle, type NodeResources, stopTransport } from './lifecycle.ts'
 import { limitsForDisk, type NodeLimits } from './limits.ts'
+import { createLocalContext } from './local-client.ts'
 import { NODE_METRICS } from './metrics.ts'
 import { NodeServer, readinessProblems } from './node.ts'
 import {
@@ -168,18 +169,8 @@ function checkDialable(name: string, address: string): void {
 }
 
 function createHttpBackend(server: NodeServer, metrics: () => string): Calls {
-  const { clock, timers, random, turns } = server.localClient
-  const context = {
-    call: server.call,
-    clock,
-    timers,
-    random,
-    turns,
-    get view() {
-      return server.view()
-    }
-  }
-  const locks = turns.locksOf(context)
+  const context = createLocalContext(server)
+  const { locks } = context
   return {
     call: server.call,
     transact: (request, call, done) => runTransaction(context, request, call, done),

@@ -16,7 +16,7 @@ import {
 import type { TransactionStatus } from '../replication/intent-waits.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost, TransactionDeps } from '../replication/replica-host.ts'
-import type { RequestRouter } from '../routing/driver.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
 import type { CallOutcome } from '../routing/types.ts'
 import {
   type Anchor,

@@ -1,5 +1,5 @@
 import type { Cancel } from '../platform/clock.ts'
-import { RequestRouter } from '../routing/driver.ts'
+import { RequestRouter } from '../routing/request-router.ts'
 import type { CallOperation, CallOutcome } from '../routing/types.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { Process, Simulator } from './simulator.ts'

@@ -12,7 +12,7 @@ import type { OperatorChange, PlacementStatus } from '../../protocol/cluster-ope
 import { errorOf, failure } from '../../protocol/errors.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import type { NodeId } from '../../protocol/ids.ts'
-import type { RequestRouter } from '../../routing/driver.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { withRouter } from '../connection.ts'
 import { writeStdout } from '../output.ts'

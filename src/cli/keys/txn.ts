@@ -5,6 +5,7 @@ import {
   TRANSACTION_BODY_BYTES_MAX
 } from '../../http/transaction-json.ts'
 import { BadRequest } from '../../http/url-keys.ts'
+import { createCallContext } from '../../operations/call-context.ts'
 import type { TransactionOutcome, TransactionRequest } from '../../operations/transaction-steps.ts'
 import type { Cancel } from '../../platform/clock.ts'
 import { utf8 } from '../../protocol/bytes.ts'
@@ -80,7 +81,7 @@ async function run(
   const { timeoutMs } = connection
   return await withRouter(connection, signal, async (router) => {
     const outcome = await awaitOutcome<TransactionOutcome>(signal, (done) =>
-      runTransaction(router, request, { timeoutMs }, done)
+      runTransaction(createCallContext(router), request, { timeoutMs }, done)
     )
     if (outcome.ok) return outcome
     throw toError(outcome.failure, outcome.id, signal)

@@ -18,7 +18,7 @@ import {
   isPeerCompatible
 } from '../../protocol/handshake.ts'
 import { type ClusterId, newClusterId, type StoreId, SYSTEM_GROUP } from '../../protocol/ids.ts'
-import type { RequestRouter } from '../../routing/driver.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
 import type { Link, PeerId, Transport } from '../../transport/transport.ts'
 import type { Identity } from '../data/identity.ts'
 import type { RollbackDetector } from '../data/rollback-detection.ts'

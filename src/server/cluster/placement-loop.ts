@@ -8,7 +8,7 @@ import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import { STATUS_MOVES_MAX } from '../../protocol/node-messages.ts'
 import type { Term } from '../../raft/types.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
-import type { RequestRouter } from '../../routing/driver.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
 
 const DECIDE_MS = 1_000
 const TIMEOUT_MS = 5_000

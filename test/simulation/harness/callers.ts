@@ -1,11 +1,12 @@
-import { Turns } from '../../../src/operations/key-queues.ts'
-import type { CallContext } from '../../../src/operations/retry-loop.ts'
+import type { CallContext } from '../../../src/operations/call-context.ts'
+import { createCallContext } from '../../../src/operations/call-context.ts'
 import { readSnapshot, type SnapshotOutcome } from '../../../src/operations/snapshot-read.ts'
 import type { Cancel } from '../../../src/platform/clock.ts'
 import type { Random } from '../../../src/platform/random.ts'
 import type { GroupId } from '../../../src/protocol/ids.ts'
 import { mergeExpiries } from '../../../src/protocol/read.ts'
 import { consistencyOf } from '../../../src/routing/call.ts'
+import type { RequestRouter } from '../../../src/routing/request-router.ts'
 import type {
   CallOperation,
   CallOutcome,
@@ -28,8 +29,8 @@ export interface Caller {
   readonly session: string
   /** Of the process that calls now. */
   readonly process: Process
-  /** Of all transactions through it. */
-  readonly turns: Turns
+  /** Overrides the limit on concurrent calls of its transactions. */
+  readonly callsMax?: number | undefined
   /** Judges what it is shown; absent: nobody does. */
   readonly invariants?: TransactionInvariants
   /** `lost` is called instead of `done` when nobody can answer any more. The result gives up. */
@@ -52,22 +53,29 @@ export const KILLED: CallOutcome = {
  * to its fate; who waits for it hears so, in `life`.
  */
 export function contextOf(caller: Caller, { clock, timers }: Process, random: Random): CallContext {
-  return {
-    clock,
-    timers,
-    random,
-    turns: caller.turns,
-    call: (operation, { timeoutMs }, done) => {
-      return caller.call(operation, timeoutMs, done, () => done(KILLED))
-    }
+  const call: CallContext['call'] = (operation, { timeoutMs }, done) => {
+    return caller.call(operation, timeoutMs, done, () => done(KILLED))
   }
+  const own = { call, clock, timers, random }
+  const shared = contexts.get(caller) ?? createCallContext(own, caller.callsMax)
+  contexts.set(caller, shared)
+  return { ...shared, ...own }
+}
+
+/** All transactions of one caller or router share their queues and locks. */
+const contexts = new WeakMap<Caller | RequestRouter, CallContext>()
+
+export function routerContext(router: RequestRouter): CallContext {
+  const context = contexts.get(router) ?? createCallContext(router)
+  contexts.set(router, context)
+  return context
 }
 
 /** `caller`, whose every answer the oracles of `cluster` judge as it comes. */
 export function withChecks(cluster: SimulatedCluster, caller: Caller): Caller {
   return {
     name: caller.name,
-    turns: caller.turns,
+    callsMax: caller.callsMax,
     invariants: cluster.invariants.transactions,
     get session() {
       return caller.session
@@ -136,16 +144,16 @@ const NO_NODE: CallOutcome = {
 }
 
 /** Half of all callers may make few calls of transactions at once, so that some wait in line. */
-function turnsOf({ random }: Process): Turns {
+function callsMaxOf({ random }: Process): number | undefined {
   const drawn = random.fork('turns')
-  return drawn.below(2) === 0 ? new Turns() : new Turns(1 + drawn.below(4))
+  return drawn.below(2) === 0 ? undefined : 1 + drawn.below(4)
 }
 
 /** Each life of a client is a session: its machine keeps what it has seen. */
 export function clientCaller(client: SimulatedClient): Caller {
   return {
     name: client.name,
-    turns: turnsOf(client.process),
+    callsMax: callsMaxOf(client.process),
     get session() {
       return client.process.name
     },
@@ -174,7 +182,6 @@ export class HttpCaller implements Caller {
   readonly name: string
   readonly session: string
   readonly process: Process
-  readonly turns = new Turns()
   readonly #cluster: SimulatedCluster
   readonly #minApplied = new Map<GroupId, MinApplied>()
 

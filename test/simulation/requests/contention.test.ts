@@ -10,6 +10,7 @@ import type { CallOperation } from '../../../src/routing/types.ts'
 import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
+import { routerContext } from '../harness/callers.ts'
 
 // Goal: whatever others do to its keys, a transaction gets through, and soon. Method: crowds of
 // clients on a calm cluster, in virtual time.
@@ -35,7 +36,12 @@ function run(
   steps: readonly TransactionStep[],
   done: (outcome: TransactionOutcome) => void
 ): void {
-  runTransaction(router, { if: [], steps, otherwise: [] }, { timeoutMs: TOTAL_MS_MAX }, done)
+  runTransaction(
+    routerContext(router),
+    { if: [], steps, otherwise: [] },
+    { timeoutMs: TOTAL_MS_MAX },
+    done
+  )
 }
 
 const WRITE: CallOperation = {

@@ -8,13 +8,14 @@ import { CLIENT_HELLO, encodeHello } from '../../../src/protocol/handshake.ts'
 import { groupOfPartition } from '../../../src/protocol/ids.ts'
 import type { LockResult } from '../../../src/protocol/lock.ts'
 import { spanOfPrefix } from '../../../src/protocol/scan.ts'
-import { RequestRouter } from '../../../src/routing/driver.ts'
+import { RequestRouter } from '../../../src/routing/request-router.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { addressOf } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import type { TransportHandlers } from '../../../src/transport/transport.ts'
+import { routerContext } from '../harness/callers.ts'
 
 // Goal: a client that can dial one node only is served by all of them, in every way there is.
 
@@ -86,7 +87,7 @@ test('transactions over several partitions, and what became of them', () => {
   const request = { if: [], steps, otherwise: [] }
   for (let i = 1; i <= 3; i++) {
     let outcome: TransactionOutcome | undefined
-    runTransaction(client.router, request, { timeoutMs: TIMEOUT_MS }, (result) => {
+    runTransaction(routerContext(client.router), request, { timeoutMs: TIMEOUT_MS }, (result) => {
       outcome = result
     })
     expect(cluster.runTo(TIMEOUT_MS, () => outcome !== undefined)).toBe(true)
@@ -101,7 +102,7 @@ test('transactions over several partitions, and what became of them', () => {
 test('a lock is granted to whoever waits, as soon as it is free', () => {
   const { cluster, client } = setUp('locks')
   const { router } = client
-  const locks = router.turns.locksOf(router)
+  const { locks } = routerContext(router)
   const grants = new Map<string, number>()
   const lockOptions = { guard: false, shared: false, ttlMs: 1_000, waitMs: 10_000 }
   for (const key of KEYS.slice(0, 8)) {

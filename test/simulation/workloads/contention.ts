@@ -1,4 +1,4 @@
-import type { CallContext } from '../../../src/operations/retry-loop.ts'
+import type { CallContext } from '../../../src/operations/call-context.ts'
 import { runTransaction } from '../../../src/operations/transaction.ts'
 import type { StepResult, TransactionStep } from '../../../src/operations/transaction-steps.ts'
 import type { Random } from '../../../src/platform/random.ts'
@@ -8,6 +8,7 @@ import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { Process } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { checkCounter, type Increment } from '../checkers/counter.ts'
+import { routerContext } from '../harness/callers.ts'
 
 const KEYS = ['rush/a', 'rush/b', 'rush/c'] as const
 const PAUSE_MS_MAX = 400
@@ -114,7 +115,9 @@ export class ContentionWorkload {
     const localClients = this.#cluster.intactNodes.flatMap(({ server, process }) => {
       return server === undefined || process?.paused ? [] : [server.localClient]
     })
-    return [...this.#cluster.clients.map(({ router }) => router), ...localClients]
+    return [...this.#cluster.clients.map(({ router }) => router), ...localClients].map(
+      routerContext
+    )
   }
 
   /** Most read two keys and write both; some write one without a look. */

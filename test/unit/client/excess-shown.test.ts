@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Turns } from '../../../src/operations/key-queues.ts'
+import { createCallContext } from '../../../src/operations/call-context.ts'
 import { runTransaction } from '../../../src/operations/transaction.ts'
 import type {
   TransactionOutcome,
@@ -34,8 +34,8 @@ function run(steps: readonly TransactionStep[]): { outcome?: TransactionOutcome;
     done(answer(operation))
     return () => {}
   }
-  const [random, turns] = [systemRandom(), new Turns()]
-  const context = { call, clock: realClock, timers: realTimers, random, turns }
+  const random = systemRandom()
+  const context = createCallContext({ call, clock: realClock, timers: realTimers, random })
   const request = { if: [], steps, otherwise: [] }
   runTransaction(context, request, { timeoutMs: 1_000 }, (outcome) => {
     result.outcome = outcome

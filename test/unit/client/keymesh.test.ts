@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { Codec, KeyMesh } from '../../../src/client/api.ts'
 import { bytes, json, text } from '../../../src/client/codecs.ts'
-import { openKeyMesh } from '../../../src/client/keymesh.ts'
+import { backendOf, openKeyMesh } from '../../../src/client/keymesh.ts'
 import { OneNode } from './one-node.ts'
 
 interface Fixture {
@@ -15,7 +15,7 @@ function open(): Fixture {
   const node = new OneNode()
   node.driver.start(() => {})
   node.run(50)
-  const kv = openKeyMesh(node.driver, { timeoutMs: 1_000, consistency: 'strong' })
+  const kv = openKeyMesh(backendOf(node.driver), { timeoutMs: 1_000, consistency: 'strong' })
   const settle = <T>(call: Promise<T>): Promise<T> => {
     node.run(100)
     return call

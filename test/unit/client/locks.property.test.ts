@@ -29,18 +29,9 @@ class Trial {
   constructor(seed: string) {
     this.store = new ModelStore(seed)
     this.#random = this.store.sim.random.fork('trial')
-    const { call, clock, timers, random, turns } = this.store
-    const context = {
-      call,
-      clock,
-      timers,
-      random,
-      turns,
-      view: undefined,
-      close: (done: () => void) => done()
-    }
+    const backend = { context: this.store.context, close: (done: () => void) => done() }
     const defaults = { timeoutMs: 300, consistency: 'strong' } as const
-    this.#clients = Array.from({ length: CLIENTS }, () => openKeyMesh(context, defaults))
+    this.#clients = Array.from({ length: CLIENTS }, () => openKeyMesh(backend, defaults))
   }
 
   /** Each actor holds a lock for up to `holdMs`. */

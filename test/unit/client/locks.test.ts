@@ -60,7 +60,7 @@ test('granted and refused lock requests both report the applied index', async ()
   const outcomes: LockOutcome[] = []
   for (const waitMs of [0, 60_000]) {
     const done = (outcome: LockOutcome): void => void outcomes.push(outcome)
-    store.turns.locksOf(store).acquire({ ...request, waitMs }, { timeoutMs: 1_000 }, done)
+    store.context.locks.acquire({ ...request, waitMs }, { timeoutMs: 1_000 }, done)
   }
   store.run(1_000)
   await settle(lock.release())

@@ -1,5 +1,5 @@
-import { Turns } from '../../../src/operations/key-queues.ts'
-import type { CallContext } from '../../../src/operations/retry-loop.ts'
+import type { CallContext } from '../../../src/operations/call-context.ts'
+import { createCallContext } from '../../../src/operations/call-context.ts'
 import { holds, nameOfKey } from '../../../src/operations/transaction-steps.ts'
 import type { Random } from '../../../src/platform/random.ts'
 import { COUNTER } from '../../../src/protocol/attributes.ts'
@@ -39,13 +39,13 @@ const ABORTS: readonly AbortReason[] = ['blocked', 'ended', 'overloaded']
  * A single-group model of the cluster that keeps every version of its state. Each call takes effect
  * atomically, at some virtual time between its start and its reply.
  */
-export class ModelStore implements CallContext {
+export class ModelStore {
   readonly sim: Simulator
   readonly random: Random
   readonly process: Process
   readonly clock: CallContext['clock']
   readonly timers: CallContext['timers']
-  readonly turns = new Turns()
+  context: CallContext
   readonly locks = new ModelLocks(() => this.sim.now)
   readonly versions: Version[] = [{ since: 0, table: new Map(), id: undefined }]
   readonly operations: CallOperation[] = []
@@ -80,6 +80,7 @@ export class ModelStore implements CallContext {
     this.timers = this.process.timers
     this.random = this.sim.random.fork('client')
     this.#random = this.sim.random.fork('store')
+    this.context = createCallContext(this)
   }
 
   get table(): Table {

@@ -18,7 +18,7 @@ import {
   type Request
 } from '../../../src/protocol/request.ts'
 import { type Result, writeResult } from '../../../src/protocol/result.ts'
-import { RequestRouter } from '../../../src/routing/driver.ts'
+import { RequestRouter } from '../../../src/routing/request-router.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import type { Transport, TransportHandlers } from '../../../src/transport/transport.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'

@@ -1,5 +1,6 @@
 import type { KeyMesh } from '../../../src/client/api.ts'
-import { type ClientContext, openKeyMesh } from '../../../src/client/keymesh.ts'
+import { openKeyMesh } from '../../../src/client/keymesh.ts'
+import { createCallContext } from '../../../src/operations/call-context.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { ModelStore } from './model-store.ts'
 
@@ -15,9 +16,9 @@ export interface Fixture {
 /** Opens a client on a ModelStore. */
 export function open(): Fixture {
   const store = new ModelStore('api')
-  const { clock, timers, random, turns } = store
+  const { clock, timers, random } = store
   let isClosed = false
-  const call: ClientContext['call'] = (operation, options, done) => {
+  const call: ModelStore['call'] = (operation, options, done) => {
     if (!isClosed) return store.call(operation, options, done)
     done({ ok: false, failure: failure('closed', 'the client is closed') })
     return () => {}
@@ -26,8 +27,11 @@ export function open(): Fixture {
     isClosed = true
     done()
   }
-  const context = { call, clock, timers, random, turns, view: undefined, close }
-  const kv = openKeyMesh(context, { timeoutMs: 1_000, consistency: 'strong' })
+  store.context = createCallContext({ call, clock, timers, random })
+  const kv = openKeyMesh(
+    { context: store.context, close },
+    { timeoutMs: 1_000, consistency: 'strong' }
+  )
   return { store, kv, settle: (promise) => runUntilSettled(store, promise) }
 }
 

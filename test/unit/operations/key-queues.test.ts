@@ -43,16 +43,16 @@ function release(waiter: Waiter): void {
 const conflict = (a: Waiter, b: Waiter): boolean =>
   [...a.modes].some(([key, mode]) => {
     const other = b.modes.get(key)
-    return other !== undefined && (mode === 'sole' || other === 'sole')
+    return other !== undefined && (mode === 'exclusive' || other === 'exclusive')
   })
 
 test('grants are FIFO: exclusive waiters alone, shared waiters together', () => {
   const queues = new KeyQueues()
   const first = acquire(queues, { a: 'shared' })
-  const second = acquire(queues, { a: 'shared', b: 'sole' })
-  const writer = acquire(queues, { a: 'sole' })
+  const second = acquire(queues, { a: 'shared', b: 'exclusive' })
+  const writer = acquire(queues, { a: 'exclusive' })
   const lateReader = acquire(queues, { a: 'shared' })
-  const elsewhere = acquire(queues, { c: 'sole' })
+  const elsewhere = acquire(queues, { c: 'exclusive' })
   expect([first, second, writer, lateReader, elsewhere].map(({ isGranted }) => isGranted)).toEqual([
     true,
     true,
@@ -61,7 +61,7 @@ test('grants are FIFO: exclusive waiters alone, shared waiters together', () => 
     true
   ])
   expect(queues.areFree(new Map([['a', 'shared']]))).toBe(false)
-  expect(queues.areFree(new Map([['d', 'sole']]))).toBe(true)
+  expect(queues.areFree(new Map([['d', 'exclusive']]))).toBe(true)
   release(second)
   expect(writer.isGranted).toBe(false)
   release(first)
@@ -77,9 +77,9 @@ test('grants are FIFO: exclusive waiters alone, shared waiters together', () => 
 test('a cancelled waiter unblocks the waiters behind it', () => {
   const queues = new KeyQueues()
   const reader = acquire(queues, { a: 'shared' })
-  const writer = acquire(queues, { a: 'sole', b: 'sole' })
+  const writer = acquire(queues, { a: 'exclusive', b: 'exclusive' })
   const behind = acquire(queues, { a: 'shared' })
-  const other = acquire(queues, { b: 'sole' })
+  const other = acquire(queues, { b: 'exclusive' })
   expect([behind.isGranted, other.isGranted]).toEqual([false, false])
   release(writer)
   expect([behind.isGranted, other.isGranted]).toEqual([true, true])
@@ -90,9 +90,9 @@ test('a cancelled waiter unblocks the waiters behind it', () => {
 test('10,000 synchronous releases do not overflow the stack', () => {
   const queues = new KeyQueues()
   const order: number[] = []
-  const first = acquire(queues, { a: 'sole' })
+  const first = acquire(queues, { a: 'exclusive' })
   for (let i = 0; i < 10_000; i++) {
-    acquire(queues, { a: 'sole' }, (waiter) => {
+    acquire(queues, { a: 'exclusive' }, (waiter) => {
       order.push(i)
       release(waiter)
     })
@@ -104,9 +104,9 @@ test('10,000 synchronous releases do not overflow the stack', () => {
 
 test('a waiter beyond the limit proceeds without queueing', () => {
   const queues = new KeyQueues(1)
-  const first = acquire(queues, { a: 'sole' })
-  const waiting = acquire(queues, { a: 'sole' })
-  const overflow = acquire(queues, { a: 'sole' })
+  const first = acquire(queues, { a: 'exclusive' })
+  const waiting = acquire(queues, { a: 'exclusive' })
+  const overflow = acquire(queues, { a: 'exclusive' })
   expect([waiting.isGranted, overflow.isGranted]).toEqual([false, true])
   release(overflow)
   expect(waiting.isGranted).toBe(false)
@@ -116,7 +116,7 @@ test('a waiter beyond the limit proceeds without queueing', () => {
   expect(queues.size).toBe(0)
 })
 
-const mode = fc.constantFrom<LockMode>('sole', 'shared')
+const mode = fc.constantFrom<LockMode>('exclusive', 'shared')
 const modes = fc.dictionary(fc.constantFrom('a', 'b', 'c', 'd'), mode)
 const events = fc.array(fc.oneof(fc.record({ enter: modes }), fc.record({ leave: fc.nat(20) })), {
   maxLength: 60

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Turns } from '../../../src/operations/key-queues.ts'
+import { createCallContext } from '../../../src/operations/call-context.ts'
 import { RetryLoop } from '../../../src/operations/retry-loop.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { type Failure, failure } from '../../../src/protocol/errors.ts'
@@ -21,7 +21,7 @@ interface Fixture {
 /** `respond` returns the failure of the nth call, or undefined to pass it to the store. */
 function setUp(respond: (call: number) => Failure | undefined, timeoutMs = 1_000): Fixture {
   const store = new ModelStore('desk')
-  const { clock, timers, random, turns } = store
+  const { clock, timers, random } = store
   const calls: number[] = []
   const outcomes: CallOutcome[] = []
   const call: ModelStore['call'] = (operation, options, done) => {
@@ -31,7 +31,7 @@ function setUp(respond: (call: number) => Failure | undefined, timeoutMs = 1_000
     done({ ok: false, failure: failed })
     return () => {}
   }
-  const loop = new RetryLoop({ call, clock, timers, random, turns }, { timeoutMs })
+  const loop = new RetryLoop(createCallContext({ call, clock, timers, random }), { timeoutMs })
   const send = () => loop.call(GET, (outcome) => void outcomes.push(outcome))
   return { store, loop, calls, outcomes, send }
 }
@@ -78,9 +78,9 @@ test('a call is not retried after cancellation or the end of its loop', () => {
 
 test('a call waits for a slot, and fails as overloaded at its deadline', () => {
   const store = new ModelStore('line')
-  const { clock, timers, random, call } = store
-  const turns = new Turns(2)
-  const loop = new RetryLoop({ call, clock, timers, random, turns }, { timeoutMs: 100 })
+
+  const context = createCallContext(store, 2)
+  const loop = new RetryLoop(context, { timeoutMs: 100 })
   const outcomes: CallOutcome[] = []
   const send = () => loop.call(GET, (outcome) => void outcomes.push(outcome))
   store.silent = true
@@ -94,7 +94,7 @@ test('a call waits for a slot, and fails as overloaded at its deadline', () => {
   expect(store.operations).toHaveLength(3)
   send()
   store.run(200)
-  expect(turns.limiter.waiting).toBe(0)
+  expect(context.limiter.waiting).toBe(0)
   expect(outcomes).toHaveLength(5)
   expect(outcomes.at(-1)).toMatchObject({ ok: false, failure: { outcome: 'not_applied' } })
   const codes = outcomes.map((outcome) => (outcome.ok ? 'ok' : outcome.failure.code))

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { createCallContext } from '../../../src/operations/call-context.ts'
 import { readSnapshot, type SnapshotOutcome } from '../../../src/operations/snapshot-read.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { failure } from '../../../src/protocol/errors.ts'
@@ -15,7 +16,7 @@ interface PendingRead {
 
 function read(store: ModelStore, keys: readonly string[], timeoutMs = 1_000): PendingRead {
   const pending: PendingRead = { cancel: () => {} }
-  pending.cancel = readSnapshot(store, keys.map(utf8), { timeoutMs }, (outcome) => {
+  pending.cancel = readSnapshot(store.context, keys.map(utf8), { timeoutMs }, (outcome) => {
     expect(pending.outcome).toBeUndefined()
     pending.outcome = outcome
   })
@@ -181,9 +182,9 @@ test('the first failure cancels the reads in flight', () => {
   }
   const outcomes: SnapshotOutcome[] = []
   // The third read fails synchronously: the first two are cancelled, the fourth never starts.
-  const { clock, timers, random, turns } = store
+  const { clock, timers, random } = store
   readSnapshot(
-    { call, clock, timers, random, turns },
+    createCallContext({ call, clock, timers, random }),
     ['a', 'b', 'c', 'd'].map(utf8),
     { timeoutMs: 100 },
     (o) => outcomes.push(o)

@@ -21,9 +21,9 @@ async function transfer(kv: KeyMesh, timeout = 60_000): Promise<number> {
   )
 }
 
-function expectQueuesEmpty({ turns }: ModelStore): void {
-  expect(turns.keyQueues.size).toBe(0)
-  expect(turns.limiter.waiting).toBe(0)
+function expectQueuesEmpty({ context }: ModelStore): void {
+  expect(context.keyQueues.size).toBe(0)
+  expect(context.limiter.waiting).toBe(0)
 }
 
 interface SlowTransaction {
@@ -63,10 +63,10 @@ test('1,000 concurrent transactions commit without an aborted commit', async () 
   const { store, kv, settle } = open()
   let waitingMax = 0
   let keysMax = 0
-  const { limiter } = store.turns
+  const { limiter } = store.context
   store.onEffect = () => {
     waitingMax = Math.max(waitingMax, limiter.waiting)
-    keysMax = Math.max(keysMax, store.turns.keyQueues.size)
+    keysMax = Math.max(keysMax, store.context.keyQueues.size)
   }
   const attempts = await settle(Promise.all(Array.from({ length: 1_000 }, () => transfer(kv))))
   expect([store.text('x'), store.text('y')]).toEqual(['1000', '-1000'])

@@ -129,7 +129,7 @@ function play(store: ModelStore, events: readonly (readonly [number, Transaction
     store.run(pause)
     const run: Run = { request, began: store.sim.now, ended: 0, outcome: undefined }
     runs.push(run)
-    runTransaction(store, request, { timeoutMs: 400 }, (outcome) => {
+    runTransaction(store.context, request, { timeoutMs: 400 }, (outcome) => {
       expect(run.outcome).toBeUndefined()
       run.outcome = outcome
       run.ended = store.sim.now

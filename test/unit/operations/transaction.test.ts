@@ -31,7 +31,7 @@ function start(
   const running: Running = { cancel: () => {} }
   const whole = { if: [], steps: [], otherwise: [], ...request }
   const allOptions = { timeoutMs: 1_000, ...options }
-  running.cancel = runTransaction(store, whole, allOptions, (outcome) => {
+  running.cancel = runTransaction(store.context, whole, allOptions, (outcome) => {
     expect(running.outcome).toBeUndefined()
     running.outcome = outcome
     running.endedAt = store.sim.now

@@ -1,52 +1,61 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
-import { ClientMachine } from '../../../src/routing/request-router.ts'
-import type { ClientEffect, ClientInput } from '../../../src/routing/types.ts'
+import type { DialError } from '../../../src/routing/connections.ts'
+import { RequestRouter } from '../../../src/routing/request-router.ts'
+import type { CallOperation } from '../../../src/routing/types.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
-import { ModelCluster, NODES } from './model-cluster.ts'
+import type { TransportHandlers } from '../../../src/transport/transport.ts'
+import { linkTo, ModelCluster, NODES } from './model-cluster.ts'
 
-type Failure = (ClientInput & { type: 'dial-failed' })['failure']
+type Failure = DialError['failure']
 
 /** A router whose dials fail as listed in `answers`; other dials stay pending. */
 class Dialler {
-  readonly machine: ClientMachine
+  readonly router: RequestRouter
   readonly outcomes: unknown[] = []
-  readonly #answers: Readonly<Record<string, Failure>>
-  now = 0
+  readonly #sim = new Simulator('rejection')
+  handlers: TransportHandlers | undefined
 
-  constructor(seeds: readonly string[], answers: Readonly<Record<string, Failure>>) {
-    this.machine = new ClientMachine({ random: new Simulator('rejection').random, seeds })
-    this.#answers = answers
-  }
-
-  step(input: ClientInput): void {
-    this.#take(this.machine.step(input, this.now))
+  /** The node `linked` has a link from the start. */
+  constructor(
+    seeds: readonly string[],
+    answers: Readonly<Record<string, Failure>>,
+    linked?: string
+  ) {
+    const { clock, timers } = this.#sim.spawn('client')
+    const transport = {
+      start: (handlers: TransportHandlers) => {
+        this.handlers = handlers
+        if (linked !== undefined) handlers.up(linkTo(linked))
+      },
+      dial: (address: string) => timers.soon(() => this.#failDial(address, answers[address])),
+      send: () => true,
+      close: () => {},
+      stop: () => {}
+    }
+    this.router = new RequestRouter({ random: this.#sim.random, clock, timers, transport, seeds })
   }
 
   start(): void {
-    this.#take(this.machine.start(this.now))
+    this.router.start(() => {})
+    this.run(0)
   }
 
-  get(call: number, timeoutMs = 5_000): void {
-    const operation = { kind: 'get', key: utf8('key'), consistency: 'strong' } as const
-    this.step({ type: 'call', call, operation, timeoutMs })
+  call(operation: CallOperation): void {
+    this.router.call(operation, { timeoutMs: 5_000 }, (outcome) => this.outcomes.push(outcome))
+  }
+
+  get(): void {
+    this.call({ kind: 'get', key: utf8('key'), consistency: 'strong' })
   }
 
   run(ms: number): void {
-    for (const until = this.now + ms; this.now < until; ) {
-      this.now += 10
-      this.step({ type: 'wake' })
-    }
+    this.#sim.runUntil(this.#sim.now + ms)
   }
 
-  #take(effects: readonly ClientEffect[]): void {
-    for (const effect of effects) {
-      if (effect.type === 'complete') this.outcomes.push(effect.outcome)
-      if (effect.type !== 'dial') continue
-      const { address } = effect
-      const failure = this.#answers[address]
-      if (failure !== undefined) this.step({ type: 'dial-failed', address, failure })
-    }
+  #failDial(address: string, failure: Failure | undefined): void {
+    if (failure === 'wrong-cluster') this.handlers?.up(linkTo('foreign', 'f'.repeat(32), address))
+    else if (failure !== undefined) this.handlers?.dialFailed(address, failure)
   }
 }
 
@@ -55,32 +64,32 @@ const failed = (code: string): object => ({ failure: { code, outcome: 'not_appli
 test('a cluster key that all seeds reject fails immediately', () => {
   const client = new Dialler(['a', 'b'], { a: 'wrong-key', b: 'wrong-key' })
   client.start()
-  expect(client.machine.rejection(client.now)).toMatchObject({ code: 'unauthenticated' })
+  expect(client.router.rejection).toMatchObject({ code: 'unauthenticated' })
 })
 
 test('an unreachable seed delays a rejection by under 1 s, and causes none', () => {
   const mixed = new Dialler(['a', 'b'], { a: 'wrong-key', b: 'refused' })
   mixed.start()
   mixed.run(300)
-  expect(mixed.machine.rejection(mixed.now)).toBeUndefined()
+  expect(mixed.router.rejection).toBeUndefined()
   mixed.run(690)
-  expect(mixed.machine.rejection(mixed.now)).toMatchObject({ code: 'unauthenticated' })
+  expect(mixed.router.rejection).toMatchObject({ code: 'unauthenticated' })
   const down = new Dialler(['a', 'b'], { a: 'refused', b: 'timed-out' })
   down.start()
   down.run(60_000)
-  expect(down.machine.rejection(down.now)).toBeUndefined()
+  expect(down.router.rejection).toBeUndefined()
 })
 
 /** A client that knows the map of three nodes and has just lost its only link. */
 function disconnectedClient(answers: Readonly<Record<string, Failure>>, seeds = ['seed']): Dialler {
-  const client = new Dialler(seeds, answers)
   const view = new ModelCluster('orphan').view()
   const nodes = view.map.nodes.map((node) => ({ ...node, addresses: [`at-${node.id}`] }))
   const [node = ''] = NODES
-  client.step({ type: 'link-up', node })
-  client.step({ type: 'view', view: { ...view, map: { ...view.map, nodes } } })
-  client.now = 10_000
-  client.step({ type: 'link-down', node })
+  const client = new Dialler(seeds, answers, node)
+  client.start()
+  client.router.updateView({ ...view, map: { ...view.map, nodes } })
+  client.run(10_000)
+  client.handlers?.down(node, 'dropped')
   return client
 }
 
@@ -92,7 +101,7 @@ const wrongPeers = {
 test('calls fail with wrong_cluster if another cluster has the addresses', () => {
   const client = disconnectedClient({ seed: 'wrong-cluster', ...wrongPeers } as never)
   for (const call of [1, 2]) {
-    client.get(call)
+    client.get()
     client.run(1_000)
     expect(client.outcomes).toHaveLength(call)
     expect(client.outcomes.at(-1)).toMatchObject(failed('wrong_cluster'))
@@ -102,14 +111,14 @@ test('calls fail with wrong_cluster if another cluster has the addresses', () =>
 test('one foreign seed does not fail calls while the cluster restarts', () => {
   const refused = Object.fromEntries(NODES.map((node) => [`at-${node}/p2p/${node}`, 'refused']))
   const client = disconnectedClient({ seed: 'wrong-cluster', ...refused } as never)
-  client.get(1)
+  client.get()
   client.run(2_500)
   expect(client.outcomes).toEqual([])
-  client.step({ type: 'link-up', node: NODES[1] as string })
+  client.handlers?.up(linkTo(NODES[1] as string))
   client.run(2_000)
-  expect(client.machine.rejection(client.now)).toBeUndefined()
+  expect(client.router.rejection).toBeUndefined()
   const dead = disconnectedClient({ seed: 'wrong-cluster', ...refused } as never)
-  dead.get(1)
+  dead.get()
   dead.run(4_000)
   expect(dead.outcomes).toMatchObject([failed('wrong_cluster')])
 })
@@ -119,7 +128,7 @@ test('a watch poll also fails with wrong_cluster', () => {
   const node = NODES[0] as string
   const operation = { kind: 'watch', node, group: 1, query: utf8('') } as const
   for (const call of [1, 2]) {
-    client.step({ type: 'call', call, operation, timeoutMs: 5_000 })
+    client.call(operation)
     client.run(1_000)
     expect(client.outcomes).toHaveLength(call)
   }

@@ -1,9 +1,10 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
+import { localRejection } from '../../../src/routing/call.ts'
 import { LatencyTracker } from '../../../src/routing/latency.ts'
-import { ClientMachine } from '../../../src/routing/request-router.ts'
+import type { LocalNode } from '../../../src/routing/types.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
-import { type ModelCluster, NODES } from './model-cluster.ts'
+import { ModelCluster, NODES } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 
 const key = utf8('key')
@@ -170,7 +171,7 @@ test('a session read ahead of all replicas backs off and fails as unavailable', 
   const minApplied = new Map([1, 2].map((group) => [group, { applied: 1_000_000 }] as const))
   const operation = { kind: 'get', key, consistency: 'session', minApplied } as const
   const sent = cluster.sent.length
-  cluster.step({ type: 'call', call: 2, operation, timeoutMs: 3_000 })
+  cluster.call(2, operation, { timeoutMs: 3_000 })
   cluster.run(3_100)
   expect(cluster.outcome(2)).toMatchObject({ ok: false, failure: { code: 'unavailable' } })
   expect(cluster.sent.length - sent).toBeLessThan(60)
@@ -181,33 +182,24 @@ test("the caller's minApplied replaces the session of the router", () => {
   reads(cluster, 'eventual', 3)
   const minApplied = new Map()
   const operation = { kind: 'get', key, consistency: 'session', minApplied } as const
-  cluster.step({ type: 'call', call: 2, operation, timeoutMs: 1_000 })
+  cluster.call(2, operation, { timeoutMs: 1_000 })
   expect(cluster.sent.at(-1)?.request.minApplied).toBe(0)
 })
 
 test('a router inside a node reads locally first, then from another node', () => {
-  const sim = new Simulator('inside')
-  const machine = new ClientMachine({ random: sim.random, seeds: [], self: 'nodeB' })
-  const { view } = warmCluster().machine
-  if (view === undefined) throw new Error('no map')
-  machine.step({ type: 'view', view }, 0)
-  for (const node of NODES) machine.step({ type: 'link-up', node }, 0)
-  const operation = { kind: 'get', key, consistency: 'eventual' } as const
-  const [first] = machine.step({ type: 'call', call: 1, operation, timeoutMs: 1_000 }, 1)
-  if (first?.type !== 'send') throw new Error('nothing was sent')
-  expect(first.node).toBe('nodeB')
-  const { id } = first.request
-  const rejection = {
-    id,
-    outcome: 'rejected',
-    code: 'not_leader',
-    message: '',
-    leader: ''
-  } as const
-  const body = new Uint8Array(0)
-  const reply = { ...rejection, applied: 0, epoch: 1, waitMs: 0, body }
-  const effects = machine.step({ type: 'reply', node: 'nodeB', reply }, 2)
-  const next = effects.find(({ type }) => type === 'send')
+  const request = vi.fn<LocalNode['request']>()
+  const local = { self: 'nodeB', request, cancel: () => {} }
+  const cluster = new ModelCluster('local', { seeds: [], local })
+  cluster.start()
+  cluster.updateView(cluster.view())
+  for (const node of NODES) cluster.link(node)
+  cluster.get(1, 'key', 'eventual')
+  expect(cluster.sent).toEqual([])
+  expect(request.mock.calls).toMatchObject([[{ kind: 'get', body: key }, expect.any(Function)]])
+  for (const [{ id }, onReply] of request.mock.calls) {
+    onReply({ ...localRejection('not_leader', '', 0), id, epoch: 1 })
+  }
+  const [next] = cluster.sent
   expect(next).toMatchObject({ request: { kind: 'get', consistency: 'eventual' } })
   expect(next).not.toMatchObject({ node: 'nodeB' })
 })

@@ -18,10 +18,10 @@ test('a long poll is not hedged', () => {
   const cluster = warmCluster()
   const { leader } = groupOf(cluster)
   cluster.frozen.add(leader)
-  cluster.step({ type: 'call', call: 2, operation: GRANT, timeoutMs: 60_000 })
+  cluster.call(2, GRANT, { timeoutMs: 60_000 })
   cluster.run(30_000)
   expect(pollTargets(cluster)).toEqual([leader])
-  cluster.step({ type: 'cancel', call: 2 })
+  cluster.cancel(2)
   expect(cluster.cancelled).toHaveLength(1)
   expect(cluster.outcome(2)).toMatchObject({ failure: { code: 'timeout' } })
 })
@@ -31,7 +31,7 @@ test('after a lost link, a long poll waits for another call to find the leader',
   const group = groupOf(cluster)
   const old = group.leader
   cluster.frozen.add(old)
-  cluster.step({ type: 'call', call: 2, operation: GRANT, timeoutMs: 60_000 })
+  cluster.call(2, GRANT, { timeoutMs: 60_000 })
   cluster.run(100)
   const next = others(old)[0] as NodeId
   group.leader = next

@@ -13,7 +13,7 @@ test.each(NODES)('a stale map on %s does not hide the newer map', (behind) => {
     cluster.run(100)
     expect(cluster.outcome(call)).toMatchObject({ ok: true })
   }
-  expect(cluster.machine.view?.map.epoch).toBe(2)
+  expect(cluster.router.view?.map.epoch).toBe(2)
   const fetches = cluster.sent.slice(2).filter(({ request }) => request.kind === 'map')
   expect(fetches.length).toBeLessThan(4)
 })
@@ -33,7 +33,7 @@ test.each(NODES)('the map is fetched first from %s, which reported the new epoch
   const targets = cluster.sent.slice(sent).filter(({ request }) => request.kind === 'map')
   expect(targets[0]?.node).toBe(newest)
   expect(targets[1]?.node).not.toBe(newest)
-  expect(cluster.machine.view?.map.epoch).toBe(2)
+  expect(cluster.router.view?.map.epoch).toBe(2)
 })
 
 test('the router stops fetching an epoch that no reachable node has', () => {
@@ -74,7 +74,7 @@ test('the epoch of another cluster causes no map fetch', () => {
     waitMs: 0,
     body: new Uint8Array(0)
   }
-  cluster.step({ type: 'reply', node, reply })
+  cluster.deliver(node, reply)
   cluster.run(1_000)
   expect(cluster.outcome(2)).toMatchObject({ ok: true })
   expect(cluster.sent.filter(({ request }) => request.kind === 'map')).toHaveLength(1)

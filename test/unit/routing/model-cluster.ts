@@ -1,19 +1,30 @@
+import type { Cancel, Timers } from '../../../src/platform/clock.ts'
 import type { Random } from '../../../src/platform/random.ts'
-import { ByteWriter, utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { ByteWriter, concatBytes, utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { type ClusterView, encodeClusterView } from '../../../src/protocol/cluster-map.ts'
 import { type Command, decodeCommand } from '../../../src/protocol/command.ts'
+import { decodeFrame, FRAME } from '../../../src/protocol/frame.ts'
+import { CLIENT_HELLO, encodeHello, PROTOCOL_VERSION } from '../../../src/protocol/handshake.ts'
 import type { NodeId } from '../../../src/protocol/ids.ts'
 import { encodeRead } from '../../../src/protocol/read.ts'
-import type { Reply, Request } from '../../../src/protocol/request.ts'
+import {
+  decodeCancel,
+  decodeRequest,
+  encodeReply,
+  type Reply,
+  type Request
+} from '../../../src/protocol/request.ts'
 import { writeResult } from '../../../src/protocol/result.ts'
-import { ClientMachine } from '../../../src/routing/request-router.ts'
+import { RequestRouter } from '../../../src/routing/request-router.ts'
 import type {
+  CallOperation,
   CallOutcome,
-  ClientEffect,
-  ClientInput,
-  ClientOptions
+  RequestOptions,
+  RouterOptions,
+  RouterTransport
 } from '../../../src/routing/types.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
+import type { Link, TransportHandlers } from '../../../src/transport/transport.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 import { ModelGroup } from './model-group.ts'
 
@@ -48,10 +59,21 @@ export const NO_FAULTS: Faults = {
   wrongHint: 0
 }
 
+/** A link to a node of version 1, which does not relay. */
+export function linkTo(peer: NodeId, clusterId = CLUSTER, address?: string): Link {
+  const identity = { client: false, clusterId, nodeId: peer, storeId: CLUSTER }
+  return {
+    peer,
+    role: 'node',
+    address,
+    hello: encodeHello({ ...CLIENT_HELLO, ...identity, version: 1 })
+  }
+}
+
 /** Runs a router against model nodes in virtual time. */
 export class ModelCluster {
   readonly sim: Simulator
-  readonly machine: ClientMachine
+  readonly router: RequestRouter
   readonly groups: readonly ModelGroup[]
   readonly sent: { readonly node: NodeId; readonly request: Request }[] = []
   readonly cancelled: number[] = []
@@ -80,9 +102,11 @@ export class ModelCluster {
   readonly #links = new Map<NodeId, number>()
   #lastLink = 0
   #steps = 0
-  #stopAlarm: () => void = () => {}
+  #handlers: TransportHandlers | undefined
+  readonly #cancels = new Map<number, Cancel>()
+  readonly #outgoing: (() => void)[] = []
 
-  constructor(seed: string, options: Partial<ClientOptions> = {}) {
+  constructor(seed: string, options: Partial<RouterOptions> = {}) {
     this.sim = new Simulator(seed)
     this.#process = this.sim.spawn('client')
     this.#random = this.sim.random.fork('chance')
@@ -91,27 +115,47 @@ export class ModelCluster {
     this.groups = groups
     const seeds = NODES.map((node) => `/seed/${node}`)
     const random = this.sim.random.fork('machine')
-    this.machine = new ClientMachine({ random, seeds, ...options })
+    const ports = {
+      clock: this.#process.clock,
+      timers: this.#timers(),
+      transport: this.#transport()
+    }
+    this.router = new RequestRouter({ ...ports, random, seeds, ...options })
   }
 
   get now(): number {
     return this.sim.now
   }
 
-  step(input: ClientInput): void {
-    // A busy loop must fail the test instead of hanging it.
-    if (++this.#steps > STEPS_MAX) throw new Error(`a hot loop at ${this.now} ms: ${input.type}`)
-    this.#act(this.machine.step(input, this.now))
+  start(): void {
+    this.#step(() => this.router.start(() => {}))
   }
 
-  start(): void {
-    this.#act(this.machine.start(this.now))
+  call(call: number, operation: CallOperation, options: RequestOptions): void {
+    const done = (outcome: CallOutcome): void => {
+      this.outcomes.set(call, [...(this.outcomes.get(call) ?? []), outcome])
+      this.endedAt.set(call, this.now)
+    }
+    this.#step(() => this.#cancels.set(call, this.router.call(operation, options, done)))
+  }
+
+  cancel(call: number): void {
+    this.#step(() => this.#cancels.get(call)?.())
+  }
+
+  deliver(node: NodeId, reply: Reply): void {
+    const frame = concatBytes(encodeReply(reply, PROTOCOL_VERSION))
+    this.#step(() => this.#handlers?.frame(node, frame, 'main'))
+  }
+
+  updateView(view: ClusterView): void {
+    this.#step(() => this.router.updateView(view))
   }
 
   put(call: number, key: string, timeoutMs = 3_000): void {
     const operation = { type: 'put', key: utf8(key), value: utf8(`value ${call}`) } as const
     const mutation = { kind: 'mutate', operation } as const
-    this.step({ type: 'call', call, operation: mutation, timeoutMs, queues: this.queues })
+    this.call(call, mutation, { timeoutMs, queues: this.queues })
   }
 
   /** Writes the call's value to all keys in one transaction. */
@@ -119,12 +163,12 @@ export class ModelCluster {
     const value = utf8(`value ${call}`)
     const writes = keys.map((key) => ({ type: 'put', key: utf8(key), value }) as const)
     const operation = { kind: 'transact', checks: [], writes, inOrder: false } as const
-    this.step({ type: 'call', call, operation, timeoutMs })
+    this.call(call, operation, { timeoutMs })
   }
 
   get(call: number, key: string, consistency: 'strong' | 'session' | 'eventual' = 'strong'): void {
     const operation = { kind: 'get', key: utf8(key), consistency } as const
-    this.step({ type: 'call', call, operation, timeoutMs: 3_000, queues: this.queues })
+    this.call(call, operation, { timeoutMs: 3_000, queues: this.queues })
   }
 
   run(ms: number): void {
@@ -184,11 +228,11 @@ export class ModelCluster {
   link(node: NodeId): void {
     if (this.#links.has(node) || !this.alive.has(node)) return
     this.#links.set(node, ++this.#lastLink)
-    this.step({ type: 'link-up', node })
+    this.#step(() => this.#handlers?.up(linkTo(node)))
   }
 
   dropLink(node: NodeId): void {
-    if (this.#links.delete(node)) this.step({ type: 'link-down', node })
+    if (this.#links.delete(node)) this.#step(() => this.#handlers?.down(node, 'dropped'))
   }
 
   kill(node: NodeId): void {
@@ -200,25 +244,47 @@ export class ModelCluster {
     this.sim.schedule(this.#process, ms, 'model', run)
   }
 
-  #act(effects: readonly ClientEffect[]): void {
-    for (const effect of effects) {
-      if (effect.type === 'send') this.#transmit(effect.node, effect.request)
-      else if (effect.type === 'cancel') this.cancelled.push(effect.id)
-      else if (effect.type === 'dial') this.#dial(effect.address)
-      else if (effect.type === 'wake-at') this.#alarm(effect.at)
-      else {
-        this.outcomes.set(effect.call, [...(this.outcomes.get(effect.call) ?? []), effect.outcome])
-        this.endedAt.set(effect.call, this.now)
-      }
+  /** Runs one event of the router. As with a real transport, its frames leave afterwards. */
+  #step(event: () => void): void {
+    // A busy loop must fail the test instead of hanging it.
+    if (++this.#steps > STEPS_MAX) throw new Error(`busy loop at ${this.now} ms`)
+    event()
+    for (const transmit of this.#outgoing.splice(0)) transmit()
+  }
+
+  #timers(): Timers {
+    const { timers } = this.#process
+    const wake = (run: () => void): void => {
+      this.wakes++
+      this.#step(run)
+    }
+    return {
+      after: (ms, run) => timers.after(ms, () => wake(run)),
+      soon: (run) => timers.soon(() => wake(run))
     }
   }
 
-  #alarm(at: number): void {
-    this.#stopAlarm()
-    this.#stopAlarm = this.#process.timers.after(Math.max(0, at - this.now), () => {
-      this.wakes++
-      this.step({ type: 'wake' })
-    })
+  /** Ignores `close`, so that only the test ends links. */
+  #transport(): RouterTransport {
+    return {
+      start: (handlers) => {
+        this.#handlers = handlers
+        for (const node of this.#links.keys()) handlers.up(linkTo(node))
+      },
+      dial: (address) => this.#dial(address),
+      send: (node, parts) => {
+        const { kind, head, body } = decodeFrame(concatBytes(parts))
+        if (kind === FRAME.cancel) this.cancelled.push(decodeCancel(head, body))
+        else {
+          const request = decodeRequest(head, body)
+          this.sent.push({ node, request })
+          this.#outgoing.push(() => this.#transmit(node, request))
+        }
+        return true
+      },
+      close: () => {},
+      stop: (done) => done()
+    }
   }
 
   #dial(address: string): void {
@@ -228,7 +294,7 @@ export class ModelCluster {
     )
     this.later(2, () => {
       if (node !== undefined && this.alive.has(node)) this.link(node)
-      else this.step({ type: 'dial-failed', address })
+      else this.#step(() => this.#handlers?.dialFailed(address, 'refused'))
     })
   }
 
@@ -237,7 +303,6 @@ export class ModelCluster {
   }
 
   #transmit(node: NodeId, request: Request): void {
-    this.sent.push({ node, request })
     this.onSend(request)
     const link = this.#links.get(node)
     if (link === undefined || this.#happens(this.faults.loseRequest)) return
@@ -259,7 +324,7 @@ export class ModelCluster {
     const times = this.#happens(this.faults.repeatReply) ? 2 : 1
     for (let i = 0; i < times; i++) {
       this.later(1 + this.#random.below(4) + (this.extraDelayMs.get(node) ?? 0), () => {
-        if (this.#links.get(node) === link) this.step({ type: 'reply', node, reply })
+        if (this.#links.get(node) === link) this.deliver(node, reply)
       })
     }
   }
@@ -284,7 +349,7 @@ export class ModelCluster {
       return this.#happens(50) ? rejected('unavailable') : rejected('overloaded', { waitMs: 30 })
     }
     if (request.kind === 'mutate') return this.#mutate(group, request, reply)
-    const applied = group.applied - (this.lag.get(node) ?? 0)
+    const applied = Math.max(0, group.applied - (this.lag.get(node) ?? 0))
     if (request.consistency === 'session' && applied < request.minApplied) {
       return rejected('not_leader', { leader: this.#hint(group) })
     }

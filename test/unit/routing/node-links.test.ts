@@ -157,3 +157,29 @@ test('close fails an unsent write with unavailable, a read with timeout', () => 
     { failure: { code: 'timeout', ...not_applied } }
   ])
 })
+
+test('a callback that throws does not block other callbacks or close', () => {
+  const node = startNode()
+  node.silent = true
+  const events: string[] = []
+  const cancelFirst = node.driver.call(mutate, { timeoutMs: 1_000 }, () => {
+    cancelSecond()
+    node.driver.close(() => events.push('closed'))
+    throw new Error('from the callback')
+  })
+  const cancelSecond = node.driver.call(mutate, { timeoutMs: 1_000 }, () => events.push('second'))
+  expect(cancelFirst).toThrow('from the callback')
+  expect(events).toEqual([])
+  node.run(10)
+  expect(events).toEqual(['second', 'closed'])
+})
+
+test('10,000 calls that complete inside callbacks do not overflow the stack', () => {
+  const { driver } = startNode()
+  let count = 0
+  const next = (): void => {
+    if (++count < 10_000) driver.call(mutate, { timeoutMs: 1_000 }, next)()
+  }
+  next()
+  expect([count, driver.inFlight]).toEqual([10_000, 0])
+})

@@ -79,7 +79,7 @@ function run(
         cluster.get(++calls, `key ${event.key}`)
         break
       case 'cancel':
-        cluster.step({ type: 'cancel', call: Math.max(1, calls - event.key) })
+        cluster.cancel(Math.max(1, calls - event.key))
         break
       default:
         disturb(cluster, event)

@@ -135,7 +135,7 @@ test('calls beyond inFlightMax fail immediately', () => {
   }
   cluster.run(100)
   expect(cluster.outcome(4)).toMatchObject({ ok: true })
-  expect(cluster.machine.inFlight).toBe(0)
+  expect(cluster.router.inFlight).toBe(0)
 })
 
 test('queued calls do not count towards unqueuedMax', () => {
@@ -146,10 +146,10 @@ test('queued calls do not count towards unqueuedMax', () => {
   for (const call of [12, 13]) cluster.put(call, 'key')
   const failure = { code: 'overloaded', outcome: 'not_applied' }
   expect(cluster.outcome(13)).toMatchObject({ failure })
-  expect(cluster.machine.inFlight).toBe(11)
+  expect(cluster.router.inFlight).toBe(11)
   cluster.queues = true
   cluster.put(14, 'key')
-  expect(cluster.machine.inFlight).toBe(12)
+  expect(cluster.router.inFlight).toBe(12)
 })
 
 test('queued calls are sent as slots become free, or time out', () => {
@@ -164,7 +164,7 @@ test('queued calls are sent as slots become free, or time out', () => {
   for (let call = 12; call < 17; call++) cluster.put(call, 'key', call === 16 ? 300 : 5_000)
   cluster.run(400)
   expect(cluster.outcome(16)).toMatchObject({ failure: { outcome: 'not_applied' } })
-  expect(cluster.machine.inFlight).toBe(4)
+  expect(cluster.router.inFlight).toBe(4)
 })
 
 test('queued calls cancelled in the same turn are never sent', () => {
@@ -172,7 +172,7 @@ test('queued calls cancelled in the same turn are never sent', () => {
   for (const node of NODES) cluster.frozen.add(node)
   const before = cluster.commands().length
   for (let call = 2; call < 12; call++) cluster.put(call, 'key')
-  for (let call = 2; call < 11; call++) cluster.step({ type: 'cancel', call })
+  for (let call = 2; call < 11; call++) cluster.cancel(call)
   expect(cluster.commands().length - before).toBe(3)
   for (let call = 5; call < 11; call++) {
     expect(cluster.outcome(call)).toMatchObject({ failure: { outcome: 'not_applied' } })
@@ -194,15 +194,15 @@ test('a call that was queued for most of its timeout is not sent', () => {
 
 test('a call is retried in a new session after its session expires', () => {
   const cluster = warmCluster()
-  const before = cluster.machine.session
+  const before = cluster.router.session
   for (const group of cluster.groups) group.age()
   cluster.put(2, 'key')
   cluster.run(500)
   expect(cluster.outcome(2)).toMatchObject({ ok: true })
-  expect(cluster.machine.session).not.toBe(before)
+  expect(cluster.router.session).not.toBe(before)
   const [, refused, again] = cluster.commands()
   expect(refused?.session).toBe(before)
-  expect(again).toMatchObject({ session: cluster.machine.session, seq: 1 })
+  expect(again).toMatchObject({ session: cluster.router.session, seq: 1 })
   expect(again?.knownApplied).toBeGreaterThan(2_000_000)
 })
 
@@ -222,13 +222,13 @@ test('the outcome is unknown if the session expires after a lost reply', () => {
 test('cancellation notifies the node; a sent write has an unknown outcome', () => {
   const cluster = new ModelCluster('cancel')
   cluster.put(1, 'key')
-  cluster.step({ type: 'cancel', call: 1 })
+  cluster.cancel(1)
   expect(cluster.outcome(1)).toMatchObject({ failure: { outcome: 'not_applied' } })
   const warmed = warmCluster()
   warmed.put(2, 'key')
   warmed.get(3, 'key')
-  warmed.step({ type: 'cancel', call: 2 })
-  warmed.step({ type: 'cancel', call: 3 })
+  warmed.cancel(2)
+  warmed.cancel(3)
   expect(warmed.outcome(2)).toMatchObject({ failure: { code: 'unknown_outcome' } })
   expect(warmed.outcome(3)).toMatchObject({ failure: { outcome: 'not_applied' } })
   expect(warmed.cancelled).toEqual(warmed.sent.slice(-2).map(({ request }) => request.id))
@@ -242,16 +242,16 @@ test('a call rejected for a stale map is retried with the new map', () => {
   cluster.put(2, 'key')
   cluster.run(300)
   expect(cluster.outcome(2)).toMatchObject({ ok: true })
-  expect(cluster.machine.view?.map.epoch).toBe(7)
+  expect(cluster.router.view?.map.epoch).toBe(7)
 })
 
 test('an older map and a map of another cluster are ignored', () => {
   const cluster = warmCluster()
   const { map, ...hints } = cluster.view()
   const foreign = { ...map, clusterId: 'f'.repeat(32), epoch: 99 }
-  cluster.step({ type: 'view', view: { map: foreign, ...hints } })
-  cluster.step({ type: 'view', view: { map: { ...map, epoch: 0 }, ...hints } })
-  expect(cluster.machine.view?.map).toMatchObject({ clusterId: map.clusterId, epoch: 1 })
+  cluster.updateView({ map: foreign, ...hints })
+  cluster.updateView({ map: { ...map, epoch: 0 }, ...hints })
+  expect(cluster.router.view?.map).toMatchObject({ clusterId: map.clusterId, epoch: 1 })
 })
 
 test('a reply from the wrong node or with an unknown id is ignored', () => {
@@ -269,8 +269,8 @@ test('a reply from the wrong node or with an unknown id is ignored', () => {
     waitMs: 0,
     body: new Uint8Array(0)
   }
-  cluster.step({ type: 'reply', node: others(node)[0] as string, reply })
-  cluster.step({ type: 'reply', node, reply: { ...reply, id: request.id + 5 } })
+  cluster.deliver(others(node)[0] as string, reply)
+  cluster.deliver(node, { ...reply, id: request.id + 5 })
   cluster.run(100)
   expect(cluster.outcome(2)).toMatchObject({ ok: true })
 })

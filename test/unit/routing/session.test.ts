@@ -48,7 +48,7 @@ test('both session invariants hold for any order of begin and end', () => {
 
 test('without live tickets, knownApplied is the latest index', () => {
   const session = new Session(seededRandom('two'))
-  const begin = (group: number, known: number): readonly [Ticket, basis: number] => {
+  const begin = (group: number, known: number): readonly [Ticket, knownApplied: number] => {
     const ticket = session.begin([group])
     return [ticket, session.knownApplied(ticket, group, known)]
   }

@@ -2,10 +2,9 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { NodeId } from '../../../src/protocol/ids.ts'
 import type { Reply } from '../../../src/protocol/request.ts'
-import { ClientMachine } from '../../../src/routing/request-router.ts'
 import { Throttle } from '../../../src/routing/throttle.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
-import { type ModelCluster, NO_FAULTS } from './model-cluster.ts'
+import { ModelCluster, NO_FAULTS } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 
 const REJECTION: Omit<Reply, 'id'> = {
@@ -31,7 +30,7 @@ function unanswered(): { cluster: ModelCluster; leader: NodeId } {
 /** Rejects the most recent request. */
 function reject(cluster: ModelCluster, node: NodeId, more: Partial<Reply> = {}): void {
   const id = cluster.sent.at(-1)?.request.id ?? 0
-  cluster.step({ type: 'reply', node, reply: { ...REJECTION, id, ...more } })
+  cluster.deliver(node, { ...REJECTION, id, ...more })
 }
 
 test('a call that does not queue fails with overloaded and is not retried', () => {
@@ -68,7 +67,7 @@ test('throttling is separate for each node and load class', () => {
   cluster.get(3, 'key')
   expect(cluster.sent.at(sent)).toMatchObject({ node: leader, request: { kind: 'get' } })
   groupOf(cluster).leader = others(leader)[0] ?? ''
-  cluster.step({ type: 'view', view: cluster.view() })
+  cluster.updateView(cluster.view())
   cluster.put(4, 'key')
   expect(cluster.sent.at(-1)).toMatchObject({ node: others(leader)[0] })
 })
@@ -148,7 +147,7 @@ test('a call that queues is retried with back-off until its deadline', () => {
     for (const { node, request } of cluster.sent) {
       if (!answered.has(request.id)) {
         const reply = { ...REJECTION, id: request.id }
-        cluster.step({ type: 'reply', node, reply })
+        cluster.deliver(node, reply)
       }
       answered.add(request.id)
     }
@@ -198,28 +197,28 @@ test('fetches of the map and of applied indexes are not throttled', () => {
 
 test('shedMs predicts throttling, and admitted calls bypass it', () => {
   const { cluster, leader } = unanswered()
-  const { machine } = cluster
-  const shedMs = (kind: 'get' | 'mutate'): number => machine.shedMs(kind, utf8('key'), cluster.now)
-  expect(machine.isShedding(cluster.now)).toBe(false)
+  const { router } = cluster
+  const shedMs = (kind: 'get' | 'mutate'): number => router.shedMs(kind, utf8('key'))
+  expect(router.isShedding).toBe(false)
   expect(shedMs('mutate')).toBe(0)
   cluster.put(2, 'key')
   reject(cluster, leader)
-  expect(machine.isShedding(cluster.now)).toBe(true)
+  expect(router.isShedding).toBe(true)
   expect(shedMs('mutate')).toBeGreaterThan(0)
   expect(shedMs('get')).toBe(0)
   const sent = cluster.sent.length
   const operation = { type: 'put', key: utf8('key'), value: utf8('1') } as const
   const call = { kind: 'mutate', operation } as const
-  cluster.step({ type: 'call', call: 3, operation: call, timeoutMs: 1_000, admitted: true })
+  cluster.call(3, call, { timeoutMs: 1_000, admitted: true })
   expect(cluster.sent.length).toBe(sent + 1)
   cluster.run(1_251)
-  expect(machine.isShedding(cluster.now)).toBe(false)
+  expect(router.isShedding).toBe(false)
   expect(shedMs('mutate')).toBe(0)
 })
 
 test('nothing is throttled before the map is known', () => {
-  const machine = new ClientMachine({ random: new Simulator('mapless').random, seeds: [] })
-  expect(machine.shedMs('get', utf8('key'), 0)).toBe(0)
+  const { router } = new ModelCluster('mapless')
+  expect(router.shedMs('get', utf8('key'))).toBe(0)
 })
 
 test('the wait is 50 to 100% of the time that the node requested', () => {

@@ -57,7 +57,7 @@ test('results are in write order, with the applied index of every group', () => 
   expect(outcome).toEqual({
     ok: true,
     kind: 'transact',
-    id: { session: cluster.machine.session, seq: 2, anchor: 1 },
+    id: { session: cluster.router.session, seq: 2, anchor: 1 },
     decision: {
       type: 'committed',
       results: [2, 1, 2].map((revision) => ({ type: 'written', revision }))
@@ -127,12 +127,12 @@ test('a transaction is retried in a new session after its session expires', () =
   const cluster = startCluster()
   cluster.putAll(1, [A, B])
   cluster.run(50)
-  const before = cluster.machine.session
+  const before = cluster.router.session
   for (const group of cluster.groups) group.age()
   cluster.putAll(2, [A, B])
   cluster.run(300)
   expect(cluster.outcome(2)).toMatchObject({ decision: { type: 'committed' } })
-  expect(cluster.machine.session).not.toBe(before)
+  expect(cluster.router.session).not.toBe(before)
   expect(cluster.applications(2)).toBe(2)
 })
 
@@ -157,7 +157,7 @@ test('a failed check in one group aborts the writes in all groups', () => {
     writes: [{ type: 'put', key: utf8(A), value: utf8('value 1') }],
     inOrder: true
   } as const
-  cluster.step({ type: 'call', call: 1, operation, timeoutMs: 500 })
+  cluster.call(1, operation, { timeoutMs: 500 })
   cluster.run(100)
   expect(cluster.outcome(1)).toMatchObject({
     ok: true,
@@ -176,7 +176,7 @@ test('a transaction cancelled while fetching an applied index is never sent', ()
   for (const node of NODES) cluster.frozen.add(node)
   cluster.putAll(1, [A, B], 200)
   cluster.run(100)
-  cluster.step({ type: 'cancel', call: 1 })
+  cluster.cancel(1)
   for (const node of NODES) cluster.frozen.delete(node)
   cluster.run(5_000)
   expect(cluster.outcome(1)).toMatchObject({ failure: { outcome: 'not_applied' } })
@@ -187,25 +187,25 @@ test('a forwarded command is never renumbered', () => {
   const cluster = startCluster()
   cluster.put(1, A)
   cluster.run(50)
-  const { session } = cluster.machine
+  const { session } = cluster.router
   const command = cluster.sent.find(({ request }) => request.kind === 'mutate')?.request.body
   const forward = { kind: 'forward', group: 1, command: command ?? new Uint8Array(0) } as const
-  cluster.step({ type: 'call', call: 2, operation: forward, timeoutMs: 500 })
+  cluster.call(2, forward, { timeoutMs: 500 })
   cluster.run(50)
   expect(cluster.outcome(2)).toMatchObject({ ok: true, kind: 'forward', group: 1 })
   expect(cluster.applications(1)).toBe(1)
 
   cluster.groups[1]?.age()
-  cluster.step({ type: 'call', call: 3, operation: forward, timeoutMs: 500 })
+  cluster.call(3, forward, { timeoutMs: 500 })
   cluster.run(50)
   const refused = {
     outcome: 'not_applied',
     message: 'the node rejected the request: session_expired'
   }
   expect(cluster.outcome(3)).toMatchObject({ ok: false, failure: refused })
-  expect(cluster.machine.session).toBe(session)
+  expect(cluster.router.session).toBe(session)
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
-  cluster.step({ type: 'call', call: 4, operation: forward, timeoutMs: 100 })
+  cluster.call(4, forward, { timeoutMs: 100 })
   cluster.run(150)
   expect(cluster.outcome(4)).toMatchObject({ failure: { outcome: 'unknown' } })
 })
@@ -214,7 +214,7 @@ test('an outcome query is a read at the leader of the anchor', () => {
   const cluster = startCluster()
   const of = { session: 'a'.repeat(32), seq: 3, anchor: 2 }
   cluster.faults = { ...NO_FAULTS, loseReply: 100 }
-  cluster.step({ type: 'call', call: 1, operation: { kind: 'outcome', of }, timeoutMs: 100 })
+  cluster.call(1, { kind: 'outcome', of }, { timeoutMs: 100 })
   cluster.run(150)
   expect(cluster.outcome(1)).toMatchObject({ failure: { outcome: 'not_applied', code: 'timeout' } })
   const sent = cluster.sent.find(({ request }) => request.kind === 'outcome')

@@ -1,9 +1,9 @@
 import { expect } from 'vitest'
-import type { ClientOptions } from '../../../src/routing/types.ts'
+import type { RouterOptions } from '../../../src/routing/types.ts'
 import { ModelCluster, NODES } from './model-cluster.ts'
 
 /** A cluster whose router has completed one put of `key`. */
-export function warmCluster(options: Partial<ClientOptions> = {}): ModelCluster {
+export function warmCluster(options: Partial<RouterOptions> = {}): ModelCluster {
   const cluster = new ModelCluster('scenario', options)
   cluster.start()
   cluster.put(1, 'key')

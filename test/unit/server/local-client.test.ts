@@ -1,11 +1,16 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { realTimers } from '../../../src/platform/system.ts'
+import type { Reply, Request } from '../../../src/protocol/request.ts'
+import type { LocalNode } from '../../../src/routing/types.ts'
 import { LocalTransport } from '../../../src/server/local-client.ts'
 import type { Transport } from '../../../src/transport/transport.ts'
 
 // Goal: requests of the local client do not delay Raft messages.
 
-function createTransport(link: { fill: number; sent: number }): LocalTransport {
+function createTransport(
+  link: { fill: number; sent: number },
+  request: LocalNode['request']
+): LocalTransport {
   const outer: Transport = {
     self: 'own',
     addresses: () => [],
@@ -16,19 +21,36 @@ function createTransport(link: { fill: number; sent: number }): LocalTransport {
     close: () => {},
     stop: (done) => done()
   }
-  return new LocalTransport(outer, realTimers, () => {})
+  return new LocalTransport(outer, realTimers, { request, cancel: () => {} })
 }
 
-test('a congested link rejects large frames, but not small or local ones', () => {
+test('a congested link rejects large frames, but not small or local ones', async () => {
   const link = { fill: 0, sent: 0 }
-  const transport = createTransport(link)
+  const handle = vi.fn()
+  const transport = createTransport(link, handle)
   const small = [new Uint8Array(1_000)]
   const large = [new Uint8Array(10), new Uint8Array(100_000)]
   expect(transport.send('other', large)).toBe(true)
   link.fill = 0.1
   expect(transport.send('other', large)).toBe(false)
   expect(transport.send('other', small)).toBe(true)
-  expect(transport.send('own', large)).toBe(true)
+  transport.request({ kind: 'mutate', body: large[1] } as Request, () => {})
+  await vi.waitFor(() => expect(handle).toHaveBeenCalledOnce())
   expect(link.sent).toBe(2)
-  expect([transport.fill('other'), transport.fill('own')]).toEqual([0.1, 0])
+})
+
+test('a local read shares neither its key nor its reply with the node', async () => {
+  const [key, cached] = [Uint8Array.of(1), Uint8Array.of(2)]
+  const keys: Uint8Array[] = []
+  const transport = createTransport({ fill: 0, sent: 0 }, ({ body }, respond) => {
+    keys.push(body)
+    respond({ body: cached as Uint8Array } as Reply)
+  })
+  const reply = await new Promise<Reply>((resolve) => {
+    transport.request({ kind: 'get', body: key as Uint8Array } as Request, resolve)
+    expect(keys).toEqual([])
+    key.fill(0)
+  })
+  expect([keys, reply.body]).toEqual([[Uint8Array.of(1)], cached])
+  expect(reply.body.buffer).not.toBe(cached.buffer)
 })

@@ -1,0 +1,164 @@
+import { Malformed } from '../protocol/bytes.ts'
+import { isOlderVersion, RELAYS_SINCE, requestSince } from '../protocol/formats.ts'
+import { decodeFrame, FRAME } from '../protocol/frame.ts'
+import {
+  CLIENT_HELLO,
+  decodeHello,
+  encodeHello,
+  type Hello,
+  isPeerCompatible,
+  PROTOCOL_VERSION
+} from '../protocol/handshake.ts'
+import type { ClusterId, NodeId } from '../protocol/ids.ts'
+import {
+  decodeReply,
+  encodeCancel,
+  encodeRelay,
+  encodeRequest,
+  type Reply,
+  type Request
+} from '../protocol/request.ts'
+import { DIAL_FAILURES } from '../transport/errors.ts'
+import type { Link } from '../transport/transport.ts'
+import { localRejection, type SentRequest } from './call.ts'
+import type { DialError } from './connections.ts'
+import type { LocalNode, RouterOptions, RouterTransport } from './types.ts'
+
+/** A link with pending requests and no incoming frame for this time is presumed dead. */
+const SILENCE_MS = 3_000
+
+export interface LinkHandlers {
+  /** Empty until the cluster map is known. */
+  clusterId(): ClusterId
+  onUp(node: NodeId, canRelay: boolean): void
+  onDown(node: NodeId): void
+  onDialFailed(error: DialError): void
+  onReply(link: NodeId, reply: Reply): void
+  /** Called from inside `send`. Without a `rejection`, the send queue was full. */
+  onUnsent(sent: SentRequest, rejection?: Reply): void
+  /** Called from inside `send` for each request that goes through a relay. */
+  onRelayed(): void
+}
+
+/** The wire side of the router: checks handshakes, encodes requests and decodes replies. */
+export class NodeLinks {
+  readonly #transport: RouterTransport
+  readonly #local: LocalNode | undefined
+  readonly #handlers: LinkHandlers
+  /** The protocol version of each linked node. */
+  readonly #versions = new Map<NodeId, number>()
+  /** When the first request was sent after the node's last frame. */
+  readonly #silentSince = new Map<NodeId, number>()
+
+  constructor({ transport, local }: RouterOptions, handlers: LinkHandlers) {
+    this.#transport = transport
+    this.#local = local
+    this.#handlers = handlers
+  }
+
+  start(): void {
+    this.#transport.start({
+      hello: () => encodeHello({ ...CLIENT_HELLO, clusterId: this.#handlers.clusterId() }),
+      up: (link) => this.#onUp(link),
+      frame: (node, frame) => this.#onFrame(node, frame),
+      down: (node) => {
+        this.#silentSince.delete(node)
+        if (this.#versions.delete(node)) this.#handlers.onDown(node)
+      },
+      dialFailed: (address, failure) => {
+        this.#handlers.onDialFailed({ address, failure, reason: DIAL_FAILURES[failure] })
+      }
+    })
+  }
+
+  send(sent: SentRequest, request: Request): void {
+    const { node, link } = sent
+    const rejection = this.#checkVersion(link, request)
+    if (rejection !== undefined) {
+      this.#handlers.onUnsent(sent, rejection)
+      return
+    }
+    if (link === this.#local?.self) {
+      this.#local.request(request, (reply) => this.#handlers.onReply(link, reply))
+      return
+    }
+    const isDirect = node === link
+    if (!isDirect) this.#handlers.onRelayed()
+    const frame = isDirect ? encodeRequest(request) : encodeRelay(node, request)
+    // Long polls and relayed requests can stay unanswered on a healthy link.
+    const expectsReply = isDirect && request.kind !== 'await-grant'
+    if (!this.#transport.send(link, frame)) this.#handlers.onUnsent(sent)
+    else if (expectsReply && !this.#silentSince.has(link)) this.#silentSince.set(link, sent.sentAt)
+  }
+
+  cancel({ link, id }: SentRequest): void {
+    if (link === this.#local?.self) this.#local.cancel(id)
+    else this.#transport.send(link, encodeCancel(id))
+  }
+
+  closeSilent(now: number): void {
+    for (const [node, since] of this.#silentSince) {
+      if (since < now - SILENCE_MS) this.#transport.close(node, 'silent')
+    }
+  }
+
+  /** An older node would close the link on receiving a format that it does not know. */
+  #checkVersion(node: NodeId, request: Request): Reply | undefined {
+    const version = this.#versions.get(node) ?? PROTOCOL_VERSION
+    const required = isOlderVersion(version) ? requestSince(request) : 1
+    if (required <= version) return undefined
+    const message =
+      `node ${node} runs version ${version}, but this request needs version ${required}; ` +
+      'update all nodes, then run "keymesh cluster upgrade"'
+    return { ...localRejection('too_few_nodes', message, 0), id: request.id }
+  }
+
+  #onUp({ role, peer, address, hello: bytes }: Link): void {
+    if (role !== 'node') return
+    const hello = this.#checkHello(bytes)
+    if (typeof hello !== 'string') {
+      this.#versions.set(peer, hello.version)
+      this.#handlers.onUp(peer, hello.version >= RELAYS_SINCE)
+      return
+    }
+    this.#transport.close(peer, hello)
+    if (address === undefined) return
+    const isForeign = hello === 'wrong_cluster'
+    const failure = isForeign ? 'wrong-cluster' : 'incompatible'
+    const reason = isForeign ? 'a node of another cluster' : hello
+    this.#handlers.onDialFailed({ address, failure, reason })
+  }
+
+  /** Returns the hello, or the reason for closing the link. */
+  #checkHello(bytes: Uint8Array): Hello | string {
+    try {
+      const hello = decodeHello(bytes)
+      if (!isPeerCompatible(hello.version)) return 'protocol version'
+      const own = this.#handlers.clusterId()
+      const isForeign = own !== '' && hello.clusterId !== '' && hello.clusterId !== own
+      return isForeign ? 'wrong_cluster' : hello
+    } catch (error) {
+      if (error instanceof Malformed) return `malformed hello: ${error.message}`
+      throw error
+    }
+  }
+
+  #onFrame(node: NodeId, bytes: Uint8Array): void {
+    if (!this.#versions.has(node)) return
+    this.#silentSince.delete(node)
+    let reply: Reply
+    try {
+      const { kind, head, body } = decodeFrame(bytes)
+      // Later versions may push other kinds of frames to clients.
+      if (kind !== FRAME.reply) return
+      reply = decodeReply(head, body)
+    } catch (error) {
+      if (!(error instanceof Malformed)) throw error
+      this.#transport.close(node, `malformed frame: ${error.message}`)
+      return
+    }
+    this.#handlers.onReply(node, reply)
+    // The node joined another cluster after the handshake; the next handshake detects that.
+    if (reply.code === 'wrong_cluster') this.#transport.close(node, reply.code)
+  }
+}

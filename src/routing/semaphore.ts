@@ -1,0 +1,67 @@
+import { assert } from '../platform/assert.ts'
+
+/** Only its `Semaphore` changes a slot. */
+export interface Slot {
+  readonly onGranted: () => void
+  state: 'queued' | 'granted' | 'released'
+}
+
+/** Limits concurrent calls; the others wait in a FIFO queue. */
+export class Semaphore {
+  readonly capacity: number
+  readonly #waitingMax: number
+  readonly #queue = new Set<Slot>()
+  #holders = 0
+  #isGranting = false
+
+  constructor(capacity: number, waitingMax = Number.POSITIVE_INFINITY) {
+    this.capacity = capacity
+    this.#waitingMax = waitingMax
+  }
+
+  get holders(): number {
+    return this.#holders
+  }
+
+  get waiting(): number {
+    return this.#queue.size
+  }
+
+  /** Returns undefined if the queue is full. `onGranted` is called only for a queued slot. */
+  acquire(onGranted: () => void): Slot | undefined {
+    if (this.#holders < this.capacity && this.#queue.size === 0) {
+      this.#holders++
+      return { onGranted, state: 'granted' }
+    }
+    if (this.#queue.size >= this.#waitingMax) return undefined
+    const slot: Slot = { onGranted, state: 'queued' }
+    this.#queue.add(slot)
+    return slot
+  }
+
+  /** Runs no callback: call `grantQueued` when it is safe to start other calls. */
+  release(slot: Slot): void {
+    assert(slot.state !== 'released', 'a slot is released only once')
+    if (slot.state === 'granted') this.#holders--
+    else this.#queue.delete(slot)
+    slot.state = 'released'
+  }
+
+  /** Loops instead of recursing when a callback releases its slot synchronously. */
+  grantQueued(): void {
+    // Checked first, because a new iterator has to skip all deleted entries of the set.
+    if (this.#isGranting || this.#holders >= this.capacity || this.#queue.size === 0) return
+    this.#isGranting = true
+    try {
+      for (const slot of this.#queue) {
+        this.#queue.delete(slot)
+        this.#holders++
+        slot.state = 'granted'
+        slot.onGranted()
+        if (this.#holders >= this.capacity) return
+      }
+    } finally {
+      this.#isGranting = false
+    }
+  }
+}
