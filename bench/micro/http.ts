@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import autocannon from 'autocannon'
 import Fastify from 'fastify'
-import type { Calls } from '../../src/http/backend.ts'
-import { openHttp } from '../../src/http/server.ts'
+import type { Backend } from '../../src/http/backend.ts'
+import { startHttpServer } from '../../src/http/server.ts'
 import { silentLogger } from '../../src/platform/logger.ts'
 import { failure } from '../../src/protocol/errors.ts'
 import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
@@ -27,7 +27,7 @@ const SERVERS = { keymesh, fastify, node: bare }
 type Name = keyof typeof SERVERS
 
 /** Answers all calls in the next event-loop turn, as a node does after a sync. */
-function stubCalls(): Calls {
+function stubCalls(): Backend {
   const where = { ok: true, group: 1, applied: 1 } as const
   let waiting: (() => void)[] = []
   const flush = (): void => {
@@ -59,13 +59,13 @@ function stubCalls(): Calls {
     clusterId: () => '0123456789abcdef0123456789abcdef',
     view: () => undefined,
     time: () => 0,
-    unready: () => []
+    notReadyReasons: () => []
   }
 }
 
 async function keymesh(): Promise<string> {
   const place = { host: '127.0.0.1', port: 0 }
-  const opened = await openHttp({ place, token: undefined, logger: silentLogger })
+  const opened = await startHttpServer({ address: place, token: undefined, logger: silentLogger })
   opened.serve(stubCalls())
   return opened.url.href
 }

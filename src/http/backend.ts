@@ -9,30 +9,30 @@ import type { ClusterId, NodeId } from '../protocol/ids.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 
 /** Of a whole transaction, with all its attempts. */
-export type TransactionCall = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'principal'>
+export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'principal'>
 
 /** What the doors of a node ask of what is behind them. */
-export interface Calls {
+export interface Backend {
   /** See ClientDriver.call. */
   call(operation: CallOperation, call: RequestOptions, done: (outcome: CallOutcome) => void): Cancel
   /** See runTransaction. */
   transact(
     request: TransactionRequest,
-    call: TransactionCall,
+    call: OperationOptions,
     done: (outcome: TransactionOutcome) => void
   ): Cancel
   /** See LockKeeper.request. */
-  lock(wanted: LockSpec, call: TransactionCall, done: (outcome: LockOutcome) => void): Cancel
+  lock(spec: LockSpec, call: OperationOptions, done: (outcome: LockOutcome) => void): Cancel
   /** See writeFenced. */
   writeFenced(
     change: FencedChange,
-    call: TransactionCall,
+    call: OperationOptions,
     done: (outcome: FencedOutcome) => void
   ): Cancel
   /** A watch that was not started; `onNews`: see Watcher. Absent: there is none. */
-  watch?(request: Omit<WatchSpec, 'near'>, onNews: () => void): OpenWatch
+  watch?(request: Omit<WatchSpec, 'near'>, onUpdate: () => void): OpenWatch
   /** The door is about to close: whoever waits in line for others is told so now. */
-  stopping?(): void
+  onStopping?(): void
   /** Whether some node refuses calls just now; absent: none ever does. */
   isShedding?(): boolean
   /**
@@ -45,13 +45,13 @@ export interface Calls {
   /** Its map alone, which costs nothing to look at. Absent: that of the view. */
   map?(): ClusterMap | undefined
   /** A map that may be newer than the one of the view. Absent: it comes by itself. */
-  learn?(map: ClusterMap): void
+  updateMap?(map: ClusterMap): void
   /** Of the cluster the node belongs to; empty before it has a map. */
   clusterId(): ClusterId
   /** What the nodes agree it is, ms since 1970; see ClusterClock. */
   time(): number
   /** Why the node is not ready; empty when it is. */
-  unready(): readonly string[]
+  notReadyReasons(): readonly string[]
   /** Whether `node` was linked to this one a moment ago; absent: not known, so every node is. */
   isReachable?(node: NodeId): boolean
   /** The figures of the node as Prometheus reads them; absent: none but those of HTTP. */
@@ -61,25 +61,25 @@ export interface Calls {
 const STARTING = failure('unavailable', 'this node is starting')
 
 /** Stands in until the node behind the door is there. */
-export const NOBODY: Calls = {
-  call: (_operation, _call, done) => {
+export const STARTING_BACKEND: Backend = {
+  call: (_operation, _options, done) => {
     done({ ok: false, failure: STARTING })
     return () => {}
   },
-  transact: (_request, _call, done) => {
+  transact: (_request, _options, done) => {
     done({ ok: false, failure: STARTING, id: undefined })
     return () => {}
   },
-  lock: (_wanted, _call, done) => {
+  lock: (_spec, _options, done) => {
     done({ ok: false, failure: STARTING })
     return () => {}
   },
-  writeFenced: (_change, _call, done) => {
+  writeFenced: (_change, _options, done) => {
     done({ ok: false, failure: STARTING })
     return () => {}
   },
   view: () => undefined,
   clusterId: () => '',
   time: () => 0,
-  unready: () => [STARTING.message]
+  notReadyReasons: () => [STARTING.message]
 }

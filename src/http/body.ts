@@ -3,13 +3,13 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import { unreachable } from '../platform/assert.ts'
 import { realClock, realTimers } from '../platform/system.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
-import { fail, guarded, keepSession } from './response.ts'
+import { catchBadRequest, echoSessionToken, sendError } from './response.ts'
 
 /** Bodies being read or waiting for their answer, over all callers. */
 const BODIES_BYTES_MAX = 64 * 1024 * 1024
 
 /** Bodies of requests, and the answers to those that did not come as they should. */
-export class Bodies {
+export class RequestBodies {
   readonly #reader = new BodyReader(BODIES_BYTES_MAX)
 
   /**
@@ -20,31 +20,31 @@ export class Bodies {
     request: FastifyRequest,
     reply: FastifyReply,
     limits: BodyLimits,
-    use: (bytes: Uint8Array, leftMs: number) => void
+    onBody: (bytes: Uint8Array, remainingMs: number) => void
   ): void {
     const { timeoutMs } = limits
-    const began = realClock.monotonic()
+    const startedAt = realClock.monotonic()
     this.#reader.read(request.raw, limits, (body: Body) => {
       if (body.type === 'bytes') {
         const { length } = body.bytes
-        if (length > 0) reply.raw.on('close', () => this.#reader.settle(length))
-        const spent = length === 0 ? 0 : Math.floor(realClock.monotonic() - began)
-        guarded(reply, () => use(body.bytes, Math.max(1, timeoutMs - spent)))
+        if (length > 0) reply.raw.on('close', () => this.#reader.release(length))
+        const elapsedMs = length === 0 ? 0 : Math.floor(realClock.monotonic() - startedAt)
+        catchBadRequest(reply, () => onBody(body.bytes, Math.max(1, timeoutMs - elapsedMs)))
       } else if (body.type === 'cut-off') {
         reply.hijack()
       } else {
-        keepSession(reply)
-        fail(reply, withoutBody(body.type, limits))
+        echoSessionToken(reply)
+        sendError(reply, bodyFailure(body.type, limits))
       }
     })
   }
 }
 
-function withoutBody(
-  why: 'too-large' | 'overloaded' | 'late',
+function bodyFailure(
+  reason: 'too-large' | 'overloaded' | 'late',
   { bytesMax, timeoutMs }: BodyLimits
 ): Failure {
-  switch (why) {
+  switch (reason) {
     case 'too-large':
       return failure('too_large', `the body is over ${bytesMax} bytes`)
     case 'overloaded':
@@ -52,7 +52,7 @@ function withoutBody(
     case 'late':
       return failure('unavailable', `the body did not come within ${timeoutMs} ms`)
     default:
-      return unreachable(why)
+      return unreachable(reason)
   }
 }
 
@@ -67,12 +67,12 @@ export type Body =
   | { readonly type: 'bytes'; readonly bytes: Uint8Array }
   | { readonly type: 'too-large' | 'overloaded' | 'late' | 'cut-off' }
 
-const NOTHING = new Uint8Array(0)
+const EMPTY = new Uint8Array(0)
 
 /** Bytes of bodies that are read now, over all requests of one door. */
 export class BodyReader {
   readonly #bytesMax: number
-  #inside = 0
+  #bufferedBytes = 0
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
@@ -85,53 +85,53 @@ export class BodyReader {
    */
   read(request: IncomingMessage, limits: BodyLimits, done: (body: Body) => void): void {
     const { bytesMax, timeoutMs } = limits
-    const { 'content-length': announced, 'transfer-encoding': coding } = request.headers
-    const expected = announced === undefined ? 0 : Number(announced)
-    if (expected === 0 && coding === undefined) {
-      done({ type: 'bytes', bytes: NOTHING })
+    const { 'content-length': contentLength, 'transfer-encoding': coding } = request.headers
+    const expectedBytes = contentLength === undefined ? 0 : Number(contentLength)
+    if (expectedBytes === 0 && coding === undefined) {
+      done({ type: 'bytes', bytes: EMPTY })
       return
     }
-    if (expected > bytesMax) {
+    if (expectedBytes > bytesMax) {
       request.resume()
       done({ type: 'too-large' })
       return
     }
     const chunks: Buffer[] = []
     let length = 0
-    const end = (body: Body): void => {
+    const finish = (body: Body): void => {
       stopTimer()
-      request.off('data', take).off('end', whole).off('close', lost)
-      if (body.type !== 'bytes') this.settle(length)
+      request.off('data', onData).off('end', onEnd).off('close', onClose)
+      if (body.type !== 'bytes') this.release(length)
       request.resume()
       done(body)
     }
-    const take = (chunk: Buffer): void => {
+    const onData = (chunk: Buffer): void => {
       length += chunk.length
-      this.#inside += chunk.length
-      if (length > bytesMax) end({ type: 'too-large' })
-      else if (this.#inside > this.#bytesMax) end({ type: 'overloaded' })
+      this.#bufferedBytes += chunk.length
+      if (length > bytesMax) finish({ type: 'too-large' })
+      else if (this.#bufferedBytes > this.#bytesMax) finish({ type: 'overloaded' })
       else chunks.push(chunk)
     }
-    const whole = (): void => end({ type: 'bytes', bytes: joined(chunks, length) })
-    const lost = (): void => end({ type: 'cut-off' })
-    let stopTimer = (): void => clearImmediate(soon)
+    const onEnd = (): void => finish({ type: 'bytes', bytes: copyChunks(chunks, length) })
+    const onClose = (): void => finish({ type: 'cut-off' })
+    let stopTimer = (): void => clearImmediate(immediate)
     // Most bodies came with their head and are whole by then: they need no timer.
-    const soon = setImmediate(() => {
-      stopTimer = realTimers.after(timeoutMs, () => end({ type: 'late' }))
+    const immediate = setImmediate(() => {
+      stopTimer = realTimers.after(timeoutMs, () => finish({ type: 'late' }))
     })
-    request.on('data', take).on('end', whole).on('close', lost)
+    request.on('data', onData).on('end', onEnd).on('close', onClose)
     // Told on 'close' as well, where it is dealt with.
     request.on('error', () => {})
   }
 
   /** `bytes` of bodies are no longer needed. */
-  settle(bytes: number): void {
-    this.#inside -= bytes
+  release(bytes: number): void {
+    this.#bufferedBytes -= bytes
   }
 }
 
 /** Of its own memory: a view of a socket's buffer would keep all of it, and values are kept. */
-function joined(chunks: readonly Buffer[], length: number): Uint8Array {
+function copyChunks(chunks: readonly Buffer[], length: number): Uint8Array {
   const bytes = new Uint8Array(length)
   let offset = 0
   for (const chunk of chunks) {

@@ -47,13 +47,13 @@ export function clusterStatus(
   isReachable: (node: NodeId) => boolean = () => true
 ): ClusterStatus {
   const { map, moving, waiting } = view
-  const homes = candidateNodes(map.nodes).length
-  const groups = groupReader(view, isReachable)
+  const candidates = candidateNodes(map.nodes).length
+  const statusOf = groupReader(view, isReachable)
   const system = map.placements.find(({ group }) => group === SYSTEM_GROUP)
   const partitions = map.placements
     .filter((placement) => placement !== system)
     .map((placement) => {
-      const status = groups(placement, Math.min(map.settings.replicas, homes))
+      const status = statusOf(placement, Math.min(map.settings.replicas, candidates))
       return { partition: partitionOfGroup(placement.group), ...status }
     })
   return {
@@ -66,7 +66,7 @@ export function clusterStatus(
     system:
       system === undefined
         ? { leader: null, replicas: [], state: 'unavailable' }
-        : groups(system, systemReplicas(homes)),
+        : statusOf(system, systemReplicas(candidates)),
     partitions
   }
 }
@@ -79,15 +79,15 @@ export function settingsStatus({ map }: ClusterView): SettingsStatus {
 function groupReader(
   { leaders, moving }: ClusterView,
   isReachable: (node: NodeId) => boolean
-): (placement: Placement, wanted: number) => GroupStatus {
+): (placement: Placement, targetReplicas: number) => GroupStatus {
   const moves = new Map(moving.map((move) => [move.group, move]))
-  return ({ group, members }, wanted) => {
-    const believed = leaders[group] || null
-    const leader = believed !== null && isReachable(believed) ? believed : null
+  return ({ group, members }, targetReplicas) => {
+    const knownLeader = leaders[group] || null
+    const leader = knownLeader !== null && isReachable(knownLeader) ? knownLeader : null
     const move = moves.get(group)
     const replicas = (move ?? { members }).members.map(({ node, voter }) => ({ node, voter }))
-    const isWhole = replicas.filter(({ voter }) => voter).length >= wanted
-    const state = leader === null ? 'unavailable' : isWhole ? 'serving' : 'degraded'
+    const isFullyReplicated = replicas.filter(({ voter }) => voter).length >= targetReplicas
+    const state = leader === null ? 'unavailable' : isFullyReplicated ? 'serving' : 'degraded'
     if (move === undefined) return { leader, replicas, state }
     const to = members.map(({ node }) => node)
     return { leader, replicas, state, moving: { to, sentBytes: move.sentBytes } }
@@ -102,12 +102,12 @@ function nodesOf(
   const leads = new Map<string, number>()
   const replicas = new Map<string, number>()
   for (const partition of partitions) {
-    if (partition.leader !== null) add(leads, partition.leader)
-    for (const { node } of partition.replicas) add(replicas, node)
+    if (partition.leader !== null) increment(leads, partition.leader)
+    for (const { node } of partition.replicas) increment(replicas, node)
   }
   return map.nodes.map(({ id, addresses, http, zone, state }) => ({
     id,
-    addresses: addresses.map((at) => `${at}/p2p/${id}`),
+    addresses: addresses.map((address) => `${address}/p2p/${id}`),
     http,
     zone,
     state: state === 'up' && !isReachable(id) ? 'down' : state,
@@ -127,6 +127,6 @@ function upgradeOf({ map, versions }: ClusterView): { readonly upgradeTo?: numbe
   return nodes.length > 0 && upgradeTo > map.clusterVersion ? { upgradeTo } : {}
 }
 
-function add(counts: Map<string, number>, id: string): void {
+function increment(counts: Map<string, number>, id: string): void {
   counts.set(id, (counts.get(id) ?? 0) + 1)
 }

@@ -4,10 +4,10 @@ import { findEncodingError, findJsonError, stripByteOrderMark } from '../protoco
 import { BadRequest, quote } from './url-keys.ts'
 
 /** Over twice what the largest transaction has. Each takes memory that its bytes do not show. */
-const PARTS_MAX = 65_536
+const DELIMITERS_MAX = 65_536
 
 /** What the validator says about a body; see typebox/error. */
-interface Objection {
+interface ValidationError {
   readonly keyword: string
   readonly schemaPath: string
   readonly instancePath: string
@@ -22,67 +22,69 @@ interface Objection {
 export function jsonReader<const S extends object>(schema: S): (body: Uint8Array) => XStatic<S> {
   const validator = Compile(schema)
   return (body) => {
-    const value = body.length === 0 ? {} : parsed(body)
+    const value = body.length === 0 ? {} : parseJson(body)
     if (validator.Check(value)) return value as XStatic<S>
-    const [, objections] = validator.Errors(value)
-    throw sentence(schema, objections)
+    const [, errors] = validator.Errors(value)
+    throw toBadRequest(schema, errors)
   }
 }
 
-function parsed(body: Uint8Array): unknown {
-  const { fields, marks } = partsOf(body)
-  if (marks > PARTS_MAX) {
+function parseJson(body: Uint8Array): unknown {
+  const { fields, delimiters } = countParts(body)
+  if (delimiters > DELIMITERS_MAX) {
     throw new BadRequest('the body has more fields and items than any call takes', 'too_large')
   }
   const text = utf8Text(body)
-  if (text === undefined) throw faulty(findEncodingError(body))
+  if (text === undefined) throw invalidBody(findEncodingError(body))
   const json = stripByteOrderMark(text)
   let value: unknown
   try {
     value = JSON.parse(json)
   } catch {
-    throw faulty(findEncodingError(body) ?? findJsonError(json))
+    throw invalidBody(findEncodingError(body) ?? findJsonError(json))
   }
   // The other one would be passed over, and might have been a condition.
-  if (fieldsIn(value) !== fields) throw faulty(findJsonError(json))
+  if (countFields(value) !== fields) throw invalidBody(findJsonError(json))
   return value
 }
 
-const faulty = (fault = 'is not JSON'): BadRequest => new BadRequest(`the body ${fault}`)
+const invalidBody = (problem = 'is not JSON'): BadRequest => new BadRequest(`the body ${problem}`)
 
 /** Inside a choice: that none of its forms fits, the choice says itself. */
-const IN_CHOICE = /\/(?:anyOf|oneOf)\//
+const IN_UNION = /\/(?:anyOf|oneOf)\//
 
-function sentence(schema: object, objections: readonly Objection[]): BadRequest {
-  const plain = objections.filter(({ schemaPath }) => !IN_CHOICE.test(schemaPath))
-  const saying = (word: string) => plain.find(({ keyword }) => keyword === word)
-  const first = saying('additionalProperties') ?? saying('oneOf') ?? plain[0]
+function toBadRequest(schema: object, errors: readonly ValidationError[]): BadRequest {
+  const relevant = errors.filter(({ schemaPath }) => !IN_UNION.test(schemaPath))
+  const findKeyword = (word: string) => relevant.find(({ keyword }) => keyword === word)
+  const first = findKeyword('additionalProperties') ?? findKeyword('oneOf') ?? relevant[0]
   if (first === undefined) return new BadRequest('the body is not what this call takes')
   const { keyword, instancePath, params, message } = first
-  const steps = instancePath.split('/').slice(1)
-  const where = steps.length === 0 ? 'the body' : steps.join('.')
+  const path = instancePath.split('/').slice(1)
+  const location = path.length === 0 ? 'the body' : path.join('.')
   if (keyword === 'additionalProperties' && 'additionalProperties' in params) {
     return new BadRequest(
-      `unknown field ${quote(firstOf(params.additionalProperties))} in ${where}`
+      `unknown field ${quote(firstOf(params.additionalProperties))} in ${location}`
     )
   }
   if (keyword === 'required' && 'requiredProperties' in params) {
-    return new BadRequest(`${where} lacks the field ${quote(firstOf(params.requiredProperties))}`)
+    return new BadRequest(
+      `${location} lacks the field ${quote(firstOf(params.requiredProperties))}`
+    )
   }
   if (keyword === 'dependentRequired' && 'dependencies' in params && 'property' in params) {
     const { property, dependencies } = params
-    const lacking = quote(firstOf(dependencies))
-    return new BadRequest(`${where} lacks the field ${lacking} that goes with "${property}"`)
+    const missing = quote(firstOf(dependencies))
+    return new BadRequest(`${location} lacks the field ${missing} that goes with "${property}"`)
   }
   if (keyword === 'maxItems' && 'limit' in params) {
-    return new BadRequest(`${where} has more than ${params.limit} items`, 'too_large')
+    return new BadRequest(`${location} has more than ${params.limit} items`, 'too_large')
   }
-  if (steps.length === 0 && keyword === 'type')
+  if (path.length === 0 && keyword === 'type')
     return new BadRequest('the body is not a JSON object')
-  if (steps.length === 0 && keyword === 'minProperties')
+  if (path.length === 0 && keyword === 'minProperties')
     return new BadRequest('the body has no field')
-  const title = titleAt(schema, steps)
-  return new BadRequest(`${where} ${title === undefined ? message : `must be ${title}`}`)
+  const title = titleAt(schema, path)
+  return new BadRequest(`${location} ${title === undefined ? message : `must be ${title}`}`)
 }
 
 function firstOf(names: unknown): string {
@@ -90,15 +92,17 @@ function firstOf(names: unknown): string {
 }
 
 /** What the schema itself calls the field that `steps` lead to, or what holds it. */
-function titleAt(schema: object, steps: readonly string[]): string | undefined {
+function titleAt(schema: object, path: readonly string[]): string | undefined {
   let title: string | undefined
-  let at: unknown = schema
-  for (const step of steps) {
-    if (typeof at !== 'object' || at === null) break
-    if ('items' in at) at = at.items
-    else if ('properties' in at) at = (at.properties as Record<string, unknown>)[step]
+  let current: unknown = schema
+  for (const segment of path) {
+    if (typeof current !== 'object' || current === null) break
+    if ('items' in current) current = current.items
+    else if ('properties' in current)
+      current = (current.properties as Record<string, unknown>)[segment]
     else break
-    if (typeof at === 'object' && at !== null && 'title' in at) title = String(at.title)
+    if (typeof current === 'object' && current !== null && 'title' in current)
+      title = String(current.title)
   }
   return title
 }
@@ -117,11 +121,11 @@ export interface JsonParts {
   /** Fields of all objects, as they stand in the text. */
   readonly fields: number
   /** Fields, items and beginnings of objects and arrays: no value takes less than one of them. */
-  readonly marks: number
+  readonly delimiters: number
 }
 
 /** Counts the parts of `text`, which may be no JSON at all: then the counts mean nothing. */
-export function partsOf(text: Uint8Array): JsonParts {
+export function countParts(text: Uint8Array): JsonParts {
   let fields = 0
   let others = 0
   for (let i = 0; i < text.length; i++) {
@@ -139,7 +143,7 @@ export function partsOf(text: Uint8Array): JsonParts {
         break
     }
   }
-  return { fields, marks: fields + others }
+  return { fields, delimiters: fields + others }
 }
 
 /** Where the string ends that begins at `start`, or the text does. */
@@ -154,15 +158,15 @@ function endOfString(text: Uint8Array, start: number): number {
 }
 
 /** Fields of all objects in `value`, which was parsed from JSON. */
-export function fieldsIn(value: unknown): number {
+export function countFields(value: unknown): number {
   let fields = 0
-  const open: unknown[] = [value]
-  while (open.length > 0) {
-    const one = open.pop()
-    if (typeof one !== 'object' || one === null) continue
-    const inside: readonly unknown[] = Object.values(one)
-    if (!Array.isArray(one)) fields += inside.length
-    for (const next of inside) open.push(next)
+  const stack: unknown[] = [value]
+  while (stack.length > 0) {
+    const current = stack.pop()
+    if (typeof current !== 'object' || current === null) continue
+    const children: readonly unknown[] = Object.values(current)
+    if (!Array.isArray(current)) fields += children.length
+    for (const child of children) stack.push(child)
   }
   return fields
 }

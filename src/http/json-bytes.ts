@@ -12,28 +12,28 @@ export function jsonBytes(bytes: Uint8Array): JsonBytes {
 }
 
 /** Throws BadRequest. Requires: `json` is there, by its schema. */
-export function bytesOf(json: JsonBytes | undefined, where: string): Uint8Array {
-  assert(json !== undefined, `${where} passed the schema without its bytes`)
+export function bytesOf(json: JsonBytes | undefined, location: string): Uint8Array {
+  assert(json !== undefined, `${location} passed the schema without its bytes`)
   if (typeof json === 'string') {
     if (json.isWellFormed()) return utf8(json)
-    throw new BadRequest(`${where} has half a surrogate pair, which is not UTF-8: use base64`)
+    throw new BadRequest(`${location} has half a surrogate pair, which is not UTF-8: use base64`)
   }
   const bytes = Buffer.from(json.base64, 'base64')
   // Node.js passes over what is none.
   if (bytes.toString('base64') === json.base64) return bytes
-  throw new BadRequest(`${where}.base64 must be base64 with padding, in canonical form`)
+  throw new BadRequest(`${location}.base64 must be base64 with padding, in canonical form`)
 }
 
 /** Throws BadRequest unless `bytes` can be a key or a value. */
-export function sized(bytes: Uint8Array, what: 'key' | 'value', where: string): Uint8Array {
+export function checkSize(bytes: Uint8Array, kind: 'key' | 'value', location: string): Uint8Array {
   const { length } = bytes
-  const most = what === 'key' ? KEY_BYTES_MAX : VALUE_BYTES_MAX
-  if (length > most) {
+  const bytesMax = kind === 'key' ? KEY_BYTES_MAX : VALUE_BYTES_MAX
+  if (length > bytesMax) {
     throw new BadRequest(
-      `${where}: a ${what} has at most ${most} bytes, not ${length}`,
+      `${location}: a ${kind} has at most ${bytesMax} bytes, not ${length}`,
       'too_large'
     )
   }
-  if (what === 'key' && length === 0) throw new BadRequest(`${where}: a key has at least 1 byte`)
+  if (kind === 'key' && length === 0) throw new BadRequest(`${location}: a key has at least 1 byte`)
   return bytes
 }

@@ -1,24 +1,26 @@
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
 import { CODES, failure } from '../protocol/errors.ts'
-import type { CallName } from './api/table.ts'
-import type { Calls } from './backend.ts'
-import { plainCallOf } from './request.ts'
-import type { Guard } from './request-checks.ts'
-import { problemOf } from './response.ts'
-import { TRACE_HEADER, traceIn } from './tracing.ts'
+import type { EndpointName } from './api/table.ts'
+import type { Backend } from './backend.ts'
+import { leaderRequestOf } from './request.ts'
+import type { AccessCheck } from './request-checks.ts'
+import { errorResponseOf } from './response.ts'
+import { parseTraceId, TRACE_HEADER } from './tracing.ts'
 
 const ADMITTED = Symbol('admitted')
 
-type Judged = IncomingMessage & { [ADMITTED]?: true }
+type AdmittedRequest = IncomingMessage & { [ADMITTED]?: true }
 
 /** A refusal is the same for all, so it is made once. */
-const REFUSAL = refusal(`the node that serves this has too much to do. ${CODES.overloaded.advice}`)
+const REJECTION = buildRejection(
+  `the node that serves this has too much to do. ${CODES.overloaded.advice}`
+)
 
-export interface ShedShell {
-  readonly calls: () => Calls
-  readonly guard: Guard
+export interface LoadShedderDeps {
+  readonly backend: () => Backend
+  readonly checkAccess: AccessCheck
   /** `call` was refused. */
-  readonly refused: (call: CallName) => void
+  readonly onRejected: (endpoint: EndpointName) => void
 }
 
 /**
@@ -26,30 +28,33 @@ export interface ShedShell {
  * at it: that takes a third of the time, and it is the time of requests that could be served. What
  * needs a closer look, or another answer, goes on.
  */
-export class Shed {
-  readonly #shell: ShedShell
+export class LoadShedder {
+  readonly #deps: LoadShedderDeps
 
-  constructor(shell: ShedShell) {
-    this.#shell = shell
+  constructor(deps: LoadShedderDeps) {
+    this.#deps = deps
   }
 
   /** Whether `request` was refused, and is answered. */
-  refuses(request: IncomingMessage, response: ServerResponse): boolean {
-    const calls = this.#shell.calls()
-    if (calls.isShedding?.() !== true) return false
-    const asked = plainCallOf(request)
+  tryReject(request: IncomingMessage, response: ServerResponse): boolean {
+    const backend = this.#deps.backend()
+    if (backend.isShedding?.() !== true) return false
+    const target = leaderRequestOf(request)
     const { headers, url = '' } = request
-    if (asked === undefined || !isPlain(headers)) return false
-    if (this.#shell.guard(headers, url) !== undefined) return false
-    const { call, kind, key } = asked
-    if ((calls.shedMs?.(kind, key) ?? 0) === 0) {
-      ;(request as Judged)[ADMITTED] = true
+    if (target === undefined || !isPlain(headers)) return false
+    if (this.#deps.checkAccess(headers, url) !== undefined) return false
+    const { endpoint, kind, key } = target
+    if ((backend.shedMs?.(kind, key) ?? 0) === 0) {
+      ;(request as AdmittedRequest)[ADMITTED] = true
       return false
     }
-    const trace = traceIn(headers)
-    response.writeHead(429, trace === '' ? REFUSAL.head : [...REFUSAL.head, TRACE_HEADER, trace])
-    response.end(REFUSAL.body)
-    this.#shell.refused(call)
+    const trace = parseTraceId(headers)
+    response.writeHead(
+      429,
+      trace === '' ? REJECTION.head : [...REJECTION.head, TRACE_HEADER, trace]
+    )
+    response.end(REJECTION.body)
+    this.#deps.onRejected(endpoint)
     return true
   }
 }
@@ -58,7 +63,7 @@ export class Shed {
  * Whether it was judged already and may go on: a second throw of the dice would refuse too many.
  */
 export function isAdmitted(request: IncomingMessage): boolean {
-  return (request as Judged)[ADMITTED] === true
+  return (request as AdmittedRequest)[ADMITTED] === true
 }
 
 /**
@@ -74,8 +79,8 @@ function isPlain(headers: IncomingHttpHeaders): boolean {
   )
 }
 
-function refusal(message: string) {
-  const { headers, body } = problemOf(failure('overloaded', message))
+function buildRejection(message: string) {
+  const { headers, body } = errorResponseOf(failure('overloaded', message))
   const text = JSON.stringify(body)
   const type = ['content-type', 'application/json; charset=utf-8']
   const caching = ['cache-control', 'no-store']

@@ -12,75 +12,75 @@ import {
 } from '../platform/metrics.ts'
 import { realClock } from '../platform/system.ts'
 import { CODES, type Code } from '../protocol/errors.ts'
-import { problemsOf } from './api/openapi.ts'
-import { API, type CallName } from './api/table.ts'
-import type { ApiCall } from './api/types.ts'
-import type { Calls } from './backend.ts'
+import { errorCodesOf } from './api/openapi.ts'
+import { API, type EndpointName } from './api/table.ts'
+import type { Endpoint } from './api/types.ts'
+import type { Backend } from './backend.ts'
 import { internalPath } from './request.ts'
 import { beginTrace } from './tracing.ts'
 
 /** How a request ended whose caller hung up before its answer had left: what nginx calls it. */
-const HUNG_UP = '499'
+const CLIENT_CLOSED_STATUS = '499'
 
 /** With which code a request failed, for as long as its answer is under way. */
-const failures = new WeakMap<ServerResponse, string>()
+const errorCodes = new WeakMap<ServerResponse, string>()
 
 /** Has metrics and logs show with which code `response` says that its request failed. */
-export function noteFailure(response: ServerResponse, code: string): void {
-  failures.set(response, code)
+export function recordErrorCode(response: ServerResponse, code: string): void {
+  errorCodes.set(response, code)
 }
 
 /** Counts what callers of one HTTP API ask for, and how it ends. */
-export class HttpWatch {
+export class HttpMetrics {
   /** Kinds are paths as Fastify knows them, ends the status and maybe a code behind it. */
-  readonly tally = new OperationMetrics()
+  readonly requests = new OperationMetrics()
   /** Requests whose answer has not left. */
-  inside = 0
+  inFlight = 0
   readonly #verbose: boolean
 
   constructor(logger: Logger) {
     this.#verbose = logger.isEnabled?.('debug') ?? false
     // A rate sees nothing of a series that begins with the event, and so misses the first burst.
-    for (const name of Object.keys(API) as CallName[]) {
-      this.tally.register(internalPath(name), endsOf(API[name]))
+    for (const name of Object.keys(API) as EndpointName[]) {
+      this.requests.register(internalPath(name), outcomesOf(API[name]))
     }
-    this.tally.register('/', [endWith('unknown_route')])
+    this.requests.register('/', [errorOutcome('unknown_route')])
   }
 
   /** Call it before any other hook is added: what waits there counts, too. */
-  watch(app: FastifyInstance): void {
+  attach(app: FastifyInstance): void {
     app.addHook('onRequest', (request, reply, next) => {
-      const began = realClock.monotonic()
-      this.inside++
-      reply.raw.on('close', () => this.#ended(request.url, reply.raw, began))
+      const startedAt = realClock.monotonic()
+      this.inFlight++
+      reply.raw.on('close', () => this.#onClose(request.url, reply.raw, startedAt))
       beginTrace(request, reply, this.#verbose)
       next()
     })
   }
 
   /** A request for `path` was refused before any hook saw it. */
-  refused(path: string, code: Code): void {
-    this.tally.record(path, endWith(code), 0)
+  recordRejection(path: string, code: Code): void {
+    this.requests.record(path, errorOutcome(code), 0)
   }
 
-  #ended(path: string, response: ServerResponse, began: number): void {
-    this.inside--
-    const code = failures.get(response)
-    const status = response.writableFinished ? String(response.statusCode) : HUNG_UP
-    const end = code === undefined ? status : `${status} ${code}`
-    this.tally.record(path, end, realClock.monotonic() - began)
+  #onClose(path: string, response: ServerResponse, startedAt: number): void {
+    this.inFlight--
+    const code = errorCodes.get(response)
+    const status = response.writableFinished ? String(response.statusCode) : CLIENT_CLOSED_STATUS
+    const outcome = code === undefined ? status : `${status} ${code}`
+    this.requests.record(path, outcome, realClock.monotonic() - startedAt)
   }
 }
 
-const endWith = (code: Code): string => `${CODES[code].status} ${code}`
+const errorOutcome = (code: Code): string => `${CODES[code].status} ${code}`
 
 /** All that `/openapi.json` says of it. */
-function endsOf(call: ApiCall): readonly string[] {
-  return [...Object.keys(call.answers), ...problemsOf(call).map(endWith)]
+function outcomesOf(endpoint: Endpoint): readonly string[] {
+  return [...Object.keys(endpoint.responses), ...errorCodesOf(endpoint).map(errorOutcome)]
 }
 
 /** Of the HTTP API; docs/metrics.md says what they mean. */
-export const HTTP_METRICS: readonly Metric<HttpWatch>[] = [
+export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
   labelled(
     'counter',
     {
@@ -88,11 +88,11 @@ export const HTTP_METRICS: readonly Metric<HttpWatch>[] = [
       help: 'Requests to the HTTP API, by call, status and error code.',
       labels: ['call', 'status', 'code']
     },
-    ({ tally }) =>
-      [...tally.kinds].flatMap(([path, { outcomes }]) =>
-        [...outcomes].map(([end, value]) => {
-          const [status = '', code = ''] = end.split(' ')
-          return { labels: [callIn(path), status, code], value }
+    ({ requests }) =>
+      [...requests.kinds].flatMap(([path, { outcomes }]) =>
+        [...outcomes].map(([outcome, value]) => {
+          const [status = '', code = ''] = outcome.split(' ')
+          return { labels: [endpointLabel(path), status, code], value }
         })
       )
   ),
@@ -103,24 +103,31 @@ export const HTTP_METRICS: readonly Metric<HttpWatch>[] = [
       help: 'From the head of a request being read to its answer having left.',
       labels: ['call']
     },
-    ({ tally }) =>
-      [...tally.kinds].map(([path, { latency }]) => ({ labels: [callIn(path)], value: latency }))
+    ({ requests }) =>
+      [...requests.kinds].map(([path, { latency }]) => ({
+        labels: [endpointLabel(path)],
+        value: latency
+      }))
   ),
-  gauge('keymesh_http_requests_inside', 'Requests without an answer yet.', (it) => it.inside)
+  gauge(
+    'keymesh_http_requests_inside',
+    'Requests without an answer yet.',
+    (metrics) => metrics.inFlight
+  )
 ]
 
 /** See internalPath. */
-const callIn = (path: string): string => (path === '/' ? 'unknown' : path.slice(1))
+const endpointLabel = (path: string): string => (path === '/' ? 'unknown' : path.slice(1))
 
 /** Answers `GET /metrics`: of the node, of its HTTP API, and of the process. */
-export async function tellMetrics(
+export async function sendMetrics(
   reply: FastifyReply,
-  watch: HttpWatch,
-  calls: Calls
+  metrics: HttpMetrics,
+  backend: Backend
 ): Promise<void> {
   const ofProcess = await processMetrics()
-  const ofNode = (calls.metrics?.() ?? '') + metricsText(HTTP_METRICS, watch)
-  await reply.type(METRICS_TYPE).send(`${ofNode}${ofProcess}`)
+  const nodeText = (backend.metrics?.() ?? '') + metricsText(HTTP_METRICS, metrics)
+  await reply.type(METRICS_TYPE).send(`${nodeText}${ofProcess}`)
 }
 
 /** The media type of what `metricsText` writes. */
@@ -133,12 +140,12 @@ export function metricsText<S>(metrics: readonly Metric<S>[], source: S): string
   let text = ''
   for (const metric of metrics) {
     const { name, help, type, labels, divisor } = metric
-    text += `# HELP ${name} ${escapedHelp(help)}\n# TYPE ${name} ${type}\n`
+    text += `# HELP ${name} ${escapeHelp(help)}\n# TYPE ${name} ${type}\n`
     for (const sample of metric.read(source)) {
-      const pairs = labels.map((label, i) => `${label}="${escaped(sample.labels[i] ?? '')}"`)
+      const pairs = labels.map((label, i) => `${label}="${escapeLabel(sample.labels[i] ?? '')}"`)
       text +=
         typeof sample.value === 'number'
-          ? line(name, pairs, sample.value)
+          ? sampleLine(name, pairs, sample.value)
           : histogramLines(name, pairs, sample.value, divisor)
     }
   }
@@ -149,33 +156,37 @@ function histogramLines(
   name: string,
   pairs: readonly string[],
   { bounds, counts, sum }: Histogram,
-  per: number
+  divisor: number
 ): string {
   let text = ''
-  let below = 0
+  let cumulative = 0
   for (const [i, count] of counts.entries()) {
-    below += count
+    cumulative += count
     const bound = bounds[i]
-    const le = bound === undefined ? '+Inf' : String(bound / per)
-    text += line(`${name}_bucket`, [...pairs, `le="${le}"`], below)
+    const le = bound === undefined ? '+Inf' : String(bound / divisor)
+    text += sampleLine(`${name}_bucket`, [...pairs, `le="${le}"`], cumulative)
   }
-  return text + line(`${name}_sum`, pairs, sum / per) + line(`${name}_count`, pairs, below)
+  return (
+    text +
+    sampleLine(`${name}_sum`, pairs, sum / divisor) +
+    sampleLine(`${name}_count`, pairs, cumulative)
+  )
 }
 
-function line(name: string, pairs: readonly string[], value: number): string {
-  return `${name}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${told(value)}\n`
+function sampleLine(name: string, pairs: readonly string[], value: number): string {
+  return `${name}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${formatNumber(value)}\n`
 }
 
-function told(value: number): string {
+function formatNumber(value: number): string {
   if (Number.isFinite(value)) return String(value)
   return Number.isNaN(value) ? 'NaN' : value > 0 ? '+Inf' : '-Inf'
 }
 
-function escaped(text: string): string {
+function escapeLabel(text: string): string {
   return text.replace(/\\/g, '\\\\').replace(/"/g, '\\"').replace(/\n/g, '\\n')
 }
 
-function escapedHelp(text: string): string {
+function escapeHelp(text: string): string {
   return text.replace(/\\/g, '\\\\').replace(/\n/g, '\\n')
 }
 
@@ -197,22 +208,22 @@ export interface EventLoopDelays {
 }
 
 /** Undefined while nothing was measured yet. */
-interface Measured {
+interface DelaySource {
   readonly delays: EventLoopDelays | undefined
 }
 
 /** Under the names that prom-client gives them. */
-export const EVENT_LOOP_METRICS: readonly Metric<Measured>[] = [
-  delay('min', 'The minimum recorded event loop delay.'),
-  delay('max', 'The maximum recorded event loop delay.'),
-  delay('mean', 'The mean of the recorded event loop delays.'),
-  delay('stddev', 'The standard deviation of the recorded event loop delays.'),
-  delay('p50', 'The 50th percentile of the recorded event loop delays.'),
-  delay('p90', 'The 90th percentile of the recorded event loop delays.'),
-  delay('p99', 'The 99th percentile of the recorded event loop delays.')
+export const EVENT_LOOP_METRICS: readonly Metric<DelaySource>[] = [
+  delayGauge('min', 'The minimum recorded event loop delay.'),
+  delayGauge('max', 'The maximum recorded event loop delay.'),
+  delayGauge('mean', 'The mean of the recorded event loop delays.'),
+  delayGauge('stddev', 'The standard deviation of the recorded event loop delays.'),
+  delayGauge('p50', 'The 50th percentile of the recorded event loop delays.'),
+  delayGauge('p90', 'The 90th percentile of the recorded event loop delays.'),
+  delayGauge('p99', 'The 99th percentile of the recorded event loop delays.')
 ]
 
-function delay(name: keyof EventLoopDelays, help: string): Metric<Measured> {
+function delayGauge(name: keyof EventLoopDelays, help: string): Metric<DelaySource> {
   return gauge(`nodejs_eventloop_lag_${name}_seconds`, help, ({ delays }) => delays?.[name])
 }
 
@@ -222,11 +233,11 @@ function delay(name: keyof EventLoopDelays, help: string): Metric<Measured> {
  */
 export function takeDelays(
   histogram: IntervalHistogram,
-  before: EventLoopDelays | undefined
+  previous: EventLoopDelays | undefined
 ): EventLoopDelays | undefined {
-  if (histogram.count === 0) return before
+  if (histogram.count === 0) return previous
   const { min, max, mean, stddev } = histogram
-  const taken = {
+  const delays = {
     min: min / NS_PER_SECOND,
     max: max / NS_PER_SECOND,
     mean: mean / NS_PER_SECOND,
@@ -236,7 +247,7 @@ export function takeDelays(
     p99: histogram.percentile(99) / NS_PER_SECOND
   }
   histogram.reset()
-  return taken
+  return delays
 }
 
 /**
@@ -257,8 +268,8 @@ class ProcessMetrics {
 
   async text(): Promise<string> {
     this.#delays = takeDelays(this.#histogram, this.#delays)
-    const ofLoop = metricsText(EVENT_LOOP_METRICS, { delays: this.#delays })
-    return ofLoop + (await this.#registry.metrics())
+    const eventLoopText = metricsText(EVENT_LOOP_METRICS, { delays: this.#delays })
+    return eventLoopText + (await this.#registry.metrics())
   }
 }
 

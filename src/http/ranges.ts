@@ -2,7 +2,7 @@ import { type KeyRange, resolveRange } from '../client/arguments.ts'
 import { compareBytes, concatBytes, utf8 } from '../protocol/bytes.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import type { KeySpan } from '../protocol/scan.ts'
-import { BadRequest, base64urlDecoded } from './url-keys.ts'
+import { BadRequest, decodeBase64url } from './url-keys.ts'
 
 type Encoding = 'base64url' | undefined
 
@@ -15,17 +15,17 @@ export function rangeOf(
 ): KeyRange {
   const { prefix, start, end } = query
   return resolveRange(NO_PREFIX, {
-    ...(prefix === undefined ? {} : { prefix: partOf(prefix, 'prefix', encoding) }),
-    ...(start === undefined ? {} : { start: partOf(start, 'start', encoding) }),
+    ...(prefix === undefined ? {} : { prefix: decodeBound(prefix, 'prefix', encoding) }),
+    ...(start === undefined ? {} : { start: decodeBound(start, 'start', encoding) }),
     // Whoever fills in a form leaves it empty for no end.
-    ...(end === undefined || end === '' ? {} : { end: partOf(end, 'end', encoding) })
+    ...(end === undefined || end === '' ? {} : { end: decodeBound(end, 'end', encoding) })
   })
 }
 
-function partOf(text: string, name: string, encoding: Encoding): Uint8Array {
-  const part = encoding === undefined ? utf8(text) : base64urlDecoded(utf8(text), name)
-  if (part.length <= KEY_BYTES_MAX) return part
-  const message = `${name}: a key has at most ${KEY_BYTES_MAX} bytes, not ${part.length}`
+function decodeBound(text: string, name: string, encoding: Encoding): Uint8Array {
+  const bound = encoding === undefined ? utf8(text) : decodeBase64url(utf8(text), name)
+  if (bound.length <= KEY_BYTES_MAX) return bound
+  const message = `${name}: a key has at most ${KEY_BYTES_MAX} bytes, not ${bound.length}`
   throw new BadRequest(message, 'too_large')
 }
 
@@ -40,15 +40,15 @@ const VERSION = 1
 const HEAD_BYTES = 2
 
 /** Where `rest` begins. Requires: in reverse it has an end. */
-export function cursorOf(rest: KeySpan, reverse: boolean): string {
+export function encodeCursor(rest: KeySpan, reverse: boolean): string {
   const bound = (reverse ? rest.end : rest.start) ?? new Uint8Array(0)
   const bytes = concatBytes([Uint8Array.of(VERSION, reverse ? 1 : 0), bound])
   return Buffer.from(bytes).toString('base64url')
 }
 
 /** What is left of `span` at `cursor`. Throws BadRequest unless it is one of such a scan. */
-export function spanFrom(span: KeySpan, cursor: string, reverse: boolean): KeySpan {
-  const bytes = base64urlDecoded(utf8(cursor), 'the cursor')
+export function remainingSpan(span: KeySpan, cursor: string, reverse: boolean): KeySpan {
+  const bytes = decodeBase64url(utf8(cursor), 'the cursor')
   const [version, direction] = bytes
   if (bytes.length < HEAD_BYTES || version !== VERSION || (direction ?? 2) > 1) {
     throw new BadRequest('cursor must be one as we gave it')
@@ -58,7 +58,7 @@ export function spanFrom(span: KeySpan, cursor: string, reverse: boolean): KeySp
   }
   const bound = bytes.slice(HEAD_BYTES)
   const { start, end } = span
-  const isIn = compareBytes(bound, start) >= 0 && (!end || compareBytes(bound, end) <= 0)
-  if (!isIn) throw new BadRequest('the cursor is of a scan of another range')
+  const isInRange = compareBytes(bound, start) >= 0 && (!end || compareBytes(bound, end) <= 0)
+  if (!isInRange) throw new BadRequest('the cursor is of a scan of another range')
   return reverse ? { start, end: bound } : { start: bound, end }
 }

@@ -7,20 +7,20 @@ import { authorityOf } from './url-router.ts'
  * Judges the head of a request, whose `url` is as it stood in the request line: what is wrong with
  * it, or undefined.
  */
-export type Guard = (headers: IncomingHttpHeaders, url: string) => Failure | undefined
+export type AccessCheck = (headers: IncomingHttpHeaders, url: string) => Failure | undefined
 
 /**
  * Who may call the API that listens on `place`. Without a token anybody on the machine, but no web
  * page that a browser there happens to show.
  */
-export function guard(place: string, token: string | undefined): Guard {
-  if (token === undefined) return noForeignPage(place)
-  const wanted = digest(token)
+export function createAccessCheck(listenHost: string, token: string | undefined): AccessCheck {
+  if (token === undefined) return createOriginCheck(listenHost)
+  const expectedDigest = digest(token)
   return ({ authorization }) => {
     if (authorization === undefined) return failure('unauthenticated', 'a bearer token is needed')
-    const given = /^Bearer +([^ ]+) *$/i.exec(authorization)?.[1] ?? ''
+    const bearerToken = /^Bearer +([^ ]+) *$/i.exec(authorization)?.[1] ?? ''
     // Digests have one length, so the time taken tells nothing about the token.
-    if (timingSafeEqual(digest(given), wanted)) return undefined
+    if (timingSafeEqual(digest(bearerToken), expectedDigest)) return undefined
     return failure('unauthenticated', 'the bearer token is not the right one')
   }
 }
@@ -29,34 +29,37 @@ export function guard(place: string, token: string | undefined): Guard {
  * A page tells its origin, or the site it comes from. One whose name was made to point here (DNS
  * rebinding) is of the same origin to its browser, but the Host it sends is its own name.
  */
-function noForeignPage(place: string): Guard {
-  const listened = hostOf(`http://${place.includes(':') ? `[${place}]` : place}`)?.hostname
+function createOriginCheck(listenHost: string): AccessCheck {
+  const listenName = parseUrl(
+    `http://${listenHost.includes(':') ? `[${listenHost}]` : listenHost}`
+  )?.hostname
   // Beyond loopback without a token (--insecure) any name may be that of this machine.
-  const isOpen = !isLoopback(listened ?? '')
+  const allowsAnyHost = !isLoopback(listenName ?? '')
   /** The last host that was let in. */
-  let usual: string | undefined
+  let lastAllowedHost: string | undefined
   return (headers, url) => {
     if (headers['sec-fetch-site'] === 'cross-site') {
       return failure('forbidden', 'web pages of other sites may not call this node')
     }
-    const named = authorityOf(url) ?? headers.host
+    const authority = authorityOf(url) ?? headers.host
     // What nearly every request says, without a closer look.
-    if (named === usual && headers.origin === undefined) return undefined
-    const host = named === undefined ? undefined : hostOf(`http://${named}`)
-    const isOurs = isOpen || host?.hostname === listened || isLoopback(host?.hostname ?? '')
-    if (named !== undefined && !isOurs) {
+    if (authority === lastAllowedHost && headers.origin === undefined) return undefined
+    const host = authority === undefined ? undefined : parseUrl(`http://${authority}`)
+    const isAllowed =
+      allowsAnyHost || host?.hostname === listenName || isLoopback(host?.hostname ?? '')
+    if (authority !== undefined && !isAllowed) {
       return failure('forbidden', 'without a token this node is called by a loopback name only')
     }
-    if (headers.origin !== undefined && (!host || hostOf(headers.origin)?.host !== host.host)) {
+    if (headers.origin !== undefined && (!host || parseUrl(headers.origin)?.host !== host.host)) {
       return failure('forbidden', 'web pages of other origins may not call this node')
     }
-    usual = named ?? usual
+    lastAllowedHost = authority ?? lastAllowedHost
     return undefined
   }
 }
 
 /** Undefined: it is no such URL, as the origin `null` of a sandboxed page. */
-function hostOf(url: string): URL | undefined {
+function parseUrl(url: string): URL | undefined {
   return URL.parse(url) ?? undefined
 }
 
@@ -73,7 +76,7 @@ function digest(text: string): Buffer {
  * What is wrong with the head of `request` as a message, whatever it asks for: what another reader
  * on the way here may have understood otherwise. Undefined: nothing.
  */
-export function misframed({
+export function checkFraming({
   headers,
   httpVersion,
   rawHeaders
@@ -86,7 +89,7 @@ export function misframed({
     return failure('invalid_argument', 'a request of HTTP/1.1 has a Host header')
   }
   // Of several Node.js shows the first; a proxy may have gone by the last (RFC 9112, 3.2).
-  if (hostsIn(rawHeaders) > 1) {
+  if (countHostHeaders(rawHeaders) > 1) {
     return failure('invalid_argument', 'a request has one Host header, not several')
   }
   if (coding !== undefined && (coding.toLowerCase() !== 'chunked' || httpVersion === '1.0')) {
@@ -97,7 +100,7 @@ export function misframed({
 }
 
 /** Names and values alternate. */
-function hostsIn(rawHeaders: readonly string[]): number {
+function countHostHeaders(rawHeaders: readonly string[]): number {
   let hosts = 0
   for (let i = 0; i < rawHeaders.length; i += 2) {
     const name = rawHeaders[i] as string

@@ -1,51 +1,51 @@
 import type { IncomingMessage } from 'node:http'
 import type { FastifyRequest } from 'fastify'
 import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
-import { OF_KEYS } from './api/schemas.ts'
-import { API, type CallName } from './api/table.ts'
-import type { ApiCall, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
-import { BadRequest, keyOf, quote } from './url-keys.ts'
-import { router, type Target } from './url-router.ts'
+import { SESSION_HEADERS } from './api/schemas.ts'
+import { API, type EndpointName } from './api/table.ts'
+import type { Endpoint, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
+import { BadRequest, decodeUrlKey, quote } from './url-keys.ts'
+import { createRouter, type Target } from './url-router.ts'
 
 const TARGET = Symbol('target')
 
-type Routed = IncomingMessage & { [TARGET]?: Target<CallName> }
+type RoutedRequest = IncomingMessage & { [TARGET]?: Target<EndpointName> }
 
-const route = router<CallName>(API)
+const route = createRouter<EndpointName>(API)
 
 /**
  * The path by which Fastify knows the call that `request` names: Fastify would decode paths itself,
  * and refuse those that are not UTF-8 or long.
  */
-export function internalUrl(request: Routed): string {
+export function internalUrl(request: RoutedRequest): string {
   const target = route(request.method ?? '', request.url ?? '')
   if (target === undefined) return '/'
   request[TARGET] = target
-  return internalPath(target.call)
+  return internalPath(target.endpoint)
 }
 
-export function internalPath(call: CallName): string {
-  return `/${call}`
+export function internalPath(endpoint: EndpointName): string {
+  return `/${endpoint}`
 }
 
 /** The call that `request` names. Undefined: the table has none. */
-export function callOf(request: FastifyRequest): CallName | undefined {
-  return (request.raw as Routed)[TARGET]?.call
+export function endpointOf(request: FastifyRequest): EndpointName | undefined {
+  return (request.raw as RoutedRequest)[TARGET]?.endpoint
 }
 
 /** What stands in the place of `{…}` in the path of a call, as it came. */
-export function restOf(request: FastifyRequest): string {
-  return (request.raw as Routed)[TARGET]?.key ?? ''
+export function pathParameterOf(request: FastifyRequest): string {
+  return (request.raw as RoutedRequest)[TARGET]?.key ?? ''
 }
 
 /** A call on one key that its leader answers. */
-export interface PlainCall {
-  readonly call: CallName
+export interface LeaderRequest {
+  readonly endpoint: EndpointName
   readonly kind: 'get' | 'mutate'
   readonly key: Uint8Array
 }
 
-const KINDS: Partial<Record<CallName, PlainCall['kind']>> = {
+const KINDS: Partial<Record<EndpointName, LeaderRequest['kind']>> = {
   get: 'get',
   put: 'mutate',
   delete: 'mutate',
@@ -54,14 +54,14 @@ const KINDS: Partial<Record<CallName, PlainCall['kind']>> = {
 }
 
 /** Undefined: it is another call, or a closer look is needed. */
-export function plainCallOf(request: IncomingMessage): PlainCall | undefined {
+export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undefined {
   const { method = '', url = '' } = request
   if (url.includes('consistency=') || url.includes('encoding=')) return undefined
   const target = route(method, url)
-  const kind = target && KINDS[target.call]
+  const kind = target && KINDS[target.endpoint]
   if (target === undefined || kind === undefined) return undefined
   try {
-    return { call: target.call, kind, key: keyOf(target.key, undefined) }
+    return { endpoint: target.endpoint, kind, key: decodeUrlKey(target.key, undefined) }
   } catch (error) {
     if (!(error instanceof BadRequest)) throw error
     return undefined
@@ -69,46 +69,48 @@ export function plainCallOf(request: IncomingMessage): PlainCall | undefined {
 }
 
 /** What a caller said beside the body. */
-export interface Asked<C extends ApiCall> {
+export interface ParsedRequest<C extends Endpoint> {
   readonly query: ValuesOf<C['query']>
   readonly headers: ValuesOf<C['headers']>
   readonly timeoutMs: number
 }
 
-export interface AskedOfKey<C extends ApiCall> extends Asked<C> {
+export interface ParsedKeyRequest<C extends Endpoint> extends ParsedRequest<C> {
   readonly key: Uint8Array
 }
 
 /** What a caller has seen means nothing where no key is read: it may come with every request. */
-const HARMLESS: readonly string[] = Object.keys(OF_KEYS)
+const IGNORABLE_HEADERS: readonly string[] = Object.keys(SESSION_HEADERS)
 
-const IDEMPOTENCY = 'idempotency-key'
+const IDEMPOTENCY_HEADER = 'idempotency-key'
 
 /** Headers that change what a call means: one that does not take them must refuse them. */
-const MEANINGFUL: readonly string[] = [
+const SEMANTIC_HEADERS: readonly string[] = [
   ...new Set([
-    ...Object.values<ApiCall>(API).flatMap(({ headers }) => Object.keys(headers)),
+    ...Object.values<Endpoint>(API).flatMap(({ headers }) => Object.keys(headers)),
     'if-match',
     'if-none-match',
-    IDEMPOTENCY
+    IDEMPOTENCY_HEADER
   ])
-].filter((name) => !HARMLESS.includes(name))
+].filter((name) => !IGNORABLE_HEADERS.includes(name))
 
 /**
  * Beside those, of every change: its body is a part of the value (RFC 9110, 14.5), or it depends on
  * a time of the last change, which keys do not have.
  */
-const MEANINGFUL_OF_CHANGES: readonly string[] = ['content-range', 'if-unmodified-since']
+const UNSUPPORTED_WRITE_HEADERS: readonly string[] = ['content-range', 'if-unmodified-since']
 
 /** Reads requests of `call` by its schemas. The result throws BadRequest. */
-export function reader<C extends ApiCall>(call: C): (request: FastifyRequest) => Asked<C> {
-  const readQuery = queryReader<C['query']>(call.query)
+export function requestReader<C extends Endpoint>(
+  endpoint: C
+): (request: FastifyRequest) => ParsedRequest<C> {
+  const readQuery = queryReader<C['query']>(endpoint.query)
   // A read can be repeated as it is: callers who send the key with everything lose nothing.
-  const meaningful =
-    call.method === 'GET'
-      ? MEANINGFUL.filter((name) => name !== IDEMPOTENCY)
-      : [...MEANINGFUL, ...MEANINGFUL_OF_CHANGES]
-  const readHeaders = headerReader<C['headers']>(call.headers, meaningful)
+  const semanticHeaders =
+    endpoint.method === 'GET'
+      ? SEMANTIC_HEADERS.filter((name) => name !== IDEMPOTENCY_HEADER)
+      : [...SEMANTIC_HEADERS, ...UNSUPPORTED_WRITE_HEADERS]
+  const readHeaders = headerReader<C['headers']>(endpoint.headers, semanticHeaders)
   return (request) => {
     const headers = readHeaders(request.headers)
     const query = readQuery(request.originalUrl)
@@ -118,26 +120,26 @@ export function reader<C extends ApiCall>(call: C): (request: FastifyRequest) =>
 }
 
 /** The same for calls on a key. */
-export function keyReader<C extends ApiCall & { readonly query: Parameters & Encoded }>(
-  call: C
-): (request: FastifyRequest) => AskedOfKey<C> {
-  const read = reader(call)
+export function keyRequestReader<
+  C extends Endpoint & { readonly query: Parameters & EncodingParameter }
+>(endpoint: C): (request: FastifyRequest) => ParsedKeyRequest<C> {
+  const read = requestReader(endpoint)
   return (request) => {
     const { query, headers, timeoutMs } = read(request)
     const { encoding }: { readonly encoding?: 'base64url' } = query
-    const key = keyOf(restOf(request), encoding)
+    const key = decodeUrlKey(pathParameterOf(request), encoding)
     return { query, headers, timeoutMs, key }
   }
 }
 
-interface Encoded {
+interface EncodingParameter {
   readonly encoding: { readonly type: 'string'; readonly enum: readonly ['base64url'] }
 }
 
 // Readers of queries and headers, made of their schemas once, when the door opens.
 
 /** Throws BadRequest. */
-type Read = (name: string, text: string) => unknown
+type ParameterReader = (name: string, text: string) => unknown
 
 type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
 
@@ -151,17 +153,19 @@ export function queryReader<P extends Parameters>(parameters: P): (url: string) 
   const readers = new Map(
     Object.entries(parameters).map(([name, schema]) => [name, parameterReader(schema)])
   )
-  const known = [...readers.keys()].join(', ') || 'none'
+  const supported = [...readers.keys()].join(', ') || 'none'
   return (url) => {
-    const at = url.indexOf('?')
-    if (at < 0) return NONE as ValuesOf<P>
-    const query = url.slice(at + 1)
-    checkEncoded(query)
+    const queryStart = url.indexOf('?')
+    if (queryStart < 0) return NONE as ValuesOf<P>
+    const query = url.slice(queryStart + 1)
+    checkPercentEncoding(query)
     const values: Record<string, unknown> = {}
     for (const [name, text] of new URLSearchParams(query)) {
       const read = readers.get(name)
       if (read === undefined) {
-        throw new BadRequest(`unknown query parameter ${quote(name)}; this call takes: ${known}`)
+        throw new BadRequest(
+          `unknown query parameter ${quote(name)}; this call takes: ${supported}`
+        )
       }
       if (Object.hasOwn(values, name)) throw new BadRequest(`${name} is given twice`)
       values[name] = read(name, text)
@@ -171,7 +175,7 @@ export function queryReader<P extends Parameters>(parameters: P): (url: string) 
 }
 
 /** Else URLSearchParams takes `%zz` as it stands, and `%ff` for U+FFFD: for other keys. */
-function checkEncoded(query: string): void {
+function checkPercentEncoding(query: string): void {
   if (!query.includes('%')) return
   try {
     decodeURIComponent(query)
@@ -189,29 +193,29 @@ function checkEncoded(query: string): void {
  */
 export function headerReader<P extends Parameters>(
   parameters: P,
-  meaningful: readonly string[]
+  semanticHeaders: readonly string[]
 ): (headers: Headers) => ValuesOf<P> {
   const readers = Object.entries(parameters).map(
-    ([name, schema]) => [name, parameterReader(schema), spelling(name)] as const
+    ([name, schema]) => [name, parameterReader(schema), headerDisplayName(name)] as const
   )
-  const strange = meaningful.filter((name) => !Object.hasOwn(parameters, name))
+  const unsupported = semanticHeaders.filter((name) => !Object.hasOwn(parameters, name))
   return (headers) => {
-    for (const name of strange) {
+    for (const name of unsupported) {
       if (headers[name] === undefined) continue
-      throw new BadRequest(`this call does not take the header ${spelling(name)}`)
+      throw new BadRequest(`this call does not take the header ${headerDisplayName(name)}`)
     }
     let values: Record<string, unknown> | undefined
-    for (const [name, read, spelled] of readers) {
+    for (const [name, read, displayName] of readers) {
       const text = headers[name]
       if (text === undefined) continue
       values ??= {}
-      values[name] = read(spelled, String(text))
+      values[name] = read(displayName, String(text))
     }
     return (values ?? NONE) as ValuesOf<P>
   }
 }
 
-function parameterReader(schema: ParameterSchema): Read {
+function parameterReader(schema: ParameterSchema): ParameterReader {
   if (schema.type === 'integer') {
     const { minimum, maximum, title } = schema
     const what = title ?? `a whole number from ${minimum} to ${maximum}`
@@ -242,6 +246,6 @@ function parameterReader(schema: ParameterSchema): Read {
 }
 
 /** As people know it: `If-Match`. */
-function spelling(name: string): string {
+function headerDisplayName(name: string): string {
   return name.startsWith('keymesh-') ? name : name.replace(/(^|-)[a-z]/g, (a) => a.toUpperCase())
 }

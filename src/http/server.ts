@@ -10,38 +10,43 @@ import Fastify, {
 import type { Logger } from '../platform/logger.ts'
 import { failure } from '../protocol/errors.ts'
 import { openApiDocument } from './api/openapi.ts'
-import { API, type CallName } from './api/table.ts'
-import type { ApiCall } from './api/types.ts'
-import { type Calls, NOBODY } from './backend.ts'
-import { Bodies } from './body.ts'
-import { Connections, hangUp, RequestOrder } from './connections.ts'
-import { Shed } from './load-shedding.ts'
-import { HttpWatch, tellMetrics } from './metrics.ts'
-import { callOf, internalPath, internalUrl, reader } from './request.ts'
-import { type Guard, guard, misframed, parserFailure } from './request-checks.ts'
-import { clusterOf, fail, refuse } from './response.ts'
+import { API, type EndpointName } from './api/table.ts'
+import type { Endpoint } from './api/types.ts'
+import { type Backend, STARTING_BACKEND } from './backend.ts'
+import { RequestBodies } from './body.ts'
+import { Connections, closeGracefully, RequestPipeline } from './connections.ts'
+import { LoadShedder } from './load-shedding.ts'
+import { HttpMetrics, sendMetrics } from './metrics.ts'
+import { endpointOf, internalPath, internalUrl, requestReader } from './request.ts'
+import {
+  type AccessCheck,
+  checkFraming,
+  createAccessCheck,
+  parserFailure
+} from './request-checks.ts'
+import { clusterOf, sendBadRequest, sendError } from './response.ts'
 import { ClusterRoutes } from './routes/cluster.ts'
 import { KeyRoutes } from './routes/keys.ts'
 import { LockRoutes } from './routes/locks.ts'
 import { ScanRoutes } from './routes/scans.ts'
 import { TransactionRoutes } from './routes/transactions.ts'
 import { WatchRoutes } from './routes/watch.ts'
-import { shortened, TOKEN_LENGTH_MAX } from './session-token.ts'
-import { needTrace } from './tracing.ts'
+import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
+import { ensureTrace } from './tracing.ts'
 import { BadRequest } from './url-keys.ts'
 
 export interface HttpOptions {
-  readonly place: { readonly host: string; readonly port: number }
+  readonly address: { readonly host: string; readonly port: number }
   /** Callers must send it; undefined: anybody may call. */
   readonly token: string | undefined
   readonly logger: Logger
 }
 
 /** The HTTP API of a node, listening. */
-export interface HttpDoor {
+export interface HttpServer {
   readonly url: URL
   /** From now on calls go to `calls`; until then they are answered `unavailable`. */
-  serve(calls: Calls): void
+  serve(backend: Backend): void
   /** Takes no new connection, finishes what is inside, hangs up on what is left after `graceMs`. */
   stop(graceMs: number): Promise<void>
 }
@@ -60,57 +65,68 @@ const KEEP_ALIVE_MS = 620_000
 const TIMEOUT_CHECK_MS = 2_000
 
 /** Rejects when the place cannot be listened on. */
-export async function openHttp({ place, token, logger }: HttpOptions): Promise<HttpDoor> {
-  let calls = NOBODY
-  const order = new RequestOrder()
-  const watch = new HttpWatch(logger)
-  const judge = guard(place.host, token)
-  const refused = (call: CallName): void => watch.refused(internalPath(call), 'overloaded')
-  const shed = new Shed({ calls: () => calls, guard: judge, refused })
-  const app = makeApp(order, shed, logger)
-  const connections = new Connections(app.server, order)
-  watch.watch(app)
-  addOrder(app, order)
-  refuseTunnels(app, order)
-  shortenSessions(app, () => calls)
-  addGuard(app, judge)
-  const watches = new WatchRoutes(() => calls)
+export async function startHttpServer({
+  address,
+  token,
+  logger
+}: HttpOptions): Promise<HttpServer> {
+  let backend = STARTING_BACKEND
+  const pipeline = new RequestPipeline()
+  const metrics = new HttpMetrics(logger)
+  const checkAccess = createAccessCheck(address.host, token)
+  const onRejected = (endpoint: EndpointName): void =>
+    metrics.recordRejection(internalPath(endpoint), 'overloaded')
+  const shedder = new LoadShedder({ backend: () => backend, checkAccess, onRejected })
+  const app = createApp(pipeline, shedder, logger)
+  const connections = new Connections(app.server, pipeline)
+  metrics.attach(app)
+  addPipelining(app, pipeline)
+  rejectTunnels(app, pipeline)
+  shortenSessionTokens(app, () => backend)
+  addRequestChecks(app, checkAccess)
+  const watches = new WatchRoutes(() => backend)
   addRoutes(
     app,
-    handlersFor(() => calls, watch, watches)
+    createHandlers(() => backend, metrics, watches)
   )
-  addErrors(app, logger)
-  app.server.maxConnections = connectionsFor(openFilesMax())
+  addErrorHandlers(app, logger)
+  app.server.maxConnections = connectionLimit(openFilesMax())
   // Bounded by their bytes. Over a count, some versions drop the rest in silence: a condition, too.
   app.server.maxHeadersCount = 0
-  await app.listen({ host: place.host, port: place.port })
+  await app.listen({ host: address.host, port: address.port })
   const bound = app.server.address()
-  const port = typeof bound === 'object' && bound !== null ? bound.port : place.port
-  const host = place.host.includes(':') ? `[${place.host}]` : place.host
+  const port = typeof bound === 'object' && bound !== null ? bound.port : address.port
+  const host = address.host.includes(':') ? `[${address.host}]` : address.host
   return {
     url: new URL(`http://${host}:${port}`),
-    serve: (given) => {
-      calls = given
+    serve: (nodeBackend) => {
+      backend = nodeBackend
     },
     stop: async (graceMs) => {
       watches.end()
-      calls.stopping?.()
+      backend.onStopping?.()
       await connections.end(graceMs)
       await app.close()
     }
   }
 }
 
-function makeApp(order: RequestOrder, shed: Shed, logger: Logger): FastifyInstance {
+function createApp(
+  pipeline: RequestPipeline,
+  shedder: LoadShedder,
+  logger: Logger
+): FastifyInstance {
   return Fastify({
     serverFactory: (handler) =>
       openServer((request, response) => {
-        if (shed.refuses(request, response)) order.answered(request, response)
+        if (shedder.tryReject(request, response)) pipeline.markAnswered(request, response)
         else handler(request, response)
       }),
     rewriteUrl: internalUrl,
     // Our own schemas read requests; this keeps Fastify from loading validators of its own.
-    schemaController: { compilersFactory: { buildValidator: none, buildSerializer: none } },
+    schemaController: {
+      compilersFactory: { buildValidator: noCompiler, buildSerializer: noCompiler }
+    },
     forceCloseConnections: 'idle',
     // Fastify's answer would be in another form than ours; the node behind still takes calls then.
     return503OnClosing: false,
@@ -118,10 +134,13 @@ function makeApp(order: RequestOrder, shed: Shed, logger: Logger): FastifyInstan
       logger.log('debug', 'not a request', { reason: error.code ?? error.message })
       if (error.code === 'ECONNRESET') socket.destroy()
       // It connected and asked for nothing: an answer would be taken for that to what it may ask.
-      else if (socket.bytesRead === 0) hangUp(socket)
+      else if (socket.bytesRead === 0) closeGracefully(socket)
       else
-        order.end(socket, (owed) =>
-          hangUp(socket, owed ? parserFailure(error, HEADER_BYTES_MAX) : undefined)
+        pipeline.end(socket, (needsResponse) =>
+          closeGracefully(
+            socket,
+            needsResponse ? parserFailure(error, HEADER_BYTES_MAX) : undefined
+          )
         )
     }
   })
@@ -143,50 +162,50 @@ function openServer(listener: RequestListener): Server {
 }
 
 /** Fastify calls it for routes with a Fastify schema, of which there are none. */
-function none(): never {
+function noCompiler(): never {
   throw new Error('no route has a schema of Fastify')
 }
 
-function addOrder(app: FastifyInstance, order: RequestOrder): void {
+function addPipelining(app: FastifyInstance, pipeline: RequestPipeline): void {
   app.addHook('onRequest', (request, reply, next) => {
     // Else a cache may keep an answer for as long as it thinks right (RFC 9111, 4.2.2).
     reply.header('cache-control', 'no-store')
-    if (order.enter(request.raw, reply.raw, next)) return
-    fail(reply, failure('overloaded', 'too many requests wait on this connection'))
+    if (pipeline.enqueue(request.raw, reply.raw, next)) return
+    sendError(reply, failure('overloaded', 'too many requests wait on this connection'))
   })
 }
 
 /** Every answer gives the token back, and would be too long for many who read it. */
-function shortenSessions(app: FastifyInstance, calls: () => Calls): void {
+function shortenSessionTokens(app: FastifyInstance, backend: () => Backend): void {
   app.addHook('onRequest', ({ raw: { headers } }, _reply, next) => {
     const token = headers['keymesh-session']?.toString() ?? ''
     if (token.length > TOKEN_LENGTH_MAX) {
-      headers['keymesh-session'] = shortened(token, clusterOf(calls()))
+      headers['keymesh-session'] = shortenToken(token, clusterOf(backend()))
     }
     next()
   })
 }
 
 /** Node.js leaves who asks for one to whoever listens for it, and hangs up where nobody does. */
-function refuseTunnels(app: FastifyInstance, order: RequestOrder): void {
+function rejectTunnels(app: FastifyInstance, pipeline: RequestPipeline): void {
   app.server.on('connect', (_request, socket: Socket) => {
     // From here on nobody else listens to this socket.
     socket.on('error', () => socket.destroy())
-    order.end(socket, () => {
-      hangUp(socket, failure('unknown_route', 'this node is no proxy: no CONNECT'))
+    pipeline.end(socket, () => {
+      closeGracefully(socket, failure('unknown_route', 'this node is no proxy: no CONNECT'))
     })
   })
 }
 
-function addGuard(app: FastifyInstance, judge: Guard): void {
+function addRequestChecks(app: FastifyInstance, checkAccess: AccessCheck): void {
   app.addHook('onRequest', (request, reply, next) => {
-    const name = callOf(request)
-    const call: ApiCall | undefined = name && API[name]
+    const name = endpointOf(request)
+    const endpoint: Endpoint | undefined = name && API[name]
     const failed =
-      misframed(request.raw) ??
-      (call?.open ? undefined : judge(request.headers, request.originalUrl))
+      checkFraming(request.raw) ??
+      (endpoint?.anonymous ? undefined : checkAccess(request.headers, request.originalUrl))
     if (failed === undefined) next()
-    else fail(reply, failed)
+    else sendError(reply, failed)
   })
   // Node.js would answer it in another form than ours.
   app.server.on('checkExpectation', (request, response) => {
@@ -201,24 +220,28 @@ function addGuard(app: FastifyInstance, judge: Guard): void {
 
 type Handler = (request: FastifyRequest, reply: FastifyReply) => void
 
-type Handlers = Readonly<Record<CallName, Handler>>
+type Handlers = Readonly<Record<EndpointName, Handler>>
 
 function addRoutes(app: FastifyInstance, handlers: Handlers): void {
-  for (const name of Object.keys(handlers) as CallName[]) {
-    const { method, head }: ApiCall = API[name]
+  for (const name of Object.keys(handlers) as EndpointName[]) {
+    const { method, head }: Endpoint = API[name]
     const url = internalPath(name)
     app.route({ method, url, exposeHeadRoute: head === true, handler: handlers[name] })
   }
 }
 
-function handlersFor(calls: () => Calls, watch: HttpWatch, watches: WatchRoutes): Handlers {
-  const bodies = new Bodies()
-  const keys = new KeyRoutes(calls, bodies)
-  const locks = new LockRoutes(calls, bodies)
-  const transactions = new TransactionRoutes(calls, bodies)
-  const scans = new ScanRoutes(calls)
-  const cluster = new ClusterRoutes(calls, bodies)
-  const askedOfDocument = reader(API.openapi)
+function createHandlers(
+  backend: () => Backend,
+  metrics: HttpMetrics,
+  watches: WatchRoutes
+): Handlers {
+  const bodies = new RequestBodies()
+  const keys = new KeyRoutes(backend, bodies)
+  const locks = new LockRoutes(backend, bodies)
+  const transactions = new TransactionRoutes(backend, bodies)
+  const scans = new ScanRoutes(backend)
+  const cluster = new ClusterRoutes(backend, bodies)
+  const readOpenApiRequest = requestReader(API.openapi)
   const document = Buffer.from(JSON.stringify(openApiDocument(API)))
   const live: Handler = (_request, reply) => {
     reply.send({ live: true })
@@ -235,7 +258,7 @@ function handlersFor(calls: () => Calls, watch: HttpWatch, watches: WatchRoutes)
     txn: (request, reply) => transactions.run(request, reply),
     txnState: (request, reply) => transactions.state(request, reply),
     lock: (request, reply) => locks.lock(request, reply),
-    keepLock: (request, reply) => locks.keep(request, reply),
+    keepLock: (request, reply) => locks.renew(request, reply),
     unlock: (request, reply) => locks.unlock(request, reply),
     lockState: (request, reply) => locks.state(request, reply),
     cluster: (request, reply) => cluster.state(request, reply),
@@ -245,34 +268,34 @@ function handlersFor(calls: () => Calls, watch: HttpWatch, watches: WatchRoutes)
     undrain: (request, reply) => cluster.change('undrain', request, reply),
     removeNode: (request, reply) => cluster.change('remove', request, reply),
     openapi: (request, reply) => {
-      askedOfDocument(request)
+      readOpenApiRequest(request)
       reply.type('application/json; charset=utf-8').send(document)
     },
-    metrics: (_request, reply) => tellMetrics(reply, watch, calls()),
+    metrics: (_request, reply) => sendMetrics(reply, metrics, backend()),
     livez: live,
     healthz: live,
     readyz: (_request, reply) => {
-      const reasons = calls().unready()
+      const reasons = backend().notReadyReasons()
       if (reasons.length === 0) reply.send({ ready: true })
       else reply.code(503).send({ ready: false, reasons })
     }
   }
 }
 
-function addErrors(app: FastifyInstance, logger: Logger): void {
+function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
   app.setNotFoundHandler((request, reply) => {
     const message = `no ${request.method} on this path; /openapi.json lists what there is`
-    fail(reply, failure('unknown_route', message))
+    sendError(reply, failure('unknown_route', message))
   })
   app.setErrorHandler((error: FastifyError, request: FastifyRequest, reply: FastifyReply) => {
     if (error instanceof BadRequest) {
-      refuse(reply, error)
+      sendBadRequest(reply, error)
     } else if (error.statusCode !== undefined && error.statusCode < 500) {
-      fail(reply, failure('invalid_argument', error.message))
+      sendError(reply, failure('invalid_argument', error.message))
     } else {
-      const trace = needTrace(request, reply)
+      const trace = ensureTrace(request, reply)
       logger.log('error', 'request failed', { method: request.method, trace, stack: error.stack })
-      fail(
+      sendError(
         reply,
         failure('internal', 'this request met a fault of the node; see its log', 'unknown')
       )
@@ -282,16 +305,16 @@ function addErrors(app: FastifyInstance, logger: Logger): void {
 
 const CONNECTIONS_MAX = 10_000
 /** What LevelDB opens at most, links with nodes and clients, and the log. */
-const OTHERS_MAX = 3_500
-const SHARE_MIN = 1 / 4
+const RESERVED_FILES = 3_500
+const FILE_SHARE_MIN = 1 / 4
 
 /**
  * Connections over HTTP that leave the rest of the node its files: a store that cannot open one
  * ends it. `filesMax`: what the system lets this process have open.
  */
-export function connectionsFor(filesMax: number): number {
-  const left = Math.max(filesMax - OTHERS_MAX, Math.floor(filesMax * SHARE_MIN))
-  return Math.min(CONNECTIONS_MAX, left)
+export function connectionLimit(filesMax: number): number {
+  const remaining = Math.max(filesMax - RESERVED_FILES, Math.floor(filesMax * FILE_SHARE_MIN))
+  return Math.min(CONNECTIONS_MAX, remaining)
 }
 
 /** Infinity where the system has no such limit, or does not say. */

@@ -24,9 +24,9 @@ import { BadRequest } from './url-keys.ts'
 
 const PART = '[0-9a-z]+-[0-9a-z]+(-[0-9a-z]+-[0-9a-z]+)?'
 const PARTS = `${PART}(_${PART})*`
-const OF = '[0-9a-f]{16}'
+const ID = '[0-9a-f]{16}'
 /** What may come in `keymesh-session`. */
-export const TOKEN_PATTERN = `^(1\\.${OF}|2\\.${OF}\\.([0-9a-z]+-[0-9a-z]+)?)\\.${PARTS}$`
+export const TOKEN_PATTERN = `^(1\\.${ID}|2\\.${ID}\\.([0-9a-z]+-[0-9a-z]+)?)\\.${PARTS}$`
 
 /**
  * By default nginx takes 4 KiB of headers from a server, all of them together, and answers 502 if
@@ -42,27 +42,27 @@ const BASE = 36
 const GROUP_MAX = 0xffff_ffff
 
 /** What a caller has seen, by group. */
-export type Floors = ReadonlyMap<GroupId, MinApplied>
+export type MinAppliedByGroup = ReadonlyMap<GroupId, MinApplied>
 
 export interface SessionState {
-  readonly minApplied: Floors
+  readonly minApplied: MinAppliedByGroup
   /** Set: the caller has used other groups, too, and this is what it saw end there. */
-  readonly others?: { readonly observedExpiry: ObservedExpiry | undefined } | undefined
+  readonly omitted?: { readonly observedExpiry: ObservedExpiry | undefined } | undefined
 }
 
 /** The cluster as far as tokens depend on it. */
 export interface TokenCluster {
   readonly id: ClusterId
   /** Undefined: the node has no map yet. */
-  readonly map: () => MapFacts | undefined
+  readonly map: () => MapSummary | undefined
 }
 
-interface MapFacts {
+interface MapSummary {
   readonly clusterVersion: number
   readonly settings: { readonly partitions: number }
 }
 
-const NOTHING_SEEN: SessionState = { minApplied: new Map() }
+const EMPTY_SESSION: SessionState = { minApplied: new Map() }
 
 /** Whether it has the form of one; it may be of another cluster. */
 export function isToken(text: string): boolean {
@@ -73,43 +73,43 @@ export function isToken(text: string): boolean {
  * What a caller has seen who shows `token`. Throws BadRequest unless it is one of `cluster`; while
  * that is empty, the node does not know its cluster, and takes any.
  */
-export function sessionOf(token: string | undefined, cluster: ClusterId): SessionState {
-  if (token === undefined) return NOTHING_SEEN
+export function decodeToken(token: string | undefined, cluster: ClusterId): SessionState {
+  if (token === undefined) return EMPTY_SESSION
   if (!isToken(token)) throw malformed()
-  const [version, of, ...rest] = token.split('.')
-  if (cluster !== '' && of !== cluster.slice(0, CLUSTER_DIGITS)) {
+  const [version, id, ...rest] = token.split('.')
+  if (cluster !== '' && id !== cluster.slice(0, CLUSTER_DIGITS)) {
     throw badToken('keymesh-session is of another cluster: begin without it')
   }
-  const floors = floorsOf(rest.at(-1) ?? '')
+  const minApplied = decodeGroups(rest.at(-1) ?? '')
   if (version === '2')
-    return { minApplied: floors, others: { observedExpiry: lapseOf(rest[0]?.split('-') ?? []) } }
+    return { minApplied, omitted: { observedExpiry: decodeExpiry(rest[0]?.split('-') ?? []) } }
   let last = -1
-  for (const group of floors.keys()) {
+  for (const group of minApplied.keys()) {
     if (group <= last) throw malformed()
     last = group
   }
-  return { minApplied: floors }
+  return { minApplied }
 }
 
-function floorsOf(parts: string): Floors {
-  const floors = new Map<GroupId, MinApplied>()
+function decodeGroups(parts: string): MinAppliedByGroup {
+  const minApplied = new Map<GroupId, MinApplied>()
   for (const part of parts.split('_')) {
-    const [of = '', index = '', ...tail] = part.split('-')
-    const group = number(of, GROUP_MAX)
-    if (floors.has(group)) throw malformed()
-    const applied = number(index)
-    const observedExpiry = lapseOf(tail)
-    floors.set(group, observedExpiry === undefined ? { applied } : { applied, observedExpiry })
+    const [id = '', index = '', ...tail] = part.split('-')
+    const group = decodeNumber(id, GROUP_MAX)
+    if (minApplied.has(group)) throw malformed()
+    const applied = decodeNumber(index)
+    const observedExpiry = decodeExpiry(tail)
+    minApplied.set(group, observedExpiry === undefined ? { applied } : { applied, observedExpiry })
   }
-  return floors
+  return minApplied
 }
 
-function lapseOf([revision, time]: readonly string[]): ObservedExpiry | undefined {
+function decodeExpiry([revision, time]: readonly string[]): ObservedExpiry | undefined {
   if (revision === undefined || time === undefined) return undefined
-  return { revision: number(revision), expiresAt: number(time) }
+  return { revision: decodeNumber(revision), expiresAt: decodeNumber(time) }
 }
 
-interface Told extends MinApplied {
+interface GroupProgress extends MinApplied {
   readonly group: GroupId
 }
 
@@ -118,61 +118,65 @@ interface Told extends MinApplied {
  * that may be older than what it had seen.
  */
 export function stateAfter(
-  { minApplied, others }: SessionState,
-  groups: readonly Told[],
+  { minApplied, omitted }: SessionState,
+  groups: readonly GroupProgress[],
   isEventual = false
 ): SessionState {
   const latest = new Map<GroupId, MinApplied>()
-  let dropped = others?.observedExpiry
+  let omittedExpiry = omitted?.observedExpiry
   for (const { group, applied, observedExpiry } of groups) {
-    const floor = latest.get(group) ?? minApplied.get(group)
-    const both = mergeExpiries(floor?.observedExpiry, observedExpiry)
+    const previous = latest.get(group) ?? minApplied.get(group)
+    const merged = mergeExpiries(previous?.observedExpiry, observedExpiry)
     // It is not known how far the caller had seen this group: its next session read stays strong.
-    if (floor === undefined && others !== undefined && isEventual)
-      dropped = mergeExpiries(dropped, both)
+    if (previous === undefined && omitted !== undefined && isEventual)
+      omittedExpiry = mergeExpiries(omittedExpiry, merged)
     else
-      latest.set(group, { applied: Math.max(applied, floor?.applied ?? 0), observedExpiry: both })
+      latest.set(group, {
+        applied: Math.max(applied, previous?.applied ?? 0),
+        observedExpiry: merged
+      })
   }
-  for (const [group, floor] of minApplied) if (!latest.has(group)) latest.set(group, floor)
-  return { minApplied: latest, others: others && { observedExpiry: dropped } }
+  for (const [group, previous] of minApplied) if (!latest.has(group)) latest.set(group, previous)
+  return { minApplied: latest, omitted: omitted && { observedExpiry: omittedExpiry } }
 }
 
 /** Undefined: the caller has seen nothing. */
-export function tokenOf(
-  { minApplied, others }: SessionState,
+export function encodeToken(
+  { minApplied, omitted }: SessionState,
   cluster: TokenCluster
 ): string | undefined {
   if (minApplied.size === 0) return undefined
-  const of = cluster.id.slice(0, CLUSTER_DIGITS)
-  if (others === undefined) {
+  const id = cluster.id.slice(0, CLUSTER_DIGITS)
+  if (omitted === undefined) {
     const ascending =
       minApplied.size === 1 ? [...minApplied] : [...minApplied].sort(([a], [b]) => a - b)
-    const token = `1.${of}.${ascending.map(partOf).join('_')}`
+    const token = `1.${id}.${ascending.map(encodeGroup).join('_')}`
     if (token.length <= TOKEN_LENGTH_MAX) return token
     if ((cluster.map()?.clusterVersion ?? 1) < PARTIAL_SESSION_SINCE) return token
   }
   const parts: string[] = []
-  let left = TOKEN_LENGTH_MAX - HEAD_LENGTH_MAX
-  let observedExpiry = others?.observedExpiry
+  let remaining = TOKEN_LENGTH_MAX - HEAD_LENGTH_MAX
+  let observedExpiry = omitted?.observedExpiry
   for (const entry of minApplied) {
-    const part = partOf(entry)
-    left -= part.length + 1
-    if (left >= 0) parts.push(part)
+    const part = encodeGroup(entry)
+    remaining -= part.length + 1
+    if (remaining >= 0) parts.push(part)
     else observedExpiry = mergeExpiries(observedExpiry, entry[1].observedExpiry)
   }
-  return `2.${of}.${observedExpiry === undefined ? '' : textOf(observedExpiry)}.${parts.join('_')}`
+  const expiry = observedExpiry === undefined ? '' : encodeExpiry(observedExpiry)
+  return `2.${id}.${expiry}.${parts.join('_')}`
 }
 
 /** A token that is too long for an answer, as nodes gave them before, with what fits of it. */
-export function shortened(token: string, cluster: TokenCluster): string {
+export function shortenToken(token: string, cluster: TokenCluster): string {
   if (token.length <= TOKEN_LENGTH_MAX || !isToken(token)) return token
-  return tokenOf(sessionOf(token, ''), { ...cluster, id: token.split('.')[1] ?? '' }) ?? token
+  return encodeToken(decodeToken(token, ''), { ...cluster, id: token.split('.')[1] ?? '' }) ?? token
 }
 
 type Read = Extract<CallOperation, { readonly kind: 'get' }>
 
 /** How a call runs for a caller who has seen something. */
-export interface InSession {
+export interface SessionCall {
   readonly operation: CallOperation
   /** Records that the caller has seen the end of, though the answer may still have them. */
   readonly observedExpiry: ObservedExpiry | undefined
@@ -181,18 +185,18 @@ export interface InSession {
 /** A `session` read is bound by what its caller has seen, not by what others asked this node. */
 export function inSession(
   operation: CallOperation,
-  { minApplied, others }: SessionState,
+  { minApplied, omitted }: SessionState,
   cluster: TokenCluster
-): InSession {
+): SessionCall {
   if (operation.kind !== 'get' || operation.consistency !== 'session') {
     return { operation, observedExpiry: undefined }
   }
-  if (others === undefined || minApplied.has(groupOf(operation, cluster))) {
+  if (omitted === undefined || minApplied.has(groupOf(operation, cluster))) {
     return { operation: { ...operation, minApplied }, observedExpiry: undefined }
   }
   return {
     operation: { ...operation, consistency: 'strong' },
-    observedExpiry: others.observedExpiry
+    observedExpiry: omitted.observedExpiry
   }
 }
 
@@ -202,7 +206,7 @@ function groupOf({ key }: Read, { map }: TokenCluster): GroupId {
   return partitions === undefined ? 0 : groupOfPartition(partitionOf(key, partitions))
 }
 
-export function withoutPast(
+export function hideExpired(
   outcome: CallOutcome,
   observedExpiry: ObservedExpiry | undefined
 ): CallOutcome {
@@ -215,45 +219,45 @@ export function withoutPast(
 
 /** The same for a scan of `groups`, which is of one consistency. */
 export function scanInSession(
-  { minApplied, others }: SessionState,
+  { minApplied, omitted }: SessionState,
   groups: readonly GroupId[]
 ): {
-  readonly how: Pick<ScanQuery, 'consistency' | 'minApplied'>
+  readonly readOptions: Pick<ScanQuery, 'consistency' | 'minApplied'>
   readonly observedExpiry: ObservedExpiry | undefined
 } {
-  if (others === undefined || groups.every((group) => minApplied.has(group))) {
-    return { how: { consistency: 'session', minApplied }, observedExpiry: undefined }
+  if (omitted === undefined || groups.every((group) => minApplied.has(group))) {
+    return { readOptions: { consistency: 'session', minApplied }, observedExpiry: undefined }
   }
-  let { observedExpiry } = others
-  for (const floor of minApplied.values())
-    observedExpiry = mergeExpiries(observedExpiry, floor.observedExpiry)
-  return { how: { consistency: 'strong' }, observedExpiry }
+  let { observedExpiry } = omitted
+  for (const previous of minApplied.values())
+    observedExpiry = mergeExpiries(observedExpiry, previous.observedExpiry)
+  return { readOptions: { consistency: 'strong' }, observedExpiry }
 }
 
 /** What an answer says of the moment it shows; a call that failed shows none. */
-export function momentHeaders(
+export function sessionHeaders(
   operation: CallOperation,
   outcome: CallOutcome,
   { state, cluster }: { readonly state: SessionState; readonly cluster: TokenCluster }
 ): Readonly<Record<string, string>> {
   if (!outcome.ok || outcome.kind === 'transact' || outcome.kind === 'watch') return {}
   const isEventual = operation.kind === 'get' && operation.consistency === 'eventual'
-  const token = tokenOf(stateAfter(state, [outcome], isEventual), cluster)
+  const token = encodeToken(stateAfter(state, [outcome], isEventual), cluster)
   const session = token === undefined ? {} : { 'keymesh-session': token }
   if (!isEventual || outcome.kind !== 'get') return session
   return { ...session, 'keymesh-staleness-ms': String(outcome.stalenessMs) }
 }
 
-function partOf([group, { applied, observedExpiry }]: readonly [GroupId, MinApplied]): string {
+function encodeGroup([group, { applied, observedExpiry }]: readonly [GroupId, MinApplied]): string {
   const pair = `${group.toString(BASE)}-${applied.toString(BASE)}`
-  return observedExpiry === undefined ? pair : `${pair}-${textOf(observedExpiry)}`
+  return observedExpiry === undefined ? pair : `${pair}-${encodeExpiry(observedExpiry)}`
 }
 
-const textOf = ({ revision, expiresAt }: ObservedExpiry): string =>
+const encodeExpiry = ({ revision, expiresAt }: ObservedExpiry): string =>
   `${revision.toString(BASE)}-${expiresAt.toString(BASE)}`
 
 /** Throws BadRequest unless `text` is a number as `partOf` writes it. */
-function number(text: string, max = Number.MAX_SAFE_INTEGER): number {
+function decodeNumber(text: string, max = Number.MAX_SAFE_INTEGER): number {
   const value = Number.parseInt(text, BASE)
   if (value <= max && value.toString(BASE) === text) return value
   throw malformed()

@@ -9,12 +9,12 @@ import { type Failure, failure } from '../protocol/errors.ts'
 import type { IdempotentRequest } from '../protocol/idempotency.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../protocol/limits.ts'
 import type { CallOutcome, ObservedGroup, RequestOptions } from '../routing/types.ts'
-import type { Calls } from './backend.ts'
-import { askable, unclaimed } from './idempotency.ts'
-import { beginSession, fail, raiseSession, runFor } from './response.ts'
+import type { Backend } from './backend.ts'
+import { claimFailure, markRepeatable } from './idempotency.ts'
+import { advanceSession, readSession, runCancellable, sendError } from './response.ts'
 
 /** What a change came to, as its caller is told. */
-export interface Answer {
+export interface StoredResponse {
   readonly ok: true
   /** As JSON. */
   readonly body: object
@@ -22,12 +22,12 @@ export interface Answer {
   readonly groups: readonly ObservedGroup[]
 }
 
-export type AnswerOutcome =
-  | Answer
+export type ChangeOutcome =
+  | StoredResponse
   | { readonly ok: false; readonly failure: Failure; readonly groups?: readonly ObservedGroup[] }
 
-export interface ChangeShell {
-  readonly calls: Pick<Calls, 'call' | 'lock' | 'time'>
+export interface ChangeDeps {
+  readonly backend: Pick<Backend, 'call' | 'lock' | 'time'>
   readonly clock: Clock
 }
 
@@ -35,28 +35,28 @@ export interface Change {
   /** Of its idempotency key, if it has one. */
   readonly idempotency: IdempotentRequest | undefined
   /** The result gives it up. */
-  readonly make: (end: (outcome: AnswerOutcome) => void) => Cancel
+  readonly run: (finish: (outcome: ChangeOutcome) => void) => Cancel
 }
 
 /** What has happened is not left without an answer for the sake of a moment. */
-const KEEP_MS_MIN = 1_000
+const STORE_TIMEOUT_MS_MIN = 1_000
 /** For so long others wait for one who died in the middle of it. */
-const TURN_MS = 10_000
-const [BEFORE, BEHIND] = [utf8('idempotency key {'), utf8('}')]
+const LOCK_TTL_MS = 10_000
+const [LOCK_PREFIX, LOCK_SUFFIX] = [utf8('idempotency key {'), utf8('}')]
 
 /**
  * Makes a change that is more than one command. Under an idempotency key it is answered as the
  * first one was (decision 0121). `done` is called once; the result gives the change up, but not the
  * keeping of what it came to.
  */
-export function makeChange(
-  shell: ChangeShell,
-  { idempotency, make }: Change,
+export function runChange(
+  deps: ChangeDeps,
+  { idempotency, run }: Change,
   { timeoutMs, trace = '' }: RequestOptions,
-  done: (outcome: AnswerOutcome) => void
+  done: (outcome: ChangeOutcome) => void
 ): Cancel {
-  if (idempotency === undefined) return make(done)
-  const change = new KeptChange(shell, { idempotency, make }, { timeoutMs, trace }, done)
+  if (idempotency === undefined) return run(done)
+  const change = new IdempotentChange(deps, { idempotency, run }, { timeoutMs, trace }, done)
   change.start()
   return () => change.cancel()
 }
@@ -65,39 +65,39 @@ export function makeChange(
  * Waits for its turn, takes the key, makes the change, and keeps the answer in the partition of the
  * key before it is told. What failed is not kept: a repeat tries again.
  */
-class KeptChange {
-  readonly #shell: ChangeShell
+class IdempotentChange {
+  readonly #deps: ChangeDeps
   readonly #change: Change & { readonly idempotency: IdempotentRequest }
-  readonly #call: RequestOptions
-  readonly #done: (outcome: AnswerOutcome) => void
-  readonly #began: number
-  #turn: Grant | undefined
+  readonly #options: RequestOptions
+  readonly #onDone: (outcome: ChangeOutcome) => void
+  readonly #startedAt: number
+  #grant: Grant | undefined
   #steps = 0
   #cancel: Cancel = () => {}
 
   constructor(
-    shell: ChangeShell,
+    deps: ChangeDeps,
     change: Change & { readonly idempotency: IdempotentRequest },
-    call: RequestOptions,
-    done: (outcome: AnswerOutcome) => void
+    options: RequestOptions,
+    done: (outcome: ChangeOutcome) => void
   ) {
-    this.#shell = shell
+    this.#deps = deps
     this.#change = change
-    this.#call = call
-    this.#done = done
-    this.#began = shell.clock.monotonic()
+    this.#options = options
+    this.#onDone = done
+    this.#startedAt = deps.clock.monotonic()
   }
 
   start(): void {
-    const { calls } = this.#shell
-    const turn = turnOf(this.#change.idempotency, this.#call.timeoutMs)
+    const { backend } = this.#deps
+    const spec = lockSpecOf(this.#change.idempotency, this.#options.timeoutMs)
     this.#step(() =>
-      calls.lock(turn, this.#call, (outcome) => {
+      backend.lock(spec, this.#options, (outcome) => {
         if (outcome.ok) {
-          this.#turn = outcome.grant
+          this.#grant = outcome.grant
           this.#claim()
         } else if (outcome.failure.code === 'locked') this.#fail(BUSY)
-        else this.#fail(unclaimed(outcome.failure))
+        else this.#fail(claimFailure(outcome.failure))
       })
     )
   }
@@ -110,36 +110,36 @@ class KeptChange {
   #claim(): void {
     const claim = { type: 'claim', idempotency: this.#change.idempotency } as const
     this.#step(() =>
-      this.#shell.calls.call({ kind: 'mutate', operation: claim }, this.#call, (outcome) => {
-        const told = toldBy(outcome)
-        if (!outcome.ok) this.#fail(unclaimed(outcome.failure))
-        else if (told === undefined) this.#make()
-        else this.#end(told)
+      this.#deps.backend.call({ kind: 'mutate', operation: claim }, this.#options, (outcome) => {
+        const stored = storedOutcomeOf(outcome)
+        if (!outcome.ok) this.#fail(claimFailure(outcome.failure))
+        else if (stored === undefined) this.#run()
+        else this.#finish(stored)
       })
     )
   }
 
-  #make(): void {
+  #run(): void {
     this.#step(() =>
-      this.#change.make((made) => {
-        if (made.ok) this.#keep(made)
-        else this.#end({ ...made, failure: askable(made.failure) })
+      this.#change.run((outcome) => {
+        if (outcome.ok) this.#store(outcome)
+        else this.#finish({ ...outcome, failure: markRepeatable(outcome.failure) })
       })
     )
   }
 
   /** Nobody gives it up any more: whoever comes back is told. */
-  #keep(answer: Answer): void {
-    const { calls, clock } = this.#shell
-    const { timeoutMs, trace = '' } = this.#call
-    const leftMs = Math.floor(timeoutMs - (clock.monotonic() - this.#began))
+  #store(response: StoredResponse): void {
+    const { backend, clock } = this.#deps
+    const { timeoutMs, trace = '' } = this.#options
+    const remainingMs = Math.floor(timeoutMs - (clock.monotonic() - this.#startedAt))
     // One who waited in line may be past the time in which others have to run.
     const idempotency = {
       ...this.#change.idempotency,
-      notAfter: calls.time() + IDEMPOTENT_REQUEST_TTL_MS
+      notAfter: backend.time() + IDEMPOTENT_REQUEST_TTL_MS
     }
-    const idempotent = { idempotency, responseData: encodeAnswer(answer) }
-    const nothing = {
+    const idempotent = { idempotency, responseData: encodeResponse(response) }
+    const emptyTransaction = {
       kind: 'transact',
       checks: [],
       writes: [],
@@ -147,27 +147,31 @@ class KeptChange {
       idempotent
     } as const
     this.#step(() => () => {})
-    calls.call(nothing, { timeoutMs: Math.max(KEEP_MS_MIN, leftMs), trace }, (outcome) => {
-      const isDone = outcome.ok && outcome.kind === 'transact'
-      if (isDone && outcome.decision.type === 'committed') this.#end(answer)
-      else this.#end(toldBy(outcome) ?? NOT_KEPT)
-    })
+    backend.call(
+      emptyTransaction,
+      { timeoutMs: Math.max(STORE_TIMEOUT_MS_MIN, remainingMs), trace },
+      (outcome) => {
+        const isDone = outcome.ok && outcome.kind === 'transact'
+        if (isDone && outcome.decision.type === 'committed') this.#finish(response)
+        else this.#finish(storedOutcomeOf(outcome) ?? NOT_STORED)
+      }
+    )
   }
 
   /** What it begins may be over at once, and the next step under way. */
   #step(begin: () => Cancel): void {
-    const number = ++this.#steps
+    const step = ++this.#steps
     const cancel = begin()
-    if (number === this.#steps) this.#cancel = cancel
+    if (step === this.#steps) this.#cancel = cancel
   }
 
   #fail(failed: Failure): void {
-    this.#end({ ok: false, failure: failed })
+    this.#finish({ ok: false, failure: failed })
   }
 
-  #end(outcome: AnswerOutcome): void {
-    if (this.#turn !== undefined) releaseGrant(this.#shell.calls, this.#turn, this.#call)
-    this.#done(outcome)
+  #finish(outcome: ChangeOutcome): void {
+    if (this.#grant !== undefined) releaseGrant(this.#deps.backend, this.#grant, this.#options)
+    this.#onDone(outcome)
   }
 }
 
@@ -175,9 +179,9 @@ class KeptChange {
  * Repeats that come while the first is under way wait for its answer. It is a guard, as those of
  * transactions, that nobody sees among the locks, in the partition of the idempotency key.
  */
-function turnOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
-  const name = concatBytes([BEFORE, key, BEHIND])
-  return { key: name, guard: true, shared: false, ttlMs: TURN_MS, waitMs, owner: '' }
+function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
+  const name = concatBytes([LOCK_PREFIX, key, LOCK_SUFFIX])
+  return { key: name, guard: true, shared: false, ttlMs: LOCK_TTL_MS, waitMs, owner: '' }
 }
 
 const BUSY = failure(
@@ -185,28 +189,28 @@ const BUSY = failure(
   'the same request is still under way: send it again for its answer'
 )
 
-const NOT_KEPT: AnswerOutcome = {
+const NOT_STORED: ChangeOutcome = {
   ok: false,
-  failure: askable(failure('unknown_outcome', '', 'unknown'))
+  failure: markRepeatable(failure('unknown_outcome', '', 'unknown'))
 }
 
 /** What the idempotency key says in the place of what was asked for, if it does. */
-function toldBy(outcome: CallOutcome): AnswerOutcome | undefined {
+function storedOutcomeOf(outcome: CallOutcome): ChangeOutcome | undefined {
   if (!outcome.ok || (outcome.kind !== 'mutate' && outcome.kind !== 'told')) return undefined
   const { result } = outcome
   if (result.type === 'not-run') return { ok: false, failure: notRunFailure(result.why) }
-  return result.type === 'known' ? decodeAnswer(result.responseData) : undefined
+  return result.type === 'known' ? decodeResponse(result.responseData) : undefined
 }
 
 /** Layout: count, then group and index of each, varints · JSON to the end. */
-function encodeAnswer({ body, groups }: Answer): Uint8Array {
+function encodeResponse({ body, groups }: StoredResponse): Uint8Array {
   const writer = new ByteWriter(256).varint(groups.length)
   for (const { group, applied } of groups) writer.varint(group).varint(applied)
   return writer.raw(utf8(JSON.stringify(body))).finish()
 }
 
 /** Only what `encodeAnswer` made comes here: digests tell other requests apart. */
-function decodeAnswer(bytes: Uint8Array): Answer {
+function decodeResponse(bytes: Uint8Array): StoredResponse {
   const reader = new ByteReader(bytes)
   const groups = Array.from({ length: reader.varint() }, () => {
     return { group: reader.varint(), applied: reader.varint() }
@@ -216,20 +220,20 @@ function decodeAnswer(bytes: Uint8Array): Answer {
 }
 
 /** Answers with what the change comes to, and shows it to the caller's session. */
-export function answerChange(
+export function serveChange(
   reply: FastifyReply,
-  calls: Calls,
+  backend: Backend,
   change: Change,
-  call: RequestOptions
+  options: RequestOptions
 ): void {
-  const seen = beginSession(reply, calls)
-  runFor<AnswerOutcome>(
+  const session = readSession(reply, backend)
+  runCancellable<ChangeOutcome>(
     reply,
-    (end) => makeChange({ calls, clock: realClock }, change, call, end),
+    (finish) => runChange({ backend, clock: realClock }, change, options, finish),
     (outcome) => {
-      raiseSession(reply, seen, outcome.groups)
+      advanceSession(reply, session, outcome.groups)
       if (outcome.ok) reply.send(outcome.body)
-      else fail(reply, outcome.failure)
+      else sendError(reply, outcome.failure)
     }
   )
 }

@@ -4,33 +4,33 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 const TRACE = Symbol('trace')
 const TRACE_BYTES = 16
 
-type Traced = IncomingMessage & { [TRACE]?: string }
+type TracedRequest = IncomingMessage & { [TRACE]?: string }
 
 /**
  * Finds by what name the caller follows `request`, and has the answer repeat it. `always`: a
  * request without a name gets one.
  */
 export function beginTrace(request: FastifyRequest, reply: FastifyReply, always: boolean): void {
-  const trace = traceIn(request.headers)
-  if (trace !== '') name(request, reply, trace)
-  else if (always) needTrace(request, reply)
+  const trace = parseTraceId(request.headers)
+  if (trace !== '') setTrace(request, reply, trace)
+  else if (always) ensureTrace(request, reply)
 }
 
 /** Empty: nobody follows it. */
 export function traceOf(request: FastifyRequest): string {
-  return (request.raw as Traced)[TRACE] ?? ''
+  return (request.raw as TracedRequest)[TRACE] ?? ''
 }
 
 /** The same for what will stand in a log: it needs a name that its caller can tell. */
-export function needTrace(request: FastifyRequest, reply: FastifyReply): string {
-  const known = traceOf(request)
-  if (known !== '') return known
+export function ensureTrace(request: FastifyRequest, reply: FastifyReply): string {
+  const existing = traceOf(request)
+  if (existing !== '') return existing
   const bytes = crypto.getRandomValues(Buffer.allocUnsafe(TRACE_BYTES))
-  return name(request, reply, bytes.toString('hex'))
+  return setTrace(request, reply, bytes.toString('hex'))
 }
 
-function name(request: FastifyRequest, reply: FastifyReply, trace: string): string {
-  ;(request.raw as Traced)[TRACE] = trace
+function setTrace(request: FastifyRequest, reply: FastifyReply, trace: string): string {
+  ;(request.raw as TracedRequest)[TRACE] = trace
   reply.header(TRACE_HEADER, trace)
   return trace
 }
@@ -54,11 +54,11 @@ type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
  * By what name a caller follows a request: the trace id of `traceparent`, else `x-request-id`.
  * Empty: by none. What is malformed is passed over, as those who add such headers expect.
  */
-export function traceIn(headers: Headers): string {
+export function parseTraceId(headers: Headers): string {
   const { traceparent, 'x-request-id': id } = headers
   if (typeof traceparent === 'string') {
-    const [, version, trace, more] = TRACEPARENT.exec(traceparent) ?? []
-    if (trace !== undefined && (more === undefined || version !== '00')) return trace
+    const [, version, trace, extraFields] = TRACEPARENT.exec(traceparent) ?? []
+    if (trace !== undefined && (extraFields === undefined || version !== '00')) return trace
   }
   return typeof id === 'string' && REQUEST_ID.test(id) ? id : ''
 }

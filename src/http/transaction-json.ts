@@ -10,8 +10,8 @@ import type { Result } from '../protocol/result.ts'
 import { type Check, formatTransactionId } from '../protocol/transaction.ts'
 import { TRANSACTION_BODY } from './api/transactions.ts'
 import { jsonReader } from './json-body.ts'
-import { bytesOf, type JsonBytes, jsonBytes, sized } from './json-bytes.ts'
-import { BadRequest, base64urlDecoded } from './url-keys.ts'
+import { bytesOf, checkSize, type JsonBytes, jsonBytes } from './json-bytes.ts'
+import { BadRequest, decodeBase64url } from './url-keys.ts'
 
 // Transactions in JSON: of the HTTP API and of the command line.
 
@@ -54,46 +54,47 @@ export function checkTransaction({ if: checks, steps }: TransactionRequest): voi
   throw new BadRequest('a transaction has at least one operation, or one condition')
 }
 
-function checkOf(json: JsonCondition, where: string, encoding: Encoding): Check {
+function checkOf(json: JsonCondition, location: string, encoding: Encoding): Check {
   if (json.token !== undefined) {
-    const key = asKey(json.lock, `${where}.lock`, encoding)
+    const key = asKey(json.lock, `${location}.lock`, encoding)
     return { type: 'lock', key, guard: false, token: json.token }
   }
-  const key = asKey(json.key, `${where}.key`, encoding)
+  const key = asKey(json.key, `${location}.key`, encoding)
   if (json.revision !== undefined) return { type: 'revision', key, revision: json.revision }
   if (json.exists !== undefined) return { type: 'exists', key, exists: json.exists }
-  return { type: 'value', key, value: asValue(json.value, `${where}.value`) }
+  return { type: 'value', key, value: asValue(json.value, `${location}.value`) }
 }
 
-function stepOf(json: JsonStep, where: string, encoding: Encoding): TransactionStep {
-  const { put, delete: gone, get, increment, ttl, by = 1 } = json
+function stepOf(json: JsonStep, location: string, encoding: Encoding): TransactionStep {
+  const { put, delete: deleteKey, get, increment, ttl, by = 1 } = json
   if (put !== undefined) {
-    const key = asKey(put, `${where}.put`, encoding)
-    const value = asValue(json.value, `${where}.value`)
+    const key = asKey(put, `${location}.put`, encoding)
+    const value = asValue(json.value, `${location}.value`)
     return { type: 'put', key, value, ...(ttl === undefined ? {} : { ttlMs: ttl }) }
   }
-  if (gone !== undefined) return { type: 'delete', key: asKey(gone, `${where}.delete`, encoding) }
-  if (get !== undefined) return { type: 'get', key: asKey(get, `${where}.get`, encoding) }
-  const key = asKey(increment, `${where}.increment`, encoding)
+  if (deleteKey !== undefined)
+    return { type: 'delete', key: asKey(deleteKey, `${location}.delete`, encoding) }
+  if (get !== undefined) return { type: 'get', key: asKey(get, `${location}.get`, encoding) }
+  const key = asKey(increment, `${location}.increment`, encoding)
   return { type: 'increment', key, by }
 }
 
-function asKey(json: JsonBytes | undefined, where: string, encoding: Encoding): Uint8Array {
+function asKey(json: JsonBytes | undefined, location: string, encoding: Encoding): Uint8Array {
   const isBase64url = encoding !== undefined && typeof json === 'string'
-  const key = isBase64url ? base64urlOf(json, where) : bytesOf(json, where)
-  return sized(key, 'key', where)
+  const key = isBase64url ? base64urlOf(json, location) : bytesOf(json, location)
+  return checkSize(key, 'key', location)
 }
 
-function asValue(json: JsonBytes | undefined, where: string): Uint8Array {
-  return sized(bytesOf(json, where), 'value', where)
+function asValue(json: JsonBytes | undefined, location: string): Uint8Array {
+  return checkSize(bytesOf(json, location), 'value', location)
 }
 
-function base64urlOf(text: string, where: string): Uint8Array {
+function base64urlOf(text: string, location: string): Uint8Array {
   try {
-    return base64urlDecoded(utf8(text))
+    return decodeBase64url(utf8(text))
   } catch (error) {
     if (!(error instanceof BadRequest)) throw error
-    throw new BadRequest(`${where}: ${error.message}`)
+    throw new BadRequest(`${location}: ${error.message}`)
   }
 }
 
@@ -102,8 +103,8 @@ export function jsonOutcome(outcome: TransactionOutcome & { ok: true }): object 
   const { id, committed, failed } = outcome
   const results = outcome.results.map(jsonResult)
   if (results.includes(undefined)) return undefined
-  const told = id === undefined ? null : formatTransactionId(id)
-  return { id: told, committed, ...(committed ? {} : { failed }), results }
+  const idText = id === undefined ? null : formatTransactionId(id)
+  return { id: idText, committed, ...(committed ? {} : { failed }), results }
 }
 
 /** What became of a transaction, as JSON has it. Undefined: that is nothing of a transaction. */

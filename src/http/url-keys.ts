@@ -5,11 +5,11 @@ import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 const PLAIN = /^[\x20-\x24\x26-\x2d\x2f-\x7e][\x20-\x24\x26-\x7e]*$/
 
 /** The bytes of a key from its place in a URL. Throws BadRequest. */
-export function keyOf(text: string, encoding: 'base64url' | undefined): Uint8Array {
+export function decodeUrlKey(text: string, encoding: 'base64url' | undefined): Uint8Array {
   // Most keys stand as they are: ASCII, so of one byte a character, and UTF-8.
   if (encoding === undefined && PLAIN.test(text) && text.length <= KEY_BYTES_MAX) return utf8(text)
-  const plain = percentDecoded(text)
-  const key = encoding === undefined ? plain : base64urlDecoded(plain)
+  const plain = percentDecode(text)
+  const key = encoding === undefined ? plain : decodeBase64url(plain)
   if (key.length === 0) throw new BadRequest('a key has at least 1 byte')
   if (key.length > KEY_BYTES_MAX) {
     throw new BadRequest(`a key has at most ${KEY_BYTES_MAX} bytes, not ${key.length}`, 'too_large')
@@ -19,8 +19,8 @@ export function keyOf(text: string, encoding: 'base64url' | undefined): Uint8Arr
 }
 
 /** The bytes of a key in a header, percent-encoded. Throws BadRequest. */
-export function keyInHeader(name: string, text: string): Uint8Array {
-  const key = percentDecoded(text)
+export function decodeHeaderKey(name: string, text: string): Uint8Array {
+  const key = percentDecode(text)
   if (key.length > 0 && key.length <= KEY_BYTES_MAX) return key
   throw new BadRequest(`${name} has a key of ${key.length} bytes; 1 to ${KEY_BYTES_MAX} may be`)
 }
@@ -38,7 +38,7 @@ function checkText(key: Uint8Array): void {
 }
 
 /** A request line is ASCII (Node.js refuses others), so each character is one byte. */
-function percentDecoded(text: string): Uint8Array {
+function percentDecode(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length)
   let length = 0
   for (let i = 0; i < text.length; i++) {
@@ -60,7 +60,7 @@ const BASE64URL = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012345678
 const SIXES = new Map([...BASE64URL].map((digit, value) => [digit.charCodeAt(0), value]))
 
 /** One text for each sequence of bytes: no padding, and no bits left over that are not 0. */
-export function base64urlDecoded(text: Uint8Array, what = 'the key'): Uint8Array {
+export function decodeBase64url(text: Uint8Array, what = 'the key'): Uint8Array {
   const bytes = new Uint8Array(Math.floor((text.length * 6) / 8))
   let held = 0
   let bits = 0
@@ -87,12 +87,12 @@ export class BadRequest extends Error {
   override readonly name = 'BadRequest'
   readonly code: Code
   /** The token of the session is none of this cluster: the answer does not give it back. */
-  readonly ofToken: boolean
+  readonly isBadSessionToken: boolean
 
-  constructor(message: string, code: Code = 'invalid_argument', ofToken = false) {
+  constructor(message: string, code: Code = 'invalid_argument', isBadSessionToken = false) {
     super(message)
     this.code = code
-    this.ofToken = ofToken
+    this.isBadSessionToken = isBadSessionToken
   }
 }
 

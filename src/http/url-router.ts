@@ -1,8 +1,8 @@
-import type { ApiCall } from './api/types.ts'
+import type { Endpoint } from './api/types.ts'
 
 /** What a request line names. A `key` is still as it came: percent-encoded, maybe base64url. */
 export interface Target<Name extends string> {
-  readonly call: Name
+  readonly endpoint: Name
   /** What stands in the place of `{…}`; empty without one. */
   readonly key: string
 }
@@ -10,62 +10,64 @@ export interface Target<Name extends string> {
 /** Undefined: the table has no such call. */
 export type Router<Name extends string> = (method: string, url: string) => Target<Name> | undefined
 
-interface Ending<Name extends string> {
+interface SuffixRoute<Name extends string> {
   readonly suffix: string
-  readonly call: Name
+  readonly endpoint: Name
 }
 
 /** All paths that are alike up to their `{…}`. */
-interface Family<Name extends string> {
+interface PrefixRoutes<Name extends string> {
   readonly prefix: string
   /** Longest suffix first: what is before a shorter one may end in a longer. */
-  readonly byMethod: Map<string, Ending<Name>[]>
+  readonly byMethod: Map<string, SuffixRoute<Name>[]>
 }
 
 /**
  * Finds the call of the table that a request line names. A key may hold `/`: only the method tells
  * the action of `/v1/kv/a/increment` from the key of that name.
  */
-export function router<Name extends string>(calls: Readonly<Record<Name, ApiCall>>): Router<Name> {
-  const plain = new Map<string, Target<Name>>()
-  const families: Family<Name>[] = []
-  for (const call of Object.keys(calls) as Name[]) {
-    const { path, method, head } = calls[call]
+export function createRouter<Name extends string>(
+  endpoints: Readonly<Record<Name, Endpoint>>
+): Router<Name> {
+  const staticRoutes = new Map<string, Target<Name>>()
+  const prefixRoutes: PrefixRoutes<Name>[] = []
+  for (const endpoint of Object.keys(endpoints) as Name[]) {
+    const { path, method, head } = endpoints[endpoint]
     const [prefix = '', suffix] = path.split(/\{[a-z]+\}/i)
-    for (const one of head ? [method, 'HEAD'] : [method]) {
-      if (suffix === undefined) plain.set(`${one} ${path}`, { call, key: '' })
-      else addEnding(families, prefix, one, { suffix, call })
+    for (const routeMethod of head ? [method, 'HEAD'] : [method]) {
+      if (suffix === undefined) staticRoutes.set(`${routeMethod} ${path}`, { endpoint, key: '' })
+      else addRoute(prefixRoutes, prefix, routeMethod, { suffix, endpoint })
     }
   }
-  families.sort((a, b) => b.prefix.length - a.prefix.length)
+  prefixRoutes.sort((a, b) => b.prefix.length - a.prefix.length)
   return (method, url) => {
     const path = pathOf(url)
-    for (const { prefix, byMethod } of families) {
+    for (const { prefix, byMethod } of prefixRoutes) {
       if (!path.startsWith(prefix)) continue
-      for (const { suffix, call } of byMethod.get(method) ?? []) {
+      for (const { suffix, endpoint } of byMethod.get(method) ?? []) {
         const end = path.length - suffix.length
         // The slash before an action is not the one before the key.
         if (end < prefix.length || !path.endsWith(suffix)) continue
-        return { call, key: path.slice(prefix.length, end) }
+        return { endpoint, key: path.slice(prefix.length, end) }
       }
       return undefined
     }
-    return plain.get(`${method} ${path}`)
+    return staticRoutes.get(`${method} ${path}`)
   }
 }
 
-function addEnding<Name extends string>(
-  families: Family<Name>[],
+function addRoute<Name extends string>(
+  prefixRoutes: PrefixRoutes<Name>[],
   prefix: string,
   method: string,
-  ending: Ending<Name>
+  route: SuffixRoute<Name>
 ): void {
-  const known = families.find((family) => family.prefix === prefix)
-  const family = known ?? { prefix, byMethod: new Map<string, Ending<Name>[]>() }
-  if (known === undefined) families.push(family)
-  const endings = [...(family.byMethod.get(method) ?? []), ending]
-  endings.sort((a, b) => b.suffix.length - a.suffix.length)
-  family.byMethod.set(method, endings)
+  const existing = prefixRoutes.find((entry) => entry.prefix === prefix)
+  const entry = existing ?? { prefix, byMethod: new Map<string, SuffixRoute<Name>[]>() }
+  if (existing === undefined) prefixRoutes.push(entry)
+  const routes = [...(entry.byMethod.get(method) ?? []), route]
+  routes.sort((a, b) => b.suffix.length - a.suffix.length)
+  entry.byMethod.set(method, routes)
 }
 
 /** Proxies send the whole URL in the request line (RFC 9112 §3.2.2). */
@@ -78,6 +80,6 @@ export function authorityOf(url: string): string | undefined {
 
 function pathOf(url: string): string {
   const from = url.startsWith('/') ? 0 : (ABSOLUTE.exec(url)?.[0].length ?? 0)
-  const at = url.indexOf('?')
-  return url.slice(from, at < 0 ? undefined : at)
+  const queryStart = url.indexOf('?')
+  return url.slice(from, queryStart < 0 ? undefined : queryStart)
 }

@@ -1,8 +1,8 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import type { Calls } from '../http/backend.ts'
+import type { Backend } from '../http/backend.ts'
 import { metricsText } from '../http/metrics.ts'
-import { type HttpDoor, openHttp } from '../http/server.ts'
+import { type HttpServer, startHttpServer } from '../http/server.ts'
 import { writeFenced } from '../operations/fenced-write.ts'
 import { runTransaction } from '../operations/transaction.ts'
 import { Watcher } from '../operations/watcher.ts'
@@ -65,7 +65,7 @@ export interface RunningNode {
 
 interface OpenedNode extends NodeResources {
   readonly transport: Libp2pTransport
-  readonly http: HttpDoor | undefined
+  readonly http: HttpServer | undefined
 }
 
 /**
@@ -168,7 +168,7 @@ function checkDialable(name: string, address: string): void {
   if (!isDialable(address)) throw new InvalidOptions(invalidAddressMessage(name, address))
 }
 
-function createHttpBackend(server: NodeServer, metrics: () => string): Calls {
+function createHttpBackend(server: NodeServer, metrics: () => string): Backend {
   const context = createLocalContext(server)
   const { locks } = context
   return {
@@ -183,15 +183,15 @@ function createHttpBackend(server: NodeServer, metrics: () => string): Calls {
       )
     },
     writeFenced: (change, call, done) => writeFenced(context, change, call, done),
-    stopping: () => locks.end(STOPPING, () => {}),
+    onStopping: () => locks.end(STOPPING, () => {}),
     isShedding: () => server.localClient.isShedding,
     shedMs: (kind, key) => server.requestLog.shedMs(server.localClient, kind, key),
     view: () => server.view(),
     map: () => server.membership.map,
-    learn: (map) => server.maps.learn(map),
+    updateMap: (map) => server.maps.learn(map),
     clusterId: () => server.membership.map?.clusterId ?? '',
     time: () => server.time.now(),
-    unready: () => readinessProblems(server),
+    notReadyReasons: () => readinessProblems(server),
     isReachable: (node) => server.isReachable(node),
     metrics
   }
@@ -225,7 +225,7 @@ async function openResources(
     if (address === undefined) return { store, transport, http: undefined }
     const http = await awaitListening(
       `${address.host}:${address.port}`,
-      openHttp({ place: address, token, logger })
+      startHttpServer({ address, token, logger })
     )
     return { store, transport, http }
   } catch (error) {

@@ -8,8 +8,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { Logger } from '../../src/platform/logger.ts'
 import { concatBytes, utf8 } from '../../src/protocol/bytes.ts'
 import { createNode, type Node } from '../../src/server/index.ts'
-import { type Answer, ask } from '../unit/http/ask.ts'
-import { lines } from '../unit/http/raw-http.ts'
+import { type HttpResponse, sendRequest } from '../unit/http/ask.ts'
+import { rawRequest } from '../unit/http/raw-http.ts'
 import { fuzz, isReplay } from './fuzz.ts'
 import { type HttpLie, httpLie } from './http-lies.ts'
 import { ofBytes } from './spoil.ts'
@@ -56,14 +56,14 @@ async function mustServe(): Promise<void> {
   // A key of its own: on a slow machine the last case of one test goes on beside the next.
   const key = `probe-${++rounds}`
   await node.kv.put(key, key)
-  expect(JSON.parse((await ask(url, `GET /v1/kv/${key}`)).text)).toBe(key)
+  expect(JSON.parse((await sendRequest(url, `GET /v1/kv/${key}`)).text)).toBe(key)
   expect(faults).toEqual([])
 }
 
 /** What was answered last: for `$session` and so on in what is asked next. */
 const answered = new Map<string, string>()
 
-function learn({ headers, text }: Answer): void {
+function learn({ headers, text }: HttpResponse): void {
   const { 'keymesh-session': session } = headers
   if (session !== undefined) answered.set('$session', session)
   const [, transaction] = /"id":"([^"]+)"/.exec(text) ?? []
@@ -81,7 +81,7 @@ async function statusOf({ call, method, path, headers, body }: HttpLie): Promise
   const filled = Object.entries(headers).map(([name, text]) => [name, filledIn(text)])
   const question = { headers: Object.fromEntries(filled), body, ...(signal && { signal }) }
   try {
-    const answer = await ask(url, `${method} ${filledIn(path)}`, question)
+    const answer = await sendRequest(url, `${method} ${filledIn(path)}`, question)
     learn(answer)
     return answer.status
   } catch (error) {
@@ -122,7 +122,7 @@ async function heardAfter(bytes: Uint8Array): Promise<string> {
 test('spoiled bytes', async () => {
   const asked = httpLie.map(({ method, path, headers, body }) => {
     const head = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
-    return utf8(lines(`${method} ${path}`, head.join(''), String(body)))
+    return utf8(rawRequest(`${method} ${path}`, head.join(''), String(body)))
   })
   const several = fc.array(asked, { minLength: 1, maxLength: 4 }).map(concatBytes)
   const changes = fc.array(ofBytes, { maxLength: 3 })

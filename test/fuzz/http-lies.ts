@@ -1,11 +1,11 @@
 import fc from 'fast-check'
-import { API, type CallName } from '../../src/http/api/table.ts'
-import type { ApiCall } from '../../src/http/api/types.ts'
+import { API, type EndpointName } from '../../src/http/api/table.ts'
+import type { Endpoint } from '../../src/http/api/types.ts'
 import { whole } from './spoil.ts'
 
 /** A request as it is written. */
 export interface HttpLie {
-  readonly call: CallName
+  readonly call: EndpointName
   readonly method: string
   readonly path: string
   readonly headers: Readonly<Record<string, string>>
@@ -145,9 +145,9 @@ function named(schemas: Readonly<Record<string, Schema>>): fc.Arbitrary<Record<s
 
 /** Requests to every call of the API: most of them make sense, or nearly. */
 export const httpLie: fc.Arbitrary<HttpLie> = fc
-  .constantFrom(...(Object.keys(API) as CallName[]).filter((x) => x !== 'cluster'))
+  .constantFrom(...(Object.keys(API) as EndpointName[]).filter((x) => x !== 'cluster'))
   .chain((call) => {
-    const { path, method, query, headers, body }: ApiCall = API[call]
+    const { path, method, query, headers, body }: Endpoint = API[call]
     const methods = fc.oneof(
       { weight: 12, arbitrary: fc.constant(method) },
       { weight: 1, arbitrary: fc.constantFrom('HEAD', 'PUT', 'POST', 'DELETE', 'OPTIONS') }

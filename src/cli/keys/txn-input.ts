@@ -1,4 +1,4 @@
-import { sized } from '../../http/json-bytes.ts'
+import { checkSize } from '../../http/json-bytes.ts'
 import type { TransactionRequest, TransactionStep } from '../../operations/transaction-steps.ts'
 import { utf8 } from '../../protocol/bytes.ts'
 import { TTL_MS_MAX } from '../../protocol/limits.ts'
@@ -120,11 +120,11 @@ class LineParser {
     const word = this.#word('KEY')
     const key = this.#isBase64url ? decodeBase64url(word) : utf8(word)
     if (key === undefined) this.fail(`${JSON.stringify(word)} is not base64url without padding`)
-    return sized(key, 'key', this.#location)
+    return checkSize(key, 'key', this.#location)
   }
 
   #value(): Uint8Array {
-    return sized(utf8(this.#word('VALUE')), 'value', this.#location)
+    return checkSize(utf8(this.#word('VALUE')), 'value', this.#location)
   }
 
   #ttl(): { readonly ttlMs?: number } {

@@ -1,13 +1,13 @@
 import type { SettingName } from '../../protocol/cluster-map.ts'
 import { DISK_LEVELS } from '../../protocol/limits.ts'
 import { SETTING_BOUNDS } from '../../state/cluster.ts'
-import type { AnswerShape, BodyShape } from './types.ts'
+import type { BodyShape, ResponseShape } from './types.ts'
 
 const node = { type: 'string', description: 'Id of a node.' } as const
 const count = { type: 'integer', minimum: 0 } as const
 
 /** What an operator may change, by name. */
-const CHANGEABLE = {
+const MUTABLE_SETTINGS = {
   replicas: setting('replicas', 'Replicas wanted of each partition; fewer while nodes are fewer.'),
   replaceAfterMs: setting(
     'replaceAfterMs',
@@ -34,17 +34,17 @@ export const SETTINGS_BODY = {
     type: 'object',
     additionalProperties: false,
     minProperties: 1,
-    properties: CHANGEABLE
+    properties: MUTABLE_SETTINGS
   }
 } as const satisfies BodyShape
 
 const SETTINGS = {
   type: 'object',
-  required: ['partitions', ...Object.keys(CHANGEABLE), 'hash', 'clusterVersion'],
+  required: ['partitions', ...Object.keys(MUTABLE_SETTINGS), 'hash', 'clusterVersion'],
   additionalProperties: false,
   properties: {
     partitions: { type: 'integer' },
-    ...CHANGEABLE,
+    ...MUTABLE_SETTINGS,
     hash: { type: 'string' },
     clusterVersion: { type: 'integer' }
   }
@@ -109,10 +109,10 @@ const group = {
   }
 } as const
 
-const groupNames = ['leader', 'replicas', 'state'] as const
+const requiredGroupFields = ['leader', 'replicas', 'state'] as const
 
 /** What `clusterStatus` gives. */
-export const CLUSTER = {
+export const CLUSTER_RESPONSE = {
   description: 'The cluster as the answering node sees it.',
   content: [
     'application/json',
@@ -140,7 +140,7 @@ export const CLUSTER = {
         },
         system: {
           type: 'object',
-          required: groupNames,
+          required: requiredGroupFields,
           additionalProperties: false,
           properties: group
         },
@@ -148,7 +148,7 @@ export const CLUSTER = {
           type: 'array',
           items: {
             type: 'object',
-            required: ['partition', ...groupNames],
+            required: ['partition', ...requiredGroupFields],
             additionalProperties: false,
             properties: { partition: { type: 'integer' }, ...group }
           }
@@ -156,9 +156,9 @@ export const CLUSTER = {
       }
     }
   ]
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape
 
-export const SETTINGS_NOW = {
+export const SETTINGS_RESPONSE = {
   description: 'All settings as they are now.',
   content: [
     'application/json',
@@ -169,9 +169,9 @@ export const SETTINGS_NOW = {
       properties: { epoch, settings: SETTINGS }
     }
   ]
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape
 
-export const NODE_NOW = {
+export const NODE_RESPONSE = {
   description: 'The node as it is now. What it has to give away goes on its way from here on.',
   content: ['application/json', NODE]
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape

@@ -4,7 +4,7 @@ import {
   LOCK_TTL_MS_MIN,
   LOCK_WAIT_MS_MAX
 } from '../../protocol/limits.ts'
-import type { AnswerShape, BodyShape } from './types.ts'
+import type { BodyShape, ResponseShape } from './types.ts'
 
 // The words of locks in the table of calls.
 
@@ -60,7 +60,7 @@ export const LOCK_BODY = {
   }
 } as const satisfies BodyShape
 
-export const KEEP_BODY = {
+export const RENEW_BODY = {
   type: 'json',
   required: true,
   schema: {
@@ -73,7 +73,7 @@ export const KEEP_BODY = {
 
 const HEADERS = ['keymesh-session'] as const
 
-export const LOCKED = {
+export const ACQUIRE_RESPONSE = {
   description: 'It is held with this token, for ttl ms from the sending of the request on.',
   content: [
     'application/json',
@@ -85,9 +85,9 @@ export const LOCKED = {
     }
   ],
   headers: HEADERS
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape
 
-export const KEPT = {
+export const RENEW_RESPONSE = {
   description: 'It is held, and its ttl begins anew.',
   content: [
     'application/json',
@@ -99,9 +99,9 @@ export const KEPT = {
     }
   ],
   headers: HEADERS
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape
 
-export const RELEASED = {
+export const RELEASE_RESPONSE = {
   description: 'It was held with this token, and is free, or held by who was next in line.',
   content: [
     'application/json',
@@ -113,11 +113,11 @@ export const RELEASED = {
     }
   ],
   headers: HEADERS
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape
 
 const count = { type: 'integer', minimum: 0 } as const
 
-export const LOCK_STATE = {
+export const LOCK_STATE_RESPONSE = {
   description: 'Who holds it; of several who share it, who has held it longest.',
   content: [
     'application/json',
@@ -150,4 +150,4 @@ export const LOCK_STATE = {
     }
   ],
   headers: HEADERS
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape

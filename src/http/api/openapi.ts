@@ -1,22 +1,22 @@
 import { CODES, type Code } from '../../protocol/errors.ts'
 import { PROBLEM, RESPONSE_HEADERS } from './schemas.ts'
-import type { AnswerShape, ApiCall, BodyShape, Parameters } from './types.ts'
+import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
 
 const JSON_TYPE = 'application/json'
 
 /** What any call may be answered. */
-const EVERYWHERE = ['invalid_argument', 'too_large', 'overloaded', 'internal'] as const
+const COMMON_ERRORS = ['invalid_argument', 'too_large', 'overloaded', 'internal'] as const
 /** What calls are answered that are not open to all. */
-const GUARDED = ['unauthenticated', 'forbidden'] as const
+const AUTH_ERRORS = ['unauthenticated', 'forbidden'] as const
 
 /** The OpenAPI 3.1 document of the table of calls. */
-export function openApiDocument(calls: Readonly<Record<string, ApiCall>>): object {
+export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): object {
   const paths: Record<string, Record<string, object>> = {}
-  for (const [name, call] of Object.entries(calls)) {
-    const at = paths[call.path] ?? {}
-    paths[call.path] = at
-    at[call.method.toLowerCase()] = operation(name, call)
-    if (call.head) at.head = headOf(operation(`${name}Head`, call))
+  for (const [name, endpoint] of Object.entries(endpoints)) {
+    const pathItem = paths[endpoint.path] ?? {}
+    paths[endpoint.path] = pathItem
+    pathItem[endpoint.method.toLowerCase()] = operation(name, endpoint)
+    if (endpoint.head) pathItem.head = headOperation(operation(`${name}Head`, endpoint))
   }
   return {
     openapi: '3.1.1',
@@ -42,31 +42,34 @@ export function openApiDocument(calls: Readonly<Record<string, ApiCall>>): objec
 }
 
 /** Every code that `call` may fail with. */
-export function problemsOf({ open, problems }: ApiCall): readonly Code[] {
-  return [...EVERYWHERE, ...(open ? [] : GUARDED), ...problems]
+export function errorCodesOf({ anonymous, errors }: Endpoint): readonly Code[] {
+  return [...COMMON_ERRORS, ...(anonymous ? [] : AUTH_ERRORS), ...errors]
 }
 
-function operation(operationId: string, call: ApiCall): object {
-  const { summary, description, path, query, headers, body, answers, open } = call
+function operation(operationId: string, endpoint: Endpoint): object {
+  const { summary, description, path, query, headers, body, responses, anonymous } = endpoint
   const parameters = [
-    ...(path.includes('{key}') ? [KEY] : []),
-    ...(path.includes('{id}') ? [ID] : []),
+    ...(path.includes('{key}') ? [KEY_PARAMETER] : []),
+    ...(path.includes('{id}') ? [ID_PARAMETER] : []),
     ...parametersIn('query', query),
     ...parametersIn('header', headers),
-    ...FOLLOWED
+    ...TRACE_PARAMETERS
   ]
   return {
     operationId,
     summary,
     ...(description === undefined ? {} : { description }),
-    ...(open ? { security: [] } : {}),
+    ...(anonymous ? { security: [] } : {}),
     parameters,
     ...(body === undefined ? {} : { requestBody: requestBody(body) }),
-    responses: { ...responses(answers), ...problemResponses(problemsOf(call), call) }
+    responses: {
+      ...describeResponses(responses),
+      ...describeErrors(errorCodesOf(endpoint), endpoint)
+    }
   }
 }
 
-const KEY = {
+const KEY_PARAMETER = {
   name: 'key',
   in: 'path',
   required: true,
@@ -77,10 +80,15 @@ const KEY = {
   schema: { type: 'string', minLength: 1 }
 } as const
 
-const ID = { name: 'id', in: 'path', required: true, schema: { type: 'string', minLength: 1 } }
+const ID_PARAMETER = {
+  name: 'id',
+  in: 'path',
+  required: true,
+  schema: { type: 'string', minLength: 1 }
+}
 
 /** Names a request in the logs: anything may stand there, so it is passed over, not refused. */
-const FOLLOWED = [
+const TRACE_PARAMETERS = [
   {
     name: 'traceparent',
     in: 'header',
@@ -96,12 +104,12 @@ const FOLLOWED = [
 ] as const
 
 /** Any answer may have it. */
-const TRACED = 'keymesh-trace'
+const TRACE_HEADER = 'keymesh-trace'
 
-function parametersIn(place: 'query' | 'header', parameters: Parameters): object[] {
+function parametersIn(location: 'query' | 'header', parameters: Parameters): object[] {
   return Object.entries(parameters).map(([name, { description, ...schema }]) => ({
     name,
-    in: place,
+    in: location,
     ...(description === undefined ? {} : { description }),
     schema
   }))
@@ -115,42 +123,51 @@ function requestBody(body: BodyShape): object {
   return { required: body.required, content: { [JSON_TYPE]: { schema: body.schema } } }
 }
 
-function responses(answers: ApiCall['answers']): Record<string, object> {
-  return Object.fromEntries(Object.entries(answers).map(([status, a]) => [status, response(a)]))
+function describeResponses(responses: Endpoint['responses']): Record<string, object> {
+  return Object.fromEntries(
+    Object.entries(responses).map(([status, shape]) => [status, describeResponse(shape)])
+  )
 }
 
-function response({ description, content, headers }: AnswerShape): object {
+function describeResponse({ description, content, headers }: ResponseShape): object {
   return {
     description,
-    headers: headersNamed([...(headers ?? []), TRACED]),
+    headers: headerReferences([...(headers ?? []), TRACE_HEADER]),
     ...(content === undefined ? {} : { content: { [content[0]]: { schema: content[1] } } })
   }
 }
 
-function headersNamed(names: readonly string[]): object {
+function headerReferences(names: readonly string[]): object {
   return Object.fromEntries(names.map((name) => [name, { $ref: `#/components/headers/${name}` }]))
 }
 
 /** The codes of one status share an entry. A status that has a meaning of its own keeps it. */
-function problemResponses(
+function describeErrors(
   codes: readonly Code[],
-  { answers, headers }: ApiCall
+  { responses, headers }: Endpoint
 ): Record<string, object> {
   // A problem hands the session on as well.
-  const always = Object.keys(headers).filter((name) => name in RESPONSE_HEADERS)
+  const echoedHeaders = Object.keys(headers).filter((name) => name in RESPONSE_HEADERS)
   const byStatus = Map.groupBy(new Set(codes), (code) => CODES[code].status)
   const entries = [...byStatus]
-    .filter(([status]) => !(status in answers))
-    .map(([status, codesOf]) => [String(status), problemResponse(codesOf, always)] as const)
+    .filter(([status]) => !(status in responses))
+    .map(
+      ([status, statusCodes]) =>
+        [String(status), describeError(statusCodes, echoedHeaders)] as const
+    )
   return Object.fromEntries(entries)
 }
 
-function problemResponse(codes: readonly Code[], always: readonly string[]): object {
-  const headers = [...codes.flatMap((code) => HEADERS_OF[code] ?? []), ...always, TRACED]
+function describeError(codes: readonly Code[], echoedHeaders: readonly string[]): object {
+  const headers = [
+    ...codes.flatMap((code) => ERROR_HEADERS[code] ?? []),
+    ...echoedHeaders,
+    TRACE_HEADER
+  ]
   const code = { enum: codes }
   return {
     description: codes.map((name) => `\`${name}\`: ${CODES[name].advice}`).join(' '),
-    headers: headersNamed(headers),
+    headers: headerReferences(headers),
     content: {
       [JSON_TYPE]: {
         schema: {
@@ -164,7 +181,7 @@ function problemResponse(codes: readonly Code[], always: readonly string[]): obj
   }
 }
 
-const HEADERS_OF: Partial<Record<Code, readonly string[]>> = {
+const ERROR_HEADERS: Partial<Record<Code, readonly string[]>> = {
   overloaded: ['Retry-After'],
   unauthenticated: ['WWW-Authenticate'],
   not_found: ['keymesh-staleness-ms'],
@@ -172,11 +189,13 @@ const HEADERS_OF: Partial<Record<Code, readonly string[]>> = {
 }
 
 /** The same without content. */
-function headOf(operationOfGet: object): object {
-  const { responses: of } = operationOfGet as { readonly responses: Record<string, object> }
-  const bare = Object.entries(of).map(([status, answer]) => {
-    const { content: _, ...rest } = answer as { readonly content?: object }
+function headOperation(getOperation: object): object {
+  const { responses } = getOperation as {
+    readonly responses: Record<string, object>
+  }
+  const bare = Object.entries(responses).map(([status, response]) => {
+    const { content: _, ...rest } = response as { readonly content?: object }
     return [status, rest]
   })
-  return { ...operationOfGet, responses: Object.fromEntries(bare) }
+  return { ...getOperation, responses: Object.fromEntries(bare) }
 }

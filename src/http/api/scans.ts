@@ -1,5 +1,5 @@
 import { revision } from './schemas.ts'
-import type { AnswerShape } from './types.ts'
+import type { ResponseShape } from './types.ts'
 
 /** Entries of a page: unless asked for, and at most. */
 export const PAGE_ENTRIES_DEFAULT = 100
@@ -57,7 +57,7 @@ const bytes = {
   ]
 } as const
 
-export const SCANNED = {
+export const SCAN_RESPONSE = {
   description: 'A page of keys, in order.',
   content: [
     'application/json',
@@ -85,9 +85,9 @@ export const SCANNED = {
     }
   ],
   headers: ['keymesh-session', 'keymesh-staleness-ms']
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape
 
-export const DELETED_RANGE = {
+export const DELETE_RANGE_RESPONSE = {
   description: 'How many keys were deleted, durably.',
   content: [
     'application/json',
@@ -99,9 +99,9 @@ export const DELETED_RANGE = {
     }
   ],
   headers: ['keymesh-session']
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape
 
-export const WATCHED = {
+export const WATCH_QUERY = {
   key: { type: 'string', title: 'a key', description: 'The one key.' },
   prefix: { ...RANGE.prefix, description: 'Keys that begin with it; empty: all keys.' },
   from: {
@@ -113,9 +113,9 @@ export const WATCHED = {
 } as const
 
 /** What a browser sends when it comes back; it counts more than `from`. */
-export const lastEventId = WATCHED.from
+export const lastEventId = WATCH_QUERY.from
 
-export const EVENTS: AnswerShape = {
+export const WATCH_RESPONSE: ResponseShape = {
   description:
     'Events until the caller hangs up: `put`, `delete` and `progress`, the first one a ' +
     '`progress`. `id` is the cursor behind the event; `data` is JSON: `key`, `revision`, the ' +

@@ -6,7 +6,7 @@ import {
   TTL_MS_MAX
 } from '../../protocol/limits.ts'
 import { TOKEN_PATTERN } from '../session-token.ts'
-import type { AnswerShape, ApiCall, Parameters } from './types.ts'
+import type { Endpoint, Parameters, ResponseShape } from './types.ts'
 
 // The words of the table of calls that several of its entries use.
 
@@ -47,7 +47,7 @@ export const ifMatch = {
   description: 'Only if the key is at this revision; `"0"`: only if there is no such key.'
 } as const
 
-export const ifNoneMatchOfWrites = {
+export const writeIfNoneMatch = {
   type: 'string',
   pattern: '^\\*$',
   title: '* with a change',
@@ -68,7 +68,7 @@ export const idempotencyKey = {
   description: 'A repeat with the same text does nothing and has the same answer, for ten minutes.'
 } as const
 
-export const ifNoneMatchOfReads = {
+export const readIfNoneMatch = {
   type: 'string',
   title: 'a list of entity tags',
   description: 'Tags of revisions the caller knows: 304 if the key is at one of them.'
@@ -94,10 +94,10 @@ const session = {
 } as const
 
 /** What every call on a key takes. */
-export const ON_KEYS = { timeout, encoding } as const satisfies Parameters
+export const KEY_QUERY = { timeout, encoding } as const satisfies Parameters
 
 /** Headers that every call on a key takes. */
-export const OF_KEYS = { 'keymesh-session': session } as const satisfies Parameters
+export const SESSION_HEADERS = { 'keymesh-session': session } as const satisfies Parameters
 
 /** Headers of answers, as OpenAPI has them. */
 export const RESPONSE_HEADERS = {
@@ -133,7 +133,7 @@ export const RESPONSE_HEADERS = {
   'WWW-Authenticate': { description: 'What is asked for.', schema: { type: 'string' } }
 } as const
 
-export const ABOUT_A_KEY = [
+export const KEY_RESPONSE_HEADERS = [
   'ETag',
   'keymesh-revision',
   'keymesh-expires-in',
@@ -175,14 +175,14 @@ export const PROBLEM = {
   }
 } as const
 
-export const VALUE = {
+export const GET_RESPONSE = {
   description: 'The value.',
   content: ['application/octet-stream', {}],
-  headers: [...ABOUT_A_KEY, 'keymesh-staleness-ms', 'Content-Encoding']
-} as const satisfies AnswerShape
+  headers: [...KEY_RESPONSE_HEADERS, 'keymesh-staleness-ms', 'Content-Encoding']
+} as const satisfies ResponseShape
 
 /** A change that was made, or found to be made already. */
-export const WRITTEN = {
+export const WRITE_RESPONSE = {
   description: 'Durable on a majority of the replicas.',
   content: [
     'application/json',
@@ -193,10 +193,10 @@ export const WRITTEN = {
       properties: { revision }
     }
   ],
-  headers: ABOUT_A_KEY
-} as const satisfies AnswerShape
+  headers: KEY_RESPONSE_HEADERS
+} as const satisfies ResponseShape
 
-export const COUNTED = {
+export const INCREMENT_RESPONSE = {
   description: 'The sum, durable on a majority of the replicas.',
   content: [
     'application/json',
@@ -207,10 +207,10 @@ export const COUNTED = {
       properties: { value: { type: 'integer' }, revision }
     }
   ],
-  headers: ABOUT_A_KEY
-} as const satisfies AnswerShape
+  headers: KEY_RESPONSE_HEADERS
+} as const satisfies ResponseShape
 
-export const DELETED = {
+export const DELETE_RESPONSE = {
   description: 'Whether there was such a key; the revision is that of its deletion.',
   content: [
     'application/json',
@@ -232,9 +232,9 @@ export const DELETED = {
     }
   ],
   headers: ['ETag', 'keymesh-revision', 'keymesh-session']
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape
 
-export const ALIVE = {
+export const LIVENESS_RESPONSES = {
   200: {
     description: 'It does.',
     content: [
@@ -242,9 +242,9 @@ export const ALIVE = {
       { type: 'object', required: ['live'], properties: { live: { const: true } } }
     ]
   }
-} as const satisfies ApiCall['answers']
+} as const satisfies Endpoint['responses']
 
-export const READY = {
+export const READINESS_RESPONSES = {
   200: {
     description: 'It does.',
     content: [
@@ -266,4 +266,4 @@ export const READY = {
       }
     ]
   }
-} as const satisfies ApiCall['answers']
+} as const satisfies Endpoint['responses']

@@ -1,60 +1,64 @@
 import { VALUE_BYTES_MAX } from '../../protocol/limits.ts'
-import { CLUSTER, NODE_NOW, SETTINGS_BODY, SETTINGS_NOW } from './cluster.ts'
+import { CLUSTER_RESPONSE, NODE_RESPONSE, SETTINGS_BODY, SETTINGS_RESPONSE } from './cluster.ts'
 import {
+  ACQUIRE_RESPONSE,
   fenceKey,
   fenceToken,
-  KEEP_BODY,
-  KEPT,
   LOCK_BODY,
-  LOCK_STATE,
-  LOCKED,
-  RELEASED,
+  LOCK_STATE_RESPONSE,
+  RELEASE_RESPONSE,
+  RENEW_BODY,
+  RENEW_RESPONSE,
   token
 } from './locks.ts'
 import {
   cursor,
-  DELETED_RANGE,
-  EVENTS,
+  DELETE_RANGE_RESPONSE,
   keysOnly,
   lastEventId,
   limit,
   RANGE,
   reverse,
-  SCANNED,
-  WATCHED
+  SCAN_RESPONSE,
+  WATCH_QUERY,
+  WATCH_RESPONSE
 } from './scans.ts'
 import {
-  ALIVE,
-  COUNTED,
   consistency,
   contentEncoding,
-  DELETED,
+  DELETE_RESPONSE,
+  GET_RESPONSE,
+  INCREMENT_RESPONSE,
   idempotencyKey,
   ifMatch,
-  ifNoneMatchOfReads,
-  ifNoneMatchOfWrites,
-  OF_KEYS,
-  ON_KEYS,
-  READY,
+  KEY_QUERY,
+  LIVENESS_RESPONSES,
+  READINESS_RESPONSES,
+  readIfNoneMatch,
+  SESSION_HEADERS,
   timeout,
   ttl,
-  VALUE,
-  WRITTEN
+  WRITE_RESPONSE,
+  writeIfNoneMatch
 } from './schemas.ts'
-import { TRANSACTED, TRANSACTION_BODY, TRANSACTION_STATE } from './transactions.ts'
-import type { ApiCall } from './types.ts'
+import {
+  TRANSACTION_BODY,
+  TRANSACTION_RESPONSE,
+  TRANSACTION_STATE_RESPONSE
+} from './transactions.ts'
+import type { Endpoint } from './types.ts'
 
 /** Whoever probes may add to the query what they like, against caches for example: none is read. */
 const PROBE = {
   method: 'GET',
   head: true,
-  open: true,
+  anonymous: true,
   query: {},
   headers: {},
-  problems: []
+  errors: []
 } as const
 
-const CHANGING = [
+const WRITE_ERRORS = [
   'conflict',
   'fenced',
   'idempotency_reused',
@@ -64,19 +68,19 @@ const CHANGING = [
 ] as const
 
 /** Headers that every change takes. */
-const ON_REPEATS = { ...OF_KEYS, 'idempotency-key': idempotencyKey } as const
+const WRITE_HEADERS = { ...SESSION_HEADERS, 'idempotency-key': idempotencyKey } as const
 
 /** What every change of a node has in common. To ask for it again does no harm. */
-const ON_NODES = {
+const NODE_ENDPOINT = {
   query: { timeout },
   headers: { 'idempotency-key': idempotencyKey },
-  answers: { 200: NODE_NOW },
-  problems: ['unknown_node', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+  responses: { 200: NODE_RESPONSE },
+  errors: ['unknown_node', 'idempotency_reused', 'unavailable', 'unknown_outcome']
 } as const
 
 /** And every change of a key. */
-const ON_CHANGES = {
-  ...ON_REPEATS,
+const KEY_WRITE_HEADERS = {
+  ...WRITE_HEADERS,
   'if-match': ifMatch,
   'keymesh-fence-key': fenceKey,
   'keymesh-fence-token': fenceToken
@@ -93,46 +97,46 @@ export const API = {
     head: true,
     summary: 'Read a value',
     query: {
-      ...ON_KEYS,
+      ...KEY_QUERY,
       consistency
     },
-    headers: { ...OF_KEYS, 'if-none-match': ifNoneMatchOfReads },
-    answers: {
-      200: VALUE,
-      304: { description: 'The caller knows this revision.', headers: VALUE.headers }
+    headers: { ...SESSION_HEADERS, 'if-none-match': readIfNoneMatch },
+    responses: {
+      200: GET_RESPONSE,
+      304: { description: 'The caller knows this revision.', headers: GET_RESPONSE.headers }
     },
-    problems: ['not_found', 'unavailable', 'timeout']
+    errors: ['not_found', 'unavailable', 'timeout']
   },
   put: {
     method: 'PUT',
     path: '/v1/kv/{key}',
     summary: 'Write a value',
-    query: { ...ON_KEYS, ttl },
+    query: { ...KEY_QUERY, ttl },
     headers: {
-      ...ON_CHANGES,
-      'if-none-match': ifNoneMatchOfWrites,
+      ...KEY_WRITE_HEADERS,
+      'if-none-match': writeIfNoneMatch,
       'content-encoding': contentEncoding
     },
     body: { type: 'bytes', description: `The value: 0 to ${VALUE_BYTES_MAX} bytes of any kind.` },
-    answers: { 200: WRITTEN },
-    problems: CHANGING
+    responses: { 200: WRITE_RESPONSE },
+    errors: WRITE_ERRORS
   },
   delete: {
     method: 'DELETE',
     path: '/v1/kv/{key}',
     summary: 'Delete a key',
-    query: ON_KEYS,
-    headers: ON_CHANGES,
-    answers: { 200: DELETED },
-    problems: CHANGING
+    query: KEY_QUERY,
+    headers: KEY_WRITE_HEADERS,
+    responses: { 200: DELETE_RESPONSE },
+    errors: WRITE_ERRORS
   },
   increment: {
     method: 'POST',
     path: '/v1/kv/{key}/increment',
     summary: 'Add to a whole number',
     description: 'The value is decimal text; an absent key counts as 0. A ttl stays as it is.',
-    query: ON_KEYS,
-    headers: { ...ON_CHANGES, 'if-none-match': ifNoneMatchOfWrites },
+    query: KEY_QUERY,
+    headers: { ...KEY_WRITE_HEADERS, 'if-none-match': writeIfNoneMatch },
     body: {
       type: 'json',
       required: false,
@@ -150,16 +154,16 @@ export const API = {
         }
       }
     },
-    answers: { 200: COUNTED },
-    problems: [...CHANGING, 'not_a_number']
+    responses: { 200: INCREMENT_RESPONSE },
+    errors: [...WRITE_ERRORS, 'not_a_number']
   },
   touch: {
     method: 'POST',
     path: '/v1/kv/{key}/touch',
     summary: 'Give a key another ttl, or none',
     description: 'The value stays as it is; the revision is a new one.',
-    query: ON_KEYS,
-    headers: ON_CHANGES,
+    query: KEY_QUERY,
+    headers: KEY_WRITE_HEADERS,
     body: {
       type: 'json',
       required: true,
@@ -178,8 +182,8 @@ export const API = {
         }
       }
     },
-    answers: { 200: WRITTEN },
-    problems: [...CHANGING, 'not_found']
+    responses: { 200: WRITE_RESPONSE },
+    errors: [...WRITE_ERRORS, 'not_found']
   },
   scan: {
     method: 'GET',
@@ -191,10 +195,10 @@ export const API = {
       'page as a whole did not. A page may be shorter than asked for, or empty: only an answer ' +
       'without cursor is the last one. Over more than 1,000 partitions `timeout` is 5 ms for ' +
       'each of them by default.',
-    query: { ...ON_KEYS, consistency, ...RANGE, limit, cursor, keysOnly, reverse },
-    headers: OF_KEYS,
-    answers: { 200: SCANNED },
-    problems: ['unavailable', 'timeout']
+    query: { ...KEY_QUERY, consistency, ...RANGE, limit, cursor, keysOnly, reverse },
+    headers: SESSION_HEADERS,
+    responses: { 200: SCAN_RESPONSE },
+    errors: ['unavailable', 'timeout']
   },
   deleteRange: {
     method: 'DELETE',
@@ -203,10 +207,10 @@ export const API = {
     description:
       'Not atomic: one key after the other, as they are found. With an outcome that is unknown ' +
       'some may be gone; to send it again does no harm.',
-    query: { ...ON_KEYS, prefix: RANGE.prefix },
-    headers: ON_REPEATS,
-    answers: { 200: DELETED_RANGE },
-    problems: ['idempotency_reused', 'unavailable', 'unknown_outcome']
+    query: { ...KEY_QUERY, prefix: RANGE.prefix },
+    headers: WRITE_HEADERS,
+    responses: { 200: DELETE_RANGE_RESPONSE },
+    errors: ['idempotency_reused', 'unavailable', 'unknown_outcome']
   },
   watch: {
     method: 'GET',
@@ -216,21 +220,21 @@ export const API = {
     description:
       'Each change once, those of a key in their order, from now on or from a cursor. A caller ' +
       'who comes back with `Last-Event-ID` misses nothing.',
-    query: { ...ON_KEYS, ...WATCHED },
-    headers: { ...OF_KEYS, 'last-event-id': lastEventId },
-    answers: { 200: EVENTS },
-    problems: ['compacted']
+    query: { ...KEY_QUERY, ...WATCH_QUERY },
+    headers: { ...SESSION_HEADERS, 'last-event-id': lastEventId },
+    responses: { 200: WATCH_RESPONSE },
+    errors: ['compacted']
   },
   txn: {
     method: 'POST',
     path: '/v1/txn',
     summary: 'Read and write several keys at one moment',
     description: 'Strictly serializable over any keys. Operations see what earlier ones did.',
-    query: ON_KEYS,
-    headers: ON_REPEATS,
+    query: KEY_QUERY,
+    headers: WRITE_HEADERS,
     body: TRANSACTION_BODY,
-    answers: { 200: TRANSACTED },
-    problems: [
+    responses: { 200: TRANSACTION_RESPONSE },
+    errors: [
       'not_a_number',
       'contention',
       'idempotency_reused',
@@ -245,49 +249,49 @@ export const API = {
     head: true,
     summary: 'What became of a transaction',
     query: { timeout },
-    headers: OF_KEYS,
-    answers: { 200: TRANSACTION_STATE },
-    problems: ['unavailable', 'timeout']
+    headers: SESSION_HEADERS,
+    responses: { 200: TRANSACTION_STATE_RESPONSE },
+    errors: ['unavailable', 'timeout']
   },
   lock: {
     method: 'POST',
     path: '/v1/locks/{key}',
     summary: 'Wait in line for a lock',
     description: 'A lock and a value of one key have nothing to do with each other.',
-    query: ON_KEYS,
-    headers: ON_REPEATS,
+    query: KEY_QUERY,
+    headers: WRITE_HEADERS,
     body: LOCK_BODY,
-    answers: { 200: LOCKED },
-    problems: ['locked', 'lock_lost', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+    responses: { 200: ACQUIRE_RESPONSE },
+    errors: ['locked', 'lock_lost', 'idempotency_reused', 'unavailable', 'unknown_outcome']
   },
   keepLock: {
     method: 'PUT',
     path: '/v1/locks/{key}',
     summary: 'Keep a lock that is held',
-    query: ON_KEYS,
-    headers: ON_REPEATS,
-    body: KEEP_BODY,
-    answers: { 200: KEPT },
-    problems: ['lock_lost', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+    query: KEY_QUERY,
+    headers: WRITE_HEADERS,
+    body: RENEW_BODY,
+    responses: { 200: RENEW_RESPONSE },
+    errors: ['lock_lost', 'idempotency_reused', 'unavailable', 'unknown_outcome']
   },
   unlock: {
     method: 'DELETE',
     path: '/v1/locks/{key}',
     summary: 'Give a lock back',
-    query: { ...ON_KEYS, token },
-    headers: ON_REPEATS,
-    answers: { 200: RELEASED },
-    problems: ['lock_lost', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+    query: { ...KEY_QUERY, token },
+    headers: WRITE_HEADERS,
+    responses: { 200: RELEASE_RESPONSE },
+    errors: ['lock_lost', 'idempotency_reused', 'unavailable', 'unknown_outcome']
   },
   lockState: {
     method: 'GET',
     path: '/v1/locks/{key}',
     head: true,
     summary: 'Who holds a lock',
-    query: ON_KEYS,
-    headers: OF_KEYS,
-    answers: { 200: LOCK_STATE },
-    problems: ['unavailable', 'timeout']
+    query: KEY_QUERY,
+    headers: SESSION_HEADERS,
+    responses: { 200: LOCK_STATE_RESPONSE },
+    errors: ['unavailable', 'timeout']
   },
   cluster: {
     method: 'GET',
@@ -296,8 +300,8 @@ export const API = {
     summary: 'Nodes, settings and partitions',
     query: { timeout },
     headers: {},
-    answers: { 200: CLUSTER },
-    problems: ['unavailable']
+    responses: { 200: CLUSTER_RESPONSE },
+    errors: ['unavailable']
   },
   setCluster: {
     method: 'PATCH',
@@ -307,8 +311,8 @@ export const API = {
     query: { timeout },
     headers: { 'idempotency-key': idempotencyKey },
     body: SETTINGS_BODY,
-    answers: { 200: SETTINGS_NOW },
-    problems: ['idempotency_reused', 'unavailable', 'unknown_outcome']
+    responses: { 200: SETTINGS_RESPONSE },
+    errors: ['idempotency_reused', 'unavailable', 'unknown_outcome']
   },
   upgradeCluster: {
     method: 'POST',
@@ -318,29 +322,29 @@ export const API = {
       'Once all nodes are updated. From then on no node can go back to the version before.',
     query: { timeout },
     headers: { 'idempotency-key': idempotencyKey },
-    answers: { 200: SETTINGS_NOW },
-    problems: ['too_few_nodes', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+    responses: { 200: SETTINGS_RESPONSE },
+    errors: ['too_few_nodes', 'idempotency_reused', 'unavailable', 'unknown_outcome']
   },
   drain: {
-    ...ON_NODES,
+    ...NODE_ENDPOINT,
     method: 'POST',
     path: '/v1/cluster/nodes/{id}/drain',
     summary: 'Move everything off a node that stays',
-    problems: [...ON_NODES.problems, 'too_few_nodes']
+    errors: [...NODE_ENDPOINT.errors, 'too_few_nodes']
   },
   undrain: {
-    ...ON_NODES,
+    ...NODE_ENDPOINT,
     method: 'DELETE',
     path: '/v1/cluster/nodes/{id}/drain',
     summary: 'Let a node have replicas again that was to be drained or removed'
   },
   removeNode: {
-    ...ON_NODES,
+    ...NODE_ENDPOINT,
     method: 'DELETE',
     path: '/v1/cluster/nodes/{id}',
     summary: 'Move everything off a node, then let it go for good',
     description: 'Its state is `removing` until nothing is left on it, then `removed`.',
-    problems: [...ON_NODES.problems, 'too_few_nodes']
+    errors: [...NODE_ENDPOINT.errors, 'too_few_nodes']
   },
   openapi: {
     method: 'GET',
@@ -349,8 +353,8 @@ export const API = {
     summary: 'This document',
     query: { timeout },
     headers: {},
-    answers: { 200: { description: 'OpenAPI 3.1.', content: ['application/json', {}] } },
-    problems: []
+    responses: { 200: { description: 'OpenAPI 3.1.', content: ['application/json', {}] } },
+    errors: []
   },
   metrics: {
     method: 'GET',
@@ -359,12 +363,27 @@ export const API = {
     summary: 'Figures of this node for Prometheus',
     query: {},
     headers: {},
-    answers: { 200: { description: 'Text format 0.0.4.', content: ['text/plain', {}] } },
-    problems: []
+    responses: { 200: { description: 'Text format 0.0.4.', content: ['text/plain', {}] } },
+    errors: []
   },
-  livez: { ...PROBE, path: '/livez', summary: 'Whether the process answers', answers: ALIVE },
-  healthz: { ...PROBE, path: '/healthz', summary: 'The same as /livez', answers: ALIVE },
-  readyz: { ...PROBE, path: '/readyz', summary: 'Whether this node takes part', answers: READY }
-} as const satisfies Readonly<Record<string, ApiCall>>
+  livez: {
+    ...PROBE,
+    path: '/livez',
+    summary: 'Whether the process answers',
+    responses: LIVENESS_RESPONSES
+  },
+  healthz: {
+    ...PROBE,
+    path: '/healthz',
+    summary: 'The same as /livez',
+    responses: LIVENESS_RESPONSES
+  },
+  readyz: {
+    ...PROBE,
+    path: '/readyz',
+    summary: 'Whether this node takes part',
+    responses: READINESS_RESPONSES
+  }
+} as const satisfies Readonly<Record<string, Endpoint>>
 
-export type CallName = keyof typeof API
+export type EndpointName = keyof typeof API

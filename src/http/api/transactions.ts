@@ -1,6 +1,6 @@
 import { TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX } from '../../protocol/limits.ts'
 import { revision, ttl } from './schemas.ts'
-import type { AnswerShape, BodyShape } from './types.ts'
+import type { BodyShape, ResponseShape } from './types.ts'
 
 // The words of transactions in the table of calls. The command line reads the same JSON.
 
@@ -152,7 +152,7 @@ const id = {
 
 const results = { type: 'array', items: RESULT, description: 'Of what was run, in its order.' }
 
-export const TRANSACTED = {
+export const TRANSACTION_RESPONSE = {
   description:
     'It happened at one moment, durable on a majority of the replicas of each partition.',
   content: [
@@ -185,9 +185,9 @@ export const TRANSACTED = {
     }
   ],
   headers: ['keymesh-session']
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape
 
-export const TRANSACTION_STATE = {
+export const TRANSACTION_STATE_RESPONSE = {
   description: 'What became of it. unknown: it is not remembered (any more).',
   content: [
     'application/json',
@@ -202,4 +202,4 @@ export const TRANSACTION_STATE = {
     }
   ],
   headers: ['keymesh-session']
-} as const satisfies AnswerShape
+} as const satisfies ResponseShape

@@ -6,37 +6,37 @@ import type { Code } from '../../protocol/errors.ts'
 export type Method = 'GET' | 'PUT' | 'POST' | 'DELETE' | 'PATCH'
 
 /** `title` says in words what a value must be, where the rest of the schema does not. */
-interface Told {
+interface Described {
   readonly title?: string
   readonly description?: string
 }
 
-interface WholeNumber extends Told {
+interface IntegerSchema extends Described {
   readonly type: 'integer'
   readonly minimum: number
   readonly maximum: number
   readonly default?: number
 }
 
-interface Choice extends Told {
+interface EnumSchema extends Described {
   readonly type: 'string'
   readonly enum: readonly string[]
   readonly default?: string
 }
 
-interface Text extends Told {
+interface StringSchema extends Described {
   readonly type: 'string'
   readonly pattern?: string
   readonly title: string
 }
 
-interface YesOrNo extends Told {
+interface BooleanSchema extends Described {
   readonly type: 'boolean'
   readonly default?: boolean
 }
 
 /** What can stand in a query or a header, where everything comes as text. */
-export type ParameterSchema = WholeNumber | Choice | Text | YesOrNo
+export type ParameterSchema = IntegerSchema | EnumSchema | StringSchema | BooleanSchema
 
 /** By name; those of headers in lower case. */
 export type Parameters = Readonly<Record<string, ParameterSchema>>
@@ -58,7 +58,7 @@ export type BodyShape =
   | { readonly type: 'bytes'; readonly description: string }
   | { readonly type: 'json'; readonly required: boolean; readonly schema: object }
 
-export interface AnswerShape {
+export interface ResponseShape {
   readonly description: string
   /** Media type and what is in it. Absent: no body. */
   readonly content?: readonly [type: string, schema: object]
@@ -67,7 +67,7 @@ export interface AnswerShape {
 }
 
 /** One call of the API. */
-export interface ApiCall {
+export interface Endpoint {
   readonly method: Method
   /** Public; `{name}` stands for the rest of the path, or for what is before the rest of this. */
   readonly path: `/${string}`
@@ -76,11 +76,11 @@ export interface ApiCall {
   /** Answers HEAD as well. Only with GET. */
   readonly head?: true
   /** Whoever may connect may call it, with a token or without. */
-  readonly open?: true
+  readonly anonymous?: true
   readonly query: Parameters
   readonly headers: Parameters
   readonly body?: BodyShape
   /** By status. */
-  readonly answers: Readonly<Record<number, AnswerShape>>
-  readonly problems: readonly Code[]
+  readonly responses: Readonly<Record<number, ResponseShape>>
+  readonly errors: readonly Code[]
 }

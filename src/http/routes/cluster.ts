@@ -9,37 +9,37 @@ import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import type { IdempotentRequest } from '../../protocol/idempotency.ts'
 import type { NodeId } from '../../protocol/ids.ts'
 import { API } from '../api/table.ts'
-import type { Calls } from '../backend.ts'
-import type { Bodies } from '../body.ts'
+import type { Backend } from '../backend.ts'
+import type { RequestBodies } from '../body.ts'
 import { type ClusterStatus, clusterStatus, settingsStatus } from '../cluster-status.ts'
-import { onceOf, repeatableBy } from '../idempotency.ts'
+import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { jsonReader } from '../json-body.ts'
-import { reader, restOf } from '../request.ts'
-import { fail, runFor } from '../response.ts'
-import { type AnswerOutcome, type Change, makeChange } from '../stored-responses.ts'
+import { pathParameterOf, requestReader } from '../request.ts'
+import { runCancellable, sendError } from '../response.ts'
+import { type Change, type ChangeOutcome, runChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 
-const READ = {
-  cluster: reader(API.cluster),
-  setCluster: reader(API.setCluster),
-  upgrade: reader(API.upgradeCluster),
-  drain: reader(API.drain),
-  undrain: reader(API.undrain),
-  remove: reader(API.removeNode)
+const READERS = {
+  cluster: requestReader(API.cluster),
+  setCluster: requestReader(API.setCluster),
+  upgrade: requestReader(API.upgradeCluster),
+  drain: requestReader(API.drain),
+  undrain: requestReader(API.undrain),
+  remove: requestReader(API.removeNode)
 } as const
 
 const readSettings = jsonReader(API.setCluster.body.schema)
 
-const CALLS = { drain: 'drain', undrain: 'undrain', remove: 'removeNode' } as const
+const NODE_ENDPOINTS = { drain: 'drain', undrain: 'undrain', remove: 'removeNode' } as const
 
 const BODY_BYTES_MAX = 64 * 1024
 const NO_KEY = new Uint8Array(0)
 
-const settingsNow = (view: ClusterView): object => {
+const settingsBody = (view: ClusterView): object => {
   return { epoch: view.map.epoch, settings: settingsStatus(view) }
 }
 
-interface Steered {
+interface ChangeRequest {
   readonly change: OperatorChange
   readonly timeoutMs: number
   readonly idempotency: IdempotentRequest | undefined
@@ -47,84 +47,89 @@ interface Steered {
 
 /** `/v1/cluster`. */
 export class ClusterRoutes {
-  readonly #calls: () => Calls
-  readonly #bodies: Bodies
+  readonly #backend: () => Backend
+  readonly #bodies: RequestBodies
 
-  constructor(calls: () => Calls, bodies: Bodies) {
-    this.#calls = calls
+  constructor(backend: () => Backend, bodies: RequestBodies) {
+    this.#backend = backend
     this.#bodies = bodies
   }
 
   state(request: FastifyRequest, reply: FastifyReply): void {
-    READ.cluster(request)
-    const view = this.#calls().view()
+    READERS.cluster(request)
+    const view = this.#backend().view()
     if (view !== undefined) reply.send(this.#statusOf(view))
-    else fail(reply, failure('unavailable', 'this node belongs to no cluster yet'))
+    else sendError(reply, failure('unavailable', 'this node belongs to no cluster yet'))
   }
 
   set(request: FastifyRequest, reply: FastifyReply): void {
-    const { headers, timeoutMs } = READ.setCluster(request)
-    const repeatable = repeatableBy(request, headers, () => this.#calls().time())
-    this.#bodies.read(request, reply, { bytesMax: BODY_BYTES_MAX, timeoutMs }, (body, leftMs) => {
-      const settings = readSettings(body)
-      const idempotency = onceOf(repeatable, 'setCluster', NO_KEY, settings)
-      const change = { type: 'set', settings } as const
-      this.#steer(reply, { change, timeoutMs: leftMs, idempotency }, settingsNow)
-    })
+    const { headers, timeoutMs } = READERS.setCluster(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
+    this.#bodies.read(
+      request,
+      reply,
+      { bytesMax: BODY_BYTES_MAX, timeoutMs },
+      (body, remainingMs) => {
+        const settings = readSettings(body)
+        const idempotency = idempotentRequestOf(idempotencyKey, 'setCluster', NO_KEY, settings)
+        const change = { type: 'set', settings } as const
+        this.#applyChange(reply, { change, timeoutMs: remainingMs, idempotency }, settingsBody)
+      }
+    )
   }
 
   /** To the newest version that this node knows. */
   upgrade(request: FastifyRequest, reply: FastifyReply): void {
-    const { headers, timeoutMs } = READ.upgrade(request)
-    const repeatable = repeatableBy(request, headers, () => this.#calls().time())
+    const { headers, timeoutMs } = READERS.upgrade(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
     const change = { type: 'upgrade', version: PROTOCOL_VERSION } as const
-    const idempotency = onceOf(repeatable, 'upgradeCluster', NO_KEY, change)
-    this.#steer(reply, { change, timeoutMs, idempotency }, settingsNow)
+    const idempotency = idempotentRequestOf(idempotencyKey, 'upgradeCluster', NO_KEY, change)
+    this.#applyChange(reply, { change, timeoutMs, idempotency }, settingsBody)
   }
 
   /** `type`: what becomes of the node that the path names. */
   change(type: 'drain' | 'undrain' | 'remove', request: FastifyRequest, reply: FastifyReply): void {
-    const { headers, timeoutMs } = READ[type](request)
-    const node = restOf(request)
-    const repeatable = repeatableBy(request, headers, () => this.#calls().time())
-    const idempotency = onceOf(repeatable, CALLS[type], utf8(node), {})
-    this.#steer(reply, { change: { type, node }, timeoutMs, idempotency }, (view) => {
+    const { headers, timeoutMs } = READERS[type](request)
+    const node = pathParameterOf(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
+    const idempotency = idempotentRequestOf(idempotencyKey, NODE_ENDPOINTS[type], utf8(node), {})
+    this.#applyChange(reply, { change: { type, node }, timeoutMs, idempotency }, (view) => {
       return this.#statusOf(view).nodes.find(({ id }) => id === node) ?? {}
     })
   }
 
   /** Answers with what `bodyOf` makes of the cluster as it is after the change. */
-  #steer(
+  #applyChange(
     reply: FastifyReply,
-    { change, timeoutMs, idempotency }: Steered,
+    { change, timeoutMs, idempotency }: ChangeRequest,
     bodyOf: (view: ClusterView) => object
   ): void {
-    const calls = this.#calls()
-    const shell = { call: calls.call.bind(calls), clock: realClock }
+    const backend = this.#backend()
+    const context = { call: backend.call.bind(backend), clock: realClock }
     const options = { timeoutMs, trace: traceOf(reply.request) }
-    const make: Change['make'] = (end) =>
-      changeCluster(shell, change, options, (outcome) => {
+    const run: Change['run'] = (finish) =>
+      changeCluster(context, change, options, (outcome) => {
         if (!outcome.ok) {
-          end(outcome)
+          finish(outcome)
           return
         }
         const { view } = outcome.placement
         // Whoever asks this node next must not be told what was before.
-        calls.learn?.(view.map)
-        end({ ok: true, body: bodyOf(view), groups: [] })
+        backend.updateMap?.(view.map)
+        finish({ ok: true, body: bodyOf(view), groups: [] })
       })
-    runFor<AnswerOutcome>(
+    runCancellable<ChangeOutcome>(
       reply,
-      (end) => makeChange({ calls, clock: realClock }, { idempotency, make }, options, end),
+      (finish) => runChange({ backend, clock: realClock }, { idempotency, run }, options, finish),
       (outcome) => {
         if (outcome.ok) reply.send(outcome.body)
-        else fail(reply, outcome.failure)
+        else sendError(reply, outcome.failure)
       }
     )
   }
 
   #statusOf(view: ClusterView): ClusterStatus {
-    const isReachable = (node: NodeId): boolean => this.#calls().isReachable?.(node) ?? true
+    const isReachable = (node: NodeId): boolean => this.#backend().isReachable?.(node) ?? true
     return clusterStatus(view, isReachable)
   }
 }

@@ -14,244 +14,271 @@ import type { KeyResult } from '../../protocol/result.ts'
 import type { Check, LockCheck } from '../../protocol/transaction.ts'
 import type { CallOperation, CallOutcome } from '../../routing/types.ts'
 import { API } from '../api/table.ts'
-import type { Calls, TransactionCall } from '../backend.ts'
-import type { Bodies } from '../body.ts'
+import type { Backend, OperationOptions } from '../backend.ts'
+import type { RequestBodies } from '../body.ts'
 import {
   digestOf,
   digestOfTransaction,
-  onceOf,
-  type Repeatable,
-  repeatableOf,
-  runOnce,
-  transactOnce
+  type IdempotencyKey,
+  idempotencyKeyOf,
+  idempotentRequestOf,
+  runIdempotent,
+  transactIdempotent
 } from '../idempotency.ts'
 import { jsonReader } from '../json-body.ts'
 import { isAdmitted } from '../load-shedding.ts'
-import { keyReader } from '../request.ts'
-import { beginSession, conflict, fail, raiseSession, revisionHeaders, runFor } from '../response.ts'
-import { inSession, momentHeaders, withoutPast } from '../session-token.ts'
-import { type Change, makeChange } from '../stored-responses.ts'
+import { keyRequestReader } from '../request.ts'
+import {
+  advanceSession,
+  conflict,
+  readSession,
+  revisionHeaders,
+  runCancellable,
+  sendError
+} from '../response.ts'
+import { hideExpired, inSession, sessionHeaders } from '../session-token.ts'
+import { type Change, runChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
-import { BadRequest, keyInHeader } from '../url-keys.ts'
+import { BadRequest, decodeHeaderKey } from '../url-keys.ts'
 
 const JSON_BYTES_MAX = 64 * 1024
 
-const READ = {
-  get: keyReader(API.get),
-  put: keyReader(API.put),
-  delete: keyReader(API.delete),
-  increment: keyReader(API.increment),
-  touch: keyReader(API.touch)
+const READERS = {
+  get: keyRequestReader(API.get),
+  put: keyRequestReader(API.put),
+  delete: keyRequestReader(API.delete),
+  increment: keyRequestReader(API.increment),
+  touch: keyRequestReader(API.touch)
 } as const
 
 const readIncrement = jsonReader(API.increment.body.schema)
 const readTouch = jsonReader(API.touch.body.schema)
 
 /** Node.js joins what is given twice, and it would mean something else. */
-const ONCE_ONLY = ['idempotency-key', 'keymesh-fence-key', 'keymesh-fence-token'] as const
+const SINGLE_VALUE_HEADERS = [
+  'idempotency-key',
+  'keymesh-fence-key',
+  'keymesh-fence-token'
+] as const
 
 const NO_SUCH_KEY = failure('not_found', 'there is no such key')
 
-type Done = (outcome: CallOutcome) => void
+type OnDone = (outcome: CallOutcome) => void
 
 interface EncodingHeaders {
   readonly 'content-encoding'?: string
 }
 
-interface HowHeaders extends FenceHeaders {
+interface WriteHeaders extends FenceHeaders {
   readonly 'idempotency-key'?: string
 }
 
 /** What the headers of a change ask for beside its condition. */
-interface How {
-  readonly repeatable: Repeatable | undefined
+interface WriteOptions {
+  readonly idempotencyKey: IdempotencyKey | undefined
   readonly fence: LockCheck | undefined
 }
 
-interface Fenced extends FencedChange {
-  readonly repeatable: Repeatable | undefined
+interface FencedWrite extends FencedChange {
+  readonly idempotencyKey: IdempotencyKey | undefined
 }
 
-interface KeyWrite extends How {
+interface KeyWrite extends WriteOptions {
   readonly operation: DataOperation
   readonly timeoutMs: number
 }
 
-interface Wanted {
+interface KeyCall {
   readonly operation: CallOperation
   readonly timeoutMs: number
   /** Has it done in another way than by one call. */
-  readonly start?: ((end: Done) => Cancel) | undefined
+  readonly start?: ((finish: OnDone) => Cancel) | undefined
 }
 
 /** The calls on single keys: `/v1/kv/{key}` and its actions. */
 export class KeyRoutes {
-  readonly #calls: () => Calls
-  readonly #bodies: Bodies
+  readonly #backend: () => Backend
+  readonly #bodies: RequestBodies
 
-  constructor(calls: () => Calls, bodies: Bodies) {
-    this.#calls = calls
+  constructor(backend: () => Backend, bodies: RequestBodies) {
+    this.#backend = backend
     this.#bodies = bodies
   }
 
   get(request: FastifyRequest, reply: FastifyReply): void {
-    const { key, query, headers, timeoutMs } = READ.get(request)
-    const unless = headers['if-none-match']
+    const { key, query, headers, timeoutMs } = READERS.get(request)
+    const ifNoneMatch = headers['if-none-match']
     const { consistency = 'strong' } = query
     const operation = { kind: 'get', key, consistency } as const
     this.#run(reply, { operation, timeoutMs }, (outcome) => {
-      if (!outcome.ok) fail(reply, outcome.failure)
-      else if (outcome.kind === 'get') answerRead(reply, outcome.record, unless)
+      if (!outcome.ok) sendError(reply, outcome.failure)
+      else if (outcome.kind === 'get') sendRecord(reply, outcome.record, ifNoneMatch)
     })
   }
 
   put(request: FastifyRequest, reply: FastifyReply): void {
-    const { key, query, headers, timeoutMs } = READ.put(request)
+    const { key, query, headers, timeoutMs } = READERS.put(request)
     const { ttl } = query
     const condition = {
       ...conditionOf(headers),
       ...(ttl === undefined ? {} : { ttlMs: ttl }),
       ...this.#contentEncodingOf(headers)
     }
-    const how = this.#how(request, headers)
-    this.#bodies.read(request, reply, { bytesMax: VALUE_BYTES_MAX, timeoutMs }, (value, leftMs) => {
-      const operation = { type: 'put', key, value, ...condition } as const
-      this.#mutate(reply, { operation, timeoutMs: leftMs, ...how })
-    })
+    const mode = this.#writeOptionsOf(request, headers)
+    this.#bodies.read(
+      request,
+      reply,
+      { bytesMax: VALUE_BYTES_MAX, timeoutMs },
+      (value, remainingMs) => {
+        const operation = { type: 'put', key, value, ...condition } as const
+        this.#mutate(reply, { operation, timeoutMs: remainingMs, ...mode })
+      }
+    )
   }
 
   delete(request: FastifyRequest, reply: FastifyReply): void {
-    const { key, headers, timeoutMs } = READ.delete(request)
+    const { key, headers, timeoutMs } = READERS.delete(request)
     const operation = { type: 'delete', key, ...conditionOf(headers) } as const
-    const how = this.#how(request, headers)
-    this.#mutate(reply, { operation, timeoutMs, ...how })
+    const mode = this.#writeOptionsOf(request, headers)
+    this.#mutate(reply, { operation, timeoutMs, ...mode })
   }
 
   increment(request: FastifyRequest, reply: FastifyReply): void {
-    const { key, headers, timeoutMs } = READ.increment(request)
+    const { key, headers, timeoutMs } = READERS.increment(request)
     const condition = conditionOf(headers)
-    const how = this.#how(request, headers)
-    this.#bodies.read(request, reply, { bytesMax: JSON_BYTES_MAX, timeoutMs }, (body, leftMs) => {
-      const { by = 1 } = readIncrement(body)
-      const operation = { type: 'increment', key, by, ...condition } as const
-      this.#mutate(reply, { operation, timeoutMs: leftMs, ...how })
-    })
+    const mode = this.#writeOptionsOf(request, headers)
+    this.#bodies.read(
+      request,
+      reply,
+      { bytesMax: JSON_BYTES_MAX, timeoutMs },
+      (body, remainingMs) => {
+        const { by = 1 } = readIncrement(body)
+        const operation = { type: 'increment', key, by, ...condition } as const
+        this.#mutate(reply, { operation, timeoutMs: remainingMs, ...mode })
+      }
+    )
   }
 
   touch(request: FastifyRequest, reply: FastifyReply): void {
-    const { key, headers, timeoutMs } = READ.touch(request)
+    const { key, headers, timeoutMs } = READERS.touch(request)
     const condition = conditionOf(headers)
-    const how = this.#how(request, headers)
-    this.#bodies.read(request, reply, { bytesMax: JSON_BYTES_MAX, timeoutMs }, (body, leftMs) => {
-      const { ttl } = readTouch(body)
-      const lasting = ttl === null ? {} : { ttlMs: ttl }
-      const operation = { type: 'touch', key, ...condition, ...lasting } as const
-      this.#mutate(reply, { operation, timeoutMs: leftMs, ...how })
-    })
+    const mode = this.#writeOptionsOf(request, headers)
+    this.#bodies.read(
+      request,
+      reply,
+      { bytesMax: JSON_BYTES_MAX, timeoutMs },
+      (body, remainingMs) => {
+        const { ttl } = readTouch(body)
+        const expiry = ttl === null ? {} : { ttlMs: ttl }
+        const operation = { type: 'touch', key, ...condition, ...expiry } as const
+        this.#mutate(reply, { operation, timeoutMs: remainingMs, ...mode })
+      }
+    )
   }
 
   /** Nothing before the cluster is upgraded: until then no record can hold it. */
   #contentEncodingOf({ 'content-encoding': contentEncoding = '' }: EncodingHeaders) {
-    const { clusterVersion = 1 } = this.#calls().view()?.map ?? {}
+    const { clusterVersion = 1 } = this.#backend().view()?.map ?? {}
     return contentEncoding === '' || clusterVersion < ATTRIBUTES_SINCE ? {} : { contentEncoding }
   }
 
   /** Its time to run counts from the head of the request on. Throws BadRequest. */
-  #how({ raw }: FastifyRequest, headers: HowHeaders): How {
+  #writeOptionsOf({ raw }: FastifyRequest, headers: WriteHeaders): WriteOptions {
     const key = headers['idempotency-key']
     const fence = fenceOf(headers)
-    for (const name of ONCE_ONLY) {
+    for (const name of SINGLE_VALUE_HEADERS) {
       if ((raw.headersDistinct[name]?.length ?? 0) > 1)
         throw new BadRequest(`${name} is given twice`)
     }
-    if (key === undefined) return { repeatable: undefined, fence }
-    return { repeatable: repeatableOf(key, this.#calls().time()), fence }
+    if (key === undefined) return { idempotencyKey: undefined, fence }
+    return { idempotencyKey: idempotencyKeyOf(key, this.#backend().time()), fence }
   }
 
   #mutate(reply: FastifyReply, change: KeyWrite): void {
-    const { operation, timeoutMs, repeatable, fence } = change
+    const { operation, timeoutMs, idempotencyKey, fence } = change
     if (fence !== undefined) {
-      this.#writeFenced(reply, { fence, operation, repeatable }, timeoutMs)
+      this.#writeFenced(reply, { fence, operation, idempotencyKey }, timeoutMs)
       return
     }
     const mutation = { kind: 'mutate', operation } as const
     const start =
-      repeatable === undefined
+      idempotencyKey === undefined
         ? undefined
-        : (end: Done): Cancel => {
+        : (finish: OnDone): Cancel => {
             const digest = digestOf(operation)
             const trace = traceOf(reply.request)
-            const request = { repeatable, digest, operation, timeoutMs, trace }
-            return runOnce(this.#calls(), realClock, request, end)
+            const request = { idempotencyKey, digest, operation, timeoutMs, trace }
+            return runIdempotent(this.#backend(), realClock, request, finish)
           }
     this.#run(reply, { operation: mutation, timeoutMs, start }, (outcome) => {
-      if (!outcome.ok) fail(reply, outcome.failure)
-      else if (outcome.kind === 'mutate') answerChange(reply, operation, outcome.result)
+      if (!outcome.ok) sendError(reply, outcome.failure)
+      else if (outcome.kind === 'mutate') sendWriteResult(reply, operation, outcome.result)
     })
   }
 
-  #writeFenced(reply: FastifyReply, change: Fenced, timeoutMs: number): void {
-    const { fence, operation, repeatable } = change
-    const calls = this.#calls()
-    const seen = beginSession(reply, calls)
-    const call = { timeoutMs, trace: traceOf(reply.request) }
-    runFor<FencedOutcome>(
+  #writeFenced(reply: FastifyReply, change: FencedWrite, timeoutMs: number): void {
+    const { fence, operation, idempotencyKey } = change
+    const backend = this.#backend()
+    const session = readSession(reply, backend)
+    const options = { timeoutMs, trace: traceOf(reply.request) }
+    runCancellable<FencedOutcome>(
       reply,
-      (end) => {
-        return repeatable === undefined
-          ? calls.writeFenced({ fence, operation }, call, end)
-          : writeFencedOnce(calls, { fence, operation, repeatable }, call, end)
+      (finish) => {
+        return idempotencyKey === undefined
+          ? backend.writeFenced({ fence, operation }, options, finish)
+          : writeFencedIdempotent(backend, { fence, operation, idempotencyKey }, options, finish)
       },
       (outcome) => {
-        raiseSession(reply, seen, outcome.groups)
-        if (outcome.ok) answerChange(reply, change.operation, outcome.result)
-        else fail(reply, outcome.failure)
+        advanceSession(reply, session, outcome.groups)
+        if (outcome.ok) sendWriteResult(reply, change.operation, outcome.result)
+        else sendError(reply, outcome.failure)
       }
     )
   }
 
   /** A caller who hangs up gives the call up. */
-  #run(reply: FastifyReply, { operation, timeoutMs, start }: Wanted, done: Done): void {
-    const calls = this.#calls()
-    const seen = beginSession(reply, calls)
+  #run(reply: FastifyReply, { operation, timeoutMs, start }: KeyCall, done: OnDone): void {
+    const backend = this.#backend()
+    const session = readSession(reply, backend)
     const { request } = reply
-    const call = { timeoutMs, trace: traceOf(request), admitted: isAdmitted(request.raw) }
-    const how = inSession(operation, seen.state, seen.cluster)
-    const begin = (end: Done): Cancel => start?.(end) ?? calls.call(how.operation, call, end)
-    runFor(reply, begin, (outcome) => {
-      reply.headers(momentHeaders(operation, outcome, seen))
-      done(withoutPast(outcome, how.observedExpiry))
+    const options = { timeoutMs, trace: traceOf(request), admitted: isAdmitted(request.raw) }
+    const mode = inSession(operation, session.state, session.cluster)
+    const begin = (finish: OnDone): Cancel =>
+      start?.(finish) ?? backend.call(mode.operation, options, finish)
+    runCancellable(reply, begin, (outcome) => {
+      reply.headers(sessionHeaders(operation, outcome, session))
+      done(hideExpired(outcome, mode.observedExpiry))
     })
   }
 }
 
-function answerRead(
+function sendRecord(
   reply: FastifyReply,
   record: ReadRecord | undefined,
-  unless: string | undefined
+  ifNoneMatch: string | undefined
 ): void {
   if (record === undefined) {
-    fail(reply, NO_SUCH_KEY)
+    sendError(reply, NO_SUCH_KEY)
     return
   }
   const { value, revision, expiresInMs, attributes } = record
   reply.headers(revisionHeaders(revision))
   if (expiresInMs !== undefined) reply.header('keymesh-expires-in', String(expiresInMs))
-  if (unless !== undefined && names(unless, revision)) {
+  if (ifNoneMatch !== undefined && matchesRevision(ifNoneMatch, revision)) {
     reply.code(304).send()
     return
   }
   const contentEncoding = attributes?.contentEncoding
   if (contentEncoding !== undefined) reply.header('content-encoding', contentEncoding)
-  reply.type('application/octet-stream').send(buffer(value))
+  reply.type('application/octet-stream').send(toBuffer(value))
 }
 
 /** Fastify sends a Buffer as it is. */
-function buffer(bytes: Uint8Array): Buffer {
+function toBuffer(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
-function answerChange(reply: FastifyReply, operation: DataOperation, result: KeyResult): void {
+function sendWriteResult(reply: FastifyReply, operation: DataOperation, result: KeyResult): void {
   switch (result.type) {
     case 'written':
       reply.headers(revisionHeaders(result.revision))
@@ -271,20 +298,23 @@ function answerChange(reply: FastifyReply, operation: DataOperation, result: Key
       reply.send({ existed: true, revision: result.revision })
       return
     case 'absent':
-      if (operation.type === 'touch') fail(reply, NO_SUCH_KEY)
+      if (operation.type === 'touch') sendError(reply, NO_SUCH_KEY)
       else reply.send({ existed: false })
       return
     case 'conflict':
-      fail(reply, conflict(result.revision))
+      sendError(reply, conflict(result.revision))
       return
     case 'not-a-number':
-      fail(reply, failure('not_a_number', 'the value is not a safe integer, or would not be one'))
+      sendError(
+        reply,
+        failure('not_a_number', 'the value is not a safe integer, or would not be one')
+      )
       return
     case 'refused':
-      fail(reply, failure('invalid_argument', result.reason))
+      sendError(reply, failure('invalid_argument', result.reason))
       return
     case 'not-run':
-      fail(reply, notRunFailure(result.why))
+      sendError(reply, notRunFailure(result.why))
       return
     case 'done':
       reply.send({})
@@ -299,14 +329,14 @@ function answerChange(reply: FastifyReply, operation: DataOperation, result: Key
  * reads the revision of the key where the change may not be. A touch is none of a transaction's
  * steps, and does no harm twice: of that only the answer is kept.
  */
-export function writeFencedOnce(
-  calls: Calls,
-  change: FencedChange & { readonly repeatable: Repeatable },
-  call: TransactionCall,
+export function writeFencedIdempotent(
+  backend: Backend,
+  change: FencedChange & { readonly idempotencyKey: IdempotencyKey },
+  options: OperationOptions,
   done: (outcome: FencedOutcome) => void
 ): Cancel {
-  const { fence, operation, repeatable } = change
-  if (operation.type === 'touch') return touchFencedOnce(calls, change, call, done)
+  const { fence, operation, idempotencyKey } = change
+  if (operation.type === 'touch') return touchFencedIdempotent(backend, change, options, done)
   const { ifRevision, ...step } = operation
   const { key } = operation
   const condition: Check[] =
@@ -314,25 +344,34 @@ export function writeFencedOnce(
   const otherwise: TransactionStep[] = [{ type: 'get', key }]
   const transaction = { if: [fence, ...condition], steps: [step], otherwise }
   const digest = digestOfTransaction(transaction)
-  return transactOnce(calls, { transaction, repeatable, digest }, call, (outcome) => {
-    done(fencedOutcome(outcome))
-  })
+  return transactIdempotent(
+    backend,
+    { transaction, idempotencyKey, digest },
+    options,
+    (outcome) => {
+      done(fencedOutcome(outcome))
+    }
+  )
 }
 
-function touchFencedOnce(
-  calls: Calls,
-  { fence, operation, repeatable }: FencedChange & { readonly repeatable: Repeatable },
-  call: TransactionCall,
+function touchFencedIdempotent(
+  backend: Backend,
+  { fence, operation, idempotencyKey }: FencedChange & { readonly idempotencyKey: IdempotencyKey },
+  options: OperationOptions,
   done: (outcome: FencedOutcome) => void
 ): Cancel {
   const { key, ...rest } = operation
-  const said = { ...rest, lock: Buffer.from(fence.key).toString('base64'), token: fence.token }
-  const idempotency = onceOf(repeatable, 'touch', key, said)
-  const make: Change['make'] = (end) =>
-    calls.writeFenced({ fence, operation }, call, (outcome) => {
-      end(outcome.ok ? { ...outcome, body: outcome.result } : outcome)
+  const parameters = {
+    ...rest,
+    lock: Buffer.from(fence.key).toString('base64'),
+    token: fence.token
+  }
+  const idempotency = idempotentRequestOf(idempotencyKey, 'touch', key, parameters)
+  const run: Change['run'] = (finish) =>
+    backend.writeFenced({ fence, operation }, options, (outcome) => {
+      finish(outcome.ok ? { ...outcome, body: outcome.result } : outcome)
     })
-  return makeChange({ calls, clock: realClock }, { idempotency, make }, call, (outcome) => {
+  return runChange({ backend, clock: realClock }, { idempotency, run }, options, (outcome) => {
     // What `make` put there, now or the first time.
     done(outcome.ok ? { ...outcome, result: outcome.body as KeyResult } : outcome)
   })
@@ -363,9 +402,9 @@ interface ConditionHeaders {
 /** What they ask of the revision; 0: there must be no such key. Throws BadRequest. */
 export function conditionOf(headers: ConditionHeaders): { readonly ifRevision?: number } {
   const match = headers['if-match']
-  const none = headers['if-none-match']
-  if (match === undefined) return none === undefined ? {} : { ifRevision: 0 }
-  if (none !== undefined) throw new BadRequest('give either If-Match or If-None-Match')
+  const noneMatch = headers['if-none-match']
+  if (match === undefined) return noneMatch === undefined ? {} : { ifRevision: 0 }
+  if (noneMatch !== undefined) throw new BadRequest('give either If-Match or If-None-Match')
   const ifRevision = Number(match.slice(1, -1))
   if (Number.isSafeInteger(ifRevision)) return { ifRevision }
   throw new BadRequest('If-Match must be an entity tag as we gave it: this number is none of ours')
@@ -385,11 +424,11 @@ export function fenceOf(headers: FenceHeaders): LockCheck | undefined {
   if (key === undefined || token === undefined) {
     throw new BadRequest('give both keymesh-fence-key and keymesh-fence-token')
   }
-  return { type: 'lock', key: keyInHeader('keymesh-fence-key', key), guard: false, token }
+  return { type: 'lock', key: decodeHeaderKey('keymesh-fence-key', key), guard: false, token }
 }
 
 /** Whether an `If-None-Match` names `revision`: any of its tags, weak or strong, or `*`. */
-export function names(header: string, revision: number): boolean {
+export function matchesRevision(header: string, revision: number): boolean {
   return header
     .split(',')
     .map((tag) => tag.trim().replace(/^W\//, ''))

@@ -12,140 +12,140 @@ import { LOCK_OWNER_BYTES_MAX } from '../../protocol/limits.ts'
 import type { LockResult, LockView, Renewal } from '../../protocol/lock.ts'
 import type { CallOutcome, RequestOptions } from '../../routing/types.ts'
 import { API } from '../api/table.ts'
-import type { Calls } from '../backend.ts'
-import type { Bodies } from '../body.ts'
-import { afterReset, probeAtOnce, sendInterim } from '../connections.ts'
-import { onceOf, repeatableBy } from '../idempotency.ts'
+import type { Backend } from '../backend.ts'
+import type { RequestBodies } from '../body.ts'
+import { afterProbe, probeOnHalfClose, sendInterim } from '../connections.ts'
+import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { jsonReader } from '../json-body.ts'
-import { keyReader } from '../request.ts'
-import { beginSession, fail, runFor } from '../response.ts'
-import { momentHeaders } from '../session-token.ts'
+import { keyRequestReader } from '../request.ts'
+import { readSession, runCancellable, sendError } from '../response.ts'
+import { sessionHeaders } from '../session-token.ts'
 import {
-  type Answer,
-  type AnswerOutcome,
-  answerChange,
   type Change,
-  type ChangeShell,
-  makeChange
+  type ChangeDeps,
+  type ChangeOutcome,
+  runChange,
+  type StoredResponse,
+  serveChange
 } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 import { BadRequest } from '../url-keys.ts'
 
-const READ = {
-  lock: keyReader(API.lock),
-  keepLock: keyReader(API.keepLock),
-  unlock: keyReader(API.unlock),
-  lockState: keyReader(API.lockState)
+const READERS = {
+  lock: keyRequestReader(API.lock),
+  keepLock: keyRequestReader(API.keepLock),
+  unlock: keyRequestReader(API.unlock),
+  lockState: keyRequestReader(API.lockState)
 } as const
 
 const readLock = jsonReader(API.lock.body.schema)
-const readKeep = jsonReader(API.keepLock.body.schema)
+const readRenewal = jsonReader(API.keepLock.body.schema)
 
 const BODY_BYTES_MAX = 64 * 1024
 
 /** `/v1/locks/{key}`. */
 export class LockRoutes {
-  readonly #calls: () => Calls
-  readonly #bodies: Bodies
+  readonly #backend: () => Backend
+  readonly #bodies: RequestBodies
 
-  constructor(calls: () => Calls, bodies: Bodies) {
-    this.#calls = calls
+  constructor(backend: () => Backend, bodies: RequestBodies) {
+    this.#backend = backend
     this.#bodies = bodies
   }
 
   lock(request: FastifyRequest, reply: FastifyReply): void {
-    const { key, headers, timeoutMs } = READ.lock(request)
-    const repeatable = repeatableBy(request, headers, () => this.#calls().time())
+    const { key, headers, timeoutMs } = READERS.lock(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
     const limits = { bytesMax: BODY_BYTES_MAX, timeoutMs }
-    this.#bodies.read(request, reply, limits, (body, leftMs) => {
+    this.#bodies.read(request, reply, limits, (body, remainingMs) => {
       const json = readLock(body)
       const { ttl = LOCK_TTL_MS_DEFAULT, wait = LOCK_WAIT_MS_DEFAULT, shared = false } = json
       const owner = ownerOf(json.owner)
-      const wanted = { key, guard: false, shared, ttlMs: ttl, waitMs: wait, owner }
-      const calls = this.#calls()
-      const call = { timeoutMs: leftMs, trace: traceOf(request) }
-      const idempotency = onceOf(repeatable, 'lock', key, { ttl, shared, owner })
-      const make: Change['make'] = (end) =>
+      const spec = { key, guard: false, shared, ttlMs: ttl, waitMs: wait, owner }
+      const backend = this.#backend()
+      const options = { timeoutMs: remainingMs, trace: traceOf(request) }
+      const idempotency = idempotentRequestOf(idempotencyKey, 'lock', key, { ttl, shared, owner })
+      const run: Change['run'] = (finish) =>
         idempotency === undefined
-          ? lockFor(reply, calls, { wanted, call }, end)
-          : lockOnce({ calls, clock: realClock }, { idempotency, wanted }, call, end)
-      answerChange(reply, calls, { idempotency: undefined, make }, call)
+          ? acquireWhileConnected(reply, backend, { spec, options }, finish)
+          : acquireIdempotent({ backend, clock: realClock }, { idempotency, spec }, options, finish)
+      serveChange(reply, backend, { idempotency: undefined, run }, options)
     })
   }
 
-  keep(request: FastifyRequest, reply: FastifyReply): void {
-    const { key, headers, timeoutMs } = READ.keepLock(request)
-    const repeatable = repeatableBy(request, headers, () => this.#calls().time())
+  renew(request: FastifyRequest, reply: FastifyReply): void {
+    const { key, headers, timeoutMs } = READERS.keepLock(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
     const limits = { bytesMax: BODY_BYTES_MAX, timeoutMs }
-    this.#bodies.read(request, reply, limits, (body, leftMs) => {
-      const { token, ttl } = readKeep(body)
-      const place = {
+    this.#bodies.read(request, reply, limits, (body, remainingMs) => {
+      const { token, ttl } = readRenewal(body)
+      const renewal = {
         key,
         guard: false,
         number: token,
         ...(ttl === undefined ? {} : { ttlMs: ttl })
       }
-      const calls = this.#calls()
-      const call = { timeoutMs: leftMs, trace: traceOf(request) }
-      const idempotency = onceOf(repeatable, 'keepLock', key, { token, ttl })
-      const make: Change['make'] = (end) => keepLock(calls, place, call, end)
-      answerChange(reply, calls, { idempotency, make }, call)
+      const backend = this.#backend()
+      const options = { timeoutMs: remainingMs, trace: traceOf(request) }
+      const idempotency = idempotentRequestOf(idempotencyKey, 'keepLock', key, { token, ttl })
+      const run: Change['run'] = (finish) => renewLock(backend, renewal, options, finish)
+      serveChange(reply, backend, { idempotency, run }, options)
     })
   }
 
   unlock(request: FastifyRequest, reply: FastifyReply): void {
-    const { key, query, headers, timeoutMs } = READ.unlock(request)
+    const { key, query, headers, timeoutMs } = READERS.unlock(request)
     const { token } = query
     if (token === undefined) throw new BadRequest('token is missing: that of the lock')
-    const calls = this.#calls()
-    const call = { timeoutMs, trace: traceOf(request) }
-    const repeatable = repeatableBy(request, headers, () => calls.time())
-    const idempotency = onceOf(repeatable, 'unlock', key, { token })
-    const make: Change['make'] = (end) => releaseLock(calls, { key, token }, call, end)
-    answerChange(reply, calls, { idempotency, make }, call)
+    const backend = this.#backend()
+    const options = { timeoutMs, trace: traceOf(request) }
+    const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
+    const idempotency = idempotentRequestOf(idempotencyKey, 'unlock', key, { token })
+    const run: Change['run'] = (finish) => releaseLock(backend, { key, token }, options, finish)
+    serveChange(reply, backend, { idempotency, run }, options)
   }
 
   state(request: FastifyRequest, reply: FastifyReply): void {
-    const { key, timeoutMs } = READ.lockState(request)
-    const calls = this.#calls()
-    const seen = beginSession(reply, calls)
+    const { key, timeoutMs } = READERS.lockState(request)
+    const backend = this.#backend()
+    const session = readSession(reply, backend)
     const operation = { kind: 'lock-view', key, guard: false } as const
-    const call = { timeoutMs, trace: traceOf(request) }
-    runFor<CallOutcome>(
+    const options = { timeoutMs, trace: traceOf(request) }
+    runCancellable<CallOutcome>(
       reply,
-      (end) => calls.call(operation, call, end),
+      (finish) => backend.call(operation, options, finish),
       (outcome) => {
-        reply.headers(momentHeaders(operation, outcome, seen))
-        if (!outcome.ok) fail(reply, outcome.failure)
+        reply.headers(sessionHeaders(operation, outcome, session))
+        if (!outcome.ok) sendError(reply, outcome.failure)
         else if (outcome.kind === 'lock-view') reply.send(jsonView(outcome.view))
-        else fail(reply, STRANGE)
+        else sendError(reply, UNEXPECTED_RESULT)
       }
     )
   }
 }
 
 /** Who hangs up while it waits leaves the line, and gives back what it was granted meanwhile. */
-function lockFor(
+function acquireWhileConnected(
   { raw }: FastifyReply,
-  calls: Calls,
-  { wanted, call }: { readonly wanted: LockSpec; readonly call: RequestOptions },
-  end: Parameters<Change['make']>[0]
+  backend: Backend,
+  { spec, options }: { readonly spec: LockSpec; readonly options: RequestOptions },
+  finish: Parameters<Change['run']>[0]
 ): Cancel {
-  probeAtOnce(raw, () => {
+  probeOnHalfClose(raw, () => {
     // HTTP/1.0 has no interim answers: nobody can tell whether somebody is there.
     if (raw.req.httpVersion === '1.0') raw.destroy()
     else sendInterim(raw)
   })
-  return calls.lock(wanted, call, (outcome) => {
+  return backend.lock(spec, options, (outcome) => {
     if (!outcome.ok) {
-      end(outcome)
+      finish(outcome)
       return
     }
-    const answer = (): void => {
-      end(answerOfGrant(outcome))
-      onceGone(raw, () => releaseGrant(calls, outcome.grant, call))
+    const respond = (): void => {
+      finish(grantResponse(outcome))
+      onUndelivered(raw, () => releaseGrant(backend, outcome.grant, options))
     }
-    afterNetwork(() => afterReset(raw, answer))
+    afterPoll(() => afterProbe(raw, respond))
   })
 }
 
@@ -153,16 +153,16 @@ function lockFor(
  * Runs `then` when all has been read that stood in the kernel: whoever hung up before is known to
  * have. The first turn may have looked at the network already, the second has not.
  */
-function afterNetwork(then: () => void): void {
-  setImmediate(() => setImmediate(then))
+function afterPoll(callback: () => void): void {
+  setImmediate(() => setImmediate(callback))
 }
 
 /** Runs `then` if the caller is gone before all of the answer left for him. */
-function onceGone(response: ServerResponse, then: () => void): void {
-  if (response.destroyed) then()
+function onUndelivered(response: ServerResponse, callback: () => void): void {
+  if (response.destroyed) callback()
   else {
     response.on('close', () => {
-      if (!response.writableFinished) then()
+      if (!response.writableFinished) callback()
     })
   }
 }
@@ -178,16 +178,23 @@ function jsonView({ token, waiters, holders, held }: LockView): object {
   return { held: true, token: held.token, owner, expiresIn, waiters, shared, holders }
 }
 
-type End = (outcome: AnswerOutcome) => void
+type OnDone = (outcome: ChangeOutcome) => void
 
 const LOST = failure('lock_lost', CODES.lock_lost.advice)
 /** Only a node of another kind than ours would say that. */
-export const STRANGE = failure('internal', 'a partition answered what no lock gives', 'unknown')
+export const UNEXPECTED_RESULT = failure(
+  'internal',
+  'a partition answered what no lock gives',
+  'unknown'
+)
 
 /** What a command of a lock answers: the body, or why not. */
-type Told = { readonly body: object } | Failure
+type LockReply = { readonly body: object } | Failure
 
-export function answerOfGrant({ grant, groups }: LockOutcome & { readonly ok: true }): Answer {
+export function grantResponse({
+  grant,
+  groups
+}: LockOutcome & { readonly ok: true }): StoredResponse {
   return { ok: true, body: { token: grant.token, ttl: grant.ttlMs }, groups }
 }
 
@@ -195,69 +202,78 @@ export function answerOfGrant({ grant, groups }: LockOutcome & { readonly ok: tr
  * Takes a lock under an idempotency key. Whoever sends one comes back for the answer: what was
  * granted stays his until its ttl is over, also if he hung up, and a repeat renews it.
  */
-export function lockOnce(
-  shell: ChangeShell & { readonly calls: Calls },
-  { idempotency, wanted }: { readonly idempotency: IdempotentRequest; readonly wanted: LockSpec },
-  call: RequestOptions,
-  done: End
+export function acquireIdempotent(
+  deps: ChangeDeps & { readonly backend: Backend },
+  { idempotency, spec }: { readonly idempotency: IdempotentRequest; readonly spec: LockSpec },
+  options: RequestOptions,
+  done: OnDone
 ): Cancel {
-  const { calls } = shell
-  let own: Grant | undefined
-  const make = (end: End): Cancel =>
-    calls.lock(wanted, call, (outcome) => {
-      if (outcome.ok) own = outcome.grant
-      end(outcome.ok ? answerOfGrant(outcome) : outcome)
+  const { backend } = deps
+  let ownGrant: Grant | undefined
+  const run = (finish: OnDone): Cancel =>
+    backend.lock(spec, options, (outcome) => {
+      if (outcome.ok) ownGrant = outcome.grant
+      finish(outcome.ok ? grantResponse(outcome) : outcome)
     })
-  return makeChange(shell, { idempotency, make }, call, (outcome) => {
+  return runChange(deps, { idempotency, run }, options, (outcome) => {
     const token = outcome.ok && 'token' in outcome.body ? Number(outcome.body.token) : undefined
-    const isOwn = token === own?.token
-    const isOver = outcome.ok || outcome.failure.outcome === 'not_applied'
-    if (own !== undefined && !isOwn && isOver) releaseGrant(calls, own, call)
+    const isOwn = token === ownGrant?.token
+    const isDefinite = outcome.ok || outcome.failure.outcome === 'not_applied'
+    if (ownGrant !== undefined && !isOwn && isDefinite) releaseGrant(backend, ownGrant, options)
     if (token === undefined || isOwn) {
       done(outcome)
       return
     }
-    const { key, guard, ttlMs } = wanted
-    keepLock(calls, { key, guard, number: token, ttlMs }, call, (kept) => {
-      done(kept.ok ? outcome : kept)
+    const { key, guard, ttlMs } = spec
+    renewLock(backend, { key, guard, number: token, ttlMs }, options, (renewal) => {
+      done(renewal.ok ? outcome : renewal)
     })
   })
 }
 
-export function keepLock(calls: Calls, place: Renewal, call: RequestOptions, end: End): Cancel {
-  const { number: token, ttlMs } = place
+export function renewLock(
+  backend: Backend,
+  renewal: Renewal,
+  options: RequestOptions,
+  finish: OnDone
+): Cancel {
+  const { number: token, ttlMs } = renewal
   const body = ttlMs === undefined ? { token } : { token, ttl: ttlMs }
-  const operation = { type: 'renew', entries: [place] } as const
-  return calls.call({ kind: 'lock', operation }, call, (outcome) => {
-    answer(outcome, end, (result) => {
-      if (result.type !== 'renewed') return STRANGE
+  const operation = { type: 'renew', entries: [renewal] } as const
+  return backend.call({ kind: 'lock', operation }, options, (outcome) => {
+    respond(outcome, finish, (result) => {
+      if (result.type !== 'renewed') return UNEXPECTED_RESULT
       return result.statuses[0]?.type === 'held' ? { body } : LOST
     })
   })
 }
 
 export function releaseLock(
-  calls: Calls,
+  backend: Backend,
   lock: { readonly key: Uint8Array; readonly token: number },
-  call: RequestOptions,
-  end: End
+  options: RequestOptions,
+  finish: OnDone
 ): Cancel {
   const operation = { type: 'release', guard: false, ...lock } as const
-  return calls.call({ kind: 'lock', operation }, call, (outcome) => {
-    answer(outcome, end, ({ type }) => {
+  return backend.call({ kind: 'lock', operation }, options, (outcome) => {
+    respond(outcome, finish, ({ type }) => {
       if (type === 'released') return { body: { released: true } }
-      return type === 'lost' ? LOST : STRANGE
+      return type === 'lost' ? LOST : UNEXPECTED_RESULT
     })
   })
 }
 
-function answer(outcome: CallOutcome, end: End, tell: (result: LockResult) => Told): void {
+function respond(
+  outcome: CallOutcome,
+  finish: OnDone,
+  toReply: (result: LockResult) => LockReply
+): void {
   if (!outcome.ok || outcome.kind !== 'lock') {
-    end(outcome.ok ? { ok: false, failure: STRANGE } : outcome)
+    finish(outcome.ok ? { ok: false, failure: UNEXPECTED_RESULT } : outcome)
     return
   }
   const groups = [outcome]
-  const told = tell(outcome.result)
-  if ('body' in told) end({ ok: true, groups, ...told })
-  else end({ ok: false, groups, failure: told })
+  const reply = toReply(outcome.result)
+  if ('body' in reply) finish({ ok: true, groups, ...reply })
+  else finish({ ok: false, groups, failure: reply })
 }

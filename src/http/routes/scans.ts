@@ -12,38 +12,41 @@ import { isKnownExpired } from '../../protocol/read.ts'
 import { type KeySpan, keyAfter, type ScanEntry } from '../../protocol/scan.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
 import { API } from '../api/table.ts'
-import type { Calls } from '../backend.ts'
-import { onceOf, repeatableBy } from '../idempotency.ts'
+import type { Backend } from '../backend.ts'
+import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
-import { cursorOf, rangeOf, spanFrom } from '../ranges.ts'
-import { reader } from '../request.ts'
-import { beginSession, fail, raiseSession, runFor } from '../response.ts'
+import { encodeCursor, rangeOf, remainingSpan } from '../ranges.ts'
+import { requestReader } from '../request.ts'
+import { advanceSession, readSession, runCancellable, sendError } from '../response.ts'
 import { scanInSession } from '../session-token.ts'
-import { answerChange, type Change } from '../stored-responses.ts'
+import { type Change, serveChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 import { BadRequest } from '../url-keys.ts'
 
 /** Of the JSON of a page; the first entry always fits. */
 const PAGE_BYTES_MAX = 4 * 1024 * 1024
 /** For brackets and the cursor. */
-const FRAME_BYTES = 8 * 1024
+const ENVELOPE_BYTES = 8 * 1024
 
-const READ = { scan: reader(API.scan), deleteRange: reader(API.deleteRange) } as const
+const READERS = {
+  scan: requestReader(API.scan),
+  deleteRange: requestReader(API.deleteRange)
+} as const
 const BUSY = failure('overloaded', 'other scans of all partitions took the time of this one')
 const NO_MAP = failure('unavailable', 'this node belongs to no cluster yet')
 
 /** A page of one group takes a node a part of a millisecond, and more while it has other work. */
-const GROUP_MS = 5
+const TIMEOUT_MS_PER_GROUP = 5
 
 /** Unless the caller says how long a scan of so many groups may take. */
-function timeoutFor(groups: number): number {
-  return Math.max(TIMEOUT_MS_DEFAULT, groups * GROUP_MS)
+function defaultTimeoutMs(groups: number): number {
+  return Math.max(TIMEOUT_MS_DEFAULT, groups * TIMEOUT_MS_PER_GROUP)
 }
 
 type Encoding = 'base64url' | undefined
 type Page = Extract<MergedPage, { readonly ok: true }>
 
-interface Shown {
+interface PageFormat {
   readonly reverse: boolean
   readonly keysOnly: boolean
   readonly encoding: Encoding
@@ -51,127 +54,128 @@ interface Shown {
 
 /** `/v1/kv` without a key. */
 export class ScanRoutes {
-  readonly #calls: () => Calls
+  readonly #backend: () => Backend
   readonly #slots = new ScanSlots(realClock, realTimers)
 
-  constructor(calls: () => Calls) {
-    this.#calls = calls
+  constructor(backend: () => Backend) {
+    this.#backend = backend
   }
 
   read(request: FastifyRequest, reply: FastifyReply): void {
-    const { query } = READ.scan(request)
+    const { query } = READERS.scan(request)
     const { encoding, cursor = '', keysOnly = false, reverse = false } = query
     const { consistency = 'strong', limit = PAGE_ENTRIES_DEFAULT } = query
-    const whole = rangeOf(query, encoding)
-    const span = cursor === '' ? whole.span : spanFrom(whole.span, cursor, reverse)
-    const seen = beginSession(reply, this.#calls())
-    const groups = this.#groups({ ...whole, span })
+    const range = rangeOf(query, encoding)
+    const span = cursor === '' ? range.span : remainingSpan(range.span, cursor, reverse)
+    const session = readSession(reply, this.#backend())
+    const groups = this.#groups({ ...range, span })
     if (groups === undefined) {
-      fail(reply, NO_MAP)
+      sendError(reply, NO_MAP)
       return
     }
     const isSession = consistency === 'session'
-    const { how, observedExpiry } = isSession
-      ? scanInSession(seen.state, groups)
-      : { how: { consistency }, observedExpiry: undefined }
-    const scan = { groups, span, reverse, keysOnly, limit, ...how }
-    const { timeout = timeoutFor(groups.length) } = query
+    const { readOptions, observedExpiry } = isSession
+      ? scanInSession(session.state, groups)
+      : { readOptions: { consistency }, observedExpiry: undefined }
+    const scan = { groups, span, reverse, keysOnly, limit, ...readOptions }
+    const { timeout = defaultTimeoutMs(groups.length) } = query
     const options = { timeoutMs: timeout, trace: traceOf(request) }
-    runFor<MergedPage>(
+    runCancellable<MergedPage>(
       reply,
-      (end) => this.#scan(scan, options, end),
+      (finish) => this.#scan(scan, options, finish),
       (page) => {
         if (!page.ok) {
-          fail(reply, page.failure)
+          sendError(reply, page.failure)
           return
         }
         const isEventual = consistency === 'eventual'
-        raiseSession(reply, seen, page.groups, isEventual)
+        advanceSession(reply, session, page.groups, isEventual)
         if (isEventual) {
           reply.header('keymesh-staleness-ms', String(page.stalenessMs))
         }
         const entries = page.entries.filter(
-          (one) => observedExpiry === undefined || !isKnownExpired(one, observedExpiry)
+          (entry) => observedExpiry === undefined || !isKnownExpired(entry, observedExpiry)
         )
-        const body = jsonOf({ ...page, entries }, { reverse, keysOnly, encoding })
+        const body = encodePage({ ...page, entries }, { reverse, keysOnly, encoding })
         reply.type('application/json; charset=utf-8').send(body)
       }
     )
   }
 
   delete(request: FastifyRequest, reply: FastifyReply): void {
-    const { query, headers, timeoutMs } = READ.deleteRange(request)
+    const { query, headers, timeoutMs } = READERS.deleteRange(request)
     const { prefix = '', encoding } = query
     // A variable that is not set must not cost everything.
     if (prefix === '') throw new BadRequest('prefix is missing or empty: name what to delete')
-    const calls = this.#calls()
-    const repeatable = repeatableBy(request, headers, () => calls.time())
-    const { span, ...where } = rangeOf({ prefix }, encoding)
-    const groups = this.#groups({ ...where, span })
+    const backend = this.#backend()
+    const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
+    const { span, ...range } = rangeOf({ prefix }, encoding)
+    const groups = this.#groups({ ...range, span })
     if (groups === undefined) {
-      fail(reply, NO_MAP)
+      sendError(reply, NO_MAP)
       return
     }
     const options = { timeoutMs, trace: traceOf(request) }
-    const idempotency = onceOf(repeatable, 'deleteRange', span.start, {})
-    const make: Change['make'] = (end) =>
-      deleteRange(this.#shell(), { groups, span }, options, (outcome) => {
+    const idempotency = idempotentRequestOf(idempotencyKey, 'deleteRange', span.start, {})
+    const run: Change['run'] = (finish) =>
+      deleteRange(this.#context(), { groups, span }, options, (outcome) => {
         const { deleted } = outcome
-        end(outcome.ok ? { ...outcome, body: { deleted } } : outcome)
+        finish(outcome.ok ? { ...outcome, body: { deleted } } : outcome)
       })
-    answerChange(reply, calls, { idempotency, make }, options)
+    serveChange(reply, backend, { idempotency, run }, options)
   }
 
   #scan(
     scan: Parameters<typeof scanPage>[1],
     options: Parameters<typeof scanPage>[2],
-    end: (page: MergedPage) => void
+    finish: (page: MergedPage) => void
   ): Cancel {
     if (scan.groups.length <= PAGES_IN_FLIGHT_MAX)
-      return scanPage(this.#shell(), scan, options, end)
-    return this.#slots.take(
+      return scanPage(this.#context(), scan, options, finish)
+    return this.#slots.acquire(
       options.timeoutMs,
       (timeoutMs, done) =>
-        scanPage(this.#shell(), scan, { ...options, timeoutMs }, (page) => {
+        scanPage(this.#context(), scan, { ...options, timeoutMs }, (page) => {
           done()
-          end(page)
+          finish(page)
         }),
-      () => end({ ok: false, failure: BUSY })
+      () => finish({ ok: false, failure: BUSY })
     )
   }
 
-  #shell() {
-    const calls = this.#calls()
-    return { call: calls.call.bind(calls), clock: realClock, timers: realTimers }
+  #context() {
+    const backend = this.#backend()
+    return { call: backend.call.bind(backend), clock: realClock, timers: realTimers }
   }
 
-  #groups(spanned: KeyRange): readonly GroupId[] | undefined {
-    const partitions = this.#calls().view()?.map.settings.partitions
-    return partitions === undefined ? undefined : groupsOf(spanned, partitions)
+  #groups(range: KeyRange): readonly GroupId[] | undefined {
+    const partitions = this.#backend().view()?.map.settings.partitions
+    return partitions === undefined ? undefined : groupsOf(range, partitions)
   }
 }
 
 /** As many of its entries as fit. */
-function jsonOf({ entries, rest }: Page, shown: Shown): Buffer {
+function encodePage({ entries, rest }: Page, format: PageFormat): Buffer {
   const texts: string[] = []
-  let bytes = FRAME_BYTES
-  let left: KeySpan | undefined = rest
+  let bytes = ENVELOPE_BYTES
+  let remaining: KeySpan | undefined = rest
   for (const entry of entries) {
-    const text = JSON.stringify(jsonEntry(entry, shown))
+    const text = JSON.stringify(jsonEntry(entry, format))
     bytes += Buffer.byteLength(text) + 1
     if (bytes > PAGE_BYTES_MAX && texts.length > 0) {
       const { key } = entry
       // Of what is left only the bound is told.
-      left = { start: key, end: keyAfter(key) }
+      remaining = { start: key, end: keyAfter(key) }
       break
     }
     texts.push(text)
   }
-  const more = left === undefined ? '' : `,"cursor":"${cursorOf(left, shown.reverse)}"`
-  return Buffer.from(`{"entries":[${texts.join(',')}]${more}}`)
+  const cursorField =
+    remaining === undefined ? '' : `,"cursor":"${encodeCursor(remaining, format.reverse)}"`
+  return Buffer.from(`{"entries":[${texts.join(',')}]${cursorField}}`)
 }
 
-function jsonEntry(entry: ScanEntry, { keysOnly, encoding }: Shown): object {
+function jsonEntry(entry: ScanEntry, { keysOnly, encoding }: PageFormat): object {
   const { key, value, revision, expiresInMs } = entry
   const name = encoding === undefined ? jsonBytes(key) : Buffer.from(key).toString('base64url')
   return {
@@ -189,7 +193,7 @@ function jsonEntry(entry: ScanEntry, { keysOnly, encoding }: Shown): object {
 const ACTIVE_MAX = 1
 
 /** Reads within `timeoutMs` and then calls `done`, once. The result gives it up. */
-export type Start = (timeoutMs: number, done: () => void) => Cancel
+export type StartScan = (timeoutMs: number, done: () => void) => Cancel
 
 /**
  * Scans over so many groups that one of them is the work of seconds read one after the other, first
@@ -211,34 +215,34 @@ export class ScanSlots {
    * Calls `start` as soon as there is a slot, with what is left of `timeoutMs`; or `late`, if there
    * is none in that time. The result gives up what is queued or was started.
    */
-  take(timeoutMs: number, start: Start, late: () => void): Cancel {
+  acquire(timeoutMs: number, start: StartScan, onTimeout: () => void): Cancel {
     const deadline = this.#clock.monotonic() + timeoutMs
     let cancel: Cancel
     const begin = (): void => {
       cancel()
       this.#active++
-      let isOver = false
+      let isReleased = false
       cancel = start(Math.max(1, deadline - this.#clock.monotonic()), () => {
-        if (isOver) return
-        isOver = true
+        if (isReleased) return
+        isReleased = true
         this.#active--
-        this.#next()
+        this.#startQueued()
       })
     }
     const stopTimer = this.#timers.after(timeoutMs, () => {
       this.#queue.delete(begin)
-      late()
+      onTimeout()
     })
     cancel = () => {
       stopTimer()
       this.#queue.delete(begin)
     }
     this.#queue.add(begin)
-    this.#next()
+    this.#startQueued()
     return () => cancel()
   }
 
-  #next(): void {
+  #startQueued(): void {
     for (const begin of this.#queue) {
       if (this.#active >= ACTIVE_MAX) return
       this.#queue.delete(begin)

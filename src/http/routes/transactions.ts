@@ -10,11 +10,17 @@ import {
 } from '../../protocol/transaction.ts'
 import type { ObservedGroup } from '../../routing/types.ts'
 import { API } from '../api/table.ts'
-import type { Calls } from '../backend.ts'
-import type { Bodies } from '../body.ts'
-import { digestOfTransaction, repeatableBy, transactOnce } from '../idempotency.ts'
-import { reader, restOf } from '../request.ts'
-import { beginSession, fail, raiseSession, runFor, type Seen } from '../response.ts'
+import type { Backend } from '../backend.ts'
+import type { RequestBodies } from '../body.ts'
+import { digestOfTransaction, readIdempotencyKey, transactIdempotent } from '../idempotency.ts'
+import { pathParameterOf, requestReader } from '../request.ts'
+import {
+  advanceSession,
+  type HttpSession,
+  readSession,
+  runCancellable,
+  sendError
+} from '../response.ts'
 import { traceOf } from '../tracing.ts'
 import {
   jsonOutcome,
@@ -24,91 +30,91 @@ import {
 } from '../transaction-json.ts'
 import { BadRequest } from '../url-keys.ts'
 
-const READ = { txn: reader(API.txn), txnState: reader(API.txnState) } as const
+const READERS = { txn: requestReader(API.txn), txnState: requestReader(API.txnState) } as const
 
 /** Only a node of another kind than ours would say that. */
-const STRANGE = 'a partition answered what no transaction gives'
+const UNEXPECTED_RESULT = 'a partition answered what no transaction gives'
 
 /** `/v1/txn`. */
 export class TransactionRoutes {
-  readonly #calls: () => Calls
-  readonly #bodies: Bodies
+  readonly #backend: () => Backend
+  readonly #bodies: RequestBodies
 
-  constructor(calls: () => Calls, bodies: Bodies) {
-    this.#calls = calls
+  constructor(backend: () => Backend, bodies: RequestBodies) {
+    this.#backend = backend
     this.#bodies = bodies
   }
 
   run(request: FastifyRequest, reply: FastifyReply): void {
-    const { query, headers, timeoutMs } = READ.txn(request)
+    const { query, headers, timeoutMs } = READERS.txn(request)
     // Its time to run counts from the head of the request on.
-    const repeatable = repeatableBy(request, headers, () => this.#calls().time())
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
     const limits = { bytesMax: TRANSACTION_BODY_BYTES_MAX, timeoutMs }
-    this.#bodies.read(request, reply, limits, (body, leftMs) => {
+    this.#bodies.read(request, reply, limits, (body, remainingMs) => {
       const transaction = readTransaction(body, query.encoding)
-      const calls = this.#calls()
-      const seen = beginSession(reply, calls)
-      const call = { timeoutMs: leftMs, trace: traceOf(request) }
-      const run = (end: (outcome: TransactionOutcome) => void): Cancel => {
-        if (repeatable === undefined) return calls.transact(transaction, call, end)
+      const backend = this.#backend()
+      const session = readSession(reply, backend)
+      const options = { timeoutMs: remainingMs, trace: traceOf(request) }
+      const run = (finish: (outcome: TransactionOutcome) => void): Cancel => {
+        if (idempotencyKey === undefined) return backend.transact(transaction, options, finish)
         const digest = digestOfTransaction(transaction)
-        return transactOnce(calls, { transaction, repeatable, digest }, call, end)
+        return transactIdempotent(backend, { transaction, idempotencyKey, digest }, options, finish)
       }
-      runFor(reply, run, (outcome) => answer(reply, outcome, seen))
+      runCancellable(reply, run, (outcome) => sendOutcome(reply, outcome, session))
     })
   }
 
   state(request: FastifyRequest, reply: FastifyReply): void {
-    const { timeoutMs } = READ.txnState(request)
-    const of = refOf(restOf(request))
-    const calls = this.#calls()
-    const seen = beginSession(reply, calls)
-    const partitions = calls.view()?.map.settings.partitions
+    const { timeoutMs } = READERS.txnState(request)
+    const of = readTransactionId(pathParameterOf(request))
+    const backend = this.#backend()
+    const session = readSession(reply, backend)
+    const partitions = backend.view()?.map.settings.partitions
     if (partitions !== undefined && of.anchor > partitions) {
       throw new BadRequest(`no transaction of this cluster has this id: it has no such partition`)
     }
-    const call = { timeoutMs, trace: traceOf(request) }
-    const begin = (end: Parameters<Calls['call']>[2]) =>
-      calls.call({ kind: 'outcome', of }, call, end)
-    runFor(reply, begin, (outcome) => {
-      if (!outcome.ok) fail(reply, outcome.failure)
-      else if (outcome.kind === 'outcome') answerState(reply, outcome, { of, seen })
+    const options = { timeoutMs, trace: traceOf(request) }
+    const begin = (finish: Parameters<Backend['call']>[2]) =>
+      backend.call({ kind: 'outcome', of }, options, finish)
+    runCancellable(reply, begin, (outcome) => {
+      if (!outcome.ok) sendError(reply, outcome.failure)
+      else if (outcome.kind === 'outcome') sendState(reply, outcome, { of, session })
     })
   }
 }
 
-function answer(reply: FastifyReply, outcome: TransactionOutcome, seen: Seen): void {
+function sendOutcome(reply: FastifyReply, outcome: TransactionOutcome, session: HttpSession): void {
   if (!outcome.ok) {
     const { failure: failed, id, groups = [] } = outcome
-    raiseSession(reply, seen, groups)
-    fail(reply, failed, failed.outcome === 'unknown' ? id : undefined)
+    advanceSession(reply, session, groups)
+    sendError(reply, failed, failed.outcome === 'unknown' ? id : undefined)
     return
   }
   const json = jsonOutcome(outcome)
   if (json === undefined) {
-    fail(reply, failure('internal', STRANGE, 'unknown'), outcome.id)
+    sendError(reply, failure('internal', UNEXPECTED_RESULT, 'unknown'), outcome.id)
     return
   }
-  raiseSession(reply, seen, outcome.groups)
+  advanceSession(reply, session, outcome.groups)
   reply.send(json)
 }
 
-function refOf(text: string): TransactionRef {
+function readTransactionId(text: string): TransactionRef {
   const ref = parseTransactionId(text)
   if (ref !== undefined) return ref
   throw new BadRequest('this is no id of a transaction: send it as it was answered, whole')
 }
 
-function answerState(
+function sendState(
   reply: FastifyReply,
   outcome: ObservedGroup & { readonly result: Result },
-  { of, seen }: { readonly of: TransactionRef; readonly seen: Seen }
+  { of, session }: { readonly of: TransactionRef; readonly session: HttpSession }
 ): void {
   const state = stateOf(outcome.result)
   if (state === undefined) {
-    fail(reply, failure('internal', STRANGE))
+    sendError(reply, failure('internal', UNEXPECTED_RESULT))
     return
   }
-  raiseSession(reply, seen, [outcome])
+  advanceSession(reply, session, [outcome])
   reply.send({ id: formatTransactionId(of), state })
 }

@@ -10,14 +10,14 @@ import { groupOfPartition } from '../../protocol/ids.ts'
 import { partitionOf } from '../../protocol/partitioning.ts'
 import { keyAfter } from '../../protocol/scan.ts'
 import { API } from '../api/table.ts'
-import type { Calls } from '../backend.ts'
-import { probeAtOnce } from '../connections.ts'
+import type { Backend } from '../backend.ts'
+import { probeOnHalfClose } from '../connections.ts'
 import { jsonBytes } from '../json-bytes.ts'
-import { noteFailure } from '../metrics.ts'
+import { recordErrorCode } from '../metrics.ts'
 import { rangeOf } from '../ranges.ts'
-import { reader } from '../request.ts'
-import { fail, problemOf } from '../response.ts'
-import { BadRequest, keyOf } from '../url-keys.ts'
+import { requestReader } from '../request.ts'
+import { errorResponseOf, sendError } from '../response.ts'
+import { BadRequest, decodeUrlKey } from '../url-keys.ts'
 
 type Encoding = 'base64url' | undefined
 
@@ -28,12 +28,12 @@ const CHUNK_CHARACTERS = 64 * 1024
 /** Whoever takes nothing for so long is gone, or may as well come back. */
 const STALLED_MS_MAX = 30_000
 /** After that a watch is begun again that could not begin. */
-const AGAIN_MS = 1_000
+const RETRY_MS = 1_000
 /**
  * A browser's EventSource comes back after every answer that is 200, and never after another one:
  * so whatever passes by itself is no reason for another.
  */
-const PASSING: ReadonlySet<string> = new Set(['unavailable', 'timeout', 'overloaded'])
+const TRANSIENT_CODES: ReadonlySet<string> = new Set(['unavailable', 'timeout', 'overloaded'])
 const HEADERS = {
   'content-type': 'text/event-stream',
   'cache-control': 'no-store',
@@ -41,37 +41,37 @@ const HEADERS = {
   'x-accel-buffering': 'no'
 } as const
 
-const read = reader(API.watch)
+const read = requestReader(API.watch)
 
 /** `GET /v1/watch`. */
 export class WatchRoutes {
-  readonly #calls: () => Calls
+  readonly #backend: () => Backend
   readonly #streams = new Set<EventStream>()
-  #isOver = false
+  #isClosed = false
 
-  constructor(calls: () => Calls) {
-    this.#calls = calls
+  constructor(backend: () => Backend) {
+    this.#backend = backend
   }
 
   watch(request: FastifyRequest, reply: FastifyReply): void {
     const { query, headers, timeoutMs } = read(request)
     const { encoding } = query
     const from = headers['last-event-id'] ?? query.from
-    const wanted = { ...watched(query, encoding), timeoutMs, from }
+    const spec = { ...watchTarget(query, encoding), timeoutMs, from }
     if (request.method === 'HEAD') {
       // Fastify would give it a length, which a stream has not.
       reply.hijack()
-      reply.raw.writeHead(200, { ...traced(reply), ...HEADERS }).end()
+      reply.raw.writeHead(200, { ...pendingHeaders(reply), ...HEADERS }).end()
       return
     }
     const stream = new EventStream(reply, {
       encoding,
-      watch: (onNews) => this.#calls().watch?.(wanted, onNews),
+      watch: (onUpdate) => this.#backend().watch?.(spec, onUpdate),
       onEnd: () => this.#streams.delete(stream)
     })
-    if (this.#isOver) stream.end()
+    if (this.#isClosed) stream.end()
     else if (this.#streams.size >= WATCHES_MAX) {
-      stream.refuse(failure('overloaded', `${WATCHES_MAX} watches are open here. Ask another node`))
+      stream.fail(failure('overloaded', `${WATCHES_MAX} watches are open here. Ask another node`))
     } else {
       this.#streams.add(stream)
       stream.begin()
@@ -80,7 +80,7 @@ export class WatchRoutes {
 
   /** Ends all: who watches comes back to another node, and goes on there. */
   end(): void {
-    this.#isOver = true
+    this.#isClosed = true
     for (const stream of [...this.#streams]) stream.end()
   }
 }
@@ -88,7 +88,7 @@ export class WatchRoutes {
 interface EventStreamOptions {
   readonly encoding: Encoding
   /** Undefined: the node is starting. */
-  readonly watch: (onNews: () => void) => OpenWatch | undefined
+  readonly watch: (onUpdate: () => void) => OpenWatch | undefined
   readonly onEnd: () => void
 }
 
@@ -100,10 +100,10 @@ class EventStream {
   #watcher: OpenWatch | undefined
   #stopTimer: Cancel = () => {}
   /** The head of the answer is written. */
-  #isOpen = false
+  #headersSent = false
   /** The watch has told something. */
-  #hasBegun = false
-  #isOver = false
+  #hasSentEvent = false
+  #isClosed = false
   #isStalled = false
 
   constructor(reply: FastifyReply, options: EventStreamOptions) {
@@ -113,78 +113,78 @@ class EventStream {
   }
 
   begin(): void {
-    this.#response.on('close', () => this.#over())
-    this.#response.on('drain', () => this.serve())
+    this.#response.on('close', () => this.#close())
+    this.#response.on('drain', () => this.flush())
     // Of the socket: it counts from the last byte that left, not from the last write.
     this.#response.on('timeout', () => {
       if (this.#isStalled) this.#response.destroy()
     })
-    probeAtOnce(this.#response, () => {
-      if (!this.#isOver && !this.#response.writableNeedDrain) this.#write(':\n\n')
+    probeOnHalfClose(this.#response, () => {
+      if (!this.#isClosed && !this.#response.writableNeedDrain) this.#write(':\n\n')
     })
     this.#start()
   }
 
   #start(): void {
-    const watcher = this.#options.watch(() => this.serve())
+    const watcher = this.#options.watch(() => this.flush())
     this.#watcher = watcher
-    if (watcher === undefined) this.#startLater()
+    if (watcher === undefined) this.#retryLater()
     else {
       watcher.start()
-      this.serve()
+      this.flush()
     }
   }
 
   /** What it needs is away. Its caller waits for the first event, and is shown that we do, too. */
-  #startLater(): void {
+  #retryLater(): void {
     this.#watcher?.close()
     this.#watcher = undefined
-    if (!this.#isFull()) this.#write(': waiting for the cluster\n\n')
-    this.#stopTimer = realTimers.after(AGAIN_MS, () => this.#start())
+    if (!this.#isBackpressured()) this.#write(': waiting for the cluster\n\n')
+    this.#stopTimer = realTimers.after(RETRY_MS, () => this.#start())
   }
 
   /** Writes what there is, as far as the connection takes it. */
-  serve(): void {
+  flush(): void {
     const watcher = this.#watcher
-    if (watcher === undefined || this.#isOver || this.#isFull()) return
+    if (watcher === undefined || this.#isClosed || this.#isBackpressured()) return
     let text = ''
     for (let item = watcher.take(); item !== undefined; item = watcher.take()) {
-      this.#hasBegun = true
-      text += eventOf(item, this.#options.encoding)
+      this.#hasSentEvent = true
+      text += formatEvent(item, this.#options.encoding)
       if (text.length < CHUNK_CHARACTERS) continue
       this.#write(text)
       text = ''
-      if (this.#isFull()) return
+      if (this.#isBackpressured()) return
     }
     if (text !== '') this.#write(text)
     const failed = watcher.failure
     if (failed === undefined) return
-    if (!this.#hasBegun && PASSING.has(failed.code)) this.#startLater()
-    else this.refuse(failed)
+    if (!this.#hasSentEvent && TRANSIENT_CODES.has(failed.code)) this.#retryLater()
+    else this.fail(failed)
   }
 
   /** As the last event; instead of an answer, if it stays so and there is none yet. */
-  refuse(failed: Failure): void {
-    if (this.#isOver) return
-    if (!this.#isOpen && !PASSING.has(failed.code)) {
-      this.#over()
-      fail(this.#reply, failed)
+  fail(failed: Failure): void {
+    if (this.#isClosed) return
+    if (!this.#headersSent && !TRANSIENT_CODES.has(failed.code)) {
+      this.#close()
+      sendError(this.#reply, failed)
       return
     }
-    noteFailure(this.#response, failed.code)
-    const { body } = problemOf(failed)
+    recordErrorCode(this.#response, failed.code)
+    const { body } = errorResponseOf(failed)
     this.#write(`event: error\ndata: ${JSON.stringify(body)}\n\n`)
     this.end()
   }
 
   end(): void {
-    if (this.#isOver) return
-    this.#open()
-    this.#over()
+    if (this.#isClosed) return
+    this.#sendHeaders()
+    this.#close()
     this.#response.end()
   }
 
-  #isFull(): boolean {
+  #isBackpressured(): boolean {
     if (!this.#response.writableNeedDrain) return false
     if (!this.#isStalled) {
       this.#isStalled = true
@@ -198,20 +198,20 @@ class EventStream {
       this.#isStalled = false
       this.#response.setTimeout(0)
     }
-    this.#open()
+    this.#sendHeaders()
     this.#response.write(text)
   }
 
-  #open(): void {
-    if (this.#isOpen) return
-    this.#isOpen = true
+  #sendHeaders(): void {
+    if (this.#headersSent) return
+    this.#headersSent = true
     this.#reply.hijack()
-    this.#response.writeHead(200, { ...traced(this.#reply), ...HEADERS })
+    this.#response.writeHead(200, { ...pendingHeaders(this.#reply), ...HEADERS })
   }
 
-  #over(): void {
-    if (this.#isOver) return
-    this.#isOver = true
+  #close(): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
     this.#stopTimer()
     this.#watcher?.close()
     this.#options.onEnd()
@@ -219,12 +219,12 @@ class EventStream {
 }
 
 /** Headers that were set before the answer was known. */
-function traced(reply: FastifyReply): Readonly<Record<string, string>> {
+function pendingHeaders(reply: FastifyReply): Readonly<Record<string, string>> {
   return Object.fromEntries(Object.entries(reply.getHeaders()).map(([k, v]) => [k, String(v)]))
 }
 
 /** Throws BadRequest. */
-function watched(
+function watchTarget(
   { key, prefix }: { readonly key?: string; readonly prefix?: string },
   encoding: Encoding
 ): Pick<WatchSpec, 'span' | 'groupsOf'> {
@@ -233,17 +233,17 @@ function watched(
   }
   if (key !== undefined) {
     // Decoded once already, as all of a query is: what is left of % stands for itself.
-    const bytes = keyOf(encoding === undefined ? encodeURIComponent(key) : key, encoding)
+    const bytes = decodeUrlKey(encoding === undefined ? encodeURIComponent(key) : key, encoding)
     return {
       span: { start: bytes, end: keyAfter(bytes) },
       groupsOf: (partitions) => [groupOfPartition(partitionOf(bytes, partitions))]
     }
   }
-  const spanned = rangeOf({ prefix: prefix ?? '' }, encoding)
-  return { span: spanned.span, groupsOf: (partitions) => groupsOf(spanned, partitions) }
+  const range = rangeOf({ prefix: prefix ?? '' }, encoding)
+  return { span: range.span, groupsOf: (partitions) => groupsOf(range, partitions) }
 }
 
-function eventOf(item: WatchItem, encoding: Encoding): string {
+function formatEvent(item: WatchItem, encoding: Encoding): string {
   const { cursor } = item
   if (item.type === 'progress') return `event: progress\nid: ${cursor}\ndata: {}\n\n`
   const { key, value, revision, expired } = item.change

@@ -1,4 +1,4 @@
-import { runOnce } from '../../../src/http/idempotency.ts'
+import { runIdempotent } from '../../../src/http/idempotency.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import type { Result } from '../../../src/protocol/result.ts'
 import type { CallOutcome } from '../../../src/routing/types.ts'
@@ -103,20 +103,20 @@ export class IdempotentIncrementWorkload {
       if (outcome?.ok && outcome.kind === 'mutate') this.#checkOutcome(request, outcome.result)
       done()
     }
-    const call: Parameters<typeof runOnce>[0]['call'] = (operation, { timeoutMs }, done) =>
+    const call: Parameters<typeof runIdempotent>[0]['call'] = (operation, { timeoutMs }, done) =>
       caller.call(operation, timeoutMs, done, () => end(undefined))
     const operation = { type: 'increment', key: utf8(counter), by } as const
     const body = {
-      repeatable: { key: utf8(`key ${id}`), notAfter: this.#retrier.notAfter },
+      idempotencyKey: { key: utf8(`key ${id}`), notAfter: this.#retrier.notAfter },
       digest: new Uint8Array(32).fill(16 * COUNTERS.indexOf(counter as 'count0') + by),
       operation,
       timeoutMs: TIMEOUT_MS
     }
     if (!request.skipsClaim) {
-      runOnce({ call }, this.#retrier.workers.process.clock, body, end)
+      runIdempotent({ call }, this.#retrier.workers.process.clock, body, end)
       return
     }
-    const idempotency = { ...body.repeatable, digest: body.digest }
+    const idempotency = { ...body.idempotencyKey, digest: body.digest }
     call({ kind: 'mutate', operation: { type: 'once', idempotency, operation } }, body, end)
   }
 

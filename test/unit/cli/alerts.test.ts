@@ -6,7 +6,7 @@ import { expect, test } from 'vitest'
 import {
   EVENT_LOOP_METRICS,
   HTTP_METRICS,
-  HttpWatch,
+  HttpMetrics,
   metricsText
 } from '../../../src/http/metrics.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
@@ -36,7 +36,7 @@ test('docs/metrics.md lists every alert', () => {
 test('the rules use only series that a node exports from its start', () => {
   const used = [...TEXT.matchAll(/\b((?:keymesh|nodejs)_\w+)(?:\{([^}]*)\})?/g)]
   expect(used.length).toBeGreaterThanOrEqual(NAMES.length)
-  const http = parseMetrics(metricsText(HTTP_METRICS, new HttpWatch(silentLogger)))
+  const http = parseMetrics(metricsText(HTTP_METRICS, new HttpMetrics(silentLogger)))
   for (const [, name = '', matchers = ''] of used) {
     const metric = METRICS.get(name) ?? METRICS.get(name.replace(/_bucket$/, ''))
     expect(metric, name).toBeDefined()

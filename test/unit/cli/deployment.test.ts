@@ -17,7 +17,7 @@ import { afterAll, expect, type TestContext, test } from 'vitest'
 import { CLIENT_SETTINGS } from '../../../src/cli/client-settings.ts'
 import { START_SETTINGS, startSettings } from '../../../src/cli/node/start-settings.ts'
 import { resolveSettings, variableOf } from '../../../src/cli/settings.ts'
-import { openHttp } from '../../../src/http/server.ts'
+import { startHttpServer } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
 import { checkOptions } from '../../../src/server/options.ts'
 
@@ -108,7 +108,7 @@ test('a container is healthy while its process answers, ready or not', async () 
   expect(script).toContain(':8101/')
   const endpoint = { host: '127.0.0.1', port: 0 }
   // The server has no backend, so it is not ready.
-  const server = await openHttp({ place: endpoint, token: 'secret', logger: silentLogger })
+  const server = await startHttpServer({ address: endpoint, token: 'secret', logger: silentLogger })
   expect((await fetch(new URL('/readyz', server.url))).status).toBe(503)
   const runHealthCheck = async (): Promise<unknown> => {
     const process = spawn('node', [flag, script.replace(':8101/', `:${server.url.port}/`)])

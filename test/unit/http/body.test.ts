@@ -1,33 +1,33 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import type { HttpDoor } from '../../../src/http/server.ts'
+import type { HttpServer } from '../../../src/http/server.ts'
 import { VALUE_BYTES_MAX } from '../../../src/protocol/limits.ts'
-import { LAST, lines, RawHttp } from './raw-http.ts'
-import type { TableCalls } from './table-calls.ts'
-import { openTableDoor } from './table-door.ts'
+import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
+import type { FakeBackend } from './table-calls.ts'
+import { startTestServer } from './table-door.ts'
 
 // How bodies may come, on a real socket.
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
 beforeEach(async () => {
-  ;({ door, calls } = await openTableDoor())
+  ;({ server, backend } = await startTestServer())
 })
-afterEach(() => door.stop(0))
+afterEach(() => server.stop(0))
 
 const PUT = 'PUT /v1/kv/a HTTP/1.1\r\nhost: localhost\r\n'
 const CHUNKED = `${PUT}transfer-encoding: chunked\r\n\r\n`
 const chunk = (text: string): string => `${text.length.toString(16)}\r\n${text}\r\n`
 
 async function statusesOf(...parts: string[]): Promise<number[]> {
-  const connection = new RawHttp(door.url)
+  const connection = new RawHttp(server.url)
   for (const part of parts) connection.write(part)
-  connection.write(lines('GET /livez', LAST))
+  connection.write(rawRequest('GET /livez', CLOSE))
   await connection.end()
   return connection.statuses
 }
 
-const stored = (): string => Buffer.from(calls.table.get('a')?.value ?? []).toString()
+const stored = (): string => Buffer.from(backend.table.get('a')?.value ?? []).toString()
 
 test('goal: a value may be empty, however that is said', async () => {
   for (const part of [
@@ -37,8 +37,8 @@ test('goal: a value may be empty, however that is said', async () => {
     `${CHUNKED}0\r\ntrailer: x\r\n\r\n`
   ]) {
     expect(await statusesOf(part)).toEqual([200, 200])
-    expect(calls.table.get('a')?.value).toHaveLength(0)
-    calls.table.clear()
+    expect(backend.table.get('a')?.value).toHaveLength(0)
+    backend.table.clear()
   }
 })
 
@@ -56,26 +56,26 @@ test('goal: a byte more is refused, and the connection goes on', async () => {
   const length = VALUE_BYTES_MAX + 1
   const announced = `${PUT}content-length: ${length}\r\n\r\n`
   expect(await statusesOf(announced, 'x'.repeat(length))).toEqual([413, 200])
-  expect(calls.table.size).toBe(0)
+  expect(backend.table.size).toBe(0)
   const whole = `${PUT}content-length: ${VALUE_BYTES_MAX}\r\n\r\n`
   expect(await statusesOf(whole, 'x'.repeat(VALUE_BYTES_MAX))).toEqual([200, 200])
 })
 
 test('goal: what is too large is refused before it came', async () => {
-  const connection = new RawHttp(door.url)
+  const connection = new RawHttp(server.url)
   connection.write(`${PUT}content-length: 99999999999\r\n\r\n`)
   await expect.poll(() => connection.statuses).toEqual([413])
-  connection.hangUp()
-  const long = new RawHttp(door.url)
+  connection.disconnect()
+  const long = new RawHttp(server.url)
   long.write(`POST /v1/kv/a/increment HTTP/1.1\r\nhost: localhost\r\ncontent-length: 65537\r\n\r\n`)
   await expect.poll(() => long.statuses).toEqual([413])
   expect(long.text).toContain('"code":"too_large"')
-  long.hangUp()
+  long.disconnect()
 })
 
 test('goal: a body that comes byte by byte is the same body', async () => {
-  const connection = new RawHttp(door.url)
-  const text = `${PUT}content-length: 5\r\n\r\nvalue${lines('GET /v1/kv/a', LAST)}`
+  const connection = new RawHttp(server.url)
+  const text = `${PUT}content-length: 5\r\n\r\nvalue${rawRequest('GET /v1/kv/a', CLOSE)}`
   for (const byte of text) {
     connection.write(byte)
     await new Promise((resolve) => setImmediate(resolve))
@@ -85,37 +85,37 @@ test('goal: a body that comes byte by byte is the same body', async () => {
 })
 
 test('goal: a body cut off does nothing', async () => {
-  const connection = new RawHttp(door.url)
+  const connection = new RawHttp(server.url)
   connection.write(`${PUT}content-length: 5\r\n\r\nval`)
   connection.write('')
-  const probe = new RawHttp(door.url)
-  probe.write(lines('GET /livez', LAST))
+  const probe = new RawHttp(server.url)
+  probe.write(rawRequest('GET /livez', CLOSE))
   await probe.end()
-  connection.hangUp()
+  connection.disconnect()
   expect(await statusesOf()).toEqual([200])
-  expect(calls.timeouts).toEqual([])
+  expect(backend.timeouts).toEqual([])
 })
 
 test('goal: who waits for a go-ahead gets one, or the refusal', async () => {
-  const connection = new RawHttp(door.url)
+  const connection = new RawHttp(server.url)
   const expecting = 'expect: 100-continue\r\n'
   connection.write(`${PUT}${expecting}content-length: 5\r\n\r\n`)
   await expect.poll(() => connection.text).toBe('HTTP/1.1 100 Continue\r\n\r\n')
-  connection.write(`value${lines('PUT /v1/kv/%', `${expecting}${LAST}`, 'v')}`)
+  connection.write(`value${rawRequest('PUT /v1/kv/%', `${expecting}${CLOSE}`, 'v')}`)
   await connection.end()
   expect(connection.statuses).toEqual([100, 200, 100, 400])
   expect(stored()).toBe('value')
 })
 
 test('goal: HTTP/1.0 is served, and its connection ends with the answer', async () => {
-  const connection = new RawHttp(door.url)
+  const connection = new RawHttp(server.url)
   connection.write('PUT /v1/kv/a HTTP/1.0\r\ncontent-length: 3\r\n\r\nold')
   expect(await connection.end()).toMatch(/connection: close/i)
   expect(stored()).toBe('old')
-  const read = new RawHttp(door.url)
+  const read = new RawHttp(server.url)
   read.write('GET /v1/kv/a HTTP/1.0\r\n\r\n')
   expect(await read.end()).toMatch(/\r\n\r\nold$/)
-  const head = new RawHttp(door.url)
+  const head = new RawHttp(server.url)
   head.write('HEAD /v1/kv/a HTTP/1.0\r\nconnection: keep-alive\r\n\r\n')
   head.write('GET /v1/kv/%FF HTTP/1.0\r\n\r\n')
   await head.end()
@@ -123,12 +123,12 @@ test('goal: HTTP/1.0 is served, and its connection ends with the answer', async 
 })
 
 test('goal: a GET may carry a body, an upgrade is passed over', async () => {
-  await statusesOf(lines('PUT /v1/kv/a', '', 'v'))
-  expect(await statusesOf(lines('GET /v1/kv/a', '', 'ignored'))).toEqual([200, 200])
+  await statusesOf(rawRequest('PUT /v1/kv/a', '', 'v'))
+  expect(await statusesOf(rawRequest('GET /v1/kv/a', '', 'ignored'))).toEqual([200, 200])
   const upgrade = 'connection: Upgrade\r\nupgrade: h2c\r\n'
-  const connection = new RawHttp(door.url)
-  connection.write(lines('PUT /v1/kv/a', upgrade, 'w'))
+  const connection = new RawHttp(server.url)
+  connection.write(rawRequest('PUT /v1/kv/a', upgrade, 'w'))
   await expect.poll(() => connection.statuses).toEqual([200])
-  connection.write(lines('GET /v1/kv/a', LAST))
+  connection.write(rawRequest('GET /v1/kv/a', CLOSE))
   expect(await connection.end()).toMatch(/w$/)
 })

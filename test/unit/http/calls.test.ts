@@ -1,36 +1,37 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { NOBODY } from '../../../src/http/backend.ts'
-import { type HttpDoor, openHttp } from '../../../src/http/server.ts'
+import { STARTING_BACKEND } from '../../../src/http/backend.ts'
+import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
 import { failure } from '../../../src/protocol/errors.ts'
-import { type Answer, ask, codeOf, messageOf, type Question } from './ask.ts'
-import { LAST, lines, RawHttp } from './raw-http.ts'
-import { TableCalls } from './table-calls.ts'
+import { codeOf, type HttpResponse, messageOf, type RequestParts, sendRequest } from './ask.ts'
+import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
+import { FakeBackend } from './table-calls.ts'
 
 // Each call on a single key as a caller sees it: headers, conditions, keys, bounds. Every answer is
 // held against /openapi.json by `ask`.
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
-async function open(token?: string): Promise<HttpDoor> {
-  const opened = await openHttp({
-    place: { host: '127.0.0.1', port: 0 },
+async function open(token?: string): Promise<HttpServer> {
+  const opened = await startHttpServer({
+    address: { host: '127.0.0.1', port: 0 },
     token,
     logger: silentLogger
   })
-  opened.serve(calls)
+  opened.serve(backend)
   return opened
 }
 
 beforeEach(async () => {
-  calls = new TableCalls()
-  door = await open()
+  backend = new FakeBackend()
+  server = await open()
 })
-afterEach(() => door.stop(0))
+afterEach(() => server.stop(0))
 
-const say = (line: string, question?: Question): Promise<Answer> => ask(door.url, line, question)
-const about = ({ status, headers }: Answer): unknown[] => [
+const send = (line: string, parts?: RequestParts): Promise<HttpResponse> =>
+  sendRequest(server.url, line, parts)
+const revisionInfo = ({ status, headers }: HttpResponse): unknown[] => [
   status,
   headers.etag,
   headers['keymesh-revision'],
@@ -38,8 +39,8 @@ const about = ({ status, headers }: Answer): unknown[] => [
 ]
 
 test('goal: every answer about a key that exists tells its revision and its rest', async () => {
-  const told: unknown[][] = []
-  for (const [line, question] of [
+  const actual: unknown[][] = []
+  for (const [line, parts] of [
     ['PUT /v1/kv/n', { body: '1' }],
     ['PUT /v1/kv/n?ttl=1500', { body: '2' }],
     ['GET /v1/kv/n'],
@@ -50,10 +51,10 @@ test('goal: every answer about a key that exists tells its revision and its rest
     ['POST /v1/kv/n/increment', { body: '{"by":3}' }],
     ['POST /v1/kv/n/touch', { body: '{"ttl":null}' }],
     ['PUT /v1/kv/n', { body: 'x', headers: { 'if-match': '"9"' } }]
-  ] as [string, Question?][]) {
-    told.push(about(await say(line, question)))
+  ] as [string, RequestParts?][]) {
+    actual.push(revisionInfo(await send(line, parts)))
   }
-  expect(told).toEqual([
+  expect(actual).toEqual([
     [200, '"1"', '1', undefined],
     [200, '"2"', '2', '1500'],
     [200, '"2"', '2', '1500'],
@@ -77,20 +78,20 @@ test('goal: an answer about a key that does not exist has none of that', async (
   ]) {
     const headers = line.startsWith('PUT') ? { 'if-match': '"3"' } : {}
     const body = line.startsWith('POST') ? { body: '{"ttl":1}' } : {}
-    const answer = await say(line, { headers, ...body })
-    expect(about(answer)).toEqual([answer.status, undefined, undefined, undefined])
+    const response = await send(line, { headers, ...body })
+    expect(revisionInfo(response)).toEqual([response.status, undefined, undefined, undefined])
   }
 })
 
 test('goal: HEAD is GET without the body, its length included', async () => {
-  await say('PUT /v1/kv/a', { body: 'value' })
-  const [get, head] = [await say('GET /v1/kv/a'), await say('HEAD /v1/kv/a')]
-  const { date: _, ...told } = get.headers
-  expect(head.headers).toMatchObject(told)
+  await send('PUT /v1/kv/a', { body: 'value' })
+  const [get, head] = [await send('GET /v1/kv/a'), await send('HEAD /v1/kv/a')]
+  const { date: _, ...actual } = get.headers
+  expect(head.headers).toMatchObject(actual)
   expect([head.headers['content-length'], head.bytes.length]).toEqual(['5', 0])
   for (const path of ['/v1/cluster', '/openapi.json', '/livez', '/readyz']) {
-    const other = await say(`HEAD ${path}`)
-    expect([path, other.text, other.status]).toEqual([path, '', (await say(`GET ${path}`)).status])
+    const other = await send(`HEAD ${path}`)
+    expect([path, other.text, other.status]).toEqual([path, '', (await send(`GET ${path}`)).status])
   }
 })
 
@@ -126,18 +127,18 @@ const CONDITIONS: [line: string, headers: Record<string, string>, status: number
 ]
 
 test.each(CONDITIONS)('%s with %j is %d', async (line, headers, status) => {
-  await say('PUT /v1/kv/a', { body: '7' })
+  await send('PUT /v1/kv/a', { body: '7' })
   const body = line.endsWith('touch') ? { body: '{"ttl":5}' } : {}
-  const answer = await say(line, { headers, ...body })
-  expect(answer.status).toBe(status)
-  if (status === 412) expect(codeOf(answer)).toBe('conflict')
-  if (status > 399) expect(calls.table.get('a')?.revision).toBe(1)
+  const response = await send(line, { headers, ...body })
+  expect(response.status).toBe(status)
+  if (status === 412) expect(codeOf(response)).toBe('conflict')
+  if (status > 399) expect(backend.table.get('a')?.revision).toBe(1)
   const revision = line.includes('/kv/a') ? '1' : undefined
-  if (status === 412) expect(answer.headers['keymesh-revision']).toBe(revision)
+  if (status === 412) expect(response.headers['keymesh-revision']).toBe(revision)
 })
 
 test('goal: a condition that came twice is one too many, wherever it stands', async () => {
-  const url = new URL('/v1/kv/a', door.url)
+  const url = new URL('/v1/kv/a', server.url)
   const headers = new Headers([
     ['if-match', '"0"'],
     ['if-match', '"1"']
@@ -145,8 +146,10 @@ test('goal: a condition that came twice is one too many, wherever it stands', as
   const twice = await fetch(url, { method: 'PUT', headers })
   expect(twice.status).toBe(400)
   // Some versions of Node.js drop what comes behind 2,000 headers.
-  const connection = new RawHttp(door.url)
-  connection.write(lines('PUT /v1/kv/a', `${'x:y\r\n'.repeat(2_100)}if-match: "9"\r\n${LAST}`, 'v'))
+  const connection = new RawHttp(server.url)
+  connection.write(
+    rawRequest('PUT /v1/kv/a', `${'x:y\r\n'.repeat(2_100)}if-match: "9"\r\n${CLOSE}`, 'v')
+  )
   await connection.end()
   expect(connection.statuses).toEqual([412])
 })
@@ -167,24 +170,24 @@ test.each([
   ['/v1/kv/Li4?encoding=base64url', '..'],
   ['/v1/kv/w6Q?encoding=base64url', 'ä']
 ])('%s is the key %j', async (path, key) => {
-  expect((await say(`PUT ${path}`, { body: 'v' })).status).toBe(200)
-  expect([...calls.table.keys()]).toEqual([Buffer.from(key).toString('latin1')])
+  expect((await send(`PUT ${path}`, { body: 'v' })).status).toBe(200)
+  expect([...backend.table.keys()]).toEqual([Buffer.from(key).toString('latin1')])
   const encoded = Buffer.from(key).toString('base64url')
   const other = `/v1/kv/${encoded}?encoding=base64url`
-  expect(await say(`GET ${other}`)).toMatchObject({ status: 200, text: 'v' })
+  expect(await send(`GET ${other}`)).toMatchObject({ status: 200, text: 'v' })
   expect(
-    (await say(`POST ${path.replace(/\?|$/, '/touch$&')}`, { body: '{"ttl":5}' })).status
+    (await send(`POST ${path.replace(/\?|$/, '/touch$&')}`, { body: '{"ttl":5}' })).status
   ).toBe(200)
-  expect((await say(`DELETE ${other}`)).text).toContain('"existed":true')
+  expect((await send(`DELETE ${other}`)).text).toContain('"existed":true')
 })
 
 test('goal: a key has up to 4,096 bytes, in the longest of forms', async () => {
   const path = `/v1/kv/${'%6B'.repeat(4_096)}`
-  expect((await say(`PUT ${path}`, { body: 'v' })).status).toBe(200)
-  expect((await say(`GET ${path}`)).text).toBe('v')
+  expect((await send(`PUT ${path}`, { body: 'v' })).status).toBe(200)
+  expect((await send(`GET ${path}`)).text).toBe('v')
   for (const line of [`PUT ${path}k`, `GET /v1/kv/${'k'.repeat(4_097)}`, `DELETE ${path}%6B`]) {
-    const answer = await say(line)
-    expect([answer.status, codeOf(answer)]).toEqual([413, 'too_large'])
+    const response = await send(line)
+    expect([response.status, codeOf(response)]).toEqual([413, 'too_large'])
   }
 })
 
@@ -207,11 +210,11 @@ test.each([
   ['GET /v1/cluster?x=1', /unknown query parameter "x"; this call takes: timeout/],
   ['GET /openapi.json?timeout=x', /timeout must be/],
   ['POST /v1/kv/a/touch', /the body lacks the field "ttl"/]
-])('%s is an invalid argument: %s', async (line, sentence) => {
-  const answer = await say(line)
-  expect([answer.status, codeOf(answer)]).toEqual([400, 'invalid_argument'])
-  expect(messageOf(answer)).toMatch(sentence)
-  expect(calls.timeouts).toEqual([])
+])('%s is an invalid argument: %s', async (line, message) => {
+  const response = await send(line)
+  expect([response.status, codeOf(response)]).toEqual([400, 'invalid_argument'])
+  expect(messageOf(response)).toMatch(message)
+  expect(backend.timeouts).toEqual([])
 })
 
 test.each([
@@ -220,16 +223,16 @@ test.each([
   ['{"ttl":5,"value":1}', /unknown field "value"/],
   ['5', /not a JSON object/],
   ['{"ttl":', /not JSON/]
-])('the touch %s is refused', async (body, sentence) => {
-  const answer = await say('POST /v1/kv/a/touch', { body })
-  expect(answer.status).toBe(400)
-  expect(messageOf(answer)).toMatch(sentence)
+])('the touch %s is refused', async (body, message) => {
+  const response = await send('POST /v1/kv/a/touch', { body })
+  expect(response.status).toBe(400)
+  expect(messageOf(response)).toMatch(message)
 })
 
 test('goal: the bounds of a timeout are within them', async () => {
-  await say('GET /v1/kv/a?timeout=1')
-  await say('GET /v1/kv/a?timeout=600000')
-  expect(calls.timeouts).toEqual([1, 600_000])
+  await send('GET /v1/kv/a?timeout=1')
+  await send('GET /v1/kv/a?timeout=600000')
+  expect(backend.timeouts).toEqual([1, 600_000])
 })
 
 test.each([
@@ -249,40 +252,44 @@ test.each([
   'GET /livez/',
   'GET /%6Civez'
 ])('%s is no route, in our form', async (line) => {
-  const answer = await say(line)
-  expect(answer.status).toBe(404)
-  if (!line.startsWith('HEAD')) expect(codeOf(answer)).toBe('unknown_route')
-  expect(answer.headers.allow).toBeUndefined()
+  const response = await send(line)
+  expect(response.status).toBe(404)
+  if (!line.startsWith('HEAD')) expect(codeOf(response)).toBe('unknown_route')
+  expect(response.headers.allow).toBeUndefined()
 })
 
-function failing(): never {
+function throwError(): never {
   throw new Error('a fault of ours')
 }
 
 test('goal: each code that this version knows is met by a caller', async () => {
-  const met = new Set<string>()
-  const meet = async (line: string, question?: Question): Promise<void> => {
-    met.add(codeOf(await say(line, question)))
+  const codes = new Set<string>()
+  const collectCode = async (line: string, parts?: RequestParts): Promise<void> => {
+    codes.add(codeOf(await send(line, parts)))
   }
-  await meet('GET /v1/kv/a?x')
-  await meet('GET /v1/kv/a')
-  await meet('GET /v1')
-  await meet('GET /v1/kv/a', { headers: { 'sec-fetch-site': 'cross-site' } })
-  await say('PUT /v1/kv/a', { body: 'text' })
-  await meet('POST /v1/kv/a/increment')
-  await meet('PUT /v1/kv/a', { headers: { 'if-none-match': '*' } })
-  await meet('PUT /v1/kv/a', { body: new Uint8Array(1024 * 1024 + 1) })
-  const guarded = await open('secret')
-  met.add(codeOf(await ask(guarded.url, 'GET /v1/kv/a')))
-  await guarded.stop(0)
+  await collectCode('GET /v1/kv/a?x')
+  await collectCode('GET /v1/kv/a')
+  await collectCode('GET /v1')
+  await collectCode('GET /v1/kv/a', { headers: { 'sec-fetch-site': 'cross-site' } })
+  await send('PUT /v1/kv/a', { body: 'text' })
+  await collectCode('POST /v1/kv/a/increment')
+  await collectCode('PUT /v1/kv/a', { headers: { 'if-none-match': '*' } })
+  await collectCode('PUT /v1/kv/a', { body: new Uint8Array(1024 * 1024 + 1) })
+  const secured = await open('secret')
+  codes.add(codeOf(await sendRequest(secured.url, 'GET /v1/kv/a')))
+  await secured.stop(0)
   // What the node behind the door says of its own.
   for (const code of ['overloaded', 'unavailable', 'timeout', 'unknown_outcome'] as const) {
-    calls.failing = failure(code, 'because', code === 'unknown_outcome' ? 'unknown' : 'not_applied')
-    await meet(code === 'timeout' ? 'GET /v1/kv/a' : 'PUT /v1/kv/a')
+    backend.forcedFailure = failure(
+      code,
+      'because',
+      code === 'unknown_outcome' ? 'unknown' : 'not_applied'
+    )
+    await collectCode(code === 'timeout' ? 'GET /v1/kv/a' : 'PUT /v1/kv/a')
   }
-  door.serve({ ...NOBODY, call: failing })
-  await meet('GET /v1/kv/a')
-  expect([...met].sort()).toEqual([
+  server.serve({ ...STARTING_BACKEND, call: throwError })
+  await collectCode('GET /v1/kv/a')
+  expect([...codes].sort()).toEqual([
     'conflict',
     'forbidden',
     'internal',
@@ -300,7 +307,7 @@ test('goal: each code that this version knows is met by a caller', async () => {
 })
 
 test('goal: 401 says what is asked for, whatever was sent; probes stay open', async () => {
-  const guarded = await open('secret')
+  const secured = await open('secret')
   for (const authorization of [
     '',
     'secret',
@@ -309,21 +316,21 @@ test('goal: 401 says what is asked for, whatever was sent; probes stay open', as
     'Bearer secre',
     'Basic x'
   ]) {
-    const answer = await ask(guarded.url, 'GET /v1/kv/a', { headers: { authorization } })
-    expect([answer.status, codeOf(answer)]).toEqual([401, 'unauthenticated'])
-    expect(answer.headers['www-authenticate']).toBe('Bearer')
+    const response = await sendRequest(secured.url, 'GET /v1/kv/a', { headers: { authorization } })
+    expect([response.status, codeOf(response)]).toEqual([401, 'unauthenticated'])
+    expect(response.headers['www-authenticate']).toBe('Bearer')
   }
   const headers = { authorization: 'bearer secret' }
-  expect((await ask(guarded.url, 'GET /v1/kv/a', { headers })).status).toBe(404)
+  expect((await sendRequest(secured.url, 'GET /v1/kv/a', { headers })).status).toBe(404)
   for (const path of ['/livez', '/healthz', '/readyz']) {
-    expect((await ask(guarded.url, `GET ${path}`)).status).toBe(200)
+    expect((await sendRequest(secured.url, `GET ${path}`)).status).toBe(200)
   }
-  expect((await ask(guarded.url, 'GET /openapi.json')).status).toBe(401)
-  await guarded.stop(0)
+  expect((await sendRequest(secured.url, 'GET /openapi.json')).status).toBe(401)
+  await secured.stop(0)
 })
 
 test('goal: whatever /openapi.json names is there', async () => {
-  const { paths } = JSON.parse((await say('GET /openapi.json')).text) as {
+  const { paths } = JSON.parse((await send('GET /openapi.json')).text) as {
     readonly paths: Readonly<Record<string, object>>
   }
   const lines = Object.entries(paths).flatMap(([path, operations]) =>
@@ -331,9 +338,9 @@ test('goal: whatever /openapi.json names is there', async () => {
   )
   expect(lines.length).toBeGreaterThan(10)
   for (const line of lines) {
-    const answer = await say(line.replace(/\{[a-z]+\}/, 'some%20key'))
-    expect(answer.text, line).not.toContain('"code":"unknown_route"')
+    const response = await send(line.replace(/\{[a-z]+\}/, 'some%20key'))
+    expect(response.text, line).not.toContain('"code":"unknown_route"')
     if (line.startsWith('HEAD'))
-      expect((await say(line.replace('HEAD', 'GET'))).status).toBe(answer.status)
+      expect((await send(line.replace('HEAD', 'GET'))).status).toBe(response.status)
   }
 })

@@ -3,43 +3,43 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { Connections, RequestOrder } from '../../../src/http/connections.ts'
-import type { HttpDoor } from '../../../src/http/server.ts'
-import { LAST, lines, RawHttp } from './raw-http.ts'
-import type { TableCalls } from './table-calls.ts'
-import { openTableDoor } from './table-door.ts'
+import { Connections, RequestPipeline } from '../../../src/http/connections.ts'
+import type { HttpServer } from '../../../src/http/server.ts'
+import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
+import type { FakeBackend } from './table-calls.ts'
+import { startTestServer } from './table-door.ts'
 
 // How connections end, on real sockets.
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
 beforeEach(async () => {
-  ;({ door, calls } = await openTableDoor())
+  ;({ server, backend } = await startTestServer())
 })
 
 afterEach(async () => {
-  for (const { socket } of clingers.splice(0)) socket.destroy()
-  await door.stop(0)
+  for (const { socket } of halfOpenClients.splice(0)) socket.destroy()
+  await server.stop(0)
 })
 
-const clingers: Clinger[] = []
+const halfOpenClients: HalfOpenClient[] = []
 
 /** A caller who keeps its side of the connection open, whatever the door does. */
-class Clinger {
+class HalfOpenClient {
   text = ''
-  fault = ''
+  errorCode = ''
   readonly socket: Socket
 
   constructor() {
     this.socket = connect({
-      port: Number(door.url.port),
+      port: Number(server.url.port),
       host: '127.0.0.1',
       allowHalfOpen: true
     })
-    clingers.push(this)
+    halfOpenClients.push(this)
     this.socket.on('error', (error: Error & { code?: string }) => {
-      this.fault = error.code ?? error.message
+      this.errorCode = error.code ?? error.message
     })
     this.socket.on('data', (chunk: Buffer) => {
       this.text += chunk.toString()
@@ -61,62 +61,62 @@ const serverSockets = (): number =>
   process.getActiveResourcesInfo().filter((name) => name === 'TCPServerWrap').length
 
 test('goal: a door that stops serves once more whoever is connected', async () => {
-  const working = new RawHttp(door.url)
-  working.write(lines('GET /livez'))
-  const late = new RawHttp(door.url)
+  const working = new RawHttp(server.url)
+  working.write(rawRequest('GET /livez'))
+  const late = new RawHttp(server.url)
   await expect.poll(() => working.statuses).toEqual([200])
-  const stopped = door.stop(3_000)
-  const crossing = new RawHttp(door.url)
-  crossing.write(lines('PUT /v1/kv/a', '', 'v'))
+  const stopped = server.stop(3_000)
+  const racing = new RawHttp(server.url)
+  racing.write(rawRequest('PUT /v1/kv/a', '', 'v'))
   await expect.poll(serverSockets).toBe(0)
-  late.write(lines('GET /livez'))
-  working.write(lines('GET /livez'))
+  late.write(rawRequest('GET /livez'))
+  working.write(rawRequest('GET /livez'))
   expect(await working.end()).toMatch(/connection: close/i)
   expect(working.statuses).toEqual([200, 200])
-  await Promise.all([late.end(), crossing.end()])
-  expect([...late.statuses, ...crossing.statuses]).toEqual([200, 200])
+  await Promise.all([late.end(), racing.end()])
+  expect([...late.statuses, ...racing.statuses]).toEqual([200, 200])
   await stopped
 })
 
 test('goal: nobody who got a connection before a stop is reset', async () => {
-  const clients = Array.from({ length: 100 }, () => new Clinger())
-  for (const client of clients) client.socket.write(lines('GET /livez'))
+  const clients = Array.from({ length: 100 }, () => new HalfOpenClient())
+  for (const client of clients) client.socket.write(rawRequest('GET /livez'))
   await once(clients[0]?.socket as Socket, 'connect')
-  const stopped = door.stop(3_000)
+  const stopped = server.stop(3_000)
   await Promise.all(clients.map((client) => client.end()))
-  expect(new Set(clients.map(({ fault }) => fault))).toEqual(new Set(['']))
+  expect(new Set(clients.map(({ errorCode }) => errorCode))).toEqual(new Set(['']))
   expect(new Set(clients.flatMap(({ statuses }) => statuses))).toEqual(new Set([200]))
   await stopped
 })
 
 test('goal: who is answered late in a stop does not hold it up', async () => {
-  const client = new Clinger()
-  client.socket.write(lines('PUT /v1/kv/a', 'content-length: 2\r\n'))
+  const client = new HalfOpenClient()
+  client.socket.write(rawRequest('PUT /v1/kv/a', 'content-length: 2\r\n'))
   client.socket.write('v')
-  const idle = new Clinger()
-  idle.socket.write(lines('GET /livez'))
+  const idle = new HalfOpenClient()
+  idle.socket.write(rawRequest('GET /livez'))
   await expect.poll(() => idle.statuses).toEqual([200])
-  const began = performance.now()
-  const stopped = door.stop(10_000)
+  const startedAt = performance.now()
+  const stopped = server.stop(10_000)
   await idle.end()
   client.socket.write('w')
   await client.end()
   expect(client.statuses).toEqual([200])
   client.socket.end()
   await stopped
-  expect(performance.now() - began).toBeLessThan(5_000)
+  expect(performance.now() - startedAt).toBeLessThan(5_000)
 })
 
 test('goal: what comes after the last word is not done, and holds nothing up', async () => {
-  const client = new Clinger()
+  const client = new HalfOpenClient()
   await once(client.socket, 'connect')
-  const began = performance.now()
-  const stopped = door.stop(3_000)
+  const startedAt = performance.now()
+  const stopped = server.stop(3_000)
   await client.end()
-  client.socket.write(lines('PUT /v1/kv/a', '', 'v'))
+  client.socket.write(rawRequest('PUT /v1/kv/a', '', 'v'))
   await stopped
-  expect(performance.now() - began).toBeLessThan(2_500)
-  expect([client.text, calls.table.size, calls.timeouts]).toEqual(['', 0, []])
+  expect(performance.now() - startedAt).toBeLessThan(2_500)
+  expect([client.text, backend.table.size, backend.timeouts]).toEqual(['', 0, []])
 })
 
 test('goal: who sends all of a refused body before he looks up hears why', async () => {
@@ -125,15 +125,15 @@ test('goal: who sends all of a refused body before he looks up hears why', async
     ['', 413],
     ['if-match: x\r\n', 400]
   ] as const) {
-    const client = new Clinger()
+    const client = new HalfOpenClient()
     client.socket.pause()
     const sent = new Promise((resolve) =>
-      client.socket.write(lines('PUT /v1/kv/a', `${LAST}${head}`, body), resolve)
+      client.socket.write(rawRequest('PUT /v1/kv/a', `${CLOSE}${head}`, body), resolve)
     )
     await sent
     client.socket.resume()
     expect(await client.end()).toMatch(/connection: close/i)
-    expect([client.fault, client.statuses]).toEqual(['', [status]])
+    expect([client.errorCode, client.statuses]).toEqual(['', [status]])
   }
 })
 
@@ -143,12 +143,12 @@ test('goal: who is hung up on and stays is cut off', async () => {
     accepted.push((message as { socket: Socket }).socket)
   }
   subscribe('net.server.socket', onAccepted)
-  const garbage = [
+  const invalidRequests = [
     'nonsense\r\n\r\n',
     `CONNECT a:1 HTTP/1.1\r\nhost: a\r\n\r\n${'x'.repeat(9_000)}`
   ]
-  const clients = garbage.map((text) => {
-    const client = new Clinger()
+  const clients = invalidRequests.map((text) => {
+    const client = new HalfOpenClient()
     client.socket.write(text)
     return client
   })
@@ -161,43 +161,43 @@ test('goal: who is hung up on and stays is cut off', async () => {
 
 test('goal: one request has one answer, wherever it breaks off', async () => {
   const broken = [
-    `${lines('PUT /v1/kv/a?ttl=x', 'transfer-encoding: chunked\r\n')}1\r\na\r\nzz\r\n`,
-    `${lines('GET /v1/kv/a', 'transfer-encoding: chunked\r\n')}zz\r\n`,
-    `${lines('POST /nothing', 'transfer-encoding: chunked\r\n')}zz\r\n`
+    `${rawRequest('PUT /v1/kv/a?ttl=x', 'transfer-encoding: chunked\r\n')}1\r\na\r\nzz\r\n`,
+    `${rawRequest('GET /v1/kv/a', 'transfer-encoding: chunked\r\n')}zz\r\n`,
+    `${rawRequest('POST /nothing', 'transfer-encoding: chunked\r\n')}zz\r\n`
   ]
-  const answers = [[400], [404], [404]]
+  const statuses = [[400], [404], [404]]
   for (const [i, text] of broken.entries()) {
-    const client = new RawHttp(door.url)
+    const client = new RawHttp(server.url)
     const head = text.indexOf('\r\n\r\n') + 4
     client.write(text.slice(0, head))
-    await expect.poll(() => client.statuses).toEqual(answers[i])
+    await expect.poll(() => client.statuses).toEqual(statuses[i])
     client.write(text.slice(head))
     await client.end()
-    expect(client.statuses, text).toEqual(answers[i])
+    expect(client.statuses, text).toEqual(statuses[i])
   }
 })
 
 test('goal: a tunnel is refused in our form, after the answers before it', async () => {
-  const client = new RawHttp(door.url)
-  client.write(`${lines('PUT /v1/kv/a', '', 'v')}${lines('CONNECT localhost:80')}`)
-  client.write(lines('GET /v1/kv/a', LAST))
+  const client = new RawHttp(server.url)
+  client.write(`${rawRequest('PUT /v1/kv/a', '', 'v')}${rawRequest('CONNECT localhost:80')}`)
+  client.write(rawRequest('GET /v1/kv/a', CLOSE))
   expect(await client.end()).toContain('"code":"unknown_route"')
   expect(client.statuses).toEqual([200, 404])
 })
 
 test('goal: a load balancer closes an idle connection before the node does', async () => {
-  const caller = new RawHttp(door.url)
-  caller.write(lines('GET /livez'))
-  await expect.poll(() => caller.statuses).toEqual([200])
-  const seconds = Number(/^keep-alive: timeout=(\d+)/im.exec(caller.text)?.[1])
+  const client = new RawHttp(server.url)
+  client.write(rawRequest('GET /livez'))
+  await expect.poll(() => client.statuses).toEqual([200])
+  const seconds = Number(/^keep-alive: timeout=(\d+)/im.exec(client.text)?.[1])
   expect(seconds).toBeGreaterThan(600)
-  caller.hangUp()
+  client.disconnect()
 })
 
 test('where connections are many, the one that is idle for longest makes way', async () => {
-  const order = new RequestOrder()
+  const order = new RequestPipeline()
   const server = createServer((request, response) => {
-    order.enter(request, response, () => {
+    order.enqueue(request, response, () => {
       if (request.url !== '/held') response.end()
     })
   })
@@ -205,25 +205,25 @@ test('where connections are many, the one that is idle for longest makes way', a
   new Connections(server, order)
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const url = new URL(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
-  const callers: RawHttp[] = []
+  const clients: RawHttp[] = []
   const call = async (path: string): Promise<RawHttp> => {
-    const caller = new RawHttp(url)
-    callers.push(caller)
-    caller.write(lines(`GET ${path}`))
-    if (path !== '/held') await expect.poll(() => caller.statuses).toEqual([200])
-    return caller
+    const client = new RawHttp(url)
+    clients.push(client)
+    client.write(rawRequest(`GET ${path}`))
+    if (path !== '/held') await expect.poll(() => client.statuses).toEqual([200])
+    return client
   }
   await call('/held')
   const [first, second] = [await call('/'), await call('/')]
   for (let i = 0; i < 4; i++) await call('/')
   // It was used since.
-  first.write(lines('GET /'))
+  first.write(rawRequest('GET /'))
   await expect.poll(() => first.statuses).toEqual([200, 200])
   await call('/')
   await second.end()
   for (let i = 0; i < 30; i++) await call('/')
-  const held = callers[0] as RawHttp
-  expect([held.isOpen, callers.filter(({ isOpen }) => isOpen).length]).toEqual([true, 7])
-  for (const caller of callers) caller.hangUp()
+  const held = clients[0] as RawHttp
+  expect([held.isOpen, clients.filter(({ isOpen }) => isOpen).length]).toEqual([true, 7])
+  for (const client of clients) client.disconnect()
   server.close()
 })

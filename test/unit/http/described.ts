@@ -1,72 +1,82 @@
 import { Compile } from 'typebox/schema'
 import { expect } from 'vitest'
 import { openApiDocument } from '../../../src/http/api/openapi.ts'
-import { API, type CallName } from '../../../src/http/api/table.ts'
-import { router } from '../../../src/http/url-router.ts'
-import type { Answer } from './ask.ts'
+import { API, type EndpointName } from '../../../src/http/api/table.ts'
+import { createRouter } from '../../../src/http/url-router.ts'
+import type { HttpResponse } from './ask.ts'
 
 // What /openapi.json says about an answer, and whether the answer keeps to it.
 
-interface Described {
+interface ResponseDescription {
   readonly headers?: Readonly<Record<string, { readonly schema: object }>>
   readonly content?: Readonly<Record<string, { readonly schema: object }>>
 }
 
 interface Document {
   readonly paths: Readonly<
-    Record<string, Record<string, { readonly responses: Record<string, Described> }>>
+    Record<string, Record<string, { readonly responses: Record<string, ResponseDescription> }>>
   >
 }
 
 const document = openApiDocument(API)
-const { paths } = resolved(document) as Document
-const route = router<CallName>(API)
+const { paths } = resolveReferences(document) as Document
+const route = createRouter<EndpointName>(API)
 
 /** `at` with what its references mean in their places. */
-function resolved(at: unknown): unknown {
-  if (typeof at !== 'object' || at === null) return at
-  if (Array.isArray(at)) return at.map(resolved)
-  if ('$ref' in at) {
-    const steps = String(at.$ref).replace('#/', '').split('/')
-    return resolved(
+function resolveReferences(node: unknown): unknown {
+  if (typeof node !== 'object' || node === null) return node
+  if (Array.isArray(node)) return node.map(resolveReferences)
+  if ('$ref' in node) {
+    const steps = String(node.$ref).replace('#/', '').split('/')
+    return resolveReferences(
       steps.reduce<unknown>((from, step) => (from as Record<string, unknown>)[step], document)
     )
   }
-  return Object.fromEntries(Object.entries(at).map(([name, inside]) => [name, resolved(inside)]))
+  return Object.fromEntries(
+    Object.entries(node).map(([name, child]) => [name, resolveReferences(child)])
+  )
 }
 
 /** Fails unless the document describes `answer` as one to this request. */
-export function expectDescribed(method: string, url: string, answer: Answer): void {
+export function expectMatchesOpenApi(method: string, url: string, response: HttpResponse): void {
   const target = route(method, url)
   if (target === undefined) {
-    expect(answer.status === 404 || answer.status === 401 || answer.status === 403).toBe(true)
+    expect(response.status === 404 || response.status === 401 || response.status === 403).toBe(true)
     return
   }
-  const what = `${method} ${url.slice(0, 80)}: ${answer.status} ${answer.text.slice(0, 200)}`
-  const { responses } = paths[API[target.call].path]?.[method.toLowerCase()] ?? { responses: {} }
-  const described = responses[answer.status]
-  expect(described, what).toBeDefined()
-  expectHeaders(described?.headers ?? {}, answer, what)
+  const label = `${method} ${url.slice(0, 80)}: ${response.status} ${response.text.slice(0, 200)}`
+  const { responses } = paths[API[target.endpoint].path]?.[method.toLowerCase()] ?? {
+    responses: {}
+  }
+  const described = responses[response.status]
+  expect(described, label).toBeDefined()
+  expectHeaders(described?.headers ?? {}, response, label)
   const [type, body] = Object.entries(described?.content ?? {})[0] ?? []
   if (body === undefined) {
-    expect(answer.text, what).toBe('')
+    expect(response.text, label).toBe('')
     return
   }
-  expect(answer.headers['content-type']?.split(';')[0], what).toBe(type)
+  expect(response.headers['content-type']?.split(';')[0], label).toBe(type)
   if (type === 'application/json') {
-    expect(Compile(body.schema).Errors(JSON.parse(answer.text))[1], what).toEqual([])
+    expect(Compile(body.schema).Errors(JSON.parse(response.text))[1], label).toEqual([])
   }
 }
 
-const OURS = /^(etag|retry-after|www-authenticate|keymesh-.*)$/
+const API_HEADERS = /^(etag|retry-after|www-authenticate|keymesh-.*)$/
 
-function expectHeaders(headers: NonNullable<Described['headers']>, answer: Answer, what: string) {
-  const known = new Map(Object.entries(headers).map(([name, one]) => [name.toLowerCase(), one]))
-  for (const [name, text] of Object.entries(answer.headers)) {
-    if (!OURS.test(name)) continue
+function expectHeaders(
+  headers: NonNullable<ResponseDescription['headers']>,
+  response: HttpResponse,
+  label: string
+) {
+  const known = new Map(
+    Object.entries(headers).map(([name, header]) => [name.toLowerCase(), header])
+  )
+  for (const [name, text] of Object.entries(response.headers)) {
+    if (!API_HEADERS.test(name)) continue
     const schema = known.get(name)?.schema
-    expect(schema, `${name} of ${what}`).toBeDefined()
+    expect(schema, `${name} of ${label}`).toBeDefined()
     const value = schema !== undefined && 'minimum' in schema ? Number(text) : text
-    expect(Compile(schema ?? {}).Errors(value)[1], `${name} of ${what}`).toEqual([])
+    expect(Compile(schema ?? {}).Errors(value)[1], `${name} of ${label}`).toEqual([])
   }
 }

@@ -1,22 +1,22 @@
 import { connect, type Socket } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import type { HttpDoor } from '../../../src/http/server.ts'
-import { LAST, lines } from './raw-http.ts'
-import type { TableCalls } from './table-calls.ts'
-import { openTableDoor } from './table-door.ts'
+import type { HttpServer } from '../../../src/http/server.ts'
+import { CLOSE, rawRequest } from './raw-http.ts'
+import type { FakeBackend } from './table-calls.ts'
+import { startTestServer } from './table-door.ts'
 
 // Goal: a caller who closes its sending side after the last request gets all answers (RFC 9112,
 // 9.6), and one that is gone holds nothing.
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 let socket: Socket
 let text = ''
 
 beforeEach(async () => {
-  ;({ door, calls } = await openTableDoor())
+  ;({ server, backend } = await startTestServer())
   text = ''
-  socket = connect({ port: Number(door.url.port), host: '127.0.0.1', allowHalfOpen: true })
+  socket = connect({ port: Number(server.url.port), host: '127.0.0.1', allowHalfOpen: true })
   socket
     .on('error', () => {})
     .on('data', (chunk: Buffer) => {
@@ -25,7 +25,7 @@ beforeEach(async () => {
 })
 afterEach(async () => {
   socket.destroy()
-  await door.stop(0)
+  await server.stop(0)
 })
 
 const statuses = (): number[] =>
@@ -34,11 +34,11 @@ const statuses = (): number[] =>
 const ended = (): Promise<unknown> => new Promise((resolve) => socket.on('end', resolve))
 
 test.each([
-  [lines('PUT /v1/kv/a', '', 'kept')],
-  [lines('PUT /v1/kv/a', LAST, 'kept')],
-  [lines('POST /v1/kv/n/increment')],
-  [lines('POST /v1/txn', '', '{"ops":[{"put":"a","value":"b"}]}')],
-  [lines('GET /livez')]
+  [rawRequest('PUT /v1/kv/a', '', 'kept')],
+  [rawRequest('PUT /v1/kv/a', CLOSE, 'kept')],
+  [rawRequest('POST /v1/kv/n/increment')],
+  [rawRequest('POST /v1/txn', '', '{"ops":[{"put":"a","value":"b"}]}')],
+  [rawRequest('GET /livez')]
 ])('goal: it is answered: %j', async (request) => {
   socket.end(request)
   await ended()
@@ -46,44 +46,46 @@ test.each([
 })
 
 test('goal: so are all requests that it sent at once, in their order', async () => {
-  const put = lines('PUT /v1/kv/a', '', 'kept')
-  socket.end(put + lines('GET /v1/kv/a') + lines('DELETE /v1/kv/a') + lines('GET /v1/kv/a'))
+  const put = rawRequest('PUT /v1/kv/a', '', 'kept')
+  socket.end(
+    put + rawRequest('GET /v1/kv/a') + rawRequest('DELETE /v1/kv/a') + rawRequest('GET /v1/kv/a')
+  )
   await ended()
   expect(statuses()).toEqual([200, 200, 200, 404])
 })
 
 test('an answer that takes long comes after an interim one', async () => {
-  calls.holding = true
-  socket.end(lines('PUT /v1/kv/a', '', 'kept'))
+  backend.isPaused = true
+  socket.end(rawRequest('PUT /v1/kv/a', '', 'kept'))
   await expect.poll(statuses, { timeout: 5_000 }).toEqual([102])
-  calls.answer(0)
+  backend.complete(0)
   await ended()
   expect(statuses()).toEqual([102, 200])
 })
 
 test('a lock is waited for, and granted', async () => {
-  calls.holding = true
-  socket.end(lines('POST /v1/locks/job'))
+  backend.isPaused = true
+  socket.end(rawRequest('POST /v1/locks/job'))
   await expect.poll(statuses).toEqual([102])
-  expect(calls.givenUp).toBe(0)
-  calls.answer(0)
+  expect(backend.cancelCount).toBe(0)
+  backend.complete(0)
   await ended()
   expect(statuses().at(-1)).toBe(200)
   expect(text).toContain('"token":')
 })
 
 test('goal: a caller that is gone gives up what it waits for, a read as well', async () => {
-  calls.holding = true
-  socket.write(lines('GET /v1/kv/a'))
-  await expect.poll(() => calls.held.length).toBe(1)
+  backend.isPaused = true
+  socket.write(rawRequest('GET /v1/kv/a'))
+  await expect.poll(() => backend.pending.length).toBe(1)
   socket.destroy()
-  await expect.poll(() => calls.givenUp, { timeout: 5_000 }).toBe(1)
+  await expect.poll(() => backend.cancelCount, { timeout: 5_000 }).toBe(1)
 })
 
 test('a request that ends early is refused with the cause', async () => {
-  socket.end(lines('PUT /v1/kv/a', 'content-length: 9\r\n').concat('kept'))
+  socket.end(rawRequest('PUT /v1/kv/a', 'content-length: 9\r\n').concat('kept'))
   await ended()
   expect(statuses()).toEqual([400])
   expect(text).toContain('closed before the end of the request')
-  expect(calls.table.size).toBe(0)
+  expect(backend.table.size).toBe(0)
 })

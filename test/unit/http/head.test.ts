@@ -1,34 +1,34 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { type HttpDoor, openHttp } from '../../../src/http/server.ts'
+import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
-import { LAST, lines, RawHttp } from './raw-http.ts'
-import { TableCalls } from './table-calls.ts'
+import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
+import { FakeBackend } from './table-calls.ts'
 
 // What the heads of requests may say, on a real socket.
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
-async function open(host = '127.0.0.1', token?: string): Promise<HttpDoor> {
-  const opened = await openHttp({ place: { host, port: 0 }, token, logger: silentLogger })
-  opened.serve(calls)
+async function open(host = '127.0.0.1', token?: string): Promise<HttpServer> {
+  const opened = await startHttpServer({ address: { host, port: 0 }, token, logger: silentLogger })
+  opened.serve(backend)
   return opened
 }
 
 beforeEach(async () => {
-  calls = new TableCalls()
-  door = await open()
+  backend = new FakeBackend()
+  server = await open()
 })
-afterEach(() => door.stop(0))
+afterEach(() => server.stop(0))
 
-async function ask(text: string, at = door): Promise<{ status: number; text: string }> {
-  const connection = new RawHttp(at.url)
+async function send(text: string, target = server): Promise<{ status: number; text: string }> {
+  const connection = new RawHttp(target.url)
   connection.write(text)
-  const answer = await connection.end()
-  return { status: connection.statuses[0] ?? 0, text: answer }
+  const response = await connection.end()
+  return { status: connection.statuses[0] ?? 0, text: response }
 }
 
-const read = (head: string): string => `GET /v1/kv/a HTTP/1.1\r\n${head}${LAST}\r\n`
+const read = (head: string): string => `GET /v1/kv/a HTTP/1.1\r\n${head}${CLOSE}\r\n`
 
 test.each([
   ['host: evil.example\r\n'],
@@ -44,10 +44,10 @@ test.each([
   ['host: evil.example\r\norigin: http://evil.example\r\n'],
   ['host: localhost\r\nsec-fetch-site: cross-site\r\n']
 ])('goal: on loopback no web page gets in, whatever its name points to: %j', async (head) => {
-  const answer = await ask(read(head))
-  expect(answer.status).toBe(403)
-  expect(answer.text).toContain('"code":"forbidden"')
-  expect(calls.timeouts).toEqual([])
+  const response = await send(read(head))
+  expect(response.status).toBe(403)
+  expect(response.text).toContain('"code":"forbidden"')
+  expect(backend.timeouts).toEqual([])
 })
 
 test.each([
@@ -58,11 +58,11 @@ test.each([
   ['host: [::1]:8101\r\n'],
   ['host: localhost:8101\r\norigin: http://localhost:8101\r\n']
 ])('goal: loopback names, and the origin of that name, are served: %j', async (head) => {
-  expect((await ask(read(head))).status).toBe(404)
+  expect((await send(read(head))).status).toBe(404)
 })
 
 test('goal: a host that was let in opens the door to no other', async () => {
-  const connection = new RawHttp(door.url)
+  const connection = new RawHttp(server.url)
   const at = (host: string): string => `GET /v1/kv/a HTTP/1.1\r\nhost: ${host}\r\n\r\n`
   connection.write(at('127.0.0.1:1').repeat(2) + at('evil.example') + at('127.0.0.1:1'))
   connection.write(read('host: evil.example\r\n'))
@@ -71,30 +71,30 @@ test('goal: a host that was let in opens the door to no other', async () => {
 })
 
 test('goal: with a token, or open to all by order, names and origins do not matter', async () => {
-  const guarded = await open('127.0.0.1', 'secret')
+  const secured = await open('127.0.0.1', 'secret')
   const head = 'host: kv.example\r\norigin: https://app.example\r\n'
-  expect((await ask(read(`${head}authorization: Bearer secret\r\n`), guarded)).status).toBe(404)
-  const everywhere = await open('0.0.0.0')
-  expect((await ask(read('host: kv-1\r\n'), everywhere)).status).toBe(404)
-  await Promise.all([guarded.stop(0), everywhere.stop(0)])
+  expect((await send(read(`${head}authorization: Bearer secret\r\n`), secured)).status).toBe(404)
+  const insecure = await open('0.0.0.0')
+  expect((await send(read('host: kv-1\r\n'), insecure)).status).toBe(404)
+  await Promise.all([secured.stop(0), insecure.stop(0)])
 })
 
 test('goal: a whole URL in the request line is served, and its host judged', async () => {
-  const at = (url: string): string => `GET ${url} HTTP/1.1\r\nhost: x\r\n${LAST}\r\n`
-  expect((await ask(at('http://127.0.0.1:8101/livez'))).status).toBe(200)
-  expect((await ask(at('http://127.0.0.1:8101/v1/kv/a?timeout=5'))).status).toBe(404)
-  expect((await ask(at('http://evil.example/v1/kv/a'))).status).toBe(403)
+  const at = (url: string): string => `GET ${url} HTTP/1.1\r\nhost: x\r\n${CLOSE}\r\n`
+  expect((await send(at('http://127.0.0.1:8101/livez'))).status).toBe(200)
+  expect((await send(at('http://127.0.0.1:8101/v1/kv/a?timeout=5'))).status).toBe(404)
+  expect((await send(at('http://evil.example/v1/kv/a'))).status).toBe(403)
 })
 
 test('goal: a missing Host and a strange Expect are answered in our form', async () => {
-  for (const text of [read(''), lines('PUT /v1/kv/a', `expect: foo\r\n${LAST}`, 'v')]) {
-    const answer = await ask(text)
-    expect(answer.status).toBe(400)
-    expect(answer.text).toContain('"code":"invalid_argument"')
+  for (const text of [read(''), rawRequest('PUT /v1/kv/a', `expect: foo\r\n${CLOSE}`, 'v')]) {
+    const response = await send(text)
+    expect(response.status).toBe(400)
+    expect(response.text).toContain('"code":"invalid_argument"')
   }
-  expect((await ask(`GET /livez HTTP/1.0\r\n\r\n`)).status).toBe(200)
-  const going = await ask(lines('PUT /v1/kv/a', `expect: 100-continue\r\n${LAST}`, 'v'))
-  expect(going.text).toMatch(/^HTTP\/1.1 100 Continue\r\n\r\nHTTP\/1.1 200 /)
+  expect((await send(`GET /livez HTTP/1.0\r\n\r\n`)).status).toBe(200)
+  const continued = await send(rawRequest('PUT /v1/kv/a', `expect: 100-continue\r\n${CLOSE}`, 'v'))
+  expect(continued.text).toMatch(/^HTTP\/1.1 100 Continue\r\n\r\nHTTP\/1.1 200 /)
 })
 
 test.each([
@@ -105,10 +105,10 @@ test.each([
   ['PUT /v1/kv/a HTTP/1.0\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n'],
   ['GET /livez HTTP/2.0\r\nhost: localhost\r\n']
 ])('goal: what another reader may understand otherwise is refused: %j', async (head) => {
-  const answer = await ask(`${head}${LAST}\r\n1\r\nv\r\n0\r\n\r\n`)
-  expect(answer.status).toBe(400)
-  expect(answer.text).toContain('"code":"invalid_argument"')
-  expect(calls.timeouts).toEqual([])
+  const response = await send(`${head}${CLOSE}\r\n1\r\nv\r\n0\r\n\r\n`)
+  expect(response.status).toBe(400)
+  expect(response.text).toContain('"code":"invalid_argument"')
+  expect(backend.timeouts).toEqual([])
 })
 
 const HOST = 'host: localhost\r\n'
@@ -125,19 +125,19 @@ test.each([
   [`${PUT_A}content-length: 1\r\ncontent-length: 2\r\n\r\nab`, 'duplicate Content-Length'],
   [`${PUT_A}transfer-encoding: chunked\r\n\r\nzz\r\n`, 'invalid character in chunk size']
 ])('goal: what the parser refuses is answered with the cause: %j', async (text, cause) => {
-  const answer = await ask(text)
-  expect(answer.status).toBe(400)
-  expect(answer.text).toContain(cause)
-  expect(answer.text).toMatch(/^cache-control: no-store\r$/m)
+  const response = await send(text)
+  expect(response.status).toBe(400)
+  expect(response.text).toContain(cause)
+  expect(response.text).toMatch(/^cache-control: no-store\r$/m)
 })
 
 test('goal: a coding is the same in capitals', async () => {
-  const head = lines('PUT /v1/kv/a', `transfer-encoding: CHUNKED\r\n${LAST}`)
-  expect((await ask(`${head}1\r\nv\r\n0\r\n\r\n`)).status).toBe(200)
+  const head = rawRequest('PUT /v1/kv/a', `transfer-encoding: CHUNKED\r\n${CLOSE}`)
+  expect((await send(`${head}1\r\nv\r\n0\r\n\r\n`)).status).toBe(200)
 })
 
 test('goal: the timeout of a call is also that of its body, and what is left of it', async () => {
-  const slow = new RawHttp(door.url)
+  const slow = new RawHttp(server.url)
   const head = 'host: localhost\r\ncontent-length: 9\r\n\r\n'
   slow.write(`PUT /v1/kv/a?timeout=200 HTTP/1.1\r\n${head}abc`)
   await expect.poll(() => slow.statuses).toEqual([503])
@@ -147,12 +147,12 @@ test('goal: the timeout of a call is also that of its body, and what is left of 
   slow.write('defghi')
   slow.write(`PUT /v1/kv/b?timeout=60000 HTTP/1.1\r\n${head}abc`)
   // It is inside, beside the one that asks: what it takes counts from there.
-  const figures = async (): Promise<string> => (await fetch(new URL('/metrics', door.url))).text()
-  await expect.poll(figures).toContain('keymesh_http_requests_inside 2\n')
+  const scrape = async (): Promise<string> => (await fetch(new URL('/metrics', server.url))).text()
+  await expect.poll(scrape).toContain('keymesh_http_requests_inside 2\n')
   await new Promise((resolve) => setTimeout(resolve, 50))
-  slow.write(`defghi${lines('GET /livez', LAST)}`)
+  slow.write(`defghi${rawRequest('GET /livez', CLOSE)}`)
   await slow.end()
   expect(slow.statuses).toEqual([503, 200, 200])
-  expect([...calls.table.keys()]).toEqual(['b'])
-  expect(calls.timeouts[0]).toBeLessThanOrEqual(59_960)
+  expect([...backend.table.keys()]).toEqual(['b'])
+  expect(backend.timeouts[0]).toBeLessThanOrEqual(59_960)
 })

@@ -1,40 +1,46 @@
 import { Buffer } from 'node:buffer'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import type { HttpDoor } from '../../../src/http/server.ts'
+import type { HttpServer } from '../../../src/http/server.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import type { IdempotentRequest } from '../../../src/protocol/idempotency.ts'
-import { type Answer, ask, codeOf, messageOf } from './ask.ts'
-import { type TableCalls, TRANSACTION } from './table-calls.ts'
-import { openTableDoor } from './table-door.ts'
+import { codeOf, type HttpResponse, messageOf, sendRequest } from './ask.ts'
+import { type FakeBackend, TRANSACTION } from './table-calls.ts'
+import { startTestServer } from './table-door.ts'
 
 // Goal: a transaction with an Idempotency-Key bears what makes it one with its repeats, and nothing
 // that does not. Method: the door on a real socket, and what it hands on.
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
 beforeEach(async () => {
-  ;({ door, calls } = await openTableDoor())
+  ;({ server, backend } = await startTestServer())
 })
-afterEach(() => door.stop(0))
+afterEach(() => server.stop(0))
 
 const KEY = { 'idempotency-key': 'order 7' }
-const say = (body: string, query = '', headers: Record<string, string> = KEY): Promise<Answer> =>
-  ask(door.url, `POST /v1/txn${query}`, { body, headers })
+const send = (
+  body: string,
+  query = '',
+  headers: Record<string, string> = KEY
+): Promise<HttpResponse> => sendRequest(server.url, `POST /v1/txn${query}`, { body, headers })
 
-async function onceOf(body: string, query = ''): Promise<IdempotentRequest | undefined> {
-  expect((await say(body, query)).status).toBe(200)
-  return calls.transactions.at(-1)?.idempotency
+async function idempotencyOf(body: string, query = ''): Promise<IdempotentRequest | undefined> {
+  expect((await send(body, query)).status).toBe(200)
+  return backend.transactions.at(-1)?.idempotency
 }
 const digestOf = async (body: string, query = ''): Promise<string> =>
-  Buffer.from((await onceOf(body, query))?.digest ?? []).toString('hex')
+  Buffer.from((await idempotencyOf(body, query))?.digest ?? []).toString('hex')
 
 test('the key, and a minute to run from when it came; without the header neither', async () => {
-  calls.now = 5_000
-  const once = await onceOf('{"ops":[{"put":"a","value":"1"}]}')
-  expect([Buffer.from(once?.key ?? []).toString(), once?.notAfter]).toEqual(['order 7', 65_000])
-  await say('{"ops":[{"get":"a"}]}', '', {})
-  expect(calls.transactions.at(-1)?.idempotency).toBeUndefined()
+  backend.now = 5_000
+  const idempotency = await idempotencyOf('{"ops":[{"put":"a","value":"1"}]}')
+  expect([Buffer.from(idempotency?.key ?? []).toString(), idempotency?.notAfter]).toEqual([
+    'order 7',
+    65_000
+  ])
+  await send('{"ops":[{"get":"a"}]}', '', {})
+  expect(backend.transactions.at(-1)?.idempotency).toBeUndefined()
 })
 
 test('one request however its JSON is spelled', async () => {
@@ -68,29 +74,33 @@ test('another request if anything of it differs, or stands elsewhere', async () 
   ]
   const digests = new Set<string>()
   for (const body of bodies) {
-    calls.table.clear()
+    backend.table.clear()
     digests.add(await digestOf(body))
   }
   expect(digests.size).toBe(bodies.length)
 })
 
 test('it is not waited for longer than it may run', async () => {
-  await say('{"ops":[{"get":"a"}]}', '?timeout=600000')
-  expect(calls.timeouts.at(-1)).toBe(60_000)
+  await send('{"ops":[{"get":"a"}]}', '?timeout=600000')
+  expect(backend.timeouts.at(-1)).toBe(60_000)
 })
 
 test('an unknown outcome says how to find out, and that it is safe', async () => {
   const failed = failure('unknown_outcome', 'so it is', 'unknown')
-  calls.transacting = { ok: false, failure: failed, id: TRANSACTION }
-  const answer = await say('{"ops":[{"get":"a"}]}')
-  expect([answer.status, codeOf(answer)]).toEqual([504, 'unknown_outcome'])
-  expect(messageOf(answer)).toBe(
+  backend.forcedTransactionOutcome = { ok: false, failure: failed, id: TRANSACTION }
+  const response = await send('{"ops":[{"get":"a"}]}')
+  expect([response.status, codeOf(response)]).toEqual([504, 'unknown_outcome'])
+  expect(messageOf(response)).toBe(
     'no answer came. Send it again with the same Idempotency-Key to find out.'
   )
-  expect(answer.text).toContain('"retryable":true')
+  expect(response.text).toContain('"retryable":true')
 })
 
 test('a reused key is 422', async () => {
-  calls.transacting = { ok: false, failure: failure('idempotency_reused', 'no'), id: undefined }
-  expect((await say('{"ops":[{"get":"a"}]}')).status).toBe(422)
+  backend.forcedTransactionOutcome = {
+    ok: false,
+    failure: failure('idempotency_reused', 'no'),
+    id: undefined
+  }
+  expect((await send('{"ops":[{"get":"a"}]}')).status).toBe(422)
 })

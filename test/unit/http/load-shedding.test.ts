@@ -1,37 +1,37 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { type HttpDoor, openHttp } from '../../../src/http/server.ts'
+import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { parseMetrics, total } from './metrics-parser.ts'
-import { LAST, lines, RawHttp } from './raw-http.ts'
-import { TableCalls } from './table-calls.ts'
+import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
+import { FakeBackend } from './table-calls.ts'
 
 // What the door refuses while nodes have too much to do, before anything else looks at it.
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
-async function open(token?: string): Promise<HttpDoor> {
-  const place = { host: '127.0.0.1', port: 0 }
-  const opened = await openHttp({ place, token, logger: silentLogger })
-  opened.serve(calls)
+async function open(token?: string): Promise<HttpServer> {
+  const address = { host: '127.0.0.1', port: 0 }
+  const opened = await startHttpServer({ address, token, logger: silentLogger })
+  opened.serve(backend)
   return opened
 }
 
 beforeEach(async () => {
-  calls = new TableCalls()
-  door = await open()
+  backend = new FakeBackend()
+  server = await open()
 })
-afterEach(() => door.stop(0))
+afterEach(() => server.stop(0))
 
-async function ask(path: string, init: RequestInit = {}) {
-  const response = await fetch(new URL(path, door.url), init)
+async function send(path: string, init: RequestInit = {}) {
+  const response = await fetch(new URL(path, server.url), init)
   const headers = Object.fromEntries(response.headers)
   return { status: response.status, text: await response.text(), headers }
 }
 
 function shed(): void {
-  calls.shedding.add('get').add('mutate')
+  backend.shedding.add('get').add('mutate')
 }
 
 test.each([
@@ -42,79 +42,81 @@ test.each([
   ['POST', '/v1/kv/a/touch', '{"ttl":1}']
 ])('goal: %s %s is refused as any other part would refuse it', async (method, path, body) => {
   const init = { method, body }
-  calls.failing = failure('overloaded', 'elsewhere')
-  const other = await ask(path, init)
-  calls.failing = undefined
+  backend.forcedFailure = failure('overloaded', 'elsewhere')
+  const other = await send(path, init)
+  backend.forcedFailure = undefined
   shed()
-  const { length } = calls.timeouts
-  const answer = await ask(path, init)
-  expect(answer.status).toBe(429)
-  expect(JSON.parse(answer.text)).toMatchObject({
+  const { length } = backend.timeouts
+  const response = await send(path, init)
+  expect(response.status).toBe(429)
+  expect(JSON.parse(response.text)).toMatchObject({
     error: { code: 'overloaded', outcome: 'not_applied', retryable: true }
   })
-  expect(Object.keys(answer.headers).sort()).toEqual(Object.keys(other.headers).sort())
-  expect(answer.headers).toMatchObject({ 'retry-after': '1' })
-  expect(calls.timeouts).toHaveLength(length)
-  expect(calls.table.size).toBe(0)
+  expect(Object.keys(response.headers).sort()).toEqual(Object.keys(other.headers).sort())
+  expect(response.headers).toMatchObject({ 'retry-after': '1' })
+  expect(backend.timeouts).toHaveLength(length)
+  expect(backend.table.size).toBe(0)
 })
 
 test('goal: only what is refused is refused, and what may pass says so', async () => {
-  calls.shedding.add('mutate')
-  expect((await ask('/v1/kv/a')).status).toBe(404)
-  expect((await ask('/v1/kv/free', { method: 'PUT', body: 'x' })).status).toBe(200)
-  expect((await ask('/v1/kv/a', { method: 'PUT', body: 'x' })).status).toBe(429)
-  calls.shedding.clear()
-  expect((await ask('/v1/kv/a', { method: 'PUT', body: 'x' })).status).toBe(200)
-  expect(calls.admitted).toEqual([true, true, false])
+  backend.shedding.add('mutate')
+  expect((await send('/v1/kv/a')).status).toBe(404)
+  expect((await send('/v1/kv/free', { method: 'PUT', body: 'x' })).status).toBe(200)
+  expect((await send('/v1/kv/a', { method: 'PUT', body: 'x' })).status).toBe(429)
+  backend.shedding.clear()
+  expect((await send('/v1/kv/a', { method: 'PUT', body: 'x' })).status).toBe(200)
+  expect(backend.admitted).toEqual([true, true, false])
 })
 
 test('goal: what another answer may be due to goes on to those who know', async () => {
   shed()
-  const once = { 'idempotency-key': 'one' }
-  expect((await ask('/v1/kv/a', { method: 'PUT', body: 'x', headers: once })).status).toBe(200)
-  expect((await ask('/v1/kv/a?consistency=eventual')).status).toBe(200)
-  expect((await ask('/v1/kv/YQ?encoding=base64url')).status).toBe(200)
+  const idempotent = { 'idempotency-key': 'one' }
+  expect((await send('/v1/kv/a', { method: 'PUT', body: 'x', headers: idempotent })).status).toBe(
+    200
+  )
+  expect((await send('/v1/kv/a?consistency=eventual')).status).toBe(200)
+  expect((await send('/v1/kv/YQ?encoding=base64url')).status).toBe(200)
   const seen = { 'keymesh-session': '1.0123456789abcdef.1-1' }
-  expect(await ask('/v1/kv/a', { headers: seen })).toMatchObject({ status: 200 })
-  expect((await ask('/v1/kv/%FF')).status).toBe(400)
-  expect((await ask('/v1/nothing')).status).toBe(404)
-  expect((await ask('/livez')).status).toBe(200)
-  expect(calls.admitted).not.toContain(true)
+  expect(await send('/v1/kv/a', { headers: seen })).toMatchObject({ status: 200 })
+  expect((await send('/v1/kv/%FF')).status).toBe(400)
+  expect((await send('/v1/nothing')).status).toBe(404)
+  expect((await send('/livez')).status).toBe(200)
+  expect(backend.admitted).not.toContain(true)
 })
 
 test('goal: who may not call hears that first', async () => {
   shed()
-  const foreign = new RawHttp(door.url)
-  foreign.write(`GET /v1/kv/a HTTP/1.1\r\nhost: evil.example\r\n${LAST}\r\n`)
+  const foreign = new RawHttp(server.url)
+  foreign.write(`GET /v1/kv/a HTTP/1.1\r\nhost: evil.example\r\n${CLOSE}\r\n`)
   expect(await foreign.end()).toContain('"code":"forbidden"')
-  await door.stop(0)
-  door = await open('secret')
-  expect((await ask('/v1/kv/a')).status).toBe(401)
+  await server.stop(0)
+  server = await open('secret')
+  expect((await send('/v1/kv/a')).status).toBe(401)
   const headers = { authorization: 'Bearer secret' }
-  expect((await ask('/v1/kv/a', { headers })).status).toBe(429)
+  expect((await send('/v1/kv/a', { headers })).status).toBe(429)
 })
 
 test('goal: the body is passed over, and the connection goes on', async () => {
   shed()
-  const connection = new RawHttp(door.url)
-  connection.write(lines('PUT /v1/kv/a', '', 'x'.repeat(1024 * 1024)))
-  connection.write(lines('HEAD /v1/kv/a'))
-  connection.write(lines('GET /livez', LAST))
+  const connection = new RawHttp(server.url)
+  connection.write(rawRequest('PUT /v1/kv/a', '', 'x'.repeat(1024 * 1024)))
+  connection.write(rawRequest('HEAD /v1/kv/a'))
+  connection.write(rawRequest('GET /livez', CLOSE))
   const text = await connection.end()
   expect(connection.statuses).toEqual([429, 429, 200])
   expect(text.match(/"code":"overloaded"/g)).toHaveLength(1)
 })
 
 test('goal: answers keep the order of their requests', async () => {
-  calls.holding = true
-  const connection = new RawHttp(door.url)
-  connection.write(lines('PUT /v1/kv/a', '', 'x'))
-  await expect.poll(() => calls.held.length).toBe(1)
+  backend.isPaused = true
+  const connection = new RawHttp(server.url)
+  connection.write(rawRequest('PUT /v1/kv/a', '', 'x'))
+  await expect.poll(() => backend.pending.length).toBe(1)
   shed()
-  connection.write(lines('GET /v1/kv/a'))
-  connection.write(lines('GET /livez', LAST))
-  await ask('/v1/kv/b')
-  calls.answer(0)
+  connection.write(rawRequest('GET /v1/kv/a'))
+  connection.write(rawRequest('GET /livez', CLOSE))
+  await send('/v1/kv/b')
+  backend.complete(0)
   await connection.end()
   expect(connection.statuses).toEqual([200, 429, 200])
 })
@@ -122,9 +124,9 @@ test('goal: answers keep the order of their requests', async () => {
 test('goal: a refusal repeats the name its caller follows it by, and counts once', async () => {
   shed()
   const headers = { 'x-request-id': 'mine' }
-  expect((await ask('/v1/kv/a', { headers })).headers).toMatchObject({ 'keymesh-trace': 'mine' })
-  await ask('/v1/kv/a', { method: 'PUT', body: 'x' })
-  const seen = parseMetrics((await ask('/metrics')).text)
+  expect((await send('/v1/kv/a', { headers })).headers).toMatchObject({ 'keymesh-trace': 'mine' })
+  await send('/v1/kv/a', { method: 'PUT', body: 'x' })
+  const seen = parseMetrics((await send('/metrics')).text)
   const refused = { status: '429', code: 'overloaded' }
   const requests = 'keymesh_http_requests_total'
   expect(total(seen, requests, { call: 'get', ...refused })).toBe(1)

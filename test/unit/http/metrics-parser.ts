@@ -73,14 +73,14 @@ export function total(
  * histogram. A series that is gone fell, too.
  */
 export function fallen(before: Scrape, after: Scrape): string[] {
-  const now = new Map([...growing(after)])
-  return [...growing(before)].flatMap(([series, value]) => {
+  const now = new Map([...monotonicSeries(after)])
+  return [...monotonicSeries(before)].flatMap(([series, value]) => {
     const next = now.get(series)
     return next !== undefined && next >= value ? [] : [`${series}: ${value}, then ${next}`]
   })
 }
 
-function* growing(scrape: Scrape): Iterable<[series: string, value: number]> {
+function* monotonicSeries(scrape: Scrape): Iterable<[series: string, value: number]> {
   for (const { type, samples } of scrape.values()) {
     if (type !== 'counter' && type !== 'histogram') continue
     for (const { name, labels, value } of samples) yield [name + JSON.stringify(labels), value]
@@ -118,21 +118,22 @@ function belongs(sample: string, name: string, type: string): boolean {
 
 /** Buckets rise, the last is that of infinity, and counts what `_count` says. */
 function checkSums(name: string, { samples }: ParsedFamily): void {
-  const series = new Map<string, { le: number; below: number; count: number }>()
+  const series = new Map<string, { le: number; cumulative: number; count: number }>()
   for (const { name: part, labels, value } of samples) {
     const { le, ...others } = labels
     const key = JSON.stringify(Object.entries(others).sort())
-    const so = series.get(key) ?? { le: Number.NEGATIVE_INFINITY, below: 0, count: -1 }
-    series.set(key, so)
-    if (part === `${name}_count`) so.count = value
+    const state = series.get(key) ?? { le: Number.NEGATIVE_INFINITY, cumulative: 0, count: -1 }
+    series.set(key, state)
+    if (part === `${name}_count`) state.count = value
     if (part !== `${name}_bucket`) continue
     const bound = numberOf(le ?? '')
-    if (bound <= so.le || value < so.below) throw new Error(`${name}: bucket ${le} out of order`)
-    so.le = bound
-    so.below = value
+    if (bound <= state.le || value < state.cumulative)
+      throw new Error(`${name}: bucket ${le} out of order`)
+    state.le = bound
+    state.cumulative = value
   }
-  for (const { le, below, count } of series.values()) {
-    if (le !== Number.POSITIVE_INFINITY || below !== count) {
+  for (const { le, cumulative, count } of series.values()) {
+    if (le !== Number.POSITIVE_INFINITY || cumulative !== count) {
       throw new Error(`${name}: the buckets do not add up to ${count}`)
     }
   }

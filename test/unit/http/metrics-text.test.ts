@@ -10,11 +10,10 @@ import {
 } from '../../../src/platform/metrics.ts'
 import { parseMetrics, total } from './metrics-parser.ts'
 
-const written = (...metrics: readonly Metric<undefined>[]): string =>
-  metricsText(metrics, undefined)
+const format = (...metrics: readonly Metric<undefined>[]): string => metricsText(metrics, undefined)
 
 test('a counter and a gauge are written as the format wants them', () => {
-  const text = written(
+  const text = format(
     counter('a_total', 'Things done.', () => 3),
     gauge('b', 'How it\nis with a \\.', () => -0.5)
   )
@@ -25,7 +24,7 @@ test('a counter and a gauge are written as the format wants them', () => {
 })
 
 test('what has no value has a head, and no more', () => {
-  const text = written(gauge('a', 'Not known.', () => undefined))
+  const text = format(gauge('a', 'Not known.', () => undefined))
   expect(text).toBe('# HELP a Not known.\n# TYPE a gauge\n')
   expect(parseMetrics(text).get('a')?.samples).toEqual([])
 })
@@ -37,14 +36,14 @@ test('labels may hold anything', () => {
     { name: 'a', help: 'Odd.', labels: ['x', 'y'] },
     () => [{ labels: [odd, ''], value: 1e21 }]
   )
-  const [sample] = parseMetrics(written(metric)).get('a')?.samples ?? []
+  const [sample] = parseMetrics(format(metric)).get('a')?.samples ?? []
   expect(sample).toEqual({ name: 'a', labels: { x: odd, y: '' }, value: 1e21 })
 })
 
 test('a histogram in ms is told in seconds, its buckets added up', () => {
-  const kept = new Histogram([1, 10])
-  for (const ms of [0.5, 1, 10, 11, 2_000]) kept.observe(ms)
-  const text = written(timing('a_seconds', 'How long.', () => kept))
+  const histogram = new Histogram([1, 10])
+  for (const ms of [0.5, 1, 10, 11, 2_000]) histogram.observe(ms)
+  const text = format(timing('a_seconds', 'How long.', () => histogram))
   expect(text.split('\n').slice(2, -1)).toEqual([
     'a_seconds_bucket{le="0.001"} 2',
     'a_seconds_bucket{le="0.01"} 3',
@@ -56,7 +55,7 @@ test('a histogram in ms is told in seconds, its buckets added up', () => {
 })
 
 test('numbers that are none are written in words', () => {
-  const text = written(
+  const text = format(
     gauge('a', 'A.', () => Number.NaN),
     gauge('b', 'B.', () => Number.POSITIVE_INFINITY),
     gauge('c', 'C.', () => Number.NEGATIVE_INFINITY)

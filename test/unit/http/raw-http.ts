@@ -35,7 +35,7 @@ export class RawHttp {
     return this.#socket.readable && this.#socket.writable
   }
 
-  hangUp(): void {
+  disconnect(): void {
     this.#socket.destroy()
   }
 
@@ -46,10 +46,10 @@ export class RawHttp {
   }
 }
 
-export const LAST = 'connection: close\r\n'
+export const CLOSE = 'connection: close\r\n'
 
 /** One request; `head` are further header lines. */
-export function lines(start: string, head = '', body = ''): string {
+export function rawRequest(start: string, head = '', body = ''): string {
   const length = body === '' ? '' : `content-length: ${body.length}\r\n`
   return `${start} HTTP/1.1\r\nhost: localhost\r\n${length}${head}\r\n${body}`
 }

@@ -1,37 +1,37 @@
 import fc from 'fast-check'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import type { HttpDoor } from '../../../src/http/server.ts'
+import type { HttpServer } from '../../../src/http/server.ts'
 import {
+  decodeToken,
+  encodeToken,
+  hideExpired,
   inSession,
   type SessionState,
   scanInSession,
-  sessionOf,
   stateAfter,
   TOKEN_LENGTH_MAX,
-  TOKEN_PATTERN,
-  tokenOf,
-  withoutPast
+  TOKEN_PATTERN
 } from '../../../src/http/session-token.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { VALUE_BYTES_MAX } from '../../../src/protocol/limits.ts'
 import type { ObservedExpiry } from '../../../src/protocol/read.ts'
 import type { MinApplied } from '../../../src/routing/types.ts'
-import type { TableCalls } from './table-calls.ts'
-import { openTableDoor } from './table-door.ts'
+import type { FakeBackend } from './table-calls.ts'
+import { startTestServer } from './table-door.ts'
 import { viewOf } from './table-scans.ts'
 
-const HERE = '0123456789abcdef0123456789abcdef'
-const ELSEWHERE = 'fedcba9876543210fedcba9876543210'
+const CLUSTER_ID = '0123456789abcdef0123456789abcdef'
+const OTHER_CLUSTER_ID = 'fedcba9876543210fedcba9876543210'
 
-const clusterAt = (clusterVersion: number, id = HERE) => {
+const clusterAt = (clusterVersion: number, id = CLUSTER_ID) => {
   return { id, map: () => ({ clusterVersion, settings: { partitions: 4_096 } }) }
 }
-const floorsOf = (token: string | undefined, id: string) => sessionOf(token, id).minApplied
+const minAppliedOf = (token: string | undefined, id: string) => decodeToken(token, id).minApplied
 const tokenAfter = (
-  floors: SessionState['minApplied'],
+  minApplied: SessionState['minApplied'],
   id: string,
-  told: Parameters<typeof stateAfter>[1][number]
-): string => tokenOf(stateAfter({ minApplied: floors }, [told]), clusterAt(1, id)) ?? ''
+  observed: Parameters<typeof stateAfter>[1][number]
+): string => encodeToken(stateAfter({ minApplied }, [observed]), clusterAt(1, id)) ?? ''
 
 const number = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER })
 const seen = fc.record({
@@ -42,18 +42,18 @@ const seen = fc.record({
 
 test('a token keeps the highest of each group that it was ever told of', () => {
   fc.assert(
-    fc.property(fc.array(seen, { minLength: 1, maxLength: 50 }), (answers) => {
+    fc.property(fc.array(seen, { minLength: 1, maxLength: 50 }), (responses) => {
       let token: string | undefined
       const expected = new Map<number, MinApplied>()
-      for (const answer of answers) {
-        token = tokenAfter(floorsOf(token, HERE), HERE, answer)
-        const { applied = 0, observedExpiry } = expected.get(answer.group) ?? {}
-        expected.set(answer.group, {
-          applied: Math.max(answer.applied, applied),
-          ...latest(answer.observedExpiry, observedExpiry)
+      for (const response of responses) {
+        token = tokenAfter(minAppliedOf(token, CLUSTER_ID), CLUSTER_ID, response)
+        const { applied = 0, observedExpiry } = expected.get(response.group) ?? {}
+        expected.set(response.group, {
+          applied: Math.max(response.applied, applied),
+          ...latest(response.observedExpiry, observedExpiry)
         })
       }
-      expect(new Map(floorsOf(token, HERE))).toEqual(expected)
+      expect(new Map(minAppliedOf(token, CLUSTER_ID))).toEqual(expected)
       expect(token).toMatch(new RegExp(TOKEN_PATTERN))
     })
   )
@@ -74,15 +74,21 @@ function latest(
 }
 
 test('the form of a token does not change: others keep them', () => {
-  const one = tokenAfter(floorsOf(undefined, HERE), HERE, { group: 5, applied: 77 })
+  const one = tokenAfter(minAppliedOf(undefined, CLUSTER_ID), CLUSTER_ID, { group: 5, applied: 77 })
   expect(one).toBe('1.0123456789abcdef.5-25')
-  const two = tokenAfter(floorsOf(one, HERE), HERE, { group: 40, applied: 36 ** 5 })
+  const two = tokenAfter(minAppliedOf(one, CLUSTER_ID), CLUSTER_ID, { group: 40, applied: 36 ** 5 })
   expect(two).toBe('1.0123456789abcdef.5-25_14-100000')
-  expect(tokenAfter(floorsOf(two, HERE), HERE, { group: 5, applied: 3 })).toBe(two)
+  expect(tokenAfter(minAppliedOf(two, CLUSTER_ID), CLUSTER_ID, { group: 5, applied: 3 })).toBe(two)
   const observedExpiry = { revision: 36, expiresAt: 36 ** 2 }
-  const three = tokenAfter(floorsOf(two, HERE), HERE, { group: 5, applied: 3, observedExpiry })
+  const three = tokenAfter(minAppliedOf(two, CLUSTER_ID), CLUSTER_ID, {
+    group: 5,
+    applied: 3,
+    observedExpiry
+  })
   expect(three).toBe('1.0123456789abcdef.5-25-10-100_14-100000')
-  expect(tokenAfter(floorsOf(three, HERE), HERE, { group: 5, applied: 3 })).toBe(three)
+  expect(tokenAfter(minAppliedOf(three, CLUSTER_ID), CLUSTER_ID, { group: 5, applied: 3 })).toBe(
+    three
+  )
 })
 
 test.each([
@@ -111,7 +117,7 @@ test.each([
   '1.0123456789abcdef.5-zzzzzzzzzzzzz',
   '1.0123456789abcdef.5-1, 1.0123456789abcdef.5-2'
 ])('%j is no token', (text) => {
-  expect(() => floorsOf(text, HERE)).toThrow(/keymesh-session/)
+  expect(() => minAppliedOf(text, CLUSTER_ID)).toThrow(/keymesh-session/)
 })
 
 test('whatever is read as a token is the one text for what it says', () => {
@@ -119,21 +125,24 @@ test('whatever is read as a token is the one text for what it says', () => {
   fc.assert(
     fc.property(text, (token) => {
       try {
-        floorsOf(token, HERE)
+        minAppliedOf(token, CLUSTER_ID)
       } catch {
         return
       }
-      const floors = floorsOf(token, HERE)
-      const [[group = 0, { applied } = { applied: 0 }] = []] = floors
-      expect(tokenAfter(floors, HERE, { group, applied })).toBe(token)
+      const minApplied = minAppliedOf(token, CLUSTER_ID)
+      const [[group = 0, { applied } = { applied: 0 }] = []] = minApplied
+      expect(tokenAfter(minApplied, CLUSTER_ID, { group, applied })).toBe(token)
     })
   )
 })
 
 test('a token of another cluster is refused, unless the node does not know its own yet', () => {
-  const token = tokenAfter(floorsOf(undefined, HERE), ELSEWHERE, { group: 1, applied: 1 })
-  expect(() => floorsOf(token, HERE)).toThrow(/another cluster/)
-  expect(floorsOf(token, '')).toEqual(new Map([[1, { applied: 1 }]]))
+  const token = tokenAfter(minAppliedOf(undefined, CLUSTER_ID), OTHER_CLUSTER_ID, {
+    group: 1,
+    applied: 1
+  })
+  expect(() => minAppliedOf(token, CLUSTER_ID)).toThrow(/another cluster/)
+  expect(minAppliedOf(token, '')).toEqual(new Map([[1, { applied: 1 }]]))
 })
 
 /** A cluster of many groups, each committed up to an index, and replicas that are behind. */
@@ -153,22 +162,23 @@ test('goal: with thousands of partitions a token stays short, and no read goes b
       const seenOf = new Map<number, number>()
       let token: string | undefined
       for (const { kind, group: first, behind } of steps) {
-        const state = sessionOf(token, HERE)
+        const state = decodeToken(token, CLUSTER_ID)
         const groups = kind === 'wide' ? Array.from({ length: 1_000 }, (_, i) => i) : [first]
         const isEventual = kind === 'eventual'
-        const told = groups.map((group) => {
+        const observed = groups.map((group) => {
           const latest = (committed.get(group) ?? 1_000_000) + (kind === 'write' ? 1 : 0)
           committed.set(group, latest)
-          const floor = scanInSession(state, [group]).how
-          const replica = Math.max(latest - behind, floor.minApplied?.get(group)?.applied ?? 0)
-          const isNear = isEventual || (kind === 'session' && floor.consistency === 'session')
-          const applied = isEventual ? latest - behind : isNear ? replica : latest
+          const options = scanInSession(state, [group]).readOptions
+          const replica = Math.max(latest - behind, options.minApplied?.get(group)?.applied ?? 0)
+          const isFollowerRead =
+            isEventual || (kind === 'session' && options.consistency === 'session')
+          const applied = isEventual ? latest - behind : isFollowerRead ? replica : latest
           const seen = seenOf.get(group) ?? 0
           if (kind === 'session') expect(applied).toBeGreaterThanOrEqual(seen)
           seenOf.set(group, Math.max(seen, applied))
           return { group, applied }
         })
-        token = tokenOf(stateAfter(state, told, isEventual), clusterAt(2)) ?? ''
+        token = encodeToken(stateAfter(state, observed, isEventual), clusterAt(2)) ?? ''
         expect(token.length).toBeLessThanOrEqual(TOKEN_LENGTH_MAX)
         expect(token).toMatch(new RegExp(TOKEN_PATTERN))
       }
@@ -181,120 +191,128 @@ const many = Array.from({ length: 4_096 }, (_, i) => ({ group: i + 1, applied: 1
 
 test('goal: nodes of the version before get no token that they cannot read', () => {
   const state = stateAfter({ minApplied: new Map() }, many)
-  const long = tokenOf(state, clusterAt(1)) ?? ''
+  const long = encodeToken(state, clusterAt(1)) ?? ''
   expect(long).toMatch(/^1\./)
-  expect(floorsOf(long, HERE).size).toBe(many.length)
-  expect(tokenOf(state, clusterAt(2))).toMatch(/^2\./)
-  expect(tokenOf(state, { id: HERE, map: () => undefined })).toBe(long)
+  expect(minAppliedOf(long, CLUSTER_ID).size).toBe(many.length)
+  expect(encodeToken(state, clusterAt(2))).toMatch(/^2\./)
+  expect(encodeToken(state, { id: CLUSTER_ID, map: () => undefined })).toBe(long)
 })
 
 test('goal: what a session saw end by a clock stays absent, also if the token is full', () => {
   const observedExpiry = { revision: 7, expiresAt: 5_000 }
-  const seenEnd = stateAfter({ minApplied: new Map() }, [
+  const afterExpiry = stateAfter({ minApplied: new Map() }, [
     { group: 4_000, applied: 9, observedExpiry }
   ])
-  const state = sessionOf(tokenOf(stateAfter(seenEnd, many.slice(0, 3_000)), clusterAt(2)), HERE)
-  expect(state.others).toEqual({ observedExpiry })
+  const state = decodeToken(
+    encodeToken(stateAfter(afterExpiry, many.slice(0, 3_000)), clusterAt(2)),
+    CLUSTER_ID
+  )
+  expect(state.omitted).toEqual({ observedExpiry })
   const map = () => undefined
   const read = { kind: 'get', key: Uint8Array.of(1), consistency: 'session' } as const
-  const how = inSession(read, state, { id: HERE, map })
-  expect(how).toEqual({ operation: { ...read, consistency: 'strong' }, observedExpiry })
-  const answer = { ok: true, kind: 'get', group: 4_000, applied: 9, stalenessMs: 0 } as const
+  const call = inSession(read, state, { id: CLUSTER_ID, map })
+  expect(call).toEqual({ operation: { ...read, consistency: 'strong' }, observedExpiry })
+  const response = { ok: true, kind: 'get', group: 4_000, applied: 9, stalenessMs: 0 } as const
   const record = { value: Uint8Array.of(1), revision: 7, expiresAt: 5_000, expiresInMs: 3 }
-  expect(withoutPast({ ...answer, record }, how.observedExpiry)).toEqual({
-    ...answer,
+  expect(hideExpired({ ...response, record }, call.observedExpiry)).toEqual({
+    ...response,
     record: undefined
   })
-  const later = { ...answer, record: { ...record, revision: 8 } }
-  expect(withoutPast(later, how.observedExpiry)).toBe(later)
+  const later = { ...response, record: { ...record, revision: 8 } }
+  expect(hideExpired(later, call.observedExpiry)).toBe(later)
 })
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
 beforeEach(async () => {
-  ;({ door, calls } = await openTableDoor())
+  ;({ server, backend } = await startTestServer())
 })
-afterEach(() => door.stop(0))
+afterEach(() => server.stop(0))
 
-interface Told {
+interface SessionResponse {
   readonly status: number
   readonly session: string | null
   readonly staleness: string | null
   readonly text: string
 }
 
-async function ask(path: string, init: RequestInit = {}): Promise<Told> {
-  const response = await fetch(new URL(path, door.url), init)
+async function send(path: string, init: RequestInit = {}): Promise<SessionResponse> {
+  const response = await fetch(new URL(path, server.url), init)
   const { status, headers } = response
   const session = headers.get('keymesh-session')
   const staleness = headers.get('keymesh-staleness-ms')
   return { status, session, staleness, text: await response.text() }
 }
 
-const at = (pairs: string): string => `1.0123456789abcdef.${pairs}`
-const withToken = (pairs: string): RequestInit => ({ headers: { 'keymesh-session': at(pairs) } })
+const tokenWith = (pairs: string): string => `1.0123456789abcdef.${pairs}`
+const withToken = (pairs: string): RequestInit => ({
+  headers: { 'keymesh-session': tokenWith(pairs) }
+})
 
 test('every answer about a key carries the token: changes, values, 304, 404 and 412', async () => {
   const put = { method: 'PUT', body: '1' }
-  expect(await ask('/v1/kv/a', put)).toMatchObject({ status: 200, session: at('1-1') })
-  calls.applied = 9
+  expect(await send('/v1/kv/a', put)).toMatchObject({ status: 200, session: tokenWith('1-1') })
+  backend.applied = 9
   const increment = { method: 'POST' }
-  expect((await ask('/v1/kv/a/increment', increment)).session).toBe(at('1-9'))
-  expect(await ask('/v1/kv/a')).toMatchObject({ status: 200, session: at('1-9') })
+  expect((await send('/v1/kv/a/increment', increment)).session).toBe(tokenWith('1-9'))
+  expect(await send('/v1/kv/a')).toMatchObject({ status: 200, session: tokenWith('1-9') })
   const known = { headers: { 'if-none-match': '"2"' } }
-  expect(await ask('/v1/kv/a', known)).toMatchObject({ status: 304, session: at('1-9') })
-  expect(await ask('/v1/kv/b')).toMatchObject({ status: 404, session: at('1-9') })
+  expect(await send('/v1/kv/a', known)).toMatchObject({ status: 304, session: tokenWith('1-9') })
+  expect(await send('/v1/kv/b')).toMatchObject({ status: 404, session: tokenWith('1-9') })
   const stale = { ...put, headers: { 'if-match': '"7"' } }
-  expect(await ask('/v1/kv/a', stale)).toMatchObject({ status: 412, session: at('1-9') })
-  expect((await ask('/v1/kv/a', { method: 'DELETE' })).session).toBe(at('1-9'))
-  expect((await ask('/v1/kv/a', { method: 'DELETE' })).session).toBe(at('1-9'))
+  expect(await send('/v1/kv/a', stale)).toMatchObject({ status: 412, session: tokenWith('1-9') })
+  expect((await send('/v1/kv/a', { method: 'DELETE' })).session).toBe(tokenWith('1-9'))
+  expect((await send('/v1/kv/a', { method: 'DELETE' })).session).toBe(tokenWith('1-9'))
 })
 
 test('the floors of a session read are those of its token, and of nothing else', async () => {
-  calls.applied = 50
+  backend.applied = 50
   const read = '/v1/kv/a?consistency=session'
-  await ask(read)
-  expect(calls.operations.at(-1)).toMatchObject({ consistency: 'session', minApplied: new Map() })
-  calls.group = 2
-  expect((await ask(read, withToken('1-a_3-7'))).session).toBe(at('1-a_2-1e_3-7'))
-  const floors = new Map([
+  await send(read)
+  expect(backend.operations.at(-1)).toMatchObject({ consistency: 'session', minApplied: new Map() })
+  backend.group = 2
+  expect((await send(read, withToken('1-a_3-7'))).session).toBe(tokenWith('1-a_2-1e_3-7'))
+  const minApplied = new Map([
     [1, { applied: 10 }],
     [3, { applied: 7 }]
   ])
-  expect(calls.operations.at(-1)).toMatchObject({ minApplied: floors })
-  await ask('/v1/kv/a', withToken('1-a'))
-  expect(calls.operations.at(-1)).not.toHaveProperty('minApplied')
+  expect(backend.operations.at(-1)).toMatchObject({ minApplied })
+  await send('/v1/kv/a', withToken('1-a'))
+  expect(backend.operations.at(-1)).not.toHaveProperty('minApplied')
 })
 
 test('a failure gives the token back as it came', async () => {
-  calls.failing = failure('unavailable', 'planted')
-  expect(await ask('/v1/kv/a', withToken('1-a'))).toMatchObject({ status: 503, session: at('1-a') })
-  expect(await ask('/v1/kv/a')).toMatchObject({ status: 503, session: null })
+  backend.forcedFailure = failure('unavailable', 'planted')
+  expect(await send('/v1/kv/a', withToken('1-a'))).toMatchObject({
+    status: 503,
+    session: tokenWith('1-a')
+  })
+  expect(await send('/v1/kv/a')).toMatchObject({ status: 503, session: null })
 })
 
 test('so does a refusal, whatever else is wrong with the request', async () => {
   const { headers = {} } = withToken('1-a')
-  const told = { status: 400, session: at('1-a') }
-  expect(await ask('/v1/kv/a?ttl=5', { headers })).toMatchObject(told)
-  const ill = { method: 'PUT', body: 'v', headers: { ...headers, 'if-match': 'x' } }
-  expect(await ask('/v1/kv/a', ill)).toMatchObject(told)
+  const observed = { status: 400, session: tokenWith('1-a') }
+  expect(await send('/v1/kv/a?ttl=5', { headers })).toMatchObject(observed)
+  const invalid = { method: 'PUT', body: 'v', headers: { ...headers, 'if-match': 'x' } }
+  expect(await send('/v1/kv/a', invalid)).toMatchObject(observed)
   const increment = { method: 'POST', body: '{"by":"x"}', headers }
-  expect(await ask('/v1/kv/a/increment', increment)).toMatchObject(told)
+  expect(await send('/v1/kv/a/increment', increment)).toMatchObject(observed)
   const large = { method: 'PUT', body: 'v'.repeat(VALUE_BYTES_MAX + 1), headers }
-  expect(await ask('/v1/kv/a', large)).toMatchObject({ status: 413, session: at('1-a') })
+  expect(await send('/v1/kv/a', large)).toMatchObject({ status: 413, session: tokenWith('1-a') })
 })
 
 test('eventual answers say how old they are, also of keys that are not there', async () => {
-  calls.stalenessMs = 123
+  backend.stalenessMs = 123
   const read = '/v1/kv/a?consistency=eventual'
-  expect(await ask(read)).toMatchObject({ status: 404, staleness: '123' })
-  await ask('/v1/kv/a', { method: 'PUT', body: 'v' })
-  expect(await ask(read)).toMatchObject({ status: 200, staleness: '123', text: 'v' })
+  expect(await send(read)).toMatchObject({ status: 404, staleness: '123' })
+  await send('/v1/kv/a', { method: 'PUT', body: 'v' })
+  expect(await send(read)).toMatchObject({ status: 200, staleness: '123', text: 'v' })
   const known = { headers: { 'if-none-match': '"1"' } }
-  expect(await ask(read, known)).toMatchObject({ status: 304, staleness: '123' })
+  expect(await send(read, known)).toMatchObject({ status: 304, staleness: '123' })
   for (const other of ['strong', 'session']) {
-    expect((await ask(`/v1/kv/a?consistency=${other}`)).staleness).toBe(null)
+    expect((await send(`/v1/kv/a?consistency=${other}`)).staleness).toBe(null)
   }
 })
 
@@ -303,36 +321,36 @@ test('what is no token of this cluster is 400, on reads and on changes', async (
   for (const token of bad) {
     const headers = { 'keymesh-session': token }
     for (const init of [{ headers }, { method: 'PUT', body: 'v', headers }]) {
-      const { status, text, session } = await ask('/v1/kv/a', init)
+      const { status, text, session } = await send('/v1/kv/a', init)
       expect([status, session]).toEqual([400, null])
       expect(JSON.parse(text)).toMatchObject({ error: { code: 'invalid_argument' } })
     }
   }
-  expect(calls.operations).toEqual([])
-  expect((await ask('/v1/kv/a?consistency=stale')).status).toBe(400)
+  expect(backend.operations).toEqual([])
+  expect((await send('/v1/kv/a?consistency=stale')).status).toBe(400)
   // Where no key is read it says nothing, and harms nothing.
-  const { status } = await fetch(new URL('/openapi.json', door.url), withToken('1-a'))
+  const { status } = await fetch(new URL('/openapi.json', server.url), withToken('1-a'))
   expect(status).toBe(200)
 })
 
 test('goal: long tokens of before are taken, and every answer has a short one', async () => {
-  calls.shown = viewOf(calls, 4_096, 2)
-  const long = at(
+  backend.clusterView = viewOf(backend, 4_096, 2)
+  const long = tokenWith(
     many.map(({ group, applied }) => `${group.toString(36)}-${applied.toString(36)}`).join('_')
   )
   const headers = { 'keymesh-session': long }
-  const answers = [
-    await ask('/v1/kv/a', { headers }),
-    await ask('/v1/kv/a?consistency=session', { headers }),
-    await ask('/v1/kv?consistency=session', { headers }),
-    await ask('/v1/kv/a?ttl=5', { headers }),
-    await ask('/v1/txn', { method: 'POST', body: '{"ops":[{"get":"a"}]}', headers })
+  const responses = [
+    await send('/v1/kv/a', { headers }),
+    await send('/v1/kv/a?consistency=session', { headers }),
+    await send('/v1/kv?consistency=session', { headers }),
+    await send('/v1/kv/a?ttl=5', { headers }),
+    await send('/v1/txn', { method: 'POST', body: '{"ops":[{"get":"a"}]}', headers })
   ]
-  expect(answers.map(({ status }) => status)).toEqual([404, 404, 200, 400, 200])
-  for (const { session } of answers) {
+  expect(responses.map(({ status }) => status)).toEqual([404, 404, 200, 400, 200])
+  for (const { session } of responses) {
     expect(session).toMatch(/^2\./)
     expect(session?.length).toBeLessThanOrEqual(TOKEN_LENGTH_MAX)
   }
   const disordered = { 'keymesh-session': `${long}_1-1` }
-  expect((await ask('/v1/kv/a', { headers: disordered })).status).toBe(400)
+  expect((await send('/v1/kv/a', { headers: disordered })).status).toBe(400)
 })

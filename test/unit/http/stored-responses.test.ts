@@ -1,12 +1,12 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import type { HttpDoor } from '../../../src/http/server.ts'
+import type { HttpServer } from '../../../src/http/server.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../state/cluster-maps.ts'
-import { type Answer, ask, codeOf } from './ask.ts'
-import type { TableCalls } from './table-calls.ts'
-import { openTableDoor } from './table-door.ts'
+import { codeOf, type HttpResponse, sendRequest } from './ask.ts'
+import type { FakeBackend } from './table-calls.ts'
+import { startTestServer } from './table-door.ts'
 
 // Goal: a change that is more than one command is answered by its Idempotency-Key as the first
 // time, whatever happened since. Method: the door on a real socket, with the memory of a partition
@@ -14,150 +14,151 @@ import { openTableDoor } from './table-door.ts'
 
 const LOCK = { key: Buffer.from('job'), guard: false }
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
 beforeEach(async () => {
-  ;({ door, calls } = await openTableDoor())
+  ;({ server, backend } = await startTestServer())
   const nodes = ['a', 'b', 'c', 'd'].map((id) => nodeRecord(id))
   const map = clusterMap(nodes, [['a'], ['b'], ['c']])
-  calls.shown = { map, leaders: ['a', 'b', 'c'], ...NOTHING_KNOWN }
+  backend.clusterView = { map, leaders: ['a', 'b', 'c'], ...NOTHING_KNOWN }
 })
-afterEach(() => door.stop(0))
+afterEach(() => server.stop(0))
 
-function say(line: string, json?: object, key = 'one', more = {}): Promise<Answer> {
+function send(line: string, json?: object, key = 'one', more = {}): Promise<HttpResponse> {
   const headers = { 'idempotency-key': key, ...more }
   const body = json === undefined ? {} : { body: JSON.stringify(json) }
-  return ask(door.url, line, { headers, ...body })
+  return sendRequest(server.url, line, { headers, ...body })
 }
 
-async function told(...question: Parameters<typeof say>): Promise<unknown> {
-  const answer = await say(...question)
-  return answer.status === 200 ? JSON.parse(answer.text) : [answer.status, codeOf(answer)]
+async function resultOf(...parts: Parameters<typeof send>): Promise<unknown> {
+  const response = await send(...parts)
+  return response.status === 200 ? JSON.parse(response.text) : [response.status, codeOf(response)]
 }
 
 /** How often the lock was asked for; there are others, of those who wait for their turn. */
-const asked = (): number =>
-  calls.locks.applied.filter((one) => one.type === 'acquire' && !one.guard).length
+const acquireCount = (): number =>
+  backend.locks.applied.filter((one) => one.type === 'acquire' && !one.guard).length
 
 test('a lock that is asked for again is the same one, and its ttl begins anew', async () => {
-  const first = await say('POST /v1/locks/job', { ttl: 9_000, owner: 'Ada' })
-  calls.now += 8_000
-  const again = await say('POST /v1/locks/job', { ttl: 9_000, owner: 'Ada', wait: 7 })
+  const first = await send('POST /v1/locks/job', { ttl: 9_000, owner: 'Ada' })
+  backend.now += 8_000
+  const again = await send('POST /v1/locks/job', { ttl: 9_000, owner: 'Ada', wait: 7 })
   expect([again.status, again.text]).toEqual([200, first.text])
   expect(again.headers['keymesh-session']).toBe(first.headers['keymesh-session'])
-  expect(calls.locks.view(LOCK)).toMatchObject({ holders: 1, held: { expiresInMs: 9_000 } })
-  expect(asked()).toBe(1)
-  expect(await told('POST /v1/locks/job', { ttl: 8_000, owner: 'Ada' })).toEqual([
+  expect(backend.locks.view(LOCK)).toMatchObject({ holders: 1, held: { expiresInMs: 9_000 } })
+  expect(acquireCount()).toBe(1)
+  expect(await resultOf('POST /v1/locks/job', { ttl: 8_000, owner: 'Ada' })).toEqual([
     422,
     'idempotency_reused'
   ])
 })
 
 test('a lock that is over is not shown as held to who asks again', async () => {
-  const { token } = (await told('POST /v1/locks/job')) as { token: number }
-  expect(await told(`DELETE /v1/locks/job?token=${token}`, undefined, 'two')).toEqual({
+  const { token } = (await resultOf('POST /v1/locks/job')) as { token: number }
+  expect(await resultOf(`DELETE /v1/locks/job?token=${token}`, undefined, 'two')).toEqual({
     released: true
   })
-  expect(await told('POST /v1/locks/job')).toEqual([409, 'lock_lost'])
-  expect(calls.locks.view(LOCK).holders).toBe(0)
+  expect(await resultOf('POST /v1/locks/job')).toEqual([409, 'lock_lost'])
+  expect(backend.locks.view(LOCK).holders).toBe(0)
 })
 
 test('what a lock was told once it is told again', async () => {
-  const { token } = (await told('POST /v1/locks/job')) as { token: number }
-  const kept = { token, ttl: 5_000 }
-  expect(await told('PUT /v1/locks/job', kept, 'kept')).toEqual(kept)
+  const { token } = (await resultOf('POST /v1/locks/job')) as { token: number }
+  const renewal = { token, ttl: 5_000 }
+  expect(await resultOf('PUT /v1/locks/job', renewal, 'kept')).toEqual(renewal)
   for (const _ of [1, 2]) {
-    expect(await told(`DELETE /v1/locks/job?token=${token}`, undefined, 'gone')).toEqual({
+    expect(await resultOf(`DELETE /v1/locks/job?token=${token}`, undefined, 'gone')).toEqual({
       released: true
     })
   }
-  expect(await told('PUT /v1/locks/job', kept, 'kept')).toEqual(kept)
-  expect(await told(`DELETE /v1/locks/job?token=${token}`, undefined, 'new')).toEqual([
+  expect(await resultOf('PUT /v1/locks/job', renewal, 'kept')).toEqual(renewal)
+  expect(await resultOf(`DELETE /v1/locks/job?token=${token}`, undefined, 'new')).toEqual([
     409,
     'lock_lost'
   ])
 })
 
 test('who does not get a lock may ask again under the same key', async () => {
-  const { token } = (await told('POST /v1/locks/job')) as { token: number }
-  expect(await told('POST /v1/locks/job', { wait: 0 }, 'two')).toEqual([409, 'locked'])
-  await told(`DELETE /v1/locks/job?token=${token}`, undefined, 'gone')
-  expect(await told('POST /v1/locks/job', { wait: 0 }, 'two')).toMatchObject({ ttl: 10_000 })
+  const { token } = (await resultOf('POST /v1/locks/job')) as { token: number }
+  expect(await resultOf('POST /v1/locks/job', { wait: 0 }, 'two')).toEqual([409, 'locked'])
+  await resultOf(`DELETE /v1/locks/job?token=${token}`, undefined, 'gone')
+  expect(await resultOf('POST /v1/locks/job', { wait: 0 }, 'two')).toMatchObject({ ttl: 10_000 })
 })
 
 test('who hung up before the answer finds his lock when he comes back', async () => {
-  calls.holding = true
-  const socket = connect({ port: Number(door.url.port), host: door.url.hostname })
-  const head = `host: ${door.url.host}\r\nidempotency-key: one`
+  backend.isPaused = true
+  const socket = connect({ port: Number(server.url.port), host: server.url.hostname })
+  const head = `host: ${server.url.host}\r\nidempotency-key: one`
   socket.write(`POST /v1/locks/job HTTP/1.1\r\n${head}\r\n\r\n`)
   const next = async (): Promise<void> => {
-    while (calls.held.length === 0) await new Promise((resolve) => setImmediate(resolve))
+    while (backend.pending.length === 0) await new Promise((resolve) => setImmediate(resolve))
   }
   // His turn, the claim, then the grant; the answer is being kept when he leaves.
   for (const _ of [1, 2, 3]) {
     await next()
-    calls.answer(0)
+    backend.complete(0)
   }
   await next()
   socket.destroy()
   await once(socket, 'close')
-  calls.holding = false
-  await ask(door.url, 'GET /v1/locks/job')
-  calls.answer(0)
-  expect([calls.givenUp, calls.locks.view(LOCK).holders]).toEqual([0, 1])
-  const { token } = calls.locks.view(LOCK)
-  expect(await told('POST /v1/locks/job')).toEqual({ token, ttl: 10_000 })
+  backend.isPaused = false
+  await sendRequest(server.url, 'GET /v1/locks/job')
+  backend.complete(0)
+  expect([backend.cancelCount, backend.locks.view(LOCK).holders]).toEqual([0, 1])
+  const { token } = backend.locks.view(LOCK)
+  expect(await resultOf('POST /v1/locks/job')).toEqual({ token, ttl: 10_000 })
 })
 
 test('a lock whose answer cannot be kept is given back', async () => {
-  calls.keeping = { type: 'not-run', why: 'full' }
-  expect(await told('POST /v1/locks/job')).toEqual([429, 'overloaded'])
-  expect([asked(), calls.locks.view(LOCK).holders]).toEqual([1, 0])
+  backend.forcedStoreResult = { type: 'not-run', why: 'full' }
+  expect(await resultOf('POST /v1/locks/job')).toEqual([429, 'overloaded'])
+  expect([acquireCount(), backend.locks.view(LOCK).holders]).toEqual([1, 0])
 })
 
 test('a prefix is deleted once, whatever is written since', async () => {
-  for (const key of ['u:1', 'u:2']) await ask(door.url, `PUT /v1/kv/${key}`, { body: 'x' })
-  expect(await told('DELETE /v1/kv?prefix=u:')).toEqual({ deleted: 2 })
-  await ask(door.url, 'PUT /v1/kv/u:3', { body: 'new' })
-  expect(await told('DELETE /v1/kv?prefix=u:')).toEqual({ deleted: 2 })
-  expect([...calls.table.keys()]).toEqual(['u:3'])
-  expect(await told('DELETE /v1/kv?prefix=u')).toEqual([422, 'idempotency_reused'])
-  expect(await told('DELETE /v1/kv?prefix=u:', undefined, 'two')).toEqual({ deleted: 1 })
+  for (const key of ['u:1', 'u:2'])
+    await sendRequest(server.url, `PUT /v1/kv/${key}`, { body: 'x' })
+  expect(await resultOf('DELETE /v1/kv?prefix=u:')).toEqual({ deleted: 2 })
+  await sendRequest(server.url, 'PUT /v1/kv/u:3', { body: 'new' })
+  expect(await resultOf('DELETE /v1/kv?prefix=u:')).toEqual({ deleted: 2 })
+  expect([...backend.table.keys()]).toEqual(['u:3'])
+  expect(await resultOf('DELETE /v1/kv?prefix=u')).toEqual([422, 'idempotency_reused'])
+  expect(await resultOf('DELETE /v1/kv?prefix=u:', undefined, 'two')).toEqual({ deleted: 1 })
 })
 
 test('a node is drained once, and not again by a late repeat', async () => {
-  const drained = await told('POST /v1/cluster/nodes/d/drain')
+  const drained = await resultOf('POST /v1/cluster/nodes/d/drain')
   expect(drained).toMatchObject({ id: 'd', state: 'draining' })
-  await told('DELETE /v1/cluster/nodes/d/drain', undefined, 'back')
-  expect(await told('POST /v1/cluster/nodes/d/drain')).toEqual(drained)
-  expect(await told('DELETE /v1/cluster/nodes/d', undefined, 'back')).toEqual([
+  await resultOf('DELETE /v1/cluster/nodes/d/drain', undefined, 'back')
+  expect(await resultOf('POST /v1/cluster/nodes/d/drain')).toEqual(drained)
+  expect(await resultOf('DELETE /v1/cluster/nodes/d', undefined, 'back')).toEqual([
     422,
     'idempotency_reused'
   ])
-  expect(calls.shown?.map.nodes.map(({ state }) => state)).toEqual(['up', 'up', 'up', 'up'])
-  const set = await told('PATCH /v1/cluster', { replicas: 2 }, 'set')
-  await told('PATCH /v1/cluster', { replicas: 3 }, 'reset')
-  expect(await told('PATCH /v1/cluster', { replicas: 2 }, 'set')).toEqual(set)
-  expect(calls.shown?.map.settings.replicas).toBe(3)
+  expect(backend.clusterView?.map.nodes.map(({ state }) => state)).toEqual(['up', 'up', 'up', 'up'])
+  const set = await resultOf('PATCH /v1/cluster', { replicas: 2 }, 'set')
+  await resultOf('PATCH /v1/cluster', { replicas: 3 }, 'reset')
+  expect(await resultOf('PATCH /v1/cluster', { replicas: 2 }, 'set')).toEqual(set)
+  expect(backend.clusterView?.map.settings.replicas).toBe(3)
 })
 
 test('a touch that needs a lock is answered as the first time', async () => {
-  const { token } = (await told('POST /v1/locks/job', {}, 'lock')) as { token: number }
-  await ask(door.url, 'PUT /v1/kv/a', { body: 'x' })
+  const { token } = (await resultOf('POST /v1/locks/job', {}, 'lock')) as { token: number }
+  await sendRequest(server.url, 'PUT /v1/kv/a', { body: 'x' })
   const fence = { 'keymesh-fence-key': 'job', 'keymesh-fence-token': String(token) }
-  const touched = await told('POST /v1/kv/a/touch', { ttl: 500 }, 'one', fence)
-  await ask(door.url, 'PUT /v1/kv/a', { body: 'y' })
-  expect(await told('POST /v1/kv/a/touch', { ttl: 500 }, 'one', fence)).toEqual(touched)
-  expect(calls.table.get('a')).not.toHaveProperty('expiresInMs')
-  expect(await told('POST /v1/kv/a/touch', { ttl: 501 }, 'one', fence)).toEqual([
+  const touched = await resultOf('POST /v1/kv/a/touch', { ttl: 500 }, 'one', fence)
+  await sendRequest(server.url, 'PUT /v1/kv/a', { body: 'y' })
+  expect(await resultOf('POST /v1/kv/a/touch', { ttl: 500 }, 'one', fence)).toEqual(touched)
+  expect(backend.table.get('a')).not.toHaveProperty('expiresInMs')
+  expect(await resultOf('POST /v1/kv/a/touch', { ttl: 501 }, 'one', fence)).toEqual([
     422,
     'idempotency_reused'
   ])
 })
 
 test('without a sure answer of the key nothing is tried', async () => {
-  calls.failing = failure('unknown_outcome', 'no answer', 'unknown')
-  expect(await told('DELETE /v1/kv?prefix=u:')).toEqual([503, 'unavailable'])
-  expect(calls.timeouts).toHaveLength(1)
+  backend.forcedFailure = failure('unknown_outcome', 'no answer', 'unknown')
+  expect(await resultOf('DELETE /v1/kv?prefix=u:')).toEqual([503, 'unavailable'])
+  expect(backend.timeouts).toHaveLength(1)
 })

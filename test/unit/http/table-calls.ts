@@ -1,4 +1,4 @@
-import type { Calls, TransactionCall } from '../../../src/http/backend.ts'
+import type { Backend, OperationOptions } from '../../../src/http/backend.ts'
 import {
   FENCED,
   type FencedChange,
@@ -35,7 +35,7 @@ import { MultisetHash } from '../../../src/state/multiset-hash.ts'
 import { ModelLocks } from '../client/model-locks.ts'
 import { MapTable } from '../state/fixture.ts'
 import { pageOf } from './table-scans.ts'
-import { runOver } from './table-transactions.ts'
+import { applyTransaction } from './table-transactions.ts'
 
 /** The name of every transaction that writes. */
 export const TRANSACTION: TransactionRef = {
@@ -44,9 +44,9 @@ export const TRANSACTION: TransactionRef = {
   anchor: 3
 }
 
-const STRANGER = { owner: '', heldMs: 0 }
+const UNKNOWN_HOLDER = { owner: '', heldMs: 0 }
 
-const GIVEN_UP: TransactionOutcome = {
+const CANCELLED: TransactionOutcome = {
   ok: false,
   failure: failure('unknown_outcome', 'given up', 'unknown'),
   id: TRANSACTION
@@ -55,7 +55,7 @@ const GIVEN_UP: TransactionOutcome = {
 /**
  * What a node would do with calls, over a table in memory; failures and waits are set by a test.
  */
-export class TableCalls implements Calls {
+export class FakeBackend implements Backend {
   readonly table = new Map<string, ReadRecord>()
   readonly locks = new ModelLocks(() => this.now)
   readonly timeouts: number[] = []
@@ -63,26 +63,30 @@ export class TableCalls implements Calls {
   readonly waits: number[] = []
   readonly traces: string[] = []
   /** Thrown at each call, when set: a fault of ours. */
-  fault: Error | undefined
+  forcedError: Error | undefined
   /** All calls end so, when set. */
-  failing: Failure | undefined
+  forcedFailure: Failure | undefined
   /** Calls are not answered while set; giving one up ends it as unknown. */
-  holding = false
+  isPaused = false
   /** What all changes are answered with, when set. */
-  answering: KeyResult | undefined
+  forcedResult: KeyResult | undefined
   /** Answers cannot be kept, when set, for this reason. */
-  keeping: NotRunResult | undefined
+  forcedStoreResult: NotRunResult | undefined
   reasons: readonly string[] = []
   /** Kinds of calls of which new ones are refused just now. */
   readonly shedding = new Set<CallOperation['kind']>()
   /** Of each call, whether it was said to be admitted. */
   readonly admitted: boolean[] = []
   now = 1_000_000
-  givenUp = 0
+  cancelCount = 0
   /** What waits while `holding`. */
-  readonly held: (() => void)[] = []
+  readonly pending: (() => void)[] = []
   #revision = 0
-  readonly #repeats = new IdempotencyKeys(new MapTable(), new MultisetHash(), IDEMPOTENCY_LIMITS)
+  readonly #idempotencyKeys = new IdempotencyKeys(
+    new MapTable(),
+    new MultisetHash(),
+    IDEMPOTENCY_LIMITS
+  )
 
   call(
     operation: CallOperation,
@@ -92,81 +96,81 @@ export class TableCalls implements Calls {
     this.timeouts.push(timeoutMs)
     this.traces.push(trace)
     this.admitted.push(admitted)
-    if (this.fault !== undefined) throw this.fault
-    if (this.failing !== undefined) done({ ok: false, failure: this.failing })
-    else if (this.holding) this.held.push(() => done(this.#serve(operation)))
+    if (this.forcedError !== undefined) throw this.forcedError
+    if (this.forcedFailure !== undefined) done({ ok: false, failure: this.forcedFailure })
+    else if (this.isPaused) this.pending.push(() => done(this.#serve(operation)))
     else done(this.#serve(operation))
     return () => {
-      this.givenUp++
+      this.cancelCount++
       done({ ok: false, failure: failure('unknown_outcome', 'given up', 'unknown') })
     }
   }
 
   transact(
     request: TransactionRequest,
-    { timeoutMs, trace = '' }: TransactionCall,
+    { timeoutMs, trace = '' }: OperationOptions,
     done: (outcome: TransactionOutcome) => void
   ): () => void {
     this.timeouts.push(timeoutMs)
     this.traces.push(trace)
     this.transactions.push(request)
-    const ended = this.transacting ?? this.#transact(request)
-    if (this.holding) this.held.push(() => done(ended))
-    else done(ended)
+    const outcome = this.forcedTransactionOutcome ?? this.#transact(request)
+    if (this.isPaused) this.pending.push(() => done(outcome))
+    else done(outcome)
     return () => {
-      this.givenUp++
-      done(GIVEN_UP)
+      this.cancelCount++
+      done(CANCELLED)
     }
   }
 
   /** Waits for nothing but the hand of the test. */
   lock(
-    { waitMs, ...wanted }: LockSpec,
-    { timeoutMs }: TransactionCall,
+    { waitMs, ...spec }: LockSpec,
+    { timeoutMs }: OperationOptions,
     done: (outcome: LockOutcome) => void
   ): () => void {
     this.timeouts.push(timeoutMs)
     this.waits.push(waitMs)
     const run = (): void => {
-      const result = this.locks.apply({ type: 'acquire', ...wanted, wait: false })
+      const result = this.locks.apply({ type: 'acquire', ...spec, wait: false })
       if (result.type === 'granted') {
-        const grant = { ...wanted, token: result.token, group: this.group, since: 0 }
+        const grant = { ...spec, token: result.token, group: this.group, since: 0 }
         done({ ok: true, grant, waited: false, groups: this.groups })
       } else {
-        const { owner, heldMs } = result.type === 'locked' ? result.holder : STRANGER
+        const { owner, heldMs } = result.type === 'locked' ? result.holder : UNKNOWN_HOLDER
         const holder = { owner, since: this.now - heldMs }
         const failed = { ...failure('locked', `held by ${owner}`), holder }
         done({ ok: false, failure: failed, groups: this.groups })
       }
     }
-    if (this.failing !== undefined) done({ ok: false, failure: this.failing })
-    else if (this.holding) this.held.push(run)
+    if (this.forcedFailure !== undefined) done({ ok: false, failure: this.forcedFailure })
+    else if (this.isPaused) this.pending.push(run)
     else run()
     return () => {
-      this.givenUp++
+      this.cancelCount++
       done({ ok: false, failure: failure('unavailable', 'given up') })
     }
   }
 
   writeFenced(
     { fence, operation }: FencedChange,
-    { timeoutMs }: TransactionCall,
+    { timeoutMs }: OperationOptions,
     done: (outcome: FencedOutcome) => void
   ): () => void {
     this.timeouts.push(timeoutMs)
     if (!this.locks.holds(fence)) {
-      const revision = this.table.get(name(operation.key))?.revision ?? 0
+      const revision = this.table.get(tableKey(operation.key))?.revision ?? 0
       done({ ok: false, failure: { ...FENCED, revision }, groups: this.groups })
-    } else done({ ok: true, result: ofChange(this.#change(operation)), groups: this.groups })
+    } else done({ ok: true, result: asKeyResult(this.#change(operation)), groups: this.groups })
     return () => {}
   }
 
   #transact(request: TransactionRequest): TransactionOutcome {
     const first = this.#revision
-    const ran = runOver(this, request, () => ++this.#revision)
+    const result = applyTransaction(this, request, () => ++this.#revision)
     const { session, seq, anchor } = TRANSACTION
     const id = this.#revision === first ? undefined : { session, seq, anchor }
-    return { ok: true, id, ...ran, groups: this.groups }
+    return { ok: true, id, ...result, groups: this.groups }
   }
 
   isShedding(): boolean {
@@ -175,18 +179,18 @@ export class TableCalls implements Calls {
 
   /** Refuses all but the key `free`. */
   shedMs(kind: CallOperation['kind'], key: Uint8Array): number {
-    return this.shedding.has(kind) && name(key) !== 'free' ? 50 : 0
+    return this.shedding.has(kind) && tableKey(key) !== 'free' ? 50 : 0
   }
 
   /** What every transaction is told to have become, when set; and what is asked for one. */
-  transacting: TransactionOutcome | undefined
+  forcedTransactionOutcome: TransactionOutcome | undefined
   outcome: Result = { type: 'gone' }
   groups: readonly ObservedGroup[] = [{ group: 1, applied: 1 }]
   readonly transactions: TransactionRequest[] = []
 
   /** Serves what is held at place `index`. */
-  answer(index: number): void {
-    this.held.splice(index, 1)[0]?.()
+  complete(index: number): void {
+    this.pending.splice(index, 1)[0]?.()
   }
 
   /** Where every call is served, and how old `eventual` answers are. */
@@ -200,91 +204,94 @@ export class TableCalls implements Calls {
   }
 
   /** What is known of the cluster, when set. */
-  shown: ClusterView | undefined
+  clusterView: ClusterView | undefined
 
   view(): ClusterView | undefined {
-    return this.shown
+    return this.clusterView
   }
 
   time(): number {
     return this.now
   }
 
-  unready(): readonly string[] {
+  notReadyReasons(): readonly string[] {
     return this.reasons
   }
 
   /** Maps that the node was told of. */
-  readonly learnt: ClusterMap[] = []
+  readonly receivedMaps: ClusterMap[] = []
 
-  learn(map: ClusterMap): void {
-    this.learnt.push(map)
+  updateMap(map: ClusterMap): void {
+    this.receivedMaps.push(map)
   }
 
-  #steer(change: ClusterChange): KeyResult {
-    assert(this.shown !== undefined, 'no cluster to steer')
-    const { map } = this.shown
+  #changeCluster(change: ClusterChange): KeyResult {
+    assert(this.clusterView !== undefined, 'no cluster to steer')
+    const { map } = this.clusterView
     const changed = applyClusterChange(map, change)
     if (typeof changed === 'string') return { type: 'refused', reason: changed }
-    if (changed !== map) this.shown = { ...this.shown, map: { ...changed, epoch: map.epoch + 1 } }
+    if (changed !== map)
+      this.clusterView = { ...this.clusterView, map: { ...changed, epoch: map.epoch + 1 } }
     return { type: 'done' }
   }
 
   #serve(operation: CallOperation): CallOutcome {
     this.operations.push(operation)
-    const where = { ok: true, group: this.group, applied: this.applied } as const
+    const source = { ok: true, group: this.group, applied: this.applied } as const
     if (operation.kind === 'prospect') {
-      assert(this.shown !== undefined, 'no cluster to look at')
-      const prospect = { view: this.shown, waiting: [], isSettled: true }
-      return { ...where, kind: 'prospect', placement: prospect }
+      assert(this.clusterView !== undefined, 'no cluster to look at')
+      const placement = { view: this.clusterView, waiting: [], isSettled: true }
+      return { ...source, kind: 'prospect', placement }
     }
     if (operation.kind === 'mutate') {
-      const result = this.answering ?? this.#change(operation.operation)
-      if (result.type === 'known') return { ...where, kind: 'told', result, partitions: 1 }
-      return { ...where, kind: 'mutate', result }
+      const result = this.forcedResult ?? this.#change(operation.operation)
+      if (result.type === 'known') return { ...source, kind: 'told', result, partitions: 1 }
+      return { ...source, kind: 'mutate', result }
     }
-    if (operation.kind === 'transact') return this.#keep(operation)
+    if (operation.kind === 'transact') return this.#storeResponse(operation)
     if (operation.kind === 'lock') {
-      return { ...where, kind: 'lock', result: this.locks.apply(operation.operation) }
+      return { ...source, kind: 'lock', result: this.locks.apply(operation.operation) }
     }
     if (operation.kind === 'lock-view') {
-      return { ...where, kind: 'lock-view', view: this.locks.view(operation) }
+      return { ...source, kind: 'lock-view', view: this.locks.view(operation) }
     }
-    if (operation.kind === 'outcome') return { ...where, kind: 'outcome', result: this.outcome }
+    if (operation.kind === 'outcome') return { ...source, kind: 'outcome', result: this.outcome }
     if (operation.kind === 'scan') {
       const { group } = operation
-      const page = pageOf(this.table, operation, this.shown?.map.settings.partitions ?? 1)
-      return { ...where, kind: 'scan', page, group, stalenessMs: this.stalenessMs }
+      const page = pageOf(this.table, operation, this.clusterView?.map.settings.partitions ?? 1)
+      return { ...source, kind: 'scan', page, group, stalenessMs: this.stalenessMs }
     }
     assert(operation.kind === 'get', `${operation.kind} is not for tables`)
-    const record = this.table.get(name(operation.key))
-    return { ...where, kind: 'get', record, stalenessMs: this.stalenessMs }
+    const record = this.table.get(tableKey(operation.key))
+    return { ...source, kind: 'get', record, stalenessMs: this.stalenessMs }
   }
 
   /** The only transaction that comes by here: one that writes nothing but an answer. */
-  #keep({ idempotent }: CallOperation & { readonly kind: 'transact' }): CallOutcome {
+  #storeResponse({ idempotent }: CallOperation & { readonly kind: 'transact' }): CallOutcome {
     assert(idempotent !== undefined, 'a transaction that keeps nothing')
     const { session, seq, anchor } = TRANSACTION
-    const told = this.keeping ?? this.#repeats.claimForTransaction(idempotent, this.now)
-    if (told?.type === 'known' || told?.type === 'not-run') {
-      const where = { group: this.group, applied: this.applied, partitions: 1 }
-      return { ok: true, kind: 'told', result: told, ...where }
+    const claim =
+      this.forcedStoreResult ?? this.#idempotencyKeys.claimForTransaction(idempotent, this.now)
+    if (claim?.type === 'known' || claim?.type === 'not-run') {
+      const source = { group: this.group, applied: this.applied, partitions: 1 }
+      return { ok: true, kind: 'told', result: claim, ...source }
     }
-    this.#repeats.begin(idempotent)
-    this.#repeats.commit(idempotent.idempotency, { session, seq, votes: [] })
+    this.#idempotencyKeys.begin(idempotent)
+    this.#idempotencyKeys.commit(idempotent.idempotency, { session, seq, votes: [] })
     const decision = { type: 'committed', results: [] } as const
     return { ok: true, kind: 'transact', id: { session, seq, anchor }, decision, groups: [] }
   }
 
   #change(operation: Operation): KeyResult | StoredTransactionResult {
-    if (operation.type === 'change-cluster') return this.#steer(operation.change)
-    if (operation.type === 'claim') return this.#repeats.claim(operation.idempotency, this.now)
+    if (operation.type === 'change-cluster') return this.#changeCluster(operation.change)
+    if (operation.type === 'claim')
+      return this.#idempotencyKeys.claim(operation.idempotency, this.now)
     if (operation.type === 'once') {
-      const run = (): KeyResult => ofChange(this.#change(operation.operation))
-      return this.#repeats.runOnce(operation.idempotency, this.now, run)
+      const run = (): KeyResult => asKeyResult(this.#change(operation.operation))
+      return this.#idempotencyKeys.runOnce(operation.idempotency, this.now, run)
     }
     if (!isDataOperation(operation)) return { type: 'refused', reason: 'not for users' }
-    const key = name(operation.key)
+    const key = tableKey(operation.key)
     const found = this.table.get(key)
     const { ifRevision } = operation
     if (ifRevision !== undefined && ifRevision !== (found?.revision ?? 0)) {
@@ -298,9 +305,9 @@ export class TableCalls implements Calls {
       const value = Number(Buffer.from(found?.value ?? Buffer.from('0')).toString()) + operation.by
       if (!Number.isSafeInteger(value)) return { type: 'not-a-number' }
       const { expiresInMs } = found ?? {}
-      const left = expiresInMs === undefined ? {} : { expiresInMs }
-      this.table.set(key, { value: Buffer.from(String(value)), revision, ...left })
-      return { type: 'counted', value, revision, ...left }
+      const expiry = expiresInMs === undefined ? {} : { expiresInMs }
+      this.table.set(key, { value: Buffer.from(String(value)), revision, ...expiry })
+      return { type: 'counted', value, revision, ...expiry }
     }
     if (operation.type === 'touch' && found === undefined) return { type: 'absent' }
     const value = operation.type === 'put' ? operation.value : (found?.value as Uint8Array)
@@ -311,9 +318,9 @@ export class TableCalls implements Calls {
 }
 
 /** No single change is answered as what was kept of another. */
-function ofChange(result: KeyResult | StoredTransactionResult): KeyResult {
+function asKeyResult(result: KeyResult | StoredTransactionResult): KeyResult {
   assert(result.type !== 'known', 'a change is answered as a transaction')
   return result
 }
 
-const name = (key: Uint8Array): string => Buffer.from(key).toString('latin1')
+const tableKey = (key: Uint8Array): string => Buffer.from(key).toString('latin1')

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Calls } from '../../../src/http/backend.ts'
+import type { Backend } from '../../../src/http/backend.ts'
 import { compareBytes } from '../../../src/protocol/bytes.ts'
 import type { ClusterView } from '../../../src/protocol/cluster-map.ts'
 import { groupOfPartition } from '../../../src/protocol/ids.ts'
@@ -11,13 +11,13 @@ import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 
 /** A cluster of so many partitions, as the node behind the door knows it. */
 export function viewOf(
-  calls: Pick<Calls, 'clusterId'>,
+  backend: Pick<Backend, 'clusterId'>,
   partitions: number,
   clusterVersion = 1
 ): ClusterView {
   return {
     map: {
-      clusterId: calls.clusterId(),
+      clusterId: backend.clusterId(),
       epoch: 1,
       clusterVersion,
       settings: { ...SETTINGS, partitions, replicas: 1 },
@@ -56,7 +56,9 @@ export function pageOf(
     count++
   }
   const next = found[count]?.key
-  const shown = found.slice(0, count)
-  const entries = keysOnly ? shown.map((one) => ({ ...one, value: new Uint8Array(0) })) : shown
+  const included = found.slice(0, count)
+  const entries = keysOnly
+    ? included.map((entry) => ({ ...entry, value: new Uint8Array(0) }))
+    : included
   return { entries, next: next && reverse ? keyAfter(next) : next }
 }

@@ -9,7 +9,7 @@ import type { Check, LockCheck } from '../../../src/protocol/transaction.ts'
 
 type Records = Map<string, ReadRecord>
 
-interface Ran {
+interface TransactionResult {
   readonly committed: boolean
   readonly failed: readonly number[]
   readonly results: readonly StepResult[]
@@ -21,24 +21,28 @@ interface Tables {
 }
 
 /** What a transaction means, over tables of which nobody else knows. */
-export function runOver(tables: Tables, request: TransactionRequest, revision: () => number): Ran {
+export function applyTransaction(
+  tables: Tables,
+  request: TransactionRequest,
+  revision: () => number
+): TransactionResult {
   const { table } = tables
   const failed = request.if.flatMap((check, i) => (holds(tables, check) ? [] : [i]))
   const steps = failed.length === 0 ? request.steps : request.otherwise
-  const results = steps.map((step) => take(table, step, revision))
+  const results = steps.map((step) => applyStep(table, step, revision))
   return { committed: failed.length === 0, failed, results }
 }
 
 function holds({ table, locks }: Tables, check: Check): boolean {
   if (check.type === 'lock') return locks.holds(check)
-  const found = table.get(name(check.key))
+  const found = table.get(tableKey(check.key))
   if (check.type === 'revision') return check.revision === (found?.revision ?? 0)
   if (check.type === 'exists') return check.exists === (found !== undefined)
   return found !== undefined && Buffer.from(found.value).equals(check.value)
 }
 
-function take(table: Records, step: TransactionStep, next: () => number): StepResult {
-  const key = name(step.key)
+function applyStep(table: Records, step: TransactionStep, next: () => number): StepResult {
+  const key = tableKey(step.key)
   const found = table.get(key)
   if (step.type === 'get') return { type: 'got', record: found }
   if (step.type === 'delete') {
@@ -51,9 +55,9 @@ function take(table: Records, step: TransactionStep, next: () => number): StepRe
     return { type: 'written', revision }
   }
   const value = Number(Buffer.from(found?.value ?? []).toString()) + step.by
-  const left = found?.expiresInMs === undefined ? {} : { expiresInMs: found.expiresInMs }
-  table.set(key, { value: Buffer.from(String(value)), revision, ...left })
-  return { type: 'counted', value, revision, ...left }
+  const expiry = found?.expiresInMs === undefined ? {} : { expiresInMs: found.expiresInMs }
+  table.set(key, { value: Buffer.from(String(value)), revision, ...expiry })
+  return { type: 'counted', value, revision, ...expiry }
 }
 
-const name = (key: Uint8Array): string => Buffer.from(key).toString('latin1')
+const tableKey = (key: Uint8Array): string => Buffer.from(key).toString('latin1')

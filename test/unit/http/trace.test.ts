@@ -1,21 +1,21 @@
 import { expect, test } from 'vitest'
-import { traceIn } from '../../../src/http/tracing.ts'
+import { parseTraceId } from '../../../src/http/tracing.ts'
 
 const ID = '4bf92f3577b34da6a3ce929d0e0e4736'
 const PARENT = '00f067aa0ba902b7'
 
 test('a trace context is followed by its trace id, of later versions too', () => {
-  expect(traceIn({ traceparent: `00-${ID}-${PARENT}-01` })).toBe(ID)
-  expect(traceIn({ traceparent: `00-${ID}-${PARENT}-ff` })).toBe(ID)
-  expect(traceIn({ traceparent: `01-${ID}-${PARENT}-00` })).toBe(ID)
-  expect(traceIn({ traceparent: `cc-${ID}-${PARENT}-00-what-else` })).toBe(ID)
-  expect(traceIn({ traceparent: `fe-${ID}-${PARENT}-01-` })).toBe(ID)
-  expect(traceIn({ traceparent: `00-${ID}-${PARENT}-01`, 'x-request-id': 'other' })).toBe(ID)
+  expect(parseTraceId({ traceparent: `00-${ID}-${PARENT}-01` })).toBe(ID)
+  expect(parseTraceId({ traceparent: `00-${ID}-${PARENT}-ff` })).toBe(ID)
+  expect(parseTraceId({ traceparent: `01-${ID}-${PARENT}-00` })).toBe(ID)
+  expect(parseTraceId({ traceparent: `cc-${ID}-${PARENT}-00-what-else` })).toBe(ID)
+  expect(parseTraceId({ traceparent: `fe-${ID}-${PARENT}-01-` })).toBe(ID)
+  expect(parseTraceId({ traceparent: `00-${ID}-${PARENT}-01`, 'x-request-id': 'other' })).toBe(ID)
 })
 
 test('else by the id of the request', () => {
-  expect(traceIn({ 'x-request-id': 'a-1_2.3:4/5=+' })).toBe('a-1_2.3:4/5=+')
-  expect(traceIn({ traceparent: 'garbage', 'x-request-id': 'a' })).toBe('a')
+  expect(parseTraceId({ 'x-request-id': 'a-1_2.3:4/5=+' })).toBe('a-1_2.3:4/5=+')
+  expect(parseTraceId({ traceparent: 'garbage', 'x-request-id': 'a' })).toBe('a')
 })
 
 test('what is malformed, too long or nothing names nothing', () => {
@@ -60,5 +60,5 @@ test('what is malformed, too long or nothing names nothing', () => {
     { 'x-request-id': 'a\u0085' },
     { 'x-request-id': 'ä' }
   ]
-  for (const headers of none) expect(traceIn(headers), JSON.stringify(headers)).toBe('')
+  for (const headers of none) expect(parseTraceId(headers), JSON.stringify(headers)).toBe('')
 })

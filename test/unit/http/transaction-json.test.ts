@@ -12,7 +12,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 const read = (json: unknown, encoding?: 'base64url'): TransactionRequest =>
   readTransaction(utf8(typeof json === 'string' ? json : JSON.stringify(json)), encoding)
 
-function refusalOf(json: unknown, encoding?: 'base64url'): string {
+function errorOf(json: unknown, encoding?: 'base64url'): string {
   try {
     read(json, encoding)
   } catch (error) {
@@ -64,7 +64,7 @@ describe('goal: every form of a condition and of an operation is read for what i
     expect(read({ if: [{ key: 'a', exists: true }] })).toMatchObject({ steps: [], otherwise: [] })
     expect(read({ ops: [{ delete: 'a' }], if: [], else: [{ get: 'a' }] }).if).toEqual([])
     for (const json of ['', {}, { if: [], ops: [] }, { else: [{ get: 'a' }] }]) {
-      expect(refusalOf(json)).toBe(
+      expect(errorOf(json)).toBe(
         'invalid_argument: a transaction has at least one operation, or one condition'
       )
     }
@@ -84,7 +84,7 @@ describe('goal: every form of a condition and of an operation is read for what i
       ],
       otherwise: []
     })
-    expect(refusalOf({ ops: [{ get: 'ü' }] }, 'base64url')).toBe(
+    expect(errorOf({ ops: [{ get: 'ü' }] }, 'base64url')).toBe(
       'invalid_argument: ops.0.get: the key is not base64url (no padding)'
     )
   })
@@ -153,10 +153,12 @@ test.each([
   ['{"ops":[{"put":"a","value":{"__proto__":{"base64":""}}}]}', `ops.0.value ${VALUE}`],
   ['{"constructor":1}', 'unknown field "constructor" in the body'],
   ['{"ops":[{"get":"a"}]', 'the body is not JSON: close brace expected at line 1, column 21']
-])('goal: what makes no sense is told where it stands: %s', (json, line) => {
-  const [code, ...message] = refusalOf(json).split(': ')
+])('goal: what makes no sense is told where it stands: %s', (json, expected) => {
+  const [code, ...message] = errorOf(json).split(': ')
   expect(code).toBe('invalid_argument')
-  expect(message.join(': ')).toEqual(typeof line === 'string' ? line : expect.stringMatching(line))
+  expect(message.join(': ')).toEqual(
+    typeof expected === 'string' ? expected : expect.stringMatching(expected)
+  )
 })
 
 describe('goal: what is larger than a transaction is too_large, and what fits is taken', () => {
@@ -168,28 +170,28 @@ describe('goal: what is larger than a transaction is too_large, and what fits is
   test('operations and conditions, each list by itself', () => {
     const conditions = gets(1_024).map(({ get: key }) => ({ key, exists: true }))
     const most = { if: conditions, ops: gets(1_024), else: gets(1_024) }
-    expect(refusalOf(most)).toBe('taken')
+    expect(errorOf(most)).toBe('taken')
     const over = /^too_large: (if|ops|else) has more than 1024 items$/
-    expect(refusalOf({ ops: gets(1_025) })).toMatch(over)
-    expect(refusalOf({ ...most, else: gets(1_025) })).toMatch(over)
-    expect(refusalOf({ ...most, if: [...conditions, { key: 'k', exists: true }] })).toMatch(over)
+    expect(errorOf({ ops: gets(1_025) })).toMatch(over)
+    expect(errorOf({ ...most, else: gets(1_025) })).toMatch(over)
+    expect(errorOf({ ...most, if: [...conditions, { key: 'k', exists: true }] })).toMatch(over)
   })
 
   test('keys and values', () => {
-    expect(refusalOf({ ops: [{ get: 'k'.repeat(4_096) }] })).toBe('taken')
-    expect(refusalOf({ ops: [{ get: 'k'.repeat(4_097) }] })).toMatch(/^too_large: ops.0.get: a key/)
-    expect(refusalOf({ ops: puts([MIB]) })).toBe('taken')
-    expect(refusalOf({ ops: puts([MIB + 1]) })).toMatch(/^too_large: ops.0.value: a value has at/)
+    expect(errorOf({ ops: [{ get: 'k'.repeat(4_096) }] })).toBe('taken')
+    expect(errorOf({ ops: [{ get: 'k'.repeat(4_097) }] })).toMatch(/^too_large: ops.0.get: a key/)
+    expect(errorOf({ ops: puts([MIB]) })).toBe('taken')
+    expect(errorOf({ ops: puts([MIB + 1]) })).toMatch(/^too_large: ops.0.value: a value has at/)
   })
 
   test('a body of nothing but brackets ends before it takes memory', () => {
     for (const text of ['['.repeat(MIB), '{"a":'.repeat(MIB), `[${'{},'.repeat(MIB)}0]`]) {
-      expect(refusalOf(text)).toMatch(/^too_large: the body has more fields and items/)
+      expect(errorOf(text)).toMatch(/^too_large: the body has more fields and items/)
     }
-    expect(refusalOf('['.repeat(60_000))).toMatch(
+    expect(errorOf('['.repeat(60_000))).toMatch(
       /^invalid_argument: the body has more than 500 levels at/
     )
     const deep = `${'['.repeat(30_000)}${']'.repeat(30_000)}`
-    expect(refusalOf(`{"ops":${deep}}`)).toMatch(/^invalid_argument: ops.0/)
+    expect(errorOf(`{"ops":${deep}}`)).toMatch(/^invalid_argument: ops.0/)
   })
 })

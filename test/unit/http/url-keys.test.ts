@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { BadRequest, keyOf } from '../../../src/http/url-keys.ts'
+import { BadRequest, decodeUrlKey } from '../../../src/http/url-keys.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 
 const nonEmpty = fc.string({ unit: 'binary', minLength: 1, maxLength: 200 })
@@ -9,15 +9,15 @@ test('any text survives as a percent-encoded key, any bytes as base64url', () =>
   fc.assert(
     fc.property(nonEmpty, (text) => {
       fc.pre(text !== '.' && text !== '..')
-      expect(keyOf(encodeURIComponent(text), undefined)).toEqual(utf8(text))
+      expect(decodeUrlKey(encodeURIComponent(text), undefined)).toEqual(utf8(text))
     })
   )
   fc.assert(
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 300 }), (bytes) => {
       const text = Buffer.from(bytes).toString('base64url')
-      expect(keyOf(text, 'base64url')).toEqual(bytes)
+      expect(decodeUrlKey(text, 'base64url')).toEqual(bytes)
       expect(
-        keyOf(encodeURIComponent(Buffer.from(bytes).toString('base64url')), 'base64url')
+        decodeUrlKey(encodeURIComponent(Buffer.from(bytes).toString('base64url')), 'base64url')
       ).toEqual(bytes)
     })
   )
@@ -27,7 +27,7 @@ test('whatever stands in a path is a key or a BadRequest', () => {
   fc.assert(
     fc.property(fc.string(), fc.constantFrom(undefined, 'base64url' as const), (text, encoding) => {
       try {
-        expect(keyOf(text, encoding).length).toBeGreaterThan(0)
+        expect(decodeUrlKey(text, encoding).length).toBeGreaterThan(0)
       } catch (error) {
         expect(error).toBeInstanceOf(BadRequest)
       }
@@ -50,11 +50,11 @@ test.each([
   ['_w==', 'base64url', /not base64url/],
   ['_x', 'base64url', /not base64url in canonical form/]
 ] as const)('key %s with encoding %s is refused', (text, encoding, line) => {
-  expect(() => keyOf(text, encoding)).toThrow(line)
+  expect(() => decodeUrlKey(text, encoding)).toThrow(line)
 })
 
 test('a key holds 4,096 bytes and no more, however it is written', () => {
-  expect(keyOf('%6b'.repeat(4_096), undefined)).toHaveLength(4_096)
-  const long = (): Uint8Array => keyOf('k'.repeat(4_097), undefined)
+  expect(decodeUrlKey('%6b'.repeat(4_096), undefined)).toHaveLength(4_096)
+  const long = (): Uint8Array => decodeUrlKey('k'.repeat(4_097), undefined)
   expect(long).toThrow(expect.objectContaining({ code: 'too_large' }))
 })

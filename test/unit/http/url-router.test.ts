@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { API } from '../../../src/http/api/table.ts'
-import { authorityOf, router } from '../../../src/http/url-router.ts'
+import { authorityOf, createRouter } from '../../../src/http/url-router.ts'
 
-const route = router(API)
+const route = createRouter(API)
 
 test.each([
   ['GET', '/v1/kv/a', 'get', 'a'],
@@ -24,8 +24,8 @@ test.each([
   ['GET', '/openapi.json', 'openapi', ''],
   ['GET', 'http://127.0.0.1:8101/livez', 'livez', ''],
   ['PUT', 'HTTP://a/v1/kv/b?ttl=1', 'put', 'b']
-])('%s %s is %s of %j', (method, url, call, key) => {
-  expect(route(method, url)).toEqual({ call, key })
+])('%s %s is %s of %j', (method, url, endpoint, key) => {
+  expect(route(method, url)).toEqual({ endpoint, key })
 })
 
 test.each([
@@ -50,7 +50,7 @@ test('whatever stands in a request line, it names one call or none', () => {
     fc.property(fc.constantFrom('GET', 'POST', 'x'), fc.string(), (method, text) => {
       for (const url of [text, `/v1/kv/${text}`]) {
         const target = route(method, url)
-        if (target !== undefined) expect(API).toHaveProperty(target.call)
+        if (target !== undefined) expect(API).toHaveProperty(target.endpoint)
       }
     })
   )

@@ -2,7 +2,7 @@ import { Compile, Meta } from 'typebox/schema'
 import { expect, test } from 'vitest'
 import { openApiDocument } from '../../../../src/http/api/openapi.ts'
 import { API } from '../../../../src/http/api/table.ts'
-import type { ApiCall } from '../../../../src/http/api/types.ts'
+import type { Endpoint } from '../../../../src/http/api/types.ts'
 import { OPENAPI_3_1 } from '../openapi-shape.ts'
 
 const document = JSON.parse(JSON.stringify(openApiDocument(API))) as Document
@@ -21,12 +21,12 @@ interface Document {
 function* objectsIn(at: unknown): Generator<Record<string, unknown>> {
   if (typeof at !== 'object' || at === null) return
   yield at as Record<string, unknown>
-  for (const inside of Object.values(at)) yield* objectsIn(inside)
+  for (const child of Object.values(at)) yield* objectsIn(child)
 }
 
 test('the document has the shape of OpenAPI 3.1', () => {
-  const [, objections] = Compile(OPENAPI_3_1).Errors(document)
-  expect(objections).toEqual([])
+  const [, errors] = Compile(OPENAPI_3_1).Errors(document)
+  expect(errors).toEqual([])
 })
 
 test('that shape is one that documents can fail', () => {
@@ -61,17 +61,17 @@ test('every reference leads somewhere', () => {
 })
 
 test('the table is told whole, each call under a name of its own', () => {
-  const told = Object.entries(document.paths).flatMap(([path, operations]) =>
+  const operations = Object.entries(document.paths).flatMap(([path, operations]) =>
     Object.entries(operations).map(([method, { operationId, parameters }]) => ({
       at: `${method} ${path}`,
       operationId,
       names: parameters.map(({ name }) => name)
     }))
   )
-  expect(new Set(told.map(({ operationId }) => operationId)).size).toBe(told.length)
-  for (const { path, method, head, query, headers } of Object.values<ApiCall>(API)) {
+  expect(new Set(operations.map(({ operationId }) => operationId)).size).toBe(operations.length)
+  for (const { path, method, head, query, headers } of Object.values<Endpoint>(API)) {
     for (const one of head ? [method, 'HEAD'] : [method]) {
-      const found = told.find(({ at }) => at === `${one.toLowerCase()} ${path}`)
+      const found = operations.find(({ at }) => at === `${one.toLowerCase()} ${path}`)
       expect(found?.names).toEqual(expect.arrayContaining(Object.keys({ ...query, ...headers })))
     }
   }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { API } from '../../../../src/http/api/table.ts'
 import { headerReader } from '../../../../src/http/request.ts'
-import { conditionOf, names } from '../../../../src/http/routes/keys.ts'
+import { conditionOf, matchesRevision } from '../../../../src/http/routes/keys.ts'
 
 const read = headerReader(API.put.headers, [])
 
@@ -24,7 +24,7 @@ test.each(['"17"', '', '**', '*, "1"'])('If-None-Match: %s is refused on a chang
 })
 
 test('a read may name several tags, weak ones too', () => {
-  expect(names('"1", W/"17"', 17)).toBe(true)
-  expect(names('*', 17)).toBe(true)
-  expect(names('"1", "7"', 17)).toBe(false)
+  expect(matchesRevision('"1", W/"17"', 17)).toBe(true)
+  expect(matchesRevision('*', 17)).toBe(true)
+  expect(matchesRevision('"1", "7"', 17)).toBe(false)
 })

@@ -1,42 +1,46 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import type { HttpDoor } from '../../../../src/http/server.ts'
+import type { HttpServer } from '../../../../src/http/server.ts'
 import { failure } from '../../../../src/protocol/errors.ts'
-import { type Answer, ask, codeOf, messageOf } from '../ask.ts'
-import type { TableCalls } from '../table-calls.ts'
-import { openTableDoor } from '../table-door.ts'
+import { codeOf, type HttpResponse, messageOf, sendRequest } from '../ask.ts'
+import type { FakeBackend } from '../table-calls.ts'
+import { startTestServer } from '../table-door.ts'
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
 beforeEach(async () => {
-  ;({ door, calls } = await openTableDoor())
+  ;({ server, backend } = await startTestServer())
 })
 
-afterEach(() => door.stop(0))
+afterEach(() => server.stop(0))
 
-function send(line: string, json?: unknown, headers: Record<string, string> = {}): Promise<Answer> {
+function send(
+  line: string,
+  json?: unknown,
+  headers: Record<string, string> = {}
+): Promise<HttpResponse> {
   const body = json === undefined ? {} : { body: JSON.stringify(json) }
-  return ask(door.url, line, { headers, ...body })
+  return sendRequest(server.url, line, { headers, ...body })
 }
 
-function jsonOf({ text }: Answer): unknown {
+function jsonOf({ text }: HttpResponse): unknown {
   return JSON.parse(text)
 }
 
-async function locked(key: string, json?: unknown): Promise<number> {
-  const answer = await send(`POST /v1/locks/${key}`, json)
-  expect(answer.status).toBe(200)
-  return (jsonOf(answer) as { token: number }).token
+async function acquire(key: string, json?: unknown): Promise<number> {
+  const response = await send(`POST /v1/locks/${key}`, json)
+  expect(response.status).toBe(200)
+  return (jsonOf(response) as { token: number }).token
 }
 
 test('goal: a lock is granted with its token, kept, shown and given back', async () => {
   const free = await send('GET /v1/locks/job')
   expect([free.status, jsonOf(free)]).toEqual([200, { held: false, token: 0 }])
-  const answer = await send('POST /v1/locks/job', { ttl: 20_000, wait: 0, owner: 'Ada' })
-  const { token } = jsonOf(answer) as { token: number }
-  expect(jsonOf(answer)).toEqual({ token, ttl: 20_000 })
+  const response = await send('POST /v1/locks/job', { ttl: 20_000, wait: 0, owner: 'Ada' })
+  const { token } = jsonOf(response) as { token: number }
+  expect(jsonOf(response)).toEqual({ token, ttl: 20_000 })
   expect(jsonOf(await send('GET /v1/locks/job'))).toEqual({
     held: true,
     token,
@@ -46,8 +50,8 @@ test('goal: a lock is granted with its token, kept, shown and given back', async
     shared: false,
     holders: 1
   })
-  const kept = await send('PUT /v1/locks/job', { token, ttl: 30_000 })
-  expect([kept.status, jsonOf(kept)]).toEqual([200, { token, ttl: 30_000 }])
+  const renewed = await send('PUT /v1/locks/job', { token, ttl: 30_000 })
+  expect([renewed.status, jsonOf(renewed)]).toEqual([200, { token, ttl: 30_000 }])
   expect(jsonOf(await send('GET /v1/locks/job'))).toMatchObject({ expiresIn: 30_000 })
   expect(jsonOf(await send('PUT /v1/locks/job', { token }))).toEqual({ token })
   const released = await send(`DELETE /v1/locks/job?token=${token}`)
@@ -57,75 +61,75 @@ test('goal: a lock is granted with its token, kept, shown and given back', async
 })
 
 test('goal: without a body it is exclusive, for ten seconds, after a wait of five', async () => {
-  const answer = await send('POST /v1/locks/job?timeout=700')
-  expect(jsonOf(answer)).toMatchObject({ ttl: 10_000 })
-  expect([calls.waits.at(-1), calls.timeouts.at(-1)]).toEqual([5_000, 700])
+  const response = await send('POST /v1/locks/job?timeout=700')
+  expect(jsonOf(response)).toMatchObject({ ttl: 10_000 })
+  expect([backend.waits.at(-1), backend.timeouts.at(-1)]).toEqual([5_000, 700])
   expect(codeOf(await send('POST /v1/locks/job', { shared: true }))).toBe('locked')
 })
 
 test('goal: who does not get it is told who has it, and since when', async () => {
-  await locked('job', { owner: 'Ada' })
-  calls.now += 3_000
-  const answer = await send('POST /v1/locks/job', { wait: 0 })
-  expect(answer.status).toBe(409)
-  expect(jsonOf(answer)).toMatchObject({
+  await acquire('job', { owner: 'Ada' })
+  backend.now += 3_000
+  const response = await send('POST /v1/locks/job', { wait: 0 })
+  expect(response.status).toBe(409)
+  expect(jsonOf(response)).toMatchObject({
     error: {
       code: 'locked',
       outcome: 'not_applied',
       retryable: true,
       owner: 'Ada',
-      since: calls.now - 3_000
+      since: backend.now - 3_000
     }
   })
 })
 
 test('goal: a token that is not held keeps nothing and releases nothing', async () => {
-  const token = await locked('job')
+  const token = await acquire('job')
   await send(`DELETE /v1/locks/job?token=${token}`)
-  for (const answer of [
+  for (const response of [
     await send('PUT /v1/locks/job', { token }),
     await send(`DELETE /v1/locks/job?token=${token}`),
     await send('PUT /v1/locks/other', { token: 1 })
   ]) {
-    expect([answer.status, codeOf(answer)]).toEqual([409, 'lock_lost'])
+    expect([response.status, codeOf(response)]).toEqual([409, 'lock_lost'])
   }
 })
 
 test('goal: a caller who hangs up gives up its wait', async () => {
-  calls.holding = true
-  const socket = connect({ port: Number(door.url.port), host: door.url.hostname })
-  socket.write(`POST /v1/locks/job HTTP/1.1\r\nhost: ${door.url.host}\r\n\r\n`)
-  while (calls.held.length === 0) await new Promise((resolve) => setImmediate(resolve))
+  backend.isPaused = true
+  const socket = connect({ port: Number(server.url.port), host: server.url.hostname })
+  socket.write(`POST /v1/locks/job HTTP/1.1\r\nhost: ${server.url.host}\r\n\r\n`)
+  while (backend.pending.length === 0) await new Promise((resolve) => setImmediate(resolve))
   socket.destroy()
   await once(socket, 'close')
-  while (calls.givenUp === 0) await new Promise((resolve) => setImmediate(resolve))
-  expect(calls.givenUp).toBe(1)
+  while (backend.cancelCount === 0) await new Promise((resolve) => setImmediate(resolve))
+  expect(backend.cancelCount).toBe(1)
 })
 
 test('goal: who hung up just before the grant leaves no lock behind', async () => {
-  calls.holding = true
-  const socket = connect({ port: Number(door.url.port), host: door.url.hostname })
-  socket.write(`POST /v1/locks/job HTTP/1.1\r\nhost: ${door.url.host}\r\n\r\n`)
-  while (calls.held.length === 0) await new Promise((resolve) => setImmediate(resolve))
+  backend.isPaused = true
+  const socket = connect({ port: Number(server.url.port), host: server.url.hostname })
+  socket.write(`POST /v1/locks/job HTTP/1.1\r\nhost: ${server.url.host}\r\n\r\n`)
+  while (backend.pending.length === 0) await new Promise((resolve) => setImmediate(resolve))
   const lock = { key: Buffer.from('job'), guard: false }
   // The kernel knows, and the server has not looked yet.
   const closed = new Promise<void>((resolve) => {
     socket.on('close', () => {
-      calls.holding = false
-      calls.answer(0)
-      expect([calls.locks.view(lock).holders, calls.givenUp]).toEqual([1, 0])
+      backend.isPaused = false
+      backend.complete(0)
+      expect([backend.locks.view(lock).holders, backend.cancelCount]).toEqual([1, 0])
       resolve()
     })
   })
   socket.destroy()
   await closed
-  while (calls.locks.view(lock).holders > 0) {
+  while (backend.locks.view(lock).holders > 0) {
     await new Promise((resolve) => setImmediate(resolve))
   }
 })
 
 test('goal: every change takes a fence, and is refused when the lock moved on', async () => {
-  const token = await locked('lock%20%2F1')
+  const token = await acquire('lock%20%2F1')
   const headers = { 'keymesh-fence-key': 'lock%20%2f1', 'keymesh-fence-token': String(token) }
   const changes: [line: string, body?: unknown][] = [
     ['PUT /v1/kv/a', 1],
@@ -134,28 +138,28 @@ test('goal: every change takes a fence, and is refused when the lock moved on', 
     ['DELETE /v1/kv/a']
   ]
   for (const [line, body] of changes) {
-    const answer = await send(line, body, headers)
-    expect([line, answer.status]).toEqual([line, 200])
-    expect(answer.headers['keymesh-session']).toBeDefined()
-    expect(answer.headers.etag).toBe(`"${(jsonOf(answer) as { revision: number }).revision}"`)
+    const response = await send(line, body, headers)
+    expect([line, response.status]).toEqual([line, 200])
+    expect(response.headers['keymesh-session']).toBeDefined()
+    expect(response.headers.etag).toBe(`"${(jsonOf(response) as { revision: number }).revision}"`)
   }
   await send(`DELETE /v1/locks/lock%20%2F1?token=${token}`)
   for (const [line, body] of changes) {
-    const answer = await send(line, body, headers)
-    expect([line, answer.status, codeOf(answer)]).toEqual([line, 412, 'fenced'])
+    const response = await send(line, body, headers)
+    expect([line, response.status, codeOf(response)]).toEqual([line, 412, 'fenced'])
   }
-  expect(calls.table.size).toBe(0)
+  expect(backend.table.size).toBe(0)
 })
 
 test('goal: a fenced change with an Idempotency-Key is a transaction under that key', async () => {
-  const token = String(await locked('job'))
+  const token = String(await acquire('job'))
   const headers = { 'keymesh-fence-key': 'job', 'idempotency-key': 'x' }
   const held = { ...headers, 'keymesh-fence-token': token }
   const stale = { ...headers, 'keymesh-fence-token': '99' }
   const put = await send('PUT /v1/kv/a?ttl=9000', 1, held)
   const { etag = '' } = put.headers
   expect([put.status, put.headers['keymesh-expires-in']]).toEqual([200, '9000'])
-  expect(Buffer.from(calls.transactions.at(-1)?.idempotency?.key ?? []).toString()).toBe('x')
+  expect(Buffer.from(backend.transactions.at(-1)?.idempotency?.key ?? []).toString()).toBe('x')
   const counted = await send('POST /v1/kv/n/increment', { by: 2 }, held)
   expect(jsonOf(counted)).toMatchObject({ value: 2 })
   for (const [more, code] of [
@@ -163,8 +167,8 @@ test('goal: a fenced change with an Idempotency-Key is a transaction under that 
     [{ ...stale, 'if-match': '"77"' }, 'fenced'],
     [{ ...stale, 'if-match': etag }, 'fenced']
   ] as const) {
-    const answer = await send('DELETE /v1/kv/a', undefined, more)
-    expect([answer.status, codeOf(answer), answer.headers.etag]).toEqual([412, code, etag])
+    const response = await send('DELETE /v1/kv/a', undefined, more)
+    expect([response.status, codeOf(response), response.headers.etag]).toEqual([412, code, etag])
   }
   expect(jsonOf(await send('DELETE /v1/kv/a', undefined, held))).toMatchObject({ existed: true })
   expect(jsonOf(await send('DELETE /v1/kv/a', undefined, held))).toEqual({ existed: false })
@@ -172,7 +176,7 @@ test('goal: a fenced change with an Idempotency-Key is a transaction under that 
 
 test('goal: who is refused for a lock is told of what the store showed', async () => {
   const put = await send('PUT /v1/kv/a', 1)
-  await locked('job')
+  await acquire('job')
   const stale = { 'keymesh-fence-key': 'job', 'keymesh-fence-token': '99' }
   const fenced = await send('PUT /v1/kv/a', 2, { ...stale, 'if-match': '"7"' })
   expect([fenced.status, codeOf(fenced)]).toEqual([412, 'fenced'])
@@ -183,7 +187,7 @@ test('goal: who is refused for a lock is told of what the store showed', async (
 })
 
 test('goal: an answer about a lock goes on from what its caller had seen', async () => {
-  calls.groups = [{ group: 2, applied: 9 }]
+  backend.groups = [{ group: 2, applied: 9 }]
   const first = (await send('PUT /v1/kv/a', 1)).headers['keymesh-session']?.toString() ?? ''
   const granted = await send('POST /v1/locks/job', {}, { 'keymesh-session': first })
   const refused = await send('POST /v1/locks/job', {}, { 'keymesh-session': first })
@@ -194,21 +198,21 @@ test('goal: an answer about a lock goes on from what its caller had seen', async
 })
 
 test('goal: a transaction takes conditions on locks', async () => {
-  const token = await locked('job')
+  const token = await acquire('job')
   const ops = [{ put: 'a', value: '1' }]
   const done = await send('POST /v1/txn', { if: [{ lock: 'job', token }], ops })
   expect(jsonOf(done)).toMatchObject({ committed: true })
-  const not = await send('POST /v1/txn', { if: [{ lock: 'job', token: token + 1 }], ops })
-  expect(jsonOf(not)).toMatchObject({ committed: false, failed: [0] })
+  const aborted = await send('POST /v1/txn', { if: [{ lock: 'job', token: token + 1 }], ops })
+  expect(jsonOf(aborted)).toMatchObject({ committed: false, failed: [0] })
 })
 
 test('goal: keys in base64url name locks, too', async () => {
-  await locked('_w?encoding=base64url')
-  expect(calls.locks.view({ key: Uint8Array.of(0xff), guard: false }).holders).toBe(1)
+  await acquire('_w?encoding=base64url')
+  expect(backend.locks.view({ key: Uint8Array.of(0xff), guard: false }).holders).toBe(1)
 })
 
 test('goal: a failure is told as it is', async () => {
-  calls.failing = failure('unavailable', 'no leader')
+  backend.forcedFailure = failure('unavailable', 'no leader')
   for (const [line, body] of [
     ['POST /v1/locks/a', {}],
     ['PUT /v1/locks/a', { token: 1 }],
@@ -236,10 +240,10 @@ test.each([
   ['GET /v1/kv/a', undefined, { 'keymesh-fence-key': 'a' }, /does not take the header/]
 ] as const)(
   'goal: what makes no sense is refused: %s %j %j',
-  async (line, json, headers, words) => {
-    const answer = await send(line, json, headers)
-    expect([answer.status, codeOf(answer)]).toEqual([400, 'invalid_argument'])
-    expect(messageOf(answer)).toMatch(words)
-    expect(calls.operations).toEqual([])
+  async (line, json, headers, message) => {
+    const response = await send(line, json, headers)
+    expect([response.status, codeOf(response)]).toEqual([400, 'invalid_argument'])
+    expect(messageOf(response)).toMatch(message)
+    expect(backend.operations).toEqual([])
   }
 )

@@ -8,10 +8,10 @@ import { Simulator } from '../../../../src/simulation/simulator.ts'
 const WORK_MS = 1_000
 
 /** A node that reads for all active scans in turn: two of them take twice as long. */
-class Scene {
-  readonly world = new Simulator('slots')
-  readonly life = this.world.spawn('node')
-  readonly slots = new ScanSlots(this.life.clock, this.life.timers)
+class Fixture {
+  readonly sim = new Simulator('slots')
+  readonly process = this.sim.spawn('node')
+  readonly slots = new ScanSlots(this.process.clock, this.process.timers)
   readonly ended: string[] = []
   readonly #active = new Map<string, { leftMs: number; done: () => void }>()
 
@@ -24,7 +24,7 @@ class Scene {
         this.ended.push(name)
         scan.done()
       }
-      this.life.timers.after(10, step)
+      this.process.timers.after(10, step)
     }
     step()
   }
@@ -41,37 +41,37 @@ class Scene {
         if (this.#active.delete(name)) done()
       }
     }
-    return this.slots.take(timeoutMs, start, () => this.ended.push(`${name} is late`))
+    return this.slots.acquire(timeoutMs, start, () => this.ended.push(`${name} is late`))
   }
 
-  pass(ms: number): void {
-    this.world.runUntil(this.world.now + ms)
+  advance(ms: number): void {
+    this.sim.runUntil(this.sim.now + ms)
   }
 }
 
 test('scans read one by one, in the order they came, and the rest are late', () => {
-  const scene = new Scene()
-  for (const name of 'abcdefgh') scene.scan(name)
-  expect(scene.active).toEqual(['a'])
-  scene.pass(4_500)
-  expect(scene.ended).toEqual(['a', 'b', 'c', 'd'])
-  scene.pass(5_000)
-  expect(scene.ended.slice(4)).toEqual(['g is late', 'h is late', 'e', 'f'])
-  scene.scan('i')
-  expect(scene.active).toEqual(['i'])
+  const fixture = new Fixture()
+  for (const name of 'abcdefgh') fixture.scan(name)
+  expect(fixture.active).toEqual(['a'])
+  fixture.advance(4_500)
+  expect(fixture.ended).toEqual(['a', 'b', 'c', 'd'])
+  fixture.advance(5_000)
+  expect(fixture.ended.slice(4)).toEqual(['g is late', 'h is late', 'e', 'f'])
+  fixture.scan('i')
+  expect(fixture.active).toEqual(['i'])
 })
 
 test('a scan that is given up leaves its slot, or the queue, to others', () => {
-  const scene = new Scene()
-  const [first, , third] = ['a', 'b', 'c', 'd'].map((name) => scene.scan(name))
+  const fixture = new Fixture()
+  const [first, , third] = ['a', 'b', 'c', 'd'].map((name) => fixture.scan(name))
   third?.()
   first?.()
   first?.()
-  expect(scene.active).toEqual(['b'])
-  scene.pass(10_000)
-  expect(scene.ended.sort()).toEqual(['b', 'd'])
+  expect(fixture.active).toEqual(['b'])
+  fixture.advance(10_000)
+  expect(fixture.ended.sort()).toEqual(['b', 'd'])
   first?.()
-  scene.scan('e')
-  scene.scan('f')
-  expect(scene.active).toEqual(['e'])
+  fixture.scan('e')
+  fixture.scan('f')
+  expect(fixture.active).toEqual(['e'])
 })

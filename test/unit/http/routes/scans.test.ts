@@ -3,11 +3,11 @@ import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import type { HttpDoor } from '../../../../src/http/server.ts'
+import type { HttpServer } from '../../../../src/http/server.ts'
 import { failure } from '../../../../src/protocol/errors.ts'
-import { type Answer, ask, codeOf, messageOf, type Question } from '../ask.ts'
-import type { TableCalls } from '../table-calls.ts'
-import { openTableDoor } from '../table-door.ts'
+import { codeOf, type HttpResponse, messageOf, type RequestParts, sendRequest } from '../ask.ts'
+import type { FakeBackend } from '../table-calls.ts'
+import { startTestServer } from '../table-door.ts'
 import { viewOf } from '../table-scans.ts'
 
 // Ranges as a caller sees them: the door on a real socket, a table of eight partitions behind it.
@@ -15,30 +15,31 @@ import { viewOf } from '../table-scans.ts'
 
 const PARTITIONS = 8
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
 beforeEach(async () => {
-  ;({ door, calls } = await openTableDoor())
-  calls.shown = viewOf(calls, PARTITIONS)
+  ;({ server, backend } = await startTestServer())
+  backend.clusterView = viewOf(backend, PARTITIONS)
 })
-afterEach(() => door.stop(0))
+afterEach(() => server.stop(0))
 
 interface Page {
   readonly entries: readonly { key: unknown; value?: unknown; revision: number }[]
   readonly cursor?: string
 }
 
-const say = (line: string, question?: Question): Promise<Answer> => ask(door.url, line, question)
+const send = (line: string, parts?: RequestParts): Promise<HttpResponse> =>
+  sendRequest(server.url, line, parts)
 const read = async (query: string): Promise<Page> => {
-  const answer = await say(`GET /v1/kv${query}`)
-  expect(answer.status).toBe(200)
-  return JSON.parse(answer.text) as Page
+  const response = await send(`GET /v1/kv${query}`)
+  expect(response.status).toBe(200)
+  return JSON.parse(response.text) as Page
 }
 
 async function fill(count: number): Promise<string[]> {
   const keys = Array.from({ length: count }, (_, i) => `u:${String(i).padStart(4, '0')}`)
-  for (const key of keys) await say(`PUT /v1/kv/${key}`, { body: `of ${key}` })
+  for (const key of keys) await send(`PUT /v1/kv/${key}`, { body: `of ${key}` })
   return keys
 }
 
@@ -57,7 +58,7 @@ async function readAll(query: string): Promise<{ keys: unknown[]; pages: number 
 describe('goal: pages in byte order over all partitions, to the end', () => {
   test('each key once, forward and in reverse', async () => {
     const keys = await fill(230)
-    await say('PUT /v1/kv/t:other', { body: 'x' })
+    await send('PUT /v1/kv/t:other', { body: 'x' })
     const forward = await readAll('?prefix=u:')
     expect(forward.keys).toEqual(keys)
     expect(forward.pages).toBe(3)
@@ -68,8 +69,8 @@ describe('goal: pages in byte order over all partitions, to the end', () => {
   })
 
   test('values, revisions, ttl and keys only', async () => {
-    await say('PUT /v1/kv/a', { body: 'one' })
-    await say('PUT /v1/kv/b?ttl=900', { body: Uint8Array.of(255) })
+    await send('PUT /v1/kv/a', { body: 'one' })
+    await send('PUT /v1/kv/b?ttl=900', { body: Uint8Array.of(255) })
     expect(await read('?prefix=')).toEqual({
       entries: [
         { key: 'a', value: 'one', revision: 1 },
@@ -83,43 +84,43 @@ describe('goal: pages in byte order over all partitions, to the end', () => {
   })
 
   test('keys that are no text', async () => {
-    await say('PUT /v1/kv/_wE?encoding=base64url', { body: 'x' })
+    await send('PUT /v1/kv/_wE?encoding=base64url', { body: 'x' })
     expect((await read('?keysOnly=true')).entries[0]?.key).toEqual({ base64: '/wE=' })
     const query = '?prefix=_w&encoding=base64url&keysOnly=true'
     expect((await read(query)).entries[0]?.key).toBe('_wE')
-    const answer = await say('GET /v1/kv?prefix=%FF')
-    expect(answer.status).toBe(400)
-    expect(messageOf(answer)).toBe(
+    const response = await send('GET /v1/kv?prefix=%FF')
+    expect(response.status).toBe(400)
+    expect(messageOf(response)).toBe(
       'the query has a % that does not stand for UTF-8: ' +
         'send keys of other bytes with encoding=base64url'
     )
   })
 
   test('a tag sends the scan to one partition', async () => {
-    await say('PUT /v1/kv/{ada}:1', { body: 'x' })
-    await say('PUT /v1/kv/{ada}:2', { body: 'y' })
-    calls.operations.length = 0
+    await send('PUT /v1/kv/{ada}:1', { body: 'x' })
+    await send('PUT /v1/kv/{ada}:2', { body: 'y' })
+    backend.operations.length = 0
     expect((await read('?prefix={ada}:')).entries).toHaveLength(2)
-    expect(calls.operations).toHaveLength(1)
-    calls.operations.length = 0
+    expect(backend.operations).toHaveLength(1)
+    backend.operations.length = 0
     await read('?prefix={ada')
-    expect(calls.operations).toHaveLength(PARTITIONS)
+    expect(backend.operations).toHaveLength(PARTITIONS)
   })
 
   test('skewed keys fill a page all the same', async () => {
-    for (let i = 0; i < 150; i++) await say(`PUT /v1/kv/x{hot}${String(i).padStart(3, '0')}`)
+    for (let i = 0; i < 150; i++) await send(`PUT /v1/kv/x{hot}${String(i).padStart(3, '0')}`)
     expect((await read('?prefix=x&limit=120')).entries).toHaveLength(120)
   })
 
   test('a page holds at most 4 MiB, and any one entry', async () => {
     const text = 'v'.repeat(700_000)
     for (const key of ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']) {
-      await say(`PUT /v1/kv/{t}${key}`, { body: text })
+      await send(`PUT /v1/kv/{t}${key}`, { body: text })
     }
-    const first = await say('GET /v1/kv?prefix={t}')
+    const first = await send('GET /v1/kv?prefix={t}')
     expect(first.bytes.length).toBeLessThanOrEqual(4 * 1024 * 1024)
     expect((await readAll('?prefix={t}')).keys).toHaveLength(8)
-    await say('PUT /v1/kv/big', { body: Buffer.alloc(1_000_000, 1) })
+    await send('PUT /v1/kv/big', { body: Buffer.alloc(1_000_000, 1) })
     expect((await read('?prefix=big')).entries).toHaveLength(1)
   })
 })
@@ -136,31 +137,31 @@ describe('goal: what makes no sense is refused, and says why', () => {
     ['?keysOnly=1', 'keysOnly must be true or false'],
     ['?prefx=a', 'unknown query parameter']
   ])('%s', async (query, message) => {
-    const answer = await say(`GET /v1/kv${query}`)
-    expect([answer.status, messageOf(answer)]).toEqual([400, expect.stringContaining(message)])
+    const response = await send(`GET /v1/kv${query}`)
+    expect([response.status, messageOf(response)]).toEqual([400, expect.stringContaining(message)])
   })
 
   test('a node without a map, and one that fails', async () => {
-    calls.failing = failure('timeout', 'late')
-    expect(codeOf(await say('GET /v1/kv'))).toBe('timeout')
-    calls.shown = undefined
-    expect(codeOf(await say('GET /v1/kv'))).toBe('unavailable')
+    backend.forcedFailure = failure('timeout', 'late')
+    expect(codeOf(await send('GET /v1/kv'))).toBe('timeout')
+    backend.clusterView = undefined
+    expect(codeOf(await send('GET /v1/kv'))).toBe('unavailable')
   })
 })
 
 describe('goal: a session sees what it was shown, and no older', () => {
   test('floors go to every partition and come back from every one', async () => {
     await fill(3)
-    calls.applied = 5
-    const token = (await say('GET /v1/kv?prefix=u:')).headers['keymesh-session'] ?? ''
+    backend.applied = 5
+    const token = (await send('GET /v1/kv?prefix=u:')).headers['keymesh-session'] ?? ''
     expect(token.match(/-5/g)).toHaveLength(PARTITIONS)
-    calls.operations.length = 0
+    backend.operations.length = 0
     const headers = { 'keymesh-session': token }
-    await say('GET /v1/kv?prefix=u:&consistency=session', { headers })
-    const [operation] = calls.operations
+    await send('GET /v1/kv?prefix=u:&consistency=session', { headers })
+    const [operation] = backend.operations
     expect(operation?.kind === 'scan' && operation.minApplied?.get(2)?.applied).toBe(5)
-    calls.stalenessMs = 70
-    const old = await say('GET /v1/kv?consistency=eventual')
+    backend.stalenessMs = 70
+    const old = await send('GET /v1/kv?consistency=eventual')
     expect(old.headers['keymesh-staleness-ms']).toBe('70')
   })
 })
@@ -168,27 +169,27 @@ describe('goal: a session sees what it was shown, and no older', () => {
 describe('goal: a prefix is deleted as a whole, and nothing else', () => {
   test('counts what it deleted', async () => {
     await fill(70)
-    await say('PUT /v1/kv/v:1', { body: 'stays' })
-    const answer = await say('DELETE /v1/kv?prefix=u:')
-    expect([answer.status, answer.text]).toEqual([200, '{"deleted":70}'])
+    await send('PUT /v1/kv/v:1', { body: 'stays' })
+    const response = await send('DELETE /v1/kv?prefix=u:')
+    expect([response.status, response.text]).toEqual([200, '{"deleted":70}'])
     expect((await read('')).entries.map(({ key }) => key)).toEqual(['v:1'])
-    expect((await say('DELETE /v1/kv?prefix=u:')).text).toBe('{"deleted":0}')
+    expect((await send('DELETE /v1/kv?prefix=u:')).text).toBe('{"deleted":0}')
   })
 
   test('an empty prefix is refused', async () => {
     await fill(1)
     for (const query of ['', '?prefix=']) {
-      const answer = await say(`DELETE /v1/kv${query}`)
-      expect([answer.status, codeOf(answer)]).toEqual([400, 'invalid_argument'])
+      const response = await send(`DELETE /v1/kv${query}`)
+      expect([response.status, codeOf(response)]).toEqual([400, 'invalid_argument'])
     }
     expect((await read('')).entries).toHaveLength(1)
   })
 
   test('what failed before anything was deleted surely did nothing', async () => {
     await fill(1)
-    calls.failing = failure('timeout', 'late')
-    const answer = await say('DELETE /v1/kv?prefix=u:')
-    expect(JSON.parse(answer.text)).toMatchObject({
+    backend.forcedFailure = failure('timeout', 'late')
+    const response = await send('DELETE /v1/kv?prefix=u:')
+    expect(JSON.parse(response.text)).toMatchObject({
       error: { code: 'unavailable', outcome: 'not_applied' }
     })
   })
@@ -196,7 +197,7 @@ describe('goal: a prefix is deleted as a whole, and nothing else', () => {
 
 /** What a caller has seen of thousands of partitions is more than `fetch` takes in headers. */
 async function readWide(query: string): Promise<Page> {
-  const request = get(new URL(`/v1/kv${query}`, door.url), { maxHeaderSize: 128 * 1024 })
+  const request = get(new URL(`/v1/kv${query}`, server.url), { maxHeaderSize: 128 * 1024 })
   const [response] = (await once(request, 'response')) as [IncomingMessage]
   expect(response.statusCode).toBe(200)
   return JSON.parse(await text(response)) as Page
@@ -204,8 +205,8 @@ async function readWide(query: string): Promise<Page> {
 
 test('4,096 partitions are scanned by several callers at once', async () => {
   const keys = await fill(50)
-  calls.shown = viewOf(calls, 4_096)
-  calls.timeouts.length = 0
+  backend.clusterView = viewOf(backend, 4_096)
+  backend.timeouts.length = 0
   const pages = await Promise.all([1, 2, 3, 4].map(() => readWide('?limit=30')))
   for (const { entries, cursor } of pages) {
     const rest = await readWide(`?cursor=${cursor}`)
@@ -213,8 +214,8 @@ test('4,096 partitions are scanned by several callers at once', async () => {
     expect(rest.cursor).toBe(undefined)
   }
   // Of the first, which had to wait for nobody.
-  expect(calls.timeouts[0]).toBeGreaterThan(20_000)
-  calls.timeouts.length = 0
+  expect(backend.timeouts[0]).toBeGreaterThan(20_000)
+  backend.timeouts.length = 0
   await readWide('?limit=30&timeout=3000')
-  expect(Math.max(...calls.timeouts)).toBeLessThanOrEqual(3_000)
+  expect(Math.max(...backend.timeouts)).toBeLessThanOrEqual(3_000)
 })

@@ -1,14 +1,14 @@
 import { Buffer } from 'node:buffer'
 import { connect } from 'node:net'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import { NOBODY } from '../../../../src/http/backend.ts'
-import type { HttpDoor } from '../../../../src/http/server.ts'
+import { STARTING_BACKEND } from '../../../../src/http/backend.ts'
+import type { HttpServer } from '../../../../src/http/server.ts'
 import { type Code, failure } from '../../../../src/protocol/errors.ts'
 import type { Result } from '../../../../src/protocol/result.ts'
 import { formatTransactionId } from '../../../../src/protocol/transaction.ts'
-import { type Answer, ask, codeOf, type Question } from '../ask.ts'
-import { type TableCalls, TRANSACTION } from '../table-calls.ts'
-import { openTableDoor } from '../table-door.ts'
+import { codeOf, type HttpResponse, type RequestParts, sendRequest } from '../ask.ts'
+import { type FakeBackend, TRANSACTION } from '../table-calls.ts'
+import { startTestServer } from '../table-door.ts'
 
 // Transactions as a caller sees them: the door on a real socket, a table behind it. Every answer is
 // held against /openapi.json by `ask`.
@@ -16,24 +16,25 @@ import { openTableDoor } from '../table-door.ts'
 const ID = formatTransactionId(TRANSACTION)
 const CLUSTER = '0123456789abcdef'
 
-let door: HttpDoor
-let calls: TableCalls
+let server: HttpServer
+let backend: FakeBackend
 
 beforeEach(async () => {
-  ;({ door, calls } = await openTableDoor())
+  ;({ server, backend } = await startTestServer())
 })
-afterEach(() => door.stop(0))
+afterEach(() => server.stop(0))
 
-const say = (line: string, question?: Question): Promise<Answer> => ask(door.url, line, question)
-const run = (json: unknown, query = '', headers = {}): Promise<Answer> =>
-  say(`POST /v1/txn${query}`, { body: JSON.stringify(json), headers })
-const jsonOf = ({ text }: Answer): unknown => JSON.parse(text)
+const send = (line: string, parts?: RequestParts): Promise<HttpResponse> =>
+  sendRequest(server.url, line, parts)
+const run = (json: unknown, query = '', headers = {}): Promise<HttpResponse> =>
+  send(`POST /v1/txn${query}`, { body: JSON.stringify(json), headers })
+const jsonOf = ({ text }: HttpResponse): unknown => JSON.parse(text)
 
 describe('goal: a transaction answers what each of its operations gave', () => {
   test('committed: the results of ops, in their order', async () => {
-    await say('PUT /v1/kv/old', { body: 'x' })
-    await say('PUT /v1/kv/n?ttl=900', { body: '4' })
-    const answer = await run({
+    await send('PUT /v1/kv/old', { body: 'x' })
+    await send('PUT /v1/kv/n?ttl=900', { body: '4' })
+    const response = await run({
       ops: [
         { put: 'a', value: 'grün' },
         { get: 'a' },
@@ -46,7 +47,7 @@ describe('goal: a transaction answers what each of its operations gave', () => {
         { increment: 'fresh' }
       ]
     })
-    expect([answer.status, jsonOf(answer)]).toEqual([
+    expect([response.status, jsonOf(response)]).toEqual([
       200,
       {
         id: ID,
@@ -67,7 +68,7 @@ describe('goal: a transaction answers what each of its operations gave', () => {
   })
 
   test('a condition does not hold: which, and the results of else', async () => {
-    await say('PUT /v1/kv/a', { body: 'x' })
+    await send('PUT /v1/kv/a', { body: 'x' })
     const json = {
       if: [
         { key: 'a', revision: 9 },
@@ -86,7 +87,7 @@ describe('goal: a transaction answers what each of its operations gave', () => {
       failed: [0, 2],
       results: []
     })
-    expect((await say('GET /v1/kv/a')).text).toBe('x')
+    expect((await send('GET /v1/kv/a')).text).toBe('x')
   })
 
   test('conditions alone are a check; what wrote nothing has no id', async () => {
@@ -99,9 +100,9 @@ describe('goal: a transaction answers what each of its operations gave', () => {
 
   test('keys in base64url, and only they', async () => {
     const ops = [{ put: '_w', value: '_w' }, { get: '_w' }]
-    const answer = await run({ ops }, '?encoding=base64url')
-    expect(jsonOf(answer)).toMatchObject({ results: [{}, { value: '_w' }] })
-    expect([...calls.table.keys()]).toEqual(['\xff'])
+    const response = await run({ ops }, '?encoding=base64url')
+    expect(jsonOf(response)).toMatchObject({ results: [{}, { value: '_w' }] })
+    expect([...backend.table.keys()]).toEqual(['\xff'])
   })
 })
 
@@ -122,22 +123,22 @@ describe('goal: what cannot be run is told so, and nothing is', () => {
   ]
 
   test.each(cases)('%j%s %j: %s', async (json, query, headers, code) => {
-    const answer = await run(json, query, headers)
-    expect(codeOf(answer)).toBe(code)
-    expect(calls.transactions).toEqual([])
+    const response = await run(json, query, headers)
+    expect(codeOf(response)).toBe(code)
+    expect(backend.transactions).toEqual([])
   })
 
   test('a body that is no JSON, and one that is too long', async () => {
-    expect(codeOf(await say('POST /v1/txn', { body: '{"ops"' }))).toBe('invalid_argument')
-    expect(codeOf(await say('POST /v1/txn'))).toBe('invalid_argument')
+    expect(codeOf(await send('POST /v1/txn', { body: '{"ops"' }))).toBe('invalid_argument')
+    expect(codeOf(await send('POST /v1/txn'))).toBe('invalid_argument')
     const body = Buffer.alloc(25 * 1024 * 1024 + 1, ' ')
-    expect(codeOf(await say('POST /v1/txn', { body }))).toBe('too_large')
-    expect(calls.transactions).toEqual([])
+    expect(codeOf(await send('POST /v1/txn', { body }))).toBe('too_large')
+    expect(backend.transactions).toEqual([])
   })
 
   test('the same path has no other method', async () => {
     for (const line of ['GET /v1/txn', 'PUT /v1/txn', `DELETE /v1/txn/${ID}`, 'POST /v1/txn/x']) {
-      expect(codeOf(await say(line))).toBe('unknown_route')
+      expect(codeOf(await send(line))).toBe('unknown_route')
     }
   })
 })
@@ -145,17 +146,21 @@ describe('goal: what cannot be run is told so, and nothing is', () => {
 test('goal: 8 MiB of bytes that are no text fit in one body', async () => {
   const value = { base64: Buffer.alloc(1024 * 1024 - 1, 0xff).toString('base64') }
   const ops = Array.from({ length: 8 }, (_, i) => ({ put: String(i), value }))
-  const answer = await run({ ops })
-  expect([answer.status, calls.table.get('7')?.value.length]).toEqual([200, 1024 * 1024 - 1])
+  const response = await run({ ops })
+  expect([response.status, backend.table.get('7')?.value.length]).toEqual([200, 1024 * 1024 - 1])
 })
 
 describe('goal: a failure tells what is certain', () => {
   const ended = (code: Code, outcome: 'not_applied' | 'unknown' = 'not_applied') => {
-    calls.transacting = { ok: false, failure: failure(code, 'so it is', outcome), id: TRANSACTION }
+    backend.forcedTransactionOutcome = {
+      ok: false,
+      failure: failure(code, 'so it is', outcome),
+      id: TRANSACTION
+    }
   }
-  const errorOf = (answer: Answer) => [
-    answer.status,
-    (jsonOf(answer) as { readonly error: Record<string, unknown> }).error
+  const errorOf = (response: HttpResponse) => [
+    response.status,
+    (jsonOf(response) as { readonly error: Record<string, unknown> }).error
   ]
 
   test.each([
@@ -172,8 +177,8 @@ describe('goal: a failure tells what is certain', () => {
 
   test('an unknown outcome has the id to ask for', async () => {
     ended('unknown_outcome', 'unknown')
-    const answer = await run({ ops: [{ delete: 'a' }] })
-    expect(errorOf(answer)).toEqual([
+    const response = await run({ ops: [{ delete: 'a' }] })
+    expect(errorOf(response)).toEqual([
       504,
       {
         code: 'unknown_outcome',
@@ -186,7 +191,7 @@ describe('goal: a failure tells what is certain', () => {
   })
 
   test('a result that no operation gives is a fault, not an end of the process', async () => {
-    calls.transacting = {
+    backend.forcedTransactionOutcome = {
       ok: true,
       id: TRANSACTION,
       committed: true,
@@ -201,38 +206,38 @@ describe('goal: a failure tells what is certain', () => {
   })
 
   test('a node that starts is unavailable', async () => {
-    door.serve(NOBODY)
+    server.serve(STARTING_BACKEND)
     expect(codeOf(await run({ ops: [{ get: 'a' }] }))).toBe('unavailable')
-    expect(codeOf(await say(`GET /v1/txn/${ID}`))).toBe('unavailable')
+    expect(codeOf(await send(`GET /v1/txn/${ID}`))).toBe('unavailable')
   })
 })
 
 test('goal: who hangs up gives the transaction up', async () => {
-  calls.holding = true
-  const { hostname, port } = door.url
+  backend.isPaused = true
+  const { hostname, port } = server.url
   const socket = connect(Number(port), hostname)
   const body = JSON.stringify({ ops: [{ get: 'a' }] })
   const head = `POST /v1/txn HTTP/1.1\r\nhost: localhost\r\ncontent-length: ${body.length}`
   socket.write(`${head}\r\n\r\n${body}`)
-  await expect.poll(() => calls.held.length).toBe(1)
+  await expect.poll(() => backend.pending.length).toBe(1)
   socket.destroy()
-  await expect.poll(() => calls.givenUp).toBe(1)
+  await expect.poll(() => backend.cancelCount).toBe(1)
 })
 
 test('goal: the timeout and the trace go along, 5,000 ms unless given', async () => {
   const ops = [{ get: 'a' }]
   await run({ ops })
   await run({ ops }, '?timeout=60', { 'x-request-id': 'mine' })
-  expect(calls.timeouts[0]).toBeGreaterThan(4_000)
-  expect(calls.timeouts[1]).toBeLessThanOrEqual(60)
-  expect(calls.traces).toEqual(['', 'mine'])
+  expect(backend.timeouts[0]).toBeGreaterThan(4_000)
+  expect(backend.timeouts[1]).toBeLessThanOrEqual(60)
+  expect(backend.traces).toEqual(['', 'mine'])
 })
 
 test('goal: transactions are counted as other requests are', async () => {
   await run({ ops: [{ get: 'a' }] })
   await run({})
-  await say(`GET /v1/txn/${ID}`)
-  const { text } = await say('GET /metrics')
+  await send(`GET /v1/txn/${ID}`)
+  const { text } = await send('GET /metrics')
   for (const line of [
     'keymesh_http_requests_total{call="txn",status="200",code=""} 1',
     'keymesh_http_requests_total{call="txn",status="400",code="invalid_argument"} 1',
@@ -247,7 +252,7 @@ describe('goal: a session goes on from every group the transaction saw', () => {
   const token = (parts: string): string => `1.${CLUSTER}.${parts}`
 
   test('the highest of each, and what was seen before', async () => {
-    calls.groups = [
+    backend.groups = [
       { group: 5, applied: 20 },
       { group: 2, applied: 36 }
     ]
@@ -260,7 +265,11 @@ describe('goal: a session goes on from every group the transaction saw', () => {
 
   test('a failure gives it back as it came', async () => {
     const session = { 'keymesh-session': token('2-z') }
-    calls.transacting = { ok: false, failure: failure('contention', ''), id: undefined }
+    backend.forcedTransactionOutcome = {
+      ok: false,
+      failure: failure('contention', ''),
+      id: undefined
+    }
     expect((await run({ ops }, '', session)).headers['keymesh-session']).toBe(token('2-z'))
     expect((await run({ ops })).headers['keymesh-session']).toBeUndefined()
     expect((await run({}, '', session)).headers['keymesh-session']).toBe(token('2-z'))
@@ -274,26 +283,26 @@ describe('goal: GET /v1/txn/{id} tells what became of a transaction', () => {
     [{ type: 'ended', committed: false }, 'aborted'],
     [{ type: 'gone' }, 'unknown']
   ] as [Result, string][])('%j: %s', async (result, state) => {
-    calls.outcome = result
-    const answer = await say(`GET /v1/txn/${ID}`)
-    expect([answer.status, jsonOf(answer)]).toEqual([200, { id: ID, state }])
-    expect(answer.headers['keymesh-session']).toBe(`1.${CLUSTER}.1-1`)
-    expect(calls.operations).toEqual([{ kind: 'outcome', of: TRANSACTION }])
-    expect((await say(`HEAD /v1/txn/${ID}`)).status).toBe(200)
+    backend.outcome = result
+    const response = await send(`GET /v1/txn/${ID}`)
+    expect([response.status, jsonOf(response)]).toEqual([200, { id: ID, state }])
+    expect(response.headers['keymesh-session']).toBe(`1.${CLUSTER}.1-1`)
+    expect(backend.operations).toEqual([{ kind: 'outcome', of: TRANSACTION }])
+    expect((await send(`HEAD /v1/txn/${ID}`)).status).toBe(200)
   })
 
   test('what is no id is refused', async () => {
     for (const id of ['x', '', `${ID}/`, `${ID}0000000000`, ID.toUpperCase(), `${ID}%20`]) {
-      expect(codeOf(await say(`GET /v1/txn/${id}`))).toBe('invalid_argument')
+      expect(codeOf(await send(`GET /v1/txn/${id}`))).toBe('invalid_argument')
     }
-    expect(codeOf(await say(`GET /v1/txn/${ID}?consistency=strong`))).toBe('invalid_argument')
-    expect(calls.operations).toEqual([])
+    expect(codeOf(await send(`GET /v1/txn/${ID}?consistency=strong`))).toBe('invalid_argument')
+    expect(backend.operations).toEqual([])
   })
 
   test('a failure is told, and so is an answer about nothing of the kind', async () => {
-    calls.outcome = { type: 'done' }
-    expect(codeOf(await say(`GET /v1/txn/${ID}`))).toBe('internal')
-    calls.failing = failure('timeout', 'no answer came')
-    expect(codeOf(await say(`GET /v1/txn/${ID}`))).toBe('timeout')
+    backend.outcome = { type: 'done' }
+    expect(codeOf(await send(`GET /v1/txn/${ID}`))).toBe('internal')
+    backend.forcedFailure = failure('timeout', 'no answer came')
+    expect(codeOf(await send(`GET /v1/txn/${ID}`))).toBe('timeout')
   })
 })

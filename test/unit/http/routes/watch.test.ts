@@ -1,7 +1,7 @@
 import { connect } from 'node:net'
 import { afterEach, expect, test } from 'vitest'
-import { NOBODY } from '../../../../src/http/backend.ts'
-import { type HttpDoor, openHttp } from '../../../../src/http/server.ts'
+import { STARTING_BACKEND } from '../../../../src/http/backend.ts'
+import { type HttpServer, startHttpServer } from '../../../../src/http/server.ts'
 import type { OpenWatch, WatchItem, WatchSpec } from '../../../../src/operations/watcher.ts'
 import { silentLogger } from '../../../../src/platform/logger.ts'
 import { utf8, utf8Text } from '../../../../src/protocol/bytes.ts'
@@ -10,22 +10,22 @@ import { type Failure, failure } from '../../../../src/protocol/errors.ts'
 // Goal: a watch over HTTP is a stream of events as the contract has them, that goes on from where
 // its caller stood, and lets go of everything when either side ends.
 
-let door: HttpDoor | undefined
+let server: HttpServer | undefined
 afterEach(async () => {
-  await door?.stop(0)
+  await server?.stop(0)
 })
 
 /** A watch that tells what it is given. */
-class Source implements OpenWatch {
+class FakeWatch implements OpenWatch {
   readonly items: WatchItem[] = []
   failed: Failure | undefined
   isClosed = false
   readonly request: Omit<WatchSpec, 'near'>
-  readonly #onNews: () => void
+  readonly #onUpdate: () => void
 
-  constructor(request: Omit<WatchSpec, 'near'>, onNews: () => void) {
+  constructor(request: Omit<WatchSpec, 'near'>, onUpdate: () => void) {
     this.request = request
-    this.#onNews = onNews
+    this.#onUpdate = onUpdate
   }
 
   start(): void {}
@@ -42,33 +42,33 @@ class Source implements OpenWatch {
     this.isClosed = true
   }
 
-  tell(...items: WatchItem[]): void {
+  emit(...items: WatchItem[]): void {
     this.items.push(...items)
-    this.#onNews()
+    this.#onUpdate()
   }
 
   fail(code: 'compacted' | 'unavailable'): void {
     this.failed = failure(code, 'because')
-    this.#onNews()
+    this.#onUpdate()
   }
 }
 
-const sources: Source[] = []
+const watches: FakeWatch[] = []
 
-async function open(setUp: (source: Source) => void = () => {}): Promise<string> {
-  sources.length = 0
-  const place = { host: '127.0.0.1', port: 0 }
-  door = await openHttp({ place: place, token: undefined, logger: silentLogger })
-  door.serve({
-    ...NOBODY,
-    watch: (request, onNews) => {
-      const source = new Source(request, onNews)
-      sources.push(source)
-      setUp(source)
-      return source
+async function open(setUp: (watch: FakeWatch) => void = () => {}): Promise<string> {
+  watches.length = 0
+  const address = { host: '127.0.0.1', port: 0 }
+  server = await startHttpServer({ address, token: undefined, logger: silentLogger })
+  server.serve({
+    ...STARTING_BACKEND,
+    watch: (request, onUpdate) => {
+      const watch = new FakeWatch(request, onUpdate)
+      watches.push(watch)
+      setUp(watch)
+      return watch
     }
   })
-  return String(door.url)
+  return String(server.url)
 }
 
 const progress = (cursor: string): WatchItem => ({ type: 'progress', cursor })
@@ -93,19 +93,19 @@ async function read(response: Response, until: string): Promise<string> {
 }
 
 test('changes come as events, each with its cursor', async () => {
-  const url = await open((source) => source.items.push(progress('1-a-1-0')))
+  const url = await open((watch) => watch.items.push(progress('1-a-1-0')))
   const response = await fetch(`${url}v1/watch?prefix=user:`)
   expect(response.status).toBe(200)
   expect(response.headers.get('content-type')).toBe('text/event-stream')
   expect(await read(response, '\n\n')).toBe('event: progress\nid: 1-a-1-0\ndata: {}\n\n')
-  const [source] = sources
-  source?.tell(change('user:1', 'Ada', '1-a-1-4'), change('user:2', undefined, '1-a-1-5'))
+  const [watch] = watches
+  watch?.emit(change('user:1', 'Ada', '1-a-1-4'), change('user:2', undefined, '1-a-1-5'))
   expect(await read(response, 'expired":true}\n\n')).toBe(
     'event: put\nid: 1-a-1-4\ndata: {"key":"user:1","value":"Ada","revision":3}\n\n' +
       'event: delete\nid: 1-a-1-5\ndata: {"key":"user:2","revision":3,"expired":true}\n\n'
   )
   await response.body?.cancel()
-  await expect.poll(() => source?.isClosed).toBe(true)
+  await expect.poll(() => watch?.isClosed).toBe(true)
 })
 
 test('HEAD tells what would come, and watches nothing', async () => {
@@ -115,20 +115,20 @@ test('HEAD tells what would come, and watches nothing', async () => {
   expect(response.headers.get('content-type')).toBe('text/event-stream')
   expect(response.headers.has('content-length')).toBe(false)
   expect(await response.text()).toBe('')
-  expect(sources).toEqual([])
+  expect(watches).toEqual([])
 })
 
 test('goal: an EventSource survives what passes by itself: its first event is late', async () => {
   const url = await open()
-  const answer = fetch(`${url}v1/watch?prefix=&from=1-a-1-7`)
-  await expect.poll(() => sources.length).toBe(1)
-  sources[0]?.fail('unavailable')
-  const response = await answer
+  const pending = fetch(`${url}v1/watch?prefix=&from=1-a-1-7`)
+  await expect.poll(() => watches.length).toBe(1)
+  watches[0]?.fail('unavailable')
+  const response = await pending
   expect(response.status).toBe(200)
-  await expect.poll(() => sources.length, { timeout: 5_000 }).toBe(2)
-  const [first, second] = sources
+  await expect.poll(() => watches.length, { timeout: 5_000 }).toBe(2)
+  const [first, second] = watches
   expect([first?.isClosed, second?.request.from]).toEqual([true, '1-a-1-7'])
-  second?.tell(progress('1-a-1-9'))
+  second?.emit(progress('1-a-1-9'))
   expect(await read(response, 'data: {}\n\n')).toMatch(/^: waiting.*\n\nevent: progress/)
   await response.body?.cancel()
   await expect.poll(() => second?.isClosed).toBe(true)
@@ -136,16 +136,16 @@ test('goal: an EventSource survives what passes by itself: its first event is la
 
 test('goal: it survives a node that starts or stops, and one with too many watches', async () => {
   const url = await open()
-  door?.serve(NOBODY)
+  server?.serve(STARTING_BACKEND)
   const starting = await fetch(`${url}v1/watch?prefix=`)
   expect([starting.status, await read(starting, '\n\n')]).toEqual([
     200,
     ': waiting for the cluster\n\n'
   ])
-  const stopped = door?.stop(10_000)
+  const stopped = server?.stop(10_000)
   expect(await read(starting, '(end)')).toBe('(end)')
   await stopped
-  const other = await open((source) => source.items.push(progress('1-a-1-0')))
+  const other = await open((watch) => watch.items.push(progress('1-a-1-0')))
   const signal = AbortSignal.timeout(20_000)
   const all = await Promise.all(
     Array.from({ length: 1_000 }, () => fetch(`${other}v1/watch?prefix=`, { signal }))
@@ -159,7 +159,7 @@ test('goal: it survives a node that starts or stops, and one with too many watch
 })
 
 test('goal: a reader that closed its sending side still reads, until it is gone', async () => {
-  const url = new URL(await open((source) => source.items.push(progress('1-a-1-0'))))
+  const url = new URL(await open((watch) => watch.items.push(progress('1-a-1-0'))))
   const socket = connect({ port: Number(url.port), host: '127.0.0.1', allowHalfOpen: true })
   let text = ''
   socket.on('data', (chunk: Buffer) => {
@@ -168,65 +168,65 @@ test('goal: a reader that closed its sending side still reads, until it is gone'
   socket.end('GET /v1/watch?prefix= HTTP/1.1\r\nhost: localhost\r\n\r\n')
   await expect.poll(() => text).toContain('1-a-1-0')
   await expect.poll(() => text).toContain('\n:\n\n')
-  sources[0]?.tell(change('a', 'Ada', '1-a-1-4'))
+  watches[0]?.emit(change('a', 'Ada', '1-a-1-4'))
   await expect.poll(() => text).toContain('"value":"Ada"')
-  expect(sources[0]?.isClosed).toBe(false)
+  expect(watches[0]?.isClosed).toBe(false)
   socket.destroy()
-  await expect.poll(() => sources[0]?.isClosed, { timeout: 5_000 }).toBe(true)
+  await expect.poll(() => watches[0]?.isClosed, { timeout: 5_000 }).toBe(true)
 })
 
 test('Last-Event-ID counts more than from', async () => {
-  const url = await open((source) => source.items.push(progress('1-a-1-0')))
+  const url = await open((watch) => watch.items.push(progress('1-a-1-0')))
   const headers = { 'last-event-id': '1-a-1-9' }
   for (const init of [{}, { headers }]) {
     const response = await fetch(`${url}v1/watch?key=a&from=1-a-1-7`, init)
     await response.body?.cancel()
   }
-  expect(sources.map(({ request }) => request.from)).toEqual(['1-a-1-7', '1-a-1-9'])
+  expect(watches.map(({ request }) => request.from)).toEqual(['1-a-1-7', '1-a-1-9'])
 })
 
 test('what fails at the beginning is an answer, and later the last event', async () => {
   const url = await open()
-  const answer = fetch(`${url}v1/watch?prefix=`)
-  await expect.poll(() => sources.length).toBe(1)
-  sources[0]?.fail('compacted')
-  const response = await answer
+  const pending = fetch(`${url}v1/watch?prefix=`)
+  await expect.poll(() => watches.length).toBe(1)
+  watches[0]?.fail('compacted')
+  const response = await pending
   expect(response.status).toBe(410)
   expect(await response.json()).toMatchObject({ error: { code: 'compacted', retryable: false } })
   const later = fetch(`${url}v1/watch?prefix=`)
-  await expect.poll(() => sources.length).toBe(2)
-  sources[1]?.tell(progress('1-a-1-0'))
+  await expect.poll(() => watches.length).toBe(2)
+  watches[1]?.emit(progress('1-a-1-0'))
   const stream = await later
-  sources[1]?.fail('compacted')
+  watches[1]?.fail('compacted')
   const text = await read(stream, '(end)')
   expect(text).toContain('event: error\ndata: {"error":{"code":"compacted"')
   expect(text.endsWith('(end)')).toBe(true)
-  expect(sources.every(({ isClosed }) => isClosed)).toBe(true)
+  expect(watches.every(({ isClosed }) => isClosed)).toBe(true)
 })
 
 test('a door that closes ends its streams at once', async () => {
-  const url = await open((source) => source.items.push(progress('1-a-1-0')))
+  const url = await open((watch) => watch.items.push(progress('1-a-1-0')))
   const response = await fetch(`${url}v1/watch?prefix=`)
   await read(response, '\n\n')
-  const ended = door?.stop(10_000)
+  const ended = server?.stop(10_000)
   expect(await read(response, '(end)')).toBe('(end)')
   await ended
-  expect(sources[0]?.isClosed).toBe(true)
+  expect(watches[0]?.isClosed).toBe(true)
 })
 
 test('who reads nothing is waited for, and nothing is taken meanwhile', async () => {
-  const url = await open((source) => source.items.push(progress('1-a-1-0')))
+  const url = await open((watch) => watch.items.push(progress('1-a-1-0')))
   const response = await fetch(`${url}v1/watch?prefix=`)
-  const [source] = sources
+  const [watch] = watches
   const value = 'x'.repeat(64 * 1024)
-  for (let i = 0; i < 2_000; i++) source?.items.push(change('a', value, '1-a-1-4'))
-  source?.tell()
-  await expect.poll(() => source?.items.length).toBeGreaterThan(0)
-  const left = source?.items.length ?? 0
-  source?.tell()
-  expect(source?.items.length).toBe(left)
+  for (let i = 0; i < 2_000; i++) watch?.items.push(change('a', value, '1-a-1-4'))
+  watch?.emit()
+  await expect.poll(() => watch?.items.length).toBeGreaterThan(0)
+  const left = watch?.items.length ?? 0
+  watch?.emit()
+  expect(watch?.items.length).toBe(left)
   await response.body?.cancel()
-  await expect.poll(() => source?.isClosed).toBe(true)
+  await expect.poll(() => watch?.isClosed).toBe(true)
 })
 
 test.each(['', '?key=a&prefix=b', '?prefix=a&from=%20', '?key=', '?start=a'])(
@@ -235,6 +235,6 @@ test.each(['', '?key=a&prefix=b', '?prefix=a&from=%20', '?key=', '?start=a'])(
     const url = await open()
     const response = await fetch(`${url}v1/watch${query}`)
     expect(response.status).toBe(400)
-    expect(sources).toEqual([])
+    expect(watches).toEqual([])
   }
 )
