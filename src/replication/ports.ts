@@ -5,7 +5,7 @@ import type { Entry, Message, Ready } from '../raft/types.ts'
 import type { ApplyResult } from '../state/state-machine.ts'
 import type { IntentResolver } from './intent-waits.ts'
 import type { PendingRead } from './read-index.ts'
-import type { Replica as ReplicaView } from './replica.ts'
+import type { ReplicaView } from './replica-view.ts'
 
 /** A snapshot starts to arrive, a snapshot is installed, or the replica leaves the node. */
 export type ReplicaEvent = 'receive' | 'install' | 'leave'

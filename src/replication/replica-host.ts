@@ -90,7 +90,7 @@ export class ReplicaHost implements ReplicaDeps {
     this.watches = new Watches({ ...options, get: (group) => this.get(group) })
     this.readIndex = new ReadIndex({
       sendConfirm: (node, round, groups) => options.outbox.confirm(node, round, groups),
-      wrapRead: (replica, read) => this.observer?.wrapRead(replica as Replica, read) ?? read,
+      wrapRead: (replica, read) => this.observer?.wrapRead(replica, read) ?? read,
       scheduleTurn: () => this.#scheduleTurn()
     })
     this.followerReads = new FollowerReads({ ...options, readIndex: this.readIndex })
@@ -157,10 +157,6 @@ export class ReplicaHost implements ReplicaDeps {
     this.readIndex.tick(now)
     this.watches.tick(now)
     this.#scheduleTurn()
-  }
-
-  read(...args: Parameters<ReadIndex['request']>): void {
-    this.readIndex.request(...args)
   }
 
   /** The follower's side of ReadIndex: whether the local replica still follows the sender. */

@@ -264,10 +264,6 @@ export class Replica implements ReplicaView {
     } else this.intentWaits.wait(blocker, responder, () => this.mutate(bytes, responder))
   }
 
-  answerRead(key: Uint8Array, responder: Responder): void {
-    this.leaderReads.serve(key, responder)
-  }
-
   /** Ends a turn: submits the turn's proposal and handles every Ready. */
   advance(): void {
     this.#proposeCommands()

@@ -1,7 +1,7 @@
 import { type Operation, operationTypeOf } from '../protocol/command.ts'
 import type { Ready } from '../raft/types.ts'
 import type { ReplicaEvent } from '../replication/ports.ts'
-import type { Replica } from '../replication/replica.ts'
+import type { ReplicaView } from '../replication/replica-view.ts'
 import { decodeBody } from '../state/log-entry.ts'
 import type { SimulatedNode } from './node.ts'
 
@@ -36,7 +36,7 @@ export class ProtocolSteps {
   }
 
   /** See Onlooker. */
-  onOpened(node: SimulatedNode, { state }: Replica): void {
+  onOpened(node: SimulatedNode, { state }: ReplicaView): void {
     if (state.applied.index === 0) this.#notify(node, new Set(['blank']))
   }
 
@@ -46,7 +46,7 @@ export class ProtocolSteps {
   }
 
   /** See Onlooker. */
-  onReady(node: SimulatedNode, { raft }: Pick<Replica, 'raft'>, ready: Ready): void {
+  onReady(node: SimulatedNode, { raft }: Pick<ReplicaView, 'raft'>, ready: Ready): void {
     if (this.#subscribers.size === 0) return
     const steps = raft.isLeader ? appended(ready) : new Set<ProtocolStep | undefined>()
     if (ready.entries.length > 0 && ready.hardState !== undefined) steps.add('term')

@@ -323,8 +323,8 @@ test('a read that needs the time of an overloaded group is told so, and may come
   const answers: ReplyContent[] = []
   const respond = (answer: ReplyContent): void => void answers.push(answer)
   const isOver = (): boolean => false
-  const run = (): void => replica.answerRead(utf8('short'), { respond, isExpired: isOver })
-  host.read(replica, { run, fail: () => {}, isExpired: isOver })
+  const run = (): void => replica.leaderReads.serve(utf8('short'), { respond, isExpired: isOver })
+  host.readIndex.request(replica, { run, fail: () => {}, isExpired: isOver })
   expect(cluster.runTo(100, () => answers.length === 1)).toBe(true)
   expect(answers[0]).toMatchObject({ outcome: 'rejected', code: 'overloaded' })
   // The client is told at once, too: whether to come again, and when, is for its caller to say.

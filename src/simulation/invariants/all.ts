@@ -1,7 +1,7 @@
 import type { GroupId, NodeId } from '../../protocol/ids.ts'
 import type { Entry, Index, Message, Ready } from '../../raft/types.ts'
 import type { ReplicaObserver } from '../../replication/ports.ts'
-import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaView } from '../../replication/replica-view.ts'
 import type { SimulatedNode } from '../node.ts'
 import { AnswerInvariants } from './answers.ts'
 import type { ChangeInvariants } from './changes.ts'
@@ -135,7 +135,7 @@ export class Invariants {
     }
   }
 
-  #onReady(node: NodeId, replica: Replica, ready: Ready): void {
+  #onReady(node: NodeId, replica: ReplicaView, ready: Ready): void {
     const { group, raft } = replica
     this.#members.onReady(replica, ready)
     const committed = this.#commits.onReady(replica, ready)
@@ -159,7 +159,7 @@ export class Invariants {
     if (isPromise) this.#members.onPromise(group, from, term)
   }
 
-  #onApplied(node: NodeId, replica: Replica, entries: readonly Entry[]): void {
+  #onApplied(node: NodeId, replica: ReplicaView, entries: readonly Entry[]): void {
     const isIntact = !this.#corrupted.has(node)
     this.#commits.onApplied(replica, entries, isIntact)
     this.exactlyOnce.onApplied(replica, isIntact)

@@ -1,7 +1,7 @@
 import { equalBytes, utf8Text } from '../../protocol/bytes.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import type { Entry } from '../../raft/types.ts'
-import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaView } from '../../replication/replica-view.ts'
 import { changedKey, changedRecord, type KeyChange } from '../../state/keys.ts'
 import { loadSavedState } from '../../state/meta.ts'
 import { DATA_PREFIX } from '../../state/row-keys.ts'
@@ -75,7 +75,7 @@ export class ChangeInvariants {
     return this.#shadows.keys()
   }
 
-  onApplied({ group }: Replica, entries: readonly Entry[]): void {
+  onApplied({ group }: ReplicaView, entries: readonly Entry[]): void {
     if (group === SYSTEM_GROUP) return
     const shadow = this.#shadowOf(group)
     for (const { index, term, kind, data } of entries) {

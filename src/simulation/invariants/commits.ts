@@ -1,6 +1,6 @@
 import type { GroupId } from '../../protocol/ids.ts'
 import type { Entry, Index, Ready, Term } from '../../raft/types.ts'
-import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaView } from '../../replication/replica-view.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'
@@ -38,7 +38,7 @@ interface View {
 export class CommitInvariants {
   readonly #terms: TermInvariants
   readonly #committed = new Map<GroupId, Committed>()
-  readonly #views = new WeakMap<Replica, View>()
+  readonly #views = new WeakMap<ReplicaView, View>()
   /** By group and index: the state there. */
   readonly #digests = new Map<GroupId, Map<Index, string>>()
   #entries = 0
@@ -65,7 +65,7 @@ export class CommitInvariants {
     return found
   }
 
-  onOpened(replica: Replica): void {
+  onOpened(replica: ReplicaView): void {
     const { raft, state } = replica
     const { firstIndex, lastIndex } = raft.status
     const snapshotIndex = firstIndex - 1
@@ -85,7 +85,7 @@ export class CommitInvariants {
   }
 
   /** Returns the highest index that is now known to be committed for the first time, or 0. */
-  onReady(replica: Replica, { reset, entries }: Ready): Index {
+  onReady(replica: ReplicaView, { reset, entries }: Ready): Index {
     const view = this.#viewOf(replica)
     const { log } = view
     if (reset !== undefined) {
@@ -114,7 +114,7 @@ export class CommitInvariants {
   }
 
   /** `isSound`: nothing but its entries can have made its state. */
-  onApplied(replica: Replica, entries: readonly Entry[], isIntact: boolean): void {
+  onApplied(replica: ReplicaView, entries: readonly Entry[], isIntact: boolean): void {
     const view = this.#viewOf(replica)
     const { group, id, state } = replica
     const { terms } = this.of(group)
@@ -147,14 +147,14 @@ export class CommitInvariants {
     if (isIntact) this.#checkDigest(replica)
   }
 
-  #viewOf(replica: Replica): View {
+  #viewOf(replica: ReplicaView): View {
     const view = this.#views.get(replica)
     if (view === undefined) throw new Violation(`group ${replica.group}: a replica nobody opened`)
     return view
   }
 
   /** State replaced the log up to here: that must be committed. */
-  #checkSnapshot({ group, id }: Replica, index: Index, term: Term): void {
+  #checkSnapshot({ group, id }: ReplicaView, index: Index, term: Term): void {
     // One that joins its group knows nothing yet.
     if (index === 0 && term === 0) return
     const committed = this.of(group).terms.at(index)
@@ -166,7 +166,7 @@ export class CommitInvariants {
   }
 
   /** The replica drops its entries from `from` on. */
-  #checkDropped({ group, id }: Replica, { log }: View, from: Index): void {
+  #checkDropped({ group, id }: ReplicaView, { log }: View, from: Index): void {
     const { terms } = this.of(group)
     for (let i = Math.max(from, log.base + 1); i <= Math.min(log.last, terms.last); i++) {
       if (log.at(i) === terms.at(i)) {
@@ -175,7 +175,7 @@ export class CommitInvariants {
     }
   }
 
-  #checkComplete({ group, id, raft }: Replica, { log, leaderTerm }: View): void {
+  #checkComplete({ group, id, raft }: ReplicaView, { log, leaderTerm }: View): void {
     const { terms, commitTerms } = this.of(group)
     for (let i = log.base; i <= terms.last; i++) {
       if ((commitTerms[i] as Term) >= leaderTerm || raft.term(i) === terms.at(i)) continue
@@ -187,7 +187,7 @@ export class CommitInvariants {
     }
   }
 
-  #recordCommits(replica: Replica, view: View): Index {
+  #recordCommits(replica: ReplicaView, view: View): Index {
     const { group, id, raft } = replica
     const { commit, currentTerm } = raft
     const { terms, commitTerms } = this.of(group)
@@ -212,7 +212,7 @@ export class CommitInvariants {
     return terms.last > before ? terms.last : 0
   }
 
-  #checkDigest({ group, id, state }: Replica): void {
+  #checkDigest({ group, id, state }: ReplicaView): void {
     let digests = this.#digests.get(group)
     if (digests === undefined) {
       digests = new Map()
@@ -232,7 +232,7 @@ export class CommitInvariants {
 
 /** A leader counts entries of its own term only (Raft paper, figure 2, and why in figure 8). */
 function checkCommitTerm(
-  { group, id, raft, state }: Replica,
+  { group, id, raft, state }: ReplicaView,
   { commitAtElection, leaderTerm }: View
 ): void {
   const { commit } = raft

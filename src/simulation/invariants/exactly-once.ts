@@ -3,7 +3,7 @@ import { type Command, decodeCommand } from '../../protocol/command.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import type { DataOperation } from '../../protocol/key-operation.ts'
 import type { Entry, Index } from '../../raft/types.ts'
-import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaView } from '../../replication/replica-view.ts'
 import { decodeBody } from '../../state/log-entry.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
 import { Violation } from '../violation.ts'
@@ -41,10 +41,10 @@ interface GroupEffects {
 export class ExactlyOnceInvariants {
   readonly #groups = new Map<GroupId, GroupEffects>()
   /** Keys that entries spoke of which a replica ran, and has not told to be applied yet. */
-  readonly #touched = new WeakMap<Replica, Set<string>>()
+  readonly #touched = new WeakMap<ReplicaView, Set<string>>()
 
   /** `replica` ran `entry`, and its commands were answered so. */
-  onExecuted(replica: Replica, entry: Entry, answers: readonly ApplyResult[]): void {
+  onExecuted(replica: ReplicaView, entry: Entry, answers: readonly ApplyResult[]): void {
     if (replica.group === SYSTEM_GROUP || entry.kind !== 'command') return
     const touched = this.#touched.get(replica) ?? new Set()
     this.#touched.set(replica, touched)
@@ -54,7 +54,7 @@ export class ExactlyOnceInvariants {
   /**
    * All that `replica` ran is applied. `isSound`: nothing but its entries can have made its state.
    */
-  onApplied(replica: Replica, isIntact: boolean): void {
+  onApplied(replica: ReplicaView, isIntact: boolean): void {
     const touched = this.#touched.get(replica)
     this.#touched.delete(replica)
     // The state is that of the last of them.
@@ -161,7 +161,7 @@ function changeOf({ operation }: Command): DataOperation | undefined {
   }
 }
 
-function check({ group, id, state }: Replica, { key, totals }: Counter): void {
+function check({ group, id, state }: ReplicaView, { key, totals }: Counter): void {
   const { index } = state.applied
   let at = totals.length - 1
   while (at >= 0 && (totals[at]?.[0] ?? 0) > index) at--

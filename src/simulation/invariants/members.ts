@@ -1,7 +1,7 @@
 import type { GroupId, NodeId, ReplicaId } from '../../protocol/ids.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Configuration, Entry, Index, Ready, Term } from '../../raft/types.ts'
-import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaView } from '../../replication/replica-view.ts'
 import type { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'
 import type { DurabilityInvariants } from './durability.ts'
@@ -47,7 +47,7 @@ export class MembershipInvariants {
   }
 
   /** `isSound`: the disk of `node` is what its last life left. */
-  onOpened(node: NodeId, { group, id, raft }: Replica, isIntact: boolean): void {
+  onOpened(node: NodeId, { group, id, raft }: ReplicaView, isIntact: boolean): void {
     const key = `${group}/${id}`
     const firstNode = this.#nodes.get(key) ?? node
     if (firstNode !== node)
@@ -72,7 +72,7 @@ export class MembershipInvariants {
   }
 
   /** Before anything of `ready` has happened. */
-  onReady(replica: Replica, { entries }: Ready): void {
+  onReady(replica: ReplicaView, { entries }: Ready): void {
     for (const entry of entries) {
       if (entry.kind !== 'configuration') continue
       const configuration = decodeConfiguration(entry.data)
@@ -109,7 +109,7 @@ export class MembershipInvariants {
   }
 
   /** `replica` leaves its node for good. */
-  onRemoved({ group, id }: Replica): void {
+  onRemoved({ group, id }: ReplicaView): void {
     for (const { members } of this.activeConfigurations(group)) {
       if (!members.some(({ replica, voter }) => voter && replica === id)) continue
       throw new Violation(`group ${group}: replica ${id} goes, and has a vote`)
@@ -120,7 +120,7 @@ export class MembershipInvariants {
     return this.#groups.get(group) ?? []
   }
 
-  #checkChange({ group, id, raft }: Replica, { index }: Entry, next: Configuration): void {
+  #checkChange({ group, id, raft }: ReplicaView, { index }: Entry, next: Configuration): void {
     const before = raft.snapshotMetadataAt(index - 1)?.configuration ?? { members: [] }
     const oldVoters = votersOf(before)
     const newVoters = votersOf(next)
@@ -145,7 +145,7 @@ export class MembershipInvariants {
   }
 }
 
-const isIn = (raft: Replica['raft'], { index, term }: Appended): boolean =>
+const isIn = (raft: ReplicaView['raft'], { index, term }: Appended): boolean =>
   raft.term(index) === term
 
 function votersOf({ members }: Configuration): ReadonlySet<ReplicaId> {

@@ -3,7 +3,7 @@ import type { ConfirmGroup } from '../../protocol/node-messages.ts'
 import { isMajority } from '../../raft/quorum.ts'
 import type { Configuration, Term } from '../../raft/types.ts'
 import type { PendingRead } from '../../replication/read-index.ts'
-import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaView } from '../../replication/replica-view.ts'
 import { Violation } from '../violation.ts'
 import type { CommitInvariants } from './commits.ts'
 import type { MembershipInvariants } from './members.ts'
@@ -41,7 +41,7 @@ export class ReadInvariants {
   }
 
   /** `read` came to `replica` now; what is returned takes its place. */
-  wrapRead(replica: Replica, read: PendingRead): PendingRead {
+  wrapRead(replica: ReplicaView, read: PendingRead): PendingRead {
     const { group } = replica
     // Once confirmed it may be served by a leader that has fallen meanwhile.
     const term = replica.raft.currentTerm
@@ -75,7 +75,7 @@ export class ReadInvariants {
   }
 
   /** `replica` says that it follows the leader of `asked.term`. */
-  onConfirm({ group, id }: Replica, { term }: ConfirmGroup): void {
+  onConfirm({ group, id }: ReplicaView, { term }: ConfirmGroup): void {
     const key = `${group}/${term}`
     let confirmed = this.#confirmed.get(key)
     if (confirmed === undefined) {
@@ -85,7 +85,10 @@ export class ReadInvariants {
     confirmed.set(id, ++this.#moment)
   }
 
-  #checkConfirmed({ group, id }: Replica, { term, arrivedAt, configurations }: ServedRead): void {
+  #checkConfirmed(
+    { group, id }: ReplicaView,
+    { term, arrivedAt, configurations }: ServedRead
+  ): void {
     const confirmed = this.#confirmed.get(`${group}/${term}`)
     const hasConfirmed = (voter: ReplicaId): boolean =>
       voter === id || (confirmed?.get(voter) ?? 0) > arrivedAt

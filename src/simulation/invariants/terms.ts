@@ -1,6 +1,6 @@
 import type { GroupId, ReplicaId } from '../../protocol/ids.ts'
 import type { Entry, Index, Term } from '../../raft/types.ts'
-import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaView } from '../../replication/replica-view.ts'
 import { Violation } from '../violation.ts'
 
 /** What the leader of one term appended: consecutive entries, one behind the other. */
@@ -40,7 +40,7 @@ export class TermInvariants {
   }
 
   /** `replica` has `entry` in its log, behind one of term `before`. */
-  onAppended({ group, id }: Replica, entry: Entry, before: Term): void {
+  onAppended({ group, id }: ReplicaView, entry: Entry, before: Term): void {
     const { index, term } = entry
     const runs = ofGroup(this.#runs, group)
     const run = runs.get(term)

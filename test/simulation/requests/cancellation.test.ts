@@ -26,7 +26,7 @@ test('what waits for a read is let go of at the next tick', () => {
   let checks = 0
   const isOver = (): boolean => ++checks > 0
   const ended = (): void => expect.unreachable('nobody waits for this read')
-  leader.server?.host.read(replica, { run: ended, fail: ended, isExpired: isOver })
+  leader.server?.host.readIndex.request(replica, { run: ended, fail: ended, isExpired: isOver })
   replica.waits.untilApplied(replica.state.applied.index + 1, {
     run: ended,
     fail: ended,

@@ -2,7 +2,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/protocol/ids.ts'
 import { partitionOf } from '../../../src/protocol/partitioning.ts'
 import type { Entry } from '../../../src/raft/types.ts'
-import type { Replica } from '../../../src/replication/replica.ts'
+import type { ReplicaView } from '../../../src/replication/replica-view.ts'
 import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
 import type { Table } from '../../../src/state/rows.ts'
 import { type StateLimits, StateMachine } from '../../../src/state/state-machine.ts'
@@ -55,7 +55,7 @@ export class KeyModel {
     }
   }
 
-  applied({ group }: Replica, entries: readonly Entry[]): void {
+  applied({ group }: ReplicaView, entries: readonly Entry[]): void {
     const known = this.#groups.get(group)
     if (known === undefined) return
     const { state, versions } = known
