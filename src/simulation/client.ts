@@ -4,7 +4,7 @@ import type { CallOperation, CallOutcome } from '../routing/types.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { Process, Simulator } from './simulator.ts'
 
-/** A client program in a process of its own: the real client's machine and driver. */
+/** A simulated client process that runs the real RequestRouter. */
 export class SimulatedClient {
   readonly name: string
   readonly #sim: Simulator
@@ -32,14 +32,14 @@ export class SimulatedClient {
     return this.#router.inFlight
   }
 
-  /** The library in the program: another one after each death. */
+  /** Replaced by every restart. */
   get router(): RequestRouter {
     return this.#router
   }
 
   /**
-   * `lost` is called instead of `done` when the client dies before the answer. The result gives the
-   * call up, as an AbortSignal does.
+   * Calls `onKilled` instead of `done` if the process dies before the reply. The returned function
+   * cancels the call.
    */
   call(
     operation: CallOperation,
@@ -54,7 +54,7 @@ export class SimulatedClient {
     })
   }
 
-  /** The process dies, and another one of the same name starts. */
+  /** Kills the process and starts a new one with the same peer id. */
   restart(): void {
     this.#process.end()
     this.#network.onKilled(this.#process)

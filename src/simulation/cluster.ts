@@ -20,41 +20,38 @@ import { Violation } from './violation.ts'
 
 export interface ClusterOptions {
   readonly nodes: number
-  /** Of the nodes the last ones, which are no part of the cluster at first: boot them to join. */
+  /** How many of `nodes` are not started by `boot`. They come last and join when booted. */
   readonly spares?: number
-  /** Failure domains that the nodes are spread over. Default: none. */
+  /** Number of failure domains. Default: none. */
   readonly zones?: number
   readonly replicas: number
-  /** What `replicas` is set to at least while the cluster runs. Default: it stays. */
+  /** The lowest replication factor that a fault may set. Default: `replicas`. */
   readonly replicasMin?: number
-  /** Other settings that the cluster begins with. */
+  /** Initial rebalancing settings. Setting them enables membership faults. */
   readonly moves?: FormationOptions['moves']
   readonly partitions: number
   readonly clients: number
   readonly limits: Partial<NodeLimits>
   readonly stateLimits?: Partial<StateLimits>
   readonly knobs?: Partial<NetworkKnobs>
-  /** Of all nodes. */
   readonly logger?: Logger
-  /** Of all nodes at first; see SimulatedNode. */
+  /** Initial protocol version of all nodes. */
   readonly version?: number
   readonly program?: typeof NodeServer
   readonly slowMs?: number
 }
 
-/** A whole cluster and its clients in one world. */
+/** A cluster and its clients in one simulator, with invariant checks attached. */
 export class SimulatedCluster {
   readonly sim: Simulator
   readonly network: SimulatedNetwork
-  /** Of all nodes. */
   readonly stateLimits: Partial<StateLimits> | undefined
   readonly invariants = new Invariants()
   readonly steps = new ProtocolSteps()
   readonly nodes: readonly SimulatedNode[]
   readonly clients: readonly SimulatedClient[]
-  /** See ClusterOptions. */
   readonly replicasMin: number
-  /** Nodes come and go while it runs, and are given up. */
+  /** Whether nodes join, leave and get replaced during the run. */
   readonly isElastic: boolean
   readonly #initialNodes: number
 
@@ -76,7 +73,7 @@ export class SimulatedCluster {
         zone: options.zones === undefined ? '' : `zone${(i % options.zones) + 1}`,
         seeds: i === 0 ? [] : i < expect ? [addressOf('node1')] : neighbours,
         replacementSeeds: neighbours,
-        // Nobody can call that it should wait for: no cluster is older than this world.
+        // No older cluster exists in this simulator, so there is no need to listen for one.
         formation: { bootstrap: i === 0, expect, partitions, replicas, moves, listenMs: 0 },
         limits: options.limits,
         stateLimits: options.stateLimits,
@@ -100,7 +97,7 @@ export class SimulatedCluster {
     for (const node of this.nodes.slice(0, this.#initialNodes)) node.boot()
   }
 
-  /** Runs for `ms` of virtual time, looking at the whole state after every few events. */
+  /** Runs for `ms` of virtual time and checks the invariants every virtual millisecond. */
   run(ms: number): void {
     const { sim } = this
     const until = sim.now + ms
@@ -111,7 +108,7 @@ export class SimulatedCluster {
     }
   }
 
-  /** Runs until `holds` or `ms` are over; returns whether it holds. */
+  /** Runs until `condition` holds, for at most `ms`. Returns whether it holds. */
   runTo(ms: number, condition: () => boolean): boolean {
     const until = this.sim.now + ms
     while (!condition()) {
@@ -121,20 +118,17 @@ export class SimulatedCluster {
     return true
   }
 
-  /**
-   * Nodes with the disk they should have, begun and not gone for good: nothing can be asked of
-   * others.
-   */
+  /** The nodes that must make progress: started, not absent, and with an undamaged disk. */
   get intactNodes(): readonly SimulatedNode[] {
     return this.nodes.filter(({ diskLoss, absence, boots }) => {
       return boots > 0 && diskLoss === undefined && absence === undefined
     })
   }
 
-  /** A group whose sound members do not all follow one leader that leads; undefined: none. */
+  /** Describes a group whose intact members do not all follow its current leader, if any. */
   get leadershipProblem(): string | undefined {
     const leaders = new Map<GroupId, Replica>()
-    // One whose disk was damaged may lead as long as it does not notice.
+    // A node with a damaged disk may lead until it detects the damage.
     for (const { name, server, process, absence } of this.nodes) {
       if (absence !== undefined || process?.paused) continue
       for (const replica of server?.host.replicas() ?? []) {
@@ -145,21 +139,18 @@ export class SimulatedCluster {
       if (server === undefined || process?.paused) return `${name} is down`
       for (const { group, id, leaderNode } of server.host.replicas()) {
         const leader = leaders.get(group)
-        // One that is about to go, or has just come, hears nobody.
+        // A replica outside the leader's configuration receives no heartbeats.
         const { members = [] } = leader?.raft.configuration ?? {}
         if (leader !== undefined && !members.some(({ replica }) => replica === id)) continue
         if (leaderNode === undefined) return `group ${group}: ${name} knows no leader`
         if (leader?.leaderNode === leaderNode) continue
-        return `group ${group}: ${name} follows ${leaderNode}, and ${leader?.leaderNode} leads`
+        return `group ${group}: ${name} follows ${leaderNode}, not ${leader?.leaderNode}`
       }
     }
     return undefined
   }
 
-  /**
-   * Every sound node is up, a member with room and without damage, and each of its groups knows a
-   * leader now.
-   */
+  /** Whether every intact node runs without a problem and knows the leaders of all its groups. */
   get isHealthy(): boolean {
     return this.intactNodes.every(({ server, process }) => {
       if (server === undefined || process?.paused || problemOf(server) !== undefined) return false
@@ -170,7 +161,7 @@ export class SimulatedCluster {
     })
   }
 
-  /** Every live replica of each group applied the same and holds the same; else what differs. */
+  /** Describes two replicas of a group that differ in applied index or digest, if any. */
   get divergence(): string | undefined {
     const digests = new Map<number, string>()
     for (const { name, server } of this.intactNodes) {
@@ -178,25 +169,25 @@ export class SimulatedCluster {
         const digest = `${state.applied.index} ${state.digest()}`
         const other = digests.get(group)
         if (other === undefined) digests.set(group, digest)
-        else if (other !== digest) return `group ${group} on ${name}: ${digest}, elsewhere ${other}`
+        else if (other !== digest) return `group ${group}: ${name} has ${digest}, not ${other}`
       }
     }
     return undefined
   }
 
-  /** Who goes by another map than others, or is not in it as it is; undefined: nobody. */
+  /** Describes a node with a different map epoch or an outdated entry in the map, if any. */
   get mapMismatch(): string | undefined {
     let epoch: number | undefined
     for (const { name, server, http } of this.intactNodes) {
       const { map, record } = server?.membership ?? {}
       epoch ??= map?.epoch
-      if (map?.epoch !== epoch) return `${name} goes by epoch ${map?.epoch}, others by ${epoch}`
-      if (record?.http !== http) return `${name} is known as ${record?.http}, and is ${http}`
+      if (map?.epoch !== epoch) return `${name} has epoch ${map?.epoch}; other nodes have ${epoch}`
+      if (record?.http !== http) return `the map lists ${name} at ${record?.http}, not at ${http}`
     }
     return undefined
   }
 
-  /** A node that still works on requests though nobody waits for an answer. */
+  /** Describes a node that has requests in flight, if any. */
   get pendingRequests(): string | undefined {
     for (const { name, server } of this.intactNodes) {
       const inFlight = server?.requestHandler.inFlight ?? 0
@@ -205,7 +196,7 @@ export class SimulatedCluster {
     return undefined
   }
 
-  /** A replica that still has a part or a record of a transaction. */
+  /** Describes a replica that has intents or transaction records, if any. */
   get pendingTransaction(): string | undefined {
     for (const { name, server } of this.intactNodes) {
       for (const { group, state } of server?.host.replicas() ?? []) {
@@ -217,7 +208,7 @@ export class SimulatedCluster {
     return undefined
   }
 
-  /** A node whose log holds more than `bytes`. */
+  /** Describes a node whose log exceeds `bytes`, if any. */
   oversizedLog(bytes: number): string | undefined {
     for (const { name, server } of this.intactNodes) {
       const logBytes = server?.services.log.bytes ?? 0
@@ -226,7 +217,7 @@ export class SimulatedCluster {
     return undefined
   }
 
-  /** Has all nodes flush; then `done` tells what is wrong with a store of theirs. */
+  /** Flushes all intact nodes, then calls `done` with the first problem found in their stores. */
   checkStores(done: (problem: string | undefined) => void): void {
     let left = this.intactNodes.length
     const problems: string[] = []
@@ -258,7 +249,7 @@ export class SimulatedCluster {
     }
   }
 
-  /** By the map of anybody who is up; while nobody is, by what the others wrote down. */
+  /** Uses the maps of the running nodes, or the maps on disk if no node runs. */
   #isRemoved({ name }: SimulatedNode): boolean {
     const alive = this.nodes.map(({ server }) => server?.membership.map)
     const written = (): typeof alive => {
@@ -271,18 +262,18 @@ export class SimulatedCluster {
   }
 
   #fatal(node: SimulatedNode, fault: Error): void {
-    // What a node must do when its disk fails; whoever made it fail boots the node again.
+    // A node must exit when its disk fails. The fault injector restarts the node.
     if (fault instanceof DiskFault && !isPermanentFault(fault)) return
     if (node.diskLoss !== undefined && isPermanentFault(fault)) return
     if (this.#isRemoved(node)) {
       node.markAbsent('removed')
       return
     }
-    throw new Violation(`${node.name} ended itself: ${fault.message}`, { cause: fault })
+    throw new Violation(`${node.name} exited unexpectedly: ${fault.message}`, { cause: fault })
   }
 }
 
-/** What is wrong with a node, be it ready or not; undefined: nothing. */
+/** Returns the first problem of a node: not ready, short of disk space, or a damaged replica. */
 export function problemOf({ notReadyReasons, diskMonitor, host }: NodeServer): string | undefined {
   if (notReadyReasons.length > 0) return notReadyReasons[0]
   if (diskMonitor.level !== 'ok') return `its disk is ${diskMonitor.level}`

@@ -18,27 +18,26 @@ import type { SimulatedNode } from './node.ts'
 
 const SEGMENT = /^log-\d+\.segment$/
 
-/** What stands in the identity file of a data directory. */
+/** The content of identity.json. */
 export interface DiskIdentity {
   readonly storeId: StoreId
   readonly clusterId: string
   readonly bootCount: number
 }
 
-/** Undefined: there is none. */
 export function identityOf(image: DiskImage): DiskIdentity | undefined {
   const bytes = image.get('identity.json')
   if (bytes === undefined) return undefined
   return JSON.parse(utf8Text(bytes) ?? '') as DiskIdentity
 }
 
-/** Whether the disk of `node` knows of a cluster that it belongs to. */
+/** Whether the node's identity file names a cluster. */
 export function isMember({ disk }: SimulatedNode): boolean {
   const identity = identityOf(disk.image())
   return identity !== undefined && identity.clusterId !== ''
 }
 
-/** Number of the last record of the log. */
+/** Returns the sequence number of the last log record. */
 export function logEnd(image: DiskImage): number {
   let last = 0
   for (const bytes of segmentsOf(image).values()) {
@@ -47,7 +46,7 @@ export function logEnd(image: DiskImage): number {
   return last
 }
 
-/** A part of a file: [from, to). */
+/** The bytes [from, to) of a file. */
 export interface FileRange {
   readonly name: string
   readonly from: number
@@ -55,9 +54,9 @@ export interface FileRange {
 }
 
 /**
- * What of the log its node must notice damage in, by itself. `noted`: what it wrote down as
- * durable, whatever else a crash tears. `followed`: what is not noted yet, in all batches but the
- * newest: damage there shows as long as no crash comes after it.
+ * Returns the log ranges in which the node must detect corruption. `recorded` ranges are marked as
+ * durable in the store. `unrecorded` ranges are not, but precede the newest batch: corruption there
+ * is detected unless a crash follows.
  */
 export function verifiableRanges(node: SimulatedNode): {
   readonly recorded: readonly FileRange[]
@@ -81,7 +80,7 @@ export function verifiableRanges(node: SimulatedNode): {
   return { recorded, unrecorded }
 }
 
-/** Number of the first record of the newest batch. */
+/** Returns the sequence number of the first record in the newest batch. */
 function newestBatch(image: DiskImage): number {
   let newest = 0
   for (const bytes of segmentsOf(image).values()) {
@@ -90,7 +89,7 @@ function newestBatch(image: DiskImage): number {
   return newest
 }
 
-/** Whether `node`, after any crash, would know `image` as older than what it has seen. */
+/** Whether the durable state of `node` proves that `image` is an outdated copy of a disk. */
 export function detectsRollback(node: SimulatedNode, image: DiskImage): boolean {
   const identity = identityOf(image)
   if (identity === undefined) return false
@@ -105,7 +104,7 @@ function segmentsOf(image: DiskImage): Map<string, Uint8Array> {
   return new Map([...image].filter(([name]) => SEGMENT.test(name)).sort())
 }
 
-/** Sequence, end and batch of each record, up to the first that does not follow. */
+/** Yields sequence number, end offset and batch of each record, up to the first gap. */
 function* records(bytes: Uint8Array): Generator<readonly [number, number, number]> {
   const reader = new RecordReader(bytes)
   let last: number | undefined
@@ -118,12 +117,12 @@ function* records(bytes: Uint8Array): Generator<readonly [number, number, number
   }
 }
 
-/** Time in which a key is swept whose ttl is over, and clocks may differ by half of it. */
+/** An expired key must be deleted within this time. Half of the time allows for clock skew. */
 const EXPIRY_DELAY_MS_MAX = 10_000
 
 /**
- * What is wrong with what the store of `node` holds: each of its groups must be whole, as durable
- * as the node believes, and nothing else may be left. Requires: a flush ended and none began since.
+ * Checks that the store holds every hosted group intact, at the index that the flusher reports, and
+ * no other group. Call this between the end of a flush and the start of the next.
  */
 export function storeProblem({ name, server, store }: SimulatedNode): string | undefined {
   if (server === undefined) return `${name} is down`
@@ -144,7 +143,7 @@ export function storeProblem({ name, server, store }: SimulatedNode): string | u
         check.add(at, record)
         const { expiresAt = time } = at[0] === DATA_PREFIX[0] ? decodeRecord(record) : {}
         if (expiresAt < time - EXPIRY_DELAY_MS_MAX) {
-          return `${name}, group ${group}: a key is over since ${time - expiresAt} ms`
+          return `${name}, group ${group}: a stored key expired ${time - expiresAt} ms ago`
         }
       }
       found.set(group, check.finish().index)
@@ -155,11 +154,11 @@ export function storeProblem({ name, server, store }: SimulatedNode): string | u
   }
   const logged = log.groups().flatMap(({ group, replica }) => (replica === 0 ? [] : [group]))
   const left = [...found.keys(), ...logged].find((group) => host.get(group) === undefined)
-  if (left !== undefined) return `${name} keeps something of group ${left}, and no replica`
+  if (left !== undefined) return `${name} has data of group ${left} but no replica`
   for (const { group } of host.replicas()) {
     const [stored, expected] = [found.get(group) ?? 0, flusher.durableIndex(group)]
-    if (stored !== expected) return `${name}, group ${group}: ${stored} stored, not ${expected}`
+    if (stored !== expected) return `${name}, group ${group}: index ${stored}, not ${expected}`
   }
   const all = store.all(prefixRange(Uint8Array.of(1))).length
-  return all === entries ? undefined : `${name}: ${all - entries} entries of no group are left`
+  return all === entries ? undefined : `${name}: ${all - entries} entries belong to no group`
 }

@@ -4,7 +4,7 @@ import type { Random } from '../platform/random.ts'
 import { type Process, ProcessKilled, type Simulator } from './simulator.ts'
 
 export interface SimulatedDiskOptions {
-  /** Shortest and longest time of a sync, in milliseconds. Default 0.1 and 2. */
+  /** Minimum and maximum duration of a sync. Default: 0.1 and 2. */
   readonly syncMs?: readonly [number, number]
 }
 
@@ -12,19 +12,19 @@ type Done = (fault: DiskFault | undefined) => void
 
 const NO_BYTES = new Uint8Array(0)
 
-/** What all files of a disk held at one moment. Empty: that of a new disk. */
+/** The contents of all files of a disk at one moment. */
 export type DiskImage = ReadonlyMap<string, Uint8Array>
 
 /**
- * The disk of one simulated node: a page cache over durable bytes. It outlives the node's lives:
- * `attach` binds it to the present one; `kill` and `crash` end that.
+ * The disk of a simulated node: a page cache over durable bytes. The disk survives restarts:
+ * `attach` binds it to a process, `kill` and `crash` unbind it.
  */
 export class SimulatedDisk implements Disk {
-  /** Added to every sync: a slow disk. What waits for its sync in one call holds the process up. */
+  /** Added to every sync. A blocking sync pauses the process for this time. */
   syncDelayMs = 0
-  /** What all files together may hold; an append beyond it fails and writes nothing. */
+  /** Capacity. An append that exceeds it fails and writes nothing. */
   bytesMax = Number.POSITIVE_INFINITY
-  /** Reported as free beside what is. */
+  /** `space` reports this many more free bytes than there are. */
   overreportedBytes = 0
   readonly #sim: Simulator
   readonly #name: string
@@ -35,11 +35,10 @@ export class SimulatedDisk implements Disk {
   #process: Process | undefined
   #directoryVersion = 0
   #durableVersion = 0
-  /** Syncs that wait for a hanging disk; undefined while it does not hang. */
+  /** Undefined unless the disk hangs. */
   #hungSyncs: (() => void)[] | undefined
   #failSyncs = 0
   #failAppends = 0
-  /** The life that an append or a sync of a file failed in: it may not go on. */
   #failed: Process | undefined
   #changesLeft = Number.POSITIVE_INFINITY
   #onKilled: () => void = () => {}
@@ -51,12 +50,12 @@ export class SimulatedDisk implements Disk {
     this.#syncMs = options.syncMs ?? [0.1, 2]
   }
 
-  /** The life that uses the disk from now on: its completions die with it. */
+  /** Binds the disk to `process`. Pending completions are dropped when the process ends. */
   attach(process: Process): void {
     this.#process = process
   }
 
-  /** Syncs are taken and not done until `resumeSyncs`, or for ever if a crash comes first. */
+  /** Delays all new syncs until `resumeSyncs`. A crash drops them. */
   hangSyncs(): void {
     this.#hungSyncs ??= []
   }
@@ -67,70 +66,67 @@ export class SimulatedDisk implements Disk {
     for (const start of syncs) start()
   }
 
-  /** The next sync, of a file or the directory, fails; the ones after it would succeed. */
+  /** Makes the next sync of a file or of the directory fail. */
   failNextSync(): void {
     this.#failSyncs++
   }
 
-  /** The next append writes a part and fails. */
+  /** Makes the next append fail after a partial write. */
   failNextAppend(): void {
     this.#failAppends++
   }
 
-  /** No failure that was ordered and did not happen yet will. */
+  /** Cancels injected failures that have not happened yet. */
   clearFailures(): void {
     this.#failSyncs = 0
     this.#failAppends = 0
   }
 
-  /** The life that met a failed append or a failed sync of a file, the last one that did. */
+  /** The last process that saw an append or a file sync fail. That process must exit. */
   get failedProcess(): Process | undefined {
     return this.#failed
   }
 
-  /**
-   * Right after change number `count` from now, of a file or the directory, the process dies in the
-   * middle of what it does: `dead` is called then.
-   */
+  /** Interrupts the process after `count` more changes to the disk, then calls `onKilled`. */
   dieAfter(count: number, onKilled: () => void): void {
     this.#changesLeft = count
     this.#onKilled = onKilled
   }
 
-  /** Bit rot: flips one bit of what `name` holds, durable or not. */
+  /** Flips one bit of the file, whether synced or not. */
   flipBit(name: string, bit: number): void {
     const file = this.#file(name)
-    assert(bit >> 3 < file.length, `no bit ${bit} in ${name}`)
+    assert(bit >> 3 < file.length, `bit ${bit} is beyond the end of ${name}`)
     file.bytes[bit >> 3] = (file.bytes[bit >> 3] as number) ^ (1 << (bit & 7))
   }
 
-  /** Sectors went bad: reading any byte of [from, to) of `name` fails. */
+  /** Simulates bad sectors: reads that overlap [from, to) fail. */
   corrupt(name: string, from: number, to: number): void {
     const file = this.#file(name)
     file.unreadable = [...(file.unreadable ?? []), [from, to]]
   }
 
-  /** `name` was found shorter than it was left. */
+  /** Shortens the file from outside the process. */
   truncateAtRest(name: string, length: number): void {
     const file = this.#file(name)
-    assert(length <= file.length, `${name} is cut to more than it holds`)
+    assert(length <= file.length, `cannot truncate ${name} beyond its end`)
     file.length = length
     file.durable = Math.min(file.durable, length)
   }
 
-  /** A copy of all that the files show now, as a backup of a running machine takes it. */
+  /** Copies all files, including unsynced bytes, like a backup of a running machine. */
   image(): DiskImage {
     return new Map([...this.#files].map(([name, file]) => [name, contentOf(file)]))
   }
 
-  /** Another disk stands here now, with what `image` holds. Requires: no process uses it. */
+  /** Replaces the contents with `image`. No process may be attached. */
   restore(image: DiskImage): void {
     assert(this.#process === undefined, `the disk of ${this.#name} is in use`)
     this.#files = new Map([...image].map(([name, content]) => [name, durableFile(content)]))
     this.#durableFiles = new Map(this.#files)
   }
 
-  /** The process dies, the machine goes on: the cache stays, as little durable as before. */
+  /** Simulates a process kill: unsynced bytes stay in the page cache. */
   kill(): void {
     this.#process = undefined
     this.#hungSyncs = undefined
@@ -138,8 +134,8 @@ export class SimulatedDisk implements Disk {
   }
 
   /**
-   * The power goes. Each file keeps of its unsynced bytes what `cutPower` leaves; each creation,
-   * renaming or removal that was not synced happened or did not.
+   * Simulates a power loss. Unsynced bytes go through `applyPowerLoss`; each unsynced creation,
+   * rename or removal is kept or undone at random.
    */
   crash(random: Random): void {
     this.kill()
@@ -155,7 +151,7 @@ export class SimulatedDisk implements Disk {
     this.#durableFiles = new Map(files)
   }
 
-  /** What no crash can take from `name`, not even by a lie of its syncs. A view, for oracles. */
+  /** Returns a view of the file's prefix that survives any crash. A failed sync ends the prefix. */
   durable(name: string): Uint8Array {
     const file = this.#durableFiles.get(name)
     if (file === undefined) return NO_BYTES
@@ -206,7 +202,7 @@ export class SimulatedDisk implements Disk {
         this.#countChange()
       },
       sync: (done) => {
-        assert(!syncing, `two syncs of ${name} at once`)
+        assert(!syncing, `a sync of ${name} is already in progress`)
         syncing = true
         const length = file.length
         this.#sync(`sync ${name}`, done, (failed) => {
@@ -218,13 +214,13 @@ export class SimulatedDisk implements Disk {
           file.durable = Math.max(file.durable, length)
         })
       },
-      close: () => assert(!syncing, `${name} closed while it is synced`)
+      close: () => assert(!syncing, `${name} was closed during a sync`)
     }
   }
 
   truncate(name: string, size: number): void {
     const file = this.#file(name)
-    assert(size <= file.length, `${name} grows by truncation`)
+    assert(size <= file.length, `cannot truncate ${name} beyond its end`)
     file.length = size
     this.#syncNow(`truncate ${name}`)
     file.durable = size
@@ -248,10 +244,10 @@ export class SimulatedDisk implements Disk {
   replace(name: string, bytes: Uint8Array): void {
     if (this.#freeBytes() < bytes.length) throw outOfSpace(`replace ${name}`)
     this.#setEntry(name, durableFile(bytes))
-    // Renamed, and the directory not synced: the new file may still vanish, and the old one return.
+    // The directory is not synced yet, so a crash here may undo the rename.
     this.#countChange()
     this.#syncNow(`replace ${name}`)
-    // The directory sync that makes the rename durable makes all the rest of it durable.
+    // The directory sync also makes all earlier directory changes durable.
     this.#directoryDurable(this.#files, this.#directoryVersion)
     this.#countChange()
   }
@@ -307,7 +303,7 @@ export class SimulatedDisk implements Disk {
     return bytes
   }
 
-  /** A sync within a call: it ends before anything else of the process can run. */
+  /** A blocking sync. */
   #syncNow(label: string): void {
     const process = this.#attached()
     if (this.syncDelayMs > 0) process.pause(this.syncDelayMs)
@@ -337,17 +333,16 @@ export class SimulatedDisk implements Disk {
 const outOfSpace = (what: string): DiskFault =>
   new DiskFault(`cannot ${what}: no space left on device`)
 
-/** One file of a simulated disk: a page cache over what the medium has. */
 export interface SimulatedFile {
   bytes: Uint8Array
   length: number
-  /** What a power cut cannot take: [0, durable). */
+  /** Length of the synced prefix. */
   durable: number
-  /** Where the last append began: the record that a power cut may tear. */
+  /** Offset of the last append, which a power loss may tear. */
   lastAppend: number
-  /** Ranges whose sync failed: the cache shows them, the medium never got them (fsyncgate). */
+  /** Ranges whose sync failed: readable from the cache but never written (fsyncgate). */
   holes: (readonly [from: number, to: number])[]
-  /** Ranges that the medium does not give back. */
+  /** Bad sectors. */
   unreadable?: (readonly [from: number, to: number])[]
 }
 
@@ -355,7 +350,6 @@ export function emptyFile(): SimulatedFile {
   return { bytes: new Uint8Array(1024), length: 0, durable: 0, lastAppend: 0, holes: [] }
 }
 
-/** A file that holds `content`, all of it durable. */
 export function durableFile(content: Uint8Array): SimulatedFile {
   const { length } = content
   return { bytes: content.slice(), length, durable: length, lastAppend: 0, holes: [] }
@@ -371,7 +365,7 @@ export function appendTo(file: SimulatedFile, bytes: Uint8Array): void {
   file.bytes.set(bytes, file.lastAppend)
 }
 
-/** What is gained reads as zeros. */
+/** Added bytes are zero. */
 export function resize(file: SimulatedFile, length: number): void {
   if (length > file.bytes.length) {
     const grown = new Uint8Array(Math.max(file.bytes.length * 2, length))
@@ -384,7 +378,7 @@ export function resize(file: SimulatedFile, length: number): void {
 
 const SECTOR_BYTES = 512
 
-/** What a power cut can do to the bytes of a file that were not synced. */
+/** The possible effects of a power loss on the unsynced bytes of a file. */
 export const POWER_LOSS_OUTCOMES = [
   'keep',
   'lose',
@@ -397,8 +391,8 @@ export const POWER_LOSS_OUTCOMES = [
 export type PowerLossOutcome = (typeof POWER_LOSS_OUTCOMES)[number]
 
 /**
- * What is left of `file` on the medium; all of it is durable then. What was synced stays as it is,
- * but for what a failed sync left out, which is gone though a later sync succeeded.
+ * Damages the unsynced bytes and marks the result as durable. Ranges whose sync failed are zeroed,
+ * even if a later sync succeeded.
  */
 export function applyPowerLoss(
   file: SimulatedFile,
@@ -431,7 +425,7 @@ function loseUnsynced(file: SimulatedFile, random: Random, outcome: PowerLossOut
       corruptSectors(file, random, (from, to) => fillStale(file, random, from, to))
       return
     case 'zero-range': {
-      // The file system had made it longer, ahead of the data.
+      // The file system persisted the new length before the data.
       file.bytes.fill(0, durable + random.below(length - durable), length)
       resize(file, length + random.below(2 * SECTOR_BYTES))
       return
@@ -444,7 +438,7 @@ function loseUnsynced(file: SimulatedFile, random: Random, outcome: PowerLossOut
   }
 }
 
-/** Sectors reach the medium in any order: of those not synced, some never did. */
+/** Sectors are written in any order, so any subset of the unsynced ones may be lost. */
 function corruptSectors(
   file: SimulatedFile,
   random: Random,
@@ -457,7 +451,7 @@ function corruptSectors(
   }
 }
 
-/** The medium shows what stood in those blocks before: other parts of the log, most likely. */
+/** Simulates reused blocks by filling the range with earlier bytes of the same file. */
 function fillStale(file: SimulatedFile, random: Random, from: number, to: number): void {
   const start = random.below(Math.max(1, from))
   for (let at = from; at < to; at++) {

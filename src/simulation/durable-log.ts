@@ -16,32 +16,31 @@ import { segmentName } from '../storage/log-recovery.ts'
 import type { SimulatedDisk } from './disk.ts'
 import { Violation } from './violation.ts'
 
-/** What a node would know of a group after losing everything that was not synced. */
+/** The Raft state of a group that survives the loss of all unsynced data. */
 export interface DurableGroup {
   hardState: HardState
-  /** Its base: state stands for everything up to there. */
   readonly log: TermList
 }
 
 const NAME = /^log-(\d{12})\.segment$/
 
 /**
- * The log of one node as its disk would give it back after a power cut that takes all it may take.
- * It reads what was synced, record by record, and asks nobody what they believe to be durable.
+ * The log of a node as it would be after the worst possible power loss. Parses the synced bytes
+ * itself, so the result does not depend on the node's own bookkeeping.
  */
 export class DurableLog {
   readonly #disk: SimulatedDisk
   readonly #onCompact: (group: GroupId, snapshot: SnapshotMetadata) => void
-  /** Marks read and not told yet: of a group that has left since, nothing need be in the store. */
+  /** Compactions not yet reported. A later tombstone cancels the report for its group. */
   readonly #snapshots = new Map<GroupId, SnapshotMetadata>()
   #groups = new Map<GroupId, DurableGroup>()
-  /** 0: none was found yet. */
+  /** 0 until a segment is found. */
   #segment = 0
   #offset = 0
-  /** Of the last record; 0: of none. */
+  /** Sequence number of the last record read, or 0. */
   #sequence = 0
 
-  /** `onCut` hears of each mark that takes the place of entries. */
+  /** `onCompact` is called when a snapshot has replaced log entries. */
   constructor(
     disk: SimulatedDisk,
     onCompact: (group: GroupId, snapshot: SnapshotMetadata) => void
@@ -57,11 +56,11 @@ export class DurableLog {
     return this.#groups.get(group)
   }
 
-  /** Reads what has become durable since. */
+  /** Reads the records synced since the last call. */
   #advance(): void {
     for (;;) {
       const bytes = this.#disk.durable(segmentName(this.#segment))
-      // The segment it was reading is gone, so a later one says all that is still to be said.
+      // There is no current segment, or it was deleted: restart at the oldest one.
       if (this.#segment === 0 || bytes.length < this.#offset) {
         if (!this.#begin()) return
         continue
@@ -88,7 +87,7 @@ export class DurableLog {
     for (;;) {
       const header = reader.at(this.#offset)
       if (header === undefined) return
-      // A power cut may leave an older record where the last ones were not synced.
+      // A power loss may leave a stale record in the unsynced tail.
       if (this.#sequence > 0 && header.sequence !== this.#sequence + 1) return
       this.#sequence = header.sequence
       const end = this.#offset + header.length
@@ -129,11 +128,11 @@ export class DurableLog {
         this.#compact(kind, group, decodeSnapshotMetadata(payload))
         return
       default:
-        throw new Violation(`a record of kind ${kind}, which the oracles do not know`)
+        throw new Violation(`the durability check does not support record kind ${kind}`)
     }
   }
 
-  /** Adds something only where reading began: entries may stand in segments that are gone. */
+  /** Creates the groups that are not known yet. Their entries may be in deleted segments. */
   #checkpoint(payload: Uint8Array): void {
     for (const { group, replica, hardState, snapshot, last } of decodeCheckpoint(payload)) {
       if (replica === 0) continue
@@ -163,7 +162,7 @@ export class DurableLog {
   }
 }
 
-/** The terms of the entries behind a mark, one by one: simple enough to be believed. */
+/** The term of each entry after a snapshot. Independent of the Raft log that is being checked. */
 export class TermList {
   #base: Index
   #baseTerm: Term
@@ -174,7 +173,7 @@ export class TermList {
     this.#baseTerm = term
   }
 
-  /** Everything up to here is known by its sum only. */
+  /** Index of the snapshot. */
   get base(): Index {
     return this.#base
   }
@@ -187,23 +186,23 @@ export class TermList {
     return this.#terms[this.#terms.length - 1] ?? this.#baseTerm
   }
 
-  /** Undefined below the base and behind the end. */
+  /** Returns undefined outside [base, last]. */
   at(index: Index): Term | undefined {
     return index === this.#base ? this.#baseTerm : this.#terms[index - this.#base - 1]
   }
 
-  /** Requires: `index` is no later than the one behind the last, and behind the base. */
+  /** Drops the entries from `index` on and appends one. Requires base < index <= last + 1. */
   put(index: Index, term: Term): void {
     this.#terms.length = index - this.#base - 1
     this.#terms.push(term)
   }
 
-  /** The term of an entry that is here; elsewhere nothing happens. */
+  /** Ignores indexes outside the list. */
   setTerm(index: Index, term: Term): void {
     if (index > this.#base && index <= this.last) this.#terms[index - this.#base - 1] = term
   }
 
-  /** Forgets everything up to `base`, and keeps what is behind it. */
+  /** Drops the entries up to `base`. */
   compact(base: Index, term: Term): void {
     if (base <= this.#base) return
     this.#terms = this.#terms.slice(base - this.#base)
@@ -217,7 +216,7 @@ export class TermList {
     this.#terms = []
   }
 
-  /** Entries up to `last` exist, and nobody knows their terms: 0. */
+  /** Extends the list to `last` with term 0, which means unknown. */
   pad(last: Index): void {
     while (this.last < last) this.#terms.push(0)
   }

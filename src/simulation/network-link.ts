@@ -13,9 +13,7 @@ import type {
 import type { SimulatedNetwork } from './network.ts'
 import type { Process } from './simulator.ts'
 
-/**
- * `pending`: its process has not heard yet that the link is up. `over`: it holds the link no more.
- */
+/** A `pending` end waits for the hello reply. An `over` end is closed. */
 export type EndState = 'pending' | 'up' | 'over'
 
 export interface End {
@@ -23,7 +21,7 @@ export interface End {
   state: EndState
 }
 
-/** What travels in order: frames sent at one moment, the other side's hello, or the end. */
+/** A unit of ordered delivery: frames sent at the same time, or a hello reply or close. */
 type Item =
   | { readonly type: 'frames'; readonly sentAt: number; readonly frames: Uint8Array[] }
   | { readonly type: 'call'; readonly run: () => void }
@@ -33,22 +31,21 @@ interface Pipe {
   readonly channel: Channel
   readonly items: Item[]
   queuedBytes: number
-  /** Dropped by a cut: a socket would hold them, until the link ends. */
+  /** Bytes dropped by a network partition. They would fill the send buffer of a real socket. */
   stuckBytes: number
 }
 
-/** A connection between two processes. Once broken, nothing of it arrives any more. */
+/** A connection between two processes. A broken link delivers nothing. */
 export class SimulatedLink {
   readonly ends: readonly [End, End]
   broken = false
   hasTimeout = false
-  /** It ends when its timeout does, whether or not the cut is healed by then. */
+  /** The link breaks at its timeout even if the network partition has healed. */
   mustTimeOut = false
   readonly #network: SimulatedNetwork
-  /** By receiving end. */
+  /** Indexed by the receiving end. */
   readonly #pipes: readonly [Record<Channel, Pipe>, Record<Channel, Pipe>]
 
-  /** `dialler` learns by a `call` that the link is up; `acceptor` knows already. */
   constructor(network: SimulatedNetwork, dialler: SimulatedEndpoint, acceptor: SimulatedEndpoint) {
     this.#network = network
     this.ends = [
@@ -66,7 +63,7 @@ export class SimulatedLink {
     return end === this.ends[0] ? this.ends[1] : this.ends[0]
   }
 
-  /** False when too much is on its way already. */
+  /** Returns false if the send queue is full. */
   send(from: End, frame: Uint8Array, channel: Channel): boolean {
     const network = this.#network
     const to = this.other(from)
@@ -81,7 +78,7 @@ export class SimulatedLink {
     }
     pipe.stuckBytes = 0
     if (to.state === 'over') {
-      // A cut swallowed the news of its end: the kernel there answers what comes with a reset.
+      // The peer has closed, and its kernel answers further data with a reset.
       this.break('connection reset')
       return true
     }
@@ -94,13 +91,13 @@ export class SimulatedLink {
     return true
   }
 
-  /** The share of the bound that is on its way by the main channel. */
+  /** Returns how full the send queue of the main channel is, from 0 to 1. */
   fill(from: End): number {
     const { queuedBytes, stuckBytes } = this.#pipeTo(this.other(from), 'main')
     return Math.min(1, (queuedBytes + stuckBytes) / this.#network.knobs.queuedBytesMax)
   }
 
-  /** Runs `run` at `to`, in order behind the frames of the main channel. A cut swallows it. */
+  /** Runs `run` at `to` after the queued main frames, unless a network partition drops it. */
   call(to: End, label: string, run: () => void): void {
     const network = this.#network
     if (network.isBlocked(this.other(to).endpoint.self, to.endpoint.self)) {
@@ -112,7 +109,7 @@ export class SimulatedLink {
     this.#schedule(to, pipe, label)
   }
 
-  /** `by` closed the link in order: the other side learns of it behind all frames. */
+  /** Closes gracefully: the peer sees the close after the queued frames. */
   close(by: End): void {
     by.state = 'over'
     const other = this.other(by)
@@ -120,8 +117,8 @@ export class SimulatedLink {
   }
 
   /**
-   * The process of `dead` is gone. What it sent last arrives and then the news, or neither; or all
-   * of it comes late, when the next life of the process may be there already.
+   * Handles the death of the process at `dead`. At random the peer sees a graceful close, a reset,
+   * or a close so late that the process may already have restarted.
    */
   die(dead: End): void {
     const network = this.#network
@@ -134,7 +131,7 @@ export class SimulatedLink {
     else this.#closeLate(this.other(dead))
   }
 
-  /** A part of the frames that come next to each end arrives now; `break` is to follow. */
+  /** Delivers a prefix of the next frames to each end. Call `break` afterwards. */
   deliverPartially(): void {
     const { random, sim } = this.#network
     for (const to of this.ends) {
@@ -152,7 +149,7 @@ export class SimulatedLink {
     }
   }
 
-  /** All that is on its way to `to`, and then the end of the link, comes much later. */
+  /** Delivers the queued items and the close after a long delay. */
   #closeLate(to: End): void {
     const network = this.#network
     const open: (() => void)[] = []
@@ -163,7 +160,7 @@ export class SimulatedLink {
       }
     }
     const delay = network.between(network.knobs.lateCloseMs)
-    network.sim.schedule(to.endpoint.process, delay, 'late news', () => {
+    network.sim.schedule(to.endpoint.process, delay, 'late close', () => {
       if (this.broken) return
       if (this.#isBlockedTo(to)) {
         this.#onCallDropped(to)
@@ -174,7 +171,7 @@ export class SimulatedLink {
     })
   }
 
-  /** Drops what is on its way; each side that holds the link learns of it soon. */
+  /** Drops the frames in flight and notifies both ends after a network delay. */
   break(reason: string): void {
     if (this.broken) return
     this.broken = true
@@ -213,8 +210,8 @@ export class SimulatedLink {
   }
 
   /**
-   * One event for the item that was just added. An event takes the head of the queue, whichever
-   * item it was made for: so order holds even among events of one moment.
+   * Schedules one delivery. Each event takes the head of the queue, so random delays cannot reorder
+   * the items.
    */
   #schedule(to: End, pipe: Pipe, label: string): void {
     const { sim } = this.#network
@@ -230,9 +227,8 @@ export class SimulatedLink {
     })
   }
 
-  /** A call did not arrive. */
   #onCallDropped(to: End): void {
-    // Nobody repeats an answer to a hello: a link that never stood would last for ever.
+    // A hello reply is never resent, so the link would stay half-open without a timeout.
     if (to.state === 'pending') this.mustTimeOut = true
     this.#network.startTimeout(this)
   }
@@ -266,12 +262,10 @@ function emptyPipe(channel: Channel): Pipe {
   return { channel, items: [], queuedBytes: 0, stuckBytes: 0 }
 }
 
-/** A dial that has not ended. */
 interface PendingDial {
   readonly address: string
-  /** Known once the other side answered. */
+  /** Set when the other side has answered. */
   peer: PeerId | undefined
-  /** Its hello is on its way. */
   helloSent: boolean
   over: boolean
   readonly timer: Cancel
@@ -282,7 +276,7 @@ interface OpenLink {
   readonly end: End
 }
 
-/** The transport of one simulated process. Links as `Links` of libp2p-links.ts makes them. */
+/** The transport of a simulated process. Follows the dialling rules of transport/links.ts. */
 export class SimulatedEndpoint implements Transport {
   readonly self: PeerId
   readonly process: Process
@@ -311,7 +305,7 @@ export class SimulatedEndpoint implements Transport {
   }
 
   start(handlers: TransportHandlers): void {
-    assert(this.#handlers === undefined, 'a transport starts once')
+    assert(this.#handlers === undefined, 'the transport is already started')
     this.#handlers = handlers
   }
 
@@ -344,9 +338,9 @@ export class SimulatedEndpoint implements Transport {
     const other = open.link.other(open.end).endpoint
     if (channel === 'bulk' && (this.#role === 'client' || other.#role === 'client')) return false
     if (!other.process.alive) this.#network.onKilled(other.process)
-    // A copy, as a socket makes one: what the sender does to its bytes later must not matter.
+    // Copy like a socket does, because the sender may reuse its buffers.
     const frame = concatBytes([...parts, new Uint8Array(0)])
-    assert(frame.length <= FRAME_BYTES_MAX, `a frame of ${frame.length} bytes`)
+    assert(frame.length <= FRAME_BYTES_MAX, `a frame of ${frame.length} bytes is too large`)
     this.#network.sent.frames++
     this.#network.sent.bytes += frame.length
     return open.link.send(open.end, frame, channel)
@@ -377,7 +371,7 @@ export class SimulatedEndpoint implements Transport {
     this.process.timers.soon(done)
   }
 
-  /** Its process is gone. */
+  /** Call when the process has been killed. */
   die(): void {
     this.#stopped = true
     for (const { link, end } of this.#links.values()) link.die(end)
@@ -392,19 +386,19 @@ export class SimulatedEndpoint implements Transport {
     this.#handlers?.frame(peer, frame, channel)
   }
 
-  /** A frame that `peer` sent long ago comes again, if it is linked now. */
+  /** Delivers an old frame again if `peer` is connected. */
   redeliver(peer: PeerId, frame: Uint8Array, channel: Channel): void {
     if (this.#links.has(peer)) this.deliver(peer, frame, channel)
   }
 
-  /** `end` of `link` is ours and over. Without a reason we never knew it was up. */
+  /** `reason` is undefined if the link was never reported as up. */
   onLinkClosed(link: SimulatedLink, end: End, reason: string | undefined): void {
     const peer = link.other(end).endpoint.self
     if (this.#links.get(peer)?.link === link) this.#links.delete(peer)
     if (reason !== undefined) this.#handlers?.down(peer, reason)
   }
 
-  /** From the first packet to the other side's handshake, which only a running process makes. */
+  /** Simulates the connection handshake, which a paused process does not answer. */
   #connect(attempt: PendingDial, target: SimulatedEndpoint, expected: PeerId | undefined): void {
     const network = this.#network
     const there = network.delay(this.self, target.self)
@@ -430,7 +424,7 @@ export class SimulatedEndpoint implements Transport {
     const otherDial = this.#outgoing(target.self)
     attempt.peer = target.self
     if (this.#links.has(target.self)) this.#answered(attempt, target.self)
-    // Another dial of ours is ahead: this one waits for what becomes of it.
+    // If another dial to this peer has sent its hello, wait for that dial.
     if (attempt.over || otherDial !== undefined || this.#handlers === undefined) return
     attempt.helloSent = true
     const hello = this.#handlers.hello().slice()

@@ -8,28 +8,25 @@ import type { Channel, PeerId, Transport } from '../transport/transport.ts'
 import { SimulatedEndpoint, type SimulatedLink } from './network-link.ts'
 import type { Process, Simulator } from './simulator.ts'
 
-/** How badly the network behaves. May change at any time; it holds for what is sent afterwards. */
+/** Network parameters. A change applies to the frames sent afterwards. */
 export interface NetworkKnobs {
-  /** One way, in milliseconds: shortest and longest. */
+  /** Minimum and maximum one-way latency. */
   latencyMs: readonly [number, number]
   distribution: Distribution
-  /** Share of frames, in [0, 1], that are lost, that come twice, that leave their order. */
+  /** The probabilities, in [0, 1], that a frame is lost, duplicated or reordered. */
   loss: number
   duplicate: number
   reorder: number
-  /**
-   * Share of frames between nodes that come once more, seconds later, by whatever link stands then:
-   * of an earlier life of their sender, maybe to another life of their receiver.
-   */
+  /** Probability that a frame is replayed seconds later, possibly after either side restarted. */
   replay: number
-  /** How much later a frame out of order may come. */
+  /** Maximum extra delay of a reordered frame. */
   reorderMs: number
-  /** From the beginning of a cut to the end of a link across it, if the cut lasts. */
+  /** Time until a link across a network partition breaks. */
   linkTimeoutMs: readonly [number, number]
-  /** From the end of a process to the news of it, for those to whom it comes last. */
+  /** Delay of a late close after a process is killed. */
   lateCloseMs: readonly [number, number]
   dialTimeoutMs: number
-  /** Per link, direction and channel: what is sent and not delivered. */
+  /** Limit of undelivered bytes per link, direction and channel. */
   queuedBytesMax: number
 }
 
@@ -47,38 +44,31 @@ const DEFAULT_KNOBS: NetworkKnobs = {
   queuedBytesMax: 16 * 1024 * 1024
 }
 
-/** How much later frames of old come again: by then processes may have ended and begun. */
+/** Long enough for processes to restart in between. */
 const REPLAY_DELAY_MS = [200, 20_000] as const
 
 /**
- * The network between simulated processes. By itself it behaves like sockets on a good network:
- * links keep order and lose nothing. Knobs and cuts take that away. Every delivery is an event of
- * `world`, and every choice is drawn from its seed.
+ * The network between simulated processes. By default links are ordered and lossless, like TCP.
  *
- * A *cut* drops silently what is sent across it; a link across it ends on both sides after a while,
- * and dials fail as `unreachable`. A *kill* is seen by peers at once, as a kernel would show it,
- * and dials are `refused`. A *clog* holds everything back, in order.
+ * A network partition drops frames silently, and links and dials across it time out. A kill closes
+ * the links of the process, and dials to it are refused. A clog delays frames in order.
  */
 export class SimulatedNetwork {
   readonly knobs: NetworkKnobs
   readonly sim: Simulator
   readonly random: Random
-  /** All that was handed to it. */
   readonly sent = { frames: 0, bytes: 0 }
-  /**
-   * Why links ended that brought what their receiver could not read: nothing here garbles frames.
-   */
+  /** Links closed for a malformed frame. Each is a bug: this network never corrupts frames. */
   readonly malformed: string[] = []
-  /** Bears the events that belong to no process. */
+  /** Owns the events of the network itself. */
   readonly #process: Process
   readonly #byAddress = new Map<string, SimulatedEndpoint>()
   #endpoints: SimulatedEndpoint[] = []
-  /** How many cuts stand between two peers, by `from>to`. */
+  /** Number of active network partitions for each `from>to` pair. */
   readonly #partitions = new Map<string, number>()
-  /** Peers that one peer can never reach. */
   readonly #firewalls = new Map<PeerId, ReadonlySet<PeerId>>()
   readonly #clogs = new Map<string, number>()
-  /** By how much longer than others a pair takes. */
+  /** Latency factor for each `from>to` pair. */
   readonly #slow = new Map<string, number>()
 
   constructor(sim: Simulator, knobs: Partial<NetworkKnobs> = {}) {
@@ -88,14 +78,13 @@ export class SimulatedNetwork {
     this.#process = sim.spawn('network')
   }
 
-  /** From now on messages take no longer than on a good network. */
   resetLatency(): void {
     this.knobs.latencyMs = DEFAULT_KNOBS.latencyMs
   }
 
   /**
-   * The transport of one life of `peer`. `address`: a multiaddr without /p2p; empty for a client. A
-   * later endpoint takes the address over.
+   * Creates the transport of a process. `address` is a multiaddr without /p2p, or empty for a
+   * client. A later endpoint with the same address replaces this one.
    */
   endpoint(process: Process, peer: PeerId, role: 'node' | 'client', address: string): Transport {
     const endpoint = new SimulatedEndpoint(this, process, { peer, role, address })
@@ -106,17 +95,17 @@ export class SimulatedNetwork {
   }
 
   /**
-   * To be called when a life ended without stopping its transport: a killed process. Otherwise its
-   * peers learn of it only when they send to it or dial it.
+   * Closes the links of a killed process. Without this call, peers notice the kill only when they
+   * send or dial.
    */
   onKilled(process: Process): void {
-    assert(!process.alive, `${process.name} lives`)
+    assert(!process.alive, `${process.name} is still running`)
     this.#reap()
   }
 
   /**
-   * Cuts `from` off from `to`; `both` ways, or only what `from` sends. The result heals it
-   * (idempotent). Cuts add up: a pair is connected when no cut stands between them.
+   * Blocks traffic from `from` to `to`, by default in both directions. Returns an idempotent
+   * function that heals this network partition. Overlapping ones heal independently.
    */
   partition(
     from: readonly PeerId[],
@@ -143,15 +132,11 @@ export class SimulatedNetwork {
     }
   }
 
-  /** Ends every cut there is. The functions that `cut` returned heal nothing more. */
   healAll(): void {
     this.#partitions.clear()
   }
 
-  /**
-   * Nothing passes between `peer` and any of `others`, as behind a firewall: `healAll` does not end
-   * it, another call for `peer` does.
-   */
+  /** Blocks all traffic between `peer` and `others` until the next call for `peer`. */
   setFirewall(peer: PeerId, others: readonly PeerId[]): void {
     this.#firewalls.set(peer, new Set(others))
     for (const endpoint of this.#endpoints) {
@@ -159,13 +144,13 @@ export class SimulatedNetwork {
     }
   }
 
-  /** Nothing that `from` sends arrives at `to` before `ms` from now; nothing is lost by it. */
+  /** Holds back the frames from `from` to `to` for `ms`. */
   clog(from: PeerId, to: PeerId, ms: number): void {
     const pair = `${from}>${to}`
     this.#clogs.set(pair, Math.max(this.#clogs.get(pair) ?? 0, this.sim.now + ms))
   }
 
-  /** What `from` sends to `to` takes `times` as long, until the result is called. */
+  /** Multiplies the latency in one direction until the returned function is called. */
   slow(from: PeerId, to: PeerId, times: number): () => void {
     const pair = `${from}>${to}`
     this.#slow.set(pair, times)
@@ -174,10 +159,7 @@ export class SimulatedNetwork {
     }
   }
 
-  /**
-   * Breaks the link between two peers, if there is one, with whatever is on its way. `midway`: some
-   * of the next frames still arrive, and the rest of what was sent with them does not.
-   */
+  /** Breaks the link between two peers. With `midway`, some frames in flight still arrive. */
   reset(a: PeerId, b: PeerId, midway = false): void {
     for (const endpoint of this.#endpoints) {
       if (endpoint.self !== a) continue
@@ -189,21 +171,20 @@ export class SimulatedNetwork {
     }
   }
 
-  /** A frame that `from` sent to `to` comes once more, much later, if they are linked then. */
+  /** Delivers the frame again much later, if the peers are connected then. */
   replayLater(from: PeerId, to: SimulatedEndpoint, frame: Uint8Array, channel: Channel): void {
     const late = lateCopy(frame)
     if (late === undefined) return
-    this.sim.schedule(this.#process, this.between(REPLAY_DELAY_MS), 'frame of old', () => {
+    this.sim.schedule(this.#process, this.between(REPLAY_DELAY_MS), 'replay', () => {
       const now = this.#endpoints.find(({ self, process }) => self === to.self && process.alive)
       if (now === undefined || this.isBlocked(from, to.self)) return
       if (this.knobs.replay === 0 && !late.isSafeAfterFaults) return
-      this.sim.schedule(now.process, 0, `frame of an old ${from}`, () => {
+      this.sim.schedule(now.process, 0, `replayed frame of ${from}`, () => {
         now.redeliver(from, late.frame, channel)
       })
     })
   }
 
-  /** What is sent from one peer to the other gets lost. */
   isBlocked(from: PeerId, to: PeerId): boolean {
     if (this.#partitions.size > 0 && this.#partitions.has(`${from}>${to}`)) return true
     if (this.#firewalls.size === 0) return false
@@ -212,7 +193,6 @@ export class SimulatedNetwork {
     )
   }
 
-  /** Nothing can be set up or kept alive between two peers. */
   isPartitioned(a: PeerId, b: PeerId): boolean {
     return this.isBlocked(a, b) || this.isBlocked(b, a)
   }
@@ -222,7 +202,7 @@ export class SimulatedNetwork {
     return this.isPartitioned(a.endpoint.self, b.endpoint.self)
   }
 
-  /** Ends `link` after a while if a cut stands across it then. */
+  /** Breaks `link` after the link timeout, unless the network partition has healed. */
   startTimeout(link: SimulatedLink): void {
     if (link.hasTimeout || link.broken) return
     link.hasTimeout = true
@@ -232,13 +212,12 @@ export class SimulatedNetwork {
     })
   }
 
-  /** The endpoint that took `address` last. */
   find(address: string): SimulatedEndpoint | undefined {
     this.#reap()
     return this.#byAddress.get(address)
   }
 
-  /** When something sent now arrives, in milliseconds from now. */
+  /** Draws the delay of a frame sent now, in milliseconds. */
   delay(from: PeerId, to: PeerId): number {
     const { latencyMs, distribution } = this.knobs
     const delay = drawDelay(latencyMs, distribution, this.random)
@@ -272,20 +251,18 @@ export class SimulatedNetwork {
 }
 
 /**
- * How delays are spread between the shortest and the longest: `even`; `tail`, mostly near the
- * shortest and now and then far off, as queues make them; `spikes`, near the shortest but for one
- * in twenty, which takes the longest.
+ * Latency distributions: `even` is uniform, `tail` is exponential, and `spikes` stays near the
+ * minimum except for one frame in twenty, which takes the maximum.
  */
 export type Distribution = (typeof DISTRIBUTIONS)[number]
 
 export const DISTRIBUTIONS = ['even', 'tail', 'spikes'] as const
 
-/** Means of `tail` that fit between the shortest and the longest. */
+/** The latency range divided by the mean of the `tail` distribution. */
 const TAIL_MEANS = 8
 const SPIKE_ONE_IN = 20
 const STEPS = 1_000_000
 
-/** One delay, in ms. */
 export function drawDelay(
   [shortest, longest]: readonly [number, number],
   distribution: Distribution,
@@ -304,8 +281,8 @@ export function drawDelay(
 }
 
 /**
- * What must be right whatever life it is of: it carries terms, nonces or numbers that are never
- * used again. A link promises that of the rest: requests and answers, above all.
+ * These frames carry terms or nonces and must be safe to replay across restarts. Other frames, such
+ * as requests and replies, are valid only on their own link.
  */
 const REPLAYABLE_FRAMES: ReadonlySet<number> = new Set([
   FRAME.raft,
@@ -315,10 +292,7 @@ const REPLAYABLE_FRAMES: ReadonlySet<number> = new Set([
   FRAME.stalenessReply,
   FRAME.snapshot
 ])
-/**
- * Requests that are safe at any time, too (docs/transactions.md): whoever sends them again does so
- * by other numbers than those a link has in use.
- */
+/** Two-phase commit must tolerate these requests at any time. Replays get unused request ids. */
 const REPLAYABLE_OPERATIONS: ReadonlySet<string | undefined> = new Set([
   'prepare',
   'resolve',
@@ -328,14 +302,11 @@ const LATE_ID = 2 ** 40
 
 export interface LateCopy {
   readonly frame: Uint8Array
-  /**
-   * Also when all faults are over. What replicas tell each other is not: who led once in this term
-   * seems to lead on as long as that comes, and nobody else is chosen.
-   */
+  /** False for frames between replicas, because replayed heartbeats would delay elections. */
   readonly isSafeAfterFaults: boolean
 }
 
-/** What may come of `frame` long after it; undefined: nothing. */
+/** Returns the frame to replay, or undefined if `frame` must not be replayed. */
 export function lateCopy(frame: Uint8Array): LateCopy | undefined {
   const { kind, head, body } = decodeFrame(frame)
   if (REPLAYABLE_FRAMES.has(kind)) return { frame, isSafeAfterFaults: false }

@@ -5,28 +5,27 @@ import type { ReplicaView } from '../replication/replica-view.ts'
 import { decodeBody } from '../state/log-entry.ts'
 import type { SimulatedNode } from './node.ts'
 
-/** The step of a protocol. */
 export type ProtocolStep =
   /** A leader appends a command of this kind. */
   | Operation['type']
-  /** A replica takes entries and learns of a new term by them, in one batch. */
+  /** A replica persists entries and a new hard state in one batch. */
   | 'term'
-  /** A leader appends other members. */
+  /** A leader appends a configuration. */
   | 'members'
-  /** A replica learns that other members are committed. */
+  /** A replica learns that a configuration is committed. */
   | 'members-committed'
-  /** A replica is made that waits for its state. */
+  /** An empty replica is opened and waits for a snapshot. */
   | 'blank'
   | ReplicaEvent
 
-/** Tells when a replica takes a step, so that a fault can strike between it and the next. */
+/** Reports the protocol steps of replicas, so that faults can be injected between two steps. */
 export class ProtocolSteps {
   readonly #subscribers = new Set<{
     readonly step: ProtocolStep
     readonly inject: (at: SimulatedNode) => void
   }>()
 
-  /** `strike` is called whenever a replica is about to take `step`. The result ends that. */
+  /** Calls `inject` whenever a replica is about to take `step`. Returns a function to cancel. */
   subscribe(step: ProtocolStep, inject: (at: SimulatedNode) => void): () => void {
     const one = { step, inject }
     this.#subscribers.add(one)
@@ -35,17 +34,14 @@ export class ProtocolSteps {
     }
   }
 
-  /** See Onlooker. */
   onOpened(node: SimulatedNode, { state }: ReplicaView): void {
     if (state.applied.index === 0) this.#notify(node, new Set(['blank']))
   }
 
-  /** See Onlooker. */
   onEvent(node: SimulatedNode, event: ReplicaEvent): void {
     this.#notify(node, new Set([event]))
   }
 
-  /** See Onlooker. */
   onReady(node: SimulatedNode, { raft }: Pick<ReplicaView, 'raft'>, ready: Ready): void {
     if (this.#subscribers.size === 0) return
     const steps = raft.isLeader ? appended(ready) : new Set<ProtocolStep | undefined>()

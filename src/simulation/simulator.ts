@@ -6,58 +6,57 @@ import { Violation } from './violation.ts'
 
 interface Event {
   at: number
-  /** When it was due before a pause put it off: postponed events keep their order. */
+  /** The original time of the event. Keeps events in order when a pause postpones them. */
   readonly due: number
-  /** Breaks ties of time by chance, so that no order of simultaneous events goes untried. */
+  /** Random tie-breaker, so that seeds explore all orders of simultaneous events. */
   readonly rank: number
   readonly sequence: number
   readonly process: Process
   readonly label: string
   readonly run: () => void
   cancelled: boolean
-  /** Of a timer: for how long its machine had been suspended when it was set or last put off. */
+  /** For timers only: the process's total suspended time when the event was last queued. */
   suspendedMs: number | undefined
 }
 
 /**
- * One life of a simulated process: everything it scheduled dies with it. While it is paused its
- * events wait, and run at once, in order, when it resumes; while it is slow they run one by one.
+ * One incarnation of a simulated process. Its events are dropped when it ends, postponed while it
+ * is paused, and queued while it is slow.
  */
 export interface Process {
   readonly name: string
   readonly alive: boolean
   readonly paused: boolean
-  /** It is slow: what comes now waits behind what came before. */
+  /** Whether the process is slow and new events have to queue. */
   readonly busy: boolean
   readonly clock: Clock
   readonly timers: Timers
   readonly random: Random
   end(): void
-  /** Whether it is paused for more than `ms` from now. */
+  /** Whether the pause lasts for more than `ms` from now. */
   isPausedFor(ms: number): boolean
-  /** Nothing of this life runs for `ms`; its clock goes on. */
+  /** Runs no events for `ms`. The clocks keep running. */
   pause(ms: number): void
-  /** A pause over which its timers stand still: what they had left they have after it. */
+  /** Like `pause`, but timers stop too, as on a suspended machine. */
   suspend(ms: number): void
-  /** For `ms` from now each of its events takes it `costMs`: those behind it wait. */
+  /** For the next `ms`, each event occupies the process for `costMs`. */
   slow(costMs: number, ms: number): void
-  /** Moves what its wall clock shows. */
   shiftWall(ms: number): void
 }
 
-/** Thrown in the middle of an event to end the life it belongs to, there and then. */
+/** Thrown to kill a process in the middle of an event. */
 export class ProcessKilled extends Error {
   override readonly name = 'LifeOver'
   readonly end: () => void
 
-  /** `end` ends the life once the event is off the stack. */
+  /** `end` is called after the stack has unwound. */
   constructor(end: () => void) {
-    super('this life is over')
+    super('the process was killed')
     this.end = end
   }
 }
 
-/** Runs `run` as events are run: a life may end in it. */
+/** Calls `run` and handles ProcessKilled. */
 export function runInProcess(run: () => void): void {
   try {
     run()
@@ -68,19 +67,15 @@ export function runInProcess(run: () => void): void {
 }
 
 /**
- * More events and frames than this within 100 virtual ms are a storm: nodes that answer each other
- * without end, or one that spins while time stands still. Clusters under load have some hundreds,
- * one that is asked ten times what it can do 12,000.
+ * More events and frames than this within LIVELOCK_MS indicate a livelock. A loaded cluster has a
+ * few hundred, and about 12,000 under tenfold overload.
  */
 const LIVELOCK_STEPS = 100_000
 const LIVELOCK_MS = 100
 
 const UNIX_START = 1_700_000_000_000
 
-/**
- * Virtual time and every event in it, from one seed. Two runs of the same seed and code make the
- * same `traceHash`, byte for byte.
- */
+/** A deterministic discrete-event simulator. The same seed and code give the same `traceHash`. */
 export class Simulator {
   readonly seed: string
   readonly random: Random
@@ -88,11 +83,11 @@ export class Simulator {
   #sequence = 0
   #hash = 0x811c9dc5
   #events = 0
-  /** Since when steps are counted, and how many there were. */
+  /** Start of the current livelock detection window. */
   #stepsSince = 0
   #steps = 0
   readonly #ranks: Random
-  /** Bears the events that let slow processes go on. */
+  /** Owns the events that resume slow processes. */
   readonly #scheduler: Process
   readonly #queue = new TinyQueue<Event>([], compareEvents)
 
@@ -116,12 +111,12 @@ export class Simulator {
     return (this.#hash >>> 0).toString(16).padStart(8, '0')
   }
 
-  /** Mixes a fact into the trace: what two runs of one seed must agree on. */
+  /** Mixes `text` into the trace hash. */
   trace(text: string): void {
     this.#hash = hashText(this.#hash, text)
   }
 
-  /** Part of an event, such as one of many frames that come at once. Throws when a storm rages. */
+  /** Counts an event or a delivered frame. Throws a Violation on a livelock. */
   step({ name }: Process, label: string): void {
     if (this.#now >= this.#stepsSince + LIVELOCK_MS) {
       this.#stepsSince = this.#now
@@ -129,7 +124,7 @@ export class Simulator {
     }
     if (++this.#steps <= LIVELOCK_STEPS) return
     const time = `${this.#stepsSince.toFixed(3)} to ${this.#now.toFixed(3)} ms`
-    throw new Violation(`a storm: ${this.#steps} steps from ${time}, the last one ${name} ${label}`)
+    throw new Violation(`livelock: ${this.#steps} steps from ${time}, last: ${name} ${label}`)
   }
 
   /** `label` goes into the trace when the event runs. */
@@ -137,7 +132,7 @@ export class Simulator {
     return this.#schedule(process, delayMs, { label, run, suspendedMs: undefined })
   }
 
-  /** A timer of `life`: it stands still while its machine is suspended. */
+  /** Like `schedule`, but the delay does not elapse while the process is suspended. */
   timer(process: SimulatedProcess, delayMs: number, run: () => void): Cancel {
     return this.#schedule(process, delayMs, {
       label: 'timer',
@@ -151,7 +146,7 @@ export class Simulator {
     delayMs: number,
     fields: Pick<Event, 'label' | 'run' | 'suspendedMs'>
   ): Cancel {
-    assert(delayMs >= 0, `an event in the past: ${fields.label} in ${delayMs} ms`)
+    assert(delayMs >= 0, `event ${fields.label} has a negative delay of ${delayMs} ms`)
     const event: Event = {
       at: this.#now + delayMs,
       due: this.#now + delayMs,
@@ -193,8 +188,8 @@ export class Simulator {
   }
 
   /**
-   * A new process called `name`. Its random streams depend on the seed and the name alone. By its
-   * clocks, and so for its timers, `rate` seconds pass in one.
+   * Creates a process whose random numbers depend only on the seed and `name`. Its clocks and
+   * timers run at `rate` times virtual time.
    */
   spawn(name: string, rate = 1): Process {
     return new SimulatedProcess(this, name, rate)
@@ -233,11 +228,11 @@ export class Simulator {
     runInProcess(event.run)
   }
 
-  /** Runs the backlog of a slow life, one event at a time, and later ones behind it. */
+  /** Runs the backlog of a slow process, one event at a time. */
   #drain(process: SimulatedProcess): void {
     const delayMs = Math.max(0, process.busyUntil - this.#now)
-    this.schedule(this.#scheduler, delayMs, `${process.name} goes on`, () => {
-      // A pause that began meanwhile holds these back, too.
+    this.schedule(this.#scheduler, delayMs, `resume ${process.name}`, () => {
+      // A pause also delays the backlog.
       process.busyUntil = Math.max(process.busyUntil, process.pausedUntil)
       if (process.busyUntil <= this.#now) {
         const event = process.backlog.shift()
@@ -250,16 +245,14 @@ export class Simulator {
 
 class SimulatedProcess implements Process {
   readonly name: string
-  /** Of its name: what the trace has of it in each event. */
   readonly nameHash: number
   readonly clock: Clock
   readonly timers: Timers
   readonly random: Random
   pausedUntil = 0
   suspendedMs = 0
-  /** Until then the event that ran last takes all of it. */
   busyUntil = 0
-  /** What came meanwhile, in its order. */
+  /** The events that became due while the process was busy. */
   readonly backlog: Event[] = []
   #costMs = 0
   #slowUntil = 0
@@ -319,12 +312,10 @@ class SimulatedProcess implements Process {
     this.#slowUntil = this.#now() + ms
   }
 
-  /** Whether what comes at `now` has to wait behind what came before. */
   isBusy(now: number): boolean {
     return this.backlog.length > 0 || this.busyUntil > now
   }
 
-  /** An event runs at `now`. */
   chargeEvent(now: number): void {
     if (now < this.#slowUntil) this.busyUntil = now + this.#costMs
   }
@@ -343,7 +334,7 @@ function hashText(start: number, text: string): number {
   return hash ^ (hash >>> 13)
 }
 
-/** How long `delayMs` by a clock of this rate take; never a rounding error less. */
+/** Converts a local delay to virtual time. The epsilon keeps timers from firing early. */
 const virtualMs = (delayMs: number, rate: number): number =>
   rate === 1 ? delayMs : delayMs / rate + 1e-6
 

@@ -11,57 +11,51 @@ import {
 import type { Process, Simulator } from './simulator.ts'
 
 export interface SimulatedStoreOptions {
-  /** Shortest and longest time of a write or a page, in milliseconds. Default 0.1 and 2. */
+  /** Minimum and maximum duration of a write or a page read. Default: 0.1 and 2. */
   readonly delayMs?: readonly [number, number]
-  /** A log that holds so much is followed by a new one. Default 4 KiB. */
+  /** Size at which the write-ahead log is rotated. Default: 4 KiB. */
   readonly walBytesMax?: number
-  /** Of a log: default 1 KiB. */
+  /** Block size of the write-ahead log. Default: 1 KiB. */
   readonly blockBytes?: number
 }
 
 type Done = (fault: DiskFault | undefined) => void
 type Entry = readonly [key: Uint8Array, value: Uint8Array]
 
-/** What the store holds at one moment. Shared with views until the next write. */
+/** Shared with views and copied on write. */
 interface Content {
   readonly values: Map<string, Uint8Array>
-  /** Keys in order; undefined: to be sorted. */
+  /** The sorted keys, computed on demand. */
   order: string[] | undefined
 }
 
-/** A batch in a write-ahead log, and what it replaced. */
+/** A batch in a write-ahead log, with the values that it replaced. */
 interface WalBatch {
   readonly writes: readonly StateWrite[]
   readonly before: readonly (Uint8Array | undefined)[]
   readonly bytes: number
 }
 
-/**
- * What can be wrong with a table: a bit of a value or of a key is flipped, a block cannot be read,
- * or the store cannot be opened at all.
- */
+/** A bit flip in a value or a key, an unreadable block, or a store that does not open. */
 export const TABLE_DAMAGE = ['value', 'key', 'unreadable', 'unopenable'] as const
 export type TableDamage = (typeof TABLE_DAMAGE)[number]
 
-/** All that a store held at one moment. */
 export type StoreImage = ReadonlyMap<string, Uint8Array>
 
-/** Writing a full log's content into a table takes so long; its log stays until then. */
+/** Time to write a full log to a table. The log is deleted afterwards. */
 const TABLE_MS = 20
 
 /**
- * The state store of one simulated node. Like its disk it outlives the node's lives: `attach` binds
- * it to the present one, `crash` ends that binding. A write under way then happened whole or not.
+ * The state store of a simulated node. The store survives restarts: `attach` binds it to a process
+ * and `crash` unbinds it. Writes are atomic, and completed writes survive a power loss.
  *
- * What was synced is safe from a power cut, as in LevelDB. What damages its files at rest does to
- * it what it does to LevelDB 1.20: batches are missing from the middle of its log, or from the end
- * of an older log of two, and it opens without a word; a record reads as another one, under another
- * key, or not at all. The contract suite holds this against classic-level.
+ * Damaged files behave as in LevelDB 1.20: batches silently vanish from a write-ahead log, and
+ * table records change or become unreadable. The contract tests compare this with classic-level.
  */
 export class SimulatedStore implements StateStore {
-  /** Added to every write and every page: a slow disk. */
+  /** Added to every asynchronous operation. */
   delayMs = 0
-  /** What it may hold, and what a batch takes until it is in its place; beyond it a write fails. */
+  /** Capacity. A write fails unless the whole batch fits beside the existing data. */
   bytesMax = Number.POSITIVE_INFINITY
   readonly #sim: Simulator
   readonly #random: Random
@@ -71,16 +65,15 @@ export class SimulatedStore implements StateStore {
   #content: Content = { values: new Map(), order: [] }
   #shared = false
   #writing: readonly StateWrite[] | undefined
-  /** Batches that are in no table yet, by log; two logs while a table is written. */
+  /** The batches not yet in a table. There are two logs while a table is being written. */
   #wals: WalBatch[][] = [[]]
   readonly #walBytesMax: number
   readonly #blockBytes: number
-  /** Records in a block of a table that cannot be read. */
+  /** The keys in unreadable table blocks. */
   #unreadable = new Set<string>()
-  /** Why it cannot be opened at all. */
+  /** The error message if the store cannot be opened. */
   #unopenable: string | undefined
   #failWrites = 0
-  /** The life that a write failed in: it may not go on. */
   #failed: Process | undefined
 
   constructor(sim: Simulator, name: string, options: SimulatedStoreOptions = {}) {
@@ -91,10 +84,7 @@ export class SimulatedStore implements StateStore {
     this.#blockBytes = options.blockBytes ?? 1_024
   }
 
-  /**
-   * Opens it for a life: its completions die with that. Throws a DiskFault where LevelDB would not
-   * open. What the logs hold goes to tables then.
-   */
+  /** Opens the store and moves the logs into tables. Throws a DiskFault where LevelDB would. */
   attach(process: Process): void {
     if (this.#unopenable !== undefined) throw diskDamage(this.#unopenable)
     this.#process = process
@@ -102,22 +92,22 @@ export class SimulatedStore implements StateStore {
     this.#wals = [[]]
   }
 
-  /** The next write fails; whether it happened shows after a crash. */
+  /** Makes the next write fail. The batch may still appear after a crash. */
   failNextWrite(): void {
     this.#failWrites++
   }
 
-  /** No failure that was ordered and did not happen yet will. */
+  /** Cancels injected failures that have not happened yet. */
   clearFailures(): void {
     this.#failWrites = 0
   }
 
-  /** The life that met a failed write, the last one that did. */
+  /** The last process that saw a write fail. That process must exit. */
   get failedProcess(): Process | undefined {
     return this.#failed
   }
 
-  /** All there is in `range` now, in byte order: for whoever judges from outside. */
+  /** Returns the entries in `range` synchronously, for use by checks. */
   all(range: KeyRange): readonly Entry[] {
     return page(this.#content, range, Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
   }
@@ -130,12 +120,12 @@ export class SimulatedStore implements StateStore {
     this.#writing = undefined
   }
 
-  /** Logs of which batches are in no table: the older one, if there are two, first. */
+  /** The sizes of the write-ahead logs in bytes, oldest first. */
   get logSizes(): readonly number[] {
     return this.#wals.map((log) => walBytes(sizesOf(log), this.#blockBytes))
   }
 
-  /** The bytes of log number `log` were damaged at rest. Requires: no process has it open. */
+  /** Damages the write-ahead log with index `log`. No process may be attached. */
   damageLog(log: number, damage: WalDamage): void {
     assert(this.#process === undefined, 'the store is open')
     const logs = this.#wals
@@ -150,10 +140,7 @@ export class SimulatedStore implements StateStore {
     this.#wals = kept.map((batches) => batches.map(({ writes }) => this.#applyBatch(writes)))
   }
 
-  /**
-   * A table is damaged, in one of `ways`, at a record of those `among` that are in tables, both
-   * drawn from `random`. False: there is no such record.
-   */
+  /** Damages a random table record that matches `filter`. Returns false if there is none. */
   damageTable(
     random: Random,
     kinds: readonly TableDamage[] = TABLE_DAMAGE,
@@ -187,12 +174,11 @@ export class SimulatedStore implements StateStore {
     return true
   }
 
-  /** All that it holds now, as a copy of its files would show it. */
   image(): StoreImage {
     return new Map(this.#content.values)
   }
 
-  /** Another store stands here now, with what `image` holds. Requires: no process has it open. */
+  /** Replaces the contents with `image`. No process may be attached. */
   restore(image: StoreImage): void {
     assert(this.#process === undefined, 'the store is open')
     this.#content = { values: new Map(image), order: undefined }
@@ -214,7 +200,7 @@ export class SimulatedStore implements StateStore {
     let released = false
     return {
       page: (range, limit, done) => {
-        assert(!released, 'a page of a view that was released')
+        assert(!released, 'the view was already released')
         this.#later(this.#delay() + this.delayMs, 'read state', () => {
           const entries = page(content, range, limit)
           const bad = this.#unreadable.size > 0 && entries.some(([key]) => this.#isBad(key))
@@ -230,7 +216,7 @@ export class SimulatedStore implements StateStore {
   }
 
   write(batch: readonly StateWrite[], done: Done): void {
-    assert(this.#writing === undefined, 'two writes at once')
+    assert(this.#writing === undefined, 'a write is already in progress')
     const copy = batch.map(({ key, value }) => ({
       key: new Uint8Array(key),
       value: value === undefined ? undefined : new Uint8Array(value)
@@ -250,7 +236,7 @@ export class SimulatedStore implements StateStore {
     })
   }
 
-  /** Here nothing deleted takes up room. */
+  /** Only takes time, because deleted keys use no space here. */
   compact(_first: Uint8Array, _last: Uint8Array, done: Done): void {
     this.#later(this.#delay() + this.delayMs, 'compact state', () => {
       if (!this.#isClosed) done(undefined)
@@ -264,14 +250,14 @@ export class SimulatedStore implements StateStore {
     return { freeBytes: Math.max(0, this.bytesMax - bytes), totalBytes: this.bytesMax }
   }
 
-  /** As long as LevelDB waits for what it was asked before. */
+  /** Like LevelDB, waits for pending operations. */
   close(done: () => void): void {
     const delayMs = this.#delayMs[1] + this.delayMs
     this.#later(delayMs, 'close state', done)
     this.#isClosed = true
   }
 
-  /** Appends to the log; a full one is followed by a new one, unless one still waits. */
+  /** Appends to the log. Rotates a full log unless a table is still being written. */
   #log(batch: readonly StateWrite[]): void {
     const [log, next] = this.#wals
     const full = walBytes(sizesOf(log ?? []), this.#blockBytes) >= this.#walBytesMax
@@ -331,7 +317,7 @@ function page(
   limit: number,
   bytesMax = PAGE_BYTES
 ): readonly Entry[] {
-  // Code units are bytes here, so the order of `sort` is that of the bytes.
+  // Each code unit is one byte, so `sort` gives byte order.
   content.order ??= [...content.values.keys()].sort()
   const entries: Entry[] = []
   const first = lowerBound(content.order, textOf(gte))
@@ -376,19 +362,17 @@ function bytesOf(text: string): Uint8Array {
 }
 
 /*
- * What LevelDB 1.20 makes of a damaged write-ahead log when it opens, with `paranoid_checks` off
- * (classic-level does not offer it). Read from db/log_writer.cc, db/log_reader.cc and
- * db/db_impl.cc, and held against the library by test/contract/state-store-damage.test.ts.
+ * A model of how LevelDB 1.20 recovers a damaged write-ahead log without `paranoid_checks`, which
+ * classic-level does not offer. Based on db/log_writer.cc, db/log_reader.cc and db/db_impl.cc, and
+ * verified by test/contract/state-store-damage.test.ts.
  *
- * A batch is a record of the log; a record is cut into fragments, none of which crosses the end of
- * a block. A fragment that does not match its checksum takes the rest of its block with it, and the
- * record it belongs to; reading goes on in the next block. Nobody is told.
+ * Each batch is one record, split into fragments at block boundaries. A checksum mismatch silently
+ * drops the record and the rest of the block. Reading continues at the next block.
  */
 export const BLOCK_BYTES = 32_768
 const FRAGMENT_HEADER_BYTES = 7
 const BATCH_HEADER_BYTES = 12
 
-/** What happened to the bytes of a log that nobody was writing to. */
 export type WalDamage =
   | { readonly type: 'flip'; readonly at: number }
   | { readonly type: 'zero'; readonly from: number; readonly to: number }
@@ -402,7 +386,7 @@ interface Fragment {
   readonly to: number
 }
 
-/** Bytes of the record that `batch` becomes, without the headers of its fragments. */
+/** Returns the size of the batch's record without fragment headers. */
 export function batchBytes(batch: readonly StateWrite[]): number {
   let bytes = BATCH_HEADER_BYTES
   for (const { key, value } of batch) {
@@ -412,19 +396,19 @@ export function batchBytes(batch: readonly StateWrite[]): number {
   return bytes
 }
 
-/** Bytes of a log of batches of these sizes. */
+/** Returns the size of a log that holds batches of the given sizes. */
 export function walBytes(sizes: readonly number[], blockBytes = BLOCK_BYTES): number {
   return layOut(sizes, blockBytes).at(-1)?.to ?? 0
 }
 
-/** Which of the batches of these sizes are still there, in order, after `damage` to their log. */
+/** Returns the indexes of the batches that recovery finds after `damage`. */
 export function survivingBatches(
   sizes: readonly number[],
   damage: WalDamage,
   blockBytes = BLOCK_BYTES
 ): readonly number[] {
   const found: number[] = []
-  /** The batch that began and has not ended. */
+  /** The batch whose fragments are being read. */
   let open: number | undefined
   let lostBlock = -1
   for (const { batch, isFirst, isLast, from, to } of layOut(sizes, blockBytes)) {
@@ -476,7 +460,7 @@ function isHit(damage: WalDamage, from: number, to: number): boolean {
   }
 }
 
-/** A length, as LevelDB writes it, and as many bytes. */
+/** Returns the size of a byte string with its varint length prefix. */
 function textBytes(length: number): number {
   let bytes = 1 + length
   for (let rest = length; rest >= 0x80; rest = Math.floor(rest / 0x80)) bytes++

@@ -1,4 +1,4 @@
-/** A promise of the system that the simulation saw broken. */
+/** Thrown when the simulation detects a broken safety or liveness property. */
 export class Violation extends Error {
   override readonly name = 'Violation'
 }

@@ -4,8 +4,8 @@ import { runLockSeed } from './harness/lock-seed.ts'
 
 await loadHash()
 
-// `node test/simulation/run-locks.ts --seeds N [--from K] [--seconds S]`: seeds K, K+1, … of locks
-// alone, one after the other. Ends with 1 if any of them is broken.
+// `node test/simulation/run-locks.ts --seeds N [--from K] [--seconds S]` runs the lock workloads
+// with the seeds K, K+1, … and exits with 1 if a seed fails.
 
 const { values } = parseArgs({
   options: {

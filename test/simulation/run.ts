@@ -8,8 +8,8 @@ import { SeedPool, type SeedRun } from './harness/seed-pool.ts'
 
 await loadHash()
 
-// `npm run simulate -- --seeds N [--from K]` runs seeds K, K+1, …; `--seed NAME` replays one.
-// With --all-marks a rare path that no seed came by is a failure.
+// `npm run simulate -- --seeds N [--from K]` runs seeds K, K+1, …; `--seed NAME` replays one. With
+// --all-probes, the run fails if a code probe was not reached by any seed.
 
 const REPLAY_EVERY = 20
 
@@ -20,11 +20,11 @@ async function main(): Promise<number> {
       from: { type: 'string', default: '1' },
       seed: { type: 'string' },
       workers: { type: 'string', default: '2' },
-      'all-marks': { type: 'boolean', default: false }
+      'all-probes': { type: 'boolean', default: false }
     }
   })
   if (values.seed !== undefined) return replay(values.seed)
-  const campaign = new Campaign(values['all-marks'])
+  const campaign = new Campaign(values['all-probes'])
   const seeds = { from: Number(values.from), count: Number(values.seeds) }
   const workers = Number(values.workers)
   const pool = new SeedPool({ ...seeds, workers, replayEvery: REPLAY_EVERY }, (onRun) =>
@@ -40,7 +40,7 @@ function replay(seed: string): number {
   return report.failure === undefined ? 0 : 1
 }
 
-/** What came of many seeds, told as it comes and summed up in the end. */
+/** Prints failures as they occur, and a summary at the end. */
 class Campaign {
   readonly #began = performance.now()
   readonly #reports = new Map<string, SeedReport>()
@@ -70,7 +70,7 @@ class Campaign {
     console.log(`  replay: npm run simulate -- --seed ${seed}`)
   }
 
-  /** Prints the sums; returns the exit code. */
+  /** Prints the summary and returns the exit code. */
   end(count: number): number {
     const reports = [...this.#reports.values()]
     const failure = reports.filter((report) => report.failure !== undefined).length
@@ -86,7 +86,7 @@ class Campaign {
     console.log(
       [
         `${reports.length} seeds, ${failure} broken`,
-        `${this.#replayed} run again elsewhere, ${this.#mismatches} replay mismatches`,
+        `${this.#replayed} replayed in another process, ${this.#mismatches} replay mismatches`,
         `${(simulatedMs / 3_600_000).toFixed(2)} simulated hours`,
         `${faults} faults, ${sum((one) => one.events)} events`,
         `${operations} operations checked`,

@@ -7,7 +7,7 @@ import { type ClusterOptions, SimulatedCluster } from '../../src/simulation/clus
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { Simulator } from '../../src/simulation/simulator.ts'
 
-// Goal: a key lives as long as its ttl says, whatever the wall clock of a node shows.
+// Goal: a key expires after its TTL, whatever the wall clocks of the nodes show.
 
 const HOUR_MS = 3_600_000
 const YEAR_MS = 365 * 24 * HOUR_MS
@@ -26,7 +26,7 @@ function startCluster(
   })
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  // Until statuses have come and leadership has settled.
+  // Wait until the nodes have exchanged their status and leadership is stable.
   cluster.run(6_000)
   return cluster
 }
@@ -37,7 +37,7 @@ function call(cluster: SimulatedCluster, operation: CallOperation): CallOutcome 
     outcome = result
   })
   cluster.runTo(10_000, () => outcome !== undefined)
-  if (outcome === undefined) throw new Error('a call without an outcome')
+  if (outcome === undefined) throw new Error('the call did not complete')
   return outcome
 }
 
@@ -55,7 +55,7 @@ function has(cluster: SimulatedCluster, key: string): boolean {
 
 function leader({ nodes }: SimulatedCluster): SimulatedNode {
   const found = nodes.find(({ server }) => server?.host.get(1)?.isLeader)
-  if (found === undefined) throw new Error('nobody leads')
+  if (found === undefined) throw new Error('there is no leader')
   return found
 }
 
@@ -63,14 +63,13 @@ const shiftAll = ({ nodes }: SimulatedCluster, ms: number): void => {
   for (const node of nodes) node.setClock(ms)
 }
 
-/** All processes end and start again. */
 function restart(cluster: SimulatedCluster): void {
   for (const node of cluster.nodes) node.kill()
   for (const node of cluster.nodes) node.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
 }
 
-/** A key put now with a ttl of a second is there, and gone soon after. */
+/** Expects that a new key with a TTL of one second expires on time. */
 function expectTimeGoesOn(cluster: SimulatedCluster): void {
   put(cluster, 'short', 1_000)
   expect(has(cluster, 'short')).toBe(true)
@@ -83,20 +82,20 @@ test.each([
   [1, 'back', -HOUR_MS],
   [3, 'forward', HOUR_MS],
   [3, 'back', -HOUR_MS]
-])('%i clocks set %s together change no ttl, now or later', (nodes, _, ms) => {
+])('setting all %i clocks %s does not affect TTLs', (nodes, _, ms) => {
   const cluster = startCluster('together', nodes)
   put(cluster, 'session', 600_000)
   shiftAll(cluster, ms)
   expect(has(cluster, 'session')).toBe(true)
   expectTimeGoesOn(cluster)
-  // The next leader goes by the same time, and so does the next process.
+  // A new leader and a restarted process use the same time.
   leader(cluster).kill()
   if (nodes > 1) cluster.run(4_000)
   expect(cluster.runTo(10_000, () => nodes === 1 || leader(cluster) !== undefined)).toBe(true)
   restart(cluster)
   expect(has(cluster, 'session')).toBe(true)
   expectTimeGoesOn(cluster)
-  // After a start of the machine only the wall clock says how long it was off.
+  // After a reboot, only the wall clock can measure the downtime.
   for (const node of cluster.nodes) {
     node.kill()
     node.restartMachine()
@@ -107,23 +106,20 @@ test.each([
   expect(has(cluster, 'session')).toBe(false)
 })
 
-test.each([1, 3])(
-  'clocks of %i nodes that are set while no process runs change nothing',
-  (nodes) => {
-    const cluster = startCluster('while stopped', nodes)
-    put(cluster, 'session', 600_000)
-    cluster.run(2_000)
-    for (const node of cluster.nodes) node.kill()
-    shiftAll(cluster, HOUR_MS)
-    cluster.run(300_000)
-    restart(cluster)
-    expect(has(cluster, 'session')).toBe(true)
-    cluster.run(300_000)
-    expect(has(cluster, 'session')).toBe(false)
-  }
-)
+test.each([1, 3])('setting the clocks of %i stopped nodes does not affect TTLs', (nodes) => {
+  const cluster = startCluster('while stopped', nodes)
+  put(cluster, 'session', 600_000)
+  cluster.run(2_000)
+  for (const node of cluster.nodes) node.kill()
+  shiftAll(cluster, HOUR_MS)
+  cluster.run(300_000)
+  restart(cluster)
+  expect(has(cluster, 'session')).toBe(true)
+  cluster.run(300_000)
+  expect(has(cluster, 'session')).toBe(false)
+})
 
-test('a machine that starts with a wrong clock takes the time of the others', () => {
+test('a machine that boots with a wrong clock adopts the cluster time', () => {
   const cluster = startCluster('one machine')
   put(cluster, 'session', 600_000)
   shiftAll(cluster, HOUR_MS)
@@ -141,7 +137,7 @@ test('a machine that starts with a wrong clock takes the time of the others', ()
   expectTimeGoesOn(cluster)
 })
 
-test('two nodes that lost their note of the time expire nothing, with one beside them', () => {
+test('two nodes that lost their clock record expire nothing early', () => {
   const cluster = startCluster('lost notes', 5)
   put(cluster, 'session', 600_000)
   shiftAll(cluster, HOUR_MS)
@@ -181,7 +177,7 @@ test('a leader whose clock is a year ahead for one write expires nothing', () =>
 test.each([
   ['ahead', YEAR_MS],
   ['behind', -YEAR_MS]
-])('a leader whose clock is a year %s serves on, and goes by elapsed time', (_, ms) => {
+])('a leader whose clock is a year %s uses elapsed time', (_, ms) => {
   const cluster = startCluster('for long')
   const violation = leader(cluster)
   put(cluster, 'hour', HOUR_MS)
@@ -192,7 +188,7 @@ test.each([
   expect(has(cluster, 'hour')).toBe(true)
 })
 
-test('while all clocks differ, a leader serves by elapsed time', () => {
+test('the leader uses elapsed time while all clocks differ', () => {
   const cluster = startCluster('all differ')
   put(cluster, 'hour', HOUR_MS)
   cluster.nodes.forEach(({ process }, i) => void process?.shiftWall(i * YEAR_MS))
@@ -219,7 +215,7 @@ test('a node that starts with a wrong clock expires nothing', () => {
   expect(has(cluster, 'hour')).toBe(true)
 })
 
-test('clocks that are set back together neither expire keys nor keep them for ever', () => {
+test('keys expire on time after all clocks are set back', () => {
   const cluster = startCluster('set back')
   put(cluster, 'hour', HOUR_MS)
   shiftAll(cluster, -YEAR_MS)
@@ -231,7 +227,7 @@ test('clocks that are set back together neither expire keys nor keep them for ev
   expect(has(cluster, 'hour')).toBe(true)
 })
 
-test('after entries from the future, time goes on under every later leader', () => {
+test('time advances under a new leader after clocks jump forward and back', () => {
   const cluster = startCluster('from the future')
   shiftAll(cluster, YEAR_MS)
   cluster.run(3_000)
@@ -251,7 +247,7 @@ test.each([
   [3, 'processes'],
   [1, 'machines'],
   [3, 'machines']
-])('time goes on while all of %i %s are down', (nodes, what) => {
+])('time advances while all %i %s are down', (nodes, what) => {
   const cluster = startCluster('down', nodes)
   put(cluster, 'hour', HOUR_MS)
   put(cluster, 'year', YEAR_MS)
@@ -265,7 +261,7 @@ test.each([
   expect(has(cluster, 'year')).toBe(true)
 })
 
-test('a machine that was suspended, or stood still without knowing it, lets keys expire', () => {
+test('keys expire while the machines are suspended', () => {
   const cluster = startCluster('suspended')
   put(cluster, 'hour', HOUR_MS)
   for (const { process } of cluster.nodes) process?.suspend(2 * HOUR_MS)
@@ -274,7 +270,7 @@ test('a machine that was suspended, or stood still without knowing it, lets keys
   expect(has(cluster, 'hour')).toBe(false)
 })
 
-test('a pause of the leader, or of all, leaves the time right', () => {
+test('pausing the leader or all nodes does not affect TTLs', () => {
   const cluster = startCluster('pause')
   put(cluster, 'minute', 60_000)
   leader(cluster).process?.pause(8_000)
@@ -304,13 +300,13 @@ test('a thousand reads of one expired key cost a few entries', () => {
   expect(lastIndex(cluster) - before).toBeLessThanOrEqual(10)
 })
 
-test('a read that needs the time of an overloaded group is told so, and may come again', () => {
+test('an overloaded group rejects a read that has to log an expiry', () => {
   const cluster = startCluster('overloaded', 3, { uncommittedBytesMax: 100 })
   put(cluster, 'short', 500)
   const host = leader(cluster).server?.host
   const replica = host?.get(1)
-  if (host === undefined || replica === undefined) throw new Error('nobody leads')
-  // Nobody sweeps it: that, too, is an entry with the time.
+  if (host === undefined || replica === undefined) throw new Error('there is no leader')
+  // Disable the TTL sweep, whose entry would advance the group's time.
   replica.state.expiries.soonest = Number.POSITIVE_INFINITY
   cluster.run(1_000)
   const followers = cluster.nodes.filter(({ server }) => server?.host !== host)
@@ -327,7 +323,7 @@ test('a read that needs the time of an overloaded group is told so, and may come
   host.readIndex.request(replica, { run, fail: () => {}, isExpired: isOver })
   expect(cluster.runTo(100, () => answers.length === 1)).toBe(true)
   expect(answers[0]).toMatchObject({ outcome: 'rejected', code: 'overloaded' })
-  // The client is told at once, too: whether to come again, and when, is for its caller to say.
+  // The client also fails at once and leaves the retry to its caller.
   const read = { kind: 'get', key: utf8('short'), consistency: 'strong' } as const
   const refused = call(cluster, read)
   expect(refused).toMatchObject({ ok: false, failure: { code: 'overloaded' } })

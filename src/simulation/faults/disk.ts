@@ -11,12 +11,8 @@ import { Violation } from '../violation.ts'
 import { between, canLose, type DurationRange, pick } from './fault.ts'
 import { restartIfDown } from './process.ts'
 
-/** What a disk recovers from: it gets room again. */
 const TRANSIENT = ['full-disk'] as const
-/**
- * What no node can make good: at most a minority of a group's replicas has it in a run, and the
- * others must get on without them.
- */
+/** A node cannot recover from these faults, so they affect at most a minority of each group. */
 const PERMANENT = [
   'rot-log',
   'rot-log-awake',
@@ -31,32 +27,30 @@ const PERMANENT = [
 ] as const
 const NAMES = [...TRANSIENT, ...PERMANENT] as const
 export type DiskFaultName = (typeof NAMES)[number]
-/** What is done to the disk of a machine that is down, or taken out of it. */
+/** Faults that are applied while the node is down. */
 type AtRest = Exclude<
   DiskFaultName,
   'full-disk' | 'old-image' | 'new-node' | 'rot-log-awake' | 'rot-store-awake'
 >
-/** What a node sees for sure when it starts. */
+/** Faults that a node must detect at startup. */
 const MUST_REFUSE: ReadonlySet<DiskFaultName> = new Set(['rot-log', 'cut-log'])
 
-/** Between two of these faults, in ms: shortest and longest. */
+/** Interval between two disk faults. */
 const PAUSE_MS = [200, 4_000] as const
 const FULL_MS = [200, 4_000] as const
-/** A disk is out of its machine so long. */
 const DOWNTIME_MS = [50, 4_000] as const
-/** An image that is put back was taken so long before. */
+/** Age of the image that a rollback restores. */
 const IMAGE_AGE_MS = [1_500, 8_000] as const
-/** Of files that are written whole. */
+/** Files that are replaced atomically. */
 const SMALL_FILES = ['identity.json', 'cluster-map', 'founding-map'] as const
 
 /**
- * Damage to disks beyond what a crash does, drawn per seed: full ones, bits that rot, files cut
- * short, an old image put back, a disk replaced. A node whose disk has lost what it promised must
- * refuse to go on, or be refused by the others; it must never serve anything wrong.
+ * Injects disk faults other than crashes: full disks, bit rot, truncation, rollback to an old
+ * image, and replacement. A node that lost durable data must stop or be rejected by its peers, and
+ * must never serve wrong data.
  */
 export class DiskFaults {
   readonly kinds: readonly DiskFaultName[]
-  /** How often each struck. */
   readonly counts = new Map<DiskFaultName, number>()
   readonly #cluster: SimulatedCluster
   readonly #random: Random
@@ -72,7 +66,6 @@ export class DiskFaults {
     this.kinds = isEnabled ? NAMES.filter(() => this.#random.below(3) === 0) : []
   }
 
-  /** Faults made so far. */
   get count(): number {
     let count = 0
     for (const one of this.counts.values()) count += one
@@ -89,17 +82,17 @@ export class DiskFaults {
     })
   }
 
-  /** No more faults; disks have room again, and every node runs that can. */
+  /** Stops injecting, frees disk space and restarts the nodes that a fault stopped. */
   stop(): void {
     this.#stopped = true
     for (const undo of [...this.#undo]) undo()
     for (const { name, diskLoss, server } of this.#cluster.nodes) {
       if (diskLoss !== 'wipe' || [...(server?.host.replicas() ?? [])].length === 0) continue
-      throw new Violation(`${name} has replicas, and its disk was empty`)
+      throw new Violation(`${name} hosts replicas although its disk was wiped`)
     }
   }
 
-  /** False: it was not made now. */
+  /** Returns false if the fault was skipped or deferred. */
   #inject(name: DiskFaultName): boolean {
     const node = pick(this.#random, this.#cluster.intactNodes)
     if (name === 'full-disk') return this.#fill(node)
@@ -110,7 +103,7 @@ export class DiskFaults {
           this.#corruptLog(node, verifiableRanges(node).recorded)
         )
       case 'rot-store-awake':
-        // A key that rots under a running node shows at its next start, not when it is read.
+        // Keys are not corrupted here: a node detects that only at startup.
         return this.#damage(node, name, () =>
           node.store.damageTable(this.#random, ['value', 'unreadable'], isRecordOfKey)
         )
@@ -126,7 +119,7 @@ export class DiskFaults {
     }
   }
 
-  /** Requires: no process uses the disk. */
+  /** The node must be down. */
   #damageDown(node: SimulatedNode, name: AtRest): boolean {
     switch (name) {
       case 'rot-log':
@@ -140,7 +133,7 @@ export class DiskFaults {
       case 'rot-store':
         return node.store.damageTable(this.#random)
       case 'wipe':
-        // The machine comes back under its old id.
+        // The node restarts under its old id.
         node.wipe()
         return true
     }
@@ -175,7 +168,7 @@ export class DiskFaults {
       restartIfDown(node)
       const mustRefuse = MUST_REFUSE.has(name)
       if (done && mustRefuse && node.server !== undefined) {
-        throw new Violation(`${node.name} starts on a damaged disk: ${name}`)
+        throw new Violation(`${node.name} started on a damaged disk (${name})`)
       }
     })
     return done
@@ -226,8 +219,8 @@ export class DiskFaults {
   }
 
   /**
-   * A copy of a running node's files, taken one after the other, is put in their place later: when
-   * all others have durably seen more of that disk. Sooner nobody can tell, and it may do harm.
+   * Copies the log and the store at different times, and restores the copy later. The rollback
+   * happens only if all peers have durably seen a newer state; otherwise it is undetectable.
    */
   #scheduleRollback(node: SimulatedNode): boolean {
     let store: StoreImage = node.store.image()
@@ -236,7 +229,7 @@ export class DiskFaults {
       if (this.#random.below(2) === 0) store = node.store.image()
       else disk = node.disk.image()
     })
-    this.#after(IMAGE_AGE_MS, 'put an image back', () => {
+    this.#after(IMAGE_AGE_MS, 'restore an image', () => {
       const { nodes, intactNodes } = this.#cluster
       if (this.#stopped || nodes.some(({ diskLoss }) => diskLoss !== undefined)) return
       if (!intactNodes.includes(node) || !canLose(this.#cluster, node)) return
@@ -252,7 +245,7 @@ export class DiskFaults {
     return false
   }
 
-  /** Runs `undo` when the fault is over, or when all faults are. */
+  /** Runs `undo` after a random duration, or earlier at `stop`. */
   #later(ms: DurationRange, undo: () => void): void {
     const once = (): void => {
       if (this.#undo.delete(once)) undo()
@@ -266,6 +259,6 @@ export class DiskFaults {
   }
 }
 
-/** In the store: 01, group and generation, then what the state machine calls it. */
+/** A store key consists of 0x01, group, generation and row key. */
 const isRecordOfKey = (key: Uint8Array): boolean =>
   key[0] === 1 && subKeyOf(key)[0] === DATA_PREFIX[0]

@@ -5,14 +5,13 @@ import type { SimulatedCluster } from '../cluster.ts'
 import { isMember } from '../disk-state.ts'
 import type { SimulatedNode } from '../node.ts'
 
-/** Shortest and longest, in virtual ms. */
+/** In virtual milliseconds. */
 export type DurationRange = readonly [shortest: number, longest: number]
 
-/** What a kind of fault needs to strike. */
 export interface FaultContext {
   readonly cluster: SimulatedCluster
   readonly random: Random
-  /** Runs `undo` when the fault is over, or when all faults are. */
+  /** Runs `undo` after a random duration, or earlier when fault injection stops. */
   later(duration: DurationRange, label: string, undo: () => void): void
 }
 
@@ -24,7 +23,6 @@ export function between(random: Random, [shortest, longest]: DurationRange): num
   return shortest + random.below(Math.max(1, longest - shortest))
 }
 
-/** A fresh array in random order. */
 export function shuffled<T>(random: Random, from: readonly T[]): T[] {
   const out = [...from]
   for (let i = out.length - 1; i > 0; i--) {
@@ -37,20 +35,20 @@ export function shuffled<T>(random: Random, from: readonly T[]): T[] {
 }
 
 /**
- * A leader may count on a node for so long after that is gone, and change members by that: it could
- * not know better. Two nodes lost in that time could leave a group without a majority.
+ * A leader may base membership changes on a dead node for this long. Losing two nodes within this
+ * time could leave a group without a majority.
  */
 const DETECTION_MS = 6_000
-/** A group that has fewer replicas, or is to have, lives on one or two while it changes. */
+/** With fewer replicas, a group depends on single nodes during membership changes. */
 const REPLICAS_MIN = 3
 
 /**
- * Whether `node` may be lost for good now: each group must keep a majority, of the members that it
- * has and of those that it may be getting, without all who are lost already.
+ * Whether every group keeps a majority, in its current and its pending configuration, if `node` is
+ * permanently lost now.
  */
 export function canLose(cluster: SimulatedCluster, node: SimulatedNode): boolean {
   const { intactNodes, nodes, sim, isElastic } = cluster
-  // What those who are down know of their groups is not known here.
+  // The configurations of a node that is down cannot be inspected.
   if (!intactNodes.every((each) => isMember(each) && each.server !== undefined)) return false
   if (isElastic && nodes.some(({ goneAt }) => sim.now - goneAt < DETECTION_MS)) return false
   const left = new Set(intactNodes.filter((each) => each !== node).map(({ name }) => name))
@@ -62,9 +60,9 @@ export function canLose(cluster: SimulatedCluster, node: SimulatedNode): boolean
     if (isElastic && Math.min(cluster.replicasMin, target.members.length) < REPLICAS_MIN) {
       return false
     }
-    // One that nobody has made yet will begin with those it is meant for (seed 397313).
+    // A group that does not exist yet will start with its target members.
     for (const { members } of configurations.length === 0 ? [target] : configurations) {
-      // It may be made a voter by a leader that has not noticed yet.
+      // A leader that has not detected the loss may still promote the node.
       const voters = members.filter((member) => member.voter || member.node === node.name)
       const survivors = voters.filter((member) => left.has(member.node))
       if (voters.length > 0 && survivors.length < majority(voters.length)) return false
@@ -74,7 +72,7 @@ export function canLose(cluster: SimulatedCluster, node: SimulatedNode): boolean
 }
 
 interface Group {
-  /** Those that may be in force, as the logs of its members have them. */
+  /** The configurations that may be active according to the members' logs. */
   readonly configurations: readonly Configuration[]
   readonly target: Configuration
 }

@@ -3,7 +3,7 @@ import type { SimulatedNode } from '../node.ts'
 import { between, type DurationRange, type FaultContext, pick } from './fault.ts'
 import { restartIfDown } from './process.ts'
 
-/** Strikes those who lead: a cluster is most itself where its leaders change. */
+/** Faults that target Raft leaders and transaction coordinators. */
 export const LEADER_FAULTS = [
   'kill-leader',
   'pause-leader',
@@ -22,12 +22,12 @@ const DURATIONS: Readonly<Record<LeaderFault, DurationRange>> = {
   'hunt-leaders': [300, 4_000],
   'hunt-coordinators': [300, 4_000]
 }
-/** A stranded leader hears its successor for so long before its disk goes on, slowly at first. */
+/** Time from the end of the network partition until the hung disk resumes. */
 const RECONNECTED_MS: DurationRange = [50, 800]
 const SLOW_MS: DurationRange = [100, 1_000]
-/** How often a hunt looks for new leaders: none may get far unseen. */
+/** Short enough to find a new leader at the start of its term. */
 const POLL_MS = 4
-/** What a hunted leader has for its first steps. */
+/** Maximum time from finding a target to injecting the fault. */
 const DELAY_MS_MAX = 40
 
 export function injectLeaderFault(context: FaultContext, fault: LeaderFault): void {
@@ -58,10 +58,9 @@ export function injectLeaderFault(context: FaultContext, fault: LeaderFault): vo
   }
 }
 
-/** A node at something that is easily broken off. */
 interface Target {
   readonly node: SimulatedNode
-  /** Never the same again. */
+  /** Unique per term or transaction. */
   readonly id: string
 }
 
@@ -79,7 +78,7 @@ function kill({ random, later }: FaultContext, node: SimulatedNode): void {
   later(DURATIONS['kill-leader'], 'kill-leader', () => restartIfDown(node))
 }
 
-/** From all other nodes, with some of the clients: they may go on to trust it. */
+/** Isolates `node` and some clients, which may still take it for the leader. */
 function isolate({ cluster, random, later }: FaultContext, node: SimulatedNode): void {
   const others = cluster.nodes.filter((other) => other !== node)
   const sameSide = cluster.clients.filter(() => random.below(2) === 0)
@@ -92,9 +91,8 @@ function isolate({ cluster, random, later }: FaultContext, node: SimulatedNode):
 }
 
 /**
- * From all other nodes, not from clients, while its disk hangs. The disk goes on only when the
- * others have been heard again for a while: they overwrite what the leader of before still waits
- * to see durable.
+ * Isolates `node` from its peers, but not from clients, and hangs its disk. The network heals
+ * first, so the new leader overwrites entries that `node` is still syncing.
  */
 function isolateWithHungDisk({ cluster, random, later }: FaultContext, node: SimulatedNode): void {
   const { disk } = node
@@ -115,7 +113,6 @@ function isolateWithHungDisk({ cluster, random, later }: FaultContext, node: Sim
 
 const namesOf = (all: readonly { readonly name: string }[]): string[] => all.map(({ name }) => name)
 
-/** Between the steps of transactions. */
 function coordinatorTargets(node: SimulatedNode): Target[] {
   const { coordinator } = node.server?.transactions ?? {}
   if (coordinator === undefined || coordinator.running === 0) return []
@@ -123,9 +120,9 @@ function coordinatorTargets(node: SimulatedNode): Target[] {
 }
 
 /**
- * Strikes leaders in their first steps, one after the other: what a term appended then is on few
- * disks or on one, under several terms of several leaders (Raft paper, figure 8). Or coordinators,
- * so that every step of a transaction is the last one now and then.
+ * Kills or isolates successive leaders early in their terms, which leaves entries of several terms
+ * on minorities (Raft paper, figure 8). Or does so to coordinators, which interrupts transactions
+ * at every step.
  */
 function injectRepeatedly(
   context: FaultContext,
@@ -137,7 +134,7 @@ function injectRepeatedly(
   const newTargets = (): Target[] =>
     cluster.nodes.flatMap(find).filter(({ id }) => !seen.has(id) && seen.add(id))
   const seen = new Set<string>()
-  // Those who lead already are past their first steps.
+  // Skip the targets that already exist.
   newTargets()
   let over = false
   const poll = (): void => {

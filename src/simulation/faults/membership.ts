@@ -9,9 +9,9 @@ import type { Process } from '../simulator.ts'
 import { between, canLose, type DurationRange, pick } from './fault.ts'
 
 const NAMES = [
-  /** A machine that was never started joins, or one whose node was removed, with an empty disk. */
+  /** Starts a spare node, or replaces an absent node with a new one on an empty disk. */
   'join',
-  /** A node dies for good. */
+  /** Kills a node permanently. */
   'lose',
   'drain',
   'undrain',
@@ -26,9 +26,8 @@ const TIMEOUT_MS = 3_000
 const REPLICAS_MAX = 5
 const MOVES: readonly number[] = [1, 3, 8]
 
-/** Nodes come and go, by chance, as the operators of a cluster and its machines have it. */
+/** Adds, loses, drains and removes nodes and changes placement settings at random. */
 export class MembershipFaults {
-  /** How often each was begun. */
   readonly counts = new Map<MembershipFault, number>()
   readonly #cluster: SimulatedCluster
   readonly #random: Random
@@ -65,7 +64,7 @@ export class MembershipFaults {
     this.#stopped = true
   }
 
-  /** False: nothing is there for it now. */
+  /** Returns false if the fault is not possible now. */
   #begin(name: MembershipFault): boolean {
     switch (name) {
       case 'join':
@@ -103,7 +102,7 @@ export class MembershipFaults {
     return true
   }
 
-  /** Whoever stays has to be enough for all replicas, or nobody would take over what it had. */
+  /** Requires enough remaining nodes to take over the lost replicas. */
   #lose(): boolean {
     const node = pick(this.#random, this.#cluster.intactNodes)
     const map = newestMap(this.#cluster)
@@ -115,7 +114,7 @@ export class MembershipFaults {
     return true
   }
 
-  /** By way of a client; what comes of it, the map shows. */
+  /** Sends the change through a client and ignores the outcome. */
   #requestChange(draw: (map: ClusterMap) => OperatorChange): boolean {
     const map = newestMap(this.#cluster)
     if (map === undefined) return false
@@ -127,7 +126,6 @@ export class MembershipFaults {
   }
 }
 
-/** The latest that any node goes by. */
 export function newestMap({ intactNodes }: SimulatedCluster): ClusterMap | undefined {
   let newest: ClusterMap | undefined
   for (const { server } of intactNodes) {

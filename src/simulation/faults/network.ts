@@ -29,10 +29,10 @@ const DURATIONS: Readonly<Record<NetworkFault, DurationRange>> = {
   'reset-midway': [0, 0]
 }
 const FLAPS_MAX = 8
-/** A slow link takes up to so many times as long. */
+/** Upper bound of the latency factor of a slow link. */
 const SLOWNESS_MAX = 50
 
-/** How bad the network is all the time: drawn once a run, within pitfalls §5.1's bounds. */
+/** Draws the latency and the error rates that apply for the whole run. */
 export function drawKnobs({ cluster, random }: FaultContext): void {
   const { knobs } = cluster.network
   const share = (most: number): number =>
@@ -88,7 +88,7 @@ export function injectNetworkFault(context: FaultContext, fault: NetworkFault): 
   }
 }
 
-/** Clients stand on either side, too. */
+/** Splits nodes and clients into two random sides. */
 function split({ cluster, random }: FaultContext): [string[], string[]] {
   const { nodes, clients } = cluster
   const here: string[] = []
@@ -97,7 +97,7 @@ function split({ cluster, random }: FaultContext): [string[], string[]] {
   return [here, there]
 }
 
-/** One node alone: mostly one that leads. Its clients may still reach it. */
+/** Isolates one node, preferably a leader, from its peers. Clients still reach the node. */
 function isolate(context: FaultContext): void {
   const { cluster, random } = context
   const leads = cluster.nodes.filter(({ server }) => {
@@ -116,12 +116,12 @@ function isolate(context: FaultContext): void {
   context.later(DURATIONS.isolate, 'isolate', heal)
 }
 
-/** Each node reaches only its neighbours: of five, everybody has a majority, nobody the same. */
+/** Each node reaches only its neighbours. With five nodes, each sees a different majority. */
 function ring(context: FaultContext): void {
   const { cluster, random } = context
   const circle = shuffled(random, cluster.nodes).map(({ name }) => name)
   const count = circle.length
-  // Of three, a ring is whole: they make a chain.
+  // A ring of three nodes is fully connected, so use a chain.
   const isChain = count < 4
   const heals: (() => void)[] = []
   for (let i = 0; i < count; i++) {
@@ -136,7 +136,6 @@ function ring(context: FaultContext): void {
   })
 }
 
-/** A link that comes and goes. */
 function flap(context: FaultContext, a: string, b: string, times: number): void {
   const heal = context.cluster.network.partition([a], [b])
   context.later(DURATIONS.flap, 'flap', () => {
@@ -146,10 +145,7 @@ function flap(context: FaultContext, a: string, b: string, times: number): void 
   })
 }
 
-/**
- * Clogs the links of some nodes one after the other, and lets go in another order: whoever is let
- * go first speaks of a world that the others have not seen yet (FoundationDB's swizzle-clogging).
- */
+/** Clogs the links of some nodes and unclogs them in random order (FoundationDB's swizzle). */
 function swizzle({ cluster, random }: FaultContext): void {
   const { nodes, network } = cluster
   const some = shuffled(random, nodes).slice(0, 1 + random.below(nodes.length))

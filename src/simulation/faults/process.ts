@@ -32,16 +32,16 @@ const DURATIONS: Readonly<Record<ProcessFault, DurationRange>> = {
   'restart-client': [0, 0],
   'pause-client': [50, 3_000]
 }
-/** What an event costs a slow process: as if its machine had a twentieth of a core, or less. */
+/** Maximum time that a slow process spends on one event. */
 const EVENT_MS_MAX = 10
-/** What disciplines clocks moves them by less at once. */
+/** Time synchronization makes smaller corrections than this. */
 const JUMP_MS_MIN = 1_000
 const JUMPS_MS_MAX = [10_000, 7_200_000] as const
-/** Parts per million: crystals are off by up to so much; one clock of a run may be far off. */
+/** Normal clock drift in parts per million. One clock per run may have LARGE_DRIFT instead. */
 const DRIFT_PPM_MAX = 200
 const LARGE_DRIFT = 0.1
 
-/** Clocks that are wrong all the time: drawn once a run. */
+/** Draws the clock drift that applies for the whole run. */
 export function drawClocks({ cluster, random }: FaultContext): void {
   if (random.below(2) === 0) return
   for (const node of cluster.nodes) {
@@ -64,7 +64,7 @@ export function injectProcessFault(
       end(context, node, fault)
       return
     case 'move-http':
-      // A new map follows, which some will miss.
+      // The new address causes a map update, which some nodes will miss.
       node.http = `http://${node.name}:${random.below(0x1_0000)}`
       end(context, node, fault)
       return
@@ -82,11 +82,11 @@ export function injectProcessFault(
     }
     case 'clock-jump': {
       const drawn = pick(random, JUMPS_MS_MAX)
-      // Released nodes follow the clock: after hours of it idempotency keys are forgotten.
+      // Old versions follow the wall clock, so a jump of hours would expire idempotency keys.
       const isMixed = cluster.nodes.some(({ version }) => version !== undefined)
       const ms = JUMP_MS_MIN + random.below(isMixed ? JUMPS_MS_MAX[0] : drawn)
       const isForward = random.below(2) === 0
-      // All at once, as when a time server comes back.
+      // All clocks may jump together, as when a time server comes back.
       const set = random.below(3) === 0 ? cluster.nodes : [node]
       for (const each of set) each.setClock(isForward ? ms : -ms)
       return
@@ -114,7 +114,7 @@ function end(
     case 'stop':
       node.stop()
       context.later(DURATIONS[fault], fault, () => {
-        // As a process that takes too long to stop is killed.
+        // Like a supervisor, kill a process that is slow to stop.
         if (node.server?.stopping) node.kill(powerLoss)
         restartIfDown(node)
       })
@@ -132,16 +132,13 @@ export function restartIfDown(node: SimulatedNode): void {
   if (node.server === undefined && node.shouldRun) node.boot()
 }
 
-/** How a node is missing for good, though its disk is sound. */
+/** The ways in which a node with an intact disk can be permanently unavailable. */
 export const ABSENCES = ['dead', 'paused', 'cut-off', 'deaf', 'mute', 'hung-disk'] as const
-/** Those whom the others miss: of whoever hears or speaks yet nobody knows that it is of no use. */
+/** Peers detect only these faults. A node that still sends or receives is not replaced. */
 const DETECTABLE: readonly PermanentFault[] = ['dead', 'paused', 'cut-off']
 export type PermanentFault = (typeof ABSENCES)[number]
 
-/**
- * Takes nodes away for good, by chance, never so many that a group is left without a majority of
- * its replicas, the lost ones not counted: what is left must live on as if they had never been.
- */
+/** Makes random nodes permanently unavailable, while every group keeps a majority. */
 export function injectPermanentFaults(cluster: SimulatedCluster, random: Random): void {
   for (const node of shuffled(random, cluster.intactNodes)) {
     if (random.below(3) === 0 || !canLose(cluster, node)) continue
@@ -160,7 +157,7 @@ function begin(
 ): void {
   const { name } = node
   const others = nodes.filter((other) => other !== node).map((other) => other.name)
-  // Clients that reach it still have to find out that it is of no use.
+  // The other clients still reach the node and must fail over by themselves.
   const outside = clients.filter(() => random.below(2) === 0).map((client) => client.name)
   switch (absence) {
     case 'dead':

@@ -5,8 +5,8 @@ import { between, type DurationRange, type FaultContext, pick } from './fault.ts
 import { restartIfDown } from './process.ts'
 
 /**
- * Strikes a node right when it takes a certain step: so each step of the commit protocol is the
- * last one of a coordinator or a participant now and then, on no disk, on one or on some.
+ * Faults triggered by a protocol step, so that two-phase commits and replica moves are interrupted
+ * at every step, both before and after the step is durable.
  */
 export const STEP_FAULTS = ['kill-at-step', 'pause-at-step', 'isolate-at-step'] as const
 export type StepFault = (typeof STEP_FAULTS)[number]
@@ -20,7 +20,7 @@ const STEPS: readonly ProtocolStep[] = [
   'forget',
   'term'
 ]
-/** Of a replica that moves, from the map that says so on. */
+/** The steps of a replica move, starting with the map change. */
 const MOVE_STEPS: readonly ProtocolStep[] = [
   'change-cluster',
   'blank',
@@ -30,10 +30,10 @@ const MOVE_STEPS: readonly ProtocolStep[] = [
   'members-committed',
   'leave'
 ]
-/** How long such a step is waited for. */
+/** How long to wait for the step. */
 const ARMED_MS: DurationRange = [300, 4_000]
 const INJECTIONS_MAX = 3
-/** From the step to the strike: what was appended may be durable then, and sent. */
+/** Delay from the step to the fault, in which the entry may be synced and sent. */
 const AFTER_MS: DurationRange = [0, 8]
 const DURATIONS: Readonly<Record<StepFault, DurationRange>> = {
   'kill-at-step': [20, 3_000],
@@ -48,7 +48,7 @@ export function injectStepFault(context: FaultContext, fault: StepFault): void {
   const disarm = cluster.steps.subscribe(pick(random, isOfMove ? MOVE_STEPS : STEPS), (node) => {
     if (--left <= 0) disarm()
     const { process } = node
-    // Half of the strikes come before anything of the step can be durable.
+    // Half of the faults happen before the step can be durable.
     const after: DurationRange = random.below(2) === 0 ? [0, 0] : AFTER_MS
     later(after, fault, () => {
       if (node.process === process) inject(context, fault, node)

@@ -4,7 +4,7 @@ import type { NodeServer } from '../../server/node.ts'
 import type { SimulatedNode } from '../node.ts'
 import { type DurationRange, type FaultContext, pick } from './fault.ts'
 
-/** Nothing that is broken: what a node does anyway, at a time when it has no reason to. */
+/** Normal operations, triggered at arbitrary times. */
 export const REPLICA_FAULTS = [
   'flush',
   'snapshot',
@@ -15,11 +15,10 @@ export const REPLICA_FAULTS = [
 ] as const
 export type ReplicaFault = (typeof REPLICA_FAULTS)[number]
 
-/** In a race: what a sync takes at most, of the log and of the state, and for how long. */
+/** Disk delays during a snapshot race. */
 const LOG_SYNC_MS_MAX = 1_000
 const STATE_SYNC_MS_MAX = 300
 const SLOW_MS: DurationRange = [500, 3_000]
-/** How often a race looks whether the follower is behind. */
 const POLL_MS = 5
 
 export function injectReplicaFault(context: FaultContext, fault: ReplicaFault): void {
@@ -58,10 +57,7 @@ export function injectReplicaFault(context: FaultContext, fault: ReplicaFault): 
   }
 }
 
-/**
- * A node on a slow disk is sent states whenever it is behind, while its log brings it the same:
- * whichever of both is there first, the other one comes into the middle of it.
- */
+/** Slows the disk of `node` and sends it snapshots, which race with log replication. */
 function raceSnapshots({ cluster, random, later }: FaultContext, node: SimulatedNode): void {
   const { disk, store } = node
   disk.syncDelayMs = random.below(LOG_SYNC_MS_MAX)
@@ -78,12 +74,12 @@ function raceSnapshots({ cluster, random, later }: FaultContext, node: Simulated
     for (const { server, process } of cluster.nodes) {
       if (server !== undefined && !server.stopping && !process?.paused) sendSnapshot(server, node)
     }
-    later([POLL_MS, POLL_MS], 'look for who is behind', poll)
+    later([POLL_MS, POLL_MS], 'poll for lagging replicas', poll)
   }
   poll()
 }
 
-/** `by` sends the state of a group it leads, if `to` is behind in one. */
+/** Sends a snapshot of one group that the server leads and in which `to` lags. */
 function sendSnapshot({ host, services }: NodeServer, to: SimulatedNode): void {
   const { flusher, snapshots } = services
   if (flusher.busy || snapshots.inProgress.sending > 0) return
@@ -96,7 +92,7 @@ function sendSnapshot({ host, services }: NodeServer, to: SimulatedNode): void {
   }
 }
 
-/** A hand-over of old comes to a replica that is being given a state: it campaigns meanwhile. */
+/** Delivers a TimeoutNow message to a replica that is installing a snapshot. */
 function forceElection({ server }: SimulatedNode): boolean {
   for (const replica of server?.host.replicas() ?? []) {
     const { id: to, raft, leaderNode } = replica

@@ -57,15 +57,13 @@ const KINDS: readonly Kind[] = [
   }))
 ]
 
-/** How long a disk's trouble lasts. */
 const IO_FAULT_MS: DurationRange = [200, 5_000]
-/** A process that would sleep for longer when all faults are over is killed instead. */
+/** When faults stop, a process with a longer remaining pause is restarted. */
 const PAUSE_MS_MAX = 5_000
 
 /**
- * Draws, per seed, which faults happen and how often, and makes them happen (swarm testing: Groce
- * et al., ISSTA 2012). A run with a few kinds of faults reaches states that one with all of them
- * does not.
+ * Draws a subset of fault kinds and a fault rate per seed, and injects the faults. A run with few
+ * kinds reaches states that a run with all kinds misses (Groce et al., Swarm Testing, ISSTA 2012).
  */
 export class Swarm {
   readonly disks: DiskFaults
@@ -102,12 +100,10 @@ export class Swarm {
     this.upgrades = new Upgrades(cluster)
   }
 
-  /** The kinds of faults of this run. */
   get kinds(): readonly Fault[] {
     return this.#kinds.map(({ fault }) => fault)
   }
 
-  /** Faults made so far. */
   get count(): number {
     return this.#count + this.disks.count + this.membership.count + this.upgrades.count
   }
@@ -119,7 +115,7 @@ export class Swarm {
     this.upgrades.start()
   }
 
-  /** Starts with a burst: forming a cluster takes some tens of milliseconds. */
+  /** Starts with a burst of faults, because bootstrap takes only tens of milliseconds. */
   startNow(): void {
     for (let burst = this.#random.below(4); burst >= 0; burst--) {
       const kind = pick(this.#random, this.#kinds)
@@ -127,7 +123,7 @@ export class Swarm {
         this.#inject(kind)
       )
     }
-    // Joining is a few changes of small files: each of them may be the last one of its life.
+    // Joining writes a few small files. Kill the node after any of these writes.
     for (const node of this.#cluster.nodes) {
       if (this.#random.below(4) > 0) continue
       this.#count++
@@ -145,8 +141,8 @@ export class Swarm {
   }
 
   /**
-   * Ends all faults: from now on the network is calm, and every node runs. Not `whole`: but those
-   * that go for good now, of a cluster that is formed.
+   * Ends all faults and restarts the nodes. Without `keepAllNodes`, a minority then becomes
+   * permanently unavailable.
    */
   stop(keepAllNodes = true): void {
     this.#stopped = true
@@ -188,7 +184,7 @@ export class Swarm {
   }
 }
 
-/** A failed write or sync must end the node; it is booted when the fault is over. */
+/** A node must exit after a failed write or sync. It is restarted when the fault ends. */
 function injectIoFault(context: FaultContext, fault: IoFault): void {
   const { cluster, random } = context
   const node = pick(random, cluster.nodes)

@@ -8,18 +8,17 @@ import { newestMap } from './membership.ts'
 
 const PAUSE_MS: DurationRange = [100, 4_000]
 const TIMEOUT_MS = 3_000
-/** One run in so many begins with the version before. */
+/** One run in this many starts with the previous protocol version. */
 const ONE_IN = 4
 
 /**
- * The cluster begins with the version before, and its nodes are updated and put back while it runs:
- * each start of a node may be that of another program. Once all are updated an operator may upgrade
- * the cluster. From the moment he asks for it no node goes back, unless the cluster refuses.
+ * Simulates rolling upgrades and rollbacks, starting from the previous version. When all nodes are
+ * updated, the cluster version may be raised. After that request no node is rolled back, unless the
+ * request is rejected.
  */
 export class Upgrades {
-  /** Whether this run has nodes of two versions. */
   readonly isMixed: boolean
-  /** How often a program was replaced, and an upgrade asked for. */
+  /** Number of attempted node updates and cluster upgrades. */
   count = 0
   readonly #cluster: SimulatedCluster
   readonly #random: Random
@@ -56,11 +55,9 @@ export class Upgrades {
     this.#stopped = true
   }
 
-  /**
-   * Its next life has the new program more often than the old one, so that all have it at times.
-   */
+  /** Prefers the new version, so that at times all nodes run it. */
   #replace(): void {
-    // A cluster that is formed of updated nodes alone begins with the new version.
+    // Wait for bootstrap: updated nodes would form the cluster at the new version.
     if (newestMap(this.#cluster) === undefined) return
     const node = pick(this.#random, this.#cluster.nodes)
     node.version = this.#random.below(4) === 0 ? PROTOCOL_VERSION - 1 : PROTOCOL_VERSION
@@ -71,7 +68,7 @@ export class Upgrades {
 
   #upgrade(): void {
     const { clients, nodes, sim } = this.#cluster
-    // Whoever is started from now on must not be older than what the cluster may become.
+    // No node may restart with a version below the new cluster version.
     if (!nodes.every(({ version }) => version === PROTOCOL_VERSION)) return
     const operation = {
       type: 'change-cluster',

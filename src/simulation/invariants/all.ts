@@ -15,35 +15,17 @@ import { ReadInvariants } from './reads.ts'
 import { TermInvariants } from './terms.ts'
 import { TransactionInvariants } from './transactions.ts'
 
-/** What is kept on a majority is looked at so often, in virtual ms, besides at every commit. */
+/** Interval of the majority durability check, which also runs at every commit. */
 const DURABILITY_CHECK_MS = 1_000
 
 /**
- * Sees the true state of all nodes at once, as they act, and throws Violation the moment a promise
- * is broken:
- *
- *   - one leader per term; log matching (oracle-terms.ts)
- *   - leader completeness; a committed prefix never changes; everybody applies the same sequence
- *     and holds the same state after it (oracle-commits.ts)
- *   - members change one by one, and nobody goes who is needed (oracle-members.ts)
- *   - one vote per term and durable life; what is promised, acknowledged or committed is durable,
- *     not counting unsynced data, for good and on a majority (oracle-durability.ts)
- *   - each command counts exactly once (oracle-effects.ts)
- *   - transactions happen whole, at one moment, and once (oracle-transactions.ts), and strong reads
- *     show what stood while they ran (key-histories.ts)
- *   - a lock has one holder, or several who share it; tokens rise, nobody is overtaken, and a place
- *     ends only by what may end it (oracle-locks.ts)
- *   - what changed in which key, for watches to be held against (oracle-changes.ts)
- *   - answers stand on what is committed and never go backwards (oracle-answers.ts)
- *   - a strong read shows all that was committed when it came, and a majority followed the leader
- *     after that (oracle-reads.ts)
- *   - a node whose disk failed ends, one whose disk hangs does not lead, and none goes back to an
- *     older map (oracle-conduct.ts)
+ * Observes all replicas and passes their events to the checks in this folder, which throw a
+ * Violation at the first step that breaks an invariant.
  */
 export class Invariants {
   readonly answers: AnswerInvariants
   readonly exactlyOnce = new ExactlyOnceInvariants()
-  /** Where watches are looked at; set before anything is applied. */
+  /** Set by the watch workload before any entry is applied. */
   changes: ChangeInvariants | undefined
   readonly transactions = new TransactionInvariants()
   readonly #locks = new LockInvariants()
@@ -63,17 +45,17 @@ export class Invariants {
     this.#reads = new ReadInvariants(this.#terms, this.#commits, this.#members)
   }
 
-  /** Entries that are committed. */
+  /** Number of committed entries in all groups. */
   get entries(): number {
     return this.#commits.entries
   }
 
-  /** Shows `watcher` all that replicas apply from now on. */
+  /** Calls `listener` whenever a replica has applied entries. */
   subscribe(listener: ReplicaObserver['onApplied']): void {
     this.#listeners.push(listener)
   }
 
-  /** For a new life of `node`. */
+  /** Returns the observer for a new process of `node`. */
   observerOf(node: NodeStorage): ReplicaObserver {
     this.#durability.onOpened(node)
     return {
@@ -99,25 +81,22 @@ export class Invariants {
     }
   }
 
-  /**
-   * To be called when the state that `node` holds may differ from what its entries say, by a fault
-   * that its disk cannot be blamed for: its states are no longer compared.
-   */
+  /** Excludes the state of `node` from comparisons, because a test corrupts it on purpose. */
   markCorrupted(node: NodeId): void {
     this.#corrupted.add(node)
   }
 
-  /** To be called when `node` lost what it promised to keep, by damage or another disk. */
+  /** Call when `node` has lost durable data through disk damage or replacement. */
   markDiskLost(node: NodeId): void {
     this.#durability.markDiskLost(node)
   }
 
-  /** To be called when the files of `node` were changed by something else than the node. */
+  /** Call when a test has changed the files of `node`. */
   onDiskReplaced(node: NodeStorage): void {
     this.#durability.onOpened(node)
   }
 
-  /** To be called after every step; `now` in virtual ms. */
+  /** Call after every step. `now` is in virtual milliseconds. */
   check(nodes: readonly SimulatedNode[], now: number): void {
     for (const node of nodes) this.#behaviour.check(node, now)
     if (now < this.#nextDurabilityCheck) return
@@ -125,7 +104,7 @@ export class Invariants {
     this.checkDurable()
   }
 
-  /** Everything committed must be on the disks of a majority, now. */
+  /** Checks that the last committed entry of each group is durable on a majority. */
   checkDurable(): void {
     for (const [group, { terms }] of this.#commits.all()) {
       const { last, lastTerm } = terms

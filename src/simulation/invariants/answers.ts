@@ -4,20 +4,18 @@ import type { Index } from '../../raft/types.ts'
 import { Violation } from '../violation.ts'
 import type { CommitInvariants } from './commits.ts'
 
-/** What a caller was told, and when it had asked. */
 export interface ReturnedAnswer {
-  /** Who remembers what it was told. */
   readonly session: string
   readonly kind: 'get' | 'mutate'
-  /** Of a `mutate`: strong. */
+  /** Always `strong` for a mutation. */
   readonly consistency: Consistency
   readonly group: GroupId
-  /** The state that answered. */
+  /** Applied index of the replica that answered. */
   readonly applied: Index
   readonly called: number
 }
 
-/** Per group, the highest index that anybody had been told of, over time. */
+/** The highest applied index returned to callers, per group and over time. */
 class AppliedHistory {
   readonly #byGroup = new Map<GroupId, [at: number, index: Index][]>()
 
@@ -28,7 +26,6 @@ class AppliedHistory {
     else if (last !== undefined && index > last[1]) history.push([at, index])
   }
 
-  /** What was known before `at`. */
   before(group: GroupId, at: number): Index {
     const history = this.#byGroup.get(group) ?? []
     for (let i = history.length - 1; i >= 0; i--) {
@@ -40,9 +37,9 @@ class AppliedHistory {
 }
 
 /**
- * What callers are told stands on what is committed, and time does not run backwards for them: a
- * strong answer is no older than anything anybody was told before it was asked for, a session's no
- * older than what that session was told.
+ * Checks that answers reflect committed state and are monotonic. A strong answer is at least as new
+ * as every answer returned before its call. A session answer is at least as new as the earlier
+ * answers of its session.
  */
 export class AnswerInvariants {
   readonly #commits: CommitInvariants
@@ -53,26 +50,26 @@ export class AnswerInvariants {
     this.#commits = commits
   }
 
-  /** A caller was answered at `now`; to be called before it can ask again. */
+  /** Call before the caller can send its next request. */
   onAnswer(
     { session, kind, consistency, group, applied, called }: ReturnedAnswer,
     now: number
   ): void {
-    const prefix = `${session} was told of group ${group} at ${applied}`
+    const prefix = `${session} observed index ${applied} of group ${group}`
     const committed = this.#commits.of(group).terms.last
     if (applied > committed) {
-      throw new Violation(`${prefix} (${kind}, ${consistency}), and ${committed} is committed`)
+      throw new Violation(`${prefix} (${kind}, ${consistency}), but only ${committed} is committed`)
     }
     const own = this.#historyOf(session)
     if (consistency !== 'eventual') {
       const minApplied = own.before(group, called)
       if (applied < minApplied)
-        throw new Violation(`${prefix} (${consistency}), and before of ${minApplied}`)
+        throw new Violation(`${prefix} (${consistency}) after its session observed ${minApplied}`)
     }
     if (consistency === 'strong') {
       const minApplied = this.#global.before(group, called)
       if (applied < minApplied) {
-        throw new Violation(`${prefix} (${kind}, strong), and somebody before of ${minApplied}`)
+        throw new Violation(`${prefix} (${kind}, strong) after a caller observed ${minApplied}`)
       }
     }
     own.raise(group, now, applied)

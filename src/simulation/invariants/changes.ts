@@ -9,19 +9,17 @@ import type { Table } from '../../state/rows.ts'
 import { type StateLimits, StateMachine } from '../../state/state-machine.ts'
 import { Violation } from '../violation.ts'
 
-/** A change of a key that is committed. */
 export interface CommittedChange {
   readonly position: number
-  /** Among those of its position. */
+  /** Order among the changes with the same position. */
   readonly place: number
   readonly key: string
   readonly revision: number
-  /** Undefined: the key is gone. */
+  /** Undefined for a deletion. */
   readonly value: string | undefined
   readonly expired: boolean
 }
 
-/** What stands under a key's row after a write to it. */
 interface RowWrite {
   readonly at: Uint8Array
   readonly record: Uint8Array | undefined
@@ -29,7 +27,7 @@ interface RowWrite {
 
 const NO_ROWS = { sessions: [], transactions: [], locks: [] } as const
 
-/** A table that notes what is done to keys. */
+/** Records the writes to the rows of user keys. */
 class RecordingTable implements Table {
   readonly #rows = new Map<string, Uint8Array>()
   writes: RowWrite[] = []
@@ -45,7 +43,7 @@ class RecordingTable implements Table {
   }
 }
 
-/** A group once more, from its entries alone. */
+/** A second state machine of a group, built only from its log entries. */
 interface Shadow {
   readonly table: RecordingTable
   readonly state: StateMachine
@@ -54,19 +52,19 @@ interface Shadow {
 }
 
 /**
- * All changes of all keys, from the entries as they are applied for the first time: what watches
- * are held against. What the state tells must be what it does to its table, no more and no less.
+ * Records all committed key changes as the reference for watches. Also checks that the state
+ * machine reports exactly the changes that it writes to its table.
  */
 export class ChangeInvariants {
   readonly #shadows = new Map<GroupId, Shadow>()
   readonly #limits: Partial<StateLimits> | undefined
 
-  /** `limits` of the state of all nodes: by others the same entries come to something else. */
+  /** `limits` must equal those of the nodes, because they affect the results of commands. */
   constructor(limits?: Partial<StateLimits>) {
     this.#limits = limits
   }
 
-  /** In the order of apply. */
+  /** Returns the changes in apply order. */
   of(group: GroupId): readonly CommittedChange[] {
     return this.#shadows.get(group)?.changes ?? []
   }
@@ -104,7 +102,7 @@ export class ChangeInvariants {
     const { writes } = table
     table.writes = []
     shadow.reported = []
-    // An expiry that is written over is a change, and no write of its own.
+    // Overwriting an expired key reports two changes but writes only once.
     const written = reported.filter((one, i) => {
       const next = reported[i + 1]
       return !(
@@ -118,7 +116,9 @@ export class ChangeInvariants {
       return write !== undefined && equalBytes(write.at, rowKey) && write.record === record
     })
     if (!isSame || written.length !== writes.length) {
-      throw new Violation(`group ${group}: ${writes.length} writes, told are ${written.length}`)
+      throw new Violation(
+        `group ${group}: ${writes.length} writes do not match ${written.length} reported changes`
+      )
     }
     for (const change of reported) {
       const last = changes.at(-1)

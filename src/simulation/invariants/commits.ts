@@ -6,40 +6,37 @@ import { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'
 import type { TermInvariants } from './terms.ts'
 
-/** Where every group begins: see open-replicas.ts. */
+/** The initial snapshot of every group; see open-replicas.ts. */
 const FIRST = { index: 1, term: 1 } as const
 
-/** What a group has committed, as the first replica that knew of it showed. */
+/** The committed log of a group, taken from the first replica that commits each entry. */
 export interface Committed {
-  /** Terms of the entries, by index. */
   readonly terms: TermList
-  /** By index: a term in which it was committed, or a later one. */
+  /** By index: an upper bound of the term in which the entry was committed. */
   readonly commitTerms: Term[]
 }
 
-/** What is known of one life of one replica. */
+/** The observed state of one replica in one process. */
 interface View {
-  /** Its log as it was handed out, compacted entries too. */
+  /** Built from the replica's Ready batches. Includes compacted entries. */
   readonly log: TermList
-  /** Agreed upon with `Committed` up to here. */
+  /** The log has been compared with the committed log up to this index. */
   checked: Index
   leaderTerm: Term
-  /** What it knew to be committed when it began to lead. */
   commitAtElection: Index
   state: StateMachine
   applied: Index
 }
 
 /**
- * Leader completeness, state machine safety, and that a committed prefix never changes (Raft paper,
- * figure 3): what one replica knows to be committed is in the log of every later leader, no replica
- * drops it again, and everybody applies just that, in that order, with one and the same result.
+ * Checks Leader Completeness and State Machine Safety (Raft paper, figure 3): every later leader
+ * has each committed entry, no replica drops one, and all replicas apply the same entries in the
+ * same order with the same result.
  */
 export class CommitInvariants {
   readonly #terms: TermInvariants
   readonly #committed = new Map<GroupId, Committed>()
   readonly #views = new WeakMap<ReplicaView, View>()
-  /** By group and index: the state there. */
   readonly #digests = new Map<GroupId, Map<Index, string>>()
   #entries = 0
 
@@ -47,7 +44,7 @@ export class CommitInvariants {
     this.#terms = terms
   }
 
-  /** Entries that are committed in any group. */
+  /** Number of committed entries in all groups. */
   get entries(): number {
     return this.#entries
   }
@@ -84,7 +81,7 @@ export class CommitInvariants {
     this.#checkSnapshot(replica, snapshotIndex, snapshotTerm)
   }
 
-  /** Returns the highest index that is now known to be committed for the first time, or 0. */
+  /** Returns the group's commit index if this Ready advances it, otherwise 0. */
   onReady(replica: ReplicaView, { reset, entries }: Ready): Index {
     const view = this.#viewOf(replica)
     const { log } = view
@@ -113,13 +110,13 @@ export class CommitInvariants {
     return this.#recordCommits(replica, view)
   }
 
-  /** `isSound`: nothing but its entries can have made its state. */
+  /** The state digest is compared only if `isIntact`. */
   onApplied(replica: ReplicaView, entries: readonly Entry[], isIntact: boolean): void {
     const view = this.#viewOf(replica)
     const { group, id, state } = replica
     const { terms } = this.of(group)
     if (view.state !== state) {
-      // A snapshot took the state's place: it stands wherever that stood.
+      // A snapshot replaced the state: continue from its index.
       view.state = state
       view.applied = (entries[0]?.index ?? state.applied.index + 1) - 1
     }
@@ -127,20 +124,20 @@ export class CommitInvariants {
       const { index, term } = entry
       if (index !== view.applied + 1) {
         throw new Violation(
-          `group ${group}: replica ${id} applied entry ${index} behind ${view.applied}`
+          `group ${group}: replica ${id} applied entry ${index} after ${view.applied}`
         )
       }
       if (terms.at(index) !== term || !this.#terms.isKnown(group, entry)) {
         throw new Violation(
-          `group ${group}: replica ${id} applied another entry at ${index} (term ${term}, ` +
-            `committed with term ${terms.at(index)})`
+          `group ${group}: replica ${id} applied a different entry at ${index} (term ` +
+            `${term}) than was committed (term ${terms.at(index)})`
         )
       }
       view.applied = index
     }
     if (state.applied.index !== view.applied) {
       throw new Violation(
-        `group ${group}: replica ${id} holds the state of ${state.applied.index}, not ` +
+        `group ${group}: replica ${id} has applied index ${state.applied.index}; expected ` +
           `${view.applied}`
       )
     }
@@ -149,13 +146,13 @@ export class CommitInvariants {
 
   #viewOf(replica: ReplicaView): View {
     const view = this.#views.get(replica)
-    if (view === undefined) throw new Violation(`group ${replica.group}: a replica nobody opened`)
+    if (view === undefined) throw new Violation(`group ${replica.group}: onOpened was not called`)
     return view
   }
 
-  /** State replaced the log up to here: that must be committed. */
+  /** A snapshot must end at a committed entry. */
   #checkSnapshot({ group, id }: ReplicaView, index: Index, term: Term): void {
-    // One that joins its group knows nothing yet.
+    // A joining replica has no snapshot yet.
     if (index === 0 && term === 0) return
     const committed = this.of(group).terms.at(index)
     if (committed === term) return
@@ -165,7 +162,7 @@ export class CommitInvariants {
     )
   }
 
-  /** The replica drops its entries from `from` on. */
+  /** Checks that truncating the log at `from` drops no committed entry. */
   #checkDropped({ group, id }: ReplicaView, { log }: View, from: Index): void {
     const { terms } = this.of(group)
     for (let i = Math.max(from, log.base + 1); i <= Math.min(log.last, terms.last); i++) {
@@ -179,7 +176,7 @@ export class CommitInvariants {
     const { terms, commitTerms } = this.of(group)
     for (let i = log.base; i <= terms.last; i++) {
       if ((commitTerms[i] as Term) >= leaderTerm || raft.term(i) === terms.at(i)) continue
-      // Compacted away: `log` still knows of it.
+      // Raft has compacted the entry, but `log` still has its term.
       if (i < raft.status.firstIndex && log.at(i) === terms.at(i)) continue
       throw new Violation(
         `group ${group}: replica ${id} leads term ${leaderTerm} without the committed entry ${i}`
@@ -197,12 +194,12 @@ export class CommitInvariants {
       if (i <= before) {
         if (term === terms.at(i)) continue
         throw new Violation(
-          `group ${group}: replica ${id} holds entry ${i} of term ${term} for committed, others ` +
-            `that of term ${terms.at(i)}`
+          `group ${group}: replica ${id} committed entry ${i} with term ${term}; other ` +
+            `replicas committed term ${terms.at(i)}`
         )
       }
       if (term === undefined) {
-        throw new Violation(`group ${group}: replica ${id} committed ${i} and does not have it`)
+        throw new Violation(`group ${group}: replica ${id} committed ${i} without having the entry`)
       }
       terms.put(i, term)
       commitTerms.push(currentTerm)
@@ -224,23 +221,23 @@ export class CommitInvariants {
     if (other === undefined) digests.set(index, digest)
     else if (other !== digest) {
       throw new Violation(
-        `group ${group}: the state of replica ${id} at ${index} is ${digest}, elsewhere ${other}`
+        `group ${group}: the state of replica ${id} at ${index} is ${digest}; expected ${other}`
       )
     }
   }
 }
 
-/** A leader counts entries of its own term only (Raft paper, figure 2, and why in figure 8). */
+/** A leader commits by counting replicas only in its own term (Raft paper, section 5.4.2). */
 function checkCommitTerm(
   { group, id, raft, state }: ReplicaView,
   { commitAtElection, leaderTerm }: View
 ): void {
   const { commit } = raft
-  // A snapshot that lands in a leader brings a state that is there before anything is applied.
+  // Installing a snapshot also advances the commit index.
   if (commit <= state.applied.index) return
   if (commit <= commitAtElection || raft.term(commit) === leaderTerm) return
   throw new Violation(
-    `group ${group}: replica ${id} leads term ${leaderTerm} and commits ${commit} by counting, which ` +
-      `is of term ${raft.term(commit)}`
+    `group ${group}: replica ${id}, leader of term ${leaderTerm}, committed entry ${commit} ` +
+      `of term ${raft.term(commit)} by counting replicas`
   )
 }

@@ -19,36 +19,34 @@ import { Violation } from '../violation.ts'
 
 type Reply = Extract<Message, { type: 'append-reply' }>
 
-/** What of a node a power cut cannot take. */
 export interface NodeStorage {
   readonly name: NodeId
   readonly disk: SimulatedDisk
   readonly store: SimulatedStore
 }
 
-/** What a group is to have kept, and those that may be its members. */
 export interface CommittedEntry {
   readonly group: GroupId
   readonly index: Index
   readonly term: Term
-  /** While members change, what was committed by one may not be on a majority of the other. */
+  /** During a membership change, a majority of any one of these is enough. */
   readonly configurations: readonly Configuration[]
 }
 
 /**
- * No promise before it is durable, counting only what was synced: votes and acknowledgements are
- * on the disk of whoever sends them, committed entries on those of a majority, and what was cut
- * from a log is in the store. One vote per term, over all lives of a replica.
+ * Checks against synced data only: votes and acknowledgements are durable before they are sent,
+ * committed entries are durable on a majority, and compacted entries are in the store. A replica
+ * votes once per term, even across restarts.
  */
 export class DurabilityInvariants {
   readonly #logs = new Map<NodeId, DurableLog>()
   readonly #votes = new Map<string, ReplicaId>()
-  /** What an acknowledgement says is durable: the term of the last entry it speaks of. */
+  /** The term of the last entry that each append reply acknowledges. */
   readonly #acknowledgedTerms = new WeakMap<Message, Term>()
-  /** Nodes whose disks were damaged or replaced: nothing they promised is on them for sure. */
+  /** Nodes with a damaged or replaced disk, which are exempt from the checks. */
   readonly #lost = new Set<NodeId>()
 
-  /** A new life of the node, or another disk in its place: what it has must be read anew. */
+  /** Call after a restart or a disk replacement, so that the log is read again. */
   onOpened({ name, disk, store }: NodeStorage): void {
     const onCompact = (group: GroupId, snapshot: SnapshotMetadata): void => {
       if (!this.#lost.has(name)) checkCompaction(name, store, group, snapshot)
@@ -56,7 +54,6 @@ export class DurabilityInvariants {
     this.#logs.set(name, new DurableLog(disk, onCompact))
   }
 
-  /** The disk of `name` is not what the node left: a majority has to do without it. */
   markDiskLost(name: NodeId): void {
     this.#lost.add(name)
   }
@@ -65,7 +62,7 @@ export class DurabilityInvariants {
     return this.#lost.has(name)
   }
 
-  /** Notes what is about to be promised; `termAt`: of the replica's own log. */
+  /** Records the pending acknowledgements. `termAt` reads the replica's own log. */
   onReady({ messages, messagesAfterPersist }: Ready, termAt: (index: Index) => Term): void {
     for (const list of [messages, messagesAfterPersist]) {
       for (const message of list) {
@@ -75,18 +72,17 @@ export class DurabilityInvariants {
     }
   }
 
-  /** `name` applies entries up to this one: so a state is never flushed ahead of its log. */
+  /** Applied entries must be durable, or the flushed state could get ahead of the log. */
   checkApply(name: NodeId, group: GroupId, { index, term }: Entry): void {
     if (this.#lost.has(name)) return
     const durable = this.#logs.get(name)?.group(group)
     if (hasEntry(durable, index, term)) return
     throw new Violation(
-      `group ${group}: ${name} applies entry ${index} of term ${term}, and its disk has entries ` +
-        `up to ${durable?.log.last}, term ${durable?.log.at(index)} there`
+      `group ${group}: ${name} applies entry ${index} of term ${term}, but its disk has ` +
+        `entries up to ${durable?.log.last} and term ${durable?.log.at(index)} at that index`
     )
   }
 
-  /** `message` leaves the node `name`. */
   onSend(name: NodeId, group: GroupId, message: Message): void {
     if (this.#lost.has(name)) return
     switch (message.type) {
@@ -105,7 +101,7 @@ export class DurabilityInvariants {
     }
   }
 
-  /** Whether the disk of `node` has that entry, or state that stands for it, or had it. */
+  /** Whether the entry is durable on `node`, in the log or a snapshot. True for a lost disk. */
   has(node: NodeId, group: GroupId, { index, term }: Pick<Entry, 'index' | 'term'>): boolean {
     return this.#lost.has(node) || hasEntry(this.#logs.get(node)?.group(group), index, term)
   }
@@ -143,8 +139,8 @@ export class DurabilityInvariants {
       if (durable.term > term || (durable.term === term && durable.vote === to)) return
     }
     throw new Violation(
-      `group ${group}: replica ${from} votes for ${to} in term ${term}, and its disk knows only ` +
-        `of term ${durable?.term}, vote ${durable?.vote}`
+      `group ${group}: replica ${from} votes for ${to} in term ${term}, but its disk has ` +
+        `term ${durable?.term} and vote ${durable?.vote}`
     )
   }
 
@@ -152,12 +148,12 @@ export class DurabilityInvariants {
     const { index } = message
     const durable = this.#logs.get(name)?.group(group)
     if (hasEntry(durable, index, term)) return
-    // It left that term for good, and a later leader, elected by a majority that did not have the
-    // entry when it voted, replaced it: nobody can commit it by this word any more.
+    // The replica is durably in a later term, whose leader overwrote the entry. A majority without
+    // the entry elected that leader, so this reply can no longer commit the entry.
     if (durable !== undefined && durable.hardState.term > message.term) return
     throw new Violation(
-      `group ${group}: ${name} acknowledges entry ${index} of term ${term}, and its disk has ` +
-        `entries up to ${durable?.log.last}, term ${durable?.log.at(index)} there`
+      `group ${group}: ${name} acknowledges entry ${index} of term ${term}, but its disk has ` +
+        `entries up to ${durable?.log.last} and term ${durable?.log.at(index)} at that index`
     )
   }
 }
@@ -168,7 +164,7 @@ function hasEntry(durable: DurableGroup | undefined, index: Index, term: Term): 
   return index < log.base || log.at(index) === term
 }
 
-/** The log was cut at `mark`: what stood there must be in the store by now. */
+/** The log may be compacted only up to the index that the store has. */
 function checkCompaction(
   name: NodeId,
   store: SimulatedStore,
@@ -178,11 +174,12 @@ function checkCompaction(
   const stored = storedIndex(store, group)
   if (stored >= snapshot.index) return
   throw new Violation(
-    `group ${group}: ${name} cut its log at ${snapshot.index}, and its store has the state of ${stored}`
+    `group ${group}: ${name} compacted its log to ${snapshot.index}, but its store is at ` +
+      `${stored}`
   )
 }
 
-/** The applied index that the store has for `group`; 0: none. */
+/** Returns the applied index of `group` in the store, or 0. */
 export function storedIndex(store: SimulatedStore, group: GroupId): Index {
   const pointer = store.get(pointerKey(group))
   if (pointer === undefined) return 0

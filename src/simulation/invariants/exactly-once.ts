@@ -8,42 +8,38 @@ import { decodeBody } from '../../state/log-entry.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
 import { Violation } from '../violation.ts'
 
-/** What is known of one session in one group. */
 interface SessionModel {
   ackedUpTo: number
   readonly seen: Set<number>
 }
 
-/** A key that nothing but unconditional increments has ever touched. */
+/** A key that only unconditional increments have changed. */
 interface Counter {
   readonly key: Uint8Array
-  /** Ascending: where the log stood, and what had been counted by then. */
+  /** The running total at each log index, in ascending order. */
   readonly totals: (readonly [index: Index, total: number])[]
-  /** What was counted, in its order. */
   readonly increments: number[]
 }
 
 interface GroupEffects {
   applied: Index
   readonly sessions: Map<SessionId, SessionModel>
-  /** Undefined: the key was also changed in another way. */
+  /** The value is undefined if another kind of operation has changed the key. */
   readonly counters: Map<string, Counter | undefined>
 }
 
 /**
- * Exactly once (design §7), by an exact counter: however often a command stands in the log, it
- * counts once. Keys that are only ever incremented must hold, on every replica and after every
- * entry, exactly the sum of what distinct commands asked for.
+ * Checks that a command takes effect once, however often it appears in the log: on every replica, a
+ * key that is only incremented holds the sum of the distinct commands.
  *
- * Its model of a session is the whole promise: a number counts the first time it comes, unless the
- * session has said that it is done with it, or the copy was sent back: then it must never count.
+ * A sequence number takes effect on its first appearance, unless the session has already
+ * acknowledged it or the command is rejected.
  */
 export class ExactlyOnceInvariants {
   readonly #groups = new Map<GroupId, GroupEffects>()
-  /** Keys that entries spoke of which a replica ran, and has not told to be applied yet. */
+  /** The keys in the entries that each replica has executed since its last `onApplied`. */
   readonly #touched = new WeakMap<ReplicaView, Set<string>>()
 
-  /** `replica` ran `entry`, and its commands were answered so. */
   onExecuted(replica: ReplicaView, entry: Entry, answers: readonly ApplyResult[]): void {
     if (replica.group === SYSTEM_GROUP || entry.kind !== 'command') return
     const touched = this.#touched.get(replica) ?? new Set()
@@ -51,13 +47,10 @@ export class ExactlyOnceInvariants {
     this.#run(this.#of(replica.group), entry, { answers, touched })
   }
 
-  /**
-   * All that `replica` ran is applied. `isSound`: nothing but its entries can have made its state.
-   */
+  /** Checks the touched counters, unless the replica's state was corrupted on purpose. */
   onApplied(replica: ReplicaView, isIntact: boolean): void {
     const touched = this.#touched.get(replica)
     this.#touched.delete(replica)
-    // The state is that of the last of them.
     if (!isIntact || touched === undefined) return
     const effects = this.#of(replica.group)
     for (const key of touched) {
@@ -66,7 +59,7 @@ export class ExactlyOnceInvariants {
     }
   }
 
-  /** All that was ever counted on `key`, in order; undefined if it is no mere counter. */
+  /** Returns the increments of `key` in order, or undefined if it is not a pure counter. */
   increments(key: string): readonly number[] | undefined {
     for (const { counters } of this.#groups.values()) {
       if (counters.has(key)) return counters.get(key)?.increments
@@ -83,7 +76,7 @@ export class ExactlyOnceInvariants {
     return found
   }
 
-  /** Counts what `entry` does, the first time it is seen; adds the keys it speaks of. */
+  /** Updates the model if the entry is new, and adds the entry's keys to `touched`. */
   #run(
     effects: GroupEffects,
     { index, data }: Entry,
@@ -106,7 +99,6 @@ export class ExactlyOnceInvariants {
   }
 }
 
-/** Whether this copy of the command is the one that counts. */
 function takesEffect(
   sessions: Map<SessionId, SessionModel>,
   { session, seq, ackedUpTo }: Command,
@@ -118,7 +110,7 @@ function takesEffect(
     sessions.set(session, known)
   }
   if (seq <= known.ackedUpTo || known.seen.has(seq)) return false
-  // Such a copy may come again under the same number.
+  // A blocked or shed command may be retried with the same sequence number.
   const isRejected = answer?.type === 'rejected'
   if (answer?.type === 'blocked' || (isRejected && answer.code === 'overloaded')) return false
   known.seen.add(seq)
@@ -146,7 +138,7 @@ function count(
   counter.totals.push([index, (counter.totals.at(-1)?.[1] ?? 0) + operation.by])
 }
 
-/** The change of a key that a command is, or carries. */
+/** Returns the single-key operation in a command, if any. */
 function changeOf({ operation }: Command): DataOperation | undefined {
   switch (operation.type) {
     case 'put':
@@ -170,8 +162,8 @@ function check({ group, id, state }: ReplicaView, { key, totals }: Counter): voi
   const actual = record === undefined ? 0 : Number(utf8Text(record.value))
   if (actual === expected) return
   throw new Violation(
-    `group ${group}: replica ${id} counts ${actual} at ${index} under ${textOf(key)}, and what was ` +
-      `asked for makes ${expected}`
+    `group ${group}: replica ${id} has ${textOf(key)} = ${actual} at index ${index}; the ` +
+      `increments add up to ${expected}`
   )
 }
 

@@ -21,19 +21,17 @@ interface EntryState {
 interface LockState {
   readonly lock: LockName | undefined
   readonly token: number
-  /** The transaction that relies on it. */
+  /** The prepared transaction that depends on the lock. */
   readonly dependent: string | undefined
   readonly holders: readonly EntryState[]
   readonly queue: readonly EntryState[]
 }
 
-/** A replica, as far as it is looked at. */
 interface ReplicaState {
   readonly group: GroupId
   readonly state: Pick<StateMachine, 'counter' | 'locks' | 'transactions'>
 }
 
-/** What one entry left to the next. */
 interface PreviousState {
   readonly locks: ReadonlyMap<string, LockState>
   readonly counter: number
@@ -46,19 +44,17 @@ const FREE_LOCK: LockState = {
   holders: [],
   queue: []
 }
-/** Owners with it are of one acquire each: they must never have two places. */
+/** An owner with this prefix acquires only once, so it must not appear twice in a lock. */
 export const UNIQUE_OWNER_PREFIX = 'once '
 
 /**
- * Locks at every point of apply, on each replica (docs/locks.md): one holder or several who share;
- * tokens rise; nobody is overtaken; a place ends only by what may end it, and an acquire has one;
- * nobody touches a key under somebody else's guard. Compares each lock before an entry with the
- * same lock after it.
+ * Compares every lock before and after each log entry. A lock has one exclusive holder or only
+ * shared holders, tokens increase, and grants follow queue order. Holders and waiters are removed
+ * only by release or expiry. No command bypasses a fence or a pessimistic lock.
  */
 export class LockInvariants {
   readonly #before = new WeakMap<object, PreviousState>()
 
-  /** `replica` ran this entry just now. */
   onExecuted(
     { group, state }: ReplicaState,
     { data, kind, index }: Entry,
@@ -109,7 +105,7 @@ function findProblem(
     const problem = stateProblem(lock)
     if (problem !== undefined) return problem
   }
-  // Nobody looked at the state that this one was opened with.
+  // There is no earlier state to compare with.
   if (before === undefined) return undefined
   let removals: Removals | undefined
   for (const name of new Set([...before.keys(), ...after.keys()])) {
@@ -123,7 +119,7 @@ function findProblem(
       const isPinned =
         lock !== undefined && dependent !== undefined && dependentOf(lock) === dependent
       if (slot.token > 0 && isPinned)
-        return `token ${slot.token} is gone, and ${dependent} relies on it`
+        return `token ${slot.token} was removed while ${dependent} depends on it`
       removals ??= removalsIn(entry)
       const violation = removals.problemWith(slot, previous)
       if (violation !== undefined) return violation
@@ -132,32 +128,30 @@ function findProblem(
   return undefined
 }
 
-/** What is wrong with one lock as it is. */
 export function stateProblem({ token, holders, queue }: LockState): string | undefined {
   if (holders.length > 1 && holders.some(({ shared }) => !shared)) {
-    return `${holders.length} hold a lock that not all of them share`
+    return `an exclusive lock has ${holders.length} holders`
   }
-  if (holders.length === 0) return `${queue.length} wait for a lock that nobody holds`
+  if (holders.length === 0) return `a free lock has ${queue.length} waiters`
   const tokens = holders.map((slot) => slot.token)
   if (!isAscending(tokens) || tokens.some((one) => one > token)) {
-    return `tokens ${tokens.join(', ')} of one lock, and ${token} was the last`
+    return `tokens ${tokens.join(', ')} are out of order or above the latest token ${token}`
   }
   const tickets = queue.map(({ ticket }) => ticket)
-  if (!isAscending(tickets)) return `tickets ${tickets.join(', ')} wait in this order`
+  if (!isAscending(tickets)) return `tickets ${tickets.join(', ')} are queued out of order`
   const owners = [...holders, ...queue].map(({ owner }) => owner)
   const twice = owners.find(
     (owner, i) => owner.startsWith(UNIQUE_OWNER_PREFIX) && owners.indexOf(owner) !== i
   )
-  return twice === undefined ? undefined : `${twice} has two places at one lock`
+  return twice === undefined ? undefined : `owner ${twice} appears twice in one lock`
 }
 
-/** What an entry did wrong to one lock. */
 export function transitionProblem(previous: LockState, current: LockState): string | undefined {
   const known = new Set(previous.holders.map(({ ticket }) => ticket))
   for (const { ticket, token, shared } of current.holders) {
     if (known.has(ticket)) continue
-    if (token <= previous.token) return `token ${token} after ${previous.token}`
-    // Behind an exclusive one nobody comes in; behind those who share, whoever else shares does.
+    if (token <= previous.token) return `token ${token} was granted after ${previous.token}`
+    // Even a shared request must not overtake an earlier waiter.
     const overtaken = current.queue.find((other) => other.ticket < ticket)
     if (overtaken !== undefined) {
       return `${shared ? 'shared ' : ''}ticket ${ticket} overtook ${overtaken.ticket}`
@@ -166,7 +160,7 @@ export function transitionProblem(previous: LockState, current: LockState): stri
   return undefined
 }
 
-/** Something that happened under a fence whose lock was not held with its token. */
+/** Finds a fenced operation that succeeded although its token did not hold the lock. */
 function staleFence(
   before: ReadonlyMap<string, LockState> | undefined,
   after: ReadonlyMap<string, LockState>,
@@ -178,7 +172,7 @@ function staleFence(
 ): string | undefined {
   const { commands } = decodeBody(data)
   for (const [i, answer] of answers.entries()) {
-    // A copy of what happened before has the answer of then.
+    // Duplicates are skipped: they return the result of an earlier index.
     if (before === undefined || answer.type !== 'result') continue
     if (happenedAt(answer.result) !== index) continue
     const { operation } = decodeCommand(commands[i] as Uint8Array)
@@ -186,7 +180,7 @@ function staleFence(
       const name = lockText(lock)
       const holders = [before, after].flatMap((at) => at.get(name)?.holders ?? [])
       if (holders.some((slot) => slot.token === token)) continue
-      return `a fence of token ${token} let through what it had to stop`
+      return `a fence accepted the stale token ${token}`
     }
   }
   return undefined
@@ -205,11 +199,11 @@ function fencesOf(operation: Operation): readonly LockCheck[] {
 }
 
 function locksOf(work: Work | undefined): readonly LockCheck[] {
-  // A guard is no condition: whoever lost it passes where nobody else has it.
+  // A pessimistic lock is not a fence: a stale token passes if the lock is free.
   return (work?.checks ?? []).filter((check) => check.type === 'lock').filter((one) => !one.guard)
 }
 
-/** What an entry says of the ends of places. */
+/** Checks whether a log entry justifies the removal of a holder or waiter. */
 interface Removals {
   problemWith(slot: EntryState, of: LockState): string | undefined
 }
@@ -225,20 +219,20 @@ function removalsIn(entry: Uint8Array): Removals {
       const expiries = operations
         .flatMap((operation) => (operation.type === 'expire' ? operation.entries : []))
         .filter((expiry) => expiry.number === number)
-      if (expiries.length === 0) return `place ${number} is gone, and nobody gave it up`
+      if (expiries.length === 0) return `lock entry ${number} vanished without release or expiry`
       if (expiries.some(({ renewals }) => renewals >= slot.renewals)) return undefined
-      return `place ${number} expired after ${slot.renewals} renewals, as if it were fewer`
+      return `lock entry ${number} expired despite renewal ${slot.renewals}`
     }
   }
 }
 
 function releases(operation: Operation, { ticket, token }: EntryState): boolean {
   if (operation.type === 'leave') return operation.ticket === ticket
-  // One that waited before may have been granted in the same entry; its token is not known here.
+  // A waiter may be granted and released in one log entry, so its token is unknown here.
   return operation.type === 'release' && (operation.token === token || token === 0)
 }
 
-/** Whether it may end a guard, which ends with what it was for; one that is shared does not. */
+/** An exclusive pessimistic lock is released when its transaction commits. */
 function releasesOnCommit(command: Command, { lock, dependent, holders }: LockState): boolean {
   if (lock?.guard !== true || holders[0]?.shared !== false) return false
   const { operation } = command
@@ -256,25 +250,22 @@ function isAscending(numbers: readonly number[]): boolean {
   return numbers.every((number, i) => i === 0 || number > (numbers[i - 1] as number))
 }
 
-/** A lock as it is seen: by lockText, who holds it. */
+/** The holders of each lock, keyed by lockText. */
 type Holders = ReadonlyMap<string, { readonly holders: readonly { readonly token: number }[] }>
 
 interface Execution extends Pick<Entry, 'index' | 'data'> {
   readonly answers: readonly ApplyResult[]
-  /** Of the group, before the entry. */
+  /** The group's revision counter before the entry. */
   readonly counter: number
 }
 
-/** A key that was changed or relied on, and the guards of it that were shown. */
+/** A written or checked key, with the pessimistic lock tokens presented for it. */
 interface KeyAccess {
   readonly key: Uint8Array
   readonly tokens: readonly number[]
 }
 
-/**
- * Something that an entry did to a key while somebody else held its guard from before that entry to
- * after it.
- */
+/** Finds an access to a key whose pessimistic lock another owner held throughout the entry. */
 export function lockBypass(
   before: Holders,
   after: Holders,
@@ -291,13 +282,13 @@ export function lockBypass(
         .map(({ token }) => token)
         .filter((token) => current.some((holder) => holder.token === token))
       if (held.length === 0 || held.some((token) => tokens.includes(token))) continue
-      return `${operation.type} did something to a key under guard ${held[0]}`
+      return `${operation.type} bypassed the pessimistic lock with token ${held[0]}`
     }
   }
   return undefined
 }
 
-/** What `operation` did now: a copy of what was done before has the answer of then. */
+/** Returns nothing for a duplicate, which only repeats an earlier result. */
 function accessesOf(
   operation: Operation,
   result: Result,
@@ -335,7 +326,7 @@ function accessesOfWork({ checks, writes }: Work): readonly KeyAccess[] {
   })
 }
 
-/** The index at which what was asked for happened, or was prepared; undefined: it was not. */
+/** Returns the index at which the transaction was committed or prepared, if it was. */
 export function happenedAt(result: Result): Index | undefined {
   if (result.type === 'prepared') return result.vote.applied
   return result.type === 'transacted' ? result.votes[0]?.applied : undefined

@@ -13,31 +13,29 @@ interface Appended {
 }
 
 /**
- * Who may be a member of a group (Ongaro's thesis, 4.1 to 4.2.1; design §4): one voter changes at a
- * time, by a leader that has committed in its term; who votes has the entry that made it a member;
- * a replica goes only when its group has agreed to do without it, and never comes back, nor does
- * any other under its id.
+ * Checks membership changes (Ongaro's thesis, 4.1 to 4.2.1). Only a leader that has committed in
+ * its term changes voters, one at a time. A promoted learner has the entry that added it. A voter
+ * is deleted only after its removal is committed, and replica ids are never reused.
  */
 export class MembershipInvariants {
   readonly #durability: DurabilityInvariants
-  /** Those that may be in force: the latest committed one, and behind it what is not yet. */
+  /** The latest committed configuration, followed by the uncommitted ones. */
   readonly #groups = new Map<GroupId, readonly Appended[]>()
-  /** All that anybody ever appended, in that order. */
+  /** Every configuration ever appended, in order. */
   readonly #appended = new Map<GroupId, Configuration[]>()
   readonly #nodes = new Map<string, NodeId>()
-  /** The latest term in which a replica promised anything. */
+  /** The latest term in which each replica sent a vote or an append reply. */
   readonly #promised = new Map<string, Term>()
 
   constructor(durability: DurabilityInvariants) {
     this.#durability = durability
   }
 
-  /** Of `group`, as far as anybody has them. */
   activeConfigurations(group: GroupId): readonly Configuration[] {
     return this.#of(group).map(({ configuration }) => configuration)
   }
 
-  /** All of `group` that came after a moment at which there were `count`. */
+  /** Returns the configurations appended after the first `count`. */
   since(group: GroupId, count: number): readonly Configuration[] {
     return this.#appended.get(group)?.slice(count) ?? []
   }
@@ -46,7 +44,7 @@ export class MembershipInvariants {
     return this.#appended.get(group)?.length ?? 0
   }
 
-  /** `isSound`: the disk of `node` is what its last life left. */
+  /** `isIntact` is false if the disk was damaged or replaced. */
   onOpened(node: NodeId, { group, id, raft }: ReplicaView, isIntact: boolean): void {
     const key = `${group}/${id}`
     const firstNode = this.#nodes.get(key) ?? node
@@ -56,7 +54,7 @@ export class MembershipInvariants {
     const promised = this.#promised.get(key) ?? 0
     if (isIntact && raft.currentTerm < promised) {
       throw new Violation(
-        `group ${group}: replica ${id} begins anew on ${node}, and has promised in term ${promised}`
+        `group ${group}: replica ${id} restarted on ${node} below its earlier term ${promised}`
       )
     }
     const { firstIndex, configuration } = raft.status
@@ -65,13 +63,12 @@ export class MembershipInvariants {
     }
   }
 
-  /** `replica` gave its word in `term`: it must know of that for as long as it lives. */
+  /** Records that `replica` voted or replied in `term`. It must never return to a lower term. */
   onPromise(group: GroupId, replica: ReplicaId, term: Term): void {
     const key = `${group}/${replica}`
     if ((this.#promised.get(key) ?? 0) < term) this.#promised.set(key, term)
   }
 
-  /** Before anything of `ready` has happened. */
   onReady(replica: ReplicaView, { entries }: Ready): void {
     for (const entry of entries) {
       if (entry.kind !== 'configuration') continue
@@ -92,7 +89,6 @@ export class MembershipInvariants {
     }
   }
 
-  /** Everything of `group` up to `index` is committed, with `terms`. */
   onCommitted(group: GroupId, index: Index, terms: TermList): void {
     const known = this.#of(group)
     const [first, ...later] = known
@@ -103,16 +99,15 @@ export class MembershipInvariants {
       if (isCommitted && one.index > latest.index) latest = one
     }
     if (latest === first) return
-    // What stands behind it and is of an earlier term never will be committed (seed 398131).
+    // A later entry with an earlier term can never be committed.
     const isOpen = (one: Appended): boolean => one.index > latest.index && one.term >= latest.term
     this.#groups.set(group, [latest, ...later.filter(isOpen)])
   }
 
-  /** `replica` leaves its node for good. */
   onRemoved({ group, id }: ReplicaView): void {
     for (const { members } of this.activeConfigurations(group)) {
       if (!members.some(({ replica, voter }) => voter && replica === id)) continue
-      throw new Violation(`group ${group}: replica ${id} goes, and has a vote`)
+      throw new Violation(`group ${group}: replica ${id} is deleted while it is a voter`)
     }
   }
 
@@ -138,9 +133,7 @@ export class MembershipInvariants {
     for (const { node, replica } of added) {
       if (this.#durability.has(node, group, { index: addedAt, term: raft.term(addedAt) ?? 0 }))
         continue
-      throw new Violation(
-        `${prefix} gives ${replica} a vote, which has not heard that it is a member`
-      )
+      throw new Violation(`${prefix} promotes ${replica}, which lacks the entry that added it`)
     }
   }
 }

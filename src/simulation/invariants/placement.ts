@@ -6,30 +6,29 @@ import type { SimulatedCluster } from '../cluster.ts'
 import { newestMap } from '../faults/membership.ts'
 import type { SimulatedNode } from '../node.ts'
 
-/** What a node may hold above the average; see placement/planner.ts. */
+/** Maximum replica count of a node relative to the average; see placement/balancing.ts. */
 const IMBALANCE_MAX = 1.1
 
 /**
- * What of a cluster is not where it should be in the end; undefined: nothing. Each group has the
- * members that the map wants, on those nodes and no others, the map wants what is planned, nobody
- * holds more than its share, and who is to go is gone.
+ * Describes why placement has not converged, or returns undefined. After convergence the replicas
+ * match the map, the map matches the plan, the load is balanced, and all removals are complete.
  */
 export function placementProblem(cluster: SimulatedCluster): string | undefined {
   const map = newestMap(cluster)
-  if (map === undefined) return 'there is no map'
+  if (map === undefined) return 'no node has a cluster map'
   const running = runningMembers(cluster)
   const runningIds = new Set(running.map(({ name }) => name))
   const candidates = candidateNodes(map.nodes)
   const missing = candidates.find(({ id }) => !runningIds.has(id))
   if (missing !== undefined && cluster.isElastic && candidates.length > map.settings.replicas) {
-    return `${missing.id} is missing, and nobody takes its place`
+    return `${missing.id} is missing and has not been replaced`
   }
-  // Whoever goes has to stay for as long as somebody is awaited who would take its replicas.
+  // A removal may wait for a missing node that has to take over replicas.
   const stuck = map.nodes.find(
     ({ id, state }) =>
       runningIds.has(id) && (state === 'down' || (state === 'removing' && missing === undefined))
   )
-  if (stuck !== undefined) return `${stuck.id} is ${stuck.state} yet`
+  if (stuck !== undefined) return `${stuck.id} is still ${stuck.state}`
   for (const placement of map.placements) {
     const problem = misplaced(running, placement, runningIds)
     if (problem !== undefined) return `group ${placement.group}: ${problem}`
@@ -37,7 +36,7 @@ export function placementProblem(cluster: SimulatedCluster): string | undefined 
   return missing === undefined ? (unplanned(map) ?? overloaded(running, map)) : undefined
 }
 
-/** A node whose disk is damaged takes part for as long as it does not notice. */
+/** Includes nodes that have not yet detected the damage to their disk. */
 function runningMembers({ nodes }: SimulatedCluster): readonly SimulatedNode[] {
   return nodes.filter(({ absence, server }) => absence === undefined && server?.membership.isMember)
 }
@@ -48,7 +47,7 @@ function misplaced(
   runningIds: ReadonlySet<NodeId>
 ): string | undefined {
   const target = members.map(({ node }) => node).sort()
-  // It waits for somebody who is missing and whom nobody can replace.
+  // The group waits for a missing node that cannot be replaced.
   if (!target.every((node) => runningIds.has(node))) return undefined
   const holders: NodeId[] = []
   for (const { name, server } of running) {
@@ -59,11 +58,11 @@ function misplaced(
     const named = raft.configuration.members.map(({ node, voter }) => (voter ? node : `(${node})`))
     const all = named.sort().join(' ')
     if (all !== target.join(' ')) {
-      return `${name} knows it to be kept by ${all}, and it should be by ${target.join(' ')}`
+      return `${name} has the members ${all}; expected ${target.join(' ')}`
     }
   }
   const held = holders.sort().join(' ')
-  return held === target.join(' ') ? undefined : `it is on ${held}, not on ${target.join(' ')}`
+  return held === target.join(' ') ? undefined : `hosted on ${held}, not on ${target.join(' ')}`
 }
 
 function unplanned(map: ClusterMap): string | undefined {
@@ -76,7 +75,7 @@ function unplanned(map: ClusterMap): string | undefined {
   return undefined
 }
 
-/** Of partitions; the system group is on as many nodes as it needs. */
+/** Counts partitions only, because the system group is not balanced. */
 function overloaded(
   running: readonly SimulatedNode[],
   { settings, nodes }: ClusterMap

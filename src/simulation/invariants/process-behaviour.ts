@@ -3,28 +3,26 @@ import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { SimulatedNode } from '../node.ts'
 import { Violation } from '../violation.ts'
 
-/** A sync that takes so long hangs: twice what a node waits for one. */
+/** A sync counts as hung after this time, which is twice the node's own limit. */
 const HUNG_MS = 2_000
-/** A node notices it with its next ticks, also one that was elected just now. */
+/** A leader, even a new one, must detect a hung disk within a few ticks. */
 const STEP_DOWN_MS_MAX = 500
 
-/** What a node as a whole must do, or never does. */
+/** Checks how a node reacts to disk failures, and that its map epoch never decreases. */
 export class ProcessInvariants {
-  /** By store: the newest map that its node went by. */
+  /** The highest map epoch seen for each store. */
   readonly #epochs = new Map<StoreId, number>()
-  /** Who leads on a disk that hangs, and since when. */
+  /** The time since which each node has been leading with a hung disk. */
   readonly #hung = new Map<NodeId, number>()
 
-  /** To be called after every step, `now` in virtual ms. */
+  /** Call after every step. `now` is in virtual milliseconds. */
   check(node: SimulatedNode, now: number): void {
     checkDisk(node)
     this.#checkHungDisk(node, now)
     this.#checkMap(node)
   }
 
-  /**
-   * Its heartbeats would keep others from leading, and it can commit nothing (hashicorp/raft#503).
-   */
+  /** A leader with a hung disk cannot commit but suppresses elections (hashicorp/raft#503). */
   #checkHungDisk({ name, process, server }: SimulatedNode, now: number): void {
     const isAwake = process !== undefined && !process.paused && !process.busy
     const leads = isAwake && server !== undefined && ledOnHungDisk(server.host)
@@ -35,30 +33,29 @@ export class ProcessInvariants {
     const since = this.#hung.get(name)
     if (since === undefined) this.#hung.set(name, now)
     else if (now - since > STEP_DOWN_MS_MAX) {
-      throw new Violation(`${name} leads on, and its disk has hung for ${HUNG_MS} ms and more`)
+      throw new Violation(`${name} still leads although its disk has hung for ${HUNG_MS} ms`)
     }
   }
 
-  /** A map that is older than one that it went by names places that are no longer right. */
   #checkMap({ name, server, diskLoss }: SimulatedNode): void {
-    // Whoever is no member yet keeps none.
+    // A node stores no map before it is a member.
     if (server === undefined || diskLoss !== undefined || !server.membership.isMember) return
     const { map, identity } = server.membership
     const { storeId } = identity
     const epoch = map?.epoch ?? 0
     const before = this.#epochs.get(storeId) ?? 0
     if (epoch < before) {
-      throw new Violation(`${name} goes by the map of epoch ${epoch}, and before by ${before}`)
+      throw new Violation(`${name} went back from map epoch ${before} to ${epoch}`)
     }
     if (epoch > before) this.#epochs.set(storeId, epoch)
   }
 }
 
-/** A disk that failed cannot be trusted with anything more (design §6): the process must end. */
+/** After a failed write or sync the disk's contents are unknown, so the process must exit. */
 function checkDisk({ name, process, server, disk, store }: SimulatedNode): void {
   if (process === undefined || server?.stopping) return
   if (disk.failedProcess === process || store.failedProcess === process) {
-    throw new Violation(`${name} lives on though its disk failed`)
+    throw new Violation(`${name} still runs although its disk failed`)
   }
 }
 

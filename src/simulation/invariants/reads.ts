@@ -11,27 +11,24 @@ import type { TermInvariants } from './terms.ts'
 
 interface ServedRead {
   readonly term: Term
-  /** The moment at which the read did. */
+  /** Logical time. */
   readonly arrivedAt: number
-  /** Those that the group has had since. */
+  /** The group's configurations since the read arrived. */
   readonly configurations: readonly Configuration[]
 }
 
 /**
- * A strong read shows all that was committed when it came to its leader, and no later term had a
- * leader by then: a majority that follows a later one cannot have confirmed it. And a majority has
- * confirmed it, after it came, of the members that the group had at some moment since: that holds
- * for each read, whether or not anybody else leads. Needs
- * no write that a caller was told of, so it sees each moment in which a stale answer would have
- * been possible.
+ * Checks ReadIndex. A strong read reflects every entry committed before it arrived, and no later
+ * term had a leader by then. After the arrival, a majority of an active configuration confirmed the
+ * leader. This detects a possible stale read even if no write exposes it.
  */
 export class ReadInvariants {
   readonly #terms: TermInvariants
   readonly #commits: CommitInvariants
   readonly #members: MembershipInvariants
-  /** By group and term: when each replica last confirmed who leads then. */
+  /** By group and term: when each replica last confirmed the leader. */
   readonly #confirmed = new Map<string, Map<ReplicaId, number>>()
-  /** Counts what comes, to tell what came first. */
+  /** Logical clock. */
   #moment = 0
 
   constructor(terms: TermInvariants, commits: CommitInvariants, members: MembershipInvariants) {
@@ -40,10 +37,10 @@ export class ReadInvariants {
     this.#members = members
   }
 
-  /** `read` came to `replica` now; what is returned takes its place. */
+  /** Call when `read` arrives. The returned read runs the checks before it is served. */
   wrapRead(replica: ReplicaView, read: PendingRead): PendingRead {
     const { group } = replica
-    // Once confirmed it may be served by a leader that has fallen meanwhile.
+    // A confirmed read may be served after the leader has stepped down.
     const term = replica.raft.currentTerm
     const newest = this.#terms.newest(group)
     const committed = this.#commits.of(group).terms.last
@@ -55,14 +52,14 @@ export class ReadInvariants {
         const { id, raft, state } = replica
         if (raft.currentTerm < newest) {
           throw new Violation(
-            `group ${group}: replica ${id} serves a strong read in term ${raft.currentTerm}, and ` +
-              `term ${newest} had a leader when it came`
+            `group ${group}: replica ${id} serves a strong read in term ${raft.currentTerm}, ` +
+              `but term ${newest} had a leader when the read arrived`
           )
         }
         if (state.applied.index < committed) {
           throw new Violation(
-            `group ${group}: replica ${id} serves a strong read at ${state.applied.index}, and ` +
-              `${committed} was committed when it came`
+            `group ${group}: replica ${id} serves a strong read at ${state.applied.index}, ` +
+              `but ${committed} was committed when the read arrived`
           )
         }
         const configurations = [configuration, ...this.#members.since(group, count)]
@@ -74,7 +71,7 @@ export class ReadInvariants {
     }
   }
 
-  /** `replica` says that it follows the leader of `asked.term`. */
+  /** Records that the replica confirmed the leader of `term`. */
   onConfirm({ group, id }: ReplicaView, { term }: ConfirmGroup): void {
     const key = `${group}/${term}`
     let confirmed = this.#confirmed.get(key)
@@ -97,8 +94,8 @@ export class ReadInvariants {
       if (isMajority(voters, hasConfirmed)) return
     }
     throw new Violation(
-      `group ${group}: replica ${id} serves a strong read of term ${term}, and no ` +
-        'majority has confirmed it since the read came'
+      `group ${group}: replica ${id} serves a strong read in term ${term}, but no majority ` +
+        'has confirmed the leader since the read arrived'
     )
   }
 }

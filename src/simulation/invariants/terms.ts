@@ -3,7 +3,7 @@ import type { Entry, Index, Term } from '../../raft/types.ts'
 import type { ReplicaView } from '../../replication/replica-view.ts'
 import { Violation } from '../violation.ts'
 
-/** What the leader of one term appended: consecutive entries, one behind the other. */
+/** The consecutive entries that the leader of one term appended. */
 interface Run {
   readonly first: Index
   /** Term of the entry before the first. */
@@ -12,20 +12,20 @@ interface Run {
 }
 
 /**
- * Election safety and log matching (Raft paper, figure 3). A leader only appends, so the entries of
- * one term are one run; two logs that agree on a run's place and content agree on all before it.
+ * Checks Election Safety and Log Matching (Raft paper, figure 3). A leader only appends, so the
+ * entries of a term form one run. Logs that agree on a run also agree on all earlier entries.
  */
 export class TermInvariants {
   readonly #leaders = new Map<GroupId, Map<Term, ReplicaId>>()
   readonly #newest = new Map<GroupId, Term>()
   readonly #runs = new Map<GroupId, Map<Term, Run>>()
 
-  /** The latest term that has had a leader; 0: none. */
+  /** Returns the latest term that had a leader, or 0. */
   newest(group: GroupId): Term {
     return this.#newest.get(group) ?? 0
   }
 
-  /** `replica` does what only the leader of `term` does. */
+  /** Records that `replica` acts as the leader of `term`. */
   onLeader(group: GroupId, term: Term, replica: ReplicaId): void {
     const leaders = ofGroup(this.#leaders, group)
     const leader = leaders.get(term)
@@ -39,7 +39,7 @@ export class TermInvariants {
     }
   }
 
-  /** `replica` has `entry` in its log, behind one of term `before`. */
+  /** `before` is the term of the preceding entry in the replica's log. */
   onAppended({ group, id }: ReplicaView, entry: Entry, before: Term): void {
     const { index, term } = entry
     const runs = ofGroup(this.#runs, group)
@@ -52,20 +52,21 @@ export class TermInvariants {
     const expected = at === 0 ? run.before : term
     if (at < 0 || at > run.hashes.length || before !== expected) {
       throw new Violation(
-        `group ${group}: replica ${id} has entry ${index} of term ${term} behind one of term ` +
-          `${before}, others have that term from ${run.first} on, behind term ${run.before}`
+        `group ${group}: replica ${id} has entry ${index} of term ${term} after term ` +
+          `${before}; in other logs the term starts at ${run.first}, after term ${run.before}`
       )
     }
     const hash = hashOf(entry)
     if (at === run.hashes.length) run.hashes.push(hash)
     else if (run.hashes[at] !== hash) {
       throw new Violation(
-        `group ${group}: replica ${id} has another entry ${index} of term ${term} than others`
+        `group ${group}: entry ${index} of term ${term} on replica ${id} differs from other ` +
+          'logs'
       )
     }
   }
 
-  /** Whether `entry` is what its leader appended. */
+  /** Whether `entry` equals the entry that its leader appended. */
   isKnown(group: GroupId, entry: Entry): boolean {
     const run = this.#runs.get(group)?.get(entry.term)
     return run !== undefined && run.hashes[entry.index - run.first] === hashOf(entry)

@@ -17,52 +17,49 @@ import { Violation } from '../violation.ts'
 
 type Decision = 'committed' | 'aborted'
 
-/** What is known of one transaction over several groups. */
 interface TransactionState {
   readonly name: string
   decision: Decision | undefined
-  /** Its anchor said that it knows nothing of it: then it never will. */
+  /** The anchor answered `gone`, so it must never create the transaction. */
   isGone: boolean
   anchor: GroupId | undefined
   others: readonly GroupId[]
 }
 
-/** A replica, as far as it is looked at. */
 interface ReplicaState {
   readonly group: GroupId
   readonly state: Pick<StateMachine, 'counter' | 'lookup'>
 }
 
-/** One command that a replica ran, the first of all. */
+/** A command as executed by the first replica that applied it. */
 interface ExecutedCommand {
   readonly replica: ReplicaState
   readonly parts: Parts
   readonly command: Command
   readonly result: Result
-  /** Where the counter stood before its entry: what it changed has a higher revision. */
+  /** The revision counter before the entry. New changes have higher revisions. */
   readonly before: number
-  /** By commands of others in its entry, which may have taken the place of its session. */
+  /** Whether later commands in the entry belong to other sessions, which may evict this one. */
   readonly isFollowed: boolean
 }
 
-/** Of operations of one type. */
 type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperation, { type: Type }>
 
 /**
- * Transactions happen whole, at one moment, and once (docs/transactions.md, its rules): one place
- * decides, once; who is decided, refused or unknown is not prepared again; COMMIT has the parts of
- * all, RESOLVE says what was decided, FORGET comes last; what a part holds nobody changes; what a
- * transaction relies on stands when it commits; what became of it can be found. Seen by what the
- * commands answered to the first replica that ran them, so at the first wrong step.
+ * Checks two-phase commit (docs/transactions.md) on the first replica that executes each command:
+ * - The anchor decides once, and the outcome is stored.
+ * - A finished or rejected transaction is not prepared again.
+ * - COMMIT requires all parts, RESOLVE matches the decision, and FORGET comes last.
+ * - Keys with intents do not change, and all conditions hold at commit.
  */
 export class TransactionInvariants {
   readonly keys = new KeyHistories()
   readonly #groups = new Map<GroupId, Parts>()
   readonly #transactions = new Map<string, TransactionState>()
-  /** A replica with another state than it should have ran ahead: nothing is claimed any more. */
+  /** Set when a corrupted replica executes an entry first, because its results may be wrong. */
   #isDisabled = false
 
-  /** `replica` ran this entry, and its commands answered this. `isSound`: see EffectsOracle. */
+  /** `isIntact` is false if the replica's state was corrupted on purpose. */
   onExecuted(
     replica: ReplicaState,
     { index, kind, data }: Entry,
@@ -85,25 +82,24 @@ export class TransactionInvariants {
     })
   }
 
-  /** A moment to begin a read at. */
+  /** Returns the logical time to pass to `checkRead`. */
   beginRead(): number {
     return this.keys.now()
   }
 
-  /** A caller was shown this by strong reads, as what stood at one moment after `asked`. */
   checkRead(checkRead: Parameters<KeyHistories['checkRead']>[0], startedAt: number): void {
     if (!this.#isDisabled) this.keys.checkRead(checkRead, startedAt)
   }
 
-  /** A caller was told what became of its transaction. */
+  /** Checks the outcome that was returned to a caller. */
   onOutcome(id: TransactionId, decision: Decision): void {
     const txn = this.#of(id)
     if (this.#isDisabled || txn.decision === decision) return
     if (decision === 'aborted' && txn.decision === undefined) txn.decision = 'aborted'
-    else fail(txn, `its caller is told that it is ${decision}, and it is ${statusOf(txn)}`)
+    else fail(txn, `was reported to its caller as ${decision}, but is ${statusOf(txn)}`)
   }
 
-  /** Whoever asks is told what was decided when it asked, or since. */
+  /** Checks that a status query returns a status that held during the query. */
   wrapResolver(resolver: IntentResolver): IntentResolver {
     return {
       pushAfterMs: resolver.pushAfterMs,
@@ -158,7 +154,7 @@ export class TransactionInvariants {
     }
   }
 
-  /** A change of one key, unless `ran` is a copy that was answered as the first one. */
+  /** Records a single-key write, unless the command is a duplicate. */
   #onWrite({ parts, command, result, before }: ExecutedCommand, operation: DataOperation): void {
     const change = changeOf(operation, result as KeyResult)
     if (change === undefined || change.revision <= before) return
@@ -168,7 +164,7 @@ export class TransactionInvariants {
     this.keys.record(part.changes)
   }
 
-  /** All of it in one group. */
+  /** A transaction within one group. */
   #onTransact(
     { parts, command, result, before }: ExecutedCommand,
     operation: Of<'transact'>
@@ -182,7 +178,7 @@ export class TransactionInvariants {
     const part = partOf(work, result.votes[0]?.results ?? [])
     const isCopy = part.changes.some(({ revision }) => revision <= before)
     if (isCopy || txn.decision === 'committed') return
-    if (txn.decision === 'aborted') fail(txn, 'is committed, and was aborted')
+    if (txn.decision === 'aborted') fail(txn, 'was committed after it was aborted')
     txn.decision = 'committed'
     this.#checkFree(parts, txn.name, part)
     this.#applyParts(txn, [part])
@@ -194,8 +190,8 @@ export class TransactionInvariants {
       this.#onAnchorResult(txn, step.result)
       return
     }
-    if (txn.decision !== undefined) fail(txn, `is created, and was ${txn.decision}`)
-    if (txn.isGone) fail(txn, 'is created, and its anchor had said that it is gone')
+    if (txn.decision !== undefined) fail(txn, `was created after it was ${txn.decision}`)
+    if (txn.isGone) fail(txn, 'was created after its anchor reported it as gone')
     txn.anchor = step.replica.group
     txn.others = others
     this.#onPrepare(step, work, step.result.vote)
@@ -204,7 +200,7 @@ export class TransactionInvariants {
   #onPrepare({ parts, command }: ExecutedCommand, work: Work, vote: Vote): void {
     const name = transactionName(command)
     if (parts.isFinished(name)) {
-      fail(this.#of(command), `is prepared in group ${parts.group}, and was over there`)
+      fail(this.#of(command), `was prepared in group ${parts.group} after it finished there`)
     }
     if (parts.get(name) !== undefined) return
     const part = partOf(work, vote.results)
@@ -245,12 +241,12 @@ export class TransactionInvariants {
     const { replica, parts, command } = step
     const txn = this.#of(command)
     const isDecided = committed ? txn.decision === 'committed' : txn.decision === 'aborted'
-    // Where its anchor knows nothing of it any more, all that is there is a late copy.
+    // After the anchor has forgotten the transaction, only late duplicates remain.
     const isLate = !committed && txn.isGone && parts.get(txn.name) === undefined
     const isUnknown = !committed && txn.isGone && txn.decision === undefined
     if (!(isDecided || isLate || isUnknown)) {
       const word = committed ? 'committed' : 'aborted'
-      fail(txn, `is resolved in group ${parts.group} as ${word}, and it is ${statusOf(txn)}`)
+      fail(txn, `is resolved in group ${parts.group} as ${word}, but is ${statusOf(txn)}`)
     }
     if (parts.get(txn.name) !== undefined) {
       parts.end(txn.name)
@@ -260,21 +256,20 @@ export class TransactionInvariants {
 
   #onForget(id: TransactionId): void {
     const txn = this.#of(id)
-    // Of what was aborted nobody has to know: that is what those hear who ask later.
+    // An aborted transaction may be forgotten at any time (presumed abort).
     if (txn.decision !== 'committed') return
     for (const group of txn.others) {
       if (this.#partsOf(group).get(txn.name) === undefined) continue
-      fail(txn, `is forgotten, and is not resolved in group ${group}`)
+      fail(txn, `was forgotten before it was resolved in group ${group}`)
     }
   }
 
-  /** Something that its anchor says of it. */
   #onAnchorResult(txn: TransactionState, result: Result): void {
     const decision = decisionIn(result)
     if (decision === undefined) return
     txn.decision ??= decision === 'aborted' ? 'aborted' : undefined
     if (txn.decision !== decision) {
-      fail(txn, `is said to be ${decision} by its anchor, and it is ${statusOf(txn)}`)
+      fail(txn, `was reported by its anchor as ${decision}, but is ${statusOf(txn)}`)
     }
   }
 
@@ -282,7 +277,7 @@ export class TransactionInvariants {
     for (const { key, holds } of parts.flatMap(({ checks }) => checks)) {
       const revision = this.keys.revisionOf(key)
       if (revision === undefined || holds(revision)) continue
-      fail(txn, `is committed, and what it relies on does not hold: ${key} has ${revision}`)
+      fail(txn, `was committed although a condition fails: ${key} has revision ${revision}`)
     }
     this.keys.record(parts.flatMap(({ changes }) => changes))
   }
@@ -292,7 +287,7 @@ export class TransactionInvariants {
     if (conflict === undefined) return
     const keys = [...part.written, ...part.checks.map(({ key }) => key)].join(', ')
     throw new Violation(
-      `group ${parts.group}: ${name} takes ${keys}, of which transaction ${conflict} holds some`
+      `group ${parts.group}: ${name} accesses ${keys} in conflict with transaction ${conflict}`
     )
   }
 
@@ -323,19 +318,19 @@ function checkStatus(
 ): void {
   const isTrue = status === 'pending' ? before === undefined : status === txn.decision
   if (status === 'unknown' || isTrue) return
-  fail(txn, `is said to be ${status} to a read, and it is ${statusOf(txn)}`)
+  fail(txn, `was reported to a read as ${status}, but is ${statusOf(txn)}`)
 }
 
 /**
- * Whoever asks again, or comes late, must find what became of it. Asked of the entry that decides:
- * later ones may give the place of its session to another, and then its copies do not run.
+ * Retries and late duplicates must find the outcome. Only the deciding entry is checked: later
+ * entries may evict the session, and then its duplicates are rejected.
  */
 function checkOutcomeStored(
   { replica, command, isFollowed }: ExecutedCommand,
   txn: TransactionState
 ): void {
   if (isFollowed || isOutcomeStored(replica, command)) return
-  fail(txn, `is ${statusOf(txn)}, and group ${replica.group} does not remember`)
+  fail(txn, `is ${statusOf(txn)}, but group ${replica.group} did not store the outcome`)
 }
 
 const isOutcomeStored = ({ state }: ReplicaState, { session, seq }: TransactionId): boolean =>
@@ -346,7 +341,7 @@ function decisionIn(result: Result): Decision | undefined {
     case 'transacted':
       return 'committed'
     case 'aborted':
-    // Its idempotency key has another answer: under this name nothing is run.
+    // The idempotency key has another answer, so nothing runs under this transaction id.
     case 'known':
     case 'not-run':
       return 'aborted'
@@ -364,30 +359,29 @@ function fail({ name }: TransactionState, what: string): never {
   throw new Violation(`transaction ${name} ${what}`)
 }
 
-/** What a check is about, as far as it can be held against revisions. */
+/** The part of a condition that can be evaluated from revisions alone. */
 export interface KeyCheck {
   readonly key: string
-  /** Whether it holds for a key of this revision; 0: there is none. */
+  /** Revision 0 means that the key is absent. */
   holds(revision: number): boolean
 }
 
-/** What one transaction relies on and changes in one group. */
+/** The conditions and writes of one transaction in one group. */
 export interface Part {
   readonly checks: readonly KeyCheck[]
   readonly changes: readonly KeyChange[]
-  /** Also those that it leaves as they are. */
+  /** Includes keys whose write changed nothing. */
   readonly written: ReadonlySet<string>
 }
 
-/** What the transactions of one group hold there. */
+/** The prepared transactions of one group. */
 export class Parts {
-  /** Entries up to here have been looked at. */
   checkedIndex: Index = 0
-  /** Where the counter of revisions stood then. */
+  /** The revision counter at `checkedIndex`. */
   counter = 0
   readonly group: GroupId
   readonly #open = new Map<string, Part>()
-  /** Refused, or decided here. */
+  /** Transactions that this group has rejected or resolved. */
   readonly #finished = new Set<string>()
 
   constructor(group: GroupId) {
@@ -411,7 +405,7 @@ export class Parts {
     this.#finished.add(name)
   }
 
-  /** Another transaction that holds a key which `part` relies on or changes. */
+  /** Returns another prepared transaction with a read-write or write-write conflict. */
   conflictOf(name: string, { checks, written }: Part): string | undefined {
     for (const [other, held] of this.#open) {
       if (other === name) continue
@@ -428,7 +422,7 @@ const isHeld = ({ checks, written }: Part, key: string): boolean =>
 export const keyNameOf = (key: Uint8Array): string =>
   Buffer.prototype.latin1Slice.call(key, 0, key.length)
 
-/** `results`: of its writes, in their order. */
+/** `results` has one element per write. */
 export function partOf({ checks, writes }: Work, results: readonly KeyResult[]): Part {
   const changes = new Map<string, KeyChange>()
   writes.forEach((operation, i) => {
@@ -437,14 +431,14 @@ export function partOf({ checks, writes }: Work, results: readonly KeyResult[]):
     if (change !== undefined) changes.set(change.key, change)
   })
   return {
-    // Those of locks: see oracle-locks.ts.
+    // locks.ts checks the lock conditions.
     checks: checks.filter(({ type }) => type !== 'lock').map(checkOf),
     changes: [...changes.values()],
     written: new Set(writes.map(({ key }) => keyNameOf(key)))
   }
 }
 
-/** Undefined: it left the key as it was. */
+/** Returns undefined if the key did not change. */
 export function changeOf(operation: DataOperation, result: KeyResult): KeyChange | undefined {
   const key = keyNameOf(operation.key)
   switch (result.type) {
@@ -473,44 +467,43 @@ function checkOf(check: Check): KeyCheck {
   }
 }
 
-/** What a key was from one moment on, until it was something else. */
+/** The state of a key from logical time `at` until its next version. */
 interface Version {
   readonly at: number
-  /** That of its record or, where it is gone, of what deleted it; 0: it never was. */
+  /** Revision of the write or deletion; 0 if the key never existed. */
   readonly revision: number
   readonly exists: boolean
 }
 
-/** What a change left under a key. */
 export interface KeyChange {
   readonly key: string
   readonly revision: number
   readonly exists: boolean
-  /** It may be over by the time alone: of such a key nothing is claimed. */
+  /** Keys with a TTL are not checked, because they can expire without a command. */
   readonly hasTtl: boolean
 }
 
-/** Of one read: the revision it showed; 0: there is no such key. */
+/** Revision 0 means that the key was absent. */
 export type KeyRead = readonly [key: string, revision: number]
 
 const NEVER: Version = { at: 0, revision: 0, exists: false }
 
 /**
- * What each key was and when: from the moment on at which the first replica applied what made it
- * so, for all keys of a transaction that at which its COMMIT was. Before it nobody may see the
- * change, and whoever begins to read after it must. Moments are counted, not measured.
+ * The versions of every key in logical time. A version starts when the first replica applies the
+ * write, or the COMMIT of its transaction. No read may see the version earlier, and no strong read
+ * that starts later may miss it.
  */
 export class KeyHistories {
   readonly #versions = new Map<string, Version[]>()
   readonly #withTtl = new Set<string>()
   #moment = 0
 
-  /** A moment later than all before. */
+  /** Advances the logical clock. */
   now(): number {
     return ++this.#moment
   }
 
-  /** All of it became so at one moment. */
+  /** Records the changes as one atomic step. */
   record(changes: readonly KeyChange[]): void {
     const at = this.now()
     for (const { key, revision, exists, hasTtl } of changes) {
@@ -518,25 +511,24 @@ export class KeyHistories {
       const versions = this.#of(key)
       const before = (versions.at(-1) as Version).revision
       if (revision <= before) {
-        throw new Violation(`${key} has revision ${revision} now, and had ${before} before`)
+        throw new Violation(`${key} got revision ${revision} after revision ${before}`)
       }
       versions.push({ at, revision, exists })
     }
   }
 
-  /** Whether it happened already. */
   isKnown({ key, revision }: KeyChange): boolean {
     return this.#of(key).some((version) => version.revision === revision)
   }
 
-  /** The revision of `key` now; 0: there is none. Undefined: nothing is claimed of it. */
+  /** Returns 0 for an absent key and undefined for a key that had a TTL. */
   revisionOf(key: string): number | undefined {
     if (this.#withTtl.has(key)) return undefined
     const { revision, exists } = this.#of(key).at(-1) as Version
     return exists ? revision : 0
   }
 
-  /** Somebody who had asked at `asked` is shown this, as what stood at one moment. */
+  /** Checks that all `reads` held together at some moment since `startedAt`. */
   checkRead(checkRead: readonly KeyRead[], startedAt: number): void {
     const checked = checkRead.filter(([key]) => !this.#withTtl.has(key))
     const spans = checked.map((one) => this.#spansOf(one, startedAt))
@@ -547,12 +539,10 @@ export class KeyHistories {
     const [alone] = checked.filter((_, i) => spans[i]?.length === 0)
     if (alone !== undefined) throw new Violation(this.#describeBadRead(alone))
     const all = checked.map(([key, revision]) => `${key} at ${revision}`).join(', ')
-    throw new Violation(
-      `a snapshot shows ${all}, which never stood together since it was asked for`
-    )
+    throw new Violation(`a snapshot returned ${all}, which never coexisted during the read`)
   }
 
-  /** When, from `asked` on, the key was what is shown. */
+  /** Returns the intervals since `startedAt` in which the key had `revision`. */
   #spansOf([key, revision]: KeyRead, startedAt: number): (readonly [from: number, to: number])[] {
     const versions = this.#of(key)
     return versions.flatMap((version, i) => {
@@ -569,10 +559,10 @@ export class KeyHistories {
     const what = revision === 0 ? 'nothing' : `revision ${revision}`
     const was = versions.some((one) => (one.exists ? one.revision : 0) === revision)
     const now = versions.at(-1) as Version
-    const last = `${now.exists ? 'revision' : 'deleted as'} ${now.revision}`
+    const last = `${now.exists ? 'revision' : 'deleted at'} ${now.revision}`
     return was
-      ? `a strong read shows ${what} under ${key}, which was over when it was asked for (${last})`
-      : `a strong read shows ${what} under ${key}, which nobody has committed (${last})`
+      ? `a strong read returned ${what} for ${key}, which was stale (latest: ${last})`
+      : `a strong read returned ${what} for ${key}, which was never committed (latest: ${last})`
   }
 
   #of(key: string): Version[] {

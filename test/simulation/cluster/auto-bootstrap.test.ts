@@ -3,9 +3,8 @@ import { readBootstrapMap, readIdentity, readMap } from '../../../src/server/dat
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { clusterOf, FormationFixture, type Options, reasons } from '../harness/formation-fixture.ts'
 
-// Goal: nodes that are all started by the same line form exactly one cluster, whichever is there
-// first, and whatever becomes of them meanwhile. Method: they start, are killed, lose their disks
-// and start again, by chance and at every write that matters.
+// Goal: nodes started with identical flags form exactly one cluster, in any start order. Method:
+// kill, wipe and restart them at random and after every bootstrap write.
 
 const NAMES = ['node1', 'node2', 'node3']
 const SAME: Options = { bootstrap: 'auto', seeds: NAMES, keepsFlags: true }
@@ -16,7 +15,7 @@ function createNodes(seed: string): FormationFixture {
   return fixture
 }
 
-/** All of them serve in one cluster. */
+/** Expects that all nodes are ready and in the same cluster. */
 function expectOne(fixture: FormationFixture): void {
   expect(fixture.nodes.map(reasons)).toEqual(fixture.nodes.map(() => []))
   expect(new Set(fixture.nodes.map(clusterOf)).size).toBe(1)
@@ -45,7 +44,7 @@ test.each(ORDERS)('nodes %i, %i and %i, started in this order, form one cluster'
   expect(fixture.serves('node2', 'value')).toBe(true)
 })
 
-test('a node that is no seed joins, also when it is there first', () => {
+test('a node that is not a seed joins, even if it starts first', () => {
   const fixture = createNodes('fourth')
   fixture.node('node0', SAME).boot()
   fixture.run(5_000)
@@ -55,7 +54,7 @@ test('a node that is no seed joins, also when it is there first', () => {
   expect(fixture.nodes[0]?.server?.membership.map?.nodes.length).toBe(4)
 })
 
-test('seeds may be given twice, and with the id of a node', () => {
+test('seeds may repeat and may include a node id', () => {
   const fixture = new FormationFixture('twice')
   const seeds = [...NAMES, 'node1', 'node2/p2p/node2', 'node3/p2p/node3b', 'node1/p2p/node1']
   for (const name of NAMES) fixture.node(name, { ...SAME, seeds }).boot()
@@ -63,14 +62,14 @@ test('seeds may be given twice, and with the id of a node', () => {
   expectOne(fixture)
 })
 
-test.each([0, 1, 2])('node %i lost its disk: it joins the cluster as another node', (i) => {
+test.each([0, 1, 2])('node %i rejoins under a new id after losing its disk', (i) => {
   const fixture = createNodes(`lost ${i}`)
   for (const node of fixture.nodes) node.boot()
   fixture.run(10_000)
   expectOne(fixture)
   expect(fixture.serves('node1', 'kept')).toBe(true)
   const cluster = clusterOf(fixture.nodes[0] as SimulatedNode)
-  // All end, and the one without data is there first.
+  // All nodes stop, and the wiped node starts first.
   for (const node of fixture.nodes) node.kill()
   const lost = fixture.nodes[i] as SimulatedNode
   lost.replace()
@@ -85,9 +84,8 @@ test.each([0, 1, 2])('node %i lost its disk: it joins the cluster as another nod
 })
 
 /**
- * Whether the cluster that any disk knows of can go on without the disk of `node`: none of its
- * others may be lost, for each partition has three copies. A cluster that only `node` knows of does
- * not exist without it.
+ * With three replicas, `node` may lose its disk only if no other member has lost one. A cluster
+ * that only `node` knows of disappears with its disk and is ignored.
  */
 function canLose(fixture: FormationFixture, node: SimulatedNode): boolean {
   const stores = new Set(fixture.nodes.map(storeOf))
@@ -104,7 +102,7 @@ const storeOf = ({ disk }: SimulatedNode): string | undefined => readIdentity(di
 
 class Killed extends Error {}
 
-/** Runs until `node` has written `file` as a member of a cluster that it formed. */
+/** Runs until `node` writes `file` while bootstrapping a cluster. */
 function runTo(fixture: FormationFixture, node: SimulatedNode, file: string): void {
   const replace = node.disk.replace.bind(node.disk)
   node.disk.replace = (name, bytes) => {
@@ -118,13 +116,13 @@ function runTo(fixture: FormationFixture, node: SimulatedNode, file: string): vo
 const LOSSES = [false, true] as const
 const WRITTEN = ['founding-map', 'cluster-map', 'identity.json']
 const ENDS = WRITTEN.flatMap((file) => LOSSES.map((loses) => ({ file, loses })))
-test.each(ENDS)('who forms it ends behind its $file; its disk is lost: $loses', (end) => {
+test.each(ENDS)('the first node dies after writing $file; disk lost: $loses', (end) => {
   const fixture = createNodes(`ends behind ${end.file} ${end.loses}`)
   for (const node of fixture.nodes) node.boot()
   const [first] = fixture.nodes as [SimulatedNode]
   runTo(fixture, first, end.file)
   first.kill(false)
-  // The new one has the highest id: now it is for another one to form a cluster.
+  // The replacement has the highest id, so another node has to bootstrap.
   if (end.loses) first.replace('node9')
   first.boot()
   fixture.run(20_000)
@@ -135,65 +133,59 @@ test.each(ENDS)('who forms it ends behind its $file; its disk is lost: $loses', 
 const PARTIAL_DELIVERIES = [1, 2].flatMap((receiver) =>
   LOSSES.map((loses) => ({ receiver, loses }))
 )
-test.each(PARTIAL_DELIVERIES)(
-  'only node $told has its map when it ends; its disk is lost: $loses',
-  (end) => {
-    const fixture = createNodes(`told ${end.receiver} ${end.loses}`)
-    for (const node of fixture.nodes) node.boot()
-    const [first] = fixture.nodes as [SimulatedNode]
-    const receiver = fixture.nodes[end.receiver] as SimulatedNode
-    const other = fixture.nodes[3 - end.receiver] as SimulatedNode
-    // Nothing that the first one sends reaches the other once it forms the cluster.
-    let heal = (): void => {}
-    const replace = first.disk.replace.bind(first.disk)
-    first.disk.replace = (name, bytes) => {
-      replace(name, bytes)
-      if (name === 'founding-map') heal = fixture.network.partition([first.name], [other.name])
-    }
-    for (let ms = 0; clusterOf(receiver) === '' && ms < 20_000; ms++) fixture.run(1)
-    expect([clusterOf(receiver), clusterOf(other)]).toEqual([clusterOf(first), ''])
-    // Nor does it hear of it from the one that has the map, which is held up for a while.
-    receiver.process?.pause(4_000)
-    first.kill(false)
-    first.disk.replace = replace
-    heal()
-    // The new one has the highest id: now it is for another one to form a cluster.
-    if (end.loses) first.replace('node9')
-    first.boot()
-    fixture.run(20_000)
-    expectOne(fixture)
-    expect(fixture.ended).toEqual([])
+test.each(PARTIAL_DELIVERIES)('only node $receiver gets the map; disk lost: $loses', (end) => {
+  const fixture = createNodes(`told ${end.receiver} ${end.loses}`)
+  for (const node of fixture.nodes) node.boot()
+  const [first] = fixture.nodes as [SimulatedNode]
+  const receiver = fixture.nodes[end.receiver] as SimulatedNode
+  const other = fixture.nodes[3 - end.receiver] as SimulatedNode
+  // Partition `first` from `other` as soon as `first` bootstraps.
+  let heal = (): void => {}
+  const replace = first.disk.replace.bind(first.disk)
+  first.disk.replace = (name, bytes) => {
+    replace(name, bytes)
+    if (name === 'founding-map') heal = fixture.network.partition([first.name], [other.name])
   }
-)
+  for (let ms = 0; clusterOf(receiver) === '' && ms < 20_000; ms++) fixture.run(1)
+  expect([clusterOf(receiver), clusterOf(other)]).toEqual([clusterOf(first), ''])
+  // Pause the receiver, so that it cannot pass the map on.
+  receiver.process?.pause(4_000)
+  first.kill(false)
+  first.disk.replace = replace
+  heal()
+  // The replacement has the highest id, so another node has to bootstrap.
+  if (end.loses) first.replace('node9')
+  first.boot()
+  fixture.run(20_000)
+  expectOne(fixture)
+  expect(fixture.ended).toEqual([])
+})
 
 const SEEDS = Array.from({ length: 40 }, (_, i) => i)
-test.each(SEEDS)(
-  'killed, wiped and restarted by chance, they form one cluster: seed %i',
-  (seed) => {
-    const fixture = createNodes(`chance ${seed}`)
-    const random = fixture.sim.random.fork('chance')
-    for (let step = 0; step < 60; step++) {
-      const node = fixture.nodes[random.below(3)] as SimulatedNode
-      const what = random.below(8)
-      if (node.server === undefined) {
-        if (what < 2 && canLose(fixture, node)) node.replace(`node${random.below(10)}${step}`)
-        node.boot()
-      } else if (what < 2) node.kill()
-      else if (what < 3) node.process?.pause(random.below(4_000))
-      fixture.run(random.below([20, 200, 1_500][random.below(3)] as number))
-      const serving = fixture.nodes.filter(
-        (one) => one.server !== undefined && one.server.notReadyReasons.length === 0
-      )
-      expect(new Set(serving.map(clusterOf)).size).toBeLessThanOrEqual(1)
-    }
-    for (const node of fixture.nodes) if (node.server === undefined) node.boot()
-    fixture.run(30_000)
-    expectOne(fixture)
-    expect(fixture.ended).toEqual([])
+test.each(SEEDS)('nodes form one cluster despite random kills and wipes: seed %i', (seed) => {
+  const fixture = createNodes(`chance ${seed}`)
+  const random = fixture.sim.random.fork('chance')
+  for (let step = 0; step < 60; step++) {
+    const node = fixture.nodes[random.below(3)] as SimulatedNode
+    const what = random.below(8)
+    if (node.server === undefined) {
+      if (what < 2 && canLose(fixture, node)) node.replace(`node${random.below(10)}${step}`)
+      node.boot()
+    } else if (what < 2) node.kill()
+    else if (what < 3) node.process?.pause(random.below(4_000))
+    fixture.run(random.below([20, 200, 1_500][random.below(3)] as number))
+    const serving = fixture.nodes.filter(
+      (one) => one.server !== undefined && one.server.notReadyReasons.length === 0
+    )
+    expect(new Set(serving.map(clusterOf)).size).toBeLessThanOrEqual(1)
   }
-)
+  for (const node of fixture.nodes) if (node.server === undefined) node.boot()
+  fixture.run(30_000)
+  expectOne(fixture)
+  expect(fixture.ended).toEqual([])
+})
 
-test('clients of a cluster that is gone do not keep the next one from being formed', () => {
+test('clients of a deleted cluster do not block the bootstrap of a new one', () => {
   const fixture = createNodes('rebuilt')
   for (const node of fixture.nodes) node.boot()
   fixture.run(10_000)

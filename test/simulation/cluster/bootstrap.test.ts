@@ -7,8 +7,7 @@ import { addressOf, type SimulatedNode } from '../../../src/simulation/node.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { clusterOf, FormationFixture, reasons } from '../harness/formation-fixture.ts'
 
-// Goal: a cluster is formed once, of the nodes that were asked for, and lets nobody in whose disk
-// is not the registered one. Method: single nodes in a simulated world, started by hand.
+// Goal: the expected nodes form exactly one cluster, which rejects nodes with an unregistered disk.
 
 test('nodes that share only a seed find each other and form one cluster', () => {
   const fixture = new FormationFixture('forming')
@@ -38,7 +37,7 @@ test('the seed may be a node that does not bootstrap', () => {
   expect(fixture.nodes.map(reasons)).toEqual([[], [], []])
 })
 
-test('two bootstrappers that meet both end and say why', () => {
+test('two bootstrapping nodes that connect both exit with an error', () => {
   const fixture = new FormationFixture('two bootstrappers')
   fixture.node('node1', { bootstrap: true }).boot()
   fixture.node('node2', { bootstrap: true }).boot()
@@ -63,7 +62,7 @@ test('all nodes may restart in any order, with --bootstrap still given', () => {
   expect(fixture.serves('node2', 'after')).toBe(true)
 })
 
-test('a further node joins through any seed, serves as a gateway and gets its share', () => {
+test('another node joins through any seed and gets replicas', () => {
   const fixture = new FormationFixture('gateway')
   fixture.formCluster()
   const fourth = fixture.node('node4', { seeds: ['node2'] })
@@ -77,7 +76,7 @@ test('a further node joins through any seed, serves as a gateway and gets its sh
   }
 })
 
-test('a wiped disk under an old name is not let in', () => {
+test('a wiped node is rejected under its old id', () => {
   const fixture = new FormationFixture('wiped')
   fixture.formCluster()
   const wiped = fixture.nodes[2] as SimulatedNode
@@ -93,7 +92,7 @@ test('a wiped disk under an old name is not let in', () => {
   expect(fixture.serves('node1', 'still')).toBe(true)
 })
 
-test('a node of another cluster is not let in', () => {
+test('a node of another cluster is rejected', () => {
   const fixture = new FormationFixture('other cluster')
   fixture.formCluster()
   const alone = fixture.node('node9', { bootstrap: true, expect: 1, seeds: [] })
@@ -125,7 +124,7 @@ test('a cluster of one serves and keeps its data', () => {
 
 class Killed extends Error {}
 
-/** Ends `node` right after it has written `file` for the first time. */
+/** Throws Killed after `node` next writes `file`. */
 function killAfter(node: SimulatedNode, file: string): void {
   const replace = node.disk.replace.bind(node.disk)
   let armed = true
@@ -137,7 +136,7 @@ function killAfter(node: SimulatedNode, file: string): void {
   }
 }
 
-/** Runs until the kill has struck; returns whether it did. */
+/** Runs until Killed is thrown and kills the victim. Returns false on a timeout. */
 function runToKill(fixture: FormationFixture, victim: SimulatedNode): boolean {
   try {
     fixture.run(10_000)
@@ -151,7 +150,7 @@ function runToKill(fixture: FormationFixture, victim: SimulatedNode): boolean {
 
 const steps = ['founding-map', 'cluster-map', 'identity.json']
 test.each(['node1', 'node2'].flatMap((name) => steps.map((file) => [name, file] as const)))(
-  'a kill of %s right after it wrote its %s only delays the forming',
+  'killing %s right after it wrote %s only delays the bootstrap',
   (name, file) => {
     const fixture = new FormationFixture(`kill ${name} ${file}`)
     fixture.node('node1', { bootstrap: true })
@@ -159,7 +158,7 @@ test.each(['node1', 'node2'].flatMap((name) => steps.map((file) => [name, file] 
     fixture.node('node3')
     const victim = fixture.nodes.find((node) => node.name === name) as SimulatedNode
     for (const node of fixture.nodes) if (node !== victim) node.boot()
-    // The first identity is written when the node starts; the one that matters comes with the map.
+    // Skip the identity written at startup. The relevant write comes with the map.
     if (file === 'identity.json') victim.boot()
     killAfter(victim, file)
     if (file !== 'identity.json') victim.boot()
@@ -172,7 +171,7 @@ test.each(['node1', 'node2'].flatMap((name) => steps.map((file) => [name, file] 
   }
 )
 
-test('a node that says odd things of itself is refused and harms nobody', () => {
+test('a node with an invalid hello is rejected', () => {
   const fixture = new FormationFixture('odd hello')
   const first = fixture.node('node1', { bootstrap: true, expect: 2 })
   first.boot()

@@ -4,9 +4,9 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
-// Goal: what a node led is led again before an election timeout is over (it is 1,100 ms at least),
-// whether the node was killed or stopped, and at whatever moment. Method: messages as slow as on a
-// busy machine, a few writes so that logs differ, and the virtual time until each group is led.
+// Goal: after a node is killed or stopped, its groups have new leaders in less than an election
+// timeout (at least 1,100 ms). Method: measure the failover time with the latency of a busy machine
+// and with writes that make the logs differ.
 
 const ENDS = 30
 const GROUPS = 17
@@ -32,7 +32,7 @@ function keepWriting({ sim, clients }: SimulatedCluster): void {
   write(0)
 }
 
-/** Every group is led by another node than `gone`, in a term that can commit. */
+/** Whether every group has a leader, other than `gone`, that has committed in its term. */
 function isLedWithout(cluster: SimulatedCluster, gone: SimulatedNode): boolean {
   const led = new Set<number>()
   for (const node of cluster.nodes) {
@@ -44,7 +44,7 @@ function isLedWithout(cluster: SimulatedCluster, gone: SimulatedNode): boolean {
   return led.size === GROUPS
 }
 
-test.for(['killed', 'stopped'])('what a %s node led is led again soon', (how) => {
+test.for(['killed', 'stopped'])('the groups of a %s node fail over quickly', (how) => {
   const cluster = startCluster(`failover ${how}`)
   const { sim } = cluster
   const moments = sim.random.fork('moments')

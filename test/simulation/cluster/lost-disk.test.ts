@@ -2,12 +2,12 @@ import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { clusterOf, FormationFixture, type Options, reasons } from '../harness/formation-fixture.ts'
 
-// Goal: a node without data never serves an empty store beside a living cluster. Method: the first
-// node loses its disk and starts by the flags it always had, in any order with the others.
+// Goal: a wiped node never serves an empty store beside a running cluster. Method: wipe the first
+// node and restart it with its original flags, in any order with the other nodes.
 
 const FIRST: Options = { bootstrap: true, expect: 1, seeds: [], keepsFlags: true }
 
-/** `node1` formed it alone, and the others joined it; all keys have three replicas. */
+/** `node1` bootstraps alone and two nodes join, so every key has three replicas. */
 function grown(seed: string, others: Options = {}): FormationFixture {
   const fixture = new FormationFixture(seed)
   fixture.node('node1', FIRST).boot()
@@ -22,7 +22,7 @@ function grown(seed: string, others: Options = {}): FormationFixture {
 const at = (fixture: FormationFixture, i: number): SimulatedNode =>
   fixture.nodes[i] as SimulatedNode
 
-/** Kills `node`, takes its disk, and starts it by the same flags `ms` later. */
+/** Kills and wipes `node`, and restarts it with the same flags after `ms`. */
 function loseDisk(fixture: FormationFixture, node: SimulatedNode, ms: number): void {
   node.kill()
   node.replace()
@@ -31,7 +31,7 @@ function loseDisk(fixture: FormationFixture, node: SimulatedNode, ms: number): v
 }
 
 test.each([0, 50, 500, 2_000, 7_300, 60_000])(
-  'the first node without its disk joins the cluster that calls it, %s ms after it ended',
+  'the wiped first node joins the cluster that dials it, after %s ms down',
   (ms) => {
     const fixture = grown(`lost ${ms}`)
     const cluster = clusterOf(at(fixture, 1))
@@ -50,7 +50,7 @@ test.each([
   [0, [1, 2]],
   [1, [0, 2]],
   [2, [1, 0]]
-])('node %i is back first without its disk, all have all as seeds', (lost, others) => {
+])('wiped node %i starts first, with all nodes as seeds', (lost, others) => {
   const fixture = new FormationFixture(`all seeds ${lost}`)
   const seeds = ['node1', 'node2', 'node3']
   fixture.node('node1', { ...FIRST, seeds })
@@ -71,7 +71,7 @@ test.each([
   expect(fixture.read('node1')).toBe('kept')
 })
 
-test('a cluster formed while nobody could call ends when an older one does, and stays so', () => {
+test('a duplicate cluster stops permanently when the older one dials it', () => {
   const fixture = grown('too late')
   const cluster = clusterOf(at(fixture, 1))
   const [first, second, third] = [at(fixture, 0), at(fixture, 1), at(fixture, 2)]
@@ -101,7 +101,7 @@ test('a cluster formed while nobody could call ends when an older one does, and 
   expect(fixture.nodes.map(reasons)).toEqual([[], [], []])
 })
 
-test('an older cluster goes on when a younger one claims its address', () => {
+test('an older cluster continues when a newer one claims its address', () => {
   const fixture = new FormationFixture('claims')
   const old = fixture.node('old', { ...FIRST, at: 'node2' })
   old.boot()

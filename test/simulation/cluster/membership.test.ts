@@ -12,11 +12,11 @@ import {
   startCluster
 } from '../harness/cluster.ts'
 
-// Goal: nodes join, leave and die, their replicas move, and nothing that was written is lost.
+// Goal: no write is lost when nodes join, leave or die and their replicas move.
 
 const FIRST_PARTITION = groupOfPartition(0)
 
-test('a node that joins gets its share, and all is still there', () => {
+test('a joining node gets its share of replicas and no key is lost', () => {
   const cluster = startCluster('joins', 4, 1)
   fill(cluster, 40)
   cluster.nodes[3]?.boot()
@@ -27,7 +27,7 @@ test('a node that joins gets its share, and all is still there', () => {
   expect(cluster.divergence).toBe(undefined)
 })
 
-test('a node is emptied before it is let go', () => {
+test('a node is drained before it is removed', () => {
   const cluster = startCluster('drains', 4, 0)
   fill(cluster, 40)
   expect(requestChange(cluster, { type: 'remove', node: 'node2' })).toBe('')
@@ -37,7 +37,7 @@ test('a node is emptied before it is let go', () => {
   expect(requestChange(cluster, { type: 'drain', node: 'node3' })).toContain('too_few_nodes')
 })
 
-test('a node that was removed ends, and does not start again', () => {
+test('a removed node exits and does not start again', () => {
   const cluster = startCluster('removes', 4, 0)
   fill(cluster, 10)
   const node = cluster.nodes[1]
@@ -49,7 +49,7 @@ test('a node that was removed ends, and does not start again', () => {
   expect(node?.fault?.message).toContain('was removed from the cluster')
 })
 
-test('a node that was removed while it was away is told when it comes back', () => {
+test('a node that was removed while down exits when it returns', () => {
   const cluster = startCluster('removes the absent', 4, 0)
   const [, node] = cluster.nodes
   node?.kill(false)
@@ -60,7 +60,7 @@ test('a node that was removed while it was away is told when it comes back', () 
   expect(node?.fault?.message).toContain('was removed from the cluster')
 })
 
-test('one node becomes three, then five, and the system group with them', () => {
+test('the cluster and the system group grow from one node to five', () => {
   const cluster = startCluster('grows', 5, 4)
   fill(cluster, 20)
   for (const node of cluster.nodes.slice(1, 3)) node.boot()
@@ -76,7 +76,7 @@ test('one node becomes three, then five, and the system group with them', () => 
   expect(missingKeys(cluster, 20)).toEqual([])
 })
 
-test('a replica that was found damaged is made anew on its node', () => {
+test('a damaged replica is rebuilt on the same node', () => {
   const cluster = startCluster('renews', 3, 0)
   fill(cluster, 20)
   const host = cluster.nodes[0]?.server?.host
@@ -90,7 +90,7 @@ test('a replica that was found damaged is made anew on its node', () => {
   expect(cluster.divergence).toBe(undefined)
 })
 
-test('a node that is silent for too long is replaced, and takes part again when it is back', () => {
+test('an unreachable node is replaced, and gets replicas again on return', () => {
   const cluster = startCluster('gives up', 4, 0)
   fill(cluster, 20)
   const set = { type: 'set', settings: { replaceAfterMs: 10_000 } } as const
@@ -105,7 +105,7 @@ test('a node that is silent for too long is replaced, and takes part again when 
   expect(missingKeys(cluster, 20)).toEqual([])
 })
 
-test('a node that nobody can take the place of is waited for', () => {
+test('a dead node keeps its replicas if no other node can take them', () => {
   const cluster = startCluster('waits', 3, 0)
   const set = { type: 'set', settings: { replaceAfterMs: 10_000 } } as const
   expect(requestChange(cluster, set)).toBe('')
@@ -116,7 +116,7 @@ test('a node that nobody can take the place of is waited for', () => {
   expect(map?.placements.every(({ members }) => members.length === 3)).toBe(true)
 })
 
-test('moves to a node that dies for good are turned elsewhere', () => {
+test('moves to a dead node are redirected', () => {
   const cluster = startCluster('turns', 5, 1)
   fill(cluster, 20)
   const set = { type: 'set', settings: { replaceAfterMs: 10_000 } } as const
@@ -135,7 +135,7 @@ test('moves to a node that dies for good are turned elsewhere', () => {
   expect(missingKeys(cluster, 20)).toEqual([])
 })
 
-test('a replica that its group left behind is told by nodes it is not placed on', () => {
+test('a replica that missed its removal does not block a move to its node', () => {
   const shape = { nodes: 3, replicas: 1, partitions: 1, clients: 1, limits: {} }
   const cluster = new SimulatedCluster(new Simulator('left behind'), shape)
   cluster.boot()
@@ -170,12 +170,12 @@ test('a replica that its group left behind is told by nodes it is not placed on'
   expect(replicaCounts(cluster)).toEqual({ node1: 0, node2: 0, node3: 1 })
 })
 
-test('a node may be told to stop at any moment after it came', () => {
+test('a joining node can be stopped at any moment', () => {
   for (let ms = 0; ms < 1_500; ms += 50) {
     const cluster = startCluster(`stops after ${ms}`, 4, 1)
     fill(cluster, 10)
     const late = cluster.nodes[3] as SimulatedNode
-    // Whatever reads is still at it when the store closes.
+    // Keeps reads in flight until the store closes.
     late.store.delayMs = 20
     late.boot()
     cluster.run(ms)

@@ -15,10 +15,10 @@ import {
   startCluster
 } from '../harness/cluster.ts'
 
-// Goal: no counter of a node falls while its process lives, whatever becomes of its replicas:
-// Prometheus takes a counter that fell for one that began at 0 again, and adds all of it once more.
+// Goal: no counter decreases while the process runs, even when replicas move. Prometheus treats a
+// decrease as a reset and would count the whole value again.
 
-/** Locks and keys in all partitions, all of which expire. */
+/** Creates locks and keys in all partitions and lets them expire. */
 function load(cluster: SimulatedCluster, round: number): void {
   const call = (operation: CallOperation): void => {
     const failed = awaitResult<string>(cluster, (done) =>
@@ -37,7 +37,7 @@ function load(cluster: SimulatedCluster, round: number): void {
   cluster.run(5_000)
 }
 
-/** The last scrape of each process, and what fell since the first. */
+/** Scrapes all nodes and reports the counters that decreased since the previous scrape. */
 class Scraper {
   readonly #cluster: SimulatedCluster
   readonly #last = new Map<object, Scrape>()
@@ -64,7 +64,7 @@ class Scraper {
   }
 }
 
-test('no counter falls when replicas move, leaders change and states come by snapshot', () => {
+test('no counter decreases across moves, leader changes and snapshots', () => {
   const cluster = startCluster('counters', 5, 2)
   const scraper = new Scraper(cluster)
   load(cluster, 0)
@@ -85,7 +85,7 @@ test('no counter falls when replicas move, leaders change and states come by sna
   load(cluster, 1)
   expect(scraper.scrape()).toEqual([])
 
-  // One that was away gets other states in the place of its own, and the links are made again.
+  // The restarted node has to reconnect and catch up.
   cluster.nodes[1]?.kill(false)
   load(cluster, 2)
   expect(scraper.scrape()).toEqual([])

@@ -3,8 +3,8 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
-// Goal: a node is ready when it can serve something. What is lost elsewhere, or refused by a few,
-// takes no node out of a load balancer.
+// Goal: a node is ready when it can serve some partition. Failures elsewhere or rejection by a
+// minority must not take it out of a load balancer.
 
 function startCluster(seed: string, nodes: number): SimulatedCluster {
   const cluster = new SimulatedCluster(new Simulator(seed), {
@@ -19,7 +19,7 @@ function startCluster(seed: string, nodes: number): SimulatedCluster {
   return cluster
 }
 
-test('a node starts again and is ready though some partitions have lost their majority', () => {
+test('a restarted node gets ready although some partitions have no majority', () => {
   const cluster = startCluster('lost majority', 5)
   const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   for (const node of [first, second, third]) node.kill()
@@ -30,7 +30,7 @@ test('a node starts again and is ready though some partitions have lost their ma
   expect(cluster.runTo(30_000, isReady)).toBe(true)
 })
 
-test('a node that is alone leads nothing, and is never ready', () => {
+test('a node without any majority is not ready', () => {
   const cluster = startCluster('alone', 3)
   const [first, ...others] = cluster.nodes as [SimulatedNode, ...SimulatedNode[]]
   for (const node of cluster.nodes) node.kill()
@@ -41,7 +41,7 @@ test('a node that is alone leads nothing, and is never ready', () => {
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
 })
 
-test('one of several nodes that refuse this one is no reason, a majority is', () => {
+test('a node is unready only when a majority rejects it', () => {
   const cluster = startCluster('refused', 3)
   const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   first.server?.linkLog.onRefusedBy(second.name, 'unknown_node')

@@ -12,8 +12,8 @@ import { groupOfStateKey } from '../../../src/storage/store-keys.ts'
 import { PARTITIONS, RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { runTrial } from '../harness/recovery-trial.ts'
 
-// Goal: what one disk has of a cluster goes on in a new one, and nothing that the old cluster gave
-// out after the last entry of that disk is valid there.
+// Goal: a new cluster can be recovered from one disk. Tokens, revisions and positions that the old
+// cluster issued after the last entry on that disk are invalid in the new one.
 
 function recover(fixture: RecoveryFixture, number: number): Recovery {
   const result = fixture.recover(number)
@@ -21,7 +21,7 @@ function recover(fixture: RecoveryFixture, number: number): Recovery {
   return result
 }
 
-test('what was acknowledged with the survivor is there, and the new cluster grows', () => {
+test('the recovered cluster has the data of the survivor and can grow', () => {
   const fixture = new RecoveryFixture('grows again')
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)
@@ -49,7 +49,7 @@ test('what was acknowledged with the survivor is there, and the new cluster grow
   expect(fixture.ends).toEqual([])
 })
 
-test('counters stay counters, also where the disk has the map from before the upgrade', () => {
+test('counters keep their type even if the stored map predates the upgrade', () => {
   const fixture = new RecoveryFixture('counters')
   fixture.boot(1, 2, 3)
   const increment = { type: 'increment', key: utf8('n'), by: 3 } as const
@@ -71,7 +71,7 @@ test('counters stay counters, also where the disk has the map from before the up
 
 const JOB = { guard: false, key: utf8('job') } as const
 
-/** Its token. */
+/** Returns the fencing token, or 0 if the lock is not granted. */
 function lock(fixture: RecoveryFixture, client: SimulatedClient): number {
   const acquire = { shared: false, wait: false, ttlMs: 60_000, owner: '' } as const
   const operation = { type: 'acquire', ...JOB, ...acquire } as const
@@ -85,7 +85,7 @@ function unlock(fixture: RecoveryFixture, client: SimulatedClient, token: number
   expect(fixture.call(client, { kind: 'lock', operation })).toMatchObject({ ok: true })
 }
 
-/** What becomes of a write that is to happen only while the lock is held with `token`. */
+/** Returns the outcome of a write fenced by `token`. */
 function fenced(fixture: RecoveryFixture, client: SimulatedClient, token: number): string {
   const checks = [{ type: 'lock', ...JOB, token }] as const
   const writes = [{ type: 'put', key: JOB.key, value: utf8(`by ${token}`) }] as const
@@ -95,7 +95,7 @@ function fenced(fixture: RecoveryFixture, client: SimulatedClient, token: number
   return outcome.decision.type === 'aborted' ? outcome.decision.why : outcome.decision.type
 }
 
-test('tokens, revisions and positions given out after its last entry are refused', () => {
+test('rejects tokens, revisions and positions that the survivor never saw', () => {
   const fixture = new RecoveryFixture('given out later')
   fixture.boot(1, 2, 3)
   expect(fixture.put(fixture.client(2, 3), 'job', 'before')).toBeGreaterThan(0)
@@ -123,7 +123,7 @@ test('tokens, revisions and positions given out after its last entry are refused
   })
   const result = fixture.call(client, { ...watch, query: encoded })
   expect(result).toMatchObject({ pages: [{ verdict: 'compacted' }] })
-  // As many numbers as the old cluster gave out, and more.
+  // Issue more tokens and revisions than the old cluster did.
   for (let i = 0; i < 10; i++) {
     const mine = lock(fixture, client)
     expect(mine).toBeGreaterThan(token)
@@ -134,7 +134,7 @@ test('tokens, revisions and positions given out after its last entry are refused
   }
 })
 
-test('clients and nodes of the old cluster are refused, and nothing of theirs gets in', () => {
+test('rejects the clients and nodes of the old cluster', () => {
   const fixture = new RecoveryFixture('come back')
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)
@@ -147,7 +147,7 @@ test('clients and nodes of the old cluster are refused, and nothing of theirs ge
   fixture.node(2).boot()
   fixture.run(10_000)
   expect(fixture.node(2).server?.notReadyReasons).not.toEqual([])
-  // Two were not lost at all: they are the majority of the old cluster, and go on as that.
+  // The two other nodes are a majority and continue as the old cluster.
   fixture.boot(3)
   fixture.run(10_000)
   const clusters = [1, 2, 3].map((n) => fixture.node(n).server?.membership.map?.clusterId)
@@ -159,7 +159,7 @@ test('clients and nodes of the old cluster are refused, and nothing of theirs ge
   expect(fixture.put(client, 'key', 'new')).toBeGreaterThan(NUMBERS_PER_CLUSTER)
 })
 
-test('partitions without a replica on the disk begin empty, one recovery after the other', () => {
+test('partitions missing from the disk start empty, and recovery can repeat', () => {
   const fixture = new RecoveryFixture('lost partitions', 1)
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)
@@ -171,7 +171,7 @@ test('partitions without a replica on the disk begin empty, one recovery after t
   for (let round = 1; round <= 3; round++) {
     const { partitions } = recover(fixture, 3)
     const lost = new Set(partitions.flatMap((one) => (one.lost === undefined ? [] : one.partition)))
-    // The first new cluster has all of them, though some have no keys.
+    // After the first recovery the disk has all partitions, some of them empty.
     expect([round, lost.size > 0 && lost.size < PARTITIONS]).toEqual([round, round === 1])
     fixture.boot(3)
     const client = fixture.client(3)
@@ -188,7 +188,7 @@ test('partitions without a replica on the disk begin empty, one recovery after t
   }
 })
 
-test('a partition whose state is damaged is lost alone, one that differed is kept', () => {
+test('drops a corrupt partition and keeps a diverged one', () => {
   const fixture = new RecoveryFixture('damaged')
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)
@@ -199,7 +199,7 @@ test('a partition whose state is damaged is lost alone, one that differed is kep
   survivor.server?.maps.markDamaged(2)
   for (const node of fixture.nodes) node.kill()
   const random = fixture.sim.random.fork('rot')
-  // Opened once more, it has everything in tables.
+  // Reopening the store moves its log into tables.
   survivor.store.attach(fixture.sim.spawn('rot'))
   survivor.store.crash(random)
   const isInFirst = (key: Uint8Array): boolean => groupOfStateKey(key) === 1
@@ -216,7 +216,7 @@ test('a partition whose state is damaged is lost alone, one that differed is kep
   expect(fixture.put(client, 'k1', 'new')).toBeGreaterThan(NUMBERS_PER_CLUSTER)
 })
 
-test('what is no disk of a member, or has a damaged log, is refused with the cause', () => {
+test('rejects the disk of a non-member and a damaged log, with the reason', () => {
   const fixture = new RecoveryFixture('refused')
   const refused = (number: number): string => {
     const result = fixture.recover(number)
@@ -239,7 +239,7 @@ test('what is no disk of a member, or has a damaged log, is refused with the cau
   expect(refused(2)).toBe('recovered')
 })
 
-test('no transaction is half there where the disk has all of it, and no key stays held', () => {
+test('recovery keeps complete transactions atomic and leaves no intents', () => {
   const resolved = { committed: 0, aborted: 0 }
   for (let i = 0; i < 5; i++) {
     const { recovery, faults } = runTrial(`pairs ${i}`)

@@ -40,7 +40,7 @@ const MAP_REQUEST: Request = {
   body: new Uint8Array(0)
 }
 
-test('a client is answered in its own version by every later node, and one version ahead', () => {
+test('a node serves all older clients and clients one version ahead', () => {
   const sim = new Simulator('clients of all versions')
   const network = new SimulatedNetwork(sim)
   const node = new SimulatedNode(sim, network, {
@@ -77,7 +77,7 @@ test('a client is answered in its own version by every later node, and one versi
   expect(replies[5]).not.toContain('a map')
 })
 
-/** Starts `node` again with the program of `version`. */
+/** Restarts `node` with `version`. */
 function replace(cluster: SimulatedCluster, node: SimulatedNode, version: number): void {
   node.kill(false)
   node.version = version
@@ -85,7 +85,7 @@ function replace(cluster: SimulatedCluster, node: SimulatedNode, version: number
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
 }
 
-/** Puts, one after the other, until `stop`, which returns what failed and how many did not. */
+/** Puts in a closed loop. The returned function stops the loop and returns the results. */
 function load(cluster: SimulatedCluster): () => { failed: readonly string[]; written: number } {
   const failed: string[] = []
   let written = 0
@@ -111,18 +111,18 @@ const versionOf = ({ server }: SimulatedNode): number | undefined =>
 
 const UPGRADE = { type: 'upgrade', version: 2 } as const
 
-/** Of the system group. */
+/** Returns the leader of the system group. */
 const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined =>
   nodes.find(({ server }) => server?.host.get(SYSTEM_GROUP)?.isLeader)
 
-/** For the log itself: no check stands before that. */
+/** A raw log entry, which bypasses the version check of the request handler. */
 function upgradeEntry({ sim }: SimulatedCluster): Uint8Array {
   const operation = { type: 'change-cluster', change: UPGRADE } as const
   const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
   return encodeBody(sim.now, [encodeCommand(command)])
 }
 
-test('a new cluster begins at the newest version that all its founders know', () => {
+test('a new cluster starts at the highest version that all nodes support', () => {
   expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([2, 2, 2])
   const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 1 })
   for (const node of mixed.nodes.slice(0, 2)) node.version = undefined
@@ -131,7 +131,7 @@ test('a new cluster begins at the newest version that all its founders know', ()
   expect(mixed.nodes.map(versionOf)).toEqual([1, 1, 1])
 })
 
-test('nodes go to the next version and back under load; only an upgrade puts it to use', () => {
+test('nodes update and roll back under load until the cluster is upgraded', () => {
   const cluster = startCluster('there and back', 3, 0, { version: 1 })
   fill(cluster, 20)
   const stop = load(cluster)
@@ -169,7 +169,7 @@ test('nodes go to the next version and back under load; only an upgrade puts it 
   ])
 })
 
-/** What a client of version 1 gets from the first node that it reaches. */
+/** Reads a key from node1 as a version 1 client. */
 function readByReleased(cluster: SimulatedCluster, name: string): readonly unknown[] {
   const { clusterId = '', epoch = 0 } = cluster.nodes[0]?.server?.membership.map ?? {}
   const request = { ...MAP_REQUEST, kind: 'get', group: 1, clusterId, epoch } as const
@@ -194,7 +194,7 @@ function readByReleased(cluster: SimulatedCluster, name: string): readonly unkno
   return answers
 }
 
-test('records get attributes once the cluster is upgraded, and old clients read them too', () => {
+test('records get attributes after the upgrade and old clients can read them', () => {
   const cluster = startCluster('attributes', 3, 0, { version: 1, partitions: 1 })
   const send = (operation: CallOperation): CallOutcome =>
     awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
@@ -224,7 +224,7 @@ test('records get attributes once the cluster is upgraded, and old clients read 
   expect(write(page)).toMatchObject({ ok: true })
   expect(attributesOf('n')).toEqual([COUNTER, '4'])
   expect(attributesOf('page')).toEqual([{ contentEncoding: 'br' }, 'p'])
-  // The log is replayed, and whoever lost its disk gets a snapshot.
+  // The attributes survive a restart.
   for (const node of [first, second, third]) replace(cluster, node, 2)
   expect(attributesOf('n')).toEqual([COUNTER, '4'])
   expect(cluster.network.malformed).toEqual([])
@@ -233,7 +233,7 @@ test('records get attributes once the cluster is upgraded, and old clients read 
   ])
 })
 
-test('an upgrade that an old node would have to decide names that node', () => {
+test('an upgrade under an old leader fails and names that node', () => {
   const cluster = startCluster('old leader', 3, 0, { version: 1 })
   const leader = leaderOf(cluster)
   for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 2)
@@ -251,7 +251,7 @@ test('an upgrade that an old node would have to decide names that node', () => {
   expect(cluster.network.malformed).toEqual([])
 })
 
-test('a node that is too old for the cluster is refused, and both say why', () => {
+test('a node that is too old is rejected, and both sides log the reason', () => {
   const log = new RecordingLogger()
   const cluster = startCluster('too old', 4, 1, { logger: log })
   const late = cluster.nodes[3] as SimulatedNode
@@ -270,11 +270,11 @@ test('a node that is too old for the cluster is refused, and both say why', () =
   })
 })
 
-test('a node that goes back to the old program while the cluster is upgraded is refused', () => {
+test('a node that is rolled back during the upgrade is rejected', () => {
   const cluster = startCluster('slips through', 3, 0, { version: 1 })
   for (const node of cluster.nodes) replace(cluster, node, 2)
   const [, , third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
-  // As if it went right after the leader had looked who runs what.
+  // Simulate a rollback right after the leader has checked the versions.
   const group = leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)
   third.kill(false)
   third.version = 1
@@ -285,7 +285,7 @@ test('a node that goes back to the old program while the cluster is upgraded is 
   expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 2')
 })
 
-test('a new format that is used too early ends links, and the network counts that', () => {
+test('the simulated network records a new format that is used too early', () => {
   const cluster = startCluster('too early', 3, 0, { version: 1 })
   leaderOf(cluster)?.server?.host.get(SYSTEM_GROUP)?.raft.propose(upgradeEntry(cluster))
   cluster.run(1_000)

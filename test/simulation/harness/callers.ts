@@ -23,17 +23,17 @@ import {
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import type { Process } from '../../../src/simulation/simulator.ts'
 
-/** Somebody who calls the store and remembers, as one session, what was answered. */
+/** A client with one session. */
 export interface Caller {
   readonly name: string
   readonly session: string
-  /** Of the process that calls now. */
+  /** The current incarnation. */
   readonly process: Process
   /** Overrides the limit on concurrent calls of its transactions. */
   readonly callsMax?: number | undefined
-  /** Judges what it is shown; absent: nobody does. */
+  /** If set, snapshot reads are checked. */
   readonly invariants?: TransactionInvariants
-  /** `lost` is called instead of `done` when nobody can answer any more. The result gives up. */
+  /** Calls `onKilled` instead of `done` if the process dies. Returns a function to cancel. */
   call(
     operation: CallOperation,
     timeoutMs: number,
@@ -42,15 +42,15 @@ export interface Caller {
   ): Cancel
 }
 
-/** What a caller is told where nobody can answer any more. */
+/** The outcome of a call whose process died. */
 export const KILLED: CallOutcome = {
   ok: false,
-  failure: { code: 'unknown_outcome', message: 'its process died', outcome: 'unknown' }
+  failure: { code: 'unknown_outcome', message: 'the process died', outcome: 'unknown' }
 }
 
 /**
- * What the library runs transactions by, for `caller`. A process that dies leaves its transaction
- * to its fate; who waits for it hears so, in `life`.
+ * Returns a context for running transactions through `caller`. If the caller's process dies, its
+ * calls end with KILLED.
  */
 export function contextOf(caller: Caller, { clock, timers }: Process, random: Random): CallContext {
   const call: CallContext['call'] = (operation, { timeoutMs }, done) => {
@@ -71,7 +71,7 @@ export function routerContext(router: RequestRouter): CallContext {
   return context
 }
 
-/** `caller`, whose every answer the oracles of `cluster` judge as it comes. */
+/** Wraps `caller` so that every answer is checked against the invariants. */
 export function withChecks(cluster: SimulatedCluster, caller: Caller): Caller {
   return {
     name: caller.name,
@@ -111,7 +111,7 @@ export function withChecks(cluster: SimulatedCluster, caller: Caller): Caller {
   }
 }
 
-/** As readSnapshot, for `caller`, whose oracle judges whether it ever stood so. */
+/** Reads a snapshot and checks that its values coexisted during the read. */
 export function readCheckedSnapshot(
   { invariants }: Caller,
   context: CallContext,
@@ -130,26 +130,25 @@ export function readCheckedSnapshot(
   })
 }
 
-/** The moments that an answer shows, one in each group it is about. */
+/** Returns the applied index of each group in the outcome. */
 function observedGroups(outcome: CallOutcome & { ok: true }): readonly ObservedGroup[] {
   if (outcome.kind === 'watch') return []
   return outcome.kind === 'transact' ? outcome.groups : [outcome]
 }
 
-/** What it takes to find out that no node takes connections. */
 const CONNECT_FAILURE_MS = 50
 const NO_NODE: CallOutcome = {
   ok: false,
-  failure: { code: 'unavailable', message: 'no node is there', outcome: 'not_applied' }
+  failure: { code: 'unavailable', message: 'no node is reachable', outcome: 'not_applied' }
 }
 
-/** Half of all callers may make few calls of transactions at once, so that some wait in line. */
+/** Half of the callers get a low concurrency limit, so that transactions queue. */
 function callsMaxOf({ random }: Process): number | undefined {
   const drawn = random.fork('turns')
   return drawn.below(2) === 0 ? undefined : 1 + drawn.below(4)
 }
 
-/** Each life of a client is a session: its machine keeps what it has seen. */
+/** Each incarnation of the client is a separate session. */
 export function clientCaller(client: SimulatedClient): Caller {
   return {
     name: client.name,
@@ -165,19 +164,13 @@ export function clientCaller(client: SimulatedClient): Caller {
   }
 }
 
-/**
- * Whoever stands in front of nodes leaves out one that was replaced and is let in no more, or that
- * has long been out of order.
- */
+/** Like a load balancer, skips nodes that are down, paused, absent or rejected by the cluster. */
 function mayAnswer({ server, process, diskLoss: onKilled, absence }: SimulatedNode): boolean {
   if (server === undefined || process?.paused || absence !== undefined) return false
   return onKilled === undefined || server.membership.isMember
 }
 
-/**
- * A caller as those over HTTP are: each call goes through any node, and what was seen goes with the
- * caller, not with the node.
- */
+/** Models an HTTP client: each call goes to a random node and carries the session state. */
 export class HttpCaller implements Caller {
   readonly name: string
   readonly session: string
@@ -185,7 +178,7 @@ export class HttpCaller implements Caller {
   readonly #cluster: SimulatedCluster
   readonly #minApplied = new Map<GroupId, MinApplied>()
 
-  /** Its name is that of its life, which it shares with no other. */
+  /** The session is named after `process`, so callers must not share a process. */
   constructor(cluster: SimulatedCluster, process: Process) {
     this.#cluster = cluster
     this.process = process
@@ -206,12 +199,12 @@ export class HttpCaller implements Caller {
       stopTimer()
       run()
     }
-    // A node that died does not answer; its clients learn it from the connection or by waiting.
+    // A killed node never answers, so the caller needs its own timeout.
     const stopTimer = this.process.timers.after(2 * timeoutMs, () => end(onKilled))
     const available = this.#cluster.nodes.filter(mayAnswer)
     const node = available[this.process.random.below(Math.max(1, available.length))]
     if (node?.server === undefined) {
-      // Nobody has heard of it: it surely came to nothing.
+      // No node received the request, so it was not applied.
       this.process.timers.after(CONNECT_FAILURE_MS, () => end(() => done(NO_NODE)))
       return () => {}
     }

@@ -5,7 +5,7 @@ import { type NodeId, SYSTEM_GROUP } from '../../../src/protocol/ids.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
-// What tests of a cluster that changes ask of it, one thing after the other.
+// Synchronous helpers: each runs the simulator until its operation completes.
 
 const PARTITIONS = 8
 
@@ -83,7 +83,7 @@ export function requestChange(cluster: SimulatedCluster, request: OperatorChange
   )
 }
 
-/** How many replicas of partitions each node really has; blank ones do not count. */
+/** Counts the partition replicas of each node, except those that wait for their first snapshot. */
 export function replicaCounts(cluster: SimulatedCluster): Record<NodeId, number> {
   const counts: Record<NodeId, number> = {}
   for (const { name, server } of cluster.nodes) {

@@ -9,15 +9,15 @@ import { Simulator } from '../../../src/simulation/simulator.ts'
 export interface Options {
   readonly bootstrap?: FormationOptions['bootstrap']
   readonly expect?: number
-  /** Names of nodes. Its own is left out, unless it forms a cluster with them. */
+  /** Node names. The node's own name is dropped unless `bootstrap` is `auto`. */
   readonly seeds?: readonly string[]
-  /** Whoever starts in its place after a lost disk has the same flags. */
+  /** Keep the seeds and the bootstrap flag after the disk is wiped. */
   readonly keepsFlags?: boolean
-  /** The node whose address it has. */
+  /** Listen at the address of the node with this name. */
   readonly at?: string
 }
 
-/** Single nodes in a simulated world, started by hand. */
+/** Simulated nodes that a test configures and starts one by one. */
 export class FormationFixture {
   readonly sim: Simulator
   readonly network: SimulatedNetwork
@@ -53,7 +53,7 @@ export class FormationFixture {
     this.sim.runUntil(this.sim.now + ms)
   }
 
-  /** Three nodes, formed and ready. */
+  /** Starts three nodes and waits until they are ready. */
   formCluster(): void {
     this.node('node1', { bootstrap: true })
     this.node('node2')
@@ -63,7 +63,7 @@ export class FormationFixture {
     expect(this.nodes.map(reasons)).toEqual([[], [], []])
   }
 
-  /** A put and a strong get through `seed`, by a client of its own. */
+  /** Whether new clients can write `value` through `seed` and read it back. */
   serves(seed: string, value: string): boolean {
     const client = this.client(seed)
     const operation = { type: 'put', key: KEY, value: utf8(value) } as const
@@ -72,7 +72,7 @@ export class FormationFixture {
     return this.read(seed) === value
   }
 
-  /** What a strong get through `seed` returns; undefined: nothing. */
+  /** A strong read through `seed`. Returns undefined on failure or for an absent key. */
   read(seed: string): string | undefined {
     let value: Uint8Array | undefined
     this.client(seed).call({ kind: 'get', key: KEY, consistency: 'strong' }, 4_000, (outcome) => {

@@ -12,7 +12,7 @@ function startCluster(): SimulatedCluster {
   return cluster
 }
 
-test('a whole cluster is found alive and at rest, and so is what is left of one', () => {
+test('the liveness checks pass with all nodes and with a majority', () => {
   const cluster = startCluster()
   awaitRecovery(cluster, {})
   awaitQuiescence(cluster, 1e6)
@@ -22,7 +22,7 @@ test('a whole cluster is found alive and at rest, and so is what is left of one'
   awaitQuiescence(cluster, 1e6)
 })
 
-test('who should be there and is not, and a group without a majority, are told', () => {
+test('reports a node that is down and a group without a majority', () => {
   const cluster = startCluster()
   cluster.nodes[0]?.kill()
   expect(() => awaitRecovery(cluster, {})).toThrow('node1: is down')
@@ -34,7 +34,7 @@ test('who should be there and is not, and a group without a majority, are told',
   expect(cluster.sim.now - before).toBeLessThan(11 * electionTimeoutMs(cluster, {}))
 })
 
-test('a leader that leads nobody is no leader, and a log out of bounds is told', () => {
+test('reports an absent leader and an oversized log', () => {
   const cluster = startCluster()
   expect(cluster.leadershipProblem).toBeUndefined()
   for (const node of cluster.nodes) {
@@ -43,7 +43,7 @@ test('a leader that leads nobody is no leader, and a log out of bounds is told',
     }
   }
   expect(cluster.leadershipProblem).toMatch(
-    /^group [01]: node. follows node., and undefined leads$/
+    /^group [01]: node. follows node., not undefined$/
   )
-  expect(() => awaitQuiescence(startCluster(), 1)).toThrow('too large a log')
+  expect(() => awaitQuiescence(startCluster(), 1)).toThrow('a log is too large')
 })

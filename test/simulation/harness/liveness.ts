@@ -3,37 +3,37 @@ import { problemOf, type SimulatedCluster } from '../../../src/simulation/cluste
 import { placementProblem } from '../../../src/simulation/invariants/placement.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 
-/** Until every node has joined that was struck while the cluster was being formed. */
+/** Time to finish a bootstrap that faults interrupted. */
 const FORMED_MS_MAX = 20_000
-/** Pauses that began before the faults ended. */
+/** Time for the remaining pauses to end. */
 const PAUSE_MS_MAX = 6_000
-/** In which each group finds a leader. */
+/** Every group must elect a leader within this many election timeouts. */
 const ELECTION_TIMEOUTS_MAX = 10
 const READY_MS_MAX = 20_000
-/** A receiver waits ten seconds for the rest of a state whose sender may be gone. */
+/** A receiver waits ten seconds for the rest of a snapshot from a dead sender. */
 const DRAIN_MS_MAX = 15_000
 const EQUAL_MS_MAX = 20_000
-/** In which nodes are given up and all that has to move does. */
+/** Time to replace dead nodes and finish all moves. */
 const MOVED_MS_MAX = 120_000
 
-/** Runs `cluster` until `ill` finds nothing any more. Throws Violation with what it still finds. */
+/** Runs until `problem` returns undefined. Throws a Violation after `msMax`. */
 export function settle(
   cluster: SimulatedCluster,
   msMax: number,
   problem: () => string | undefined
 ): void {
   if (cluster.runTo(msMax, () => problem() === undefined)) return
-  throw new Violation(`${msMax} ms, and still: ${problem()}`)
+  throw new Violation(`not resolved after ${msMax} ms: ${problem()}`)
 }
 
-/** How long a node waits at most before it campaigns, by the slowest clock. */
+/** Returns the longest election timeout on the slowest clock. */
 export function electionTimeoutMs(cluster: SimulatedCluster, limits: Partial<NodeLimits>): number {
   const { electionTicks, tickMs } = { ...NODE_LIMITS, ...limits }
   const slowest = Math.min(1, ...cluster.nodes.map(({ clockRate }) => clockRate))
   return (2 * electionTicks * tickMs) / slowest
 }
 
-/** All faults are over: each group must have a leader soon, and every sound node must be ready. */
+/** After the faults end, every group must elect a leader and every intact node become ready. */
 export function awaitRecovery(cluster: SimulatedCluster, limits: Partial<NodeLimits>): void {
   const problem = (find: Parameters<typeof findNodeProblem>[1]) => (): string | undefined =>
     findNodeProblem(cluster, find)
@@ -45,35 +45,35 @@ export function awaitRecovery(cluster: SimulatedCluster, limits: Partial<NodeLim
   settle(
     cluster,
     PAUSE_MS_MAX,
-    problem(({ process }) => (process?.paused || process?.busy ? 'sleeps' : undefined))
+    problem(({ process }) => (process?.paused || process?.busy ? 'is paused' : undefined))
   )
   const timeoutMs = electionTimeoutMs(cluster, limits)
   settle(cluster, ELECTION_TIMEOUTS_MAX * timeoutMs, () => cluster.leadershipProblem)
   settle(
     cluster,
     READY_MS_MAX,
-    problem(({ server, process }) => (process?.paused ? 'sleeps' : server && problemOf(server)))
+    problem(({ server, process }) => (process?.paused ? 'is paused' : server && problemOf(server)))
   )
 }
 
-/** Nobody asks for anything any more: everything must come to rest, and be the same everywhere. */
+/** After the workloads end, all pending work must finish and the replicas must converge. */
 export function awaitQuiescence(cluster: SimulatedCluster, logBytesMax: number): void {
-  settle(cluster, DRAIN_MS_MAX, () =>
-    labelled('requests are still inside', cluster.pendingRequests)
-  )
+  settle(cluster, DRAIN_MS_MAX, () => labelled('requests are in flight', cluster.pendingRequests))
   settle(cluster, MOVED_MS_MAX, () => placementProblem(cluster))
-  settle(cluster, EQUAL_MS_MAX, () => labelled('maps are apart', cluster.mapMismatch))
-  settle(cluster, EQUAL_MS_MAX, () => labelled('a transaction is left', cluster.pendingTransaction))
+  settle(cluster, EQUAL_MS_MAX, () => labelled('maps differ', cluster.mapMismatch))
   settle(cluster, EQUAL_MS_MAX, () =>
-    labelled('too large a log', cluster.oversizedLog(logBytesMax))
+    labelled('a transaction is pending', cluster.pendingTransaction)
   )
-  settle(cluster, EQUAL_MS_MAX, () => labelled('replicas are apart', cluster.divergence))
-  let problem: string | undefined = 'no flush ended'
+  settle(cluster, EQUAL_MS_MAX, () =>
+    labelled('a log is too large', cluster.oversizedLog(logBytesMax))
+  )
+  settle(cluster, EQUAL_MS_MAX, () => labelled('replicas differ', cluster.divergence))
+  let problem: string | undefined = 'no flush completed'
   settle(cluster, EQUAL_MS_MAX, () => {
     cluster.checkStores((found) => {
       problem = found
     })
-    return labelled('a store is ill', problem)
+    return labelled('a store is inconsistent', problem)
   })
 }
 

@@ -13,24 +13,21 @@ export interface LockSeedReport {
   readonly simulatedMs: number
   readonly faults: number
   readonly calls: number
-  /** What was broken, in words; undefined: nothing. */
+  /** Undefined if the seed passed. */
   readonly failure: string | undefined
 }
 
 const CHAOS_MS = 12_000
 const HEALTHY_MS_MAX = 20_000
 const SETTLED_MS_MAX = 20_000
-/** For a step of a transaction; as a node has it unless told otherwise. */
+/** The default timeout of a two-phase commit step. */
 const DEFAULT_STEP_MS = 4_000
 
-/**
- * Nothing but locks, and those who guard keys: a drawn cluster of few partitions under drawn
- * faults, so that many more seeds of them fit into an hour than of runs that do everything.
- */
+/** Runs only the lock and contention workloads on a small cluster. Much faster than runSeed. */
 export function runLockSeed(seed: string): LockSeedReport {
   const sim = new Simulator(`locks ${seed}`)
   const shape = drawShape(sim.random.fork('shape'))
-  // Three nodes that stay: those that come and go are for the runs that do everything.
+  // Three fixed nodes. runSeed covers membership changes.
   const three = { nodes: 3, spares: 0, moves: undefined, replicas: 3, replicasMin: 3 }
   const few = { ...shape, ...three, partitions: Math.min(2, shape.partitions) }
   const cluster = new SimulatedCluster(sim, few)
@@ -53,7 +50,7 @@ export function runLockSeed(seed: string): LockSeedReport {
     contention.stop()
     const busy = (): string | undefined => {
       const inFlight = locks.inFlight + contention.inFlight
-      return inFlight === 0 ? undefined : `${inFlight} are not done with their locks`
+      return inFlight === 0 ? undefined : `${inFlight} lock operations are still in flight`
     }
     settle(cluster, SETTLED_MS_MAX, busy)
     if (hasDefaultLimits(few)) contention.burst()
@@ -78,7 +75,7 @@ export function runLockSeed(seed: string): LockSeedReport {
   }
 }
 
-/** Else coordinators give up before they can hear, or a handful of sessions is all there is. */
+/** With short step timeouts or very few sessions, transactions may never succeed. */
 function hasDefaultLimits({ limits, stateLimits }: Shape): boolean {
   return (
     (limits.stepMsMax ?? DEFAULT_STEP_MS) >= DEFAULT_STEP_MS &&

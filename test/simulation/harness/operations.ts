@@ -6,7 +6,7 @@ import { Violation } from '../../../src/simulation/violation.ts'
 import type { Operation } from '../checkers/linearizable.ts'
 import type { Answer, Call } from '../checkers/register.ts'
 
-/** `call` to `key` as a client takes it. */
+/** Converts a call of the checker's model to a client operation. */
 export function operationOf(key: string, call: Call, consistency: Consistency): CallOperation {
   const at = utf8(key)
   if (call.type === 'get') return { kind: 'get', key: at, consistency }
@@ -21,13 +21,13 @@ export function operationOf(key: string, call: Call, consistency: Consistency): 
   return { kind: 'mutate', operation: { type, key: at, by: call.by, ...condition } }
 }
 
-/** What its client was told, as the checkers take it. Throws Violation. */
+/** Converts a client outcome to the checker's model. Throws a Violation if it does not fit. */
 export function outcomeOf(outcome: CallOutcome): Operation['outcome'] {
   if (!outcome.ok) {
     return outcome.failure.outcome === 'unknown' ? { type: 'unknown' } : { type: 'failed' }
   }
   if (outcome.kind === 'mutate') return { type: 'ok', answer: answerOf(outcome.result) }
-  if (outcome.kind !== 'get') throw new Violation(`a key was answered as ${outcome.kind}`)
+  if (outcome.kind !== 'get') throw new Violation(`unexpected outcome kind ${outcome.kind}`)
   const { record } = outcome
   if (record === undefined) return { type: 'ok', answer: { type: 'absent' } }
   const value = utf8Text(record.value) ?? '(not text)'
@@ -36,7 +36,7 @@ export function outcomeOf(outcome: CallOutcome): Operation['outcome'] {
 
 function answerOf(result: KeyResult): Answer {
   if (result.type === 'done' || result.type === 'refused' || result.type === 'not-run') {
-    throw new Violation(`a key was answered with ${JSON.stringify(result)}`)
+    throw new Violation(`unexpected result ${JSON.stringify(result)}`)
   }
   return result
 }

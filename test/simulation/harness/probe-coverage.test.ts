@@ -6,14 +6,14 @@ import { listProbes, ProbeCoverage } from './probe-coverage.ts'
 
 const FOLDERS = readdirSync('src').join('|')
 
-test('every mark is named once, by its room and what happens', () => {
+test('probe names are unique and have the form "folder: event"', () => {
   const probes = listProbes()
   expect(probes.length).toBeGreaterThanOrEqual(80)
   expect(probes.filter((name, i) => probes.indexOf(name) !== i)).toEqual([])
   for (const name of probes) expect(name).toMatch(new RegExp(`^(${FOLDERS}): [a-z].{8,}$`))
 })
 
-test('every mark stands in its room, and its name is a literal', () => {
+test('every probe name is a literal that starts with its folder', () => {
   for (const path of filesUnder('src').filter((file) => file.endsWith('.ts'))) {
     const text = readFileSync(path, 'utf8')
     if (!text.includes('/code-probe.ts')) continue
@@ -24,8 +24,8 @@ test('every mark stands in its room, and its name is a literal', () => {
   }
 })
 
-test('marks are noted while somebody watches, by the last who does', () => {
-  probe('nobody watches')
+test('only the latest recorder receives probes', () => {
+  probe('not recorded')
   const first = recordProbes()
   probe('one')
   probe('one')
@@ -34,13 +34,13 @@ test('marks are noted while somebody watches, by the last who does', () => {
   expect([[...first], [...second]]).toEqual([['one'], ['two']])
 })
 
-test('a tally tells what was never reached, and what hardly was', () => {
+test('the coverage report lists unreached and rare probes', () => {
   const coverage = new ProbeCoverage(['a', 'b', 'c'])
   coverage.add(['a', 'b'])
   coverage.add(['a'])
   expect(coverage.unreached).toEqual(['c'])
   expect(coverage.report()).toEqual([
-    '2 of 3 marks of rare paths reached',
+    '2 of 3 code probes reached',
     '  never: c',
     '  by 1 seeds: b',
     '  by 2 seeds: a'

@@ -3,14 +3,14 @@ import { filesUnder } from '../../tidy/source.ts'
 
 const PROBE = /\bprobe\('([^']+)'\)/g
 
-/** Every mark in `src`, in the order of files, as often as it stands there. */
+/** Returns the name of every code probe in `folder`, including duplicates. */
 export function listProbes(folder = 'src'): string[] {
   return filesUnder(folder)
     .filter((path) => path.endsWith('.ts'))
     .flatMap((path) => [...readFileSync(path, 'utf8').matchAll(PROBE)].map(([, name = '']) => name))
 }
 
-/** How many seeds came by each mark. */
+/** Counts the seeds that reached each code probe. */
 export class ProbeCoverage {
   readonly #seeds = new Map<string, number>()
 
@@ -18,7 +18,7 @@ export class ProbeCoverage {
     for (const name of probes) this.#seeds.set(name, 0)
   }
 
-  /** What one seed came by. */
+  /** Adds the probes that one seed reached. */
   add(probes: readonly string[]): void {
     for (const name of probes) this.#seeds.set(name, (this.#seeds.get(name) ?? 0) + 1)
   }
@@ -27,12 +27,12 @@ export class ProbeCoverage {
     return [...this.#seeds].flatMap(([name, seeds]) => (seeds === 0 ? [name] : []))
   }
 
-  /** In lines: how many were reached, which were not, and which hardly were. */
+  /** Returns lines with the total, the unreached probes and the rarest ones. */
   report(): string[] {
     const { unreached } = this
     const rare = [...this.#seeds].filter(([, seeds]) => seeds > 0).sort((a, b) => a[1] - b[1])
     return [
-      `${this.#seeds.size - unreached.length} of ${this.#seeds.size} marks of rare paths reached`,
+      `${this.#seeds.size - unreached.length} of ${this.#seeds.size} code probes reached`,
       ...unreached.map((name) => `  never: ${name}`),
       ...rare.slice(0, RAREST).map(([name, seeds]) => `  by ${seeds} seeds: ${name}`)
     ]

@@ -7,8 +7,8 @@ import { SimulatedNetwork } from '../../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../../src/simulation/node.ts'
 import { runInProcess, Simulator } from '../../../src/simulation/simulator.ts'
 
-// A cluster that loses its majority for good, and the one that is made of what is left. No oracle
-// watches it: a recovery breaks what they are there for, such as terms and indexes that go on.
+// A cluster that permanently loses its majority and is recovered from one disk. Invariants are not
+// checked, because recovery deliberately breaks the continuity of terms and indexes.
 
 export const PARTITIONS = 4
 const NAMES = ['node1', 'node2', 'node3', 'node4', 'node5']
@@ -17,7 +17,7 @@ export class RecoveryFixture {
   readonly sim: Simulator
   readonly network: SimulatedNetwork
   readonly nodes: readonly SimulatedNode[]
-  /** Why nodes ended by themselves. */
+  /** The fatal errors of the nodes. */
   readonly ends: string[] = []
   #clients = 0
 
@@ -42,7 +42,7 @@ export class RecoveryFixture {
     return node
   }
 
-  /** Starts these, and waits until each replica of theirs has a leader. */
+  /** Starts the nodes and waits until they are ready. */
   boot(...numbers: readonly number[]): void {
     for (const number of numbers) this.node(number).boot()
     const ready = (): boolean =>
@@ -76,14 +76,13 @@ export class RecoveryFixture {
     return outcome
   }
 
-  /** The value under `key`; undefined: there is none. */
   get(client: SimulatedClient, key: string): string | undefined {
     const outcome = this.call(client, { kind: 'get', key: utf8(key), consistency: 'strong' })
     if (!outcome.ok || outcome.kind !== 'get') throw new Error(`cannot read ${key}`)
     return outcome.record === undefined ? undefined : utf8Text(outcome.record.value)
   }
 
-  /** Its revision. */
+  /** Returns the new revision, or the reason for the failure. */
   put(client: SimulatedClient, key: string, value: string, ifRevision?: number): number | string {
     const condition = ifRevision === undefined ? {} : { ifRevision }
     const operation = { type: 'put', key: utf8(key), value: utf8(value), ...condition } as const
@@ -93,7 +92,7 @@ export class RecoveryFixture {
     return outcome.result.type === 'written' ? outcome.result.revision : outcome.result.type
   }
 
-  /** Makes a new cluster of what node `number` has. Requires: it is down. */
+  /** Recovers a new cluster from the disk of a node, which must be down. */
   recover(number: number): Recovery | Error {
     const { disk, store, name } = this.node(number)
     const process = this.sim.spawn(`recovery of ${name} at ${this.sim.now}`)
@@ -112,7 +111,7 @@ export class RecoveryFixture {
     process.end()
     store.crash(process.random)
     target.kill()
-    if (result === undefined) throw new Error('the recovery does not end')
+    if (result === undefined) throw new Error('the recovery did not complete')
     if (result instanceof Error) store.restore(before)
     else disk.restore(target.image())
     return result

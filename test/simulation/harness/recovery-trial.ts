@@ -8,14 +8,13 @@ import { openLog } from '../../../src/storage/log.ts'
 import { readOnlyDisk } from '../../../src/storage/log-recovery.ts'
 import { PARTITIONS, RecoveryFixture } from './recovery-fixture.ts'
 
-// Transactions that write one value under two keys of two partitions are under way when a cluster
-// is lost. What has to be there afterwards is read off the log of the disk that is left, which the
-// recovery is not asked about.
+// The cluster is lost during transactions that write one value to two partitions. The expected
+// state is derived from the surviving log, independently of the recovery code.
 
 const PAIRS = 6
 const groupOf = (key: string): GroupId => groupOfPartition(partitionOf(utf8(key), PARTITIONS))
 
-/** Two keys each, of two partitions. */
+/** Pairs of keys in different partitions. */
 const KEYS: readonly (readonly [string, string])[] = Array.from({ length: PAIRS }, (_, i) => {
   const first = `a${i}`
   for (let n = 0; ; n++) {
@@ -26,11 +25,11 @@ const KEYS: readonly (readonly [string, string])[] = Array.from({ length: PAIRS 
 
 export interface Trial {
   readonly recovery: Recovery
-  /** Each a broken promise. */
+  /** The violations found. */
   readonly faults: readonly string[]
 }
 
-/** Text of all entries that the disk has of each group. */
+/** Returns the log entries of each group as one string. */
 function logsOf(disk: Disk): ReadonlyMap<GroupId, string> {
   const log = openLog(readOnlyDisk(disk))
   return new Map(
@@ -43,7 +42,7 @@ function logsOf(disk: Disk): ReadonlyMap<GroupId, string> {
   )
 }
 
-/** Loses all nodes in the middle of writes, and goes on from the disk of one of them. */
+/** Kills all nodes during writes and recovers from the disk of one. */
 export function runTrial(seed: string): Trial {
   const fixture = new RecoveryFixture(seed)
   const random = fixture.sim.random.fork('trial')
@@ -93,11 +92,11 @@ function faultsIn(
   }
   for (const [first, second] of KEYS) {
     const values = [fixture.get(client, first), fixture.get(client, second)] as const
-    // Of two transactions one was later: its other part is missing on this disk, or was ignored.
+    // The values may differ only if one part of the later transaction is missing from the log.
     const hasSecond = values[1] === undefined || logs.get(groupOf(first))?.includes(values[1])
     const hasFirst = values[0] === undefined || logs.get(groupOf(second))?.includes(values[0])
     if (values[0] !== values[1] && hasFirst && hasSecond) {
-      faults.push(`${first} is ${values[0]}, ${second} is ${values[1]}, and the log has both parts`)
+      faults.push(`${first} is ${values[0]} and ${second} is ${values[1]}, but both are logged`)
     }
     for (const key of [first, second]) {
       const written = fixture.put(client, key, 'new')

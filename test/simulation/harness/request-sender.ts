@@ -8,15 +8,14 @@ import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
 const GROUP = 1
-/** What all requests are about. */
+/** The key of all requests. */
 export const KEY = utf8('key')
 
-/** A cluster at work, and who leads its only partition. */
 export interface SinglePartition {
   readonly cluster: SimulatedCluster
   readonly leader: SimulatedNode
   readonly replica: Replica
-  /** Cuts the leader off from the other nodes, not from the client. */
+  /** Isolates the leader from its peers, but not from the client. */
   readonly isolateLeader: () => void
 }
 
@@ -28,13 +27,13 @@ export function startSinglePartition(seed: string): SinglePartition {
   cluster.run(6_000)
   const leader = cluster.nodes.find(({ server }) => server?.host.get(GROUP)?.isLeader)
   const replica = leader?.server?.host.get(GROUP)
-  if (leader === undefined || replica === undefined) throw new Error('nobody leads')
+  if (leader === undefined || replica === undefined) throw new Error('there is no leader')
   const others = cluster.nodes.filter((node) => node !== leader).map(({ name }) => name)
   const isolateLeader = (): void => void cluster.network.partition([leader.name], others, 'both')
   return { cluster, leader, replica, isolateLeader }
 }
 
-/** Requests of one sender at the door of a node. */
+/** Passes requests directly to the request handler of a node. */
 export class Sender {
   readonly answers: ReplyContent[] = []
   readonly #node: SimulatedNode
@@ -80,7 +79,6 @@ export class Sender {
     this.#node.server?.requestHandler.onLinkDown('sender')
   }
 
-  /** Time goes by, in which all turns are long. */
   runWithLag(cluster: SimulatedCluster, ms: number): void {
     for (const until = cluster.sim.now + ms; cluster.sim.now < until; ) {
       this.reportLag()
@@ -88,7 +86,7 @@ export class Sender {
     }
   }
 
-  /** Has the door believe that turns are long. */
+  /** Reports event-loop lag, so that the handler lowers its concurrency limit. */
   reportLag(): void {
     const { server } = this.#node
     const now = server?.host.clock.monotonic() ?? 0
@@ -99,7 +97,7 @@ export class Sender {
     return this.#node.server?.requestHandler.waiting ?? Number.NaN
   }
 
-  /** Codes of the answers so far, with how often each came. */
+  /** The number of replies per error code. */
   get codes(): Record<string, number> {
     const codes: Record<string, number> = {}
     for (const { code } of this.answers) codes[code] = (codes[code] ?? 0) + 1

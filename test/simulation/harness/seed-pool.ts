@@ -5,27 +5,26 @@ import type { SeedAnswer } from './seed-worker.ts'
 export interface Seeds {
   readonly from: number
   readonly count: number
-  /** Processes at work at once. */
+  /** Number of processes that run new seeds. */
   readonly workers: number
-  /** Each seed that this divides runs again, in another process. */
+  /** Seeds divisible by this are replayed in another process. */
   readonly replayEvery: number
 }
 
 export interface SeedRun extends SeedAnswer {
-  /** The second time. */
   readonly isReplay: boolean
 }
 
 interface Worker {
   readonly child: ChildProcess
-  /** The last one of a pool that has but one only runs again what that one ran. */
+  /** False for the extra process that only runs the replays of a pool with one worker. */
   readonly takesNew: boolean
   running: { readonly seed: string; readonly isReplay: boolean } | undefined
 }
 
 const SCRIPT = fileURLToPath(new URL('./seed-worker.ts', import.meta.url))
 
-/** Runs seeds from, from + 1, …, each in one of a few processes. */
+/** Runs consecutive seeds in child processes. */
 export class SeedPool {
   readonly #seeds: Seeds
   readonly #onRun: (onRun: SeedRun) => void
@@ -33,7 +32,7 @@ export class SeedPool {
   #replays: { readonly seed: string; readonly first: Worker }[] = []
   #next: number
 
-  /** `ran` hears of each run, in the order they end. */
+  /** `onRun` is called in completion order. */
   constructor(seeds: Seeds, onRun: (onRun: SeedRun) => void) {
     this.#seeds = seeds
     this.#onRun = onRun
@@ -45,7 +44,7 @@ export class SeedPool {
     }))
   }
 
-  /** Ends when all have run; rejects when a process ends before that. */
+  /** Resolves when all seeds have run. Rejects if a worker exits during a seed. */
   run(): Promise<void> {
     return new Promise((resolve, reject) => {
       let left = this.#workers.length
@@ -54,7 +53,7 @@ export class SeedPool {
         child.on('error', reject)
         child.on('exit', (code, signal) => {
           if (worker.running !== undefined) {
-            reject(new Error(`seed ${worker.running.seed} ended its process: ${signal ?? code}`))
+            reject(new Error(`the worker of seed ${worker.running.seed} exited: ${signal ?? code}`))
           } else if (--left === 0) resolve()
         })
         child.on('message', (answer) => {
@@ -68,7 +67,7 @@ export class SeedPool {
 
   #answered(worker: Worker, answer: SeedAnswer): void {
     const { running } = worker
-    if (running === undefined) throw new Error('an answer that nobody asked for')
+    if (running === undefined) throw new Error('an idle worker sent a report')
     worker.running = undefined
     const { seed, isReplay } = running
     this.#onRun({ ...answer, isReplay })
@@ -83,7 +82,7 @@ export class SeedPool {
     for (const { child } of this.#workers) child.disconnect()
   }
 
-  /** What `worker` is to run next; sends it. */
+  /** Sends the next seed to `worker`. */
   #take(worker: Worker): Worker['running'] {
     const task = this.#draw(worker)
     if (task !== undefined) worker.child.send(task.seed)

@@ -4,13 +4,13 @@ import { runSeed, type SeedReport } from './seed.ts'
 
 export interface SeedAnswer {
   readonly report: SeedReport
-  /** The marks of rare paths that it came by. */
+  /** The code probes that the seed reached. */
   readonly probes: readonly string[]
 }
 
 await loadHash()
 
-// A process that runs one seed after the other, as they are sent, and answers each.
+// A worker of SeedPool: runs each seed that it receives and replies with the report.
 process.on('message', (seed: string) => {
   const probes = recordProbes()
   const report = runSeed(seed)

@@ -27,7 +27,7 @@ import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
 import { operationOf, outcomeOf } from './operations.ts'
 import { drawShape, factsOf, type Shape } from './shape.ts'
 
-/** What one seed did; equal in every run of the same code. */
+/** The result of one seed. Identical in every run of the same code. */
 export interface SeedReport {
   readonly seed: string
   readonly traceHash: string
@@ -38,33 +38,31 @@ export interface SeedReport {
   readonly ok: number
   readonly unknown: number
   readonly entries: number
-  /** Of what kind its cluster was. */
+  /** The drawn properties of the cluster. */
   readonly cluster: Readonly<Record<string, string>>
-  /** What was broken, in words; undefined: nothing. */
+  /** Undefined if the seed passed. */
   readonly failure: string | undefined
 }
 
 const CHAOS_MS = 20_000
-/** What a cluster has to be formed before the faults begin. */
+/** Time allowed for bootstrap before the faults begin. */
 const HEALTHY_MS_MAX = 20_000
-/** Of impatient callers, per key: the orders to look at double with each. */
+/** Limit of abandoned writes per key. Each one doubles the linearizability search. */
 const UNKNOWN_MAX = 12
 const TIMEOUT_MS = 4_000
-/** For a step of a transaction; as a node has it unless told otherwise. */
+/** The default timeout of a two-phase commit step. */
 const DEFAULT_STEP_MS = 4_000
-/** In which watches must be shown the last change. */
+/** Time for the watches to deliver the last change. */
 const WATCHED_MS_MAX = 30_000
-/** Callers who will not wait give up within this time, or say so from the start. */
+/** An impatient call is cancelled or times out within this time. */
 const IMPATIENT_MS_MAX = 300
-/** Claims of so much may rest on wall clocks, which some runs move. */
+/** A reported staleness this high may come from wall clocks, which jump in some runs. */
 const WALL_CLAIM_MS = 5_000
-/** Of ten operations so many are reads; of ten reads so many ask for less than `strong`. */
 const FOLLOWER_READS_OF_TEN = 6
 
 /**
- * Goal: no history of single-key operations that is not linearizable, no replicas apart, and a
- * cluster that comes back to life. Method: a drawn cluster under drawn faults, clients with random
- * operations on few keys, then calm, then the checkers.
+ * Runs a random cluster with random faults, a register workload and a random set of other
+ * workloads. Then ends the faults and checks liveness, convergence and linearizability.
  */
 export function runSeed(seed: string, chaosMs = CHAOS_MS): SeedReport {
   const sim = new Simulator(seed)
@@ -97,18 +95,17 @@ class SeedScenario {
   readonly #random: Random
   readonly #cluster: SimulatedCluster
   readonly #swarm: Swarm
-  /** Of the programs that call the clients: it outlives each of them. */
+  /** Runs the register workload and survives client restarts. */
   readonly #process: Process
   readonly #keys: readonly string[]
   readonly #history: Seen[] = []
   readonly #shape: Shape
-  /** No node is missing for good in the end. */
   readonly #keepsAllNodes: boolean
   /** Clients that can reach one node only, in one run of four. */
   readonly #firewalled: readonly SimulatedClient[]
-  /** One call in so many has a caller who will not wait; 0: none. */
+  /** One call in this many is impatient; 0 means none. */
   readonly #impatientEvery: number
-  /** Each of these in half of the runs. */
+  /** Each of these workloads is enabled in half of the runs. */
   readonly #increments: IdempotentIncrementWorkload | undefined
   readonly #transfers: IdempotentTransferWorkload | undefined
   readonly #staleReads: StaleReadWorkload | undefined
@@ -122,7 +119,7 @@ class SeedScenario {
   #working = true
   #inFlight = 0
   #values = 0
-  /** Changes of each key whose outcome nobody knows. */
+  /** The number of writes with an unknown outcome, per key. */
   readonly #unknown = new Map<string, number>()
 
   constructor(sim: Simulator) {
@@ -140,8 +137,7 @@ class SeedScenario {
     this.#increments =
       deps.random.below(2) === 0 ? undefined : new IdempotentIncrementWorkload(this.#cluster, deps)
     const bank = { random: sim.random.fork('transfers'), process: sim.spawn('bankers') }
-    // Where coordinators give up sooner than a message travels there and back, or a handful of
-    // sessions has room, transactions are of unknown outcome again and again.
+    // With short step timeouts or very few sessions, transactions may never get a known outcome.
     const { limits, stateLimits } = this.#shape
     const hasDefaultLimits =
       (limits.stepMsMax ?? DEFAULT_STEP_MS) >= DEFAULT_STEP_MS &&
@@ -185,7 +181,6 @@ class SeedScenario {
     return firewalled
   }
 
-  /** From now on `client` reaches nobody but `node`. */
   #restrictTo(client: string, node: SimulatedNode | undefined): void {
     const others = this.#cluster.nodes.filter((other) => other !== node)
     this.#cluster.network.setFirewall(
@@ -261,7 +256,7 @@ class SeedScenario {
     this.#watchers?.start()
     this.#scans?.start()
     this.#staleReads?.start()
-    // A cluster that is being formed has to stand faults, too.
+    // Some runs inject faults during bootstrap.
     if (this.#random.below(3) === 0) this.#swarm.startNow()
     else {
       this.#cluster.runTo(HEALTHY_MS_MAX, () => this.#cluster.isHealthy)
@@ -270,7 +265,7 @@ class SeedScenario {
     this.#cluster.run(ms)
   }
 
-  /** Keys that nobody reads or writes again: so that a snapshot has many chunks. */
+  /** Writes filler keys, so that snapshots have many chunks. */
   #fill(client: SimulatedClient): void {
     const count = this.#random.below(2) === 0 ? 0 : 10 + this.#random.below(100)
     for (let i = 0; i < count; i++) {
@@ -279,14 +274,14 @@ class SeedScenario {
     }
   }
 
-  /** With all faults over, everything must come to an end: elections, calls, differences. */
+  /** Ends the faults and waits for elections, calls and replication to finish. */
   recover(): void {
     const cluster = this.#cluster
     const { limits } = this.#shape
     this.#swarm.stop(this.#keepsAllNodes)
-    // In steps shorter than a message takes there and back no transaction would ever end.
+    // No transaction could finish with a step timeout below the round-trip time.
     if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
-    // The node that a client could reach may be gone for good, or too old to send requests on.
+    // The only reachable node may be permanently down, or too old to forward requests.
     for (const { name } of this.#firewalled) cluster.network.setFirewall(name, [])
     awaitRecovery(cluster, limits)
     this.#working = false
@@ -345,7 +340,7 @@ class SeedScenario {
     const last = this.#history.slice(-this.#keys.length)
     const unread = last.filter(({ outcome }) => outcome.type !== 'ok')
     if (unread.length > 0)
-      throw new Violation(`${unread.length} last reads failed on a calm cluster`)
+      throw new Violation(`${unread.length} final reads failed after the faults ended`)
     this.#sets?.check()
     this.#locks?.check()
     this.#transactions?.check()
@@ -353,7 +348,7 @@ class SeedScenario {
     const rate = Math.min(1, ...this.#cluster.nodes.map(({ clockRate }) => clockRate))
     this.#followerReads?.check({ rate, claimMsMax: stalenessMsMax })
     const isRate = this.#cluster.nodes.every(({ clockRate }) => clockRate === 1)
-    // Released nodes, and all beside them, go by wall clocks.
+    // A cluster with nodes of the old version uses wall clocks.
     const isElapsed = !(isMoved && this.#swarm.upgrades.isMixed)
     this.#expiring?.check(isRate && isElapsed)
   }
@@ -362,7 +357,7 @@ class SeedScenario {
     const next = (): void => {
       if (!this.#working) return
       const key = this.#keys[this.#random.below(this.#keys.length)] as string
-      // What is asked at once becomes one entry, and must count as if it were not.
+      // Concurrent calls are batched into one entry, which must not change their results.
       let left = this.#random.below(6) === 0 ? 2 + this.#random.below(3) : 1
       for (let i = left; i > 0; i--) {
         const call = this.#drawCall()
@@ -421,7 +416,7 @@ class SeedScenario {
       (call.type === 'get' || (this.#unknown.get(key) ?? 0) < UNKNOWN_MAX)
     const waitsMs = isImpatient ? 1 + this.#random.below(IMPATIENT_MS_MAX) : TIMEOUT_MS
     const aborts = isImpatient && this.#random.below(2) === 0
-    // What a slow clock measures takes longer than it says.
+    // A slow clock understates the staleness.
     const slowest = Math.min(1, ...this.#cluster.nodes.map(({ clockRate }) => clockRate))
     const stalenessOf = (outcome: CallOutcome): number =>
       outcome.ok && outcome.kind === 'get' ? outcome.stalenessMs / slowest : 0

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
 import { drawShape } from './shape.ts'
 
-test('seeds draw every size of a cluster, as far as it can be', () => {
+test('seeds draw every valid cluster size', () => {
   const random = seededRandom('shapes')
   const shapes = Array.from({ length: 2_000 }, () => drawShape(random))
   const seen = (of: (shape: (typeof shapes)[number]) => number): number[] =>
@@ -19,7 +19,7 @@ test('seeds draw every size of a cluster, as far as it can be', () => {
   expect(tiny / shapes.length).toBeCloseTo(0.5, 1)
 })
 
-test('where nodes come and go there are some to come', () => {
+test('shapes with membership changes have spare nodes', () => {
   const random = seededRandom('elastic')
   const shapes = Array.from({ length: 500 }, () => drawShape(random))
   for (const { moves, spares, replicas } of shapes) {

@@ -6,24 +6,23 @@ import type { StateLimits } from '../../../src/state/state-machine.ts'
 /** The cluster of one seed. */
 export interface Shape {
   readonly nodes: number
-  /** Of them, machines that are started later, if at all. */
+  /** How many of `nodes` are not started at first. */
   readonly spares: number
   readonly replicas: number
   readonly partitions: number
   readonly clients: number
   readonly limits: Partial<NodeLimits>
   readonly stateLimits: Partial<StateLimits>
-  /** So small that little work makes logs turn, windows fill and snapshots have many chunks. */
+  /** Tiny limits make a small load rotate logs, fill windows and split snapshots into chunks. */
   readonly isTiny: boolean
-  /** Nodes come and go, and are soon given up; undefined: they stay what they are. */
+  /** Undefined if the membership is fixed. */
   readonly moves: FormationOptions['moves']
-  /** Nobody asks for fewer. */
+  /** The lowest replication factor that a fault may set. */
   readonly replicasMin: number
 }
 
 const MOVING_PARTITIONS_MAX = 8
 
-/** Per case of a seed: how often it is drawn, in shares of the sum. */
 type Weights = readonly (readonly [drawn: number, share: number])[]
 
 const NODES: Weights = [
@@ -31,13 +30,13 @@ const NODES: Weights = [
   [5, 5],
   [7, 1]
 ]
-/** As far as there are nodes for them. */
+/** Values above the number of nodes are skipped. */
 const REPLICAS: Weights = [
   [1, 2],
   [3, 10],
   [5, 4]
 ]
-/** Most clusters are small, so that there can be many of them. */
+/** Small clusters are more likely because they are faster to simulate. */
 const PARTITIONS: Weights = [
   [1, 8],
   [2, 8],
@@ -52,7 +51,7 @@ export function drawShape(random: Random): Shape {
   const nodes = drawWeighted(random, NODES)
   const possible = REPLICAS.filter(([replicas]) => replicas <= nodes)
   const isTiny = random.below(2) === 0
-  // Elections of a tenth of a second: more terms in the same time.
+  // Faster ticks give more elections per run.
   const elections = random.below(4) === 0 ? { tickMs: 25, syncStallMs: 250 } : {}
   const timing =
     random.below(2) === 0 ? { ...elections, ...drawTransactionTimeouts(random) } : elections
@@ -71,7 +70,7 @@ export function drawShape(random: Random): Shape {
   return random.below(2) === 0 ? fixed : drawElastic(random, fixed)
 }
 
-/** Some begin as a single node. What moves costs time: there are fewer partitions than else. */
+/** Some clusters start with one node. Partitions are limited because moves are slow. */
 function drawElastic(random: Random, shape: Shape): Shape {
   const initialNodes = random.below(6) === 0 ? 1 : Math.min(5, shape.nodes)
   const spares = 1 + random.below(3) + (initialNodes === 1 ? 2 : 0)
@@ -86,18 +85,18 @@ function drawElastic(random: Random, shape: Shape): Shape {
   }
 }
 
-/** Those who wait for transactions end them while they run, and what is over is soon forgotten. */
+/** Short timeouts make waiters abort running transactions, and delete records early. */
 function drawTransactionTimeouts(random: Random): Partial<NodeLimits> {
   return {
     waitedForMsMax: 1 + random.below(2) * random.below(300),
     partAgeMsMax: 10 + random.below(500),
     forgetMs: random.below(100),
-    // Shorter than what a group needs to find a leader, in half of them.
+    // In half of the runs, shorter than an election.
     stepMsMax: random.below(2) === 0 ? 4_000 : 20 + random.below(400)
   }
 }
 
-/** Those who are quiet for a moment lose their sessions, and come back with new numbers. */
+/** Low limits evict sessions after a short idle time. */
 function drawSessions(random: Random): Partial<StateLimits> {
   return {
     sessionsMax: 3 + random.below(8),
@@ -132,10 +131,10 @@ function drawWeighted(random: Random, weights: Weights): number {
     left -= weight
     if (left < 0) return value
   }
-  throw new RangeError('no shares')
+  throw new RangeError('the list of weights is empty')
 }
 
-/** What a summary tells of it; `gone`: nodes that were missing for good in the end. */
+/** Returns the properties for the summary. `gone` counts absent nodes, `lost` damaged disks. */
 export function factsOf(
   { nodes, spares, replicas, partitions, isTiny, moves }: Shape,
   { gone, lost }: { readonly gone: number; readonly lost: number }
@@ -146,7 +145,7 @@ export function factsOf(
     replicas: String(replicas),
     partitions: String(partitions),
     limits: isTiny ? 'tiny' : 'plain',
-    'gone for good': String(gone),
+    'absent nodes': String(gone),
     'lost disks': String(lost)
   }
 }

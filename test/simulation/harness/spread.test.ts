@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { bothSpreads, spreadLines, spreadOf } from '../../report/spread.ts'
 
-test('a spread tells how often each value was drawn, in the order of their numbers', () => {
+test('counts how often each value was drawn, in numeric order', () => {
   const one = spreadOf([
     { nodes: '5', limits: 'tiny' },
     { nodes: '3', limits: 'plain' },

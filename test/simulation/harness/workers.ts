@@ -5,21 +5,19 @@ import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { Process } from '../../../src/simulation/simulator.ts'
 import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from './callers.ts'
 
-/** What everybody who works in a run has of their own. */
 export interface WorkloadDeps {
   readonly random: Random
   readonly process: Process
 }
 
-/** All clients of `cluster`, and one who comes over HTTP; the oracles judge what they are told. */
+/** Returns all clients and one HTTP caller, with invariant checks. */
 export function callersOf(cluster: SimulatedCluster, process: Process): readonly Caller[] {
   const callers = [...cluster.clients.map(clientCaller), new HttpCaller(cluster, process)]
   return callers.map((caller) => withChecks(cluster, caller))
 }
 
-/** Those who do one kind of work in a run: when they do it, and what of it has no answer yet. */
+/** Schedules the calls of a workload and counts those in flight. */
 export class Workers {
-  /** Calls made. */
   calls = 0
   inFlight = 0
   isRunning = true
@@ -37,7 +35,7 @@ export class Workers {
     return this.process.clock.monotonic()
   }
 
-  /** A client of the library, which finds its way whatever becomes of single nodes. */
+  /** A library client, which fails over between nodes. */
   get first(): Caller {
     return this.callers[0] as Caller
   }
@@ -46,12 +44,12 @@ export class Workers {
     return this.oneOf(this.callers)
   }
 
-  /** Requires: `all` is not empty. */
+  /** `all` must not be empty. */
   oneOf<T>(all: readonly T[]): T {
     return all[this.random.below(all.length)] as T
   }
 
-  /** Runs `work` about every `ms`, until they stop. */
+  /** Runs `work` at random intervals with a mean of `ms`, until stopped. */
   every(ms: number, work: () => void): void {
     this.process.timers.after(this.random.below(2 * ms), () => {
       if (!this.isRunning) return
@@ -60,7 +58,7 @@ export class Workers {
     })
   }
 
-  /** Each does one thing after the other, in `hands` hands, until they stop. */
+  /** Runs `concurrency` closed loops per caller, until stopped. */
   loop(
     { pauseMsMax, concurrency = 1 }: { readonly pauseMsMax: number; readonly concurrency?: number },
     work: (caller: Caller, done: () => void) => void
@@ -77,7 +75,7 @@ export class Workers {
     }
   }
 
-  /** Something begins that must end; the result says that it has, once. */
+  /** Counts an operation as in flight. Returns an idempotent function that ends it. */
   begin(): () => void {
     this.calls++
     this.inFlight++
@@ -88,7 +86,7 @@ export class Workers {
     }
   }
 
-  /** One call, which is answered once: as lost, where nobody can answer any more. */
+  /** Calls `done` exactly once, with KILLED if the process dies. */
   call(
     caller: Caller,
     { operation, timeoutMs }: { readonly operation: CallOperation; readonly timeoutMs: number },
@@ -98,7 +96,7 @@ export class Workers {
     this.inFlight++
     let isOver = false
     const end = (outcome: CallOutcome): void => {
-      // Of a process that died somebody may give up what was lost already.
+      // A call may still be cancelled after its process died.
       if (isOver) return
       isOver = true
       this.inFlight--

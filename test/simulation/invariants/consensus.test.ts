@@ -9,8 +9,8 @@ import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { decodeBody, encodeBody } from '../../../src/state/log-entry.ts'
 
-// Goal: each oracle sees the breach it is there for. Method: a cluster that works, in which one
-// promise is broken by hand, on the path where a fault of the product would break it.
+// Goal: each invariant detects its violation. Method: break one guarantee in a working cluster, at
+// the point where a bug would break it.
 
 const key = utf8('key')
 
@@ -20,7 +20,7 @@ interface Formed {
   readonly followers: readonly [SimulatedNode, SimulatedNode]
 }
 
-/** Three nodes with one group, of whom one leads it and has answered a put. */
+/** Starts three nodes with one partition and writes a key. */
 function startCluster(seed: string): Formed {
   const cluster = new SimulatedCluster(new Simulator(`oracles ${seed}`), {
     nodes: 3,
@@ -45,7 +45,7 @@ function replicaOf({ server }: SimulatedNode): Replica {
   return replica
 }
 
-/** Whether the call was answered while the cluster ran for a while. */
+/** Returns whether the mutation succeeded. */
 function request(cluster: SimulatedCluster, type: 'put' | 'increment'): boolean {
   let answered = false
   const operation =
@@ -59,7 +59,6 @@ function request(cluster: SimulatedCluster, type: 'put' | 'increment'): boolean 
   return answered
 }
 
-/** From now on each Ready of `replica` is what `change` makes of it. */
 function patchReady({ raft }: Replica, change: (ready: Ready) => Ready): void {
   const take = raft.ready.bind(raft)
   raft.ready = () => {
@@ -68,7 +67,7 @@ function patchReady({ raft }: Replica, change: (ready: Ready) => Ready): void {
   }
 }
 
-/** `node` hears that its syncs are done though nothing was synced. */
+/** Makes file syncs report success without syncing. */
 function lieAboutSyncs({ disk }: SimulatedNode): void {
   const open = disk.open.bind(disk)
   const lie = (file: ReturnType<typeof open>): ReturnType<typeof open> => ({
@@ -78,7 +77,7 @@ function lieAboutSyncs({ disk }: SimulatedNode): void {
   disk.open = (name) => lie(open(name))
 }
 
-test('a cluster that keeps its promises is left alone', () => {
+test('accepts a correct cluster', () => {
   const { cluster } = startCluster('good')
   for (let i = 0; i < 20; i++)
     expect(request(cluster, i % 2 === 0 ? 'put' : 'increment')).toBe(true)
@@ -87,7 +86,7 @@ test('a cluster that keeps its promises is left alone', () => {
   expect(cluster.invariants.exactlyOnce.increments('count')).toEqual(Array(10).fill(7))
 })
 
-test('two leaders of one term', () => {
+test('detects two leaders in one term', () => {
   const { followers } = startCluster('two leaders')
   const { raft, id } = replicaOf(followers[0])
   const { currentTerm: term, leader: to } = raft
@@ -95,16 +94,16 @@ test('two leaders of one term', () => {
   expect(() => followers[0].server?.host.send('node1', 1, message)).toThrow(/both lead term/)
 })
 
-test('an entry that differs between two logs', () => {
+test('detects an entry that differs between two logs', () => {
   const { cluster, followers } = startCluster('matching')
   patchReady(replicaOf(followers[1]), (ready) => ({
     ...ready,
     entries: ready.entries.map((entry) => ({ ...entry, data: utf8('rot') }))
   }))
-  expect(() => request(cluster, 'put')).toThrow(/has another entry \d+ of term/)
+  expect(() => request(cluster, 'put')).toThrow(/entry \d+ of term .* differs from other logs/)
 })
 
-test('a log that goes on behind another entry than others have there', () => {
+test('detects a term that starts at different indexes in two logs', () => {
   const { cluster, followers } = startCluster('matching before')
   const later = (entry: Entry): Entry => ({ ...entry, term: entry.term + 1 })
   patchReady(replicaOf(followers[0]), (ready) => ({ ...ready, entries: ready.entries.map(later) }))
@@ -115,10 +114,10 @@ test('a log that goes on behind another entry than others have there', () => {
   expect(() => {
     request(cluster, 'put')
     request(cluster, 'put')
-  }).toThrow(/others have that term from/)
+  }).toThrow(/in other logs the term starts at/)
 })
 
-test('a leader without what is committed', () => {
+test('detects a leader that lacks a committed entry', () => {
   const { cluster, leader, followers } = startCluster('completeness')
   const [behind, voter] = followers
   const replica = replicaOf(behind)
@@ -137,7 +136,7 @@ test('a leader without what is committed', () => {
   }).toThrow(/leads term \d+ without the committed entry/)
 })
 
-test('a committed entry that is dropped', () => {
+test('detects a dropped committed entry', () => {
   const { cluster, leader, followers } = startCluster('dropped')
   const [{ name }, victim] = followers
   const { raft } = replicaOf(leader)
@@ -167,16 +166,16 @@ test('a committed entry that is dropped', () => {
   }).toThrow(/drops the committed entry/)
 })
 
-test('an entry that is applied and is not what was committed', () => {
+test('detects an applied entry that differs from the committed one', () => {
   const { cluster, followers } = startCluster('sequence')
   patchReady(replicaOf(followers[0]), (ready) => ({
     ...ready,
     committed: ready.committed.map((entry) => ({ ...entry, data: encodeBody(0, []) }))
   }))
-  expect(() => request(cluster, 'put')).toThrow(/applied another entry at/)
+  expect(() => request(cluster, 'put')).toThrow(/applied a different entry at/)
 })
 
-test('an entry that is skipped, or comes twice', () => {
+test('detects an entry that is applied out of order', () => {
   const { cluster, followers } = startCluster('skipped')
   const [node] = followers
   const replica = replicaOf(node)
@@ -188,11 +187,11 @@ test('an entry that is skipped, or comes twice', () => {
   for (const at of [index, last]) {
     const entries = log?.entries(1, at, at + 1, 1_000) ?? []
     expect(entries).toHaveLength(1)
-    expect(() => observer.onApplied(replica, entries)).toThrow(/applied entry \d+ behind \d+/)
+    expect(() => observer.onApplied(replica, entries)).toThrow(/applied entry \d+ after \d+/)
   }
 })
 
-test('a state that is not what its entries made of it', () => {
+test('detects a diverged state', () => {
   const { cluster, followers } = startCluster('digest')
   const { state } = replicaOf(followers[0])
   const apply = state.apply.bind(state)
@@ -200,7 +199,7 @@ test('a state that is not what its entries made of it', () => {
   expect(() => request(cluster, 'put')).toThrow(/the state of replica \d+ at \d+ is/)
 })
 
-test('a state that nobody has to trust is not compared', () => {
+test('ignores a state that is marked as corrupted', () => {
   const { cluster, followers } = startCluster('distrust')
   cluster.invariants.markCorrupted(followers[0].name)
   const { state } = replicaOf(followers[0])
@@ -209,7 +208,7 @@ test('a state that nobody has to trust is not compared', () => {
   expect(request(cluster, 'put')).toBe(true)
 })
 
-test('an acknowledgement, or a vote, of what is not synced', () => {
+test('detects an acknowledgement or vote that is not synced', () => {
   const { cluster, leader, followers } = startCluster('acknowledged')
   lieAboutSyncs(followers[0])
   followers[0].kill(false)
@@ -217,11 +216,11 @@ test('an acknowledgement, or a vote, of what is not synced', () => {
   expect(() => {
     cluster.run(3_000)
     for (let i = 0; i < 10; i++) request(cluster, 'put')
-  }).toThrow(/acknowledges entry \d+ .* and its disk has|votes for .* and its disk knows/)
+  }).toThrow(/acknowledges entry \d+ .* but its disk has|votes for .* but its disk has/)
   expect(leader.server).toBeDefined()
 })
 
-test('a committed entry that a majority does not have any more', () => {
+test('detects a committed entry that a majority has lost', () => {
   const { cluster, followers } = startCluster('kept')
   for (const { name, store } of followers) {
     const disk = new SimulatedDisk(new Simulator('empty'), name)
@@ -230,7 +229,7 @@ test('a committed entry that a majority does not have any more', () => {
   expect(() => cluster.run(2_000)).toThrow(/is durable on 1 of 3 voters only, not on/)
 })
 
-test('a command that counts twice, on all replicas alike', () => {
+test('detects a command that all replicas apply twice', () => {
   const { cluster } = startCluster('twice')
   for (const node of cluster.nodes) {
     const { state } = replicaOf(node)
@@ -245,20 +244,20 @@ test('a command that counts twice, on all replicas alike', () => {
       return answers.slice(0, commands.length)
     }
   }
-  expect(() => request(cluster, 'increment')).toThrow(/counts 14 at \d+ under count, .* makes 7/)
+  expect(() => request(cluster, 'increment')).toThrow(/count = 14 at index \d+; .* add up to 7/)
 })
 
-test('a node that goes on after its disk failed', () => {
+test('detects a node that keeps running after its disk failed', () => {
   const { cluster, leader } = startCluster('failed disk')
   const { store } = leader
   const write = store.write.bind(store)
   store.write = (batch, done) => write(batch, () => done(undefined))
   store.failNextWrite()
   request(cluster, 'put')
-  expect(() => cluster.run(2_000)).toThrow(/lives on though its disk failed/)
+  expect(() => cluster.run(2_000)).toThrow(/still runs although its disk failed/)
 })
 
-test('answers from the future, and from before what was told', () => {
+test('detects uncommitted and non-monotonic answers', () => {
   const { cluster } = startCluster('answers')
   const { answers } = cluster.invariants
   const { now } = cluster.sim
@@ -273,16 +272,18 @@ test('answers from the future, and from before what was told', () => {
   expect(() => answers.onAnswer({ ...result, applied: applied + 1 }, now)).toThrow(/is committed/)
   answers.onAnswer({ ...result, applied }, now)
   const late = { ...result, applied: applied - 1 }
-  // Asked before the answer came: nothing was known yet.
+  // This call is concurrent with the first answer, so it may be older.
   answers.onAnswer(late, now + 1)
   const next = { ...late, called: now + 2 }
-  expect(() => answers.onAnswer({ ...next, consistency: 'session' }, now + 3)).toThrow(/before of/)
-  expect(() => answers.onAnswer({ ...next, session: 'b' }, now + 3)).toThrow(/somebody before of/)
+  expect(() => answers.onAnswer({ ...next, consistency: 'session' }, now + 3)).toThrow(
+    /its session observed/
+  )
+  expect(() => answers.onAnswer({ ...next, session: 'b' }, now + 3)).toThrow(/a caller observed/)
   answers.onAnswer({ ...next, session: 'c', consistency: 'session' }, now + 3)
   answers.onAnswer({ ...next, consistency: 'eventual' }, now + 3)
 })
 
-/** The entry, with `value` in every put. */
+/** Replaces the value of every put in an entry. */
 function withValue(body: Uint8Array, value: string): Uint8Array {
   const { time, commands } = decodeBody(body)
   const changed = commands.map((bytes) => {

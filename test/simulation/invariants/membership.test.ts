@@ -6,8 +6,8 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
-// Goal: the oracle of members sees the breach each of its rules is there for. Method: the rules are
-// shown a step that no sound replica takes.
+// Goal: each membership invariant detects its violation. Method: report steps that a correct
+// replica never takes.
 
 interface Fixture {
   readonly cluster: SimulatedCluster
@@ -28,11 +28,11 @@ function setUp(seed: string): Fixture {
   cluster.run(1_000)
   const leader = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
   const replica = leader?.server?.host.get(1)
-  if (leader === undefined || replica === undefined) throw new Error('nobody leads')
+  if (leader === undefined || replica === undefined) throw new Error('there is no leader')
   return { cluster, leader, replica }
 }
 
-/** The leader is about to append that it has other members. */
+/** Returns a function that reports a configuration entry appended by the leader. */
 function changeMembers(
   { cluster, leader, replica }: Fixture,
   members: readonly Member[]
@@ -49,7 +49,7 @@ function changeMembers(
   return () => cluster.invariants.observerOf(leader).onReady(replica, ready)
 }
 
-test('one voter less, and another learner, are left alone', () => {
+test('accepts removing one voter and adding a learner', () => {
   const fixture = setUp('one')
   const kept = fixture.replica.raft.configuration.members.slice(0, 2)
   expect(
@@ -57,13 +57,13 @@ test('one voter less, and another learner, are left alone', () => {
   ).not.toThrow()
 })
 
-test('two voters at once', () => {
+test('detects a change of two voters at once', () => {
   const fixture = setUp('two')
   const { members } = fixture.replica.raft.configuration
   expect(changeMembers(fixture, members.slice(0, 1))).toThrow(/changes 2 voters at once/)
 })
 
-test('a change by a leader that has committed nothing in its term', () => {
+test('detects a change by a leader that has not committed in its term', () => {
   const fixture = setUp('early')
   const { raft } = fixture.replica
   Object.defineProperty(raft, 'committedInTerm', { value: false })
@@ -72,27 +72,29 @@ test('a change by a leader that has committed nothing in its term', () => {
   )
 })
 
-test('a vote for a replica that has not heard that it is a member', () => {
+test('detects the promotion of a replica that lacks its membership entry', () => {
   const fixture = setUp('unheard')
   const { members } = fixture.replica.raft.configuration
   const stranger = { replica: 99, node: 'node9', voter: true }
   expect(changeMembers(fixture, [...members, stranger])).toThrow(
-    /gives 99 a vote, which has not heard/
+    /promotes 99, which lacks the entry/
   )
 })
 
-test('a replica that goes and is needed', () => {
+test('detects the deletion of a voter', () => {
   const { cluster, leader, replica } = setUp('goes')
   const { onEvent } = cluster.invariants.observerOf(leader)
-  expect(() => onEvent(replica, 'leave')).toThrow(/goes, and has a vote/)
+  expect(() => onEvent(replica, 'leave')).toThrow(/is deleted while it is a voter/)
 })
 
-test('a replica on two nodes, and one that has forgotten its promises', () => {
+test('detects a replica on two nodes and a replica that lost its term', () => {
   const { cluster, leader, replica } = setUp('twice')
   const other = cluster.nodes.find((node) => node !== leader) as SimulatedNode
   expect(() => cluster.invariants.observerOf(other).onOpened(replica)).toThrow(
     /is on node\d and node\d/
   )
   Object.defineProperty(replica.raft, 'currentTerm', { value: 0 })
-  expect(() => cluster.invariants.observerOf(leader).onOpened(replica)).toThrow(/begins anew/)
+  expect(() => cluster.invariants.observerOf(leader).onOpened(replica)).toThrow(
+    /below its earlier term/
+  )
 })

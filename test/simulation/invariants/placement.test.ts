@@ -5,7 +5,7 @@ import { placementProblem } from '../../../src/simulation/invariants/placement.t
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { requestChange } from '../harness/cluster.ts'
 
-/** Three nodes with four partitions, and two machines more. */
+/** Three nodes with four partitions, and two spare nodes. */
 function startCluster(seed: string): SimulatedCluster {
   const cluster = new SimulatedCluster(new Simulator(`settlement ${seed}`), {
     nodes: 5,
@@ -21,13 +21,13 @@ function startCluster(seed: string): SimulatedCluster {
   return cluster
 }
 
-test('what is not where it should be in the end is told, until it is', () => {
+test('reports each kind of placement problem until it is resolved', () => {
   const cluster = startCluster('told')
   const problems = new Set<string>()
   const isSettled = (): boolean => {
     const problem = placementProblem(cluster)
     if (problem !== undefined)
-      problems.add(/planned|knows|missing|removing/.exec(problem)?.[0] ?? problem)
+      problems.add(/planned|members|missing|removing/.exec(problem)?.[0] ?? problem)
     return problem === undefined
   }
   const settles = (): void => {
@@ -44,10 +44,10 @@ test('what is not where it should be in the end is told, until it is', () => {
   dead?.markAbsent('dead')
   dead?.kill()
   settles()
-  expect([...problems].sort()).toEqual(['knows', 'missing', 'planned', 'removing'])
+  expect([...problems].sort()).toEqual(['members', 'missing', 'planned', 'removing'])
 })
 
-test('every kind of migration is drawn, and the cluster comes to rest after them', () => {
+test('placement converges after every kind of membership fault', () => {
   const seen = new Set<string>()
   for (let seed = 0; seed < 12 && seen.size < 7; seed++) {
     const cluster = startCluster(`drawn ${seed}`)

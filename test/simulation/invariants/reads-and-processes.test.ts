@@ -5,8 +5,7 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
-// Goal: the oracles of strong reads and of what a node does as a whole see the breach each is
-// there for. Method: as oracles.test.ts.
+// Goal: each read and process invariant detects its violation. Method: as in consensus.test.ts.
 
 function startCluster(seed: string): { cluster: SimulatedCluster; leader: SimulatedNode } {
   const cluster = new SimulatedCluster(new Simulator(`conduct ${seed}`), {
@@ -39,7 +38,7 @@ function put(cluster: SimulatedCluster): void {
   expect(cluster.runTo(10_000, () => isAnswered)).toBe(true)
 }
 
-/** A strong read that comes to `node` now; the result serves it, when all have confirmed it. */
+/** Starts a strong read at `node`. The returned function confirms and serves it. */
 function confirmedRead(cluster: SimulatedCluster, node: SimulatedNode): () => void {
   const run = unconfirmedRead(cluster, node)
   return () => {
@@ -53,7 +52,7 @@ function unconfirmedRead({ invariants }: SimulatedCluster, node: SimulatedNode):
   return invariants.observerOf(node).wrapRead(replicaOf(node), wait).run
 }
 
-/** All others say that they follow `node`. */
+/** Reports that all other nodes confirm `node` as the leader. */
 function confirm({ nodes, invariants }: SimulatedCluster, node: SimulatedNode): void {
   const { group, id, raft } = replicaOf(node)
   for (const other of nodes) {
@@ -63,7 +62,7 @@ function confirm({ nodes, invariants }: SimulatedCluster, node: SimulatedNode): 
   }
 }
 
-test('a strong read of one that does not have all that was committed', () => {
+test('detects a strong read that misses committed entries', () => {
   const { cluster, leader } = startCluster('behind')
   const follower = cluster.nodes.find((node) => node !== leader) as SimulatedNode
   cluster.run(1_000)
@@ -72,21 +71,21 @@ test('a strong read of one that does not have all that was committed', () => {
   put(cluster)
   expect(early).not.toThrow()
   expect(confirmedRead(cluster, follower)).toThrow(
-    /serves a strong read at \d+, and \d+ was committed/
+    /serves a strong read at \d+, but \d+ was committed/
   )
   expect(confirmedRead(cluster, leader)).not.toThrow()
 })
 
-test('a strong read that nobody confirmed since it came', () => {
+test('detects a strong read that was not confirmed after it arrived', () => {
   const { cluster, leader } = startCluster('unconfirmed')
   confirm(cluster, leader)
   const read = unconfirmedRead(cluster, leader)
-  expect(read).toThrow(/no majority has confirmed it since the read came/)
+  expect(read).toThrow(/no majority has confirmed the leader since the read arrived/)
   confirm(cluster, leader)
   expect(read).not.toThrow()
 })
 
-test('a strong read that was confirmed may be served when its leader has fallen', () => {
+test('accepts a confirmed read after its leader stepped down', () => {
   const { cluster, leader } = startCluster('fallen')
   const read = unconfirmedRead(cluster, leader)
   const { term } = replicaOf(leader).raft.status
@@ -101,7 +100,7 @@ test('a strong read that was confirmed may be served when its leader has fallen'
   expect(read).not.toThrow()
 })
 
-test('a strong read of a leader whose successor leads already', () => {
+test('detects a strong read by a deposed leader', () => {
   const { cluster, leader } = startCluster('deposed')
   leader.process?.pause(60_000)
   const early = confirmedRead(cluster, leader)
@@ -110,10 +109,10 @@ test('a strong read of a leader whose successor leads already', () => {
   expect(cluster.runTo(10_000, () => successor() !== undefined)).toBe(true)
   cluster.run(1)
   expect(early).not.toThrow()
-  expect(confirmedRead(cluster, leader)).toThrow(/had a leader when it came/)
+  expect(confirmedRead(cluster, leader)).toThrow(/had a leader when the read arrived/)
 })
 
-test('a leader that does not mind a disk that hangs', () => {
+test('detects a leader that ignores a hung disk', () => {
   const { cluster, leader } = startCluster('hung')
   const host = leader.server?.host
   if (host === undefined) throw new Error('no host')
@@ -123,10 +122,10 @@ test('a leader that does not mind a disk that hangs', () => {
   }
   const operation = { type: 'put', key: utf8('key'), value: utf8('value') } as const
   cluster.clients[0]?.call({ kind: 'mutate', operation }, 1_000, () => {})
-  expect(() => cluster.run(6_000)).toThrow(/leads on, and its disk has hung/)
+  expect(() => cluster.run(6_000)).toThrow(/still leads although its disk has hung/)
 })
 
-test('a node that goes back to an older map', () => {
+test('detects a node that goes back to an older map', () => {
   const { cluster, leader } = startCluster('map')
   const membership = leader.server?.membership
   const map = membership?.map
@@ -134,10 +133,10 @@ test('a node that goes back to an older map', () => {
   membership.setMap({ ...map, epoch: map.epoch + 1 })
   cluster.run(200)
   membership.setMap(map)
-  expect(() => cluster.run(200)).toThrow(/goes by the map of epoch 1, and before by 2/)
+  expect(() => cluster.run(200)).toThrow(/went back from map epoch 2 to 1/)
 })
 
-test('entries applied before they are durable', () => {
+test('detects entries applied before they are durable', () => {
   const { cluster, leader } = startCluster('applied')
   const replica = replicaOf(leader)
   const observer = cluster.invariants.observerOf(leader)

@@ -2,11 +2,10 @@ import { expect, test } from 'vitest'
 import type { CallOutcome } from '../../../src/routing/types.ts'
 import { KEY, Sender, startSinglePartition } from '../harness/request-sender.ts'
 
-// Goal: what nobody waits for costs a node nothing and changes nothing, unless its entry is in the
-// log already. Method: requests at the door of a leader, some of which cannot confirm that it
-// leads.
+// Goal: a cancelled or expired request frees its resources and has no effect, unless it is already
+// in the log. Method: send requests to a leader, which some tests isolate.
 
-test('a read that cannot be confirmed leaves when it is given up, not when it fails', () => {
+test('cancelling an unconfirmed read frees it at once', () => {
   const { cluster, leader, replica, isolateLeader } = startSinglePartition('read')
   isolateLeader()
   const sender = new Sender(leader)
@@ -20,12 +19,12 @@ test('a read that cannot be confirmed leaves when it is given up, not when it fa
   expect(sender.answers).toEqual([])
 })
 
-test('what waits for a read is let go of at the next tick', () => {
+test('expired reads are dropped at the next tick', () => {
   const { cluster, leader, replica, isolateLeader } = startSinglePartition('sweep')
   isolateLeader()
   let checks = 0
   const isOver = (): boolean => ++checks > 0
-  const ended = (): void => expect.unreachable('nobody waits for this read')
+  const ended = (): void => expect.unreachable('an expired read must not complete')
   leader.server?.host.readIndex.request(replica, { run: ended, fail: ended, isExpired: isOver })
   replica.waits.untilApplied(replica.state.applied.index + 1, {
     run: ended,
@@ -39,7 +38,7 @@ test('what waits for a read is let go of at the next tick', () => {
   expect(checks).toBe(3)
 })
 
-test('a mutation given up in the turn it came in is not proposed', () => {
+test('a mutation cancelled in the same event-loop turn is not proposed', () => {
   const { cluster, leader, replica } = startSinglePartition('gathered')
   const before = replica.raft.status.lastIndex
   const sender = new Sender(leader)
@@ -50,7 +49,7 @@ test('a mutation given up in the turn it came in is not proposed', () => {
   expect(replica.raft.status.lastIndex).toBe(before)
 })
 
-test('of mutations gathered in one turn only those given up are left out', () => {
+test('only the cancelled mutations are left out of a batch', () => {
   const { cluster, leader, replica } = startSinglePartition('some')
   const sender = new Sender(leader)
   const ids = [1, 2, 3, 4].map(() => sender.send('mutate', 4_000))
@@ -60,7 +59,7 @@ test('of mutations gathered in one turn only those given up are left out', () =>
   expect(new TextDecoder().decode(replica.state.read(KEY)?.value)).toBe('4')
 })
 
-test('a mutation given up after it was proposed goes on, and stays inside as long', () => {
+test('a mutation cancelled after its proposal stays in flight and is applied', () => {
   const { cluster, leader, replica } = startSinglePartition('proposed')
   const sender = new Sender(leader)
   for (const { disk } of cluster.nodes) disk.syncDelayMs = 100
@@ -75,7 +74,7 @@ test('a mutation given up after it was proposed goes on, and stays inside as lon
   expect(replica.state.read(KEY)).toBeDefined()
 })
 
-test('a deadline that passed before a mutation was proposed is a definite refusal', () => {
+test('a mutation that expires before its proposal is rejected', () => {
   const { cluster, leader, replica } = startSinglePartition('late write')
   const sender = new Sender(leader)
   sender.send('mutate', 0)
@@ -97,7 +96,7 @@ test('a read is refused soon after its deadline', () => {
   expect(sender.inFlight).toBe(0)
 })
 
-test('what a lost link brought leaves with it', () => {
+test('closing a link cancels its requests', () => {
   const { cluster, leader, isolateLeader } = startSinglePartition('link')
   isolateLeader()
   const sender = new Sender(leader)
@@ -109,14 +108,14 @@ test('what a lost link brought leaves with it', () => {
   expect(sender.answers).toEqual([])
 })
 
-test('a client that gives its calls up frees the node, and hears what is certain', () => {
+test('a cancelled read is not applied; a cancelled write has an unknown outcome', () => {
   const { cluster, leader, isolateLeader } = startSinglePartition('client')
   const [client] = cluster.clients
   const outcomes: CallOutcome[] = []
   const done = (outcome: CallOutcome): void => void outcomes.push(outcome)
   const read = { kind: 'get', key: KEY, consistency: 'strong' } as const
   const operation = { type: 'put', key: KEY, value: KEY } as const
-  // The links to all nodes and the ways to the groups are known then.
+  // Warm up the links and the leader cache.
   client?.call(read, 4_000, done)
   client?.call({ kind: 'mutate', operation }, 4_000, done)
   expect(cluster.runTo(4_000, () => outcomes.length === 2)).toBe(true)
@@ -133,7 +132,7 @@ test('a client that gives its calls up frees the node, and hears what is certain
     { failure: { code: 'unknown_outcome', outcome: 'unknown' } }
   ])
   cluster.run(50)
-  // The write is in the log and stays until its leader knows what becomes of it, or steps down.
+  // The write is in the log and stays in flight until it commits or the leader steps down.
   expect(leader.server?.requestHandler.inFlight).toBe(1)
   cluster.run(5_000)
   expect(leader.server?.requestHandler.inFlight).toBe(0)

@@ -7,10 +7,9 @@ import type { CallOperation } from '../../../src/routing/types.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
-// Goal: a transaction over several partitions waits for two syncs of logs, one after the other, and
-// one within a partition for one, as a put does. Method: how much longer calls take, in virtual
-// time, when each sync does. Messages always take as long, and longer than a sync: a node syncs one
-// batch after the other, so what comes while it does waits for two, be it a put or a part.
+// Goal: a transaction over several partitions waits for two sequential log syncs, and one within a
+// partition for a single sync, like a put. Method: slow the syncs and measure the added latency.
+// The network latency is constant and longer than a sync, so no batch queues behind another.
 
 const PARTITIONS = 8
 const LATENCY_MS = 50
@@ -39,7 +38,7 @@ function batch(...keys: readonly string[]): CallOperation {
   return { kind: 'transact', checks: [], writes: keys.map(put), inOrder: false }
 }
 
-/** Keys of so many partitions, each led by another node. */
+/** Returns `count` keys whose leaders are on different nodes. */
 function keysOf(cluster: SimulatedCluster, count: number): string[] {
   const found = new Map<string, string>()
   for (let i = 0; found.size < count && i < KEYS_MAX; i++) {
@@ -57,7 +56,7 @@ function leaderOf(cluster: SimulatedCluster, partition: number): string {
   return leads?.name ?? ''
 }
 
-/** Milliseconds until the call has its answer. */
+/** Returns the latency of the call in milliseconds. */
 function timed(cluster: SimulatedCluster, call: CallOperation): number {
   const began = cluster.sim.now
   let took: number | undefined
@@ -66,12 +65,12 @@ function timed(cluster: SimulatedCluster, call: CallOperation): number {
     took = cluster.sim.now - began
   })
   expect(cluster.runTo(10_000, () => took !== undefined)).toBe(true)
-  // What the call left to do may hold the disks.
+  // Let background work finish, so that it does not delay the next call.
   cluster.run(5_000)
   return took ?? Number.NaN
 }
 
-test.for([1, 2, 3])('syncs that a caller waits for, in run %i', (run) => {
+test.for([1, 2, 3])('a commit waits for one or two syncs: seed %i', (run) => {
   const cluster = startCluster(`two syncs ${run}`)
   const keys = keysOf(cluster, 3)
   const calls: readonly (readonly [syncs: number, call: CallOperation])[] = [
@@ -80,7 +79,7 @@ test.for([1, 2, 3])('syncs that a caller waits for, in run %i', (run) => {
     [2, batch(...keys.slice(0, 2))],
     [2, batch(...keys)]
   ]
-  // A group that is new to a client gives it a session before its first write.
+  // Warm up: the first write to a group also sets up the session.
   for (const key of ['{a}', ...keys]) timed(cluster, single(key))
   const fast = calls.map(([, call]) => timed(cluster, call))
   for (const { disk } of cluster.nodes) disk.syncDelayMs = SYNC_MS

@@ -12,13 +12,12 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { routerContext } from '../harness/callers.ts'
 
-// Goal: whatever others do to its keys, a transaction gets through, and soon. Method: crowds of
-// clients on a calm cluster, in virtual time.
+// Goal: transactions and writes on contended keys do not starve. Method: many clients on a cluster
+// without faults.
 
 const A = utf8('a')
 const B = utf8('b')
 const PARTITIONS = 8
-/** What a thousand may take all together. */
 const TOTAL_MS_MAX = 60_000
 const LATENCY_MS_MAX = 1_000
 
@@ -48,13 +47,13 @@ const WRITE: CallOperation = {
   kind: 'mutate',
   operation: { type: 'put', key: A, value: utf8('0') }
 }
-/** Reads both keys, and changes both by what it read. */
+/** Reads and increments both keys. */
 const BOTH = [A, B].flatMap((key): TransactionStep[] => [
   { type: 'get', key },
   { type: 'increment', key, by: 1 }
 ])
 
-test('a thousand of fifty clients read and write the same two keys, and all commit', () => {
+test('fifty clients read and write the same two keys, and all commit', () => {
   const cluster = startCluster('a thousand', 50)
   const outcomes: TransactionOutcome[] = []
   for (const client of cluster.clients) {
@@ -69,7 +68,7 @@ test('a thousand of fifty clients read and write the same two keys, and all comm
   expect(seen.sort((a, b) => a - b)).toEqual(Array.from(seen, (_, i) => i))
 })
 
-test('who relies on a key that others write without a pause gets through', () => {
+test('continuous writes do not starve a transaction that reads the key', () => {
   const cluster = startCluster('without a pause', 6)
   const [reader, ...writers] = cluster.clients as [SimulatedClient, ...SimulatedClient[]]
   const write = (client: SimulatedClient): void => {
@@ -90,7 +89,7 @@ test('who relies on a key that others write without a pause gets through', () =>
   }
 })
 
-test('nor is a plain write kept out by a crowd of transactions', () => {
+test('contending transactions do not starve a plain write', () => {
   const cluster = startCluster('a plain write', 12)
   const [writer, ...others] = cluster.clients as [SimulatedClient, ...SimulatedClient[]]
   const change = (client: SimulatedClient): void => run(client, BOTH, () => change(client))

@@ -10,7 +10,7 @@ import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { type Caller, clientCaller, HttpCaller } from '../harness/callers.ts'
 
-// Goal: what each replica answers to reads that do not need the leader, and how old it says it is.
+// Goal: replicas answer `session` and `eventual` reads correctly and never understate staleness.
 
 const KEY = utf8('key')
 const GROUP = 1
@@ -26,7 +26,7 @@ function startCluster(seed: string, nodes = 3): SimulatedCluster {
 
 function call(cluster: SimulatedCluster, operation: CallOperation): CallOutcome & { ok: true } {
   const outcome = callToEnd(cluster, operation)
-  if (!outcome.ok) throw new Error(`not done: ${JSON.stringify(outcome)}`)
+  if (!outcome.ok) throw new Error(`the call failed: ${JSON.stringify(outcome)}`)
   return outcome
 }
 
@@ -36,7 +36,7 @@ function callToEnd(cluster: SimulatedCluster, operation: CallOperation): CallOut
     outcome = result
   })
   cluster.runTo(10_000, () => outcome !== undefined)
-  if (outcome === undefined) throw new Error('a call without an end')
+  if (outcome === undefined) throw new Error('the call did not complete')
   return outcome
 }
 
@@ -68,7 +68,7 @@ interface TimedReply {
   readonly value: string | undefined
 }
 
-/** What `node` itself answers. */
+/** Sends a read directly to the request handler of `node`. */
 function readAt(
   cluster: SimulatedCluster,
   node: SimulatedNode | undefined,
@@ -77,7 +77,7 @@ function readAt(
 ): TimedReply {
   const { server } = node ?? {}
   const map = server?.membership.map
-  if (server === undefined || map === undefined) throw new Error('it is not up')
+  if (server === undefined || map === undefined) throw new Error('the node is down')
   const began = cluster.sim.now
   let answer: ReplyContent | undefined
   const { clusterId, epoch } = map
@@ -107,7 +107,7 @@ function isolate({ nodes, network }: SimulatedCluster, alone: SimulatedNode | un
   )
 }
 
-test('every replica answers eventual at once; how old is known from the last question', () => {
+test('every replica answers an eventual read at once, with its staleness', () => {
   const cluster = startCluster('eventual')
   put(cluster, 'one')
   cluster.run(1_500)
@@ -115,13 +115,13 @@ test('every replica answers eventual at once; how old is known from the last que
     const { answer, value, afterMs } = readAt(cluster, node, 'eventual')
     expect([value, afterMs]).toEqual(['one', 0])
     expect(answer.waitMs).toBeLessThanOrEqual(1_200)
-    // Being read, it asks at every tick.
+    // While a replica is being read, it queries the leader at every tick.
     cluster.run(250)
     expect(readAt(cluster, node, 'eventual').answer.waitMs).toBeLessThanOrEqual(250)
   }
 })
 
-test('a group of one replica is never old', () => {
+test('a single replica is never stale', () => {
   const cluster = startCluster('alone', 1)
   put(cluster, 'one')
   cluster.run(100_000)
@@ -131,7 +131,7 @@ test('a group of one replica is never old', () => {
   })
 })
 
-test('cut off, a replica answers on and says truly since when, leader or not', () => {
+test('an isolated leader or follower answers and reports its staleness', () => {
   for (const pick of [leaderOf, followerOf]) {
     const cluster = startCluster('cut off')
     put(cluster, 'one')
@@ -149,7 +149,7 @@ test('cut off, a replica answers on and says truly since when, leader or not', (
   }
 })
 
-test('a leader that was replaced and does not know it claims no more than it was told', () => {
+test('a deposed leader does not understate its staleness', () => {
   let unaware = 0
   for (let seed = 0; seed < 12; seed++) {
     const cluster = startCluster(`replaced ${seed}`)
@@ -175,7 +175,7 @@ test('a leader that was replaced and does not know it claims no more than it was
   expect(unaware).toBeGreaterThan(10)
 })
 
-test('after a restart without a majority age is told by the clocks, and never too young', () => {
+test('after a restart without a majority, staleness comes from the clock', () => {
   const cluster = startCluster('restart')
   put(cluster, 'one')
   const writtenAt = cluster.sim.now
@@ -186,12 +186,12 @@ test('after a restart without a majority age is told by the clocks, and never to
   a?.boot()
   cluster.run(3_000)
   const { answer, value } = readAt(cluster, a, 'eventual')
-  // The last entry may have reached it without the news that it is committed.
+  // The replica may have the last entry without knowing that it is committed.
   expect(value === 'one' || value === undefined).toBe(true)
   expect(answer.waitMs).toBeGreaterThanOrEqual(cluster.sim.now - writtenAt)
 })
 
-test('after a restart with the clocks set back, age is not known', () => {
+test('after a restart with the clock set back, staleness is unknown', () => {
   const cluster = startCluster('set back')
   put(cluster, 'one')
   const [a, b, c] = cluster.nodes
@@ -209,7 +209,7 @@ test('after a restart with the clocks set back, age is not known', () => {
   expect(readAt(cluster, a, 'eventual').answer.waitMs).toBeLessThanOrEqual(1_200)
 })
 
-test('a follower that is behind waits a moment for what the reader saw, then refers it', () => {
+test('a lagging follower waits briefly, then redirects a session read', () => {
   const cluster = startCluster('session')
   const applied = put(cluster, 'one')
   for (const node of cluster.nodes) {
@@ -225,7 +225,7 @@ test('a follower that is behind waits a moment for what the reader saw, then ref
   expect(afterMs).toBeLessThanOrEqual(25)
 })
 
-test('a session that has seen more than there is hears so at once, whoever it asks', () => {
+test('a session that is ahead of the leader is rejected at once', () => {
   const cluster = startCluster('beyond')
   const applied = put(cluster, 'one')
   cluster.run(300)
@@ -243,7 +243,7 @@ test('a session that has seen more than there is hears so at once, whoever it as
   expect(cluster.sim.now - began).toBeLessThan(100)
 })
 
-test('a leader that was replaced unawares does not say that a session has seen too much', () => {
+test('an isolated leader does not reject a session as being ahead', () => {
   const cluster = startCluster('replaced')
   put(cluster, 'one')
   cluster.run(1_500)
@@ -254,10 +254,10 @@ test('a leader that was replaced unawares does not say that a session has seen t
   expect(['not_leader', 'timeout']).toContain(answer.code)
 })
 
-test('a replica found to be damaged answers no read', () => {
+test('a damaged replica answers no read', () => {
   const cluster = startCluster('damaged')
   put(cluster, 'one')
-  // Until followers know for sure that it is committed.
+  // Wait until the followers have the commit index.
   cluster.run(300)
   const node = followerOf(cluster)
   node?.server?.host.get(GROUP)?.markDamaged('planted')
@@ -270,20 +270,20 @@ test('a replica found to be damaged answers no read', () => {
   }
 })
 
-test('a key past its ttl is absent to eventual, and to a session once the log says so', () => {
+test('eventual reads see an expiry at once, session reads once it is logged', () => {
   const cluster = startCluster('expired')
   put(cluster, 'brief', { ttlMs: 5_000 })
   cluster.run(1_000)
   for (const node of cluster.nodes) {
     expect(readAt(cluster, node, 'session').value).toBe('brief')
-    // Nobody sweeps it: that, too, is an entry with the time.
+    // Disable the TTL sweep, whose entry would advance the group's time.
     const expiries = node.server?.host.get(GROUP)?.state.expiries
     if (expiries !== undefined) expiries.soonest = Number.POSITIVE_INFINITY
   }
   cluster.run(5_000)
   const follower = followerOf(cluster)
   expect(readAt(cluster, follower, 'eventual')).toMatchObject({ value: undefined })
-  // No entry says what time it is: only the leader can have one written.
+  // Only the leader can append an entry that advances the group's time.
   expect(readAt(cluster, follower, 'session').answer).toMatchObject({ code: 'not_leader' })
   const result = readAt(cluster, leaderOf(cluster), 'session')
   expect([result.answer.outcome, result.value]).toEqual(['ok', undefined])
@@ -292,12 +292,12 @@ test('a key past its ttl is absent to eventual, and to a session once the log sa
   expect([after.answer.outcome, after.value]).toEqual(['ok', undefined])
 })
 
-test('what a session saw expire by any clock never comes back to it', () => {
+test('an expired key never reappears to a session, despite clock skew', () => {
   let early = 0
   for (let seed = 0; seed < 6; seed++) {
     const cluster = startCluster(`skewed ${seed}`)
     const followers = cluster.nodes.filter((node) => !leads(node))
-    // As clocks drift: what is set at once is not believed.
+    // Shift gradually, because nodes ignore clock jumps.
     for (let step = 0; step < 8; step++) {
       followers[0]?.process?.shiftWall(400)
       followers[1]?.process?.shiftWall(-200)
@@ -320,11 +320,11 @@ test('what a session saw expire by any clock never comes back to it', () => {
       expect(over).toBe(true)
     }
   }
-  // Or else the clocks were not apart.
+  // Proves that the clocks were skewed.
   expect(early).toBeGreaterThan(50)
 })
 
-test('a session read right after a write is as quick as a message or two', () => {
+test('a session read right after a write takes less than 50 ms', () => {
   const cluster = startCluster('quick')
   const slowest = { put: 0, get: 0 }
   for (let i = 0; i < 50; i++) {

@@ -17,7 +17,7 @@ import { Simulator } from '../../../src/simulation/simulator.ts'
 import type { TransportHandlers } from '../../../src/transport/transport.ts'
 import { routerContext } from '../harness/callers.ts'
 
-// Goal: a client that can dial one node only is served by all of them, in every way there is.
+// Goal: every operation works for a client that can reach only one node.
 
 const PARTITIONS = 8
 const KEYS = Array.from({ length: 24 }, (_, i) => utf8(`key${i}`))
@@ -30,7 +30,7 @@ interface Fixture {
   readonly others: readonly string[]
 }
 
-/** Of five nodes, which keep three replicas each, the client reaches the first. */
+/** Five nodes with three replicas per partition. The client reaches only the first node. */
 function setUp(seed: string): Fixture {
   const options = { nodes: 5, replicas: 3, partitions: PARTITIONS, clients: 1, limits: {} }
   const cluster = new SimulatedCluster(new Simulator(seed), options)
@@ -49,7 +49,7 @@ function call({ cluster, client }: Fixture, operation: CallOperation): CallOutco
     outcome = result
   })
   cluster.runTo(2 * TIMEOUT_MS, () => outcome !== undefined)
-  if (outcome?.ok !== true) throw new Error(`not done: ${JSON.stringify(outcome)}`)
+  if (outcome?.ok !== true) throw new Error(`the call failed: ${JSON.stringify(outcome)}`)
   return outcome
 }
 
@@ -57,7 +57,7 @@ const put = (key: Uint8Array, value: string): CallOperation => {
   return { kind: 'mutate', operation: { type: 'put', key, value: utf8(value) } }
 }
 
-test('reads of each consistency, writes, scans and positions of all partitions', () => {
+test('forwards reads, writes, scans and position queries', () => {
   const fixture = setUp('keys')
   for (const [i, key] of KEYS.entries()) call(fixture, put(key, `${i}`))
   for (const consistency of ['strong', 'session', 'eventual'] as const) {
@@ -80,7 +80,7 @@ test('reads of each consistency, writes, scans and positions of all partitions',
   expect(found).toBe(3 * KEYS.length)
 })
 
-test('transactions over several partitions, and what became of them', () => {
+test('forwards transactions and outcome queries', () => {
   const fixture = setUp('transactions')
   const { cluster, client } = fixture
   const steps = KEYS.slice(0, 6).map((key) => ({ type: 'increment', key, by: 1 }) as const)
@@ -99,7 +99,7 @@ test('transactions over several partitions, and what became of them', () => {
   expect(read.kind === 'get' && read.record && utf8Text(read.record.value)).toBe('3')
 })
 
-test('a lock is granted to whoever waits, as soon as it is free', () => {
+test('a waiter gets a lock as soon as it is free', () => {
   const { cluster, client } = setUp('locks')
   const { router } = client
   const { locks } = routerContext(router)
@@ -114,7 +114,7 @@ test('a lock is granted to whoever waits, as soon as it is free', () => {
       })
     }
   }
-  // Nobody keeps the first ones alive: the others get theirs when the ttl is over.
+  // The first holders do not renew, so the waiters get the locks after the TTL.
   expect(cluster.runTo(6_000, () => grants.size === 16)).toBe(true)
 })
 
@@ -147,7 +147,7 @@ test('a watch shows the changes of all partitions at once', () => {
   watcher.close()
 })
 
-test('an operator sees the cluster and changes it', () => {
+test('forwards cluster status requests and cluster changes', () => {
   const { cluster, client } = setUp('steer')
   const outcomes: unknown[] = []
   const options = { timeoutMs: TIMEOUT_MS }
@@ -158,7 +158,7 @@ test('an operator sees the cluster and changes it', () => {
   expect(outcomes).toMatchObject([{ ok: true }, { ok: true }])
 })
 
-test('a call that is given up is dropped by both nodes', () => {
+test('a cancelled call is dropped by both nodes', () => {
   const fixture = setUp('given up')
   const { cluster, client } = fixture
   const shape = { shared: false, guard: false, wait: true, ttlMs: 60_000 }
@@ -189,7 +189,7 @@ test('a call that is given up is dropped by both nodes', () => {
   expect(waiting()).toBe(0)
 })
 
-test('a direct way is taken as soon as there is one', () => {
+test('forwarding stops when a direct link becomes possible', () => {
   const fixture = setUp('opened')
   const { cluster, client } = fixture
   for (const key of KEYS) call(fixture, put(key, '1'))
@@ -204,7 +204,7 @@ test('a direct way is taken as soon as there is one', () => {
   expect(cluster.nodes[0]?.server?.forwarder.sent).toBe(relayed)
 })
 
-test('what only nodes may ask for is refused on the way, too', () => {
+test('node-only operations are also rejected when forwarded', () => {
   const { cluster, client } = setUp('refused')
   const outcomes: CallOutcome[] = []
   for (const key of KEYS) {
@@ -219,7 +219,7 @@ test('what only nodes may ask for is refused on the way, too', () => {
   expect(new Set(answers)).toEqual(new Set(['only nodes ask for that']))
 })
 
-test('a client of version 1 is served for the partitions that its node keeps', () => {
+test('a version 1 client is served for the partitions that its node hosts', () => {
   const options = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients: 0, limits: {} }
   const cluster = new SimulatedCluster(new Simulator('old client'), options)
   const { sim, network } = cluster
@@ -252,6 +252,6 @@ test('a client of version 1 is served for the partitions that its node keeps', (
       tookMs.push(sim.now - began)
     }
   }
-  // Only the first request for each leader waits until its address is given up.
+  // Only the first request to each leader waits for the dial to fail.
   expect(tookMs.filter((ms) => ms > 300).length).toBeLessThanOrEqual(4)
 })

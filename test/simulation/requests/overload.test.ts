@@ -4,9 +4,9 @@ import type { CallOutcome } from '../../../src/routing/types.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
-// Goal: far more callers than the disks can serve are told so at once, those who are let in are
-// served before their deadline, nothing that was answered is lost, and all is well right after.
-// Method: callers who come back 20 ms after each refusal, on disks that take long for each sync.
+// Goal: under overload, excess requests are rejected at once, admitted ones meet their deadline, no
+// acknowledged write is lost, and the cluster recovers quickly. Method: slow disks, and callers
+// that retry 20 ms after each rejection.
 
 const TIMEOUT_MS = 1_000
 const PAUSE_MS = 20
@@ -17,7 +17,7 @@ interface Ended {
   readonly ms: number
 }
 
-/** Callers who increment counters, half of them through clients, half through the nodes. */
+/** Callers that increment counters, half through remote clients and half through local ones. */
 class Load {
   readonly ended: Ended[] = []
   readonly applied = new Map<string, { sure: number; unsure: number }>()
@@ -35,7 +35,7 @@ class Load {
     this.#isOver = true
   }
 
-  /** Times of calls that ended so, sorted. */
+  /** Returns the sorted latencies of the calls that ended with `code`. */
   times(code: string): number[] {
     const some = this.ended.filter((one) => one.code === code)
     return some.map(({ ms }) => ms).sort((a, b) => a - b)
@@ -94,7 +94,7 @@ function read(cluster: SimulatedCluster, key: string): number {
 const at = (sorted: readonly number[], share: number): number =>
   sorted[Math.floor(sorted.length * share)] ?? Number.NaN
 
-test('ten times the load: refused at once, served in time, and well right after', () => {
+test('sheds a tenfold overload, serves the rest in time and recovers', () => {
   const cluster = startCluster('overload')
   for (const { disk } of cluster.nodes) disk.syncDelayMs = 150
   const load = new Load(cluster, 3_000)
@@ -125,7 +125,7 @@ test('ten times the load: refused at once, served in time, and well right after'
   expect(cluster.divergence).toBeUndefined()
 })
 
-test('a disk that stands still for a while is forgotten two seconds later', () => {
+test('no request fails two seconds after a disk stall', () => {
   const cluster = startCluster('stall')
   const disks = (ms: number): void => {
     for (const { disk } of cluster.nodes) disk.syncDelayMs = ms
@@ -145,7 +145,7 @@ test('a disk that stands still for a while is forgotten two seconds later', () =
   load.stop()
 })
 
-test('a partition that was full of clients is open again after a rest, though nobody wrote', () => {
+test('an idle partition at its session limit accepts new clients later', () => {
   const cluster = new SimulatedCluster(new Simulator('crowded'), {
     nodes: 3,
     replicas: 3,

@@ -3,13 +3,12 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { CONCURRENCY_MIN } from '../../../src/server/admission-control.ts'
 import { KEY, Sender, startSinglePartition } from '../harness/request-sender.ts'
 
-// Goal: while turns are long, few requests are served at once; the others wait in line, and whoever
-// waits in vain hears so while it is certain. Method: requests at the door of a leader whose timers
-// are said to be late.
+// Goal: under event-loop lag a node limits concurrency, queues the other requests, and rejects them
+// before they time out. Method: report lag to the request handler of a leader.
 
 const MANY = CONCURRENCY_MIN + 240
 
-test('who finds no place is served after those before him, all in the order they came', () => {
+test('queued requests are served in arrival order', () => {
   const { cluster, leader, replica } = startSinglePartition('line')
   const sender = new Sender(leader)
   sender.reportLag()
@@ -20,12 +19,12 @@ test('who finds no place is served after those before him, all in the order they
   cluster.run(2_000)
   expect(sender.codes).toEqual({ '': MANY })
   expect(sender.inFlight).toBe(0)
-  // The last of them was the last to be applied.
+  // The last request was applied last.
   expect(replica.state.read(KEY)?.value).toEqual(utf8(String(MANY)))
   expect(replica.raft.status.lastIndex).toBeGreaterThan(before + 1)
 })
 
-test('reads in line are answered, too, and writes do not wait for them', () => {
+test('queued reads are answered and do not delay writes', () => {
   const { cluster, leader } = startSinglePartition('reads')
   const sender = new Sender(leader)
   sender.reportLag()
@@ -37,7 +36,7 @@ test('reads in line are answered, too, and writes do not wait for them', () => {
   expect(sender.codes).toEqual({ '': MANY + 1 })
 })
 
-test('who waited for most of his time is refused, and surely nothing was done', () => {
+test('a request queued for most of its timeout is rejected without effect', () => {
   const { cluster, leader, replica, isolateLeader } = startSinglePartition('late')
   isolateLeader()
   const sender = new Sender(leader)
@@ -54,7 +53,7 @@ test('who waited for most of his time is refused, and surely nothing was done', 
   expect(replica.raft.status.lastIndex).toBe(lastIndex)
 })
 
-test('who gives up in line leaves it, and changes nothing', () => {
+test('a cancelled request leaves the queue without effect', () => {
   const { cluster, leader, replica, isolateLeader } = startSinglePartition('given up')
   isolateLeader()
   const sender = new Sender(leader)
@@ -73,7 +72,7 @@ test('who gives up in line leaves it, and changes nothing', () => {
   expect(replica.raft.status.lastIndex).toBe(lastIndex)
 })
 
-test('a leader that steps down sends the line on to the next one', () => {
+test('a leader that steps down redirects its queued requests', () => {
   const { cluster, leader, replica, isolateLeader } = startSinglePartition('moved')
   isolateLeader()
   const sender = new Sender(leader)
@@ -86,7 +85,7 @@ test('a leader that steps down sends the line on to the next one', () => {
   expect(sender.inFlight).toBe(0)
 })
 
-test('while others wait, nobody is let in who could not be answered in time', () => {
+test('a request that would time out in the queue is rejected at once', () => {
   const { cluster, leader } = startSinglePartition('short')
   const sender = new Sender(leader)
   sender.send('mutate', 50)

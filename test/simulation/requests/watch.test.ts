@@ -10,11 +10,11 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
-// Goal: a watch keeps the six promises of docs/watch.md, told one by one; with leaders that die,
-// nodes without a history, and histories that are too short.
+// Goal: a watch keeps each guarantee in docs/guarantees.md, despite leader failures and missing or
+// short histories.
 
 const PARTITIONS = 4
-/** Who has not heard from a leader for so long tells nothing. */
+/** A replica stops serving watches after this time without a leader. */
 const STALE_MS = 5_000
 
 class WatchFixture {
@@ -32,7 +32,7 @@ class WatchFixture {
     this.watcher = this.watch({})
   }
 
-  /** Of all keys that begin with `a`. */
+  /** Watches the prefix `a`. */
   watch(request: Partial<WatchSpec>): Watcher {
     this.watcher?.close()
     const driver = this.cluster.clients[0]?.router
@@ -48,7 +48,7 @@ class WatchFixture {
     return this.watcher
   }
 
-  /** All there is to take, until `ms` bring nothing more. */
+  /** Collects items for `ms`, or until the watch fails. */
   drain(ms = 4_000): readonly WatchItem[] {
     const fresh: WatchItem[] = []
     this.cluster.runTo(ms, () => {
@@ -75,7 +75,7 @@ class WatchFixture {
 
   leaderOf(group: number): SimulatedNode {
     const node = this.cluster.nodes.find(({ server }) => server?.host.get(group)?.isLeader)
-    if (node === undefined) throw new Error(`nobody leads ${group}`)
+    if (node === undefined) throw new Error(`group ${group} has no leader`)
     return node
   }
 
@@ -85,7 +85,7 @@ class WatchFixture {
       outcome = end
     })
     this.cluster.runTo(10_000, () => outcome !== undefined)
-    if (!outcome?.ok) throw new Error(`not done: ${JSON.stringify(outcome)}`)
+    if (!outcome?.ok) throw new Error(`the call failed: ${JSON.stringify(outcome)}`)
   }
 }
 
@@ -112,7 +112,7 @@ test('ordered', () => {
   expect(of('b')).toEqual([])
 })
 
-test('unique and reliable: over the death of leaders each change comes once', () => {
+test('unique and reliable: each change arrives once across leader failures', () => {
   const fixture = new WatchFixture('unique')
   fixture.drain()
   const expected: string[] = []
@@ -130,7 +130,7 @@ test('unique and reliable: over the death of leaders each change comes once', ()
   expect(changesOf(fixture.items).sort()).toEqual(expected.sort())
 })
 
-test('atomic: what a transaction changes in a partition comes together', () => {
+test('atomic: the changes of a transaction in one partition arrive together', () => {
   const fixture = new WatchFixture('atomic')
   fixture.drain()
   const put = (key: string, value: string) =>
@@ -145,7 +145,7 @@ test('atomic: what a transaction changes in a partition comes together', () => {
   expect(changesOf(fixture.drain())).toHaveLength(3)
 })
 
-test('resumable: from any cursor it goes on right behind it, also at other nodes', () => {
+test('resumable: a watch continues after any cursor, also on other nodes', () => {
   const fixture = new WatchFixture('resumable')
   fixture.drain()
   for (let i = 0; i < 12; i++) fixture.put(`a${i % 3}`, `${i}`)
@@ -162,7 +162,7 @@ test('resumable: from any cursor it goes on right behind it, also at other nodes
   }
 })
 
-test('bookmarkable: a progress comes at once, and again, and all before it was told', () => {
+test('bookmarkable: progress events arrive at the start and periodically', () => {
   const fixture = new WatchFixture('bookmarkable')
   fixture.put('a1', 'before')
   fixture.watch({})
@@ -175,7 +175,7 @@ test('bookmarkable: a progress comes at once, and again, and all before it was t
   expect(changesOf(fixture.drain(3_000))).toEqual([])
 })
 
-test('an expired key that is written over is gone, and then there', () => {
+test('overwriting an expired key reports the expiry and then the put', () => {
   const fixture = new WatchFixture('expiry')
   fixture.drain()
   fixture.put('a', 'old', { ttlMs: 50 })
@@ -188,7 +188,7 @@ test('an expired key that is written over is gone, and then there', () => {
   expect(new Set(revisions).size).toBe(3)
 })
 
-test('what nobody remembers is compacted, and said so', () => {
+test('a cursor older than every history fails as compacted', () => {
   const fixture = new WatchFixture('compacted', { historyChangesMax: 3 })
   const [first] = fixture.drain()
   fixture.watcher.close()
@@ -198,7 +198,7 @@ test('what nobody remembers is compacted, and said so', () => {
   expect(fixture.watcher.failure?.code).toBe('compacted')
 })
 
-test.each([0, 1, 2])('so it is beside node %i, which is silent', (which) => {
+test.each([0, 1, 2])('an old cursor fails as compacted while node %i hangs', (which) => {
   const fixture = new WatchFixture('silent', { historyChangesMax: 3 })
   const [first] = fixture.drain()
   fixture.watcher.close()
@@ -210,7 +210,7 @@ test.each([0, 1, 2])('so it is beside node %i, which is silent', (which) => {
   expect(fixture.watcher.failure?.code).toBe('compacted')
 })
 
-test('a node without the history sends a watcher to one that has it', () => {
+test('a watch moves to a node that has the history', () => {
   const fixture = new WatchFixture('history')
   const [first] = fixture.drain()
   fixture.watcher.close()
@@ -226,26 +226,23 @@ test('a node without the history sends a watcher to one that has it', () => {
   expect(changesOf(fixture.drain(6_000))).toHaveLength(8)
 })
 
-/**
- * Of three nodes the last alone remembers what a watch from `from` has to tell; the others are
- * down.
- */
+/** Sets up three nodes of which only the last runs and has the history since `from`. */
 function historyOnLastNode(name: string) {
   const fixture = new WatchFixture(name)
   const [first] = fixture.drain(100)
   fixture.watcher.close()
   for (let i = 0; i < 8; i++) fixture.put(`a${i}`, `${i}`)
-  // What is in the log and not in the store yet is applied anew, and remembered, at the next start.
+  // Wait for a flush: a restart replays unflushed entries into the history.
   fixture.cluster.run(3_000)
   const [one, two, last] = fixture.cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   for (const node of [one, two]) node.kill()
-  // Until then it tells what it knows without them.
+  // Until then the last node serves watches without a leader.
   fixture.cluster.run(STALE_MS)
   const cutOff = () => fixture.cluster.network.partition([last.name], [one.name, two.name])
   return { on: fixture, one, two, cutOff, from: first?.cursor ?? '', timeoutMs: 30_000 }
 }
 
-test('who remembers and is cut off from its group is not waited for', () => {
+test('a watch does not wait for the history of an isolated replica', () => {
   const { on: fixture, one, two, cutOff, ...request } = historyOnLastNode('cut-off')
   cutOff()
   for (const node of [one, two]) node.boot()
@@ -254,7 +251,7 @@ test('who remembers and is cut off from its group is not waited for', () => {
   expect(fixture.watcher.failure?.code).toBe('compacted')
 })
 
-test('who remembers is waited for while the group has no leader', () => {
+test('a watch waits for the history while the group has no leader', () => {
   const { on: fixture, one, two, cutOff, ...request } = historyOnLastNode('leaderless')
   const heal = cutOff()
   one.boot()
@@ -265,7 +262,7 @@ test('who remembers is waited for while the group has no leader', () => {
   expect(changesOf(fixture.drain(6_000))).toHaveLength(8)
 })
 
-test('one who reads slowly holds little, and misses nothing', () => {
+test('a slow reader uses little memory and misses nothing', () => {
   const fixture = new WatchFixture('slow')
   fixture.drain()
   const value = 'x'.repeat(50_000)
@@ -280,9 +277,9 @@ test('one who reads slowly holds little, and misses nothing', () => {
 
 test.each([
   ['of another cluster', '1-00000000-4-1.1.1.1'],
-  ['of other partitions', '1-$cluster-8-1.1.1.1.1.1.1.1'],
+  ['with another partition count', '1-$cluster-8-1.1.1.1.1.1.1.1'],
   ['of a single partition', '1-$cluster-4-1_5'],
-  ['no cursor at all', 'hello']
+  ['that is malformed', 'hello']
 ])('a cursor %s is refused', (_, text) => {
   const fixture = new WatchFixture('refused')
   const id = fixture.cluster.clients[0]?.router.view?.map.clusterId ?? ''
@@ -291,28 +288,28 @@ test.each([
   expect(fixture.watcher.failure?.code).toBe('invalid_argument')
 })
 
-test('a cursor of what never was is refused, and not waited for', () => {
+test('a cursor beyond the latest position is rejected', () => {
   const fixture = new WatchFixture('ahead')
   fixture.drain()
   const id = fixture.cluster.clients[0]?.router.view?.map.clusterId ?? ''
   for (const positions of ['zzzzz.zzzzz.zzzzz.zzzzz', '0.0.0.zzzzz']) {
     fixture.watch({ from: `1-${id.slice(0, 8)}-4-${positions}` })
-    // Nor is anything told before that.
+    // No event precedes the failure.
     expect(fixture.drain(4_000)).toEqual([])
     expect(fixture.watcher.failure?.code).toBe('invalid_argument')
   }
 })
 
-test('a cursor of more than a replica has is good as soon as it has it', () => {
+test('a cursor ahead of a replica is accepted when the replica catches up', () => {
   const fixture = new WatchFixture('behind')
   fixture.put('a', 'first')
   fixture.watch({})
   fixture.drain()
-  // Only the partition of that key is at 1.
+  // Only the partition of this key is at position 1.
   fixture.watch({ from: fixture.watcher.cursor.replace(/\b1(?=\.|$)/, '2') })
   expect(fixture.drain(100)).toEqual([])
   for (const value of ['second', 'third']) fixture.put('a', value)
-  // A follower applies a heartbeat later; a question that waits in vain takes two seconds.
+  // Long enough for a follower to apply, but shorter than an idle long poll of two seconds.
   const items = fixture.drain(500)
   expect(items[0]?.type).toBe('progress')
   expect(changesOf(items)).toEqual(['a third'])

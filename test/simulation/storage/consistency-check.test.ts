@@ -5,8 +5,8 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { decodeBody, encodeBody } from '../../../src/state/log-entry.ts'
 
-// Goal: a replica whose state is not what its entries made of it stops serving, the others go on,
-// and it is made anew. Method: let one replica's state machine apply something else.
+// Goal: a replica with a diverged state stops serving and is rebuilt while the others continue.
+// Method: make one state machine apply different values.
 
 const key = utf8('key')
 
@@ -45,13 +45,11 @@ function put(cluster: SimulatedCluster, value: string): boolean {
   return written
 }
 
-/**
- * From now on this replica writes `value` whatever a put says: an apply that is not deterministic.
- */
+/** Simulates non-deterministic apply: the replica stores `value` for every put. */
 function corrupt(cluster: SimulatedCluster, at: number, value: string): void {
   const node = cluster.nodes[at]
   const state = node?.server?.host.get(1)?.state
-  if (node === undefined || state === undefined) throw new Error('no replica to spoil')
+  if (node === undefined || state === undefined) throw new Error('the node has no replica')
   cluster.invariants.markCorrupted(node.name)
   const apply = state.apply.bind(state)
   state.apply = (index, term, body) => {
@@ -77,14 +75,14 @@ function withValue(bytes: Uint8Array, value: string): Uint8Array {
 const damaged = (cluster: SimulatedCluster): (string | undefined)[] =>
   cluster.nodes.map(({ server }) => server?.host.get(1)?.damage)
 
-test('replicas that hold the same are left alone', () => {
+test('equal replicas are not marked as damaged', () => {
   const cluster = startCluster('same')
   expect(put(cluster, 'a')).toBe(true)
   cluster.run(30_000)
   expect(damaged(cluster)).toEqual([undefined, undefined, undefined])
 })
 
-test('the one replica that differs stops, says so, and is made anew while others serve on', () => {
+test('a diverged replica stops and is rebuilt while the others serve', () => {
   const cluster = startCluster('one differs')
   expect(put(cluster, 'a')).toBe(true)
   corrupt(cluster, 1, 'rot')
@@ -94,7 +92,7 @@ test('the one replica that differs stops, says so, and is made anew while others
   expect([first, third]).toEqual([undefined, undefined])
   expect(second).toContain('a majority')
   const server = cluster.nodes[1]?.server
-  // It serves the other partitions, and this one through the others.
+  // The node serves its other partitions and forwards requests for this one.
   expect(server?.notReadyReasons).toEqual([])
   expect(server?.host.get(1)?.isLeader).toBe(false)
   expect(put(cluster, 'c')).toBe(true)
@@ -102,7 +100,7 @@ test('the one replica that differs stops, says so, and is made anew while others
   expect(cluster.runTo(40_000, isRebuilt)).toBe(true)
 })
 
-test('a damaged replica never leads or reads again, though preferred and rebooted', () => {
+test('a damaged preferred leader never leads again, even after a restart', () => {
   const cluster = startCluster('preferred differs')
   cluster.run(10_000)
   const at = cluster.nodes.findIndex(({ server }) => server?.host.get(1)?.isLeader)
@@ -123,11 +121,11 @@ test('a damaged replica never leads or reads again, though preferred and reboote
     const replica = node?.server?.host.get(1)
     if (replica?.id === corrupted?.id) expect(replica?.isLeader).toBe(false)
   }
-  // One that was made anew in its place may.
+  // The rebuilt replica may lead.
   expect(node?.server?.host.get(1)?.isLeader).toBe(true)
 })
 
-test('when nobody has a majority, nobody serves', () => {
+test('no replica serves when no digest has a majority', () => {
   const cluster = startCluster('all differ')
   expect(put(cluster, 'a')).toBe(true)
   corrupt(cluster, 1, 'rot')

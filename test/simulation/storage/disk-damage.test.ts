@@ -8,8 +8,8 @@ import { DATA_PREFIX } from '../../../src/state/row-keys.ts'
 import { RecordReader } from '../../../src/storage/log-records.ts'
 import { subKeyOf } from '../../../src/storage/store-keys.ts'
 
-// Goal: a node whose disk lost what it promised to keep says so and does no harm; the others go on.
-// Method: damage one disk of three in every way there is, and look at what the node does.
+// Goal: a node that lost durable data reports the loss and stops, and the cluster continues.
+// Method: damage one disk of three in each possible way.
 
 interface Fixture {
   readonly cluster: SimulatedCluster
@@ -38,7 +38,7 @@ function put(cluster: SimulatedCluster, key: string, value: string): boolean {
   return cluster.runTo(10_000, () => written)
 }
 
-/** What a strong read shows; undefined: no answer, or no such key. */
+/** A strong read. Returns `-` for an absent key and undefined on failure. */
 function get(cluster: SimulatedCluster, key: string): string | undefined {
   let value: string | undefined
   let done = false
@@ -51,7 +51,7 @@ function get(cluster: SimulatedCluster, key: string): string | undefined {
   return value
 }
 
-/** It stays down, and says why; the others serve. */
+/** Expects that the victim exited with a matching error and that the cluster still serves. */
 function expectRefused({ cluster, victim }: Fixture, why: RegExp): void {
   expect(victim.server).toBeUndefined()
   expect(victim.fault?.message).toMatch(why)
@@ -60,7 +60,7 @@ function expectRefused({ cluster, victim }: Fixture, why: RegExp): void {
   expect(get(cluster, 'after')).toBe('the damage')
 }
 
-/** Ends of the records of the newest segment, as they follow each other. */
+/** Returns the end offsets of the records in the newest segment. */
 function recordEnds(node: SimulatedNode): { name: string; ends: number[] } {
   const name = node.disk.list().findLast((file) => file.endsWith('.segment')) ?? ''
   const reader = new RecordReader(node.disk.read(name, 0, node.disk.size(name)))
@@ -72,7 +72,7 @@ function recordEnds(node: SimulatedNode): { name: string; ends: number[] } {
   return { name, ends }
 }
 
-test('a log that was cut at the end of a record is known to have been longer', () => {
+test('detects a log truncated at a record boundary', () => {
   const fixture = startCluster('cut log')
   const { cluster, victim } = fixture
   for (let i = 0; i < 20; i++) expect(put(cluster, `key${i}`, 'value')).toBe(true)
@@ -85,7 +85,7 @@ test('a log that was cut at the end of a record is known to have been longer', (
   expectRefused(fixture, /the log ends at record \d+, but record \d+ was durable/)
 })
 
-test('a bit flipped in the newest batch is damage once the node knew it to be durable', () => {
+test('detects a bit flip in the newest batch once it is recorded as durable', () => {
   const fixture = startCluster('rotten end')
   const { cluster, victim } = fixture
   expect(put(cluster, 'key', 'value')).toBe(true)
@@ -98,7 +98,7 @@ test('a bit flipped in the newest batch is damage once the node knew it to be du
   expectRefused(fixture, /was durable/)
 })
 
-/** A copy of the victim's disk, then 15 s of writes: others hear how far it is. */
+/** Copies the victim's disk and lets the peers see newer writes. The result restores the copy. */
 function prepareRollback(fixture: Fixture): () => void {
   const { cluster, victim } = fixture
   const disk = victim.disk.image()
@@ -113,7 +113,7 @@ function prepareRollback(fixture: Fixture): () => void {
   }
 }
 
-test('a node on an old copy of its disk is refused, and ends itself', () => {
+test('a node on an old copy of its disk is rejected and exits', () => {
   const fixture = startCluster('old image')
   prepareRollback(fixture)()
   fixture.victim.boot()
@@ -121,7 +121,7 @@ test('a node on an old copy of its disk is refused, and ends itself', () => {
   expectRefused(fixture, /its data directory is an older copy/)
 })
 
-test('nodes know an old copy of a disk even if all of them were started anew', () => {
+test('detects an old copy of a disk even after all nodes restarted', () => {
   const fixture = startCluster('old image, all new')
   const rollBack = prepareRollback(fixture)
   for (const node of fixture.cluster.nodes) node.kill()
@@ -131,7 +131,7 @@ test('nodes know an old copy of a disk even if all of them were started anew', (
   expectRefused(fixture, /its data directory is an older copy/)
 })
 
-test('of two copies of a disk at most one takes part', () => {
+test('at most one of two copies of a disk is admitted', () => {
   const { cluster, victim } = startCluster('two copies')
   cluster.run(3_000)
   victim.kill(false)
@@ -140,7 +140,7 @@ test('of two copies of a disk at most one takes part', () => {
   victim.boot()
   cluster.run(5_000)
   expect(victim.server?.notReadyReasons).toEqual([])
-  // The other copy starts: it counts its starts as this one does.
+  // The second copy starts with the same boot count as the first.
   victim.kill(false)
   victim.disk.restore(disk)
   victim.store.restore(store)
@@ -151,7 +151,7 @@ test('of two copies of a disk at most one takes part', () => {
   expect(victim.fault?.message).toMatch(/a copy of it runs elsewhere/)
 })
 
-test('a wiped disk does not come back under its old name, and asks seldom', () => {
+test('a wiped node is rejected under its old id and backs off', () => {
   const { cluster, victim } = startCluster('wiped')
   expect(put(cluster, 'key', 'value')).toBe(true)
   victim.kill(false)
@@ -169,7 +169,7 @@ test('a wiped disk does not come back under its old name, and asks seldom', () =
   expect(put(cluster, 'key', 'again')).toBe(true)
 })
 
-test('a new node at the address of a lost one joins, and serves as a gateway', () => {
+test('a new node at the address of a lost one joins and serves requests', () => {
   const { cluster, victim } = startCluster('new node')
   expect(put(cluster, 'key', 'value')).toBe(true)
   victim.kill(false)
@@ -189,13 +189,13 @@ test('a new node at the address of a lost one joins, and serves as a gateway', (
 const isRecordOfKey = (key: Uint8Array): boolean =>
   key[0] === 1 && subKeyOf(key)[0] === DATA_PREFIX[0]
 
-test('a record that rots under a running node is not served, and ends it', () => {
+test('a running node exits instead of serving a corrupt record', () => {
   let ended = 0
   for (let seed = 0; seed < 8; seed++) {
     const { cluster } = startCluster(`rot ${seed}`)
     for (let i = 0; i < 6; i++) expect(put(cluster, `key${i}`, `value${i}`)).toBe(true)
     cluster.run(3_000)
-    // Nothing of it is in memory after a start.
+    // Restart to empty the caches.
     for (const node of cluster.nodes) node.kill(false)
     cluster.boot()
     expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
@@ -211,7 +211,7 @@ test('a record that rots under a running node is not served, and ends it', () =>
   expect(ended).toBeGreaterThan(2)
 })
 
-test('a file that cannot be replaced ends the node, wherever that happens', () => {
+test('a failed sync at any point of the startup stops the node', () => {
   let ended = 0
   for (let syncs = 0; syncs < 12; syncs++) {
     const cluster = new SimulatedCluster(new Simulator(`failing sync ${syncs}`), {
@@ -237,7 +237,7 @@ test('a file that cannot be replaced ends the node, wherever that happens', () =
   expect(ended).toBe(12)
 })
 
-test('an entry that rots in the log of a leader is not sent, and ends it', () => {
+test('a leader exits instead of sending a corrupt log entry', () => {
   const cluster = new SimulatedCluster(new Simulator('rotten entry'), {
     nodes: 3,
     replicas: 3,
@@ -249,7 +249,7 @@ test('an entry that rots in the log of a leader is not sent, and ends it', () =>
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   const leader = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
   const behind = cluster.nodes.find((node) => node !== leader) as SimulatedNode
-  if (leader === undefined) throw new Error('nobody leads')
+  if (leader === undefined) throw new Error('there is no leader')
   behind.kill(false)
   const { ends } = recordEnds(leader)
   for (let i = 0; i < 10; i++) expect(put(cluster, `key${i}`, 'value')).toBe(true)
@@ -265,7 +265,7 @@ test('an entry that rots in the log of a leader is not sent, and ends it', () =>
   for (let i = 0; i < 10; i++) expect(get(cluster, `key${i}`)).toBe('value')
 })
 
-test('sectors that cannot be read keep a node from starting, and end one that needs them', () => {
+test('unreadable sectors keep a node from starting', () => {
   const fixture = startCluster('bad sectors')
   const { cluster, victim } = fixture
   expect(put(cluster, 'key', 'value')).toBe(true)

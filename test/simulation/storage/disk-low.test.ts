@@ -7,9 +7,8 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
-// Goal: a disk that runs full costs nothing but writes. Nobody's process ends, reads go on, votes
-// are given, the log gives room back, writes are refused for sure and at once where a majority has
-// no room, and all of it ends when there is room again, without a restart.
+// Goal: a full disk affects only writes. Nodes keep running, reading and voting, and shrink their
+// logs. Writes are rejected at once if a majority lacks space, and resume without a restart.
 
 const KIB = 1_024
 const LIMITS = {
@@ -42,7 +41,6 @@ function startCluster(seed: string, nodes = 3): SimulatedCluster {
   return cluster
 }
 
-/** Whatever else is on the disk leaves `bytes`, of which the node may have a reserve already. */
 function setFreeBytes({ disk, store }: SimulatedNode, bytes: number): void {
   disk.bytesMax = store.bytesMax = Number.POSITIVE_INFINITY
   disk.bytesMax = bytes + usedBy(disk)
@@ -63,7 +61,7 @@ const leaderCount = ({ server }: SimulatedNode): number =>
 
 type RequestKind = 'put' | 'delete' | 'get'
 
-/** Calls, and runs the world until there is an answer; tells it, and how long it took. */
+/** Sends a request and returns its outcome and latency. */
 function request(cluster: SimulatedCluster, kind: RequestKind, key: string): [string, number] {
   const client = cluster.clients[0] as SimulatedClient
   let result: string | undefined
@@ -87,7 +85,7 @@ const KEYS = Array.from({ length: 12 }, (_, i) => `key${i}`)
 const answers = (cluster: SimulatedCluster, kind: RequestKind): Set<string> =>
   new Set(KEYS.map((key) => request(cluster, kind, key)[0]))
 
-test('a node whose disk is low hands over, and leads again when it has room', () => {
+test('a node gives up leadership while its disk is low', () => {
   const cluster = startCluster('one low')
   const [node, ...others] = cluster.nodes as [SimulatedNode, ...SimulatedNode[]]
   expect(cluster.runTo(10_000, () => leaderCount(node) > 0)).toBe(true)
@@ -95,7 +93,7 @@ test('a node whose disk is low hands over, and leads again when it has room', ()
   setFreeBytes(node, 100 * KIB)
   expect(cluster.runTo(2_000, () => leaderCount(node) === 0)).toBe(true)
   expect(levelOf(node)).toBe('low')
-  // It serves reads and deletes, and writes through the others.
+  // The node serves reads and deletes, and forwards writes.
   expect(node.server?.notReadyReasons).toEqual([])
   expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
   expect(answers(cluster, 'get')).toEqual(new Set(['ok']))
@@ -109,7 +107,7 @@ test('a node whose disk is low hands over, and leads again when it has room', ()
   expect(others.map(seenBy)).toEqual([[], []])
 })
 
-test('with all disks low writes are refused at once, and deletes and reads go on', () => {
+test('with all disks low, puts are rejected at once; deletes and reads work', () => {
   const cluster = startCluster('all low')
   expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
   const processes = cluster.nodes.map(({ process }) => process)
@@ -117,7 +115,7 @@ test('with all disks low writes are refused at once, and deletes and reads go on
   expect(cluster.runTo(3_000, () => cluster.nodes.every((node) => levelOf(node) === 'low'))).toBe(
     true
   )
-  // Each of them has to hear of the others.
+  // Wait until the nodes have exchanged their disk levels.
   cluster.run(1_500)
   for (const key of KEYS) {
     const [result, tookMs] = request(cluster, 'put', key)
@@ -128,17 +126,17 @@ test('with all disks low writes are refused at once, and deletes and reads go on
   expect(answers(cluster, 'delete')).toEqual(new Set(['ok']))
   for (const node of cluster.nodes) setFreeBytes(node, AMPLE_BYTES)
   expect(cluster.runTo(5_000, () => cluster.isHealthy)).toBe(true)
-  // As above: a node is well by itself before the others hear of it.
+  // Wait until the nodes have exchanged their disk levels.
   cluster.run(1_500)
   expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
   expect(cluster.nodes.map(({ process }) => process)).toEqual(processes)
 })
 
-test('others fill all disks in one moment: nobody ends, somebody leads, reads are answered', () => {
+test('nodes keep running, electing and reading when all disks fill at once', () => {
   const cluster = startCluster('filled')
   expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
   const client = cluster.clients[0] as SimulatedClient
-  // Writes are on their way in that moment.
+  // These writes are in flight when the disks fill.
   for (const key of KEYS) {
     const operation = { type: 'put', key: utf8(key), value: utf8('y'.repeat(900)) } as const
     client.call({ kind: 'mutate', operation }, 4_000, () => {})
@@ -159,7 +157,7 @@ test('others fill all disks in one moment: nobody ends, somebody leads, reads ar
     others.some(({ server }) => server?.host.get(group)?.raft.committedInTerm)
   expect(cluster.runTo(10_000, () => [0, 1, 2, 3, 4].every(isLed))).toBe(true)
   expect(answers(cluster, 'get')).toEqual(new Set(['ok']))
-  // It starts on a full disk, too.
+  // A node also starts on a full disk.
   first.boot()
   cluster.run(30_000)
   expect(answers(cluster, 'get')).toEqual(new Set(['ok']))
@@ -175,7 +173,7 @@ test('others fill all disks in one moment: nobody ends, somebody leads, reads ar
   expect(cluster.runTo(10_000, isWhole)).toBe(true)
 })
 
-test('a follower on a full disk takes no more, and catches up when it has room', () => {
+test('a follower on a full disk stops appending and catches up later', () => {
   const cluster = startCluster('full follower')
   const [node] = cluster.nodes as [SimulatedNode]
   const { process } = node
@@ -191,7 +189,7 @@ test('a follower on a full disk takes no more, and catches up when it has room',
   expect(node.process).toBe(process)
 })
 
-test('a low disk gives back what the log kept for others', () => {
+test('a node with a low disk drops the entries kept for lagging followers', () => {
   const cluster = startCluster('trimmed')
   for (let i = 0; i < 12; i++) expect(answers(cluster, 'put')).toEqual(new Set(['ok']))
   const logs = (): number[] =>

@@ -4,8 +4,8 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
 /**
- * Goal (R): the state never gets ahead of the log, not even that of a group without entries.
- * Method: syncs hang while the groups are made, so only the store gets on; then the power goes.
+ * Goal: the flushed state never gets ahead of the log, even for a group without entries. Method:
+ * hang the log syncs while the groups are created, then cut the power.
  */
 test('a group that is not in the log yet is not flushed', () => {
   for (let seed = 0; seed < 8; seed++) {
@@ -27,7 +27,7 @@ test('a group that is not in the log yet is not flushed', () => {
   }
 })
 
-test('once a node has ended, nothing of its state is written any more', () => {
+test('a stopped node flushes nothing', () => {
   const cluster = new SimulatedCluster(new Simulator('over'), {
     nodes: 1,
     replicas: 1,

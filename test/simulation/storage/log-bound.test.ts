@@ -7,8 +7,8 @@ import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
 
-// Goal: the log of a node stays within its bound, whatever single groups do. Method: one group is
-// written to without end, with tiny segments and a tiny bound.
+// Goal: no single group can make the log of a node exceed its limit. Method: continuous writes with
+// tiny segments and a tiny limit.
 
 const LIMITS = { segmentBytes: 4_096, flushMs: 50, logBytesMax: 100_000 }
 
@@ -31,7 +31,7 @@ function put(client: SimulatedClient, key: string, done: () => void): void {
   client.call({ kind: 'mutate', operation }, 4_000, done)
 }
 
-/** Puts one after the other; `count` tells how many were answered. */
+/** Puts in a closed loop. `count` is the number of replies so far. */
 function putForEver(cluster: SimulatedCluster, key: string, pauseMs = 0): { count: number } {
   const client = cluster.clients[0] as SimulatedClient
   const answered = { count: 0 }
@@ -53,7 +53,7 @@ const logBytes = ({ server }: SimulatedNode): number => server?.services.log.byt
 const oldest = ({ disk }: SimulatedNode): string | undefined =>
   disk.list().find((name) => name.endsWith('.segment'))
 
-test('groups that nobody writes to do not hold the log', () => {
+test('idle groups do not pin log segments', () => {
   const cluster = startCluster('idle groups', { nodes: 3, partitions: 1, kept: 10 })
   const before = cluster.nodes.map(oldest)
   const answered = putForEver(cluster, 'key')
@@ -65,7 +65,7 @@ test('groups that nobody writes to do not hold the log', () => {
   for (const [i, node] of cluster.nodes.entries()) expect(oldest(node)).not.toBe(before[i])
 })
 
-test('more entries are kept than the bound has room for', () => {
+test('the size limit overrides the number of entries to keep', () => {
   const cluster = startCluster('many kept', { nodes: 3, partitions: 2, kept: 1_000_000 })
   putForEver(cluster, 'key')
   cluster.run(20_000)
@@ -75,8 +75,8 @@ test('more entries are kept than the bound has room for', () => {
   }
 })
 
-/** Its entries can be neither applied nor dropped, for as long as the others are away. */
-test('a group without a majority does not hold the log', () => {
+/** Without a majority, entries can be neither applied nor dropped. */
+test('a group without a majority does not pin log segments', () => {
   const cluster = startCluster('stuck group', { nodes: 5, partitions: 16, kept: 10 })
   const victim = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
   const stuck = victim?.server?.host.get(1)
@@ -85,7 +85,7 @@ test('a group without a majority does not hold the log', () => {
     (node) => node !== victim && node.server?.host.get(1) !== undefined
   )
   expect(others).toHaveLength(2)
-  // A fifth of the bound, which no single turn moves.
+  // A fifth of the limit, which is too much to move in one step.
   for (let seq = 1; seq <= 40; seq++) {
     expect(stuck.raft.propose(encodeBody(0, [aPut(seq)])).accepted).toBe(true)
   }

@@ -5,9 +5,8 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 
-// Goal: entries that the log writes once more are what they were, whoever is killed when. Method:
-// logs of tiny segments move entries all the time, needed or not, while nodes are killed right
-// after any change of a file, with and without their power.
+// Goal: entries moved out of old segments survive any crash. Method: move entries continuously and
+// kill nodes after random file changes, with and without power loss.
 
 const LIMITS = {
   segmentBytes: 1_024,
@@ -57,7 +56,7 @@ class Run {
     expect(this.cluster.runTo(20_000, () => this.#inFlight === 0)).toBe(true)
   }
 
-  /** Every increment that was answered is there, each once; all replicas have the same. */
+  /** Checks that every acknowledged increment counted once and that the replicas are equal. */
   check(): void {
     const values = new Map<string, number>()
     for (const key of this.#counts.keys()) {
@@ -119,7 +118,7 @@ class Run {
     )
   }
 
-  /** Not of the life of a node: a kill would end it. */
+  /** Uses a separate process, so that the event survives the kill of a node. */
   #after(ms: number, run: () => void): void {
     this.sim.schedule(this.#process, ms, 'moves', run)
   }

@@ -6,7 +6,7 @@ import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { replicaCounts, requestChange } from '../harness/cluster.ts'
 
-// Goal: a store that takes less than the log, or is slow, costs writes and no more.
+// Goal: a state store that is slower than the log only reduces write throughput.
 
 function startCluster(
   name: string,
@@ -30,7 +30,7 @@ interface Counts {
   refused: number
 }
 
-/** Puts so many values of `bytes` one after the other, `lanes` at a time. */
+/** Puts `count` values of `bytes` bytes in `concurrency` closed loops. */
 function load(
   cluster: SimulatedCluster,
   { bytes, concurrency = 1, count = Number.POSITIVE_INFINITY }: Load
@@ -52,7 +52,7 @@ function load(
   return counts
 }
 
-/** From now on a batch takes as long as its bytes need. */
+/** Limits the write bandwidth of the store. */
 function throttle({ store }: SimulatedNode, bytesPerMs: number): void {
   const write = store.write.bind(store)
   store.write = (batch, done) => {
@@ -63,7 +63,7 @@ function throttle({ store }: SimulatedNode, bytesPerMs: number): void {
   }
 }
 
-test('memory for what the store has not taken yet is bounded: more is refused', () => {
+test('rejects writes to keep unflushed data bounded', () => {
   const unflushedBytesMax = 300_000
   const cluster = startCluster('debt', { limits: { unflushedBytesMax } })
   for (const node of cluster.nodes) throttle(node, 100)
@@ -81,7 +81,7 @@ test('memory for what the store has not taken yet is bounded: more is refused', 
   expect(counts.ok).toBeGreaterThan(500)
 })
 
-test('states travel though each flush takes longer than the time between two', () => {
+test('sends snapshots even if a flush takes longer than the flush interval', () => {
   const cluster = startCluster('slow', { nodes: 4, partitions: 8, limits: { logEntriesKept: 10 } })
   load(cluster, { bytes: 500 })
   for (const { store } of cluster.nodes) store.delayMs = 1_100
@@ -90,7 +90,7 @@ test('states travel though each flush takes longer than the time between two', (
   expect(cluster.runTo(120_000, () => replicaCounts(cluster).node2 === 0)).toBe(true)
 })
 
-test('a state that travels for longer than the log keeps arrives', () => {
+test('a move completes even if its snapshot outlasts the log retention', () => {
   const small = { appendBytesMax: 1_000, inflightAppendsMax: 2 }
   const log = { segmentBytes: 4_096, logBytesMax: 180_000, logEntriesKept: 10, flushMs: 100 }
   const limits = { ...log, ...small }

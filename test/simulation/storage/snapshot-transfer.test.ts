@@ -4,15 +4,15 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { awaitResult, fill, hasNoMoves, requestChange, startCluster } from '../harness/cluster.ts'
 
-// Goal: a state that takes long arrives, whatever interrupts it, and leaves the network to others.
+// Goal: a long snapshot transfer respects its rate limit and completes despite interruptions.
 
 const VALUES = 30
 const VALUE_BYTES = 50_000
 const RATE = 100_000
-/** The state of one partition at that rate. */
+/** Transfer time of the large partition at RATE. */
 const WHOLE_MS = (VALUES * VALUE_BYTES * 1_000) / RATE
 
-/** Three nodes and a fourth to join; a partition of them is large, and states travel slowly. */
+/** Returns a cluster that is slowly sending a large partition to a fourth node. */
 function slowlyMoving(seed: string): SimulatedCluster {
   const cluster = startCluster(seed, 4, 1)
   for (let i = 0; i < VALUES; i++) {
@@ -25,7 +25,7 @@ function slowlyMoving(seed: string): SimulatedCluster {
   }
   const rate = { type: 'set', settings: { moveBytesPerSecond: RATE } } as const
   expect(requestChange(cluster, rate)).toBe('')
-  // All of it moves, wherever it is: to a cluster of four copies.
+  // With four replicas, the new node receives every partition.
   expect(requestChange(cluster, { type: 'set', settings: { replicas: 4 } })).toBe('')
   cluster.nodes[3]?.boot()
   const isOnItsWay = (): boolean => receiving(cluster) === 1 && sent(cluster).sent >= 7
@@ -45,7 +45,7 @@ function sent({ nodes }: SimulatedCluster): { readonly sent: number; readonly fa
 const hasArrived = (cluster: SimulatedCluster): boolean =>
   receiving(cluster) === 0 && hasNoMoves(cluster)
 
-test('a state takes the time that its rate gives it, and a changed rate holds at once', () => {
+test('a transfer respects the rate limit, and a new limit applies at once', () => {
   const cluster = slowlyMoving('paced')
   expect(cluster.runTo(WHOLE_MS / 2, () => hasArrived(cluster))).toBe(false)
   const rate = { type: 'set', settings: { moveBytesPerSecond: 100 * RATE } } as const
@@ -53,7 +53,7 @@ test('a state takes the time that its rate gives it, and a changed rate holds at
   expect(cluster.runTo(WHOLE_MS / 10, () => hasArrived(cluster))).toBe(true)
 })
 
-test('a state goes on where it was when a cut is over', () => {
+test('a transfer resumes after a network partition', () => {
   const cluster = slowlyMoving('resumed')
   cluster.run(WHOLE_MS / 2)
   const heal = cluster.network.partition(['node4'], ['node1', 'node2', 'node3'])
@@ -64,7 +64,7 @@ test('a state goes on where it was when a cut is over', () => {
   expect(cluster.divergence).toBe(undefined)
 })
 
-test('who has lost what it had of a state is sent all of it', () => {
+test('a transfer starts over when the receiver restarts', () => {
   const cluster = slowlyMoving('anew')
   cluster.run(WHOLE_MS / 2)
   cluster.nodes[3]?.kill()
@@ -75,7 +75,7 @@ test('who has lost what it had of a state is sent all of it', () => {
   expect(cluster.divergence).toBe(undefined)
 })
 
-test('a node whose disk hangs keeps no other waiting for its states', () => {
+test('a receiver with a hung disk does not block transfers to other nodes', () => {
   const cluster = new SimulatedCluster(new Simulator('hung'), {
     nodes: 5,
     replicas: 5,

@@ -12,22 +12,20 @@ import { Workers, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 4_000
 const PAUSE_MS_MAX = 250
-/** Who look and move at once through one caller: those of one client have to take turns. */
+/** Several loops per caller exercise the client's per-key queues. */
 const CONCURRENCY = 2
-/** In partitions of their own, where there are as many. */
+/** In different partitions if possible. */
 const KEYS: readonly string[] = ['coin/here', 'coin/there', 'coin/away']
 
-/** Where the coin lies, and how often it was moved. */
 interface Coin {
   readonly location: string
   readonly moves: number
 }
 
 /**
- * Goal: what the library reads as a snapshot stood there at one moment, also where keys come and
- * go. Method: one coin wanders between keys that are absent while it is elsewhere, by transactions
- * of the library that count its moves; whoever looks must see it once, and no older than it was
- * seen before.
+ * Goal: snapshot reads are atomic, even for keys that are created and deleted. Method: transactions
+ * move one coin between otherwise absent keys and count its moves. Every snapshot must contain the
+ * coin once, and the count must never decrease.
  */
 export class CoinWorkload {
   readonly #workers: Workers
@@ -37,7 +35,6 @@ export class CoinWorkload {
     this.#workers = new Workers(callers, deps)
   }
 
-  /** Calls made. */
   get calls(): number {
     return this.#workers.calls
   }
@@ -56,14 +53,12 @@ export class CoinWorkload {
     this.#workers.isRunning = false
   }
 
-  /** Requires: stopped, nothing in flight, no faults. */
   readAll(): void {
     this.#read(this.#workers.first, (seen) => {
       if (seen === 'unseen') this.readAll()
     })
   }
 
-  /** Throws Violation. Requires: `readAll`, and nothing in flight. */
   check(): void {
     const violation = checkCoin(this.#events)
     if (violation !== undefined) throw new Violation(`the coin: ${violation}`)
@@ -76,7 +71,7 @@ export class CoinWorkload {
     })
   }
 
-  /** `unseen`: nobody answered. Undefined: there is no coin yet. */
+  /** Passes `unseen` if the read failed, and undefined if there is no coin yet. */
   #read(caller: Caller, done: (seen: Coin | 'unseen' | undefined) => void): void {
     const { now: called, process, random } = this.#workers
     const end = this.#workers.begin()
@@ -123,7 +118,7 @@ export class CoinWorkload {
     )
   }
 
-  /** Holds only while the coin lies where it was seen; or while there is none. */
+  /** Builds a transaction that moves the coin only if it is unchanged, or creates the coin. */
   #request(seen: Coin | undefined, to: string, moves: number): TransactionRequest {
     const put = (location: string): TransactionStep => ({
       type: 'put',
@@ -139,12 +134,12 @@ export class CoinWorkload {
     const from = utf8(seen.location)
     const isUnchanged = { type: 'value', key: from, value: utf8(String(seen.moves)) } as const
     const steps: TransactionStep[] = [{ type: 'delete', key: from }, put(to)]
-    // To and fro at once: it lies where it lay, and has moved.
+    // Move the coin away and back in one transaction.
     if (this.#workers.random.below(4) === 0)
       steps.push({ type: 'delete', key: utf8(to) }, put(seen.location))
-    // What is read in between is locked and checked, too.
+    // A read inside the transaction is locked and validated too.
     if (this.#workers.random.below(2) === 0) steps.unshift({ type: 'get', key: from })
-    // Whoever comes too late leaves a mark aside.
+    // Some transactions write another key if the condition fails.
     const missed: TransactionStep = { type: 'increment', key: utf8('coin/missed'), by: 1 }
     const otherwise = this.#workers.random.below(3) === 0 ? [missed] : []
     return { if: [isUnchanged], steps, otherwise }

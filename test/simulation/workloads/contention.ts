@@ -14,7 +14,7 @@ const KEYS = ['rush/a', 'rush/b', 'rush/c'] as const
 const PAUSE_MS_MAX = 400
 const AT_ONCE_MAX = 4
 const TIMEOUT_MS = 4_000
-/** What a rush on a calm cluster may take, and how many of each carrier are in it. */
+/** Time limit for a burst on a cluster without faults. */
 export const BURST_MS_MAX = 20_000
 const BURST_PER_CONTEXT = 3
 
@@ -24,15 +24,14 @@ type Completion =
 
 const DEAD = {
   code: 'unknown_outcome',
-  message: 'its process died',
+  message: 'the process died',
   outcome: 'unknown'
 } as const
 
 /**
- * Goal: of all who change the same few keys at once, by what they read or with plain writes, in
- * many clients and through many nodes, everybody gets through; each change counts once; and who
- * dies in the middle of it keeps nobody from his keys for long. Method: the library's own
- * transactions, as they are in the processes that run them, die and are paused.
+ * Goal: on contended keys every transaction and write succeeds eventually and counts once, and a
+ * crashed client does not block keys for long. Method: run the library's transactions inside client
+ * and node processes, which are killed and paused.
  */
 export class ContentionWorkload {
   calls = 0
@@ -71,8 +70,8 @@ export class ContentionWorkload {
   }
 
   /**
-   * All at once, and everybody must get through. Requires: stopped, nothing in flight, no faults,
-   * and coordinators that wait for as long as messages take.
+   * Starts concurrent transactions from all clients; all must succeed. Requires a stopped workload,
+   * no faults, and step timeouts above the round-trip time.
    */
   burst(): void {
     for (const context of this.#contexts) {
@@ -84,10 +83,9 @@ export class ContentionWorkload {
     }
   }
 
-  /** Requires: nothing in flight, no faults. */
   readAll(): void {
     const [context] = this.#contexts
-    if (context === undefined) throw new Violation('nobody can read what came of the rush')
+    if (context === undefined) throw new Violation('no client is available for the final reads')
     for (const key of KEYS) {
       this.#run(context, [{ type: 'get', key: utf8(key) }], BURST_MS_MAX, (end) => {
         const [got] = 'results' in end ? end.results : []
@@ -98,19 +96,18 @@ export class ContentionWorkload {
     }
   }
 
-  /** Throws Violation. Requires: `readAll`, and nothing in flight. */
   check(): void {
     if (this.#burstFailure !== undefined)
-      throw new Violation(`a rush on a calm cluster: ${this.#burstFailure}`)
+      throw new Violation(`a burst failed after the faults ended: ${this.#burstFailure}`)
     for (const [key, added] of this.#added) {
       const last = this.#last.get(key)
-      if (last === undefined) throw new Violation(`${key} cannot be read on a calm cluster`)
+      if (last === undefined) throw new Violation(`${key} cannot be read after the faults ended`)
       const [violation] = checkCounter(added, last)
       if (violation !== undefined) throw new Violation(`${key}: ${violation}`)
     }
   }
 
-  /** Everybody who runs transactions, in the lives they have now. */
+  /** The current remote clients and the local clients of the running nodes. */
   get #contexts(): readonly CallContext[] {
     const localClients = this.#cluster.intactNodes.flatMap(({ server, process }) => {
       return server === undefined || process?.paused ? [] : [server.localClient]
@@ -120,7 +117,7 @@ export class ContentionWorkload {
     )
   }
 
-  /** Most read two keys and write both; some write one without a look. */
+  /** Reads and increments two keys or, one time in four, touches a single key. */
   #change(context: CallContext, timeoutMs: number, done: (end: Completion) => void): void {
     const first = this.#random.below(KEYS.length)
     const second = (first + 1 + this.#random.below(KEYS.length - 1)) % KEYS.length
@@ -166,7 +163,7 @@ export class ContentionWorkload {
     })
   }
 
-  /** Something that ends once; if its process dies, it is over when nobody would wait any more. */
+  /** Tracks one operation. A timeout ends the operation if its process dies. */
   #begin(timeoutMs: number, done: (end: Completion) => void): (end: Completion) => void {
     this.calls++
     this.inFlight++

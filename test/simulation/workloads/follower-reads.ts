@@ -7,19 +7,18 @@ import { Workers, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 4_000
 const PAUSE_MS_MAX = 250
-/** Two lists that grow together, in partitions of their own where there are as many. */
+/** Two lists that grow together, in different partitions if possible. */
 const LISTS: readonly string[] = ['glance/left', 'glance/right']
-/** Then both begin anew: what comes later is looked for in vain. */
+/** Appends stop at this length. */
 const ELEMENTS_MAX = 60
 
 interface Added {
   readonly element: string
   readonly session: string
-  /** When its writer was told. */
+  /** When the commit was acknowledged. */
   readonly at: number
 }
 
-/** A read that asked for less than all there is. */
 interface FollowerRead {
   readonly list: string
   readonly consistency: 'session' | 'eventual'
@@ -30,9 +29,9 @@ interface FollowerRead {
 }
 
 /**
- * Goal: `session` and `eventual` reads keep their promises beside transactions: a session sees what
- * it committed, and an answer is no older than it says, whatever intents stand in its way. Method:
- * transactions that append to two lists, and reads of the nearest replica.
+ * Goal: despite pending intents, a `session` read sees the session's commits and an `eventual` read
+ * is no staler than it reports. Method: append to two lists in transactions and read them from the
+ * nearest replica.
  */
 export class FollowerReadWorkload {
   readonly #workers: Workers
@@ -46,7 +45,6 @@ export class FollowerReadWorkload {
     this.#now = deps.now
   }
 
-  /** Calls made. */
   get calls(): number {
     return this.#workers.calls
   }
@@ -64,8 +62,8 @@ export class FollowerReadWorkload {
   }
 
   /**
-   * Throws Violation. `rate`: that of the slowest clock; claims of `claimMsMax` and more rest on
-   * clocks that somebody set.
+   * `rate` is the speed of the slowest clock. A reported staleness of `claimMsMax` or more is not
+   * checked, because it may come from a wall clock that jumped.
    */
   check({ rate, claimMsMax }: { readonly rate: number; readonly claimMsMax: number }): void {
     for (const read of this.#reads) {
@@ -79,10 +77,10 @@ export class FollowerReadWorkload {
       )
       const missed = required.find(({ element }) => !read.elements.includes(element))
       if (missed === undefined) continue
-      const claim = consistency === 'session' ? '' : ` that is said to be ${ageMs} ms old`
+      const claim = consistency === 'session' ? '' : ` with staleness ${ageMs} ms`
       throw new Violation(
-        `a glance at ${list}: the ${consistency} read of ${session} at ${called}${claim} lacks ` +
-          `${missed.element}, which ${missed.session} was told of at ${missed.at}`
+        `${list}: the ${consistency} read of ${session} at ${called}${claim} lacks ` +
+          `${missed.element}, which was acknowledged to ${missed.session} at ${missed.at}`
       )
     }
   }
@@ -93,7 +91,7 @@ export class FollowerReadWorkload {
     else this.#followerRead(caller, drawn < 4 ? 'session' : 'eventual', done)
   }
 
-  /** To both lists, or to none. */
+  /** Appends to both lists atomically. */
   #append(caller: Caller, done: () => void): void {
     const { session } = caller
     const element = `e${++this.#drawn}`
@@ -142,7 +140,7 @@ export class FollowerReadWorkload {
     const called = this.#now()
     const list = this.#workers.oneOf(LISTS)
     this.#get(caller, list, consistency, (outcome) => {
-      // What one life of a client asked, another does not hear.
+      // Ignore the reply if the client has restarted.
       if (outcome.ok && outcome.kind === 'get' && caller.session === session) {
         const { record, stalenessMs } = outcome
         const text = record === undefined ? '' : (utf8Text(record.value) ?? '')

@@ -9,13 +9,13 @@ import type { Caller } from '../harness/callers.ts'
 import type { WorkloadDeps } from '../harness/workers.ts'
 import { isKnown, type RetriedRequest, Retrier, UNSENT } from './retrier.ts'
 
-/** An increment under an idempotency key, asked for by whoever likes, as often as they like. */
+/** An increment with an idempotency key. */
 interface Request extends RetriedRequest {
   readonly counter: string
   readonly by: number
   rival: Request | undefined
   answer: { readonly value: number; readonly revision: number } | undefined
-  /** It goes where its key is changed without taking its idempotency key before. */
+  /** Send directly to the counter's partition, without claiming the idempotency key first. */
   skipsClaim: boolean
 }
 
@@ -25,10 +25,9 @@ const TIMEOUT_MS = 4_000
 const BEGIN_EVERY_MS = 500
 
 /**
- * Goal: whatever happens to those who ask and to the nodes, each idempotency key has one effect and
- * one answer, and of two requests under one key one never happens. Method: increments, each sent
- * several times by several callers, at once and later, some with a rival; after all faults each is
- * sent until its fate is known, and the counters must hold exactly what was counted.
+ * Goal: each idempotency key has one effect and one answer, and at most one of two different
+ * requests with the same key runs. Method: send each increment several times through different
+ * callers, retry after the faults until its outcome is known, and check the counters.
  */
 export class IdempotentIncrementWorkload {
   readonly keys: readonly string[] = COUNTERS
@@ -42,7 +41,6 @@ export class IdempotentIncrementWorkload {
     )
   }
 
-  /** Requests sent. */
   get attempts(): number {
     return this.#retrier.workers.calls
   }
@@ -51,12 +49,10 @@ export class IdempotentIncrementWorkload {
     this.#retrier.workers.every(BEGIN_EVERY_MS, () => this.#begin())
   }
 
-  /** Asks for nothing new, and for all whose fate is not known until it is. */
   stop(): void {
     this.#retrier.workers.isRunning = false
   }
 
-  /** Whether every fate is known; asks again where it is not. Requires: stopped, and no faults. */
   get isSettled(): boolean {
     const { requests, workers } = this.#retrier
     for (const request of requests) {
@@ -65,7 +61,6 @@ export class IdempotentIncrementWorkload {
     return workers.inFlight === 0 && requests.every(isKnown)
   }
 
-  /** The last values, as `read` finds them. Throws Violation. */
   check(read: (counter: string) => Uint8Array | undefined): void {
     this.#retrier.checkRivals()
     for (const counter of COUNTERS) {
@@ -86,7 +81,7 @@ export class IdempotentIncrementWorkload {
       this.#retrier.begin(request)
       return
     }
-    // Of one partition, which alone decides between them then.
+    // Requests for the same counter need no claim, because one partition sees both.
     request.skipsClaim = rival.skipsClaim = isSameCounter && workers.random.below(2) === 0
     this.#retrier.begin(request, rival)
   }
@@ -125,13 +120,13 @@ export class IdempotentIncrementWorkload {
     if (result.type === 'counted') {
       const { value, revision } = result
       if (answer !== undefined && (answer.value !== value || answer.revision !== revision)) {
-        throw new Violation(`key ${id} counted to ${answer.value} and to ${value}`)
+        throw new Violation(`key ${id} returned both ${answer.value} and ${value}`)
       }
-      if (request.reused) throw new Violation(`key ${id} was refused as reused, and counted`)
-      if (rival?.answer !== undefined) throw new Violation(`key ${id} and its rival both counted`)
+      if (request.reused) throw new Violation(`key ${id} ran after it was rejected as reused`)
+      if (rival?.answer !== undefined) throw new Violation(`key ${id} and its rival both ran`)
       request.answer = { value, revision }
     } else if (result.type === 'not-run' && result.why === 'reused') {
-      if (answer !== undefined) throw new Violation(`key ${id} counted, and was refused as reused`)
+      if (answer !== undefined) throw new Violation(`key ${id} was rejected as reused after it ran`)
       if (rival === undefined) throw new Violation(`key ${id} was refused without a rival`)
       request.reused = true
     } else if (result.type !== 'not-run' || result.why === 'full') {

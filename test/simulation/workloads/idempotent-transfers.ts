@@ -12,33 +12,31 @@ import { type Caller, contextOf } from '../harness/callers.ts'
 import type { WorkloadDeps } from '../harness/workers.ts'
 import { isKnown, type RetriedRequest, Retrier, UNSENT } from './retrier.ts'
 
-/** A transaction under an idempotency key, asked for by whoever likes, as often as they like. */
+/** A transaction with an idempotency key. */
 interface Request extends RetriedRequest {
-  /** What its digest is made of. */
+  /** Determines the request digest. */
   readonly variant: number
   readonly body: TransactionRequest
   answer: (TransactionOutcome & { readonly ok: true }) | undefined
   /** The answer as text. */
   reported: string | undefined
-  /** It was asked for when its fate was known and all was calm. */
+  /** Whether the request was repeated after the faults ended and its outcome was known. */
   isConfirmed: boolean
 }
 
 const ACCOUNTS: readonly string[] = ['north', 'east', 'south', 'west']
 const FLAGS: readonly string[] = ['mark0', 'mark1', 'mark2']
-/** What else is read and written, for the results that it gives. */
+/** Extra keys that add variety to the results. */
 const NOTES: readonly string[] = ['note0', 'note1']
 const ATTEMPTS_MAX = 5
 const TIMEOUT_MS = 4_000
 const BEGIN_EVERY_MS = 750
 
 /**
- * Goal: whatever happens to those who ask and to the nodes, a transaction under an idempotency key
- * happens once, over any partitions, all who ask for it hear the same, conditions that did not hold
- * included, and of two requests under one key one never happens. Method: transfers between
- * accounts, blind and under conditions, each sent several times through several callers, some with
- * a rival; after all faults each is sent until its fate is known, and the accounts must hold
- * exactly what the answers say.
+ * Goal: a transaction with an idempotency key runs once, and every retry gets the same answer, even
+ * for failed conditions. At most one of two different requests with the same key runs. Method: send
+ * each transfer several times through different callers, retry after the faults until its outcome
+ * is known, and compare the balances with the answers.
  */
 export class IdempotentTransferWorkload {
   readonly #retrier: Retrier<Request>
@@ -52,7 +50,6 @@ export class IdempotentTransferWorkload {
     )
   }
 
-  /** Requests sent. */
   get attempts(): number {
     return this.#retrier.workers.calls
   }
@@ -61,20 +58,18 @@ export class IdempotentTransferWorkload {
     this.#retrier.workers.every(BEGIN_EVERY_MS, () => this.#begin())
   }
 
-  /** Asks for nothing new, and for all whose fate is not known until it is. */
   stop(): void {
     this.#retrier.workers.isRunning = false
   }
 
-  /** Whether every fate is known; asks again where it is not. Requires: stopped, and no faults. */
   get isSettled(): boolean {
     const { requests, workers } = this.#retrier
-    // One at a time: where nobody waits long for anybody, two can end each other for ever.
+    // One at a time: with short push timeouts, two transactions can abort each other forever.
     if (workers.inFlight === 0) {
       const next =
         requests.find((one) => !isKnown(one)) ?? requests.find(({ isConfirmed }) => !isConfirmed)
       if (next !== undefined) {
-        // Once more when it is known: the last word must be the first one.
+        // Repeat a finished request once, to check that the answer stays the same.
         next.isConfirmed = isKnown(next)
         this.#retrier.send(next)
       }
@@ -82,12 +77,10 @@ export class IdempotentTransferWorkload {
     return workers.inFlight === 0 && requests.every(isKnown)
   }
 
-  /** Keys whose last values `check` wants. */
   get keys(): readonly string[] {
     return ACCOUNTS.map(named)
   }
 
-  /** Throws Violation. */
   check(read: (key: string) => Uint8Array | undefined): void {
     this.#retrier.checkRivals()
     const moved = new Map<string, number>()
@@ -103,8 +96,7 @@ export class IdempotentTransferWorkload {
       const value = read(key)
       const final = value === undefined ? 0 : Number(utf8Text(value))
       const reported = moved.get(key) ?? 0
-      if (final !== reported)
-        throw new Violation(`${key} holds ${final}, and answers say ${reported}`)
+      if (final !== reported) throw new Violation(`${key} is ${final}; expected ${reported}`)
     }
   }
 
@@ -140,7 +132,7 @@ export class IdempotentTransferWorkload {
       { type: 'get', key: flag },
       { type: 'get', key: any(ACCOUNTS) }
     ]
-    // Of what is done otherwise half is written.
+    // Half of the `otherwise` branches write.
     if (this.#retrier.workers.random.below(2) === 0) {
       otherwise.push({ type: 'increment', key: any(ACCOUNTS), by: 100 })
     }
@@ -170,7 +162,8 @@ export class IdempotentTransferWorkload {
     if (!outcome.ok) {
       const { code } = outcome.failure
       if (code !== 'idempotency_reused') return
-      if (request.answer !== undefined) throw new Violation(`transfer ${id} ran, then was reused`)
+      if (request.answer !== undefined)
+        throw new Violation(`transfer ${id} was rejected after it ran`)
       if (rival === undefined) throw new Violation(`transfer ${id} was refused without a rival`)
       request.reused = true
       return
@@ -179,7 +172,7 @@ export class IdempotentTransferWorkload {
     if (reported !== undefined && reported !== text) {
       throw new Violation(`transfer ${id} was answered with ${reported}, then with ${text}`)
     }
-    if (request.reused) throw new Violation(`transfer ${id} was refused as reused, and ran`)
+    if (request.reused) throw new Violation(`transfer ${id} ran after it was rejected as reused`)
     if (rival?.answer !== undefined) throw new Violation(`transfer ${id} and its rival both ran`)
     request.reported = text
     request.answer = outcome

@@ -8,10 +8,10 @@ import type { Table } from '../../../src/state/rows.ts'
 import { type StateLimits, StateMachine } from '../../../src/state/state-machine.ts'
 import { type TruthAt, textOf } from '../checkers/scans.ts'
 
-/** Where every group begins: see open-replicas.ts. */
+/** The initial snapshot of every group; see open-replicas.ts. */
 const FIRST = { index: 1, term: 1 } as const
 
-/** What a key was from `index` on. */
+/** The state of a key from `index` on. */
 interface Version {
   readonly index: number
   readonly truth: TruthAt
@@ -22,7 +22,7 @@ interface Group {
   readonly versions: ReadonlyMap<string, Version[]>
 }
 
-/** Keeps no order, and nothing on a disk. */
+/** An unordered in-memory table. */
 class PlainTable implements Table {
   readonly #records = new Map<string, Uint8Array>()
 
@@ -37,13 +37,13 @@ class PlainTable implements Table {
 }
 
 /**
- * What some keys were at every index of their groups, by a state machine of its own that applies
- * each entry once, as soon as any replica does. It has no overlay, no store and no snapshots.
+ * Tracks the state of some keys at every log index. Applies each entry to a separate state machine,
+ * without the write-back cache, the store or snapshots.
  */
 export class KeyModel {
   readonly #groups = new Map<GroupId, Group>()
 
-  /** `limits`: those of the cluster, for they decide what a command does. */
+  /** `limits` must equal those of the nodes, because they affect the results of commands. */
   constructor(keys: readonly string[], partitions: number, limits: Partial<StateLimits>) {
     for (let partition = 0; partition < partitions; partition++) {
       const group = groupOfPartition(partition)
@@ -67,7 +67,7 @@ export class KeyModel {
     }
   }
 
-  /** Requires: some replica has applied `index`. */
+  /** Some replica must have applied `index`. */
   at(group: GroupId, index: number): readonly TruthAt[] {
     const versions = this.#groups.get(group)?.versions ?? new Map<string, Version[]>()
     return [...versions.values()].flatMap((list) => {

@@ -10,18 +10,18 @@ import { type Append, checkGuarded, checkTenures, type Tenure } from '../checker
 import { type Caller, clientCaller, HttpCaller, withChecks } from '../harness/callers.ts'
 
 const TIMEOUT_MS = 2_000
-/** A read may have to wait until a transaction is ended whose coordinator is gone. */
+/** A read may wait for the recovery of a transaction whose coordinator died. */
 const LAST_READ_MS = 10_000
 const PAUSE_MS_MAX = 400
 const TTL_MS_MIN = 300
 const TTL_MS_MAX = 2_000
-/** Who waits longer than so many renewals gives up. */
+/** A waiter leaves the queue after this many polls. */
 const POLLS_MAX = 12
-/** A transaction of two partitions takes some milliseconds. */
+/** About the duration of a transaction over two partitions. */
 const EARLY_RELEASE_MS_MAX = 20
 const NAMES = ['lock/a', 'lock/b'] as const
 
-/** One acquire, and what comes of it. */
+/** One attempt to acquire a lock. */
 interface Attempt {
   readonly caller: Caller
   readonly lock: string
@@ -30,20 +30,19 @@ interface Attempt {
   readonly ttlMs: number
   readonly called: number
   ticket: number | undefined
-  /** When the request was sent that was answered last. */
+  /** Send time of the last request that extended the lease. */
   sent: number
   polls: number
 }
 
 /**
- * Goal: a lock has one holder at a time, by everybody's own count; those who wait come in in their
- * order; what is written under a lock, by read and fenced write, is never lost, whatever becomes of
- * holders. Method: workers that acquire two locks, shared or not, wait by all that there is for it,
- * leave, renew late, stand still for three ttls, vanish; and lists that they append to.
+ * Goal: locks are mutually exclusive and fair, and no fenced write is lost when holders fail.
+ * Method: workers acquire two locks and append to the lists that the locks protect. They also leave
+ * queues, renew late, stall for three TTLs and disappear.
  */
 export class LockWorkload {
   calls = 0
-  /** Those who want, have or wait for a lock; each has one call in flight at most. */
+  /** The number of workers that acquire, hold or wait for a lock. */
   inFlight = 0
   readonly #cluster: SimulatedCluster
   readonly #callers: readonly Caller[]
@@ -70,12 +69,10 @@ export class LockWorkload {
     for (const caller of [...this.#callers, ...this.#callers]) this.#next(caller)
   }
 
-  /** Nobody acquires anything more. */
   stop(): void {
     this.#working = false
   }
 
-  /** Looks at the lists. Requires: stopped, nothing in flight, no faults. */
   readAll(): void {
     const caller = this.#callers[0] as Caller
     for (const lock of NAMES) {
@@ -87,19 +84,17 @@ export class LockWorkload {
     }
   }
 
-  /** Throws Violation. */
   check(): void {
     const violations = checkTenures(this.#tenures)
     for (const lock of NAMES) {
       const elements = this.#lists.get(lock)
-      if (elements === undefined) violations.push(`what ${lock} guards cannot be read`)
+      if (elements === undefined) violations.push(`the list protected by ${lock} cannot be read`)
       else violations.push(...checkGuarded(elements, this.#appends.get(lock) ?? []))
     }
     const [violation] = violations
     if (violation !== undefined) throw new Violation(`locks: ${violation}`)
   }
 
-  /** This is over. */
   #finish(caller: Caller): void {
     this.inFlight--
     this.#next(caller)
@@ -136,7 +131,7 @@ export class LockWorkload {
     })
   }
 
-  /** By the request that is held open, by renewals, or not any longer. */
+  /** At random: long-polls for the grant, polls by renewing, or leaves the queue. */
   #wait(attempt: Attempt): void {
     const { caller, ttlMs } = attempt
     const number = attempt.ticket as number
@@ -164,7 +159,7 @@ export class LockWorkload {
       if (verdict?.type === 'queued' || verdict?.type === 'granted') attempt.sent = sent
       if (verdict?.type === 'granted') this.#granted(attempt, verdict.token)
       else if (verdict?.type === 'queued') this.#wait(attempt)
-      // Its place goes by itself, if it still has one.
+      // A remaining queue entry will expire.
       else this.#finish(attempt.caller)
     })
   }
@@ -188,7 +183,7 @@ export class LockWorkload {
 
   #hold(attempt: Attempt, tenure: Tenure): void {
     const drawn = this.#working ? this.#random.below(10) : 5
-    // Its process dies, as far as the lock can tell.
+    // Abandon the lock, as a crashed holder would.
     if (drawn < 1) this.#finish(attempt.caller)
     else if (drawn < 4) this.#renewLater(attempt, tenure)
     else if (drawn < 6) this.#release(attempt, tenure)
@@ -196,7 +191,7 @@ export class LockWorkload {
     else this.#append(attempt, tenure)
   }
 
-  /** Most of the time short, now and then far longer than the lease. */
+  /** One pause in four is far longer than the lease. */
   #pause({ ttlMs }: Attempt, _: Tenure, next: () => void): void {
     const isLong = this.#random.below(4) === 0
     this.#process.timers.after(isLong ? 3 * ttlMs : this.#random.below(ttlMs), next)
@@ -230,7 +225,7 @@ export class LockWorkload {
     })
   }
 
-  /** Reads the list, and writes it with one more, however late. */
+  /** Reads the list, pauses, and appends an element with a fenced write. */
   #append(attempt: Attempt, tenure: Tenure): void {
     const { caller, lock } = attempt
     const { token } = tenure
@@ -248,13 +243,13 @@ export class LockWorkload {
           writes: [{ type: 'put', key: listOf(lock), value }],
           inOrder: this.#random.below(4) === 0
         } as const
-        // It gives the lock up in the middle of its own write.
+        // Some holders release the lock while their write is in flight.
         const releasesEarly = this.#random.below(6) === 0
         this.inFlight += releasesEarly ? 1 : 0
         this.#call(caller, operation, TIMEOUT_MS, (outcome) => {
           const known = outcomeOf(outcome)
           this.#appends.get(lock)?.push({ element, token, outcome: known })
-          // One whose fate is not known may come late: nothing may be built on what was read since.
+          // A write with an unknown outcome may still apply, so its token must not be used again.
           if (releasesEarly) this.inFlight--
           else if (known === 'unknown') this.#release(attempt, tenure)
           else this.#hold(attempt, tenure)
@@ -312,7 +307,7 @@ export class LockWorkload {
     caller.call(operation, timeoutMs, done, () => done(undefined))
   }
 
-  /** What a leader whose clock is fast gives at least. */
+  /** Returns the duration of the lease on the fastest clock. */
   #leaseMs({ ttlMs }: Attempt): number {
     const fastest = Math.max(1, ...this.#cluster.nodes.map(({ clockRate }) => clockRate))
     return ttlMs / fastest - 1
@@ -324,7 +319,7 @@ export class LockWorkload {
 }
 
 const nameOf = ({ lock }: Attempt) => ({ guard: false, key: utf8(lock) })
-/** Of two partitions or more, one lock has its list in its own and the other in another one. */
+/** With several partitions, one list is in the partition of its lock and the other is not. */
 const listOf = (lock: string): Uint8Array => utf8(`guarded/${lock}`)
 
 function outcomeOf(outcome: CallOutcome | undefined): Append['outcome'] {

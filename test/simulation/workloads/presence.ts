@@ -4,7 +4,7 @@ import type { Caller } from '../harness/callers.ts'
 import { CoinWorkload } from './coin.ts'
 import { WriteSkewWorkload } from './write-skew.ts'
 
-/** What comes and goes by transactions: a coin in some runs, lamps in others, or both. */
+/** Runs one or both of the workloads whose transactions create and delete keys. */
 export class PresenceWorkloads {
   readonly #all: readonly (CoinWorkload | WriteSkewWorkload)[]
 
@@ -34,12 +34,10 @@ export class PresenceWorkloads {
     for (const one of this.#all) one.stop()
   }
 
-  /** Requires: stopped, nothing in flight, no faults. */
   readAll(): void {
     for (const one of this.#all) one.readAll()
   }
 
-  /** Throws Violation. Requires: `readAll`, and nothing in flight. */
   check(): void {
     for (const one of this.#all) one.check()
   }

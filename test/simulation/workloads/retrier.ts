@@ -4,14 +4,14 @@ import { Violation } from '../../../src/simulation/violation.ts'
 import type { Caller } from '../harness/callers.ts'
 import { callersOf, Workers, type WorkloadDeps } from '../harness/workers.ts'
 
-/** What became of a request under an idempotency key. */
+/** The state of a request with an idempotency key. */
 export interface RetriedRequest {
   readonly id: number
-  /** Another request under the same key. */
+  /** A different request with the same key. */
   rival: RetriedRequest | undefined
   attempts: number
   inFlight: number
-  /** What all who ask must hear. */
+  /** The first answer. Every retry must get the same one. */
   answer: unknown
   reused: boolean
 }
@@ -24,10 +24,10 @@ export const UNSENT = {
   reused: false
 }
 
-/** What the clocks of those who ask are off by. */
+/** Maximum clock skew of the callers. */
 const SKEW_MS = 10_000
 
-/** Asks for requests under idempotency keys again and again, through whoever is there. */
+/** Sends requests with idempotency keys repeatedly, through random callers. */
 export class Retrier<Request extends RetriedRequest> {
   readonly workers: Workers
   readonly requests: Request[] = []
@@ -35,7 +35,7 @@ export class Retrier<Request extends RetriedRequest> {
   readonly #attemptsMax: number
   readonly #send: (request: Request, caller: Caller, done: () => void) => void
 
-  /** `send` asks for a request once, and calls `done` when that is over, at least once. */
+  /** `send` makes one attempt and calls `done` at least once. */
   constructor(
     cluster: SimulatedCluster,
     deps: WorkloadDeps & { readonly attemptsMax: number },
@@ -47,7 +47,7 @@ export class Retrier<Request extends RetriedRequest> {
     this.#send = send
   }
 
-  /** Those under one key: the first of them is asked for several times, all others once for now. */
+  /** Sends `request` up to three times concurrently, and `rival` once. */
   begin(request: Request, rival?: Request): void {
     this.requests.push(request)
     if (rival !== undefined) {
@@ -74,15 +74,15 @@ export class Retrier<Request extends RetriedRequest> {
     })
   }
 
-  /** Until when a request that is sent now may run, by what its sender takes for the time. */
+  /** The deadline for a request sent now, by the sender's clock. */
   get notAfter(): number {
     return this.#time() + IDEMPOTENT_REQUEST_TTL_MS
   }
 
-  /** Throws Violation where one was refused for a rival that has no answer either. */
+  /** Checks that a request is rejected as reused only if its rival succeeded. */
   checkRivals(): void {
     const lost = this.requests.find(({ reused, rival }) => reused && rival?.answer === undefined)
-    if (lost !== undefined) throw new Violation(`nobody has the idempotency key ${lost.id}`)
+    if (lost !== undefined) throw new Violation(`no request with idempotency key ${lost.id} ran`)
   }
 
   #later(request: Request): void {
@@ -94,7 +94,7 @@ export class Retrier<Request extends RetriedRequest> {
     })
   }
 
-  /** That of the cluster, as far as a door knows; right again when all is calm. */
+  /** Returns a skewed time during the run, and the cluster's time after the workload stops. */
   #time(): number {
     const { random, process, isRunning } = this.workers
     if (isRunning) return process.clock.wall() + random.below(2 * SKEW_MS) - SKEW_MS

@@ -18,16 +18,15 @@ const SCAN_EVERY_MS = 250
 const TTL_MS_MAX = 2_000
 const KEYS = 24
 
-/** Keys that lie between those of others. */
+/** These keys sort between the keys of other workloads. */
 export const RANGED: readonly string[] = Array.from({ length: KEYS }, (_, i) => {
   return `range${String(i).padStart(2, '0')}`
 })
 
 /**
- * Goal: a page shows all that stood in its group at one moment, and nothing else; pages follow each
- * other without gaps, and a scan merges them in order; whatever is written meanwhile, singly, by
- * transactions over groups, or ended by a ttl, and whoever leads. Method: changes and scans of few
- * keys; each page is held against what the entries of the group say at the index it stands on.
+ * Goal: each page is a snapshot of its group, and a scan merges pages in order and without gaps,
+ * despite concurrent writes, transactions, expiries and leader changes. Method: compare each page
+ * with a model of its group at the page's applied index.
  */
 export class ScanWorkload {
   readonly #workers: Workers
@@ -43,7 +42,6 @@ export class ScanWorkload {
     cluster.invariants.subscribe((replica, entries) => this.#model.applied(replica, entries))
   }
 
-  /** Calls made. */
   get calls(): number {
     return this.#workers.calls
   }
@@ -57,12 +55,10 @@ export class ScanWorkload {
     this.#workers.every(SCAN_EVERY_MS, () => this.#scan(this.#workers.randomCaller()))
   }
 
-  /** Begins nothing more. */
   stop(): void {
     this.#workers.isRunning = false
   }
 
-  /** One scan of everything. Requires: stopped, and no faults. */
   readAll(): void {
     this.#scan(this.#workers.first, true)
   }
@@ -94,7 +90,7 @@ export class ScanWorkload {
     return { type: 'put', key, value: utf8(`v${++this.#drawn}`), ...ttl }
   }
 
-  /** `mustEnd`: a failure is a breach. */
+  /** With `mustEnd`, a failed scan is a violation. */
   #scan(caller: Caller, mustEnd = false): void {
     const drawn = this.#workers.random.below(6)
     const consistency = drawn < 4 || mustEnd ? 'strong' : drawn < 5 ? 'session' : 'eventual'
@@ -125,7 +121,7 @@ export class ScanWorkload {
           const [violation] = checkScan(seen)
           if (violation !== undefined) throw new Violation(`a scan: ${violation}`)
         } else if (!batch.ok && mustEnd) {
-          throw new Violation(`a scan fails on a calm cluster: ${batch.failure.message}`)
+          throw new Violation(`a scan failed after the faults ended: ${batch.failure.message}`)
         }
         end()
       })
@@ -138,7 +134,7 @@ export class ScanWorkload {
     return { start, end }
   }
 
-  /** `caller`, whose every page is checked as it comes. */
+  /** Returns a context that checks every page and adds it to `pages`. */
   #context(caller: Caller, pages: SeenPage[]): ScanContext {
     const { clock, timers } = this.#workers.process
     return {
@@ -162,7 +158,7 @@ export class ScanWorkload {
     }
   }
 
-  /** Of few keys only small pages are several. */
+  /** Lowers the page size, so that few keys span several pages. */
   #smaller(operation: CallOperation): CallOperation {
     if (operation.kind !== 'scan') return operation
     const entriesMax = 1 + this.#workers.random.below(6)
@@ -170,7 +166,7 @@ export class ScanWorkload {
   }
 }
 
-/** Without the keys of others, of which nothing is known. */
+/** Drops the keys of other workloads, which the model does not track. */
 function onlyRanged(page: SeenPage): SeenPage {
   return { ...page, entries: page.entries.filter(([key]) => key.startsWith('range')) }
 }

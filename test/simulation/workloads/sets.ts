@@ -8,25 +8,23 @@ import type { Caller } from '../harness/callers.ts'
 import { callersOf, Workers, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 4_000
-/** Of an element, on average. */
 const ADD_EVERY_MS = 200
 const READ_EVERY_MS = 500
-/** Of a read while there are faults; the last one looks for all. */
+/** Does not apply to the final read, which covers all keys. */
 const KEYS_PER_READ_MAX = 6
-/** Updates of the list that met another one first. */
+/** Maximum number of retries after a compare-and-set conflict. */
 const TRIES_MAX = 8
 const LIST = utf8('list')
 
-/** What a call came to: `conflict` and `failed` are sure to have done nothing. */
+/** `conflict` and `failed` guarantee that the call had no effect. */
 type CallResult =
   | { readonly type: 'read'; readonly text: string; readonly revision: number }
   | { readonly type: 'written' | 'conflict' | 'failed' | 'unknown' }
 
 /**
- * Goal: nothing that was added is ever lost, and nothing comes of itself, however long ago it was
- * written: hot keys are overwritten soon, and hide what a store forgot. Method: two sets that only
- * grow, one a key for each element, the other one list that many update by compare-and-set; read
- * under faults, and whole in the end.
+ * Goal: no old write is lost and no element appears unwritten. Workloads that overwrite hot keys
+ * would hide such a loss. Method: two grow-only sets, one with a key per element and one in a
+ * single list that is updated by compare-and-set.
  */
 export class SetWorkload {
   readonly #workers: Workers
@@ -40,7 +38,6 @@ export class SetWorkload {
     this.#workers = new Workers(callersOf(cluster, deps.process), deps)
   }
 
-  /** Calls made. */
   get calls(): number {
     return this.#workers.calls
   }
@@ -54,16 +51,14 @@ export class SetWorkload {
     this.#workers.every(READ_EVERY_MS, () => this.#read())
   }
 
-  /** Adds nothing more. */
   stop(): void {
     this.#workers.isRunning = false
   }
 
-  /** Looks for every element. Requires: stopped, nothing in flight, and no faults. */
   readAll(): void {
     const { first } = this.#workers
     const elements = [...new Set(this.#adds.map(({ element }) => element))]
-    // A few at a time: a client takes only so many.
+    // Read in batches to stay below the client's concurrency limit.
     const next = (): void => {
       const some = elements.splice(0, 50)
       if (some.length > 0) this.#readKeys(first, some, next)
@@ -72,7 +67,6 @@ export class SetWorkload {
     this.#readList(first, () => {})
   }
 
-  /** Throws Violation. Requires: `readAll`, and nothing in flight. */
   check(): void {
     for (const [name, verdict] of [
       ['keys', checkSet(this.#adds, this.#reads, 'keys')],
@@ -99,7 +93,7 @@ export class SetWorkload {
     }
   }
 
-  /** Reads the list and puts it back with the element behind, if nobody else did meanwhile. */
+  /** Appends the element by compare-and-set. */
   #append(adding: Adding, tries: number): void {
     const { caller, element } = adding
     const end = (result: CallResult): void => void this.#listAdds.push(this.#ended(adding, result))
@@ -135,7 +129,7 @@ export class SetWorkload {
     this.#readKeys(this.#workers.randomCaller(), [...new Set(drawn)], () => {})
   }
 
-  /** Each key is a get of its own; those that are not answered are not asked for. */
+  /** Reads each key separately. Keys whose read fails are left out of the history. */
   #readKeys(caller: Caller, elements: readonly string[], done: () => void): void {
     const called = this.#workers.now
     const queried = new Set<string>()

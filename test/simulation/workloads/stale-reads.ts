@@ -5,15 +5,14 @@ import { clientCaller, HttpCaller, withChecks } from '../harness/callers.ts'
 import { Workers, type WorkloadDeps } from '../harness/workers.ts'
 
 const EVERY_MS = 25
-/** Short: who waits for a leader that is gone asks nothing new. */
+/** Short, so that calls do not pile up at a dead leader. */
 const TIMEOUT_MS = 700
 const KEYS = 16
 
 /**
- * Goal: no strong answer stands on an older state than anybody was told of before it was asked for,
- * also in the moments in which one leader is deposed, does not know it yet, and the next one writes
- * already. Method: many short calls from everywhere to all groups, judged by the oracle of answers
- * (by the index they stand on, so that any two calls to a group can tell of each other).
+ * Goal: strong reads are never stale, even while a deposed leader and its successor overlap.
+ * Method: many short calls to all groups. AnswerInvariants compares their applied indexes, so any
+ * two calls to a group check each other.
  */
 export class StaleReadWorkload {
   readonly #workers: Workers
@@ -21,7 +20,7 @@ export class StaleReadWorkload {
   constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {
     const clients = cluster.clients.map(clientCaller)
     const http = new HttpCaller(cluster, deps.process)
-    // Through the nodes as often as through clients: a deposed leader's own gateway trusts it last.
+    // Half of the calls use local clients, which are the last to notice a deposed local leader.
     const callers = [...clients, ...clients.map(() => http)]
     this.#workers = new Workers(
       callers.map((caller) => withChecks(cluster, caller)),
@@ -29,7 +28,6 @@ export class StaleReadWorkload {
     )
   }
 
-  /** Calls made. */
   get calls(): number {
     return this.#workers.calls
   }

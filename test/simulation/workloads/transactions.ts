@@ -13,18 +13,17 @@ import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from '../ha
 import { PresenceWorkloads } from './presence.ts'
 
 const TIMEOUT_MS = 4_000
-/** Of one caller, between two transactions: some runs are crowded. */
+/** Maximum pause between two transactions of a caller. Each run draws one value. */
 const PAUSES_MS_MAX = [50, 300] as const
 const LISTS_MAX = 5
-/** A list that is longer is left alone, and another one begun. */
+/** A longer list is replaced by a new one. */
 const ELEMENTS_MAX = 40
 const ACCOUNTS: readonly string[] = ['ann', 'bob', 'cyd', 'dee']
 
-/** What a strong read showed: what a later check of it needs. */
 interface KeyRead {
   readonly key: string
   readonly text: string
-  /** 0: there was no such key. */
+  /** 0 if the key was absent. */
   readonly revision: number
   readonly applied: number
   readonly absentSince: number
@@ -33,10 +32,8 @@ interface KeyRead {
 type Completion = Decision | { readonly type: 'failed' | 'unknown' }
 
 /**
- * Goal: transactions over any keys, and plain reads and writes beside them, are as if done one
- * after the other, in an order that fits real time; money neither comes nor goes. Method: lists
- * that transactions read and append to, judged by their dependencies; and transfers between
- * accounts, some guarded by what was read, some blind.
+ * Goal: transactions and single-key operations are strictly serializable. Method: a list-append
+ * workload checked for dependency cycles, and bank transfers that must preserve the total.
  */
 export class TransactionWorkload {
   readonly #cluster: SimulatedCluster
@@ -47,7 +44,7 @@ export class TransactionWorkload {
   readonly #bank: (Transfer | BankRead)[] = []
   readonly #pauseMsMax: number
   readonly #lists: string[]
-  /** So many of them are in use: the youngest. */
+  /** Only this many of the newest lists are in use. */
   readonly #listsMax: number
   readonly #presence: PresenceWorkloads
   #working = true
@@ -73,7 +70,6 @@ export class TransactionWorkload {
     })
   }
 
-  /** Calls made. */
   get calls(): number {
     return this.#calls + this.#presence.calls
   }
@@ -82,7 +78,7 @@ export class TransactionWorkload {
     return this.#inFlight + this.#presence.inFlight
   }
 
-  /** Transactions that were told to be committed, and to be aborted. */
+  /** The number of transactions reported as committed and as aborted. */
   get counts(): { readonly committed: number; readonly aborted: number } {
     const of = (outcome: string): number =>
       this.#history.filter((one) => one.outcome === outcome).length
@@ -101,13 +97,11 @@ export class TransactionWorkload {
     }
   }
 
-  /** Begins nothing more. */
   stop(): void {
     this.#working = false
     this.#presence.stop()
   }
 
-  /** Requires: stopped, nothing in flight, no faults. `inFlight` is 0 again when all was read. */
   readAll(): void {
     const [caller] = this.#callers as [Caller]
     for (const list of this.#lists) this.#readList(caller, list, () => {})
@@ -115,13 +109,12 @@ export class TransactionWorkload {
     this.#presence.readAll()
   }
 
-  /** Throws Violation. Requires: `readAll`, and nothing in flight. */
   check(): void {
     const [anomaly] = checkListAppend(this.#history)
     if (anomaly !== undefined) throw new Violation(`transactions: ${anomaly.message}`)
     const last = this.#bank.at(-1)
     if (last?.type !== 'read' || last.outcome !== 'ok') {
-      throw new Violation('the accounts could not be read on a calm cluster')
+      throw new Violation('the accounts cannot be read after the faults ended')
     }
     const opening = new Map(ACCOUNTS.map((account) => [account, 0]))
     const bank = { opening, closing: last.balances, isGuarded: false }
@@ -139,7 +132,7 @@ export class TransactionWorkload {
     else this.#readBank(caller, false, done)
   }
 
-  /** Reads some lists, appends to some of them, and looks at the others. */
+  /** Reads some lists and appends to a subset of them. */
   #transact(caller: Caller, done: () => void): void {
     const called = this.#now()
     const lists = this.#some(1 + this.#random.below(3), () => this.#list())
@@ -156,14 +149,14 @@ export class TransactionWorkload {
         const element = elements.get(one.key)
         if (element === undefined) return []
         const write = put(one.key, withElement(one.text, element))
-        // What is deleted and begun anew is another key that looks the same.
+        // Deleting and recreating a key in one transaction must act like a put.
         return this.#random.below(3) === 0 ? [{ type: 'delete', key: write.key }, write] : [write]
       })
       const completion = (end: Completion): void => {
         this.#record({ caller, called, steps }, end)
         done()
       }
-      // What is only read is validated by reading it again, in half of the cases.
+      // Half of the read-only transactions are validated by a second read.
       const isReadOnly = writes.length === 0 && this.#random.below(2) === 0
       if (isReadOnly) this.#validate(caller, observed, completion)
       else this.#commit(caller, { checks: observed.map(revisionCheck), writes }, completion)
@@ -205,7 +198,7 @@ export class TransactionWorkload {
     })
   }
 
-  /** Blind, or guarded by what was read; an increment each, or new balances. */
+  /** Either two blind increments, or a read followed by conditional puts. */
   #transfer(caller: Caller, done: () => void): void {
     const called = this.#now()
     const [from = '', to = ''] = this.#some(2, () => this.#account())
@@ -256,7 +249,7 @@ export class TransactionWorkload {
     })
   }
 
-  /** The second collect: what did not move between two reads held at one moment between them. */
+  /** Double collect: values that are unchanged between two reads coexisted between them. */
   #validate(
     caller: Caller,
     observed: readonly KeyRead[],
@@ -290,7 +283,7 @@ export class TransactionWorkload {
     })
   }
 
-  /** All at once; undefined: one of them was not answered. In the order of `keys`. */
+  /** Reads the keys concurrently. Passes undefined if any read fails. */
   #readAllOf(
     caller: Caller,
     keys: readonly string[],
@@ -355,7 +348,7 @@ export class TransactionWorkload {
     if (at >= this.#lists.length - this.#listsMax) this.#lists.push(`list${this.#lists.length}`)
   }
 
-  /** One of the youngest. */
+  /** Returns a random list among those in use. */
   #list(): string {
     return this.#lists[this.#lists.length - 1 - this.#random.below(this.#listsMax)] as string
   }
@@ -364,7 +357,7 @@ export class TransactionWorkload {
     return ACCOUNTS[this.#random.below(ACCOUNTS.length)] as string
   }
 
-  /** Up to `count` different ones. */
+  /** Draws up to `count` distinct values. */
   #some(count: number, draw: () => string): readonly string[] {
     return [...new Set(Array.from({ length: count }, draw))]
   }

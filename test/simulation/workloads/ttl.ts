@@ -9,14 +9,13 @@ import { callersOf, Workers, type WorkloadDeps } from '../harness/workers.ts'
 const TIMEOUT_MS = 4_000
 const PUT_EVERY_MS = 150
 const READ_EVERY_MS = 40
-/** Reads look at so many of the newest keys: most of them end while they are looked at. */
+/** Reads choose among this many of the newest keys, most of which expire meanwhile. */
 const WATCHED_MAX = 12
 const TTL_MS_MAX = 2_500
 
 /**
- * Goal: a key with a ttl is there until that is over and not after it, and never comes back,
- * whoever leads and whatever became of clocks. Method: keys that are put once, with short ttls, and
- * read again and again around their end, by callers of which some keep to one node and some do not.
+ * Goal: a key exists until its TTL ends and never reappears, despite leader changes and clock
+ * faults. Method: write keys once with short TTLs and read them repeatedly around their expiry.
  */
 export class TtlWorkload {
   readonly #cluster: SimulatedCluster
@@ -30,7 +29,6 @@ export class TtlWorkload {
     this.#workers = new Workers(callersOf(cluster, deps.process), deps)
   }
 
-  /** Calls made. */
   get calls(): number {
     return this.#workers.calls
   }
@@ -44,21 +42,20 @@ export class TtlWorkload {
     this.#workers.every(READ_EVERY_MS, () => this.#read())
   }
 
-  /** Puts nothing more. */
   stop(): void {
     this.#workers.isRunning = false
   }
 
-  /** Looks for the keys that were watched last. Requires: stopped. */
+  /** Reads the newest keys. Call after `stop`. */
   readAll(): void {
     const { first } = this.#workers
     for (const { key } of this.#keys.slice(-WATCHED_MAX)) this.#get(first, key, 'strong')
   }
 
-  /** Throws Violation. `isTimeRight`: as checkExpiry takes it. Requires: nothing in flight. */
+  /** Call with nothing in flight. See checkExpiry for `isTimeRight`. */
   check(isTimeRight: boolean): void {
     const [violation] = checkExpiry(this.#keys, this.#reads, isTimeRight)
-    if (violation !== undefined) throw new Violation(`a key with a ttl: ${violation}`)
+    if (violation !== undefined) throw new Violation(`TTL workload: ${violation}`)
   }
 
   #put(): void {

@@ -5,26 +5,25 @@ import { Violation } from '../../../src/simulation/violation.ts'
 import type { Caller } from '../harness/callers.ts'
 import { settle } from '../harness/liveness.ts'
 
-/** Requests under idempotency keys, of which some have no answer yet. */
 export interface IdempotentWorkload {
-  /** Whether every fate is known; asks again where it is not. */
+  /** Whether every outcome is known. Reading this property retries the pending requests. */
   readonly isSettled: boolean
-  /** What `check` wants the last values of. */
+  /** The keys whose final values `check` needs. */
   readonly keys: readonly string[]
-  /** Throws Violation. */
+  /** Throws a Violation if the values contradict the answers. */
   check(read: (key: string) => Uint8Array | undefined): void
 }
 
-/** Asks until all is known, then holds it against what is stored. Requires: a calm cluster. */
+/** Retries until all outcomes are known, then checks the stored values. Requires no faults. */
 export function verifyIdempotentWorkload(
   cluster: SimulatedCluster,
   caller: Caller,
   workload: IdempotentWorkload,
   timeoutMs: number
 ): void {
-  // Transactions are asked for one after the other, each until its fate is known and once more.
+  // The limit is generous because transactions are retried one at a time.
   settle(cluster, timeoutMs * 15, () =>
-    workload.isSettled ? undefined : 'what became of repeated requests is not known'
+    workload.isSettled ? undefined : 'some idempotent requests have no known outcome'
   )
   const { keys } = workload
   const outcomes = new Map<string, CallOutcome | undefined>()
@@ -37,6 +36,6 @@ export function verifyIdempotentWorkload(
   workload.check((name) => {
     const outcome = outcomes.get(name)
     if (outcome?.ok && outcome.kind === 'get') return outcome.record?.value
-    throw new Violation(`${name} cannot be read on a calm cluster`)
+    throw new Violation(`${name} cannot be read after the faults ended`)
   })
 }

@@ -22,30 +22,29 @@ import { checkWatch, type SeenChange, type WatchRun } from '../checkers/watch.ts
 
 const TIMEOUT_MS = 4_000
 const WATCHES_MAX = 3
-/** Bookmarks of one watch that are looked at. */
+/** Maximum number of intermediate cursors checked per stream. */
 const BOOKMARKS_MAX = 30
 
-/** Somebody who may carry a watch: a client, or the gateway of a node. */
+/** The remote or local client that runs a watch. */
 interface Host {
   readonly context: WatchContext
   readonly preferredNode?: string
   isAlive(): boolean
 }
 
-/** What one watch was shown, from a beginning of its own on. */
+/** The changes that a watch delivered since it last started without a cursor. */
 interface Stream {
   readonly startPositions: ReadonlyMap<GroupId, number>
   readonly shown: Map<GroupId, SeenChange[]>
   cursor: string
-  /** Cursors on the way, with how much of each group was shown then. */
+  /** Intermediate cursors, each with the number of changes delivered per group by then. */
   readonly bookmarks: { readonly cursor: string; readonly lengths: ReadonlyMap<GroupId, number> }[]
 }
 
 /**
- * Goal: whatever watches are shown is what the entries of each group did, in their order, none left
- * out and none twice; over the deaths of nodes and clients, from any cursor, and if it is not to be
- * had any more they are told so. Method: watches on keys, prefixes and everything, carried by
- * clients and nodes, that read at their own pace and move on with their last cursor.
+ * Goal: a watch delivers each group's changes exactly once and in order, or fails as compacted,
+ * despite node and client failures. Method: watches on keys and prefixes read at different speeds
+ * and resume on other clients from their last cursor.
  */
 export class WatchWorkload {
   readonly #watches: readonly CheckedWatch[]
@@ -63,7 +62,7 @@ export class WatchWorkload {
     })
   }
 
-  /** Changes shown. */
+  /** The number of changes delivered. */
   get calls(): number {
     return this.#watches.reduce((sum, watch) => sum + watch.count, 0)
   }
@@ -72,12 +71,12 @@ export class WatchWorkload {
     for (const watch of this.#watches) watch.start()
   }
 
-  /** Whether all have been shown everything; else who has not, in words. */
+  /** Describes a watch that has not delivered all changes, if any. */
   get behind(): string | undefined {
     return this.#watches.map((watch) => watch.behind).find((found) => found !== undefined)
   }
 
-  /** From now on they read whatever there is. */
+  /** Makes all watches read at full speed. */
   catchUp(): void {
     for (const watch of this.#watches) watch.catchUp()
   }
@@ -86,7 +85,6 @@ export class WatchWorkload {
     for (const watch of this.#watches) watch.stop()
   }
 
-  /** Throws Violation. */
   check(): void {
     for (const watch of this.#watches) watch.check()
   }
@@ -103,7 +101,7 @@ class CheckedWatch {
   count = 0
   readonly #name: string
   readonly #deps: WatchDeps
-  /** Undefined: all keys that begin with the prefix. */
+  /** Undefined for a prefix watch. */
   readonly #key: string | undefined
   readonly #prefix: string
   readonly #paceMs: number
@@ -137,7 +135,7 @@ class CheckedWatch {
     this.#watcher = undefined
   }
 
-  /** Only what matters to it counts: its cursor must have passed it. */
+  /** The cursor must pass the last change to a watched key. Other keys do not count. */
   get behind(): string | undefined {
     const stream = this.#streams.at(-1)
     if (stream === undefined) return `${this.#name} has not begun`
@@ -224,10 +222,10 @@ class CheckedWatch {
     }
   }
 
-  /** It begins anew: what was between is lost, and it was told so. */
+  /** Whether the next watcher starts without a cursor: initially and after `compacted`. */
   #isFresh = true
 
-  /** Goes on somewhere else, from where it stands. */
+  /** Resumes the watch on a random host. */
   #move(): void {
     this.#watcher?.close()
     this.#watcher = undefined
@@ -290,7 +288,7 @@ class CheckedWatch {
     const { random, cluster } = this.#deps
     cluster.sim.trace(`${this.#name} ${item.type} ${item.cursor}`)
     if (this.#isFresh) {
-      if (item.type !== 'progress') throw new Violation(`${this.#name}: a change came first`)
+      if (item.type !== 'progress') throw new Violation(`${this.#name} did not start with progress`)
       const positions = this.#positionsAt(item.cursor)
       const startPositions = new Map(
         [...positions].map(([group, { position }]) => [group, position] as const)

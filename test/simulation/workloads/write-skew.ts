@@ -6,20 +6,18 @@ import { type Caller, contextOf, readCheckedSnapshot } from '../harness/callers.
 import { Workers, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 2_000
-/** Short: transactions have to meet within the few milliseconds that one takes. */
+/** Short, so that transactions of a few milliseconds overlap. */
 const PAUSE_MS_MAX = 20
 const TTL_MS_MAX = 300
 const FLAGS: readonly Uint8Array[] = ['lamp/left', 'lamp/right'].map(utf8)
 
 /**
- * Goal: what a transaction only checks stays so until it is decided. Method: of two lamps one is
- * lit only where the other is out, which two transactions may find at once; nobody may ever see
- * both lit.
+ * Goal: a condition holds until its transaction is decided (no write skew). Method: each of two
+ * flags is set only if the other is absent, so no snapshot may contain both.
  */
 export class WriteSkewWorkload {
   readonly #workers: Workers
   #violation: string | undefined
-  /** In some runs lamps go out by themselves. */
   readonly #hasTtl: boolean
 
   constructor(callers: readonly Caller[], deps: WorkloadDeps) {
@@ -27,7 +25,6 @@ export class WriteSkewWorkload {
     this.#hasTtl = deps.random.below(4) === 0
   }
 
-  /** Calls made. */
   get calls(): number {
     return this.#workers.calls
   }
@@ -46,14 +43,12 @@ export class WriteSkewWorkload {
     this.#workers.isRunning = false
   }
 
-  /** Requires: stopped, nothing in flight, no faults. */
   readAll(): void {
     this.#read(this.#workers.first, () => {})
   }
 
-  /** Throws Violation. */
   check(): void {
-    if (this.#violation !== undefined) throw new Violation(`the lamps: ${this.#violation}`)
+    if (this.#violation !== undefined) throw new Violation(`write skew: ${this.#violation}`)
   }
 
   #step(caller: Caller, done: () => void): void {
@@ -73,7 +68,7 @@ export class WriteSkewWorkload {
     const ttl = this.#hasTtl ? { ttlMs: 1 + this.#workers.random.below(TTL_MS_MAX) } : {}
     const put = { type: 'put', key, value: utf8(caller.name), ...ttl } as const
     const writes: DataOperation[] = [put]
-    // In any partition: so that some other node coordinates it, and the parts come in any order.
+    // A key in a random partition varies the coordinator and the order of the prepares.
     const extraKey = utf8(`lamp/${caller.name} ${this.#workers.random.below(4)}`)
     if (this.#workers.random.below(2) === 0)
       writes.push({ type: 'increment', key: extraKey, by: 1 })
@@ -94,7 +89,7 @@ export class WriteSkewWorkload {
       (read) => {
         end()
         if (read.ok && read.records.every((record) => record !== undefined)) {
-          this.#violation ??= `${caller.name} sees both lit at ${called}`
+          this.#violation ??= `${caller.name} saw both flags set at ${called}`
         }
         done()
       }

@@ -31,7 +31,7 @@ function setUp(): Fixture {
 const contents = (disk: SimulatedDisk): string[] =>
   disk.list().map((name) => `${name}=${utf8Text(disk.read(name, 0, 10_000)) ?? ''}`)
 
-/** All outcomes that 200 crashes of the machine which `prepare` makes can have. */
+/** Returns the distinct disk contents after `prepare` and a power loss, over 200 seeds. */
 function outcomes(prepare: (fixture: Fixture) => void): Set<string> {
   const seen = new Set<string>()
   for (let seed = 0; seed < 200; seed++) {
@@ -52,11 +52,11 @@ const synced = ({ sim, disk }: Fixture, text: string): void => {
   sim.runUntil(sim.now + 10)
 }
 
-test('what was synced survives every power cut', () => {
+test('synced data survives every power loss', () => {
   expect([...outcomes((fixture) => synced(fixture, 'safe'))]).toEqual(['a=safe'])
 })
 
-test('what was not synced may stay, go, or stay in part', () => {
+test('unsynced data may be kept, lost or partly kept', () => {
   const seen = outcomes((fixture) => {
     synced(fixture, 'safe')
     fixture.disk.open('a').append(utf8('1234'))
@@ -76,7 +76,7 @@ test('sectors reach the disk in any order', () => {
   expect(reordered).toBe(true)
 })
 
-test('a sync under way promises nothing; bytes appended after it began are not in it', () => {
+test('a sync covers only earlier appends, and only once it completes', () => {
   const under = outcomes(({ disk }) => {
     const file = disk.open('a')
     file.append(utf8('1'))
@@ -95,7 +95,7 @@ test('a sync under way promises nothing; bytes appended after it began are not i
   expect(after).toContain('a=12')
 })
 
-test('files made and removed without a directory sync come and go', () => {
+test('a crash may undo creations and removals without a directory sync', () => {
   const fixture = outcomes(({ sim, disk }) => {
     const file = disk.open('a')
     file.append(utf8('1'))
@@ -110,7 +110,7 @@ test('files made and removed without a directory sync come and go', () => {
   expect([...removed].sort()).toEqual(['', 'a=safe'])
 })
 
-test('after a failed sync the next one succeeds, and the bytes are lost all the same', () => {
+test('the bytes of a failed sync are lost even if the next sync succeeds', () => {
   const seen = outcomes(({ sim, disk }) => {
     const faults: unknown[] = []
     const file = disk.open('a')
@@ -129,7 +129,7 @@ test('after a failed sync the next one succeeds, and the bytes are lost all the 
   expect([...seen]).toEqual(['a=\x002'])
 })
 
-test('settling writes again what a failed sync lost', () => {
+test('settle rewrites the bytes of a failed sync', () => {
   const seen = outcomes(({ sim, disk }) => {
     const file = disk.open('a')
     file.append(utf8('1'))
@@ -143,7 +143,7 @@ test('settling writes again what a failed sync lost', () => {
   expect([...seen]).toEqual(['a=1'])
 })
 
-test('a hanging disk takes syncs and ends them when it comes back', () => {
+test('a hung disk completes its syncs when it resumes', () => {
   const { sim, disk } = setUp()
   const done: string[] = []
   const file = disk.open('a')
@@ -156,7 +156,7 @@ test('a hanging disk takes syncs and ends them when it comes back', () => {
   expect(done).toEqual(['file'])
 })
 
-test('a dead process hears of no sync', () => {
+test('a killed process gets no sync callback', () => {
   const { sim, disk, process } = setUp()
   const done: string[] = []
   disk.open('a').sync(() => done.push('file'))
@@ -166,7 +166,7 @@ test('a dead process hears of no sync', () => {
   expect(done).toEqual([])
 })
 
-/** What each outcome of a power cut leaves of `unsynced` bytes behind `synced` ones, of many. */
+/** Returns the distinct file contents that `outcome` produces over 300 seeds. */
 function powerLossResults(
   outcome: PowerLossOutcome,
   synced: string,
@@ -187,7 +187,7 @@ function powerLossResults(
   return seen
 }
 
-test.each(POWER_LOSS_OUTCOMES)('a power cut leaves what was synced: %s', (outcome) => {
+test.each(POWER_LOSS_OUTCOMES)('a power loss keeps the synced bytes: %s', (outcome) => {
   const sectors = 'x'.repeat(600)
   const seen = powerLossResults(outcome, 'safe', `${sectors}|last`)
   const whole = `safe${sectors}last`
@@ -221,7 +221,7 @@ test.each(POWER_LOSS_OUTCOMES)('a power cut leaves what was synced: %s', (outcom
   }
 })
 
-test('a power cut does nothing to a file of which all is synced', () => {
+test('a power loss does not change a fully synced file', () => {
   for (const outcome of POWER_LOSS_OUTCOMES) {
     const file = durableFile(utf8('safe'))
     applyPowerLoss(file, seededRandom(outcome), outcome)
@@ -229,7 +229,7 @@ test('a power cut does nothing to a file of which all is synced', () => {
   }
 })
 
-test('a file renamed into place can vanish, and the old one return, until it is done', () => {
+test('a crash during replace leaves the old or the new file', () => {
   const seen = outcomes(({ disk }) => {
     disk.replace('a', utf8('old'))
     disk.dieAfter(1, () => {})
@@ -243,7 +243,7 @@ test('a file renamed into place can vanish, and the old one return, until it is 
   expect([...done]).toEqual(['a=new'])
 })
 
-test('a sync within a call can fail, and then promises nothing', () => {
+test('a failed blocking sync guarantees nothing', () => {
   const seen = outcomes(({ disk, process }) => {
     disk.replace('a', utf8('old'))
     disk.failNextSync()
@@ -254,7 +254,7 @@ test('a sync within a call can fail, and then promises nothing', () => {
   expect([...seen].sort()).toEqual(['a=new', 'a=old'])
 })
 
-test('a slow disk holds up what waits for its sync within a call', () => {
+test('a blocking sync on a slow disk pauses the process', () => {
   const { sim, disk, process } = setUp()
   const done: number[] = []
   process.timers.after(10, () => {
@@ -266,7 +266,7 @@ test('a slow disk holds up what waits for its sync within a call', () => {
   expect(done).toEqual([510])
 })
 
-test('a full disk takes nothing of an append, which may be tried again', () => {
+test('an append to a full disk writes nothing and can be retried', () => {
   const { disk } = setUp()
   const file = disk.open('a')
   file.append(utf8('12345'))
@@ -278,7 +278,7 @@ test('a full disk takes nothing of an append, which may be tried again', () => {
   expect(contents(disk)[0]).toBe('a=123456789')
 })
 
-test('a disk can be put back as it was, and shows nothing that came later', () => {
+test('restoring an image discards all later changes', () => {
   const fixture = setUp()
   const { sim, disk } = fixture
   synced(fixture, 'old')

@@ -17,7 +17,7 @@ test('every delay is within its bounds', () => {
   }
 })
 
-test('even delays are even, tails thin out, spikes are rare and long', () => {
+test('each distribution has the expected percentiles', () => {
   const at = (spread: (typeof DISTRIBUTIONS)[number], share: number): number =>
     Math.round(drawn(spread)[Math.floor(share * 10_000)] ?? 0)
   expect(

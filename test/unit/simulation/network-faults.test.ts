@@ -4,7 +4,7 @@ import { encodeFrame, FRAME } from '../../../src/protocol/frame.ts'
 import { encodeRequest } from '../../../src/protocol/request.ts'
 import { NetworkFixture, numbers, send } from './network-fixture.ts'
 
-test('a reset midway delivers a part of what was sent at one moment, and no more', () => {
+test('a reset midway delivers a prefix of the frames in flight', () => {
   const counts = new Set<number>()
   for (let seed = 0; seed < 40; seed++) {
     const net = new NetworkFixture(`midway ${seed}`)
@@ -20,7 +20,7 @@ test('a reset midway delivers a part of what was sent at one moment, and no more
   expect([...counts].sort()).toEqual([0, 1, 2, 3, 4])
 })
 
-test('what a process sent last may come when its next life is already there', () => {
+test('the last frames of a process may arrive after its restart', () => {
   let late = 0
   for (let seed = 0; seed < 60; seed++) {
     const net = new NetworkFixture(`late ${seed}`)
@@ -38,7 +38,7 @@ test('what a process sent last may come when its next life is already there', ()
   expect(late).toBeGreaterThan(5)
 })
 
-test('a slow link is slow one way, until it is not', () => {
+test('a slow link delays one direction until it is restored', () => {
   const net = new NetworkFixture('slow link')
   const [a, b] = [net.peer('a'), net.peer('b')]
   net.link(a, b)
@@ -54,7 +54,7 @@ test('a slow link is slow one way, until it is not', () => {
   expect(numbers(b)).toEqual([1, 3])
 })
 
-test('frames of old come again, by whatever link stands then, and only where they may', () => {
+test('Raft frames are replayed across restarts, but reads are not', () => {
   const net = new NetworkFixture('ghosts')
   net.network.knobs.replay = 1
   const [a, b] = [net.peer('a'), net.peer('b')]
@@ -87,7 +87,7 @@ test('frames of old come again, by whatever link stands then, and only where the
   expect(b.recorder.frames.map((received) => received.frame)).toEqual([raft])
 })
 
-test('what replicas said of old is not heard once all faults are over', () => {
+test('Raft frames are not replayed after the faults end', () => {
   const net = new NetworkFixture('laid ghosts')
   net.network.knobs.replay = 1
   const [a, b] = [net.peer('a'), net.peer('b')]

@@ -27,7 +27,6 @@ export class NetworkFixture {
     return { peer: name, address, ...this.#start(name, address) }
   }
 
-  /** Ends the process as a signal would. */
   kill(peer: Peer): void {
     peer.process.end()
     this.network.onKilled(peer.process)

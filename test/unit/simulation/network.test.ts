@@ -3,11 +3,11 @@ import type { Random } from '../../../src/platform/random.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { NetworkFixture, numbers, type Peer, send } from './network-fixture.ts'
 
-test('a cut swallows frames, then ends the link on both sides, and dials are unreachable', () => {
+test('a network partition drops frames, and links and dials time out', () => {
   const net = new NetworkFixture('cut')
   const [a, b] = [net.peer('a'), net.peer('b')]
   net.link(a, b)
-  send(a, b, 'on its way when the cut begins')
+  send(a, b, 'in flight')
   net.network.partition(['a'], ['b'])
   expect(send(a, b, 1)).toBe(true)
   net.run(2_000)
@@ -24,7 +24,7 @@ test('a cut swallows frames, then ends the link on both sides, and dials are unr
   expect(a.recorder.failures).toEqual([{ address: b.address, failure: 'timed-out' }])
 })
 
-test('a cut one way lets the other way through, until the link ends for both', () => {
+test('a one-way network partition blocks one direction, then ends the link', () => {
   const net = new NetworkFixture('one way')
   const [a, b] = [net.peer('a'), net.peer('b')]
   net.link(a, b)
@@ -37,7 +37,7 @@ test('a cut one way lets the other way through, until the link ends for both', (
   expect([a.recorder.links.size, b.recorder.links.size]).toEqual([0, 0])
 })
 
-test('a cut that heals in time costs frames and no link', () => {
+test('a short network partition drops frames but keeps the link', () => {
   const net = new NetworkFixture('healed')
   const [a, b] = [net.peer('a'), net.peer('b')]
   net.link(a, b)
@@ -52,7 +52,7 @@ test('a cut that heals in time costs frames and no link', () => {
   expect([a.recorder.downs, b.recorder.downs]).toEqual([[], []])
 })
 
-test('cuts add up: a pair is connected when none stands', () => {
+test('overlapping network partitions heal independently', () => {
   const net = new NetworkFixture('two cuts')
   const [a, b] = [net.peer('a'), net.peer('b')]
   const first = net.network.partition(['a'], ['b', 'c'])
@@ -64,7 +64,7 @@ test('cuts add up: a pair is connected when none stands', () => {
   net.link(a, b)
 })
 
-test('a queue into a cut fills up', () => {
+test('the send queue fills during a network partition', () => {
   const net = new NetworkFixture('stuck')
   const [a, b] = [net.peer('a'), net.peer('b')]
   net.link(a, b)
@@ -74,7 +74,7 @@ test('a queue into a cut fills up', () => {
   expect(taken).toEqual([true, true, true, true, false, false])
 })
 
-test('a killed process is down at its peers at once, and dials are refused', () => {
+test('a kill closes the links at once, and dials are refused', () => {
   const net = new NetworkFixture('kill')
   const [a, b] = [net.peer('a'), net.peer('b')]
   net.link(a, b)
@@ -86,7 +86,7 @@ test('a killed process is down at its peers at once, and dials are refused', () 
   expect(a.recorder.failures).toEqual([{ address: b.address, failure: 'refused' }])
 })
 
-test('a death nobody reported is noticed by whoever sends or dials', () => {
+test('an unreported kill is noticed at the next send or dial', () => {
   const net = new NetworkFixture('silent death')
   const [a, b, c] = [net.peer('a'), net.peer('b'), net.peer('c')]
   net.link(a, b)
@@ -99,7 +99,7 @@ test('a death nobody reported is noticed by whoever sends or dials', () => {
   expect(c.recorder.failures).toEqual([{ address: b.address, failure: 'refused' }])
 })
 
-test('a kill seen across a cut is seen only when the link times out', () => {
+test('a kill behind a network partition is noticed at the link timeout', () => {
   const net = new NetworkFixture('kill behind a cut')
   const [a, b] = [net.peer('a'), net.peer('b')]
   net.link(a, b)
@@ -111,7 +111,7 @@ test('a kill seen across a cut is seen only when the link times out', () => {
   expect(a.recorder.downs.length).toBe(1)
 })
 
-test('a paused process keeps its links, answers no dial, and reads on when it wakes', () => {
+test('a paused process keeps its links and frames but answers no dial', () => {
   const net = new NetworkFixture('pause')
   const [a, b, c] = [net.peer('a'), net.peer('b'), net.peer('c')]
   net.link(a, b)
@@ -144,14 +144,14 @@ test('a clog delays and keeps order', () => {
   expect(numbers(b)).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9])
 })
 
-test('a reset loses what is on its way, and nothing else', () => {
+test('a reset drops only the frames in flight', () => {
   const net = new NetworkFixture('reset')
   const [a, b] = [net.peer('a'), net.peer('b')]
   net.link(a, b)
   send(a, b, 1)
   net.run(5)
   send(a, b, 2)
-  // The news travels slower than the frame did: even so the frame is lost.
+  // The frame is dropped even though the reset travels more slowly.
   net.network.knobs.latencyMs = [50, 50]
   net.network.reset('a', 'b')
   send(a, b, 3)
@@ -161,7 +161,7 @@ test('a reset loses what is on its way, and nothing else', () => {
   net.link(b, a)
 })
 
-test('a frame of an earlier link never comes by a later one', () => {
+test('a frame of a closed link never arrives on a new one', () => {
   const net = new NetworkFixture('late frames')
   const [a, b] = [net.peer('a'), net.peer('b')]
   net.link(a, b)
@@ -184,7 +184,7 @@ test('the wrong peer id in an address is a failed handshake', () => {
   expect(a.recorder.failures).toEqual([{ address, failure: 'wrong-peer' }])
 })
 
-test('loss, duplicates and disorder come when they are asked for', () => {
+test('the knobs enable loss, duplication and reordering', () => {
   const net = new NetworkFixture('knobs')
   const [a, b] = [net.peer('a'), net.peer('b')]
   net.link(a, b)
@@ -232,15 +232,15 @@ class ChaosRun {
       this.#fault(x, y)
       if (this.#random.below(3) === 0) this.redial()
       for (const to of x.recorder.links.keys()) {
-        // Addressed to one life: a frame that lands in another one is seen.
+        // The frame names one incarnation, so a delivery to another one is detected.
         x.recorder.transport.send(to, [utf8(x.recorder.helloOf(to) ?? '')])
       }
-      if (this.#random.below(20) === 0) x.recorder.transport.close(y.peer, 'on a whim')
+      if (this.#random.below(20) === 0) x.recorder.transport.close(y.peer, 'random close')
       this.net.run(this.#random.below(400))
     }
   }
 
-  /** Every fault ends, and everybody dials until nothing more can come of it. */
+  /** Ends all faults and redials until the links are stable. */
   recover(): void {
     this.net.network.healAll()
     Object.assign(this.net.network.knobs, { loss: 0, duplicate: 0, reorder: 0 })
@@ -306,11 +306,11 @@ function runToEnd(it: ChaosRun): ChaosRun {
   return it
 }
 
-test('after any storm everybody is linked once with everybody, on the same links', () => {
+test('after random faults every pair of peers has exactly one link', () => {
   for (let i = 0; i < 60; i++) runChaos(`storm ${i}`)
 })
 
-test('the same seed gives the same trace, another seed another', () => {
+test('the trace hash depends only on the seed', () => {
   const traces = ['x', 'x', 'y'].map((seed) => runChaos(seed).sim.traceHash)
   expect(traces[0]).toBe(traces[1])
   expect(traces[0]).not.toBe(traces[2])

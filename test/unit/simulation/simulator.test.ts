@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
-test('a slow process takes its events one by one, in their order, and nobody else waits', () => {
+test('a slow process runs its events in order and delays no other process', () => {
   const sim = new Simulator('slow')
   const [slow, other] = [sim.spawn('slow'), sim.spawn('other')]
   const seen: string[] = []
@@ -10,7 +10,7 @@ test('a slow process takes its events one by one, in their order, and nobody els
   for (let i = 0; i < 4; i++) slow.timers.after(1 + i, note(`slow ${i}`))
   other.timers.after(5, note('other'))
   sim.runUntil(100)
-  // The third began before the slowness was over, and the fourth waited for it.
+  // The third event started while the process was slow, so the fourth had to wait.
   expect(seen).toEqual([
     'slow 0 at 1',
     'other at 5',
@@ -25,7 +25,7 @@ test('a slow process takes its events one by one, in their order, and nobody els
   expect(seen).toEqual(['fast at 101', 'fast at 102'])
 })
 
-test('a slow process can be paused, cancel what waits, and die', () => {
+test('pause, cancel and kill apply to the backlog of a slow process', () => {
   const sim = new Simulator('slow and paused')
   const process = sim.spawn('slow')
   const seen: number[] = []
@@ -47,7 +47,7 @@ test('a slow process can be paused, cancel what waits, and die', () => {
   expect(seen).toEqual([1, 55])
 })
 
-test('clocks that run at another rate keep their own time', () => {
+test('clocks and timers follow the rate of their process', () => {
   const sim = new Simulator('rates')
   const fast = sim.spawn('fast', 1.1)
   const slow = sim.spawn('slow', 0.9)
@@ -64,7 +64,7 @@ test('clocks that run at another rate keep their own time', () => {
   expect(fast.clock.wall() - slow.clock.wall()).toBe(200)
 })
 
-test('a process knows how long it will sleep', () => {
+test('isPausedFor compares with the remaining pause', () => {
   const process = new Simulator('sleep').spawn('a')
   process.pause(100)
   expect([process.paused, process.isPausedFor(99), process.isPausedFor(100)]).toEqual([
@@ -74,13 +74,13 @@ test('a process knows how long it will sleep', () => {
   ])
 })
 
-test('who never comes to an end is a violation, whether time stands still or crawls', () => {
+test('detects a livelock, whether or not time advances', () => {
   for (const pauseMs of [0, 0.0005]) {
     const sim = new Simulator('storm')
     const process = sim.spawn('spinner')
     const again = (): void => void sim.schedule(process, pauseMs, 'again', again)
     again()
-    expect(() => sim.runUntil(10_000)).toThrow('a storm: 100001 steps from 0.000 to')
+    expect(() => sim.runUntil(10_000)).toThrow('livelock: 100001 steps from 0.000 to')
   }
   const sim = new Simulator('busy')
   const process = sim.spawn('worker')

@@ -13,11 +13,11 @@ import type { SimulatedNode } from '../../../../src/simulation/node.ts'
 import { Simulator } from '../../../../src/simulation/simulator.ts'
 
 interface Fixture extends FaultContext {
-  /** Ends every fault that lasts. */
+  /** Ends all active faults. */
   undo(): void
 }
 
-/** A cluster of so many nodes, none of them booted, and faults that end when they are told to. */
+/** Creates a cluster that is not booted. Faults last until `undo` is called. */
 function setUp(nodes: number, seed: string): Fixture {
   const cluster = new SimulatedCluster(new Simulator(seed), {
     nodes,
@@ -39,7 +39,7 @@ function setUp(nodes: number, seed: string): Fixture {
   }
 }
 
-/** Whom each node can talk with, both ways. */
+/** Returns the peers that each node reaches in both directions. */
 function neighbours({ cluster: { nodes, network } }: Fixture): string[][] {
   return nodes.map(({ name }) =>
     nodes
@@ -48,7 +48,7 @@ function neighbours({ cluster: { nodes, network } }: Fixture): string[][] {
   )
 }
 
-test('in a ring each node reaches its two neighbours and nobody else, and then everybody', () => {
+test('in a ring each node reaches only its two neighbours', () => {
   for (const count of [5, 7]) {
     const fixture = setUp(count, 'ring')
     injectNetworkFault(fixture, 'ring')
@@ -70,7 +70,7 @@ test('three nodes make a chain', () => {
   ).toEqual([1, 1, 2])
 })
 
-test('an isolated node reaches nobody, or is not heard, or does not hear', () => {
+test('isolation blocks inbound traffic, outbound traffic or both', () => {
   const seen = new Set<string>()
   for (let seed = 0; seed < 50; seed++) {
     const fixture = setUp(3, `isolate ${seed}`)
@@ -83,14 +83,14 @@ test('an isolated node reaches nobody, or is not heard, or does not hear', () =>
     ).toEqual([0, 1, 1])
     const alone = fixture.cluster.nodes[neighbours(fixture).findIndex((list) => list.length === 0)]
     const other = fixture.cluster.nodes.find((node) => node !== alone)
-    if (alone === undefined || other === undefined) throw new Error('nobody is alone')
+    if (alone === undefined || other === undefined) throw new Error('no node is isolated')
     const [a, b] = [alone.name, other.name]
     seen.add(`${network.isBlocked(a, b)} ${network.isBlocked(b, a)}`)
   }
   expect([...seen].sort()).toEqual(['false true', 'true false', 'true true'])
 })
 
-test('a flapping link comes and goes, and is whole in the end', () => {
+test('a flapping link fails repeatedly and then heals', () => {
   const fixture = setUp(3, 'flap')
   injectNetworkFault(fixture, 'flap')
   let cuts = 0
@@ -102,7 +102,7 @@ test('a flapping link comes and goes, and is whole in the end', () => {
   expect(neighbours(fixture).flat()).toHaveLength(6)
 })
 
-test('a swizzle clogs nodes and lets them go one after the other', () => {
+test('a swizzle clogs nodes temporarily', () => {
   const fixture = setUp(5, 'swizzle')
   const { network } = fixture.cluster
   injectNetworkFault(fixture, 'swizzle')
@@ -112,7 +112,7 @@ test('a swizzle clogs nodes and lets them go one after the other', () => {
   expect(fixture.cluster.nodes.every(({ name }) => network.delay(name, 'node1') < 50)).toBe(true)
 })
 
-test('what is drawn once a run stays within its bounds, and differs between runs', () => {
+test('network knobs and clock rates vary within their bounds', () => {
   const spreads = new Set<string>()
   const rates = new Set<number>()
   for (let seed = 0; seed < 200; seed++) {
@@ -147,7 +147,6 @@ test('pauses last up to a minute, and end with the faults', () => {
   expect(fixture.cluster.runTo(20_000, () => fixture.cluster.isHealthy)).toBe(true)
 })
 
-/** Has the leaders of all groups hand over to the node of this name. */
 function moveLeadersTo(nodes: readonly SimulatedNode[], name: string): void {
   for (const { server } of nodes) {
     for (const replica of server?.host.replicas() ?? []) {
@@ -158,7 +157,7 @@ function moveLeadersTo(nodes: readonly SimulatedNode[], name: string): void {
   }
 }
 
-/** Each client puts the same key again and again. */
+/** Makes each client put one key in a closed loop. */
 function keepWriting({ clients }: SimulatedCluster): void {
   const operation = { type: 'put', key: utf8('key'), value: utf8('value') } as const
   for (const client of clients) {
@@ -169,7 +168,7 @@ function keepWriting({ clients }: SimulatedCluster): void {
   }
 }
 
-test('a stranded leader waits for syncs of entries that its successor overwrites', () => {
+test('a new leader overwrites the unsynced entries of an isolated one', () => {
   const fixture = setUp(3, 'strand')
   const { cluster } = fixture
   const { nodes, network } = cluster
@@ -195,20 +194,20 @@ test('a stranded leader waits for syncs of entries that its successor overwrites
   expect(alone?.server?.host.syncAgeMs).toBeLessThan(10)
 })
 
-/** Ends faults when their time has come. */
+/** Returns a `later` that ends faults in virtual time. */
 function inTime({ cluster: { sim }, random }: Fixture): FaultContext['later'] {
   const process = sim.spawn('faults')
   return (duration, label, undo) =>
     void sim.schedule(process, between(random, duration), label, undo)
 }
 
-test('a slow node is sent states while its log brings it the same', () => {
+test('snapshots race with log replication on a slow node', () => {
   const probes = recordProbes()
   const rare = [
     'replication: an obsolete incoming snapshot is aborted',
     'raft: a snapshot matches an entry in the log'
   ]
-  // Which of both comes first is a matter of luck.
+  // The winner of the race depends on the seed.
   for (let seed = 0; seed < 32 && !rare.every((probe) => probes.has(probe)); seed++) {
     const fixture = setUp(3, `race ${seed}`)
     const { cluster } = fixture
@@ -223,7 +222,7 @@ test('a slow node is sent states while its log brings it the same', () => {
   expect([...probes]).toEqual(expect.arrayContaining(rare))
 })
 
-test('a shuffle keeps everything', () => {
+test('shuffled produces every permutation', () => {
   const random = seededRandom('shuffle')
   const seen = new Set<string>()
   for (let i = 0; i < 100; i++) seen.add(shuffled(random, ['a', 'b', 'c']).join(''))

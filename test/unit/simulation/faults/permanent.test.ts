@@ -13,13 +13,13 @@ function startCluster(nodes: number, replicas: number, partitions: number): Simu
   return cluster
 }
 
-/** Per group, its nodes. */
+/** Returns the nodes of each group. */
 function holders(cluster: SimulatedCluster): string[][] {
   const { placements = [] } = cluster.nodes[0]?.server?.membership.map ?? {}
   return placements.map(({ members }) => members.map(({ node }) => node))
 }
 
-test('whoever goes for good leaves each group a majority of its replicas', () => {
+test('permanent faults leave every group a majority', () => {
   for (const [nodes, replicas] of [
     [3, 3],
     [5, 3],
@@ -42,7 +42,7 @@ test('whoever goes for good leaves each group a majority of its replicas', () =>
   }
 })
 
-test('the only replica of a partition stays, and so does who stands in for a lost disk', () => {
+test('permanent faults spare sole replicas and account for lost disks', () => {
   const single = startCluster(5, 1, 4)
   const needed = new Set(holders(single).slice(1).flat())
   injectPermanentFaults(single, seededRandom('single'))
@@ -55,7 +55,7 @@ test('the only replica of a partition stays, and so does who stands in for a los
   expect(struck.intactNodes.map(({ name }) => name)).toEqual(['node1', 'node2'])
 })
 
-test('every way of being gone is drawn, and the rest lives on without those that are', () => {
+test('the cluster survives every kind of permanent fault', () => {
   const seen = new Set<string>()
   for (let seed = 0; seed < 100 && seen.size < ABSENCES.length; seed++) {
     const cluster = startCluster(3, 3, 1)

@@ -6,8 +6,8 @@ import { Simulator } from '../../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../src/simulation/state-store.ts'
 import { type NodeLog, openLog } from '../../../../src/storage/log.ts'
 
-// Goal: what the oracle calls durable is what a power cut leaves. Method: the real log on a
-// simulated disk, and promises before and after its syncs.
+// Goal: the invariant treats exactly the synced data as durable. Method: use the real log on a
+// simulated disk, and send messages before and after its syncs.
 
 const configuration = {
   members: [
@@ -64,11 +64,11 @@ function acknowledged({ invariants }: Fixture, index: number, term = 1): () => v
   return () => invariants.onSend('a', 1, message)
 }
 
-test('a vote counts once it is synced, and once a term', () => {
+test('a vote must be synced and unique in its term', () => {
   const { log, invariants, sync } = setUp()
   log.setHardState(1, { term: 5, vote: 2 })
   log.commit(() => {})
-  expect(() => invariants.onSend('a', 1, vote(2, 5))).toThrow(/its disk knows only of term 1/)
+  expect(() => invariants.onSend('a', 1, vote(2, 5))).toThrow(/its disk has term 1/)
   sync()
   invariants.onSend('a', 1, vote(2, 5))
   log.setHardState(1, { term: 5, vote: 3 })
@@ -81,7 +81,7 @@ test('a vote counts once it is synced, and once a term', () => {
   expect(() => invariants.onSend('a', 1, vote(3, 6))).toThrow(/votes for 1 and for 3 in term 6/)
 })
 
-test('an acknowledgement counts once its entries are synced', () => {
+test('acknowledged entries must be synced', () => {
   const fixture = setUp()
   fixture.log.append(1, [entry(2), entry(3)])
   fixture.log.commit(() => {})
@@ -92,7 +92,7 @@ test('an acknowledgement counts once its entries are synced', () => {
   expect(acknowledged(fixture, 4)).toThrow(/entries up to 3/)
 })
 
-test('what was overwritten is not there any more', () => {
+test('overwritten entries are not durable', () => {
   const fixture = setUp()
   fixture.log.append(1, [entry(2), entry(3), entry(4)])
   fixture.log.append(1, [entry(3, 2)])
@@ -101,7 +101,7 @@ test('what was overwritten is not there any more', () => {
   expect(acknowledged(fixture, 4)).toThrow(/entries up to 3/)
 })
 
-test('bytes whose sync failed are not durable, whatever later syncs say', () => {
+test('the bytes of a failed sync are not durable after a later sync', () => {
   const fixture = setUp()
   fixture.log.append(1, [entry(2)])
   fixture.disk.failNextSync()
@@ -113,7 +113,7 @@ test('bytes whose sync failed are not durable, whatever later syncs say', () => 
   expect(acknowledged(fixture, 2)).toThrow(/entries up to 1/)
 })
 
-test('it follows the log over segments, and begins anew where some are gone', () => {
+test('follows the log across segments', () => {
   const fixture = setUp(300)
   const { log, invariants, sync } = fixture
   for (let i = 2; i < 20; i++) {
@@ -130,15 +130,15 @@ test('it follows the log over segments, and begins anew where some are gone', ()
   expect(() => invariants.checkDurable({ ...committed, index: 20 })).toThrow(/0 of 1/)
 })
 
-test('a log that is cut before the state is in the store', () => {
+test('detects a compaction before the state is in the store', () => {
   const fixture = setUp()
   fixture.log.append(1, [entry(2), entry(3)])
   fixture.log.compact(1, { index: 2, term: 1, configuration })
   fixture.sync()
-  expect(acknowledged(fixture, 3)).toThrow(/a cut its log at 2, and its store has the state of 0/)
+  expect(acknowledged(fixture, 3)).toThrow(/a compacted its log to 2, but its store is at 0/)
 })
 
-test('a committed entry that too few have', () => {
+test('detects a committed entry on a minority', () => {
   const { invariants } = setUp()
   const committed = { group: 1, index: 1, term: 1, configurations: [configuration] }
   expect(() => invariants.checkDurable(committed)).toThrow(

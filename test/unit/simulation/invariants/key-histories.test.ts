@@ -1,8 +1,7 @@
 import { expect, test } from 'vitest'
 import { type KeyChange, KeyHistories } from '../../../../src/simulation/invariants/transactions.ts'
 
-// Goal: what a strong read or a snapshot shows stood there at one moment after it was asked for.
-// Method: histories of few changes, and readings that are possible or not.
+// Goal: KeyHistories accepts a read exactly if its values coexisted at a moment after its start.
 
 const is = (key: string, revision: number): KeyChange => ({
   key,
@@ -15,7 +14,7 @@ const gone = (key: string, revision: number): KeyChange => ({
   exists: false
 })
 
-test('a read may show what stood at any moment since it was asked for', () => {
+test('a read may return any version that was current since its start', () => {
   const keys = new KeyHistories()
   keys.record([is('a', 1)])
   const startedAt = keys.now()
@@ -23,15 +22,13 @@ test('a read may show what stood at any moment since it was asked for', () => {
   keys.record([gone('a', 6)])
   for (const revision of [1, 5, 0]) keys.checkRead([['a', revision]], startedAt)
   expect(() => keys.checkRead([['a', 3]], startedAt)).toThrow(
-    /shows revision 3 under a, which nobody/
+    /revision 3 for a, which was never committed/
   )
-  expect(() => keys.checkRead([['a', 5]], keys.now())).toThrow(
-    /which was over when it was asked for/
-  )
+  expect(() => keys.checkRead([['a', 5]], keys.now())).toThrow(/which was stale/)
   expect(keys.revisionOf('a')).toBe(0)
 })
 
-test('a snapshot shows what stood together', () => {
+test('the versions in a snapshot must have coexisted', () => {
   const keys = new KeyHistories()
   const startedAt = keys.now()
   keys.record([is('a', 1)])
@@ -54,12 +51,12 @@ test('a snapshot shows what stood together', () => {
   ] as const) {
     expect(snapshot(a, b, c)).not.toThrow()
   }
-  // Both are absent twice, and never while the other one is.
-  expect(snapshot(1, 1, 0)).toThrow(/which never stood together/)
-  expect(snapshot(0, 0, 1)).toThrow(/which never stood together/)
+  // Each of these versions existed, but not at the same time.
+  expect(snapshot(1, 1, 0)).toThrow(/which never coexisted/)
+  expect(snapshot(0, 0, 1)).toThrow(/which never coexisted/)
 })
 
-test('a key that came and went in between was not absent all the time', () => {
+test('a key that was created and deleted was not absent in between', () => {
   const keys = new KeyHistories()
   keys.record([is('a', 1)])
   keys.record([gone('a', 2)])
@@ -94,10 +91,10 @@ test('a key that came and went in between was not absent all the time', () => {
       ],
       startedAt
     )
-  ).toThrow(/never stood together/)
+  ).toThrow(/never coexisted/)
 })
 
-test('a change is known from then on, whatever came after it', () => {
+test('a change stays known after later changes', () => {
   const keys = new KeyHistories()
   expect(keys.isKnown(is('a', 4))).toBe(false)
   keys.record([is('a', 4)])
@@ -105,14 +102,14 @@ test('a change is known from then on, whatever came after it', () => {
   expect([4, 7, 5].map((revision) => keys.isKnown(is('a', revision)))).toEqual([true, true, false])
 })
 
-test('revisions rise, also over deletions', () => {
+test('revisions must increase, also across deletions', () => {
   const keys = new KeyHistories()
   keys.record([is('a', 4)])
   keys.record([gone('a', 7)])
-  expect(() => keys.record([is('a', 7)])).toThrow(/a has revision 7 now, and had 7 before/)
+  expect(() => keys.record([is('a', 7)])).toThrow(/a got revision 7 after revision 7/)
 })
 
-test('of what may be over by the time alone nothing is claimed', () => {
+test('keys with a TTL are not checked', () => {
   const keys = new KeyHistories()
   keys.record([{ ...is('a', 1), hasTtl: true }])
   expect(keys.revisionOf('a')).toBeUndefined()

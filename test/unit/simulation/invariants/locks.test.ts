@@ -7,8 +7,8 @@ import type { LockEntry } from '../../../../src/state/locks.ts'
 import { encodeBody } from '../../../../src/state/log-entry.ts'
 import { A, PartitionFixture } from '../../state/partition-fixture.ts'
 
-// Goal: the oracle of locks sees every breach at the entry that makes it. Method: a true state, run
-// by commands, and breaches made behind its back.
+// Goal: the lock invariants detect each violation at the entry that causes it. Method: run commands
+// on the real state machine and tamper with its state.
 
 const LOCK = { guard: false, key: utf8('k') }
 
@@ -17,7 +17,7 @@ class Fixture {
   readonly #invariants = new LockInvariants()
   #seq = 0
 
-  /** Runs it, then `meddle`, then the oracle looks. */
+  /** Runs `operation`, then `tamper`, then the checks. */
   run(operation: Operation, tamper: () => void = () => {}): void {
     const { machine } = this.site
     const seq = ++this.#seq
@@ -36,7 +36,7 @@ class Fixture {
     this.run({ type: 'acquire', ...LOCK, ...more }, tamper)
   }
 
-  /** By the order of their acquires. */
+  /** Holders and waiters in ticket order. */
   get entries(): LockEntry[] {
     const entries = [...this.site.machine.locks.entries()].map(([, entry]) => entry)
     return entries.sort((a, b) => a.ticket - b.ticket)
@@ -44,7 +44,7 @@ class Fixture {
 
   get lock() {
     const [first] = this.site.machine.locks.entries()
-    if (first === undefined) throw new Error('nobody holds it')
+    if (first === undefined) throw new Error('the lock is free')
     return first[0]
   }
 
@@ -55,7 +55,7 @@ class Fixture {
 
 const TICK = { type: 'tick' } as const
 
-test('allows what is right', () => {
+test('accepts correct lock operations', () => {
   const fixture = new Fixture()
   fixture.acquire({ shared: true })
   fixture.acquire({ shared: true })
@@ -78,7 +78,7 @@ test('allows what is right', () => {
   expect(fixture.entries).toEqual([])
 })
 
-test('sees two who hold what they do not share', () => {
+test('detects two holders of an exclusive lock', () => {
   const fixture = new Fixture()
   fixture.acquire()
   fixture.acquire()
@@ -86,21 +86,21 @@ test('sees two who hold what they do not share', () => {
     fixture.lock.holders.push({ ...(fixture.lock.queue.shift() as LockEntry), token: 9 })
     fixture.lock.token = 9
   }
-  expect(() => fixture.run(TICK, both)).toThrow(/2 hold a lock that not all of them share/)
+  expect(() => fixture.run(TICK, both)).toThrow(/an exclusive lock has 2 holders/)
 })
 
-test('sees a token that falls, and a queue out of order', () => {
+test('detects a decreasing token and a queue out of order', () => {
   const fixture = new Fixture()
   fixture.acquire()
   const fall = (): void =>
     void Object.assign(fixture.entries[0] as LockEntry, { ticket: 99, token: 1 })
-  expect(() => fixture.run(TICK, fall)).toThrow(/token 1 after 2/)
+  expect(() => fixture.run(TICK, fall)).toThrow(/token 1 was granted after 2/)
   const queue = new Fixture()
   for (let i = 0; i < 3; i++) queue.acquire()
-  expect(() => queue.run(TICK, () => queue.lock.queue.reverse())).toThrow(/wait in this order/)
+  expect(() => queue.run(TICK, () => queue.lock.queue.reverse())).toThrow(/queued out of order/)
 })
 
-test('sees one that overtakes, and an acquire with two places', () => {
+test('detects overtaking and a duplicated acquire', () => {
   const fixture = new Fixture()
   fixture.acquire({ shared: true })
   fixture.acquire()
@@ -111,31 +111,33 @@ test('sees one that overtakes, and an acquire with two places', () => {
   expect(() => fixture.run(TICK, pass)).toThrow(/shared ticket 49 overtook/)
   const twice = new Fixture()
   twice.acquire({ owner: 'once me' })
-  expect(() => twice.acquire({ owner: 'once me' })).toThrow(/once me has two places/)
+  expect(() => twice.acquire({ owner: 'once me' })).toThrow(/once me appears twice/)
 })
 
-test('sees a place that is gone for nothing, or in spite of a renewal', () => {
+test('detects an entry removed without cause or despite a renewal', () => {
   const fixture = new Fixture()
   fixture.acquire()
   fixture.acquire()
-  expect(() => fixture.run(TICK, () => fixture.lock.queue.pop())).toThrow(/nobody gave it up/)
+  expect(() => fixture.run(TICK, () => fixture.lock.queue.pop())).toThrow(
+    /without release or expiry/
+  )
   const renewed = new Fixture()
   renewed.acquire()
   renewed.acquire()
   const ticket = renewed.entries[1]?.ticket ?? 0
   renewed.run({ type: 'renew', entries: [{ ...LOCK, number: ticket }] })
   const stale: Operation = { type: 'expire', entries: [{ ...LOCK, number: ticket, renewals: 0 }] }
-  expect(() => renewed.run(stale, () => renewed.lock.queue.pop())).toThrow(/as if it were fewer/)
+  expect(() => renewed.run(stale, () => renewed.lock.queue.pop())).toThrow(/despite renewal 1/)
 })
 
-test('sees a stale fence, and a lock that leaves who relies on it', () => {
+test('detects a stale fence and a release under a prepared transaction', () => {
   const fixture = new Fixture()
   fixture.acquire()
   const checks = [{ type: 'lock', ...LOCK, token: fixture.token }] as const
   const prepare = { type: 'prepare', anchor: 2, anchorKnownApplied: 0 } as const
   fixture.run({ ...prepare, work: { checks, writes: [] } })
   const gone = (): void => void fixture.site.machine.locks.release(LOCK, fixture.token, USE)
-  expect(() => fixture.run(TICK, gone)).toThrow(/relies on it/)
+  expect(() => fixture.run(TICK, gone)).toThrow(/depends on it/)
   const stale = new Fixture()
   stale.acquire()
   const { token } = stale
@@ -146,10 +148,10 @@ test('sees a stale fence, and a lock that leaves who relies on it', () => {
   stale.run(TICK, become(40))
   become(token)()
   const late: Operation = { ...prepare, work: { checks, writes: [] } }
-  expect(() => stale.run(late, become(40))).toThrow(/a fence of token 2 let through/)
+  expect(() => stale.run(late, become(40))).toThrow(/a fence accepted the stale token 2/)
 })
 
-test('sees who touches a key under the guard of another, and nobody else', () => {
+test('detects a write that bypasses a pessimistic lock', () => {
   const guard = { guard: true, key: utf8('k') }
   const acquire = { type: 'acquire', ...guard, shared: false, wait: true, ttlMs: 1_000 } as const
   const fixture = new Fixture()
@@ -169,7 +171,7 @@ test('sees who touches a key under the guard of another, and nobody else', () =>
   expect(fixture.entries).toEqual([])
   fixture.run({ ...acquire, owner: '' })
   fixture.run({ type: 'put', key: utf8('free'), value: utf8('x') })
-  // The state takes it for free, the oracle has seen that it is not.
+  // Hide the lock from the state machine, but not from the invariant.
   const { token } = fixture
   const holder = fixture.entries[0] as LockEntry
   for (const violation of [
@@ -179,7 +181,7 @@ test('sees who touches a key under the guard of another, and nobody else', () =>
   ]) {
     Object.assign(holder, { token: Number.POSITIVE_INFINITY })
     const show = (): void => void Object.assign(holder, { token })
-    expect(() => fixture.run(violation, show)).toThrow(/did something to a key under guard/)
+    expect(() => fixture.run(violation, show)).toThrow(/bypassed the pessimistic lock/)
   }
 })
 

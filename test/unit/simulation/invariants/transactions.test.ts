@@ -8,9 +8,8 @@ import { TransactionInvariants } from '../../../../src/simulation/invariants/tra
 import { encodeBody } from '../../../../src/state/log-entry.ts'
 import type { ApplyResult } from '../../../../src/state/state-machine.ts'
 
-// Goal: each rule of the commit protocol that is broken is seen at the step that breaks it. Method:
-// the steps of two groups are told to the oracle one by one, as replicas would run them: a good
-// course is left alone, and one with a single wrong step is accused there.
+// Goal: each violation of the commit protocol is detected at the step that causes it. Method:
+// report the steps of two groups one by one, with at most one wrong step.
 
 const SESSION = '00'.repeat(16)
 const [ANCHOR, OTHER] = [3, 7] as const
@@ -24,7 +23,7 @@ let invariants: TransactionInvariants
 let isKept: boolean
 let counters: Map<number, number>
 let sequence: number
-/** Numbers that each command draws besides its own. */
+/** Extra revisions that each command consumes. */
 let draws: number
 
 beforeEach(() => {
@@ -35,7 +34,7 @@ beforeEach(() => {
   draws = 0
 })
 
-/** One entry of `group` with one command, which is answered with `result` of its number. */
+/** Reports an entry with one command. A `result` function receives the command's revision. */
 function run(
   group: number,
   operation: Operation,
@@ -84,7 +83,7 @@ const resolve = (committed: boolean): void =>
   run(OTHER, { type: 'resolve', committed }, { type: 'ended', committed })
 const forget = (): void => run(ANCHOR, FORGET, { type: 'done' })
 
-test('a transaction that is committed, resolved and forgotten', () => {
+test('accepts a transaction that is committed, resolved and forgotten', () => {
   create([absent('c')])
   prepare()
   prepare()
@@ -105,7 +104,7 @@ test('a transaction that is committed, resolved and forgotten', () => {
   )
 })
 
-test('one that is aborted, and a copy of its CREATE that comes late', () => {
+test('accepts a late duplicate CREATE of an aborted transaction', () => {
   create()
   run(ANCHOR, ABORT, ABORTED)
   resolve(false)
@@ -117,112 +116,112 @@ test('one that is aborted, and a copy of its CREATE that comes late', () => {
   invariants.onOutcome(ID, 'aborted')
 })
 
-test('COMMIT without a part', () => {
+test('detects COMMIT without a part', () => {
   create()
   expect(commit).toThrow(/is committed without its part in group 7/)
 })
 
-test('COMMIT behind ABORT, and ABORT behind COMMIT', () => {
+test('detects COMMIT after ABORT and ABORT after COMMIT', () => {
   create()
   prepare()
   run(ANCHOR, ABORT, ABORTED)
-  expect(commit).toThrow(/is said to be committed by its anchor, and it is aborted/)
+  expect(commit).toThrow(/reported by its anchor as committed, but is aborted/)
   invariants = new TransactionInvariants()
   counters.clear()
   create()
   prepare()
   commit()
-  expect(() => run(ANCHOR, ABORT, ABORTED)).toThrow(/is said to be aborted by its anchor/)
+  expect(() => run(ANCHOR, ABORT, ABORTED)).toThrow(/reported by its anchor as aborted/)
 })
 
-test('a caller who is told something else', () => {
+test('detects a wrong outcome returned to the caller', () => {
   create()
   prepare()
   expect(() => invariants.onOutcome(ID, 'committed')).toThrow(
-    /told that it is committed, and it is undecided/
+    /reported to its caller as committed, but is undecided/
   )
   invariants.onOutcome(ID, 'aborted')
-  expect(commit).toThrow(/is said to be committed by its anchor, and it is aborted/)
+  expect(commit).toThrow(/reported by its anchor as committed, but is aborted/)
 })
 
-test('CREATE behind a tombstone, and behind `gone`', () => {
+test('detects CREATE after a tombstone or after `gone`', () => {
   run(ANCHOR, ABORT, ABORTED)
-  expect(() => create()).toThrow(/is created, and was aborted/)
+  expect(() => create()).toThrow(/was created after it was aborted/)
   invariants = new TransactionInvariants()
   counters.clear()
   run(ANCHOR, ABORT, { type: 'gone' })
-  expect(() => create()).toThrow(/is created, and its anchor had said that it is gone/)
+  expect(() => create()).toThrow(/was created after its anchor reported it as gone/)
 })
 
-test('PREPARE behind RESOLVE, and behind a refusal', () => {
+test('detects PREPARE after RESOLVE or after a rejection', () => {
   run(ANCHOR, ABORT, ABORTED)
   resolve(false)
-  expect(() => prepare()).toThrow(/is prepared in group 7, and was over there/)
+  expect(() => prepare()).toThrow(/was prepared in group 7 after it finished there/)
   invariants = new TransactionInvariants()
   counters.clear()
   const work = { checks: [], writes: [put('b')] }
   const operation = { type: 'prepare', anchor: ANCHOR, anchorKnownApplied: 0, work } as const
   run(OTHER, operation, { type: 'aborted', why: 'moved' })
-  expect(() => prepare()).toThrow(/is prepared in group 7, and was over there/)
+  expect(() => prepare()).toThrow(/was prepared in group 7 after it finished there/)
 })
 
-test('a decision that nobody can find again', () => {
+test('detects an outcome that is not stored', () => {
   prepare()
   isKept = false
-  expect(() => run(ANCHOR, ABORT, ABORTED)).toThrow(/is aborted, and group 3 does not remember/)
-  expect(() => resolve(false)).toThrow(/is aborted, and group 7 does not remember/)
-  // Without a part there may be no room for it, and so for a copy of PREPARE neither.
+  expect(() => run(ANCHOR, ABORT, ABORTED)).toThrow(/is aborted, but group 3 did not store/)
+  expect(() => resolve(false)).toThrow(/is aborted, but group 7 did not store/)
+  // A group without a part may lack space for the outcome; then it rejects a late PREPARE too.
   expect(() => resolve(false)).not.toThrow()
 })
 
-test('RESOLVE of what is not decided, or decided otherwise', () => {
+test('detects RESOLVE without a matching decision', () => {
   create()
   prepare()
-  expect(() => resolve(false)).toThrow(/resolved in group 7 as aborted, and it is undecided/)
-  expect(() => resolve(true)).toThrow(/resolved in group 7 as committed, and it is undecided/)
+  expect(() => resolve(false)).toThrow(/resolved in group 7 as aborted, but is undecided/)
+  expect(() => resolve(true)).toThrow(/resolved in group 7 as committed, but is undecided/)
   commit()
-  expect(() => resolve(false)).toThrow(/resolved in group 7 as aborted, and it is committed/)
+  expect(() => resolve(false)).toThrow(/resolved in group 7 as aborted, but is committed/)
 })
 
-test('FORGET before RESOLVE', () => {
+test('detects FORGET before RESOLVE', () => {
   create()
   prepare()
   commit()
-  expect(forget).toThrow(/is forgotten, and is not resolved in group 7/)
+  expect(forget).toThrow(/was forgotten before it was resolved in group 7/)
 })
 
-test('a key that is taken from who holds it', () => {
+test('detects an access that conflicts with a prepared transaction', () => {
   create([absent('c')])
   prepare([absent('d')])
   plainPut(ANCHOR, 'd')
-  expect(() => plainPut(ANCHOR, 'a')).toThrow(/takes a, of which transaction .* holds some/)
-  expect(() => plainPut(ANCHOR, 'c')).toThrow(/takes c/)
-  expect(() => prepare([absent('b')], 'x', 10)).toThrow(/takes x, b/)
-  expect(() => prepare([], 'd', 11)).toThrow(/takes d/)
+  expect(() => plainPut(ANCHOR, 'a')).toThrow(/accesses a in conflict with transaction/)
+  expect(() => plainPut(ANCHOR, 'c')).toThrow(/accesses c/)
+  expect(() => prepare([absent('b')], 'x', 10)).toThrow(/accesses x, b/)
+  expect(() => prepare([], 'd', 11)).toThrow(/accesses d/)
   prepare([absent('d')], 'y', 12)
 })
 
-test('COMMIT on what does not hold', () => {
+test('detects COMMIT with a failed condition', () => {
   plainPut(ANCHOR, 'c')
   create([absent('c')])
   prepare()
-  expect(commit).toThrow(/what it relies on does not hold: c has 1/)
+  expect(commit).toThrow(/a condition fails: c has revision 1/)
 })
 
-test('a read of what is not committed, and of what was over', () => {
+test('detects dirty and stale reads', () => {
   create()
   prepare()
   expect(() => invariants.checkRead([['a', 1]], invariants.beginRead())).toThrow(
-    /which nobody has committed/
+    /which was never committed/
   )
   commit()
   invariants.checkRead([['a', 1]], invariants.beginRead())
   expect(() => invariants.checkRead([['b', 0]], invariants.beginRead())).toThrow(
-    /nothing under b, which was over/
+    /nothing for b, which was stale/
   )
 })
 
-test('commands that draw several numbers, and copies of them', () => {
+test('accepts commands that consume several revisions, and their duplicates', () => {
   draws = 2
   plainPut(ANCHOR, 'a')
   const startedAt = invariants.beginRead()
@@ -232,7 +231,7 @@ test('commands that draw several numbers, and copies of them', () => {
   invariants.checkRead([['a', 7]], invariants.beginRead())
 })
 
-test('a replica with another state than it should have is not believed', () => {
+test('ignores the results of a corrupted replica', () => {
   const state = { counter: 1, lookup: () => undefined }
   const data = encodeBody(0, [])
   const entry = { index: 1, term: 1, kind: 'command', data } as const
