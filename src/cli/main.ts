@@ -9,6 +9,21 @@ import { buildProgram } from './program.ts'
 import { EXIT } from './result.ts'
 import { isMissingFile, resolveSettings, type Sources } from './settings.ts'
 
+/** 128 plus the signal number, as in shells. */
+const SIGNAL_EXIT_CODES = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const
+/** After a signal, the process exits if standard output makes no progress for this long. */
+const UNREAD_MS_MAX = 500
+
+class Interrupted extends Error {
+  override readonly name = 'Interrupted'
+  readonly exitCode: number
+
+  constructor(signal: keyof typeof SIGNAL_EXIT_CODES) {
+    super(`interrupted by ${signal}`)
+    this.exitCode = SIGNAL_EXIT_CODES[signal]
+  }
+}
+
 /** The state that error reporting depends on. */
 interface RunState {
   /** Guessed from argv until parsing succeeds, so that usage errors can be JSON too. */
@@ -17,8 +32,6 @@ interface RunState {
   signal: AbortSignal | undefined
   isNode: boolean
 }
-
-await main()
 
 async function main(): Promise<void> {
   ignoreOutputErrors()
@@ -94,23 +107,8 @@ function readVersion(): string {
   return version
 }
 
-/** 128 plus the signal number, as in shells. */
-const SIGNAL_EXIT_CODES = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const
-/** After a signal, the process exits if standard output makes no progress for this long. */
-const UNREAD_MS_MAX = 500
-
-export class Interrupted extends Error {
-  override readonly name = 'Interrupted'
-  readonly exitCode: number
-
-  constructor(signal: keyof typeof SIGNAL_EXIT_CODES) {
-    super(`interrupted by ${signal}`)
-    this.exitCode = SIGNAL_EXIT_CODES[signal]
-  }
-}
-
 /** The first signal aborts the result with Interrupted. Repeating it kills the process. */
-export function abortOnSignals(): AbortSignal {
+function abortOnSignals(): AbortSignal {
   const controller = new AbortController()
   for (const name of Object.keys(SIGNAL_EXIT_CODES) as (keyof typeof SIGNAL_EXIT_CODES)[]) {
     // bin/keymesh.js has installed the listener that ignores SIGHUP.
@@ -132,3 +130,5 @@ function exitIfStdoutStalls(exitCode: number): void {
     previousBytes = pendingBytes > 0 ? pendingBytes : Number.POSITIVE_INFINITY
   }, UNREAD_MS_MAX).unref()
 }
+
+await main()
