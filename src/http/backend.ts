@@ -8,59 +8,57 @@ import { failure } from '../protocol/errors.ts'
 import type { ClusterId, NodeId } from '../protocol/ids.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 
-/** Of a whole transaction, with all its attempts. */
+/** The timeout covers the whole operation, including its retries. */
 export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'principal'>
 
-/** What the doors of a node ask of what is behind them. */
+/** The interface through which the HTTP server uses its node. */
 export interface Backend {
-  /** See ClientDriver.call. */
   call(operation: CallOperation, call: RequestOptions, done: (outcome: CallOutcome) => void): Cancel
-  /** See runTransaction. */
   transact(
     request: TransactionRequest,
     call: OperationOptions,
     done: (outcome: TransactionOutcome) => void
   ): Cancel
-  /** See LockKeeper.request. */
   lock(spec: LockSpec, call: OperationOptions, done: (outcome: LockOutcome) => void): Cancel
-  /** See writeFenced. */
   writeFenced(
     change: FencedChange,
     call: OperationOptions,
     done: (outcome: FencedOutcome) => void
   ): Cancel
-  /** A watch that was not started; `onNews`: see Watcher. Absent: there is none. */
+  /** Creates a watch without starting it. Returns undefined while the node is starting. */
   watch?(request: Omit<WatchSpec, 'near'>, onUpdate: () => void): OpenWatch
-  /** The door is about to close: whoever waits in line for others is told so now. */
+  /** Fails pending lock waits, so that they do not delay the shutdown. */
   onStopping?(): void
-  /** Whether some node refuses calls just now; absent: none ever does. */
+  /** Whether requests to any node are being throttled. */
   isShedding?(): boolean
   /**
-   * How long to wait before a call that only the leader of `key` can answer, in ms; 0: it may be
-   * made now, and then has to say that it was `admitted`.
+   * Returns the back-off in ms for a request to the leader of `key`. After 0, the request must be
+   * sent with `admitted` set, so that it is not throttled a second time.
    */
   shedMs?(kind: 'get' | 'mutate', key: Uint8Array): number
-  /** What is known of the cluster; undefined before the node has a map. */
+  /** Returns undefined until the node has a cluster map. */
   view(): ClusterView | undefined
-  /** Its map alone, which costs nothing to look at. Absent: that of the view. */
+  /** Cheaper than `view().map`. */
   map?(): ClusterMap | undefined
-  /** A map that may be newer than the one of the view. Absent: it comes by itself. */
+  /** Adopts `map` if it is newer than the node's own. */
   updateMap?(map: ClusterMap): void
-  /** Of the cluster the node belongs to; empty before it has a map. */
+  /** Empty until the node has a cluster map. */
   clusterId(): ClusterId
-  /** What the nodes agree it is, ms since 1970; see ClusterClock. */
+  /** The cluster time in ms since the Unix epoch. */
   time(): number
-  /** Why the node is not ready; empty when it is. */
   notReadyReasons(): readonly string[]
-  /** Whether `node` was linked to this one a moment ago; absent: not known, so every node is. */
+  /** Whether this node recently had a link to `node`. */
   isReachable?(node: NodeId): boolean
-  /** The figures of the node as Prometheus reads them; absent: none but those of HTTP. */
+  /** The node's metrics in the Prometheus text format. */
   metrics?(): string
 }
 
-const STARTING = failure('unavailable', 'this node is starting')
+const STARTING = failure(
+  'unavailable',
+  'this node is still starting; retry shortly or use another node'
+)
 
-/** Stands in until the node behind the door is there. */
+/** Serves requests until the node has started. */
 export const STARTING_BACKEND: Backend = {
   call: (_operation, _options, done) => {
     done({ ok: false, failure: STARTING })

@@ -5,17 +5,14 @@ import { realClock, realTimers } from '../platform/system.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
 import { catchBadRequest, echoSessionToken, sendError } from './response.ts'
 
-/** Bodies being read or waiting for their answer, over all callers. */
+/** Limits the total size of the bodies of all requests in progress. */
 const BODIES_BYTES_MAX = 64 * 1024 * 1024
 
-/** Bodies of requests, and the answers to those that did not come as they should. */
+/** Reads request bodies, and sends the error response if one is too large or too slow. */
 export class RequestBodies {
   readonly #reader = new BodyReader(BODIES_BYTES_MAX)
 
-  /**
-   * Hands `use` the body and the ms that are left of the timeout. The body counts as inside until
-   * the answer left or the caller hung up.
-   */
+  /** The body counts toward `BODIES_BYTES_MAX` until the response closes. */
   read(
     request: FastifyRequest,
     reply: FastifyReply,
@@ -30,7 +27,7 @@ export class RequestBodies {
         if (length > 0) reply.raw.on('close', () => this.#reader.release(length))
         const elapsedMs = length === 0 ? 0 : Math.floor(realClock.monotonic() - startedAt)
         catchBadRequest(reply, () => onBody(body.bytes, Math.max(1, timeoutMs - elapsedMs)))
-      } else if (body.type === 'cut-off') {
+      } else if (body.type === 'aborted') {
         reply.hijack()
       } else {
         echoSessionToken(reply)
@@ -46,11 +43,18 @@ function bodyFailure(
 ): Failure {
   switch (reason) {
     case 'too-large':
-      return failure('too_large', `the body is over ${bytesMax} bytes`)
+      return failure('too_large', `the body exceeds the maximum of ${bytesMax} bytes`)
     case 'overloaded':
-      return failure('overloaded', 'this node is receiving too many bytes at once')
+      return failure(
+        'overloaded',
+        `this node has reached its limit of ${BODIES_BYTES_MAX} bytes of request bodies in ` +
+          'progress; retry later'
+      )
     case 'late':
-      return failure('unavailable', `the body did not come within ${timeoutMs} ms`)
+      return failure(
+        'unavailable',
+        `the body did not arrive within ${timeoutMs} ms; retry with a longer timeout`
+      )
     default:
       return unreachable(reason)
   }
@@ -58,18 +62,16 @@ function bodyFailure(
 
 export interface BodyLimits {
   readonly bytesMax: number
-  /** For all of it to come. */
   readonly timeoutMs: number
 }
 
-/** `cut-off`: the caller hung up; nobody reads an answer. */
+/** `aborted` means that the client disconnected. */
 export type Body =
   | { readonly type: 'bytes'; readonly bytes: Uint8Array }
-  | { readonly type: 'too-large' | 'overloaded' | 'late' | 'cut-off' }
+  | { readonly type: 'too-large' | 'overloaded' | 'late' | 'aborted' }
 
 const EMPTY = new Uint8Array(0)
 
-/** Bytes of bodies that are read now, over all requests of one door. */
 export class BodyReader {
   readonly #bytesMax: number
   #bufferedBytes = 0
@@ -79,9 +81,9 @@ export class BodyReader {
   }
 
   /**
-   * Calls `done` once with the body of `request`. Its bytes count as inside until `settle` is
-   * called. A body beyond its limits is judged at once and the rest of it dropped as it comes:
-   * closing the connection under a caller who still sends would lose the answer.
+   * Calls `done` once. The caller must `release` the bytes of a complete body. A body that exceeds
+   * a limit fails immediately, and the rest is read and discarded: closing the connection while the
+   * client is sending would lose the response.
    */
   read(request: IncomingMessage, limits: BodyLimits, done: (body: Body) => void): void {
     const { bytesMax, timeoutMs } = limits
@@ -113,24 +115,23 @@ export class BodyReader {
       else chunks.push(chunk)
     }
     const onEnd = (): void => finish({ type: 'bytes', bytes: copyChunks(chunks, length) })
-    const onClose = (): void => finish({ type: 'cut-off' })
+    const onClose = (): void => finish({ type: 'aborted' })
     let stopTimer = (): void => clearImmediate(immediate)
-    // Most bodies came with their head and are whole by then: they need no timer.
+    // Most bodies arrive with their headers in one event-loop turn and need no timer.
     const immediate = setImmediate(() => {
       stopTimer = realTimers.after(timeoutMs, () => finish({ type: 'late' }))
     })
     request.on('data', onData).on('end', onEnd).on('close', onClose)
-    // Told on 'close' as well, where it is dealt with.
+    // A 'close' event follows every error and is handled above.
     request.on('error', () => {})
   }
 
-  /** `bytes` of bodies are no longer needed. */
   release(bytes: number): void {
     this.#bufferedBytes -= bytes
   }
 }
 
-/** Of its own memory: a view of a socket's buffer would keep all of it, and values are kept. */
+/** Always copies: values are long-lived, and a view would retain the whole socket buffer. */
 function copyChunks(chunks: readonly Buffer[], length: number): Uint8Array {
   const bytes = new Uint8Array(length)
   let offset = 0

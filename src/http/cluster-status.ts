@@ -5,35 +5,31 @@ import type { DiskLevel } from '../protocol/limits.ts'
 import { candidateNodes } from '../state/cluster.ts'
 
 interface GroupStatus {
-  /** Node id; null: nobody who can be reached leads, as far as the answering node knows. */
+  /** The leader's node id, or null if no reachable leader is known. */
   readonly leader: string | null
-  /** Those that are there, as far as known. */
   readonly replicas: readonly { readonly node: string; readonly voter: boolean }[]
   readonly state: 'serving' | 'degraded' | 'unavailable'
-  /** On its way to other nodes; absent: it stays where it is. */
   readonly moving?: { readonly to: readonly string[]; readonly sentBytes: number }
 }
 
-/** A node with what it does. */
 export type NodeStatus = Omit<NodeRecord, 'storeId'> & {
   readonly disk: DiskLevel
-  /** Partitions it leads, and partitions it has a replica of. */
+  /** `leads` and `replicas` count partitions and exclude the system group. */
   readonly leads: number
   readonly replicas: number
-  /** The newest cluster version that it knows; absent: nobody who is linked to it told. */
+  /** The highest cluster version that the node supports, if known. */
   readonly version?: number
 }
 
-/** What `GET /v1/cluster` answers. */
+/** The body of `GET /v1/cluster`. */
 export interface ClusterStatus {
   readonly clusterId: string
   readonly epoch: number
   readonly settings: SettingsStatus
-  /** All nodes know this version, which is newer than that of the cluster. */
+  /** Set if all nodes support a version above the cluster version. */
   readonly upgradeTo?: number
-  /** `down`: meant to be `up`, and not reachable from the answering node. */
+  /** A node that is `up` in the map but unreachable is reported as `down`. */
   readonly nodes: readonly NodeStatus[]
-  /** Groups that move, and that wait for their turn. */
   readonly moves: { readonly running: number; readonly waiting: number }
   readonly system: GroupStatus
   readonly partitions: readonly (GroupStatus & { readonly partition: number })[]
@@ -41,7 +37,6 @@ export interface ClusterStatus {
 
 export type SettingsStatus = ClusterView['map']['settings'] & { readonly clusterVersion: number }
 
-/** As one node sees it. */
 export function clusterStatus(
   view: ClusterView,
   isReachable: (node: NodeId) => boolean = () => true
@@ -75,7 +70,6 @@ export function settingsStatus({ map }: ClusterView): SettingsStatus {
   return { ...map.settings, clusterVersion: map.clusterVersion }
 }
 
-/** `wanted`: so many replicas the group should have. */
 function groupReader(
   { leaders, moving }: ClusterView,
   isReachable: (node: NodeId) => boolean

@@ -3,23 +3,23 @@ import { Server as Listener, type Socket } from 'node:net'
 import type { Failure } from '../protocol/errors.ts'
 import { errorResponseOf } from './response.ts'
 
-/** Long enough for every caller who is at work to come once more. */
+/** At shutdown, connected clients get this long to send one more request. */
 const DRAIN_MS = 250
 /**
- * For a caller to read our last word: where bytes of his wait unread, a closed socket answers with
- * a reset, which takes the word away from him. Who does not hang up either by then is cut off,
- * unless he is still sending what we refused: he may not look up before he is done.
+ * Lingering close: closing a socket with unread data sends a TCP reset, which can discard our last
+ * response. So the socket stays open until the client has been silent for this long. Some clients
+ * read the response only after they have sent the whole rejected body.
  */
 const LINGER_MS = 500
 const LINGER_MS_MAX = 10_000
 
-/** Of the most connections that a server takes; above it idle ones make way for new ones. */
+/** Above this share of `maxConnections`, each new connection evicts an idle one. */
 const EVICTION_THRESHOLD = 7 / 8
 
-/** As many as wait to be let in, with Node.js. */
+/** The default listen backlog of Node.js. */
 const BACKLOG = 511
 
-/** Says why without Fastify, if the caller still listens and is owed a word, and hangs up. */
+/** Sends `failed`, if given, directly on the socket, then starts a lingering close. */
 export function closeGracefully(socket: Socket, failed?: Failure): void {
   if (!socket.writable) {
     socket.destroy()
@@ -34,7 +34,7 @@ export function closeGracefully(socket: Socket, failed?: Failure): void {
     if (isSilent || lingeredMs >= LINGER_MS_MAX) socket.destroy()
   }, LINGER_MS)
   socket.on('close', () => clearInterval(timer))
-  // Whatever still comes is dropped.
+  // Discard further input.
   socket.resume()
   if (failed === undefined) socket.end()
   else socket.end(finalResponse(failed))
@@ -50,26 +50,25 @@ function finalResponse(failed: Failure): string {
   )
 }
 
-/** The connections of a server, and how they end. */
+/** Tracks the open connections, evicts idle ones, and drains them at shutdown. */
 export class Connections {
   readonly #server: Server
   readonly #pipeline: RequestPipeline
-  /** The one whose last request came longest ago is first. */
+  /** Ordered from least to most recently used. */
   readonly #open = new Set<Socket>()
-  /** How many there were. */
   #acceptedCount = 0
 
   constructor(server: Server, pipeline: RequestPipeline) {
     this.#server = server
     this.#pipeline = pipeline
-    // Not among the types. Else Node.js takes every caller who closes its sending side for gone.
+    // Without this untyped option, Node.js treats a half-closed connection as disconnected.
     Object.assign(server, { httpAllowHalfOpen: true })
     server.on('connection', (socket) => {
       watchHalfClosed(socket, pipeline)
       this.#acceptedCount++
       this.#open.add(socket)
       if (this.#open.size > server.maxConnections * EVICTION_THRESHOLD) this.#evictIdle()
-      // So Node.js closes after a last answer, at once, also under a caller who is still sending.
+      // Node.js calls `destroySoon` after the last response, even if the client is still sending.
       const close = socket.destroySoon.bind(socket)
       socket.destroySoon = () =>
         pipeline.isLastRequestComplete(socket) ? close() : closeGracefully(socket)
@@ -79,12 +78,12 @@ export class Connections {
   }
 
   /**
-   * Takes no new connection; whoever is connected is served once more, told with the answer that it
-   * was the last, and in the end hung up on. What is left after `graceMs` is cut off.
+   * Stops listening, serves one more request per connection with `Connection: close`, and closes
+   * idle connections. Connections that remain after `graceMs` are destroyed.
    */
   async end(graceMs: number): Promise<void> {
     await this.#acceptBacklog()
-    // Not the method of the HTTP server: it would cut off whoever has not begun a request yet.
+    // `http.Server.close` would also close connections that have not sent a request yet.
     const closed = new Promise((resolve) => Listener.prototype.close.call(this.#server, resolve))
     const timer = setTimeout(() => this.#destroyAll(), graceMs)
     this.#server.prependListener('request', (_request, response) => {
@@ -92,7 +91,7 @@ export class Connections {
     })
     await new Promise((resolve) => setTimeout(resolve, Math.min(DRAIN_MS, graceMs)))
     this.#closeIdle()
-    // Who was at work then was told that the connection lives on, and may keep it.
+    // Requests that were already running get keep-alive responses, so check again.
     const idleTimer = setInterval(() => this.#closeIdle(), DRAIN_MS)
     await closed
     clearInterval(idleTimer)
@@ -103,7 +102,7 @@ export class Connections {
     if (this.#open.delete(socket)) this.#open.add(socket)
   }
 
-  /** Closes the connection that has been idle for longest, if any is. */
+  /** Closes the least recently used idle connection, if there is one. */
   #evictIdle(): void {
     let remaining = this.#open.size
     for (const socket of this.#open) {
@@ -112,7 +111,7 @@ export class Connections {
         closeGracefully(socket)
         return
       }
-      // Else all that come later would look at it first.
+      // Move a busy connection to the end, so that later evictions do not scan it again.
       this.#markUsed(socket)
     }
   }
@@ -124,13 +123,13 @@ export class Connections {
   }
 
   /**
-   * The kernel has connected callers of whom Node.js takes one each turn of the event loop; when it
-   * listens no more, the rest is reset.
+   * Node.js accepts one connection per event-loop turn. Connections that are still in the kernel's
+   * backlog when the listener closes are reset.
    */
   async #acceptBacklog(): Promise<void> {
     for (let turns = 0, previous = -1; turns < BACKLOG && this.#acceptedCount > previous; turns++) {
       previous = this.#acceptedCount
-      // The first comes before this turn has looked at the network, the second after.
+      // The first immediate may run before the poll phase; the second runs after it.
       await nextTurn()
       await nextTurn()
     }
@@ -143,8 +142,8 @@ export class Connections {
 
 const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
-/** Requests of one connection that wait for earlier ones. A caller who sends more is refused. */
-const QUEUED_MAX = 1_024
+/** The maximum number of queued requests per connection. */
+export const QUEUED_MAX = 1_024
 
 interface Exchange {
   readonly request: IncomingMessage
@@ -155,37 +154,35 @@ interface QueuedExchange extends Exchange {
   readonly run: () => void
 }
 
-/** What one connection has under way. */
 interface ConnectionQueue {
-  /** Requests that have begun and are not answered. */
   readonly active: Set<ServerResponse>
   reads: number
-  /** At most one, and then no reads. */
+  /** A write never runs together with another request. */
   write: IncomingMessage | undefined
   readonly waiting: QueuedExchange[]
-  /** Whose head came last. */
+  /** The most recently received request. */
   last: Exchange | undefined
-  /** Set when nothing more can be understood: what is left to do after the last answer. */
+  /** Set once no more requests can be parsed; runs after the last response. */
   onDrained: (() => void) | undefined
 }
 
 /**
- * Pipelined requests of one connection, in the order they came (RFC 9112 §9.3.2): a change waits
- * for the answers to all before it, and all after it wait for its answer. Reads next to each other
- * run together. Without this a change whose body is still read is overtaken by what follows it.
+ * Orders the pipelined requests of each connection (RFC 9112, 9.3.2). A write waits for all earlier
+ * requests and blocks all later ones; adjacent reads run concurrently. Otherwise a later request
+ * could overtake a write whose body is still being read.
  */
 export class RequestPipeline {
   readonly #queues = new WeakMap<Socket, ConnectionQueue>()
 
   /**
-   * Calls `run` when it is the turn of `request`, at once if nothing is before it; never if the
-   * caller hangs up first. False: too many are waiting already.
+   * Calls `run` as soon as `request` may start, unless the client disconnects first. Returns false
+   * if the queue is full.
    */
   enqueue(request: IncomingMessage, response: ServerResponse, run: () => void): boolean {
     const queue = this.#queueOf(request.socket)
     const exchange = { request, response, run }
     queue.last = exchange
-    // We hung up already: no answer can leave any more, so it shall not be done.
+    // A request whose response can no longer be sent must not run.
     if (!request.socket.writable) return true
     if (queue.waiting.length === 0 && canStart(queue, request)) start(queue, exchange)
     else if (queue.waiting.length < QUEUED_MAX) queue.waiting.push(exchange)
@@ -194,37 +191,34 @@ export class RequestPipeline {
   }
 
   /**
-   * What comes on `socket` cannot be understood any more. Calls `run` once, after the answers to
-   * all requests that came whole: written before, it would be taken for the answer to one of them.
-   * `owed`: the request that broke off, or what stands in the place of one, has no answer yet.
+   * Handles unparsable input on `socket`. Calls `run` once, after the responses to all complete
+   * requests: the client would mistake an earlier error for one of those responses. `needsResponse`
+   * is true if the malformed request has no response yet.
    */
   end(socket: Socket, run: (needsResponse: boolean) => void): void {
     const queue = this.#queueOf(socket)
     if (queue.onDrained !== undefined) return
     queue.onDrained = () => run(!wasAnsweredEarly(queue.last))
     if (queue.waiting.at(-1)?.request.complete === false) queue.waiting.pop()
-    // It is the one that broke off: nobody else will answer it.
+    // The running write is the malformed request, so waiting for it would never end.
     if (queue.write?.complete === false) notifyDrained(queue)
     else startQueued(queue)
   }
 
-  /** `request` has its answer without having entered. */
+  /** Records a request that was answered without `enqueue`. */
   markAnswered(request: IncomingMessage, response: ServerResponse): void {
     this.#queueOf(request.socket).last = { request, response }
   }
 
-  /** The answers to requests of `socket` that are under way. */
   active(socket: Socket): Iterable<ServerResponse> {
     return this.#queues.get(socket)?.active ?? []
   }
 
-  /** Whether no request of `socket` is under way. */
   isIdle(socket: Socket): boolean {
     const queue = this.#queues.get(socket)
     return queue === undefined || (queue.reads === 0 && queue.write === undefined)
   }
 
-  /** Whether all of the request that came last on `socket` is here. */
   isLastRequestComplete(socket: Socket): boolean {
     return this.#queues.get(socket)?.last?.request.complete ?? true
   }
@@ -245,7 +239,7 @@ export class RequestPipeline {
   }
 }
 
-/** Some requests are judged by their head: they can break off after their answer. */
+/** A request can be answered from its headers alone, before its body turns out malformed. */
 function wasAnsweredEarly(exchange: Exchange | undefined): boolean {
   return exchange?.request.complete === false && exchange.response.writableEnded
 }
@@ -255,7 +249,7 @@ function start(queue: ConnectionQueue, { request, response, run }: QueuedExchang
   if (reads) queue.reads++
   else queue.write = request
   queue.active.add(response)
-  // Told once, after the answer left or the caller hung up.
+  // 'close' fires once, after the response is sent or the client disconnects.
   response.on('close', () => {
     queue.active.delete(response)
     if (reads) queue.reads--
@@ -267,7 +261,7 @@ function start(queue: ConnectionQueue, { request, response, run }: QueuedExchang
 
 function startQueued(queue: ConnectionQueue): void {
   for (let next = queue.waiting[0]; next !== undefined; next = queue.waiting[0]) {
-    // No answer can leave any more: what has not begun surely did nothing, and shall not.
+    // Requests whose responses can no longer be sent must not run.
     if (!next.request.socket.writable) queue.waiting.length = 0
     else if (!canStart(queue, next.request)) return
     else {
@@ -293,15 +287,14 @@ function isRead({ method }: IncomingMessage): boolean {
   return method === 'GET' || method === 'HEAD'
 }
 
-// A caller may close its sending side after its last request, and still waits for the answers (RFC
-// 9112, 9.6). One that has ended looks the same, until something is written to it: then its system
-// resets the connection. So whoever waits for long after such an end gets an interim answer, which
-// every client of HTTP/1.1 passes over (RFC 9110, 15.2).
+// A client may half-close the connection after its last request and still wait for responses (RFC
+// 9112, 9.6). A client that has exited looks the same until a write causes a TCP reset. So long
+// requests are probed with interim responses, which HTTP/1.1 clients ignore (RFC 9110, 15.2).
 
-/** Most answers are out by then, and nobody needs an interim one. */
+/** The delay before a half-closed connection is probed. Most responses are sent sooner. */
 const FIRST_PROBE_MS = 250
 const PROBE_INTERVAL_MS_MAX = 30_000
-/** For the reset to arrive, after an interim answer. */
+/** How long to wait for a TCP reset after a probe. */
 const RESET_WAIT_MS = 200
 
 const PROBE = Symbol('probe')
@@ -309,21 +302,21 @@ const PROBE = Symbol('probe')
 type ProbedResponse = ServerResponse & { [PROBE]?: () => void }
 
 /**
- * Until `response` is sent something is kept for its caller that others wait for, or that has no
- * end of its own: `probe` is called as soon as the caller closes its sending side, and must write.
+ * Calls `probe`, which must write to the socket, as soon as the client half-closes. Lock waits and
+ * watches use this because they hold resources for as long as the client seems connected.
  */
 export function probeOnHalfClose(response: ServerResponse, probe: () => void): void {
   ;(response as ProbedResponse)[PROBE] = probe
   if (isHalfClosed(response)) probe()
 }
 
-/** Has the caller's system say whether the caller is still there. */
+/** Sends 102 Processing, which causes a TCP reset if the client has exited. */
 export function sendInterim(response: ServerResponse): void {
   if (response.headersSent || response.socket === null) return
   if (response.req.httpVersion !== '1.0') response.writeProcessing()
 }
 
-/** Calls `then` when it is known whether a caller who closed its sending side is there. */
+/** Calls `callback` once a probe has had time to detect that a half-closed client is gone. */
 export function afterProbe(response: ServerResponse, callback: () => void): void {
   if (!isHalfClosed(response) || response.destroyed) {
     callback()
@@ -337,7 +330,6 @@ function isHalfClosed({ req }: ServerResponse): boolean {
   return req.socket.readableEnded
 }
 
-/** To be called when `socket` has connected. */
 export function watchHalfClosed(socket: Socket, pipeline: RequestPipeline): void {
   socket.on('end', () => {
     for (const response of pipeline.active(socket)) (response as ProbedResponse)[PROBE]?.()

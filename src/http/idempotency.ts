@@ -17,35 +17,31 @@ import type { EndpointName } from './api/table.ts'
 import type { Backend, OperationOptions } from './backend.ts'
 import { BadRequest } from './url-keys.ts'
 
-/** What a request says of itself that may be repeated; made when its head came. */
+/** `notAfter` is the cluster time after which the request must not run. */
 export interface IdempotencyKey {
   readonly key: Uint8Array
   readonly notAfter: number
 }
 
-/** A change that bears an idempotency key. */
 export interface IdempotentWrite {
   readonly idempotencyKey: IdempotencyKey
-  /** SHA-256 of the operation, encoded. */
   readonly digest: Uint8Array
   readonly operation: DataOperation
   readonly timeoutMs: number
-  /** See DriverCall. */
   readonly trace?: string
 }
 
-/** A transaction that bears an idempotency key. */
 export interface IdempotentTransaction {
   readonly transaction: TransactionRequest
   readonly idempotencyKey: IdempotencyKey
-  /** SHA-256 of all that makes it what it is. */
   readonly digest: Uint8Array
 }
 
 /**
- * Has the change run once for its idempotency key, whoever asks for it how often (decision 0062):
- * takes the key in the partition of the key, then changes. `done` is called once. A failure says
- * what became of this request; what an earlier one with the same key did is told by its repeat.
+ * Applies a write at most once per idempotency key. First it claims the idempotency key in that
+ * key's own partition, which detects reuse by a write to any other partition. Then it sends the
+ * write, whose partition stores the result in the same log entry. A failure describes this request
+ * only, not an earlier one with the same idempotency key.
  */
 export function runIdempotent(
   backend: Pick<Backend, 'call'>,
@@ -54,8 +50,8 @@ export function runIdempotent(
   done: (outcome: CallOutcome) => void
 ): Cancel {
   const idempotency: IdempotentRequest = { ...idempotencyKey, digest }
-  // It will not run later than that, and an answer that comes later may be that of another run:
-  // of a request with the same key and operation, made when this one's first was forgotten.
+  // The write cannot run after this limit, and a later reply could come from a second execution,
+  // made after the idempotency key had expired.
   const timeoutMs = Math.min(request.timeoutMs, IDEMPOTENT_REQUEST_TTL_MS)
   const startedAt = clock.monotonic()
   let cancelWrite: Cancel | undefined
@@ -75,8 +71,8 @@ export function runIdempotent(
 }
 
 /**
- * The same for a transaction, whose attempts ask the partition of the key themselves (decision
- * 0092).
+ * Needs no separate claim: the partition of the idempotency key anchors the transaction, so one log
+ * entry holds both the decision and the stored response.
  */
 export function transactIdempotent(
   backend: Pick<Backend, 'transact'>,
@@ -99,14 +95,12 @@ function claimOutcome(outcome: CallOutcome): CallOutcome {
   return outcome.ok ? outcome : { ok: false, failure: claimFailure(outcome.failure) }
 }
 
-/**
- * A claim changes nothing that anybody can see, whether it was made or not. What the failure says
- * of the claim, as that a write may have happened, is not true of the change.
- */
+/** A claim has no visible effect, so even if its outcome is unknown, the write was not applied. */
 export function claimFailure(failed: Failure): Failure {
   if (failed.outcome === 'not_applied') return failed
   const message =
-    'no sure answer came from the partition of the Idempotency-Key, so the change was not tried'
+    'the partition that stores the Idempotency-Key did not confirm it, so the write was not ' +
+    'attempted; retry the request'
   return failure('unavailable', message)
 }
 
@@ -114,25 +108,24 @@ function writeOutcome(outcome: CallOutcome): CallOutcome {
   return outcome.ok ? outcome : { ok: false, failure: markRepeatable(outcome.failure) }
 }
 
-/** A change nobody knows the fate of can be asked for again: it does not happen twice. */
+/** With an idempotency key, a write with an unknown outcome is safe to retry. */
 export function markRepeatable(failed: Failure): Failure {
   if (failed.outcome === 'not_applied') return failed
-  const message = 'no answer came. Send it again with the same Idempotency-Key to find out.'
+  const message = 'the write may have been applied; retry with the same Idempotency-Key to find out'
   return { ...failed, message, repeatable: true }
 }
 
-/** No operation begins with it: a change and a transaction never have one digest. */
+/** No encoded operation starts with these tags, so different kinds of requests hash differently. */
 const TRANSACTION_TAG = 0xff
-/** Nor do these and any other. */
 const ENDPOINT_TAG = 0xfe
 const GET_TAG = 0
 
-/** `text` as Node.js gives it: a character for each byte. `time` of the cluster, ms since 1970. */
+/** Node.js decodes headers as Latin-1. `time` is the cluster time in ms. */
 export function idempotencyKeyOf(text: string, time: number): IdempotencyKey {
   return { key: Buffer.from(text, 'latin1'), notAfter: time + IDEMPOTENT_REQUEST_TTL_MS }
 }
 
-/** By the header of `request`, if it has one, which came at `time`. Throws BadRequest. */
+/** Throws BadRequest if the header occurs more than once. */
 export function readIdempotencyKey(
   { raw }: FastifyRequest,
   { 'idempotency-key': key }: { readonly 'idempotency-key'?: string },
@@ -140,17 +133,17 @@ export function readIdempotencyKey(
 ): IdempotencyKey | undefined {
   if (key === undefined) return undefined
   if (raw.headersDistinct['idempotency-key']?.length === 1) return idempotencyKeyOf(key, time())
-  throw new BadRequest('Idempotency-Key is given twice')
+  throw new BadRequest('Idempotency-Key is given twice; send it once')
 }
 
-/** All that makes a change what it is: method, key, value, ttl and conditions. */
+/** Hashes the type, key, value, TTL and condition of a write. */
 export function digestOf(operation: DataOperation): Uint8Array {
   return createHash('sha256').update(digestInput(operation)).digest()
 }
 
 /**
- * Without the content encoding, which is not sent before the cluster is upgraded: a repeat after
- * the upgrade is still one.
+ * Omits the content encoding, which is dropped before a cluster upgrade: a retry after the upgrade
+ * must have the same digest.
  */
 function digestInput(operation: DataOperation): Uint8Array {
   if (operation.type !== 'put') return encodeOperation(operation)
@@ -158,12 +151,11 @@ function digestInput(operation: DataOperation): Uint8Array {
   return encodeOperation(put)
 }
 
-/** What makes a call one with its repeats that is more than one operation. */
+/** Identifies a request that takes several commands; see `runChange`. */
 export function idempotentRequestOf(
   idempotencyKey: IdempotencyKey | undefined,
   endpoint: EndpointName,
   key: Uint8Array,
-  /** What is asked for, beside the key. */
   parameters: object
 ): IdempotentRequest | undefined {
   if (idempotencyKey === undefined) return undefined
@@ -174,7 +166,7 @@ export function idempotentRequestOf(
   return { ...idempotencyKey, digest: createHash('sha256').update(head).update(key).digest() }
 }
 
-/** All that makes a transaction what it is, in its order; not how its JSON was spelled. */
+/** Hashes the parsed transaction, so the formatting of its JSON does not matter. */
 export function digestOfTransaction(request: TransactionRequest): Uint8Array {
   const { if: checks, steps, otherwise } = request
   const hash = createHash('sha256').update(encodeChecks(checks))
@@ -191,7 +183,7 @@ function encodeChecks(checks: readonly Check[]): Uint8Array {
   return writer.finish()
 }
 
-/** With its length: where one ends the next begins. */
+/** The length prefix keeps the boundaries between steps unambiguous. */
 function encodeStep(step: TransactionStep): Uint8Array {
   const encoded =
     step.type === 'get'

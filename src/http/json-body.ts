@@ -3,10 +3,10 @@ import { utf8Text } from '../protocol/bytes.ts'
 import { findEncodingError, findJsonError, stripByteOrderMark } from '../protocol/json-syntax.ts'
 import { BadRequest, quote } from './url-keys.ts'
 
-/** Over twice what the largest transaction has. Each takes memory that its bytes do not show. */
+/** Bounds the memory that `JSON.parse` allocates. The largest transaction needs under half. */
 const DELIMITERS_MAX = 65_536
 
-/** What the validator says about a body; see typebox/error. */
+/** See typebox/error. */
 interface ValidationError {
   readonly keyword: string
   readonly schemaPath: string
@@ -15,24 +15,25 @@ interface ValidationError {
   readonly message: string
 }
 
-/**
- * Reads JSON bodies of `schema`, which is compiled here, once. The result throws BadRequest. An
- * empty body is an object without fields: whether that is enough, the schema says.
- */
+/** Compiles `schema` into a parser that throws BadRequest. An empty body counts as `{}`. */
 export function jsonReader<const S extends object>(schema: S): (body: Uint8Array) => XStatic<S> {
   const validator = Compile(schema)
   return (body) => {
     const value = body.length === 0 ? {} : parseJson(body)
     if (validator.Check(value)) return value as XStatic<S>
     const [, errors] = validator.Errors(value)
-    throw toBadRequest(schema, errors)
+    throw toBadRequest(schema, value, errors)
   }
 }
 
 function parseJson(body: Uint8Array): unknown {
   const { fields, delimiters } = countParts(body)
   if (delimiters > DELIMITERS_MAX) {
-    throw new BadRequest('the body has more fields and items than any call takes', 'too_large')
+    throw new BadRequest(
+      `the body has too many fields and items (${delimiters} JSON delimiters; the maximum is ` +
+        `${DELIMITERS_MAX}). Split the request`,
+      'too_large'
+    )
   }
   const text = utf8Text(body)
   if (text === undefined) throw invalidBody(findEncodingError(body))
@@ -43,21 +44,26 @@ function parseJson(body: Uint8Array): unknown {
   } catch {
     throw invalidBody(findEncodingError(body) ?? findJsonError(json))
   }
-  // The other one would be passed over, and might have been a condition.
+  // `JSON.parse` silently drops a duplicate field, which might have been a condition.
   if (countFields(value) !== fields) throw invalidBody(findJsonError(json))
   return value
 }
 
 const invalidBody = (problem = 'is not JSON'): BadRequest => new BadRequest(`the body ${problem}`)
 
-/** Inside a choice: that none of its forms fits, the choice says itself. */
+/** Matches errors in one branch of a union. The error of the union itself is more useful. */
 const IN_UNION = /\/(?:anyOf|oneOf)\//
 
-function toBadRequest(schema: object, errors: readonly ValidationError[]): BadRequest {
+function toBadRequest(
+  schema: object,
+  body: unknown,
+  errors: readonly ValidationError[]
+): BadRequest {
   const relevant = errors.filter(({ schemaPath }) => !IN_UNION.test(schemaPath))
   const findKeyword = (word: string) => relevant.find(({ keyword }) => keyword === word)
   const first = findKeyword('additionalProperties') ?? findKeyword('oneOf') ?? relevant[0]
-  if (first === undefined) return new BadRequest('the body is not what this call takes')
+  if (first === undefined)
+    return new BadRequest('the body does not match its schema in /openapi.json')
   const { keyword, instancePath, params, message } = first
   const path = instancePath.split('/').slice(1)
   const location = path.length === 0 ? 'the body' : path.join('.')
@@ -74,24 +80,31 @@ function toBadRequest(schema: object, errors: readonly ValidationError[]): BadRe
   if (keyword === 'dependentRequired' && 'dependencies' in params && 'property' in params) {
     const { property, dependencies } = params
     const missing = quote(firstOf(dependencies))
-    return new BadRequest(`${location} lacks the field ${missing} that goes with "${property}"`)
+    return new BadRequest(`${location} lacks the field ${missing}, which "${property}" requires`)
   }
   if (keyword === 'maxItems' && 'limit' in params) {
-    return new BadRequest(`${location} has more than ${params.limit} items`, 'too_large')
+    return new BadRequest(
+      `${location} has more than ${params.limit} items; split the request`,
+      'too_large'
+    )
   }
   if (path.length === 0 && keyword === 'type')
     return new BadRequest('the body is not a JSON object')
   if (path.length === 0 && keyword === 'minProperties')
-    return new BadRequest('the body has no field')
+    return new BadRequest('the body must have at least one field')
   const title = titleAt(schema, path)
-  return new BadRequest(`${location} ${title === undefined ? message : `must be ${title}`}`)
+  const expected = title === undefined ? message : `must be ${title}`
+  const value = path.reduce((parent, name) => Object(parent)[name], body)
+  if (typeof value === 'object' && value !== null) return new BadRequest(`${location} ${expected}`)
+  const actual = typeof value === 'string' ? quote(value) : value
+  return new BadRequest(`${location} ${expected}, not ${actual}`)
 }
 
 function firstOf(names: unknown): string {
   return Array.isArray(names) ? String(names[0]) : ''
 }
 
-/** What the schema itself calls the field that `steps` lead to, or what holds it. */
+/** Returns the innermost schema title along `path`. */
 function titleAt(schema: object, path: readonly string[]): string | undefined {
   let title: string | undefined
   let current: unknown = schema
@@ -107,9 +120,6 @@ function titleAt(schema: object, path: readonly string[]): string | undefined {
   return title
 }
 
-// What JSON.parse does not tell: that a name stood twice in an object, of which it keeps the last,
-// and how much memory a short text is about to take.
-
 const QUOTE = 0x22
 const BACKSLASH = 0x5c
 const COLON = 0x3a
@@ -118,13 +128,13 @@ const BRACKET = 0x5b
 const BRACE = 0x7b
 
 export interface JsonParts {
-  /** Fields of all objects, as they stand in the text. */
+  /** The number of object fields in the text, including duplicates. */
   readonly fields: number
-  /** Fields, items and beginnings of objects and arrays: no value takes less than one of them. */
+  /** The number of `:`, `,`, `[` and `{` outside strings, which bounds the number of values. */
   readonly delimiters: number
 }
 
-/** Counts the parts of `text`, which may be no JSON at all: then the counts mean nothing. */
+/** The counts are meaningless if `text` is not JSON. */
 export function countParts(text: Uint8Array): JsonParts {
   let fields = 0
   let others = 0
@@ -146,7 +156,7 @@ export function countParts(text: Uint8Array): JsonParts {
   return { fields, delimiters: fields + others }
 }
 
-/** Where the string ends that begins at `start`, or the text does. */
+/** Returns the index of the closing quote, or the length of an unterminated text. */
 function endOfString(text: Uint8Array, start: number): number {
   for (let i = start + 1; ; i++) {
     i = text.indexOf(QUOTE, i)
@@ -157,7 +167,7 @@ function endOfString(text: Uint8Array, start: number): number {
   }
 }
 
-/** Fields of all objects in `value`, which was parsed from JSON. */
+/** Counts the fields of all objects nested in `value`. */
 export function countFields(value: unknown): number {
   let fields = 0
   const stack: unknown[] = [value]

@@ -3,37 +3,39 @@ import { utf8, utf8Text } from '../protocol/bytes.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../protocol/limits.ts'
 import { BadRequest } from './url-keys.ts'
 
-/** Keys and values in JSON: a text stands for its UTF-8. */
+/** A key or value in JSON. A string stands for its UTF-8 bytes. */
 export type JsonBytes = string | { readonly base64: string }
 
-/** Text if they are UTF-8. */
 export function jsonBytes(bytes: Uint8Array): JsonBytes {
   return utf8Text(bytes) ?? { base64: Buffer.from(bytes).toString('base64') }
 }
 
-/** Throws BadRequest. Requires: `json` is there, by its schema. */
+/** Throws BadRequest. The schema must already have ensured that `json` is present. */
 export function bytesOf(json: JsonBytes | undefined, location: string): Uint8Array {
-  assert(json !== undefined, `${location} passed the schema without its bytes`)
+  assert(json !== undefined, `${location} is missing although the schema requires it`)
   if (typeof json === 'string') {
     if (json.isWellFormed()) return utf8(json)
-    throw new BadRequest(`${location} has half a surrogate pair, which is not UTF-8: use base64`)
+    throw new BadRequest(
+      `${location} has an unpaired surrogate; send binary data as {"base64":"…"}`
+    )
   }
   const bytes = Buffer.from(json.base64, 'base64')
-  // Node.js passes over what is none.
+  // `Buffer.from` skips invalid characters, so check the round trip.
   if (bytes.toString('base64') === json.base64) return bytes
   throw new BadRequest(`${location}.base64 must be base64 with padding, in canonical form`)
 }
 
-/** Throws BadRequest unless `bytes` can be a key or a value. */
+/** Returns `bytes`, or throws BadRequest. */
 export function checkSize(bytes: Uint8Array, kind: 'key' | 'value', location: string): Uint8Array {
   const { length } = bytes
   const bytesMax = kind === 'key' ? KEY_BYTES_MAX : VALUE_BYTES_MAX
   if (length > bytesMax) {
     throw new BadRequest(
-      `${location}: a ${kind} has at most ${bytesMax} bytes, not ${length}`,
+      `${location}: the ${kind} has ${length} bytes; the maximum is ${bytesMax}`,
       'too_large'
     )
   }
-  if (kind === 'key' && length === 0) throw new BadRequest(`${location}: a key has at least 1 byte`)
+  if (kind === 'key' && length === 0)
+    throw new BadRequest(`${location}: the key is empty; it must have at least 1 byte`)
   return bytes
 }

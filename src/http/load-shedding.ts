@@ -11,22 +11,19 @@ const ADMITTED = Symbol('admitted')
 
 type AdmittedRequest = IncomingMessage & { [ADMITTED]?: true }
 
-/** A refusal is the same for all, so it is made once. */
 const REJECTION = buildRejection(
-  `the node that serves this has too much to do. ${CODES.overloaded.advice}`
+  `the leader of this key's partition is overloaded. ${CODES.overloaded.advice}`
 )
 
 export interface LoadShedderDeps {
   readonly backend: () => Backend
   readonly checkAccess: AccessCheck
-  /** `call` was refused. */
   readonly onRejected: (endpoint: EndpointName) => void
 }
 
 /**
- * Refuses what would be refused anyway, while nodes have too much to do, before anything else looks
- * at it: that takes a third of the time, and it is the time of requests that could be served. What
- * needs a closer look, or another answer, goes on.
+ * Under overload, rejects throttled requests before Fastify sees them, which takes a third of the
+ * time. Requests that might need a different response take the normal path.
  */
 export class LoadShedder {
   readonly #deps: LoadShedderDeps
@@ -35,7 +32,7 @@ export class LoadShedder {
     this.#deps = deps
   }
 
-  /** Whether `request` was refused, and is answered. */
+  /** Returns true if it sent a 429 response. */
   tryReject(request: IncomingMessage, response: ServerResponse): boolean {
     const backend = this.#deps.backend()
     if (backend.isShedding?.() !== true) return false
@@ -59,16 +56,14 @@ export class LoadShedder {
   }
 }
 
-/**
- * Whether it was judged already and may go on: a second throw of the dice would refuse too many.
- */
+/** Throttling is random, so checking an admitted request again would reject too many. */
 export function isAdmitted(request: IncomingMessage): boolean {
   return (request as AdmittedRequest)[ADMITTED] === true
 }
 
 /**
- * A repeated request may have been done before, and an answer about a session repeats its token:
- * others know how.
+ * An idempotent request may have a stored response, and a session token must be echoed. The
+ * prebuilt rejection can do neither.
  */
 function isPlain(headers: IncomingHttpHeaders): boolean {
   return (

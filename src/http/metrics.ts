@@ -19,35 +19,32 @@ import type { Backend } from './backend.ts'
 import { internalPath } from './request.ts'
 import { beginTrace } from './tracing.ts'
 
-/** How a request ended whose caller hung up before its answer had left: what nginx calls it. */
+/** The status that nginx logs when the client disconnects before the response is sent. */
 const CLIENT_CLOSED_STATUS = '499'
 
-/** With which code a request failed, for as long as its answer is under way. */
 const errorCodes = new WeakMap<ServerResponse, string>()
 
-/** Has metrics and logs show with which code `response` says that its request failed. */
+/** Sets the `code` label under which `response` is counted. */
 export function recordErrorCode(response: ServerResponse, code: string): void {
   errorCodes.set(response, code)
 }
 
-/** Counts what callers of one HTTP API ask for, and how it ends. */
 export class HttpMetrics {
-  /** Kinds are paths as Fastify knows them, ends the status and maybe a code behind it. */
+  /** Keyed by internal path. An outcome is `STATUS` or `STATUS CODE`. */
   readonly requests = new OperationMetrics()
-  /** Requests whose answer has not left. */
   inFlight = 0
   readonly #verbose: boolean
 
   constructor(logger: Logger) {
     this.#verbose = logger.isEnabled?.('debug') ?? false
-    // A rate sees nothing of a series that begins with the event, and so misses the first burst.
+    // Start every series at 0; otherwise `rate()` misses its first increase.
     for (const name of Object.keys(API) as EndpointName[]) {
       this.requests.register(internalPath(name), outcomesOf(API[name]))
     }
     this.requests.register('/', [errorOutcome('unknown_route')])
   }
 
-  /** Call it before any other hook is added: what waits there counts, too. */
+  /** Must be called before other hooks are added, so that their time is measured. */
   attach(app: FastifyInstance): void {
     app.addHook('onRequest', (request, reply, next) => {
       const startedAt = realClock.monotonic()
@@ -58,7 +55,7 @@ export class HttpMetrics {
     })
   }
 
-  /** A request for `path` was refused before any hook saw it. */
+  /** Counts a request that was rejected before it reached Fastify. */
   recordRejection(path: string, code: Code): void {
     this.requests.record(path, errorOutcome(code), 0)
   }
@@ -74,18 +71,16 @@ export class HttpMetrics {
 
 const errorOutcome = (code: Code): string => `${CODES[code].status} ${code}`
 
-/** All that `/openapi.json` says of it. */
 function outcomesOf(endpoint: Endpoint): readonly string[] {
   return [...Object.keys(endpoint.responses), ...errorCodesOf(endpoint).map(errorOutcome)]
 }
 
-/** Of the HTTP API; docs/metrics.md says what they mean. */
 export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
   labelled(
     'counter',
     {
       name: 'keymesh_http_requests_total',
-      help: 'Requests to the HTTP API, by call, status and error code.',
+      help: 'HTTP requests by endpoint, status and error code.',
       labels: ['call', 'status', 'code']
     },
     ({ requests }) =>
@@ -100,7 +95,7 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
     'timing',
     {
       name: 'keymesh_http_request_duration_seconds',
-      help: 'From the head of a request being read to its answer having left.',
+      help: 'Time from receiving the request headers to sending the response.',
       labels: ['call']
     },
     ({ requests }) =>
@@ -109,17 +104,12 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
         value: latency
       }))
   ),
-  gauge(
-    'keymesh_http_requests_inside',
-    'Requests without an answer yet.',
-    (metrics) => metrics.inFlight
-  )
+  gauge('keymesh_http_requests_inside', 'HTTP requests in progress.', (metrics) => metrics.inFlight)
 ]
 
-/** See internalPath. */
+/** The inverse of `internalPath`. */
 const endpointLabel = (path: string): string => (path === '/' ? 'unknown' : path.slice(1))
 
-/** Answers `GET /metrics`: of the node, of its HTTP API, and of the process. */
 export async function sendMetrics(
   reply: FastifyReply,
   metrics: HttpMetrics,
@@ -130,12 +120,9 @@ export async function sendMetrics(
   await reply.type(METRICS_TYPE).send(`${nodeText}${ofProcess}`)
 }
 
-/** The media type of what `metricsText` writes. */
 export const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
-/**
- * `metrics` of `source` in the text format of Prometheus, each family once, with a newline last.
- */
+/** Renders `metrics` in the Prometheus text format. */
 export function metricsText<S>(metrics: readonly Metric<S>[], source: S): string {
   let text = ''
   for (const metric of metrics) {
@@ -190,13 +177,13 @@ function escapeHelp(text: string): string {
   return text.replace(/\\/g, '\\\\').replace(/\n/g, '\\n')
 }
 
-/** How often the event loop is looked at: a delay is measured from one look to the next. */
+/** The sampling interval for event-loop delays. */
 const RESOLUTION_MS = 10
-/** The longest that Node.js takes: it never looks. */
+/** The longest interval that Node.js accepts; it effectively disables sampling. */
 const NEVER_MS = 2 ** 31 - 1
 const NS_PER_SECOND = 1e9
 
-/** Delays of the event loop between two scrapes, in seconds. */
+/** Event-loop delays between two scrapes, in seconds. */
 export interface EventLoopDelays {
   readonly min: number
   readonly max: number
@@ -207,12 +194,12 @@ export interface EventLoopDelays {
   readonly p99: number
 }
 
-/** Undefined while nothing was measured yet. */
+/** `delays` is undefined until the first sample. */
 interface DelaySource {
   readonly delays: EventLoopDelays | undefined
 }
 
-/** Under the names that prom-client gives them. */
+/** Uses the metric names of prom-client. */
 export const EVENT_LOOP_METRICS: readonly Metric<DelaySource>[] = [
   delayGauge('min', 'The minimum recorded event loop delay.'),
   delayGauge('max', 'The maximum recorded event loop delay.'),
@@ -228,8 +215,8 @@ function delayGauge(name: keyof EventLoopDelays, help: string): Metric<DelaySour
 }
 
 /**
- * `histogram` since the last call, which begins it again. An empty one says that the shortest delay
- * was 292 years and the mean is no number: then the delays are still those `before`.
+ * Reads and resets `histogram`. Returns `previous` if it is empty, because an empty histogram
+ * reports a minimum of 292 years and a mean of NaN.
  */
 export function takeDelays(
   histogram: IntervalHistogram,
@@ -251,8 +238,8 @@ export function takeDelays(
 }
 
 /**
- * CPU, memory, event loop and garbage collection of the process, which all nodes in it share. They
- * are watched from the first scrape on: that takes a timer and an observer.
+ * CPU, memory, event-loop and GC metrics, shared by all nodes in the process. Collection starts at
+ * the first scrape, because it costs a timer and a performance observer.
  */
 class ProcessMetrics {
   readonly #registry = new Registry()
@@ -260,7 +247,7 @@ class ProcessMetrics {
   #delays: EventLoopDelays | undefined
 
   constructor() {
-    // It reports an empty histogram as it is: ours takes the place of its own.
+    // Replace the event-loop gauges of prom-client, which mishandle an empty histogram.
     collectDefaultMetrics({ register: this.#registry, eventLoopMonitoringPrecision: NEVER_MS })
     for (const { name } of EVENT_LOOP_METRICS) this.#registry.removeSingleMetric(name)
     this.#histogram.enable()
@@ -275,7 +262,6 @@ class ProcessMetrics {
 
 let ofProcess: ProcessMetrics | undefined
 
-/** In the text format of Prometheus. */
 export async function processMetrics(): Promise<string> {
   ofProcess ??= new ProcessMetrics()
   return await ofProcess.text()

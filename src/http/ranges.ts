@@ -2,13 +2,13 @@ import { type KeyRange, resolveRange } from '../client/arguments.ts'
 import { compareBytes, concatBytes, utf8 } from '../protocol/bytes.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import type { KeySpan } from '../protocol/scan.ts'
-import { BadRequest, decodeBase64url } from './url-keys.ts'
+import { BadRequest, quoteValue, readBase64url } from './url-keys.ts'
 
 type Encoding = 'base64url' | undefined
 
 const NO_PREFIX = new Uint8Array(0)
 
-/** The keys that a query names. Throws BadRequest. */
+/** Throws BadRequest. */
 export function rangeOf(
   query: { readonly prefix?: string; readonly start?: string; readonly end?: string },
   encoding: Encoding
@@ -17,48 +17,54 @@ export function rangeOf(
   return resolveRange(NO_PREFIX, {
     ...(prefix === undefined ? {} : { prefix: decodeBound(prefix, 'prefix', encoding) }),
     ...(start === undefined ? {} : { start: decodeBound(start, 'start', encoding) }),
-    // Whoever fills in a form leaves it empty for no end.
+    // HTML forms send an unset field as an empty string.
     ...(end === undefined || end === '' ? {} : { end: decodeBound(end, 'end', encoding) })
   })
 }
 
 function decodeBound(text: string, name: string, encoding: Encoding): Uint8Array {
-  const bound = encoding === undefined ? utf8(text) : decodeBase64url(utf8(text), name)
+  const bound = encoding === undefined ? utf8(text) : readBase64url(text, name)
   if (bound.length <= KEY_BYTES_MAX) return bound
-  const message = `${name}: a key has at most ${KEY_BYTES_MAX} bytes, not ${bound.length}`
+  const message = `${name} has ${bound.length} bytes; the maximum is ${KEY_BYTES_MAX}`
   throw new BadRequest(message, 'too_large')
 }
 
-// A cursor is where the next page begins, and nothing else: the nodes keep nothing for it, and any
-// of them goes on with it. In base64url, of the bytes:
+// Nodes keep no state for a cursor, so any node can continue a scan. A cursor is the base64url of
 //
-//   version 01 · direction 00 forward, 01 in reverse · the bound of what is left
+//   version (01) · direction (00 forward, 01 reverse) · bound
 //
-// Forward the bound is the first key that may come; in reverse, the one behind it.
+// The bound is the inclusive start of the remaining range, or in reverse its exclusive end.
 
 const VERSION = 1
 const HEAD_BYTES = 2
 
-/** Where `rest` begins. Requires: in reverse it has an end. */
+/** In a reverse scan, `rest` must have an end. */
 export function encodeCursor(rest: KeySpan, reverse: boolean): string {
   const bound = (reverse ? rest.end : rest.start) ?? new Uint8Array(0)
   const bytes = concatBytes([Uint8Array.of(VERSION, reverse ? 1 : 0), bound])
   return Buffer.from(bytes).toString('base64url')
 }
 
-/** What is left of `span` at `cursor`. Throws BadRequest unless it is one of such a scan. */
+/** Throws BadRequest if `cursor` does not match the range and direction. */
 export function remainingSpan(span: KeySpan, cursor: string, reverse: boolean): KeySpan {
-  const bytes = decodeBase64url(utf8(cursor), 'the cursor')
+  const bytes = readBase64url(cursor, 'cursor')
   const [version, direction] = bytes
   if (bytes.length < HEAD_BYTES || version !== VERSION || (direction ?? 2) > 1) {
-    throw new BadRequest('cursor must be one as we gave it')
+    throw new BadRequest(`cursor must be a cursor returned by a scan, not ${quoteValue(cursor)}`)
   }
   if (direction !== (reverse ? 1 : 0)) {
-    throw new BadRequest('the cursor is of a scan in the other direction')
+    throw new BadRequest(
+      `cursor ${quoteValue(cursor)} belongs to a scan in the other direction; use ` +
+        `reverse=${!reverse}`
+    )
   }
   const bound = bytes.slice(HEAD_BYTES)
   const { start, end } = span
   const isInRange = compareBytes(bound, start) >= 0 && (!end || compareBytes(bound, end) <= 0)
-  if (!isInRange) throw new BadRequest('the cursor is of a scan of another range')
+  if (!isInRange)
+    throw new BadRequest(
+      `cursor ${quoteValue(cursor)} belongs to another range; use the same prefix, start and end ` +
+        'for every page'
+    )
   return reverse ? { start, end: bound } : { start: bound, end }
 }

@@ -1,69 +1,78 @@
 import { hash, timingSafeEqual } from 'node:crypto'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { type Failure, failure } from '../protocol/errors.ts'
+import { quoteValue } from './url-keys.ts'
 import { authorityOf } from './url-router.ts'
 
-/**
- * Judges the head of a request, whose `url` is as it stood in the request line: what is wrong with
- * it, or undefined.
- */
+/** Returns a failure if access is denied. `url` is the raw request target. */
 export type AccessCheck = (headers: IncomingHttpHeaders, url: string) => Failure | undefined
 
-/**
- * Who may call the API that listens on `place`. Without a token anybody on the machine, but no web
- * page that a browser there happens to show.
- */
+/** Without a token, every client is allowed except web pages of other origins. */
 export function createAccessCheck(listenHost: string, token: string | undefined): AccessCheck {
   if (token === undefined) return createOriginCheck(listenHost)
   const expectedDigest = digest(token)
   return ({ authorization }) => {
-    if (authorization === undefined) return failure('unauthenticated', 'a bearer token is needed')
+    if (authorization === undefined)
+      return failure(
+        'unauthenticated',
+        'this node requires a token; send "Authorization: Bearer TOKEN"'
+      )
     const bearerToken = /^Bearer +([^ ]+) *$/i.exec(authorization)?.[1] ?? ''
-    // Digests have one length, so the time taken tells nothing about the token.
+    // Digests have equal lengths, so the timing reveals nothing about the token.
     if (timingSafeEqual(digest(bearerToken), expectedDigest)) return undefined
-    return failure('unauthenticated', 'the bearer token is not the right one')
+    return failure('unauthenticated', 'the bearer token does not match the token of this node')
   }
 }
 
 /**
- * A page tells its origin, or the site it comes from. One whose name was made to point here (DNS
- * rebinding) is of the same origin to its browser, but the Host it sends is its own name.
+ * Browsers identify cross-origin requests with `Origin` or `Sec-Fetch-Site`. DNS rebinding makes a
+ * page same-origin, but its requests still carry the page's own name in `Host`.
  */
 function createOriginCheck(listenHost: string): AccessCheck {
   const listenName = parseUrl(
     `http://${listenHost.includes(':') ? `[${listenHost}]` : listenHost}`
   )?.hostname
-  // Beyond loopback without a token (--insecure) any name may be that of this machine.
+  // On a non-loopback address (--insecure), any host name may refer to this machine.
   const allowsAnyHost = !isLoopback(listenName ?? '')
-  /** The last host that was let in. */
   let lastAllowedHost: string | undefined
   return (headers, url) => {
     if (headers['sec-fetch-site'] === 'cross-site') {
-      return failure('forbidden', 'web pages of other sites may not call this node')
+      return failure(
+        'forbidden',
+        'cross-site browser requests are allowed only on a node that has a token'
+      )
     }
     const authority = authorityOf(url) ?? headers.host
-    // What nearly every request says, without a closer look.
+    // Fast path: nearly all requests name the same host and have no origin.
     if (authority === lastAllowedHost && headers.origin === undefined) return undefined
     const host = authority === undefined ? undefined : parseUrl(`http://${authority}`)
     const isAllowed =
       allowsAnyHost || host?.hostname === listenName || isLoopback(host?.hostname ?? '')
     if (authority !== undefined && !isAllowed) {
-      return failure('forbidden', 'without a token this node is called by a loopback name only')
+      return failure(
+        'forbidden',
+        `Host ${quoteValue(authority)} is not allowed on a node without a token; use localhost ` +
+          'or a loopback address'
+      )
     }
     if (headers.origin !== undefined && (!host || parseUrl(headers.origin)?.host !== host.host)) {
-      return failure('forbidden', 'web pages of other origins may not call this node')
+      return failure(
+        'forbidden',
+        `Origin ${quoteValue(headers.origin)} differs from the host; cross-origin requests are ` +
+          'allowed only on a node that has a token'
+      )
     }
     lastAllowedHost = authority ?? lastAllowedHost
     return undefined
   }
 }
 
-/** Undefined: it is no such URL, as the origin `null` of a sandboxed page. */
+/** Returns undefined for an invalid URL, such as the origin `null` of a sandboxed page. */
 function parseUrl(url: string): URL | undefined {
   return URL.parse(url) ?? undefined
 }
 
-/** A host name as URL gives it: in lower case, addresses in their canonical form. */
+/** `host` must be normalized, as `URL.hostname` is. */
 function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '[::1]' || /^127\.\d+\.\d+\.\d+$/.test(host)
 }
@@ -72,10 +81,7 @@ function digest(text: string): Buffer {
   return hash('sha256', text, 'buffer')
 }
 
-/**
- * What is wrong with the head of `request` as a message, whatever it asks for: what another reader
- * on the way here may have understood otherwise. Undefined: nothing.
- */
+/** Rejects requests that a proxy might have interpreted differently (request smuggling). */
 export function checkFraming({
   headers,
   httpVersion,
@@ -83,23 +89,27 @@ export function checkFraming({
 }: IncomingMessage): Failure | undefined {
   const { host, expect, 'transfer-encoding': coding } = headers
   if (httpVersion !== '1.1' && httpVersion !== '1.0') {
-    return failure('invalid_argument', `this node speaks HTTP/1.1, not HTTP/${httpVersion}`)
+    return failure('invalid_argument', `HTTP/${httpVersion} is not supported; use HTTP/1.1`)
   }
   if (host === undefined && httpVersion === '1.1') {
-    return failure('invalid_argument', 'a request of HTTP/1.1 has a Host header')
+    return failure('invalid_argument', 'the Host header is missing; HTTP/1.1 requires it')
   }
-  // Of several Node.js shows the first; a proxy may have gone by the last (RFC 9112, 3.2).
+  // Node.js uses the first Host header; a proxy may have used the last (RFC 9112, 3.2).
   if (countHostHeaders(rawHeaders) > 1) {
-    return failure('invalid_argument', 'a request has one Host header, not several')
+    return failure('invalid_argument', 'the request has several Host headers; send only one')
   }
   if (coding !== undefined && (coding.toLowerCase() !== 'chunked' || httpVersion === '1.0')) {
-    return failure('invalid_argument', 'Transfer-Encoding can only be chunked, in HTTP/1.1')
+    return failure(
+      'invalid_argument',
+      `Transfer-Encoding ${quoteValue(coding)} in HTTP/${httpVersion} is not supported; use ` +
+        'chunked in HTTP/1.1'
+    )
   }
   if (expect === undefined || expect.toLowerCase() === '100-continue') return undefined
-  return failure('invalid_argument', 'Expect can only be 100-continue')
+  return failure('invalid_argument', `Expect must be 100-continue, not ${quoteValue(expect)}`)
 }
 
-/** Names and values alternate. */
+/** In `rawHeaders`, names and values alternate. */
 function countHostHeaders(rawHeaders: readonly string[]): number {
   let hosts = 0
   for (let i = 0; i < rawHeaders.length; i += 2) {
@@ -109,40 +119,45 @@ function countHostHeaders(rawHeaders: readonly string[]): number {
   return hosts
 }
 
-/** Of the parser of Node.js, with its own few words on the cause. */
+/** An error from the HTTP parser of Node.js. */
 interface ParserError extends Error {
   readonly code?: string
   readonly reason?: string
 }
 
-/** Why what came is not served: it is not HTTP, too long or too slow. */
 export function parserFailure({ code, reason }: ParserError, headerBytesMax: number): Failure {
   switch (code) {
     case 'HPE_HEADER_OVERFLOW':
-      return failure('too_large', `the request line and headers are over ${headerBytesMax} bytes`)
+      return failure(
+        'too_large',
+        `the request line and headers exceed the maximum of ${headerBytesMax} bytes`
+      )
     case 'HPE_CHUNK_EXTENSIONS_OVERFLOW':
-      return failure('too_large', 'the extensions of a chunk are too long')
+      return failure('too_large', 'the chunk extensions are too long; omit them')
     case 'ERR_HTTP_REQUEST_TIMEOUT':
-      return failure('invalid_argument', 'the request did not come in time')
+      return failure(
+        'invalid_argument',
+        'the request arrived too slowly; send it again without pauses'
+      )
     case 'HPE_INVALID_URL':
-      return malformed('percent-encode spaces and what is not ASCII in the path')
+      return malformed('percent-encode spaces and non-ASCII characters in the path')
     case 'HPE_INVALID_METHOD':
-      return malformed('unknown method; methods are in capitals, like PATCH')
+      return malformed('unknown method; write it in upper case, such as PATCH')
     case 'HPE_INVALID_EOF_STATE':
       return malformed('the connection was closed before the end of the request')
     case 'HPE_CLOSED_CONNECTION':
-      return malformed('there is more after a request with Connection: close')
+      return malformed('data follows a request with Connection: close')
     case 'HPE_PAUSED_H2_UPGRADE':
-      return malformed('this node speaks HTTP/1.1, not HTTP/2')
+      return malformed('HTTP/2 is not supported; use HTTP/1.1')
     case 'HPE_INVALID_CONSTANT':
-      return malformed('HTTP/1.1 must follow the path, in which a space is %20')
+      return malformed('expected HTTP/1.1 after the path; write a space in the path as %20')
     default:
-      return malformed(reason ?? 'it is not HTTP')
+      return malformed(reason ?? 'it cannot be parsed')
   }
 }
 
 function malformed(cause: string): Failure {
-  // The parser begins its sentences with a capital, and names of headers, too.
+  // Lower the parser's initial capital, unless it starts a header name.
   const text = /^[A-Z][a-z]+ /.test(cause) ? cause.charAt(0).toLowerCase() + cause.slice(1) : cause
-  return failure('invalid_argument', `this is not an HTTP request: ${text}`)
+  return failure('invalid_argument', `malformed HTTP request: ${text}`)
 }

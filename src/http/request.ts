@@ -3,8 +3,8 @@ import type { FastifyRequest } from 'fastify'
 import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
 import { SESSION_HEADERS } from './api/schemas.ts'
 import { API, type EndpointName } from './api/table.ts'
-import type { Endpoint, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
-import { BadRequest, decodeUrlKey, quote } from './url-keys.ts'
+import type { Endpoint, IntegerSchema, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
+import { BadRequest, decodeUrlKey, quote, quoteValue, truncate } from './url-keys.ts'
 import { createRouter, type Target } from './url-router.ts'
 
 const TARGET = Symbol('target')
@@ -14,8 +14,8 @@ type RoutedRequest = IncomingMessage & { [TARGET]?: Target<EndpointName> }
 const route = createRouter<EndpointName>(API)
 
 /**
- * The path by which Fastify knows the call that `request` names: Fastify would decode paths itself,
- * and refuse those that are not UTF-8 or long.
+ * Routes `request` and returns the path under which Fastify knows its endpoint. Fastify must not
+ * see the real path: it would reject keys that are long or not UTF-8.
  */
 export function internalUrl(request: RoutedRequest): string {
   const target = route(request.method ?? '', request.url ?? '')
@@ -28,17 +28,16 @@ export function internalPath(endpoint: EndpointName): string {
   return `/${endpoint}`
 }
 
-/** The call that `request` names. Undefined: the table has none. */
 export function endpointOf(request: FastifyRequest): EndpointName | undefined {
   return (request.raw as RoutedRequest)[TARGET]?.endpoint
 }
 
-/** What stands in the place of `{…}` in the path of a call, as it came. */
+/** Returns the `{key}` or `{id}` of the path, still percent-encoded. */
 export function pathParameterOf(request: FastifyRequest): string {
   return (request.raw as RoutedRequest)[TARGET]?.key ?? ''
 }
 
-/** A call on one key that its leader answers. */
+/** A single-key request that only the partition's leader can serve. */
 export interface LeaderRequest {
   readonly endpoint: EndpointName
   readonly kind: 'get' | 'mutate'
@@ -53,7 +52,7 @@ const KINDS: Partial<Record<EndpointName, LeaderRequest['kind']>> = {
   touch: 'mutate'
 }
 
-/** Undefined: it is another call, or a closer look is needed. */
+/** Returns undefined for other requests, and if the query would have to be parsed. */
 export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undefined {
   const { method = '', url = '' } = request
   if (url.includes('consistency=') || url.includes('encoding=')) return undefined
@@ -68,7 +67,6 @@ export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undef
   }
 }
 
-/** What a caller said beside the body. */
 export interface ParsedRequest<C extends Endpoint> {
   readonly query: ValuesOf<C['query']>
   readonly headers: ValuesOf<C['headers']>
@@ -79,12 +77,12 @@ export interface ParsedKeyRequest<C extends Endpoint> extends ParsedRequest<C> {
   readonly key: Uint8Array
 }
 
-/** What a caller has seen means nothing where no key is read: it may come with every request. */
+/** Clients may send their session token to any endpoint. */
 const IGNORABLE_HEADERS: readonly string[] = Object.keys(SESSION_HEADERS)
 
 const IDEMPOTENCY_HEADER = 'idempotency-key'
 
-/** Headers that change what a call means: one that does not take them must refuse them. */
+/** These headers change the meaning of a request, so endpoints must support or reject them. */
 const SEMANTIC_HEADERS: readonly string[] = [
   ...new Set([
     ...Object.values<Endpoint>(API).flatMap(({ headers }) => Object.keys(headers)),
@@ -95,17 +93,17 @@ const SEMANTIC_HEADERS: readonly string[] = [
 ].filter((name) => !IGNORABLE_HEADERS.includes(name))
 
 /**
- * Beside those, of every change: its body is a part of the value (RFC 9110, 14.5), or it depends on
- * a time of the last change, which keys do not have.
+ * Ignoring these would store a partial body as the whole value (RFC 9110, 14.5) or skip a
+ * condition. Keys have no modification time.
  */
 const UNSUPPORTED_WRITE_HEADERS: readonly string[] = ['content-range', 'if-unmodified-since']
 
-/** Reads requests of `call` by its schemas. The result throws BadRequest. */
+/** Returns a parser for the query and headers of `endpoint`. The parser throws BadRequest. */
 export function requestReader<C extends Endpoint>(
   endpoint: C
 ): (request: FastifyRequest) => ParsedRequest<C> {
   const readQuery = queryReader<C['query']>(endpoint.query)
-  // A read can be repeated as it is: callers who send the key with everything lose nothing.
+  // Reads are idempotent anyway, so they ignore an Idempotency-Key.
   const semanticHeaders =
     endpoint.method === 'GET'
       ? SEMANTIC_HEADERS.filter((name) => name !== IDEMPOTENCY_HEADER)
@@ -119,7 +117,7 @@ export function requestReader<C extends Endpoint>(
   }
 }
 
-/** The same for calls on a key. */
+/** Like `requestReader`, but also decodes the key in the path. */
 export function keyRequestReader<
   C extends Endpoint & { readonly query: Parameters & EncodingParameter }
 >(endpoint: C): (request: FastifyRequest) => ParsedKeyRequest<C> {
@@ -136,8 +134,6 @@ interface EncodingParameter {
   readonly encoding: { readonly type: 'string'; readonly enum: readonly ['base64url'] }
 }
 
-// Readers of queries and headers, made of their schemas once, when the door opens.
-
 /** Throws BadRequest. */
 type ParameterReader = (name: string, text: string) => unknown
 
@@ -145,10 +141,7 @@ type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
 
 const NONE: Readonly<Record<string, never>> = Object.freeze({})
 
-/**
- * Reads the query of a URL (all of it, as it came). The result throws BadRequest at a name that is
- * not in `parameters`, or stands there twice, and at values that are not what their schema says.
- */
+/** The returned parser throws BadRequest for unknown, repeated and invalid parameters. */
 export function queryReader<P extends Parameters>(parameters: P): (url: string) => ValuesOf<P> {
   const readers = new Map(
     Object.entries(parameters).map(([name, schema]) => [name, parameterReader(schema)])
@@ -164,32 +157,31 @@ export function queryReader<P extends Parameters>(parameters: P): (url: string) 
       const read = readers.get(name)
       if (read === undefined) {
         throw new BadRequest(
-          `unknown query parameter ${quote(name)}; this call takes: ${supported}`
+          `unknown query parameter ${quote(name)}; this endpoint accepts: ${supported}`
         )
       }
-      if (Object.hasOwn(values, name)) throw new BadRequest(`${name} is given twice`)
+      if (Object.hasOwn(values, name)) throw new BadRequest(`${name} is given twice; send it once`)
       values[name] = read(name, text)
     }
     return values as ValuesOf<P>
   }
 }
 
-/** Else URLSearchParams takes `%zz` as it stands, and `%ff` for U+FFFD: for other keys. */
+/** `URLSearchParams` would keep `%zz` and turn `%ff` into U+FFFD, silently changing a key. */
 function checkPercentEncoding(query: string): void {
   if (!query.includes('%')) return
   try {
     decodeURIComponent(query)
   } catch (error) {
     if (!(error instanceof URIError)) throw error
-    const what = 'the query has a % that does not stand for UTF-8'
-    throw new BadRequest(`${what}: send keys of other bytes with encoding=base64url`)
+    const what = `the query ${quoteValue(query)} is not percent-encoded UTF-8`
+    throw new BadRequest(`${what}; send binary keys with encoding=base64url`)
   }
 }
 
 /**
- * Reads the headers of `parameters`. The result throws BadRequest at values that are not what their
- * schema says, and at headers of `meaningful` that `parameters` has not: they would change what the
- * call means, and must not be passed over.
+ * The returned parser throws BadRequest for invalid values, and for any of `semanticHeaders` that
+ * is not in `parameters`.
  */
 export function headerReader<P extends Parameters>(
   parameters: P,
@@ -202,7 +194,10 @@ export function headerReader<P extends Parameters>(
   return (headers) => {
     for (const name of unsupported) {
       if (headers[name] === undefined) continue
-      throw new BadRequest(`this call does not take the header ${headerDisplayName(name)}`)
+      throw new BadRequest(
+        `this endpoint does not support the header ${headerDisplayName(name)} (sent as ` +
+          `${quoteValue(String(headers[name]))}); remove it`
+      )
     }
     let values: Record<string, unknown> | undefined
     for (const [name, read, displayName] of readers) {
@@ -216,36 +211,44 @@ export function headerReader<P extends Parameters>(
 }
 
 function parameterReader(schema: ParameterSchema): ParameterReader {
-  if (schema.type === 'integer') {
-    const { minimum, maximum, title } = schema
-    const what = title ?? `a whole number from ${minimum} to ${maximum}`
-    return (name, text) => {
-      const value = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
-      if (value >= minimum && value <= maximum) return value
-      throw new BadRequest(`${name} must be ${what}`)
-    }
-  }
+  if (schema.type === 'integer') return integerReader(schema)
   if (schema.type === 'boolean') {
     return (name, text) => {
       if (text === 'true' || text === 'false') return text === 'true'
-      throw new BadRequest(`${name} must be true or false`)
+      throw invalidValue(name, 'true or false', text)
     }
   }
   if ('enum' in schema) {
-    const what = schema.title ?? schema.enum.join(' or ')
     return (name, text) => {
       if (schema.enum.includes(text)) return text
-      throw new BadRequest(`${name} must be ${what}`)
+      throw invalidValue(name, schema.title ?? schema.enum.join(' or '), text)
     }
   }
   const pattern = new RegExp(schema.pattern ?? '', 'u')
   return (name, text) => {
     if (pattern.test(text)) return text
-    throw new BadRequest(`${name} must be ${schema.title}`)
+    throw invalidValue(name, schema.title, text)
   }
 }
 
-/** As people know it: `If-Match`. */
+function integerReader({ minimum, maximum, title }: IntegerSchema): ParameterReader {
+  return (name, text) => {
+    const value = /^-?\d+$/.test(text) ? Number(text) : Number.NaN
+    if (value >= minimum && value <= maximum) return value
+    const problem = Number.isNaN(value)
+      ? `${quoteValue(text)} is not understood, use digits only`
+      : `${truncate(text)} is too ${value < minimum ? 'small' : 'large'}`
+    throw new BadRequest(`${name} must be ${title}; ${problem}`)
+  }
+}
+
+function invalidValue(name: string, expected: string, text: string): BadRequest {
+  const quoted = quoteValue(text)
+  const size = truncate(text) === text ? '' : ` (${text.length} characters)`
+  return new BadRequest(`${name} must be ${expected}, not ${quoted}${size}`)
+}
+
+/** Turns `if-match` into `If-Match`. */
 function headerDisplayName(name: string): string {
   return name.startsWith('keymesh-') ? name : name.replace(/(^|-)[a-z]/g, (a) => a.toUpperCase())
 }

@@ -15,7 +15,6 @@ import {
 } from './session-token.ts'
 import { BadRequest } from './url-keys.ts'
 
-/** `about`: see problemOf. */
 export function sendError(
   reply: FastifyReply,
   failed: Failure,
@@ -26,7 +25,6 @@ export function sendError(
   reply.code(status).headers(headers).send(body)
 }
 
-/** What `run` throws at its caller becomes the answer. */
 export function catchBadRequest(reply: FastifyReply, run: () => void): void {
   try {
     run()
@@ -36,19 +34,18 @@ export function catchBadRequest(reply: FastifyReply, run: () => void): void {
   }
 }
 
-/** The answer to a request that makes no sense. */
 export function sendBadRequest(reply: FastifyReply, error: BadRequest): void {
   if (!error.isBadSessionToken) echoSessionToken(reply)
   sendError(reply, failure(error.code, error.message))
 }
 
-/** Whoever keeps the token of the last answer keeps it over failures, too. */
+/** Errors echo the token, because clients replace theirs with that of the latest response. */
 export function echoSessionToken(reply: FastifyReply): void {
   const token = reply.request.headers['keymesh-session']?.toString()
   if (token !== undefined && isToken(token)) reply.header('keymesh-session', token)
 }
 
-/** What a caller had seen when it asked. */
+/** The client's session at the start of a request. */
 export interface HttpSession {
   readonly state: SessionState
   readonly cluster: TokenCluster
@@ -63,13 +60,12 @@ export function readSession(reply: FastifyReply, backend: Backend): HttpSession 
   return { state, cluster }
 }
 
-/** As tokens depend on it. */
 export function clusterOf(backend: Backend): TokenCluster {
   const map = (): ClusterMap | undefined => (backend.map ? backend.map() : backend.view()?.map)
   return { id: backend.clusterId(), map }
 }
 
-/** Its caller is told of `groups` now, too. `isEventual`: see stateAfter. */
+/** Sets the response's session token to include `groups`; see `stateAfter`. */
 export function advanceSession(
   reply: FastifyReply,
   { state, cluster }: HttpSession,
@@ -80,7 +76,7 @@ export function advanceSession(
   if (token !== undefined) reply.header('keymesh-session', token)
 }
 
-/** Has `start` do the work. A caller who hangs up gives it up, and hears nothing of its end. */
+/** Runs `start`. If the client disconnects, cancels the work and does not call `done`. */
 export function runCancellable<O>(
   reply: FastifyReply,
   start: (finish: (outcome: O) => void) => Cancel,
@@ -98,7 +94,6 @@ export function runCancellable<O>(
   })
 }
 
-/** An HTTP answer to a request that did not do what it was asked. */
 export interface ErrorResponse {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
@@ -117,12 +112,12 @@ export interface ErrorResponse {
 
 const RETRY_AFTER_MS_DEFAULT = 1_000
 
-/** `about`: the transaction that failed; who does not know its outcome can ask for it. */
+/** The id of `transaction` lets the client query an unknown outcome. */
 export function errorResponseOf(failed: Failure, transaction?: TransactionRef): ErrorResponse {
   const { code, message, outcome, revision } = failed
   const headers: Record<string, string> = {}
   if (code === 'overloaded') {
-    // The header counts whole seconds, and 0 would make callers come back at once.
+    // Retry-After is in whole seconds, and 0 would cause immediate retries.
     const seconds = Math.ceil((failed.retryAfterMs ?? RETRY_AFTER_MS_DEFAULT) / 1_000)
     headers['retry-after'] = String(Math.max(1, seconds))
   }
@@ -133,18 +128,14 @@ export function errorResponseOf(failed: Failure, transaction?: TransactionRef): 
   return { status: CODES[code].status, headers, body: { error } }
 }
 
-/**
- * How every answer about a key names the revision it is about. A cache may keep it, and has to ask
- * whether the key is still there.
- */
+/** `no-cache` lets a cache store the response but makes it revalidate before each use. */
 export function revisionHeaders(revision: number): Record<string, string> {
   const etag = `"${revision}"`
   return { etag, 'keymesh-revision': String(revision), 'cache-control': 'no-cache' }
 }
 
-/** What a write says whose condition did not hold. */
 export function conflict(revision: number): Failure {
-  const current = revision === 0 ? 'there is no such key' : `the key is at revision ${revision}`
-  const message = `the condition does not hold: ${current}`
+  const current = revision === 0 ? 'the key does not exist' : `the key is at revision ${revision}`
+  const message = `not written: the condition failed because ${current}. Read the key and retry`
   return { code: 'conflict', message, outcome: 'not_applied', revision }
 }

@@ -14,7 +14,7 @@ import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
 import { type Backend, STARTING_BACKEND } from './backend.ts'
 import { RequestBodies } from './body.ts'
-import { Connections, closeGracefully, RequestPipeline } from './connections.ts'
+import { Connections, closeGracefully, QUEUED_MAX, RequestPipeline } from './connections.ts'
 import { LoadShedder } from './load-shedding.ts'
 import { HttpMetrics, sendMetrics } from './metrics.ts'
 import { endpointOf, internalPath, internalUrl, requestReader } from './request.ts'
@@ -33,38 +33,36 @@ import { TransactionRoutes } from './routes/transactions.ts'
 import { WatchRoutes } from './routes/watch.ts'
 import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
 import { ensureTrace } from './tracing.ts'
-import { BadRequest } from './url-keys.ts'
+import { BadRequest, quoteValue } from './url-keys.ts'
 
 export interface HttpOptions {
   readonly address: { readonly host: string; readonly port: number }
-  /** Callers must send it; undefined: anybody may call. */
+  /** The bearer token that clients must send, if any. */
   readonly token: string | undefined
   readonly logger: Logger
 }
 
-/** The HTTP API of a node, listening. */
 export interface HttpServer {
   readonly url: URL
-  /** From now on calls go to `calls`; until then they are answered `unavailable`. */
+  /** Until this is called, requests fail with `unavailable`. */
   serve(backend: Backend): void
-  /** Takes no new connection, finishes what is inside, hangs up on what is left after `graceMs`. */
+  /** Stops listening and gives requests in progress up to `graceMs` to finish. */
   stop(graceMs: number): Promise<void>
 }
 
-/** A key of 4 KiB in the path and one in a header, all percent-encoded, and what else there is. */
+/** Fits two percent-encoded 4 KiB keys (path and fence header) and the other headers. */
 const HEADER_BYTES_MAX = 40 * 1024
 const HEADERS_TIMEOUT_MS = 10_000
-/** For a whole request: 1 MiB over a slow line. */
+/** Allows for a 1 MiB body on a slow network. */
 const REQUEST_TIMEOUT_MS = 60_000
 /**
- * Longer than any load balancer keeps an idle connection: if the server closes it first, the next
- * request may cross with that and is lost. Google's keeps them for 600 s, those of AWS and nginx
- * for 60. Connections closes them earlier where there are too many.
+ * Exceeds the idle timeouts of load balancers (Google 600 s, AWS and nginx 60 s). If the server
+ * closed first, a request could race with the close and be lost.
  */
 const KEEP_ALIVE_MS = 620_000
 const TIMEOUT_CHECK_MS = 2_000
 
-/** Rejects when the place cannot be listened on. */
+/** Rejects if it cannot listen on `address`. */
 export async function startHttpServer({
   address,
   token,
@@ -91,7 +89,8 @@ export async function startHttpServer({
   )
   addErrorHandlers(app, logger)
   app.server.maxConnections = connectionLimit(openFilesMax())
-  // Bounded by their bytes. Over a count, some versions drop the rest in silence: a condition, too.
+  // Limit headers by size only: some Node.js versions silently drop headers beyond the count, which
+  // could include a condition.
   app.server.maxHeadersCount = 0
   await app.listen({ host: address.host, port: address.port })
   const bound = app.server.address()
@@ -123,17 +122,17 @@ function createApp(
         else handler(request, response)
       }),
     rewriteUrl: internalUrl,
-    // Our own schemas read requests; this keeps Fastify from loading validators of its own.
+    // Requests are validated by our own schemas, so keep Fastify from loading its compilers.
     schemaController: {
       compilersFactory: { buildValidator: noCompiler, buildSerializer: noCompiler }
     },
     forceCloseConnections: 'idle',
-    // Fastify's answer would be in another form than ours; the node behind still takes calls then.
+    // Fastify's 503 lacks our error format, and the node can still serve requests while closing.
     return503OnClosing: false,
     clientErrorHandler: (error, socket) => {
-      logger.log('debug', 'not a request', { reason: error.code ?? error.message })
+      logger.log('debug', 'cannot parse HTTP request', { reason: error.code ?? error.message })
       if (error.code === 'ECONNRESET') socket.destroy()
-      // It connected and asked for nothing: an answer would be taken for that to what it may ask.
+      // The client sent nothing, so it would mistake an error for the response to its next request.
       else if (socket.bytesRead === 0) closeGracefully(socket)
       else
         pipeline.end(socket, (needsResponse) =>
@@ -154,28 +153,34 @@ function openServer(listener: RequestListener): Server {
       requestTimeout: REQUEST_TIMEOUT_MS,
       keepAliveTimeout: KEEP_ALIVE_MS,
       connectionsCheckingInterval: TIMEOUT_CHECK_MS,
-      // Node.js would refuse those without one in another form than ours.
+      // `checkFraming` checks the Host header and responds in our error format.
       requireHostHeader: false
     },
     listener
   )
 }
 
-/** Fastify calls it for routes with a Fastify schema, of which there are none. */
 function noCompiler(): never {
-  throw new Error('no route has a schema of Fastify')
+  throw new Error('routes must not have a Fastify schema')
 }
 
 function addPipelining(app: FastifyInstance, pipeline: RequestPipeline): void {
   app.addHook('onRequest', (request, reply, next) => {
-    // Else a cache may keep an answer for as long as it thinks right (RFC 9111, 4.2.2).
+    // Prevents heuristic caching (RFC 9111, 4.2.2).
     reply.header('cache-control', 'no-store')
     if (pipeline.enqueue(request.raw, reply.raw, next)) return
-    sendError(reply, failure('overloaded', 'too many requests wait on this connection'))
+    sendError(
+      reply,
+      failure(
+        'overloaded',
+        `this connection has ${QUEUED_MAX} queued requests, the maximum; wait for responses ` +
+          'before sending more'
+      )
+    )
   })
 }
 
-/** Every answer gives the token back, and would be too long for many who read it. */
+/** Responses echo the token, and a long one would exceed the header limits of proxies. */
 function shortenSessionTokens(app: FastifyInstance, backend: () => Backend): void {
   app.addHook('onRequest', ({ raw: { headers } }, _reply, next) => {
     const token = headers['keymesh-session']?.toString() ?? ''
@@ -186,13 +191,16 @@ function shortenSessionTokens(app: FastifyInstance, backend: () => Backend): voi
   })
 }
 
-/** Node.js leaves who asks for one to whoever listens for it, and hangs up where nobody does. */
+/** Without a listener, Node.js closes the connection after CONNECT and sends no response. */
 function rejectTunnels(app: FastifyInstance, pipeline: RequestPipeline): void {
   app.server.on('connect', (_request, socket: Socket) => {
-    // From here on nobody else listens to this socket.
+    // Node.js has removed its own listeners from this socket.
     socket.on('error', () => socket.destroy())
     pipeline.end(socket, () => {
-      closeGracefully(socket, failure('unknown_route', 'this node is no proxy: no CONNECT'))
+      closeGracefully(
+        socket,
+        failure('unknown_route', 'CONNECT is not supported; this node is not a proxy')
+      )
     })
   })
 }
@@ -207,12 +215,11 @@ function addRequestChecks(app: FastifyInstance, checkAccess: AccessCheck): void 
     if (failed === undefined) next()
     else sendError(reply, failed)
   })
-  // Node.js would answer it in another form than ours.
+  // Pass unknown Expect values on to `checkFraming`, which responds in our error format.
   app.server.on('checkExpectation', (request, response) => {
     app.server.emit('request', request, response)
   })
-  // Bodies are raw whatever their type says, and read by the routes that take one: to Fastify there
-  // are none.
+  // Keep Fastify from parsing bodies: routes read raw bytes, whatever the Content-Type.
   for (const method of ['PUT', 'POST', 'DELETE', 'PATCH', 'QUERY']) {
     app.addHttpMethod(method, { hasBody: false, overrideExisting: true })
   }
@@ -284,7 +291,9 @@ function createHandlers(
 
 function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
   app.setNotFoundHandler((request, reply) => {
-    const message = `no ${request.method} on this path; /openapi.json lists what there is`
+    const message =
+      `no endpoint matches ${request.method} ${quoteValue(request.originalUrl)}; see ` +
+      '/openapi.json'
     sendError(reply, failure('unknown_route', message))
   })
   app.setErrorHandler((error: FastifyError, request: FastifyRequest, reply: FastifyReply) => {
@@ -297,29 +306,30 @@ function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
       logger.log('error', 'request failed', { method: request.method, trace, stack: error.stack })
       sendError(
         reply,
-        failure('internal', 'this request met a fault of the node; see its log', 'unknown')
+        failure(
+          'internal',
+          `internal error; the node's log has the details under trace id ${trace}`,
+          'unknown'
+        )
       )
     }
   })
 }
 
 const CONNECTIONS_MAX = 10_000
-/** What LevelDB opens at most, links with nodes and clients, and the log. */
+/** File descriptors reserved for LevelDB, the log, and links to nodes and clients. */
 const RESERVED_FILES = 3_500
 const FILE_SHARE_MIN = 1 / 4
 
-/**
- * Connections over HTTP that leave the rest of the node its files: a store that cannot open one
- * ends it. `filesMax`: what the system lets this process have open.
- */
+/** Keeps HTTP from using all file descriptors: the node stops if its store cannot open a file. */
 export function connectionLimit(filesMax: number): number {
   const remaining = Math.max(filesMax - RESERVED_FILES, Math.floor(filesMax * FILE_SHARE_MIN))
   return Math.min(CONNECTIONS_MAX, remaining)
 }
 
-/** Infinity where the system has no such limit, or does not say. */
+/** Returns the soft limit on open files, or Infinity if it is unlimited or unknown. */
 export function openFilesMax(): number {
-  // Else it looks up the names of all peers; the types do not know of it yet.
+  // Without this untyped option, the report does a reverse DNS lookup for every socket.
   const report = Object.assign(process.report, { excludeNetwork: true })
   const { userLimits } = report.getReport() as {
     readonly userLimits?: { readonly open_files?: { readonly soft?: unknown } }

@@ -4,36 +4,31 @@ import { type ClusterId, type GroupId, groupOfPartition } from '../protocol/ids.
 import { partitionOf } from '../protocol/partitioning.ts'
 import { isKnownExpired, mergeExpiries, type ObservedExpiry } from '../protocol/read.ts'
 import type { CallOperation, CallOutcome, MinApplied } from '../routing/types.ts'
-import { BadRequest } from './url-keys.ts'
+import { BadRequest, quoteValue } from './url-keys.ts'
 
-// A session over HTTP is what its caller has seen: of each group the highest applied index that an
-// answer came from, and which keys an eventual read found over. It travels as text, so that any
-// node can go on with it:
+// A session token records, per group, the highest applied index and the expiries that an HTTP
+// client has observed, so that any node can continue the session:
 //
 //   1.CLUSTER.GROUP-INDEX_GROUP-INDEX…
 //   2.CLUSTER.REVISION-TIME.GROUP-INDEX_GROUP-INDEX…
 //
-// The first number is the version, CLUSTER the first 16 digits of the cluster's id, and the numbers
-// are in base 36: some eight characters for each group that the caller has used. Where a key was
-// over by a clock alone, GROUP-INDEX-REVISION-TIME, the two of its Lapse.
+// The first number is the version, and CLUSTER is the first 16 digits of the cluster id. Numbers
+// are in base 36. A group with an `ObservedExpiry` is written as GROUP-INDEX-REVISION-TIME.
 //
-// Version 1 has all groups that the caller has used, ascending. Version 2 is for a caller who has
-// used more than fit into a header: it has those that were used last, the latest first, and the
-// lapse of all others, if there is one. A session read of another group is a strong read. Nodes of
-// cluster version 1 do not know it.
+// Version 1 lists all groups in ascending order. Version 2, which needs cluster version 2, is used
+// when they do not fit into a header. It lists the most recently used groups, latest first, after
+// the merged expiry of the omitted groups. A session read of an omitted group is a strong read.
 
 const PART = '[0-9a-z]+-[0-9a-z]+(-[0-9a-z]+-[0-9a-z]+)?'
 const PARTS = `${PART}(_${PART})*`
 const ID = '[0-9a-f]{16}'
-/** What may come in `keymesh-session`. */
 export const TOKEN_PATTERN = `^(1\\.${ID}|2\\.${ID}\\.([0-9a-z]+-[0-9a-z]+)?)\\.${PARTS}$`
 
 /**
- * By default nginx takes 4 KiB of headers from a server, all of them together, and answers 502 if
- * there are more: also to a write that is done.
+ * By default, nginx returns 502 if the response headers exceed 4 KiB, even for an applied write.
  */
 export const TOKEN_LENGTH_MAX = 3_072
-/** For all before the groups. */
+/** Reserved for the part of the token before the groups. */
 const HEAD_LENGTH_MAX = 64
 
 const TOKEN = new RegExp(TOKEN_PATTERN)
@@ -41,19 +36,16 @@ const CLUSTER_DIGITS = 16
 const BASE = 36
 const GROUP_MAX = 0xffff_ffff
 
-/** What a caller has seen, by group. */
 export type MinAppliedByGroup = ReadonlyMap<GroupId, MinApplied>
 
 export interface SessionState {
   readonly minApplied: MinAppliedByGroup
-  /** Set: the caller has used other groups, too, and this is what it saw end there. */
+  /** Set if groups were omitted from the token; holds their merged expiry. */
   readonly omitted?: { readonly observedExpiry: ObservedExpiry | undefined } | undefined
 }
 
-/** The cluster as far as tokens depend on it. */
 export interface TokenCluster {
   readonly id: ClusterId
-  /** Undefined: the node has no map yet. */
   readonly map: () => MapSummary | undefined
 }
 
@@ -64,28 +56,30 @@ interface MapSummary {
 
 const EMPTY_SESSION: SessionState = { minApplied: new Map() }
 
-/** Whether it has the form of one; it may be of another cluster. */
+/** Checks the syntax only, not the cluster id. */
 export function isToken(text: string): boolean {
   return TOKEN.test(text)
 }
 
 /**
- * What a caller has seen who shows `token`. Throws BadRequest unless it is one of `cluster`; while
- * that is empty, the node does not know its cluster, and takes any.
+ * Throws BadRequest if `token` is malformed or from another cluster. An empty `cluster` means that
+ * the node has not joined one yet, and matches any token.
  */
 export function decodeToken(token: string | undefined, cluster: ClusterId): SessionState {
   if (token === undefined) return EMPTY_SESSION
-  if (!isToken(token)) throw malformed()
+  if (!isToken(token)) throw malformed(token)
   const [version, id, ...rest] = token.split('.')
   if (cluster !== '' && id !== cluster.slice(0, CLUSTER_DIGITS)) {
-    throw badToken('keymesh-session is of another cluster: begin without it')
+    throw badToken(
+      `keymesh-session belongs to another cluster (${id}); omit it to start a new session`
+    )
   }
   const minApplied = decodeGroups(rest.at(-1) ?? '')
   if (version === '2')
     return { minApplied, omitted: { observedExpiry: decodeExpiry(rest[0]?.split('-') ?? []) } }
   let last = -1
   for (const group of minApplied.keys()) {
-    if (group <= last) throw malformed()
+    if (group <= last) throw malformed(token)
     last = group
   }
   return { minApplied }
@@ -96,7 +90,7 @@ function decodeGroups(parts: string): MinAppliedByGroup {
   for (const part of parts.split('_')) {
     const [id = '', index = '', ...tail] = part.split('-')
     const group = decodeNumber(id, GROUP_MAX)
-    if (minApplied.has(group)) throw malformed()
+    if (minApplied.has(group)) throw malformed(part)
     const applied = decodeNumber(index)
     const observedExpiry = decodeExpiry(tail)
     minApplied.set(group, observedExpiry === undefined ? { applied } : { applied, observedExpiry })
@@ -113,10 +107,7 @@ interface GroupProgress extends MinApplied {
   readonly group: GroupId
 }
 
-/**
- * What a caller has seen who had seen `state` and is told of `groups` now. `isEventual`: by answers
- * that may be older than what it had seen.
- */
+/** Merges `groups` into the session. With `isEventual`, they may be older than the session. */
 export function stateAfter(
   { minApplied, omitted }: SessionState,
   groups: readonly GroupProgress[],
@@ -127,7 +118,7 @@ export function stateAfter(
   for (const { group, applied, observedExpiry } of groups) {
     const previous = latest.get(group) ?? minApplied.get(group)
     const merged = mergeExpiries(previous?.observedExpiry, observedExpiry)
-    // It is not known how far the caller had seen this group: its next session read stays strong.
+    // The client may have seen a later index of an omitted group, so the group must stay omitted.
     if (previous === undefined && omitted !== undefined && isEventual)
       omittedExpiry = mergeExpiries(omittedExpiry, merged)
     else
@@ -140,7 +131,7 @@ export function stateAfter(
   return { minApplied: latest, omitted: omitted && { observedExpiry: omittedExpiry } }
 }
 
-/** Undefined: the caller has seen nothing. */
+/** Returns undefined for an empty session. */
 export function encodeToken(
   { minApplied, omitted }: SessionState,
   cluster: TokenCluster
@@ -167,7 +158,7 @@ export function encodeToken(
   return `2.${id}.${expiry}.${parts.join('_')}`
 }
 
-/** A token that is too long for an answer, as nodes gave them before, with what fits of it. */
+/** Converts an overlong version 1 token to version 2, if the cluster supports it. */
 export function shortenToken(token: string, cluster: TokenCluster): string {
   if (token.length <= TOKEN_LENGTH_MAX || !isToken(token)) return token
   return encodeToken(decodeToken(token, ''), { ...cluster, id: token.split('.')[1] ?? '' }) ?? token
@@ -175,14 +166,13 @@ export function shortenToken(token: string, cluster: TokenCluster): string {
 
 type Read = Extract<CallOperation, { readonly kind: 'get' }>
 
-/** How a call runs for a caller who has seen something. */
 export interface SessionCall {
   readonly operation: CallOperation
-  /** Records that the caller has seen the end of, though the answer may still have them. */
+  /** Identifies records that the client has seen expire but the reply may still contain. */
   readonly observedExpiry: ObservedExpiry | undefined
 }
 
-/** A `session` read is bound by what its caller has seen, not by what others asked this node. */
+/** Bounds a `session` read by the client's token instead of the node's shared local session. */
 export function inSession(
   operation: CallOperation,
   { minApplied, omitted }: SessionState,
@@ -200,7 +190,7 @@ export function inSession(
   }
 }
 
-/** 0, which is no partition: nobody knows yet. */
+/** Returns 0, which no partition uses, if the node has no cluster map. */
 function groupOf({ key }: Read, { map }: TokenCluster): GroupId {
   const partitions = map()?.settings.partitions
   return partitions === undefined ? 0 : groupOfPartition(partitionOf(key, partitions))
@@ -217,7 +207,7 @@ export function hideExpired(
     : outcome
 }
 
-/** The same for a scan of `groups`, which is of one consistency. */
+/** Like `inSession`, for a scan. One omitted group makes the whole scan strong. */
 export function scanInSession(
   { minApplied, omitted }: SessionState,
   groups: readonly GroupId[]
@@ -234,7 +224,6 @@ export function scanInSession(
   return { readOptions: { consistency: 'strong' }, observedExpiry }
 }
 
-/** What an answer says of the moment it shows; a call that failed shows none. */
 export function sessionHeaders(
   operation: CallOperation,
   outcome: CallOutcome,
@@ -256,13 +245,16 @@ function encodeGroup([group, { applied, observedExpiry }]: readonly [GroupId, Mi
 const encodeExpiry = ({ revision, expiresAt }: ObservedExpiry): string =>
   `${revision.toString(BASE)}-${expiresAt.toString(BASE)}`
 
-/** Throws BadRequest unless `text` is a number as `partOf` writes it. */
+/** Throws BadRequest unless `text` is in canonical base 36. */
 function decodeNumber(text: string, max = Number.MAX_SAFE_INTEGER): number {
   const value = Number.parseInt(text, BASE)
   if (value <= max && value.toString(BASE) === text) return value
-  throw malformed()
+  throw malformed(text)
 }
 
-const malformed = (): BadRequest => badToken('keymesh-session must be a token as we gave it, whole')
+const malformed = (part: string): BadRequest =>
+  badToken(
+    `keymesh-session is invalid at ${quoteValue(part)}; send the token exactly as it was returned`
+  )
 
 const badToken = (message: string): BadRequest => new BadRequest(message, 'invalid_argument', true)

@@ -13,12 +13,10 @@ import type { Backend } from './backend.ts'
 import { claimFailure, markRepeatable } from './idempotency.ts'
 import { advanceSession, readSession, runCancellable, sendError } from './response.ts'
 
-/** What a change came to, as its caller is told. */
 export interface StoredResponse {
   readonly ok: true
-  /** As JSON. */
   readonly body: object
-  /** Whose word that is. */
+  /** The applied indexes to add to the client's session. */
   readonly groups: readonly ObservedGroup[]
 }
 
@@ -32,22 +30,21 @@ export interface ChangeDeps {
 }
 
 export interface Change {
-  /** Of its idempotency key, if it has one. */
   readonly idempotency: IdempotentRequest | undefined
-  /** The result gives it up. */
   readonly run: (finish: (outcome: ChangeOutcome) => void) => Cancel
 }
 
-/** What has happened is not left without an answer for the sake of a moment. */
+/**
+ * Once a change is applied, storing its response gets at least this long, even past the timeout.
+ */
 const STORE_TIMEOUT_MS_MIN = 1_000
-/** For so long others wait for one who died in the middle of it. */
+/** Retries wait up to this long if the first request's node crashes. */
 const LOCK_TTL_MS = 10_000
 const [LOCK_PREFIX, LOCK_SUFFIX] = [utf8('idempotency key {'), utf8('}')]
 
 /**
- * Makes a change that is more than one command. Under an idempotency key it is answered as the
- * first one was (decision 0121). `done` is called once; the result gives the change up, but not the
- * keeping of what it came to.
+ * Runs a change that takes several commands. With an idempotency key, a retry gets the response of
+ * the first request. Cancelling has no effect once the response is being stored.
  */
 export function runChange(
   deps: ChangeDeps,
@@ -62,8 +59,9 @@ export function runChange(
 }
 
 /**
- * Waits for its turn, takes the key, makes the change, and keeps the answer in the partition of the
- * key before it is told. What failed is not kept: a repeat tries again.
+ * Locks the idempotency key, claims it, runs the change, stores the response, and only then
+ * responds. Failures are not stored. If the node crashes before it stores the response, or the
+ * change outlasts the lock, a retry runs the change again, so every change must tolerate that.
  */
 class IdempotentChange {
   readonly #deps: ChangeDeps
@@ -102,7 +100,6 @@ class IdempotentChange {
     )
   }
 
-  /** Of the step under way. */
   cancel(): void {
     this.#cancel()
   }
@@ -128,12 +125,12 @@ class IdempotentChange {
     )
   }
 
-  /** Nobody gives it up any more: whoever comes back is told. */
+  /** This step cannot be cancelled, because a retry needs the response. */
   #store(response: StoredResponse): void {
     const { backend, clock } = this.#deps
     const { timeoutMs, trace = '' } = this.#options
     const remainingMs = Math.floor(timeoutMs - (clock.monotonic() - this.#startedAt))
-    // One who waited in line may be past the time in which others have to run.
+    // The original `notAfter` may have passed while the request waited for a lock.
     const idempotency = {
       ...this.#change.idempotency,
       notAfter: backend.time() + IDEMPOTENT_REQUEST_TTL_MS
@@ -158,7 +155,7 @@ class IdempotentChange {
     )
   }
 
-  /** What it begins may be over at once, and the next step under way. */
+  /** `begin` may finish synchronously and start the next step, whose cancel function must stay. */
   #step(begin: () => Cancel): void {
     const step = ++this.#steps
     const cancel = begin()
@@ -176,8 +173,8 @@ class IdempotentChange {
 }
 
 /**
- * Repeats that come while the first is under way wait for its answer. It is a guard, as those of
- * transactions, that nobody sees among the locks, in the partition of the idempotency key.
+ * Makes concurrent retries wait for the first request. The lock is a pessimistic lock, which users
+ * cannot see. Its hash tag puts it in the partition of the idempotency key.
  */
 function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
   const name = concatBytes([LOCK_PREFIX, key, LOCK_SUFFIX])
@@ -186,7 +183,7 @@ function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
 
 const BUSY = failure(
   'unavailable',
-  'the same request is still under way: send it again for its answer'
+  'a request with this Idempotency-Key is still in progress; retry to get its response'
 )
 
 const NOT_STORED: ChangeOutcome = {
@@ -194,7 +191,7 @@ const NOT_STORED: ChangeOutcome = {
   failure: markRepeatable(failure('unknown_outcome', '', 'unknown'))
 }
 
-/** What the idempotency key says in the place of what was asked for, if it does. */
+/** Returns the stored response or the rejection of the idempotency key, if there is either. */
 function storedOutcomeOf(outcome: CallOutcome): ChangeOutcome | undefined {
   if (!outcome.ok || (outcome.kind !== 'mutate' && outcome.kind !== 'told')) return undefined
   const { result } = outcome
@@ -202,14 +199,14 @@ function storedOutcomeOf(outcome: CallOutcome): ChangeOutcome | undefined {
   return result.type === 'known' ? decodeResponse(result.responseData) : undefined
 }
 
-/** Layout: count, then group and index of each, varints · JSON to the end. */
+/** Layout: group count · (group · applied index)* as varints, then the JSON body. */
 function encodeResponse({ body, groups }: StoredResponse): Uint8Array {
   const writer = new ByteWriter(256).varint(groups.length)
   for (const { group, applied } of groups) writer.varint(group).varint(applied)
   return writer.raw(utf8(JSON.stringify(body))).finish()
 }
 
-/** Only what `encodeAnswer` made comes here: digests tell other requests apart. */
+/** The digests matched, so `bytes` came from `encodeResponse`. */
 function decodeResponse(bytes: Uint8Array): StoredResponse {
   const reader = new ByteReader(bytes)
   const groups = Array.from({ length: reader.varint() }, () => {
@@ -219,7 +216,7 @@ function decodeResponse(bytes: Uint8Array): StoredResponse {
   return { ok: true, body, groups }
 }
 
-/** Answers with what the change comes to, and shows it to the caller's session. */
+/** Runs `change`, advances the session, and sends the response. */
 export function serveChange(
   reply: FastifyReply,
   backend: Backend,

@@ -6,22 +6,19 @@ const TRACE_BYTES = 16
 
 type TracedRequest = IncomingMessage & { [TRACE]?: string }
 
-/**
- * Finds by what name the caller follows `request`, and has the answer repeat it. `always`: a
- * request without a name gets one.
- */
+/** Reads the trace id and echoes it in the response. With `always`, generates a missing id. */
 export function beginTrace(request: FastifyRequest, reply: FastifyReply, always: boolean): void {
   const trace = parseTraceId(request.headers)
   if (trace !== '') setTrace(request, reply, trace)
   else if (always) ensureTrace(request, reply)
 }
 
-/** Empty: nobody follows it. */
+/** Returns an empty string if the request has no trace id. */
 export function traceOf(request: FastifyRequest): string {
   return (request.raw as TracedRequest)[TRACE] ?? ''
 }
 
-/** The same for what will stand in a log: it needs a name that its caller can tell. */
+/** Returns the trace id, generating one if necessary. */
 export function ensureTrace(request: FastifyRequest, reply: FastifyReply): string {
   const existing = traceOf(request)
   if (existing !== '') return existing
@@ -35,25 +32,20 @@ function setTrace(request: FastifyRequest, reply: FastifyReply, trace: string): 
   return trace
 }
 
-/** What an answer says which request it was for, in the logs of all nodes it passed by. */
 export const TRACE_HEADER = 'keymesh-trace'
 
 /**
  * W3C Trace Context, section 3.2: version, trace id, parent id and flags, in lower case. Version ff
- * is invalid, and so are ids of zeros. Only versions after 00 may have more fields. A comma comes
- * from several headers, of which none counts.
+ * and all-zero ids are invalid. Only versions after 00 may have more fields. A comma means that the
+ * header was repeated, which makes it invalid.
  */
 const TRACEPARENT =
   /^(?!ff)([0-9a-f]{2})-(?!0{32})([0-9a-f]{32})-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}(-[^,]*)?$/
 const REQUEST_ID = /^[A-Za-z0-9._:=+/-]{1,64}$/
 
-/** By their names in lower case, as Node.js gives them. */
 type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
 
-/**
- * By what name a caller follows a request: the trace id of `traceparent`, else `x-request-id`.
- * Empty: by none. What is malformed is passed over, as those who add such headers expect.
- */
+/** Returns the trace id of `traceparent`, else `x-request-id`, else ''. Ignores invalid values. */
 export function parseTraceId(headers: Headers): string {
   const { traceparent, 'x-request-id': id } = headers
   if (typeof traceparent === 'string') {

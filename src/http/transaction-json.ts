@@ -5,20 +5,16 @@ import type {
   TransactionRequest,
   TransactionStep
 } from '../operations/transaction-steps.ts'
-import { utf8 } from '../protocol/bytes.ts'
 import type { Result } from '../protocol/result.ts'
 import { type Check, formatTransactionId } from '../protocol/transaction.ts'
 import { TRANSACTION_BODY } from './api/transactions.ts'
 import { jsonReader } from './json-body.ts'
 import { bytesOf, checkSize, type JsonBytes, jsonBytes } from './json-bytes.ts'
-import { BadRequest, decodeBase64url } from './url-keys.ts'
+import { BadRequest, readBase64url } from './url-keys.ts'
 
-// Transactions in JSON: of the HTTP API and of the command line.
+// The JSON form of transactions, shared by the HTTP API and the command line.
 
-/**
- * The largest transaction in JSON: base64 takes four bytes for three, and text whose every letter
- * is escaped up to three for one.
- */
+/** Fits the largest transaction (8 MiB) even if JSON escapes triple its size. */
 export const TRANSACTION_BODY_BYTES_MAX = 25 * 1024 * 1024
 
 type Encoding = 'base64url' | undefined
@@ -31,10 +27,7 @@ type JsonTransaction = ReturnType<typeof readJson>
 
 const readJson = jsonReader(TRANSACTION_BODY.schema)
 
-/**
- * Reads a transaction; with `encoding` every key that is text is base64url. Throws BadRequest,
- * which tells the place.
- */
+/** With `encoding`, all string keys are base64url. Throws BadRequest. */
 export function readTransaction(body: Uint8Array, encoding: Encoding): TransactionRequest {
   const json = readJson(body)
   const stepsOf = (list: 'ops' | 'else'): TransactionStep[] =>
@@ -48,10 +41,10 @@ export function readTransaction(body: Uint8Array, encoding: Encoding): Transacti
   return request
 }
 
-/** Throws BadRequest if it does nothing at all. How large it may be whoever runs it knows. */
+/** Throws BadRequest for an empty transaction. Its total size is checked when it runs. */
 export function checkTransaction({ if: checks, steps }: TransactionRequest): void {
   if (checks.length > 0 || steps.length > 0) return
-  throw new BadRequest('a transaction has at least one operation, or one condition')
+  throw new BadRequest('the transaction is empty; add an operation or a condition')
 }
 
 function checkOf(json: JsonCondition, location: string, encoding: Encoding): Check {
@@ -81,7 +74,7 @@ function stepOf(json: JsonStep, location: string, encoding: Encoding): Transacti
 
 function asKey(json: JsonBytes | undefined, location: string, encoding: Encoding): Uint8Array {
   const isBase64url = encoding !== undefined && typeof json === 'string'
-  const key = isBase64url ? base64urlOf(json, location) : bytesOf(json, location)
+  const key = isBase64url ? readBase64url(json, location) : bytesOf(json, location)
   return checkSize(key, 'key', location)
 }
 
@@ -89,16 +82,7 @@ function asValue(json: JsonBytes | undefined, location: string): Uint8Array {
   return checkSize(bytesOf(json, location), 'value', location)
 }
 
-function base64urlOf(text: string, location: string): Uint8Array {
-  try {
-    return decodeBase64url(utf8(text))
-  } catch (error) {
-    if (!(error instanceof BadRequest)) throw error
-    throw new BadRequest(`${location}: ${error.message}`)
-  }
-}
-
-/** The answer to a transaction. Undefined: a partition answered what no step gives. */
+/** Returns undefined if a result has an unexpected type. */
 export function jsonOutcome(outcome: TransactionOutcome & { ok: true }): object | undefined {
   const { id, committed, failed } = outcome
   const results = outcome.results.map(jsonResult)
@@ -107,7 +91,7 @@ export function jsonOutcome(outcome: TransactionOutcome & { ok: true }): object 
   return { id: idText, committed, ...(committed ? {} : { failed }), results }
 }
 
-/** What became of a transaction, as JSON has it. Undefined: that is nothing of a transaction. */
+/** Returns undefined if `result` is not a transaction status. */
 export function stateOf(result: Result): TransactionState | undefined {
   switch (result.type) {
     case 'pending':

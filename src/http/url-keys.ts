@@ -1,43 +1,47 @@
 import { utf8, utf8Text } from '../protocol/bytes.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 
-/** Neither empty nor a directory: a first character that is no dot. */
+/** Printable ASCII without `%` and without a leading dot. */
 const PLAIN = /^[\x20-\x24\x26-\x2d\x2f-\x7e][\x20-\x24\x26-\x7e]*$/
 
-/** The bytes of a key from its place in a URL. Throws BadRequest. */
+/** Throws BadRequest. */
 export function decodeUrlKey(text: string, encoding: 'base64url' | undefined): Uint8Array {
-  // Most keys stand as they are: ASCII, so of one byte a character, and UTF-8.
+  // Fast path: most keys need no decoding and have one byte per character.
   if (encoding === undefined && PLAIN.test(text) && text.length <= KEY_BYTES_MAX) return utf8(text)
   const plain = percentDecode(text)
-  const key = encoding === undefined ? plain : decodeBase64url(plain)
-  if (key.length === 0) throw new BadRequest('a key has at least 1 byte')
+  const key =
+    encoding === undefined ? plain : readBase64url(Buffer.from(plain).toString(), 'the key')
+  if (key.length === 0) throw new BadRequest('the key is empty; it must have at least 1 byte')
   if (key.length > KEY_BYTES_MAX) {
-    throw new BadRequest(`a key has at most ${KEY_BYTES_MAX} bytes, not ${key.length}`, 'too_large')
+    throw new BadRequest(
+      `the key has ${key.length} bytes; the maximum is ${KEY_BYTES_MAX}`,
+      'too_large'
+    )
   }
   if (encoding === undefined) checkText(key)
   return key
 }
 
-/** The bytes of a key in a header, percent-encoded. Throws BadRequest. */
+/** Throws BadRequest. */
 export function decodeHeaderKey(name: string, text: string): Uint8Array {
   const key = percentDecode(text)
   if (key.length > 0 && key.length <= KEY_BYTES_MAX) return key
-  throw new BadRequest(`${name} has a key of ${key.length} bytes; 1 to ${KEY_BYTES_MAX} may be`)
+  throw new BadRequest(`${name} has ${key.length} bytes; a key must have 1 to ${KEY_BYTES_MAX}`)
 }
 
-/**
- * Other forms of such keys would not survive the libraries and proxies between here and a caller.
- */
+/** Rejects keys that HTTP libraries and proxies would alter unless they are in base64url. */
 function checkText(key: Uint8Array): void {
   const text = utf8Text(key)
   if (text === undefined)
-    throw new BadRequest('the key is not UTF-8: send it with encoding=base64url')
+    throw new BadRequest('the key is not UTF-8; send it with encoding=base64url')
   if (text === '.' || text === '..') {
-    throw new BadRequest(`the key ${text} can only be named with encoding=base64url`)
+    throw new BadRequest(
+      `the key "${text}" is a relative path in a URL; send it with encoding=base64url`
+    )
   }
 }
 
-/** A request line is ASCII (Node.js refuses others), so each character is one byte. */
+/** Node.js delivers request lines and headers with one character per byte. */
 function percentDecode(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length)
   let length = 0
@@ -48,7 +52,10 @@ function percentDecode(text: string): Uint8Array {
     }
     const digits = text.slice(i + 1, i + 3)
     if (!/^[0-9A-Fa-f]{2}$/.test(digits)) {
-      throw new BadRequest(`the key has a % without two hex digits: ${quote(text.slice(i, i + 3))}`)
+      throw new BadRequest(
+        `the key has a % without two hex digits (${quoteValue(text.slice(i, i + 3))}); write a ` +
+          'literal % as %25'
+      )
     }
     bytes[length++] = Number.parseInt(digits, 16)
     i += 2
@@ -56,37 +63,30 @@ function percentDecode(text: string): Uint8Array {
   return bytes.subarray(0, length)
 }
 
-const BASE64URL = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_'
-const SIXES = new Map([...BASE64URL].map((digit, value) => [digit.charCodeAt(0), value]))
-
-/** One text for each sequence of bytes: no padding, and no bits left over that are not 0. */
-export function decodeBase64url(text: Uint8Array, what = 'the key'): Uint8Array {
-  const bytes = new Uint8Array(Math.floor((text.length * 6) / 8))
-  let held = 0
-  let bits = 0
-  let length = 0
-  for (const character of text) {
-    const digit = SIXES.get(character)
-    if (digit === undefined) throw new BadRequest(`${what} is not base64url (no padding)`)
-    held = ((held << 6) | digit) & 0xffff
-    bits += 6
-    if (bits < 8) continue
-    bits -= 8
-    bytes[length++] = (held >>> bits) & 0xff
-  }
-  if (text.length % 4 === 1 || (held & ((1 << bits) - 1)) !== 0) {
-    throw new BadRequest(`${what} is not base64url in canonical form`)
-  }
-  return bytes
+/** Returns undefined unless `text` is canonical: no padding, and all unused bits are zero. */
+export function decodeBase64url(text: string): Uint8Array | undefined {
+  const bytes = Buffer.from(text, 'base64url')
+  return bytes.toString('base64url') === text ? new Uint8Array(bytes) : undefined
 }
+
+/** Like `decodeBase64url`, but throws a BadRequest that starts with `name`. */
+export function readBase64url(text: string, name: string): Uint8Array {
+  const bytes = decodeBase64url(text)
+  if (bytes !== undefined) return bytes
+  throw new BadRequest(
+    `${name} ${quoteValue(text)} is not base64url in canonical form, without padding`
+  )
+}
+
+const QUOTED_LENGTH_MAX = 64
 
 type Code = 'invalid_argument' | 'too_large'
 
-/** Refusals of what was asked for, in words for the caller. */
+/** An invalid request. The message is sent to the client. */
 export class BadRequest extends Error {
   override readonly name = 'BadRequest'
   readonly code: Code
-  /** The token of the session is none of this cluster: the answer does not give it back. */
+  /** If set, the response does not echo the session token. */
   readonly isBadSessionToken: boolean
 
   constructor(message: string, code: Code = 'invalid_argument', isBadSessionToken = false) {
@@ -96,7 +96,16 @@ export class BadRequest extends Error {
   }
 }
 
-/** What a caller wrote, for a message: in quotes, and no more of it than helps. */
+/** Quotes a name or a JSON string for an error message. */
 export function quote(text: string): string {
-  return JSON.stringify(text.slice(0, 64))
+  return JSON.stringify(truncate(text))
+}
+
+/** Quotes text from a URL or header. Single quotes keep the double quotes of an ETag visible. */
+export function quoteValue(text: string): string {
+  return `'${quote(text).slice(1, -1).replaceAll('\\"', '"')}'`
+}
+
+export function truncate(text: string): string {
+  return text.length > QUOTED_LENGTH_MAX ? `${text.slice(0, QUOTED_LENGTH_MAX)}…` : text
 }

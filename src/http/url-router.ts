@@ -1,13 +1,11 @@
 import type { Endpoint } from './api/types.ts'
 
-/** What a request line names. A `key` is still as it came: percent-encoded, maybe base64url. */
 export interface Target<Name extends string> {
   readonly endpoint: Name
-  /** What stands in the place of `{…}`; empty without one. */
+  /** The path parameter, still percent-encoded; empty if the path has none. */
   readonly key: string
 }
 
-/** Undefined: the table has no such call. */
 export type Router<Name extends string> = (method: string, url: string) => Target<Name> | undefined
 
 interface SuffixRoute<Name extends string> {
@@ -15,16 +13,16 @@ interface SuffixRoute<Name extends string> {
   readonly endpoint: Name
 }
 
-/** All paths that are alike up to their `{…}`. */
+/** The routes that share the text before their path parameter. */
 interface PrefixRoutes<Name extends string> {
   readonly prefix: string
-  /** Longest suffix first: what is before a shorter one may end in a longer. */
+  /** Sorted by descending suffix length, so that the most specific route wins. */
   readonly byMethod: Map<string, SuffixRoute<Name>[]>
 }
 
 /**
- * Finds the call of the table that a request line names. A key may hold `/`: only the method tells
- * the action of `/v1/kv/a/increment` from the key of that name.
+ * Keys may contain `/`, so only the method decides whether `/v1/kv/a/increment` increments the key
+ * `a` or names the key `a/increment`.
  */
 export function createRouter<Name extends string>(
   endpoints: Readonly<Record<Name, Endpoint>>
@@ -46,7 +44,7 @@ export function createRouter<Name extends string>(
       if (!path.startsWith(prefix)) continue
       for (const { suffix, endpoint } of byMethod.get(method) ?? []) {
         const end = path.length - suffix.length
-        // The slash before an action is not the one before the key.
+        // The prefix and the suffix must not share a slash.
         if (end < prefix.length || !path.endsWith(suffix)) continue
         return { endpoint, key: path.slice(prefix.length, end) }
       }
@@ -70,10 +68,10 @@ function addRoute<Name extends string>(
   entry.byMethod.set(method, routes)
 }
 
-/** Proxies send the whole URL in the request line (RFC 9112 §3.2.2). */
+/** Proxies send an absolute URL in the request line (RFC 9112, 3.2.2). */
 const ABSOLUTE = /^https?:\/\/([^/?#]*)/i
 
-/** The host that `url` itself names: it goes before the Host header. Undefined: none. */
+/** Returns the authority of an absolute URL, which takes precedence over the Host header. */
 export function authorityOf(url: string): string | undefined {
   return url.startsWith('/') ? undefined : ABSOLUTE.exec(url)?.[1]
 }

@@ -3,30 +3,33 @@ import { DISK_LEVELS } from '../../protocol/limits.ts'
 import { SETTING_BOUNDS } from '../../state/cluster.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
-const node = { type: 'string', description: 'Id of a node.' } as const
+const node = { type: 'string', description: 'The node id.' } as const
 const count = { type: 'integer', minimum: 0 } as const
 
-/** What an operator may change, by name. */
 const MUTABLE_SETTINGS = {
-  replicas: setting('replicas', 'Replicas wanted of each partition; fewer while nodes are fewer.'),
+  replicas: setting(
+    'replicas',
+    'The number of replicas per partition. A cluster with fewer nodes keeps one on each node.'
+  ),
   replaceAfterMs: setting(
     'replaceAfterMs',
-    'Of a node that is silent for so long the replicas are made anew elsewhere.'
+    'How long a node may be unreachable, in ms, before its replicas are rebuilt on other nodes.',
+    'milliseconds'
   ),
-  movesMax: setting('movesMax', 'Partitions that get other replicas at a time.'),
+  movesMax: setting('movesMax', 'The maximum number of partitions that move at the same time.'),
   moveBytesPerSecond: setting(
     'moveBytesPerSecond',
-    'What each node sends at most to bring replicas up.'
+    'The maximum rate at which each node sends snapshots, in bytes per second.',
+    'bytes per second'
   )
 } as const satisfies Record<SettingName, object>
 
-function setting(name: SettingName, description: string) {
+function setting(name: SettingName, description: string, unit?: string) {
   const [minimum, maximum] = SETTING_BOUNDS[name]
-  const title = `a whole number from ${minimum} to ${maximum}`
+  const title = `a whole number${unit ? ` of ${unit}` : ''} from ${minimum} to ${maximum}`
   return { type: 'integer', minimum, maximum, title, description } as const
 }
 
-/** Any of them, and at least one. */
 export const SETTINGS_BODY = {
   type: 'json',
   required: true,
@@ -50,7 +53,10 @@ const SETTINGS = {
   }
 } as const
 
-const epoch = { type: 'integer', description: 'Grows with every change of the map.' } as const
+const epoch = {
+  type: 'integer',
+  description: 'The epoch of the cluster map; it increases with every change.'
+} as const
 
 const NODE = {
   type: 'object',
@@ -59,21 +65,23 @@ const NODE = {
   properties: {
     id: node,
     addresses: { type: 'array', items: { type: 'string' } },
-    http: { type: 'string', description: 'URL of its HTTP API; empty: none.' },
-    zone: { type: 'string', description: 'Failure domain; empty: none.' },
+    http: { type: 'string', description: 'The URL of the HTTP API; empty if the node has none.' },
+    zone: { type: 'string', description: 'The failure domain; empty if none is set.' },
     state: {
       enum: ['joining', 'up', 'draining', 'removing', 'down', 'removed'],
-      description: 'draining, removing: its replicas go elsewhere; removed: it may not come back.'
+      description:
+        'A `draining` or `removing` node is moving its replicas to other nodes. A `removed` ' +
+        'node cannot rejoin.'
     },
     disk: {
       enum: DISK_LEVELS,
-      description: 'low: it takes no writes but deletes; full: none at all.'
+      description: 'With `low`, the only writes accepted are deletes; with `full`, none are.'
     },
-    leads: { ...count, description: 'Partitions it leads.' },
-    replicas: { ...count, description: 'Partitions it has a replica of.' },
+    leads: { ...count, description: 'The number of partitions that the node leads.' },
+    replicas: { ...count, description: 'The number of partitions with a replica on the node.' },
     version: {
       type: 'integer',
-      description: 'The newest cluster version that it knows; absent while it cannot be reached.'
+      description: 'The highest cluster version that the node supports; absent if unreachable.'
     }
   }
 } as const
@@ -81,11 +89,11 @@ const NODE = {
 const group = {
   leader: {
     type: ['string', 'null'],
-    description: 'Id of a node; null: the answering node can reach none that leads.'
+    description: 'The node id of the leader, or null if the responding node cannot reach one.'
   },
   replicas: {
     type: 'array',
-    description: 'Those that are there. One that does not vote yet is being brought up.',
+    description: 'The current replicas. A replica that is not a voter is still catching up.',
     items: {
       type: 'object',
       required: ['node', 'voter'],
@@ -95,25 +103,24 @@ const group = {
   },
   state: {
     enum: ['serving', 'degraded', 'unavailable'],
-    description: 'degraded: fewer replicas than wanted; unavailable: no leader.'
+    description: 'A `degraded` partition has too few replicas; an `unavailable` one has no leader.'
   },
   moving: {
     type: 'object',
-    description: 'Only while it gets other replicas.',
+    description: 'Present only while the partition moves to other nodes.',
     required: ['to', 'sentBytes'],
     additionalProperties: false,
     properties: {
-      to: { type: 'array', items: node, description: 'Who will have it.' },
-      sentBytes: { ...count, description: 'Of its state, to nodes that lack some of it yet.' }
+      to: { type: 'array', items: node, description: 'The nodes that will hold it.' },
+      sentBytes: { ...count, description: 'The snapshot bytes sent so far to the new replicas.' }
     }
   }
 } as const
 
 const requiredGroupFields = ['leader', 'replicas', 'state'] as const
 
-/** What `clusterStatus` gives. */
 export const CLUSTER_RESPONSE = {
-  description: 'The cluster as the answering node sees it.',
+  description: 'The cluster as the responding node sees it.',
   content: [
     'application/json',
     {
@@ -127,13 +134,13 @@ export const CLUSTER_RESPONSE = {
         upgradeTo: {
           type: 'integer',
           description:
-            'Only while all nodes know a newer version than `settings.clusterVersion`: ' +
-            'POST /v1/cluster/upgrade sets it.'
+            'The version that `POST /v1/cluster/upgrade` would set. Present only if all ' +
+            'nodes support a version above `settings.clusterVersion`.'
         },
         nodes: { type: 'array', items: NODE },
         moves: {
           type: 'object',
-          description: 'Partitions that get other replicas; the system group counts, too.',
+          description: 'The number of partition moves, including a move of the system group.',
           required: ['running', 'waiting'],
           additionalProperties: false,
           properties: { running: count, waiting: count }
@@ -159,7 +166,7 @@ export const CLUSTER_RESPONSE = {
 } as const satisfies ResponseShape
 
 export const SETTINGS_RESPONSE = {
-  description: 'All settings as they are now.',
+  description: 'All settings after the change.',
   content: [
     'application/json',
     {
@@ -172,6 +179,6 @@ export const SETTINGS_RESPONSE = {
 } as const satisfies ResponseShape
 
 export const NODE_RESPONSE = {
-  description: 'The node as it is now. What it has to give away goes on its way from here on.',
+  description: 'The node after the change. Its replicas move in the background.',
   content: ['application/json', NODE]
 } as const satisfies ResponseShape

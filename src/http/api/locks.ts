@@ -6,31 +6,32 @@ import {
 } from '../../protocol/limits.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
-// The words of locks in the table of calls.
-
 export const token = {
   type: 'integer',
   minimum: 1,
   maximum: Number.MAX_SAFE_INTEGER,
-  title: 'the token of a lock',
-  description: 'Of one lock larger with every grant, for ever.'
+  title: `a lock token from 1 to ${Number.MAX_SAFE_INTEGER}`,
+  description: 'The fencing token. It increases with every grant of the same lock.'
 } as const
 
 export const fenceKey = {
   type: 'string',
   pattern: '^.+$',
-  title: 'the key of a lock, percent-encoded',
-  description: 'With keymesh-fence-token: only while this lock is held with that token.'
+  title: 'the percent-encoded key of a lock',
+  description: 'Write only if the lock with this key is held with `keymesh-fence-token`.'
 } as const
 
-export const fenceToken = { ...token, description: 'Goes with keymesh-fence-key.' } as const
+export const fenceToken = {
+  ...token,
+  description: 'The token of the lock that `keymesh-fence-key` names.'
+} as const
 
 const ttl = {
   type: 'integer',
   minimum: LOCK_TTL_MS_MIN,
   maximum: LOCK_TTL_MS_MAX,
-  title: `a whole number from ${LOCK_TTL_MS_MIN} to ${LOCK_TTL_MS_MAX}`,
-  description: 'In ms, counted from when the request was sent. Unless it is kept, the lock is free.'
+  title: `a whole number of milliseconds from ${LOCK_TTL_MS_MIN} to ${LOCK_TTL_MS_MAX}`,
+  description: 'How long the lock is held unless renewed, in ms from when the request was sent.'
 } as const
 
 export const LOCK_BODY = {
@@ -46,16 +47,23 @@ export const LOCK_BODY = {
         minimum: 0,
         maximum: LOCK_WAIT_MS_MAX,
         default: 5_000,
-        title: `a whole number from 0 to ${LOCK_WAIT_MS_MAX}`,
-        description: 'How many ms to stand in line, beside the timeout. Who hangs up leaves it.'
+        title: `a whole number of milliseconds from 0 to ${LOCK_WAIT_MS_MAX}`,
+        description:
+          'How long to wait for the lock, in ms, in addition to `timeout`. A client that ' +
+          'disconnects leaves the queue.'
       },
       owner: {
         type: 'string',
         default: '',
         title: `text of at most ${LOCK_OWNER_BYTES_MAX} bytes`,
-        description: 'Tells others who holds the lock.'
+        description: 'A label for the holder, shown to other clients.'
       },
-      shared: { type: 'boolean', default: false, title: 'true or false' }
+      shared: {
+        type: 'boolean',
+        default: false,
+        title: 'true or false',
+        description: 'Hold the lock together with other shared holders.'
+      }
     }
   }
 } as const satisfies BodyShape
@@ -67,14 +75,17 @@ export const RENEW_BODY = {
     type: 'object',
     required: ['token'],
     additionalProperties: false,
-    properties: { token, ttl: { ...ttl, description: 'Without it the ttl stays what it was.' } }
+    properties: {
+      token,
+      ttl: { ...ttl, description: 'The new TTL in ms. By default the lock keeps its TTL.' }
+    }
   }
 } as const satisfies BodyShape
 
 const HEADERS = ['keymesh-session'] as const
 
 export const ACQUIRE_RESPONSE = {
-  description: 'It is held with this token, for ttl ms from the sending of the request on.',
+  description: 'The lock is held with this token for `ttl` ms from when the request was sent.',
   content: [
     'application/json',
     {
@@ -88,7 +99,7 @@ export const ACQUIRE_RESPONSE = {
 } as const satisfies ResponseShape
 
 export const RENEW_RESPONSE = {
-  description: 'It is held, and its ttl begins anew.',
+  description: 'The lock is still held, and its TTL has restarted.',
   content: [
     'application/json',
     {
@@ -102,7 +113,7 @@ export const RENEW_RESPONSE = {
 } as const satisfies ResponseShape
 
 export const RELEASE_RESPONSE = {
-  description: 'It was held with this token, and is free, or held by who was next in line.',
+  description: 'The lock was released and passes to the next waiter, if there is one.',
   content: [
     'application/json',
     {
@@ -118,7 +129,7 @@ export const RELEASE_RESPONSE = {
 const count = { type: 'integer', minimum: 0 } as const
 
 export const LOCK_STATE_RESPONSE = {
-  description: 'Who holds it; of several who share it, who has held it longest.',
+  description: 'The state of the lock. For a shared lock, the oldest holder is shown.',
   content: [
     'application/json',
     {
@@ -131,7 +142,7 @@ export const LOCK_STATE_RESPONSE = {
             held: { const: true },
             token,
             owner: { type: 'string' },
-            expiresIn: { ...count, description: 'In ms, unless it is kept.' },
+            expiresIn: { ...count, description: 'The remaining TTL in ms.' },
             waiters: count,
             shared: { type: 'boolean' },
             holders: { type: 'integer', minimum: 1 }
@@ -143,7 +154,7 @@ export const LOCK_STATE_RESPONSE = {
           additionalProperties: false,
           properties: {
             held: { const: false },
-            token: { ...count, description: 'Of the last grant; 0: none is remembered.' }
+            token: { ...count, description: 'The token of the last grant, or 0 if none is stored.' }
           }
         }
       ]

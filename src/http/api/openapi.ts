@@ -4,12 +4,10 @@ import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
 
 const JSON_TYPE = 'application/json'
 
-/** What any call may be answered. */
 const COMMON_ERRORS = ['invalid_argument', 'too_large', 'overloaded', 'internal'] as const
-/** What calls are answered that are not open to all. */
 const AUTH_ERRORS = ['unauthenticated', 'forbidden'] as const
 
-/** The OpenAPI 3.1 document of the table of calls. */
+/** Generates the OpenAPI 3.1 document from the endpoint table. */
 export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): object {
   const paths: Record<string, Record<string, object>> = {}
   for (const [name, endpoint] of Object.entries(endpoints)) {
@@ -26,11 +24,11 @@ export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): 
       version: 'v1',
       summary: 'A distributed key-value store.',
       description:
-        'Any node answers any request. Query parameters that a call does not know are refused; ' +
-        'only the probes and /metrics pass over any query.'
+        'Any node serves any request. Unknown query parameters are rejected, except by the ' +
+        'health probes and /metrics, which ignore the query.'
     },
     servers: [{ url: '/' }],
-    // One of them: nothing is asked of callers on the machine of a node without a token.
+    // The empty alternative stands for a node that was started without a token.
     security: [{ token: [] }, {}],
     paths,
     components: {
@@ -41,7 +39,6 @@ export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): 
   }
 }
 
-/** Every code that `call` may fail with. */
 export function errorCodesOf({ anonymous, errors }: Endpoint): readonly Code[] {
   return [...COMMON_ERRORS, ...(anonymous ? [] : AUTH_ERRORS), ...errors]
 }
@@ -74,36 +71,37 @@ const KEY_PARAMETER = {
   in: 'path',
   required: true,
   description:
-    'Percent-encoded, as by encodeURIComponent: else URL parsers resolve `..` in it, and the ' +
-    'request names another key. 1 to 4,096 bytes. A `/` may stand as it is. The keys `.` and ' +
-    '`..`, and those that are not UTF-8, only with encoding=base64url.',
+    'The key, 1 to 4,096 bytes. Percent-encode it as encodeURIComponent does; otherwise URL ' +
+    'parsers resolve `..` segments and change the key. A `/` needs no encoding. The keys `.` ' +
+    'and `..`, and keys that are not UTF-8, require `encoding=base64url`.',
   schema: { type: 'string', minLength: 1 }
 } as const
 
 const ID_PARAMETER = {
   name: 'id',
+  description: 'The id of the transaction or node.',
   in: 'path',
   required: true,
   schema: { type: 'string', minLength: 1 }
 }
 
-/** Names a request in the logs: anything may stand there, so it is passed over, not refused. */
+/** These headers are not in the endpoint table because invalid values are ignored. */
 const TRACE_PARAMETERS = [
   {
     name: 'traceparent',
     in: 'header',
-    description: 'W3C Trace Context: its trace id names the request in the logs of all nodes.',
+    description: 'W3C Trace Context. Its trace id identifies the request in the logs of all nodes.',
     schema: { type: 'string' }
   },
   {
     name: 'x-request-id',
     in: 'header',
-    description: 'Names it without one: 1 to 64 of A-Z a-z 0-9 . _ : = + / -',
+    description:
+      'The trace id if `traceparent` is absent: 1 to 64 characters of `A-Za-z0-9._:=+/-`.',
     schema: { type: 'string' }
   }
 ] as const
 
-/** Any answer may have it. */
 const TRACE_HEADER = 'keymesh-trace'
 
 function parametersIn(location: 'query' | 'header', parameters: Parameters): object[] {
@@ -141,12 +139,12 @@ function headerReferences(names: readonly string[]): object {
   return Object.fromEntries(names.map((name) => [name, { $ref: `#/components/headers/${name}` }]))
 }
 
-/** The codes of one status share an entry. A status that has a meaning of its own keeps it. */
+/** Groups error codes by status, and skips statuses that the endpoint describes itself. */
 function describeErrors(
   codes: readonly Code[],
   { responses, headers }: Endpoint
 ): Record<string, object> {
-  // A problem hands the session on as well.
+  // Error responses also return the session token.
   const echoedHeaders = Object.keys(headers).filter((name) => name in RESPONSE_HEADERS)
   const byStatus = Map.groupBy(new Set(codes), (code) => CODES[code].status)
   const entries = [...byStatus]
@@ -188,7 +186,6 @@ const ERROR_HEADERS: Partial<Record<Code, readonly string[]>> = {
   conflict: ['ETag', 'keymesh-revision']
 }
 
-/** The same without content. */
 function headOperation(getOperation: object): object {
   const { responses } = getOperation as {
     readonly responses: Record<string, object>

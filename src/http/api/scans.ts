@@ -1,20 +1,19 @@
 import { revision } from './schemas.ts'
 import type { ResponseShape } from './types.ts'
 
-/** Entries of a page: unless asked for, and at most. */
 export const PAGE_ENTRIES_DEFAULT = 100
 export const PAGE_ENTRIES_MAX = 10_000
 
 const key = {
   type: 'string',
-  title: 'the beginning of a key'
+  title: 'a key or key prefix'
 } as const
 
-/** Which keys: those that all of it names. */
+/** If several of these parameters are given, a key must match all of them. */
 export const RANGE = {
-  prefix: { ...key, description: 'Those that begin with it.' },
-  start: { ...key, description: 'This one and those after it.' },
-  end: { ...key, description: 'Those before it; empty: without an end.' }
+  prefix: { ...key, description: 'Only keys that start with this prefix.' },
+  start: { ...key, description: 'The lower bound, inclusive.' },
+  end: { ...key, description: 'The upper bound, exclusive. If empty, there is no upper bound.' }
 } as const
 
 export const limit = {
@@ -22,29 +21,30 @@ export const limit = {
   minimum: 1,
   maximum: PAGE_ENTRIES_MAX,
   default: PAGE_ENTRIES_DEFAULT,
-  description: 'So many entries in a page at most.'
+  title: `a whole number of entries from 1 to ${PAGE_ENTRIES_MAX}`,
+  description: 'The maximum number of entries in the page.'
 } as const
 
 export const cursor = {
   type: 'string',
   pattern: '^[A-Za-z0-9_-]*$',
-  title: 'a cursor as we gave it',
-  description: 'Where the page before ended: opaque; with the same range, in the same direction.'
+  title: 'a cursor returned by a scan',
+  description: 'The opaque cursor of the previous page. Use the same range and direction.'
 } as const
 
 export const keysOnly = {
   type: 'boolean',
   default: false,
-  description: 'Without values.'
+  description: 'Omit the values.'
 } as const
 
 export const reverse = {
   type: 'boolean',
   default: false,
-  description: 'From the last key to the first.'
+  description: 'Return the keys in descending order.'
 } as const
 
-/** Text, or bytes that are none. */
+/** See `JsonBytes`. */
 const bytes = {
   oneOf: [
     { type: 'string' },
@@ -74,13 +74,20 @@ export const SCAN_RESPONSE = {
             additionalProperties: false,
             properties: {
               key: bytes,
-              value: { ...bytes, description: 'Not with keysOnly.' },
+              value: { ...bytes, description: 'Absent with `keysOnly`.' },
               revision,
-              expiresIn: { type: 'integer', minimum: 0, description: 'In ms; if it has a ttl.' }
+              expiresIn: {
+                type: 'integer',
+                minimum: 0,
+                description: 'The remaining TTL in ms, if the key has one.'
+              }
             }
           }
         },
-        cursor: { type: 'string', description: 'Of the next page; absent: this is the last.' }
+        cursor: {
+          type: 'string',
+          description: 'The cursor for the next page; absent on the last page.'
+        }
       }
     }
   ],
@@ -88,7 +95,7 @@ export const SCAN_RESPONSE = {
 } as const satisfies ResponseShape
 
 export const DELETE_RANGE_RESPONSE = {
-  description: 'How many keys were deleted, durably.',
+  description: 'The number of keys that were deleted. The deletions are durable.',
   content: [
     'application/json',
     {
@@ -102,25 +109,25 @@ export const DELETE_RANGE_RESPONSE = {
 } as const satisfies ResponseShape
 
 export const WATCH_QUERY = {
-  key: { type: 'string', title: 'a key', description: 'The one key.' },
-  prefix: { ...RANGE.prefix, description: 'Keys that begin with it; empty: all keys.' },
+  key: { type: 'string', title: 'a key', description: 'Watch this key only.' },
+  prefix: { ...RANGE.prefix, description: 'Watch all keys with this prefix, which may be empty.' },
   from: {
     type: 'string',
     pattern: '^[0-9a-z._~-]+$',
-    title: 'a cursor as we gave it',
-    description: 'Goes on behind the event with this id. Absent: begins now.'
+    title: 'the id of a watch event',
+    description: 'Resume after the event with this id. By default the watch starts now.'
   }
 } as const
 
-/** What a browser sends when it comes back; it counts more than `from`. */
+/** Browsers send this header when they reconnect. It takes precedence over `from`. */
 export const lastEventId = WATCH_QUERY.from
 
 export const WATCH_RESPONSE: ResponseShape = {
   description:
-    'Events until the caller hangs up: `put`, `delete` and `progress`, the first one a ' +
-    '`progress`. `id` is the cursor behind the event; `data` is JSON: `key`, `revision`, the ' +
-    '`value` of a put, and `"expired":true` of a delete by ttl. An event `error` comes last if ' +
-    'the watch cannot go on; its `data` is a Problem. While partitions cannot be reached the ' +
-    'first event is late.',
+    'Server-sent events of the types `put`, `delete` and `progress`, until the client ' +
+    'disconnects. The first event is `progress`; it is delayed while partitions are ' +
+    'unreachable. `id` is the cursor for resuming after the event. `data` is JSON with `key` ' +
+    'and `revision`, plus `value` for a put or `"expired":true` for an expiry. If the watch ' +
+    'fails, the last event is `error`, with a Problem as its `data`.',
   content: ['text/event-stream', { type: 'string' }]
 }

@@ -8,13 +8,11 @@ import {
 import { TOKEN_PATTERN } from '../session-token.ts'
 import type { Endpoint, Parameters, ResponseShape } from './types.ts'
 
-// The words of the table of calls that several of its entries use.
-
 export const revision = {
   type: 'integer',
   minimum: 1,
   maximum: Number.MAX_SAFE_INTEGER,
-  description: 'Grows with every change of the key.'
+  description: 'The revision of the key; it increases with every write.'
 } as const
 
 const ms = { type: 'integer', minimum: 1 } as const
@@ -22,20 +20,22 @@ const ms = { type: 'integer', minimum: 1 } as const
 export const ttl = {
   ...ms,
   maximum: TTL_MS_MAX,
-  description: 'In ms. The key is gone after that; without it, it stays.'
+  title: `a whole number of milliseconds from 1 to ${TTL_MS_MAX}`,
+  description: 'The time to live in ms. By default the key does not expire.'
 } as const
 
 export const timeout = {
   ...ms,
   maximum: TIMEOUT_MS_MAX,
+  title: `a whole number of milliseconds from 1 to ${TIMEOUT_MS_MAX}`,
   default: TIMEOUT_MS_DEFAULT,
-  description: 'How long the caller waits, in ms, from the head of the request on.'
+  description: 'The timeout in ms, counted from the arrival of the request headers.'
 } as const
 
 export const encoding = {
   type: 'string',
   enum: ['base64url'],
-  description: 'How keys are written: base64url without padding. Else UTF-8.'
+  description: 'Keys are given in base64url without padding. By default they are UTF-8 text.'
 } as const
 
 const tag = '"(0|[1-9][0-9]{0,15})"'
@@ -43,35 +43,37 @@ const tag = '"(0|[1-9][0-9]{0,15})"'
 export const ifMatch = {
   type: 'string',
   pattern: `^${tag}$`,
-  title: 'one entity tag as we gave it, like "17"',
-  description: 'Only if the key is at this revision; `"0"`: only if there is no such key.'
+  title: 'one ETag returned by this API, with its double quotes (such as "17")',
+  description: 'Write only if the key is at this revision; `"0"` means that it must not exist.'
 } as const
 
 export const writeIfNoneMatch = {
   type: 'string',
   pattern: '^\\*$',
-  title: '* with a change',
-  description: 'Only if there is no such key.'
+  title: '* in a write request',
+  description: 'With `*`, write only if the key does not exist.'
 } as const
 
 export const contentEncoding = {
   type: 'string',
   pattern: `^$|${CONTENT_ENCODING_PATTERN}`,
-  title: `names of content codings, up to ${CONTENT_ENCODING_LENGTH_MAX} characters`,
-  description: 'Of the body, which is stored as it is; a GET returns this header with it.'
+  title: `a list of content codings of at most ${CONTENT_ENCODING_LENGTH_MAX} characters`,
+  description: 'The coding of the body. The body is stored unchanged, and GET returns this header.'
 } as const
 
 export const idempotencyKey = {
   type: 'string',
   pattern: '^.{1,128}$',
   title: '1 to 128 bytes of text',
-  description: 'A repeat with the same text does nothing and has the same answer, for ten minutes.'
+  description:
+    'For ten minutes, a retry with the same key returns the first response and is not applied ' +
+    'again.'
 } as const
 
 export const readIfNoneMatch = {
   type: 'string',
-  title: 'a list of entity tags',
-  description: 'Tags of revisions the caller knows: 304 if the key is at one of them.'
+  title: 'a list of ETags',
+  description: 'Respond with 304 if the ETag of the key is in this list.'
 } as const
 
 export const consistency = {
@@ -80,57 +82,58 @@ export const consistency = {
   default: 'strong',
   title: 'strong, session or eventual',
   description:
-    'strong: all that was acknowledged. session: all that the caller has seen, by any replica. ' +
-    'eventual: what the nearest replica has, at once.'
+    '`strong` reflects every acknowledged write. `session` reflects everything the client ' +
+    'has seen, and any replica may serve it. `eventual` returns the state of the nearest ' +
+    'replica without waiting.'
 } as const
 
 const session = {
   type: 'string',
   pattern: TOKEN_PATTERN,
-  title: 'a token as we gave it',
+  title: 'a session token returned by this API',
   description:
-    'The last `keymesh-session` the caller was given, by any node. The answer carries the next ' +
-    'one, and with consistency=session shows nothing older than the caller has seen.'
+    'The latest `keymesh-session` token that the client received from any node. With ' +
+    '`consistency=session`, a read returns nothing older than the client has seen.'
 } as const
 
-/** What every call on a key takes. */
 export const KEY_QUERY = { timeout, encoding } as const satisfies Parameters
 
-/** Headers that every call on a key takes. */
 export const SESSION_HEADERS = { 'keymesh-session': session } as const satisfies Parameters
 
-/** Headers of answers, as OpenAPI has them. */
 export const RESPONSE_HEADERS = {
   ETag: {
-    description: 'The revision, in quotes.',
+    description: 'The revision of the key, in double quotes.',
     schema: { type: 'string', pattern: '^"[1-9][0-9]*"$' }
   },
   'keymesh-revision': { description: 'The revision of the key.', schema: revision },
   'keymesh-expires-in': {
-    description: 'The ms after which the key is gone; only if it has a ttl.',
+    description: 'The remaining TTL in ms, if the key has one.',
     schema: { type: 'integer', minimum: 0 }
   },
   'keymesh-session': {
-    description: 'What the caller has seen up to this answer: opaque; send the last one back.',
+    description: 'An opaque token of what the client has seen. Send it with the next request.',
     schema: { type: 'string', pattern: TOKEN_PATTERN }
   },
   'keymesh-staleness-ms': {
-    description: 'With consistency=eventual: the answer was current so many ms ago, or later.',
+    description: 'With `consistency=eventual`, an upper bound on the age of the data, in ms.',
     schema: { type: 'integer', minimum: 0 }
   },
   'Content-Encoding': {
-    description: 'Of the value, if it was written with this header.',
+    description: 'The coding of the value, if it was written with this header.',
     schema: { type: 'string' }
   },
   'keymesh-trace': {
-    description: 'What the request is called in the logs; only if it has a name there.',
+    description: 'The trace id of the request in the logs, if it has one.',
     schema: { type: 'string', minLength: 1, maxLength: 64 }
   },
   'Retry-After': {
     description: 'Seconds to wait before the next attempt.',
     schema: { type: 'integer', minimum: 1 }
   },
-  'WWW-Authenticate': { description: 'What is asked for.', schema: { type: 'string' } }
+  'WWW-Authenticate': {
+    description: 'The required authentication scheme.',
+    schema: { type: 'string' }
+  }
 } as const
 
 export const KEY_RESPONSE_HEADERS = [
@@ -140,7 +143,7 @@ export const KEY_RESPONSE_HEADERS = [
   'keymesh-session'
 ] as const
 
-/** The form of everything that did not do what it was asked. */
+/** The body of every error response. */
 export const PROBLEM = {
   type: 'object',
   required: ['error'],
@@ -151,24 +154,26 @@ export const PROBLEM = {
       required: ['code', 'message', 'outcome', 'retryable'],
       additionalProperties: false,
       properties: {
-        code: { type: 'string', description: 'Stable; see docs/errors.md.' },
-        message: { type: 'string', description: 'For people; may change.' },
+        code: { type: 'string', description: 'A stable error code; see docs/errors.md.' },
+        message: { type: 'string', description: 'An explanation for people. The text may change.' },
         outcome: {
           enum: ['not_applied', 'unknown'],
-          description: 'not_applied: it surely changed nothing, and never will.'
+          description:
+            '`not_applied` guarantees that the request changed nothing and never will. ' +
+            '`unknown` means that it may have been applied.'
         },
         retryable: {
           type: 'boolean',
-          description: 'Sending it anew may succeed and cannot apply twice.'
+          description: 'Whether a retry may succeed without applying the request twice.'
         },
-        owner: { type: 'string', description: 'With locked: what the holder says of itself.' },
+        owner: { type: 'string', description: 'With `locked`, the owner label of the holder.' },
         since: {
           type: 'integer',
-          description: 'With locked: since when it is held, in ms since 1970.'
+          description: 'With `locked`, when the lock was granted, in ms since the Unix epoch.'
         },
         id: {
           type: 'string',
-          description: 'Of a transaction that may have happened: for GET /v1/txn/{id}.'
+          description: 'The id of a transaction with an unknown outcome, for `GET /v1/txn/{id}`.'
         }
       }
     }
@@ -181,9 +186,8 @@ export const GET_RESPONSE = {
   headers: [...KEY_RESPONSE_HEADERS, 'keymesh-staleness-ms', 'Content-Encoding']
 } as const satisfies ResponseShape
 
-/** A change that was made, or found to be made already. */
 export const WRITE_RESPONSE = {
-  description: 'Durable on a majority of the replicas.',
+  description: 'The write is durable on a majority of the replicas.',
   content: [
     'application/json',
     {
@@ -197,7 +201,7 @@ export const WRITE_RESPONSE = {
 } as const satisfies ResponseShape
 
 export const INCREMENT_RESPONSE = {
-  description: 'The sum, durable on a majority of the replicas.',
+  description: 'The new value, which is durable on a majority of the replicas.',
   content: [
     'application/json',
     {
@@ -211,7 +215,7 @@ export const INCREMENT_RESPONSE = {
 } as const satisfies ResponseShape
 
 export const DELETE_RESPONSE = {
-  description: 'Whether there was such a key; the revision is that of its deletion.',
+  description: 'Whether the key existed and, if so, the revision of the deletion.',
   content: [
     'application/json',
     {
@@ -236,7 +240,7 @@ export const DELETE_RESPONSE = {
 
 export const LIVENESS_RESPONSES = {
   200: {
-    description: 'It does.',
+    description: 'The process is alive.',
     content: [
       'application/json',
       { type: 'object', required: ['live'], properties: { live: { const: true } } }
@@ -246,14 +250,14 @@ export const LIVENESS_RESPONSES = {
 
 export const READINESS_RESPONSES = {
   200: {
-    description: 'It does.',
+    description: 'The node is ready.',
     content: [
       'application/json',
       { type: 'object', required: ['ready'], properties: { ready: { const: true } } }
     ]
   },
   503: {
-    description: 'It does not (yet), and why.',
+    description: 'The node is not ready; the body lists the reasons.',
     content: [
       'application/json',
       {

@@ -48,7 +48,7 @@ import {
 } from './transactions.ts'
 import type { Endpoint } from './types.ts'
 
-/** Whoever probes may add to the query what they like, against caches for example: none is read. */
+/** Probes ignore the query, because monitoring tools add parameters to bypass caches. */
 const PROBE = {
   method: 'GET',
   head: true,
@@ -67,10 +67,9 @@ const WRITE_ERRORS = [
   'unknown_outcome'
 ] as const
 
-/** Headers that every change takes. */
 const WRITE_HEADERS = { ...SESSION_HEADERS, 'idempotency-key': idempotencyKey } as const
 
-/** What every change of a node has in common. To ask for it again does no harm. */
+/** The fields shared by drain, undrain and remove, which are all safe to retry. */
 const NODE_ENDPOINT = {
   query: { timeout },
   headers: { 'idempotency-key': idempotencyKey },
@@ -78,7 +77,6 @@ const NODE_ENDPOINT = {
   errors: ['unknown_node', 'idempotency_reused', 'unavailable', 'unknown_outcome']
 } as const
 
-/** And every change of a key. */
 const KEY_WRITE_HEADERS = {
   ...WRITE_HEADERS,
   'if-match': ifMatch,
@@ -87,8 +85,9 @@ const KEY_WRITE_HEADERS = {
 } as const
 
 /**
- * Every call of the HTTP API, once: requests are routed and validated by this table, and
- * `/openapi.json` is made of it. By the name of the call.
+ * All endpoints of the HTTP API, by operation id. Routing, validation and `/openapi.json` are
+ * derived from this table, so they cannot diverge. Fastify's own schemas would require Fastify to
+ * parse the URL, which fails for binary keys.
  */
 export const API = {
   get: {
@@ -103,7 +102,7 @@ export const API = {
     headers: { ...SESSION_HEADERS, 'if-none-match': readIfNoneMatch },
     responses: {
       200: GET_RESPONSE,
-      304: { description: 'The caller knows this revision.', headers: GET_RESPONSE.headers }
+      304: { description: 'The key matches `If-None-Match`.', headers: GET_RESPONSE.headers }
     },
     errors: ['not_found', 'unavailable', 'timeout']
   },
@@ -117,7 +116,7 @@ export const API = {
       'if-none-match': writeIfNoneMatch,
       'content-encoding': contentEncoding
     },
-    body: { type: 'bytes', description: `The value: 0 to ${VALUE_BYTES_MAX} bytes of any kind.` },
+    body: { type: 'bytes', description: `The value: 0 to ${VALUE_BYTES_MAX} arbitrary bytes.` },
     responses: { 200: WRITE_RESPONSE },
     errors: WRITE_ERRORS
   },
@@ -133,8 +132,8 @@ export const API = {
   increment: {
     method: 'POST',
     path: '/v1/kv/{key}/increment',
-    summary: 'Add to a whole number',
-    description: 'The value is decimal text; an absent key counts as 0. A ttl stays as it is.',
+    summary: 'Increment a counter',
+    description: 'The value is stored as decimal text. A missing key counts as 0. The TTL is kept.',
     query: KEY_QUERY,
     headers: { ...KEY_WRITE_HEADERS, 'if-none-match': writeIfNoneMatch },
     body: {
@@ -149,7 +148,8 @@ export const API = {
             minimum: Number.MIN_SAFE_INTEGER,
             maximum: Number.MAX_SAFE_INTEGER,
             default: 1,
-            title: 'a safe integer'
+            title: 'a safe integer',
+            description: 'The amount to add, which may be negative.'
           }
         }
       }
@@ -160,8 +160,8 @@ export const API = {
   touch: {
     method: 'POST',
     path: '/v1/kv/{key}/touch',
-    summary: 'Give a key another ttl, or none',
-    description: 'The value stays as it is; the revision is a new one.',
+    summary: 'Set or remove the TTL of a key',
+    description: 'The key keeps its value and gets a new revision.',
     query: KEY_QUERY,
     headers: KEY_WRITE_HEADERS,
     body: {
@@ -176,8 +176,8 @@ export const API = {
             type: ['integer', 'null'],
             minimum: ttl.minimum,
             maximum: ttl.maximum,
-            title: `a whole number from ${ttl.minimum} to ${ttl.maximum}, or null`,
-            description: 'In ms from now on; null: the key stays.'
+            title: `${ttl.title} or null`,
+            description: 'The new TTL in ms from now, or null to remove the TTL.'
           }
         }
       }
@@ -189,12 +189,11 @@ export const API = {
     method: 'GET',
     path: '/v1/kv',
     head: true,
-    summary: 'Read keys of a range in the order of their bytes',
+    summary: 'Scan a range of keys in byte order',
     description:
-      'Over all partitions: what a page shows of one partition stood there at one moment, the ' +
-      'page as a whole did not. A page may be shorter than asked for, or empty: only an answer ' +
-      'without cursor is the last one. Over more than 1,000 partitions `timeout` is 5 ms for ' +
-      'each of them by default.',
+      'A page is a consistent read of each partition, but not a snapshot across partitions. ' +
+      'A page may be shorter than `limit`, or empty: the scan ends only with a response that ' +
+      'has no cursor. Above 1,000 partitions, the default `timeout` is 5 ms per partition.',
     query: { ...KEY_QUERY, consistency, ...RANGE, limit, cursor, keysOnly, reverse },
     headers: SESSION_HEADERS,
     responses: { 200: SCAN_RESPONSE },
@@ -203,10 +202,10 @@ export const API = {
   deleteRange: {
     method: 'DELETE',
     path: '/v1/kv',
-    summary: 'Delete all keys that begin with a prefix',
+    summary: 'Delete all keys with a prefix',
     description:
-      'Not atomic: one key after the other, as they are found. With an outcome that is unknown ' +
-      'some may be gone; to send it again does no harm.',
+      'Keys are deleted one by one, not atomically. If the outcome is unknown, some keys may ' +
+      'have been deleted, and the request is safe to retry.',
     query: { ...KEY_QUERY, prefix: RANGE.prefix },
     headers: WRITE_HEADERS,
     responses: { 200: DELETE_RANGE_RESPONSE },
@@ -216,10 +215,10 @@ export const API = {
     method: 'GET',
     head: true,
     path: '/v1/watch',
-    summary: 'Hear of every change of a key, or of keys with a prefix',
+    summary: 'Watch a key or a prefix for changes',
     description:
-      'Each change once, those of a key in their order, from now on or from a cursor. A caller ' +
-      'who comes back with `Last-Event-ID` misses nothing.',
+      'Each change is delivered once, in order per key, starting now or at a cursor. A ' +
+      'client that reconnects with `Last-Event-ID` misses no change.',
     query: { ...KEY_QUERY, ...WATCH_QUERY },
     headers: { ...SESSION_HEADERS, 'last-event-id': lastEventId },
     responses: { 200: WATCH_RESPONSE },
@@ -228,8 +227,10 @@ export const API = {
   txn: {
     method: 'POST',
     path: '/v1/txn',
-    summary: 'Read and write several keys at one moment',
-    description: 'Strictly serializable over any keys. Operations see what earlier ones did.',
+    summary: 'Read and write several keys atomically',
+    description:
+      'Transactions are strictly serializable across all keys. Each operation sees the effects ' +
+      'of the earlier ones.',
     query: KEY_QUERY,
     headers: WRITE_HEADERS,
     body: TRANSACTION_BODY,
@@ -247,7 +248,7 @@ export const API = {
     method: 'GET',
     path: '/v1/txn/{id}',
     head: true,
-    summary: 'What became of a transaction',
+    summary: 'Get the state of a transaction',
     query: { timeout },
     headers: SESSION_HEADERS,
     responses: { 200: TRANSACTION_STATE_RESPONSE },
@@ -256,8 +257,8 @@ export const API = {
   lock: {
     method: 'POST',
     path: '/v1/locks/{key}',
-    summary: 'Wait in line for a lock',
-    description: 'A lock and a value of one key have nothing to do with each other.',
+    summary: 'Acquire a lock',
+    description: 'Waiters are queued. A lock is independent of the value with the same key.',
     query: KEY_QUERY,
     headers: WRITE_HEADERS,
     body: LOCK_BODY,
@@ -267,7 +268,7 @@ export const API = {
   keepLock: {
     method: 'PUT',
     path: '/v1/locks/{key}',
-    summary: 'Keep a lock that is held',
+    summary: 'Renew a lock',
     query: KEY_QUERY,
     headers: WRITE_HEADERS,
     body: RENEW_BODY,
@@ -277,7 +278,7 @@ export const API = {
   unlock: {
     method: 'DELETE',
     path: '/v1/locks/{key}',
-    summary: 'Give a lock back',
+    summary: 'Release a lock',
     query: { ...KEY_QUERY, token },
     headers: WRITE_HEADERS,
     responses: { 200: RELEASE_RESPONSE },
@@ -287,7 +288,7 @@ export const API = {
     method: 'GET',
     path: '/v1/locks/{key}',
     head: true,
-    summary: 'Who holds a lock',
+    summary: 'Get the state of a lock',
     query: KEY_QUERY,
     headers: SESSION_HEADERS,
     responses: { 200: LOCK_STATE_RESPONSE },
@@ -297,7 +298,7 @@ export const API = {
     method: 'GET',
     path: '/v1/cluster',
     head: true,
-    summary: 'Nodes, settings and partitions',
+    summary: 'Get the nodes, settings and partitions',
     query: { timeout },
     headers: {},
     responses: { 200: CLUSTER_RESPONSE },
@@ -306,8 +307,8 @@ export const API = {
   setCluster: {
     method: 'PATCH',
     path: '/v1/cluster',
-    summary: 'Change settings of the cluster',
-    description: 'All that are named, at one moment. What follows from it begins within a second.',
+    summary: 'Change cluster settings',
+    description: 'The given settings change atomically and start to take effect within a second.',
     query: { timeout },
     headers: { 'idempotency-key': idempotencyKey },
     body: SETTINGS_BODY,
@@ -317,9 +318,10 @@ export const API = {
   upgradeCluster: {
     method: 'POST',
     path: '/v1/cluster/upgrade',
-    summary: 'Allow what the newest version of all nodes brought',
+    summary: 'Raise the cluster version',
     description:
-      'Once all nodes are updated. From then on no node can go back to the version before.',
+      'Enables the features of the new version after all nodes have been updated. Nodes ' +
+      'cannot be downgraded afterwards.',
     query: { timeout },
     headers: { 'idempotency-key': idempotencyKey },
     responses: { 200: SETTINGS_RESPONSE },
@@ -329,59 +331,66 @@ export const API = {
     ...NODE_ENDPOINT,
     method: 'POST',
     path: '/v1/cluster/nodes/{id}/drain',
-    summary: 'Move everything off a node that stays',
+    summary: 'Move all replicas off a node, which stays a member',
     errors: [...NODE_ENDPOINT.errors, 'too_few_nodes']
   },
   undrain: {
     ...NODE_ENDPOINT,
     method: 'DELETE',
     path: '/v1/cluster/nodes/{id}/drain',
-    summary: 'Let a node have replicas again that was to be drained or removed'
+    summary: 'Cancel the draining or removal of a node'
   },
   removeNode: {
     ...NODE_ENDPOINT,
     method: 'DELETE',
     path: '/v1/cluster/nodes/{id}',
-    summary: 'Move everything off a node, then let it go for good',
-    description: 'Its state is `removing` until nothing is left on it, then `removed`.',
+    summary: 'Move all replicas off a node and remove it permanently',
+    description: 'The state of the node is `removing` until it has no replicas, then `removed`.',
     errors: [...NODE_ENDPOINT.errors, 'too_few_nodes']
   },
   openapi: {
     method: 'GET',
     path: '/openapi.json',
     head: true,
-    summary: 'This document',
+    summary: 'Get the OpenAPI document',
     query: { timeout },
     headers: {},
-    responses: { 200: { description: 'OpenAPI 3.1.', content: ['application/json', {}] } },
+    responses: {
+      200: { description: 'The document in OpenAPI 3.1.', content: ['application/json', {}] }
+    },
     errors: []
   },
   metrics: {
     method: 'GET',
     path: '/metrics',
     head: true,
-    summary: 'Figures of this node for Prometheus',
+    summary: 'Get the metrics of this node',
     query: {},
     headers: {},
-    responses: { 200: { description: 'Text format 0.0.4.', content: ['text/plain', {}] } },
+    responses: {
+      200: {
+        description: 'The metrics in Prometheus text format 0.0.4.',
+        content: ['text/plain', {}]
+      }
+    },
     errors: []
   },
   livez: {
     ...PROBE,
     path: '/livez',
-    summary: 'Whether the process answers',
+    summary: 'Check that the process is alive',
     responses: LIVENESS_RESPONSES
   },
   healthz: {
     ...PROBE,
     path: '/healthz',
-    summary: 'The same as /livez',
+    summary: 'Alias of /livez',
     responses: LIVENESS_RESPONSES
   },
   readyz: {
     ...PROBE,
     path: '/readyz',
-    summary: 'Whether this node takes part',
+    summary: 'Check that the node is ready to serve requests',
     responses: READINESS_RESPONSES
   }
 } as const satisfies Readonly<Record<string, Endpoint>>

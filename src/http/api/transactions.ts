@@ -1,12 +1,12 @@
-import { TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX } from '../../protocol/limits.ts'
+import { TRANSACTION_OPERATIONS_MAX } from '../../protocol/limits.ts'
 import { revision, ttl } from './schemas.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
-// The words of transactions in the table of calls. The command line reads the same JSON.
+// `keymesh txn` accepts the same JSON as the HTTP API.
 
-const BYTES = 'text, or {"base64":"…"}'
+const BYTES = 'a string or {"base64":"…"}'
 
-/** Text stands for its UTF-8. */
+/** See `JsonBytes`. */
 const bytes = {
   title: BYTES,
   anyOf: [
@@ -20,14 +20,14 @@ const bytes = {
   ]
 } as const
 
-const key = { ...bytes, title: `a key: ${BYTES}` } as const
-const value = { ...bytes, title: `a value: ${BYTES}` } as const
+const key = { ...bytes, title: `a key (${BYTES})` } as const
+const value = { ...bytes, title: `a value (${BYTES})` } as const
 
 const CONDITION = {
   type: 'object',
   title:
-    'one condition: key with revision, exists or value; or lock with token. ' +
-    'Several conditions are several items',
+    'exactly one condition ("key" with one of "revision", "exists" and "value", or "lock" ' +
+    'with "token")',
   additionalProperties: false,
   properties: {
     key,
@@ -36,16 +36,16 @@ const CONDITION = {
       minimum: 0,
       maximum: Number.MAX_SAFE_INTEGER,
       title: 'a revision',
-      description: '0: there is no such key.'
+      description: 'The revision that the key must have; 0 means that it must not exist.'
     },
     exists: { type: 'boolean', title: 'true or false' },
     value,
-    lock: { ...key, description: 'The key of a lock that must be held with this token.' },
+    lock: { ...key, description: 'The key of a lock that must be held with `token`.' },
     token: {
       type: 'integer',
       minimum: 1,
       maximum: Number.MAX_SAFE_INTEGER,
-      title: 'the token of a lock'
+      title: 'a lock token'
     }
   },
   minProperties: 2,
@@ -60,12 +60,12 @@ const CONDITION = {
 
 const STEP = {
   type: 'object',
-  title: 'one operation: put, delete, get or increment',
+  title: 'exactly one operation (put, delete, get or increment)',
   additionalProperties: false,
   properties: {
     put: key,
     value,
-    ttl: { ...ttl, title: `a whole number from 1 to ${TTL_MS_MAX}` },
+    ttl,
     delete: key,
     get: key,
     increment: key,
@@ -96,9 +96,21 @@ export const TRANSACTION_BODY = {
     type: 'object',
     additionalProperties: false,
     properties: {
-      if: listOf(CONDITION, 'a list of conditions', 'All must hold; none: they do.'),
-      ops: listOf(STEP, 'a list of operations', 'Run in this order if the conditions hold.'),
-      else: listOf(STEP, 'a list of operations', 'Run in place of ops if one does not hold.')
+      if: listOf(
+        CONDITION,
+        'a list of conditions',
+        'The conditions that must all hold for `ops` to run.'
+      ),
+      ops: listOf(
+        STEP,
+        'a list of operations',
+        'The operations to run, in order, if all conditions hold.'
+      ),
+      else: listOf(
+        STEP,
+        'a list of operations',
+        'The operations to run instead if a condition fails.'
+      )
     }
   }
 } as const satisfies BodyShape
@@ -106,11 +118,12 @@ export const TRANSACTION_BODY = {
 const expiresIn = {
   type: 'integer',
   minimum: 0,
-  description: 'The ms after which the key is gone; only if it has a ttl.'
+  description: 'The remaining TTL in ms, if the key has one.'
 } as const
 
 const RESULT = {
-  description: 'Of put, increment, delete of what was there and was not, and get.',
+  description:
+    'The result of a put, an increment, a delete (of an existing or a missing key) or a get.',
   oneOf: [
     {
       type: 'object',
@@ -147,14 +160,19 @@ const RESULT = {
 
 const id = {
   type: ['string', 'null'],
-  description: 'For GET /v1/txn/{id}; null: nothing was written, so nobody keeps a record of it.'
+  description: 'The id for `GET /v1/txn/{id}`, or null if the transaction wrote nothing.'
 } as const
 
-const results = { type: 'array', items: RESULT, description: 'Of what was run, in its order.' }
+const results = {
+  type: 'array',
+  items: RESULT,
+  description: 'One result for each operation that ran, in order.'
+}
 
 export const TRANSACTION_RESPONSE = {
   description:
-    'It happened at one moment, durable on a majority of the replicas of each partition.',
+    'The transaction ran atomically and is durable on a majority of the replicas of each ' +
+    'partition.',
   content: [
     'application/json',
     {
@@ -163,7 +181,11 @@ export const TRANSACTION_RESPONSE = {
           type: 'object',
           required: ['id', 'committed', 'results'],
           additionalProperties: false,
-          properties: { id, committed: { const: true, description: 'ops were run.' }, results }
+          properties: {
+            id,
+            committed: { const: true, description: 'All conditions held, and `ops` ran.' },
+            results
+          }
         },
         {
           type: 'object',
@@ -171,12 +193,12 @@ export const TRANSACTION_RESPONSE = {
           additionalProperties: false,
           properties: {
             id,
-            committed: { const: false, description: 'else was run.' },
+            committed: { const: false, description: 'A condition failed, and `else` ran.' },
             failed: {
               type: 'array',
               minItems: 1,
               items: { type: 'integer', minimum: 0 },
-              description: 'Places in if of the conditions that did not hold.'
+              description: 'The indexes in `if` of the conditions that failed.'
             },
             results
           }
@@ -188,7 +210,7 @@ export const TRANSACTION_RESPONSE = {
 } as const satisfies ResponseShape
 
 export const TRANSACTION_STATE_RESPONSE = {
-  description: 'What became of it. unknown: it is not remembered (any more).',
+  description: 'The state of the transaction; `unknown` if the cluster has no record of it.',
   content: [
     'application/json',
     {

@@ -1,18 +1,19 @@
 import type { Code } from '../../protocol/errors.ts'
 
-// What an entry of the table of calls may say. Everything in it is JSON Schema 2020-12, which is
-// also what OpenAPI 3.1 holds: the same objects read requests and describe them.
+// All schemas are JSON Schema 2020-12, the dialect of OpenAPI 3.1, so the same objects validate
+// requests and document them.
 
 export type Method = 'GET' | 'PUT' | 'POST' | 'DELETE' | 'PATCH'
 
-/** `title` says in words what a value must be, where the rest of the schema does not. */
+/** `title` completes the error message "NAME must be ...", so it includes the unit. */
 interface Described {
   readonly title?: string
   readonly description?: string
 }
 
-interface IntegerSchema extends Described {
+export interface IntegerSchema extends Described {
   readonly type: 'integer'
+  readonly title: string
   readonly minimum: number
   readonly maximum: number
   readonly default?: number
@@ -35,13 +36,13 @@ interface BooleanSchema extends Described {
   readonly default?: boolean
 }
 
-/** What can stand in a query or a header, where everything comes as text. */
+/** The schema of a query parameter or a header. */
 export type ParameterSchema = IntegerSchema | EnumSchema | StringSchema | BooleanSchema
 
-/** By name; those of headers in lower case. */
+/** Schemas by parameter name. Header names are in lower case. */
 export type Parameters = Readonly<Record<string, ParameterSchema>>
 
-/** What a parameter is after it was read. */
+/** The type of a parsed parameter. */
 export type ValueOf<S> = S extends { readonly type: 'integer' }
   ? number
   : S extends { readonly type: 'boolean' }
@@ -50,37 +51,35 @@ export type ValueOf<S> = S extends { readonly type: 'integer' }
       ? Choices
       : string
 
-/** The parameters that came. */
 export type ValuesOf<P extends Parameters> = { readonly [Name in keyof P]?: ValueOf<P[Name]> }
 
-/** A body: `bytes` as they are, or JSON of a schema. `required` false: it may be empty. */
+/** A body that is not `required` may be empty. */
 export type BodyShape =
   | { readonly type: 'bytes'; readonly description: string }
   | { readonly type: 'json'; readonly required: boolean; readonly schema: object }
 
 export interface ResponseShape {
   readonly description: string
-  /** Media type and what is in it. Absent: no body. */
+  /** The media type and schema of the body, if there is one. */
   readonly content?: readonly [type: string, schema: object]
-  /** Names of RESPONSE_HEADERS. */
+  /** Keys of `RESPONSE_HEADERS`. */
   readonly headers?: readonly string[]
 }
 
-/** One call of the API. */
 export interface Endpoint {
   readonly method: Method
-  /** Public; `{name}` stands for the rest of the path, or for what is before the rest of this. */
+  /** May contain one `{name}` parameter, which also matches slashes. */
   readonly path: `/${string}`
   readonly summary: string
   readonly description?: string
-  /** Answers HEAD as well. Only with GET. */
+  /** A GET endpoint that also serves HEAD. */
   readonly head?: true
-  /** Whoever may connect may call it, with a token or without. */
+  /** The endpoint skips the token and origin checks. */
   readonly anonymous?: true
   readonly query: Parameters
   readonly headers: Parameters
   readonly body?: BodyShape
-  /** By status. */
+  /** Keyed by HTTP status. */
   readonly responses: Readonly<Record<number, ResponseShape>>
   readonly errors: readonly Code[]
 }

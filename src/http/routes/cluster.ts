@@ -45,7 +45,6 @@ interface ChangeRequest {
   readonly idempotency: IdempotentRequest | undefined
 }
 
-/** `/v1/cluster`. */
 export class ClusterRoutes {
   readonly #backend: () => Backend
   readonly #bodies: RequestBodies
@@ -59,7 +58,14 @@ export class ClusterRoutes {
     READERS.cluster(request)
     const view = this.#backend().view()
     if (view !== undefined) reply.send(this.#statusOf(view))
-    else sendError(reply, failure('unavailable', 'this node belongs to no cluster yet'))
+    else
+      sendError(
+        reply,
+        failure(
+          'unavailable',
+          'this node has not joined a cluster yet; retry later or use another node'
+        )
+      )
   }
 
   set(request: FastifyRequest, reply: FastifyReply): void {
@@ -78,7 +84,7 @@ export class ClusterRoutes {
     )
   }
 
-  /** To the newest version that this node knows. */
+  /** Upgrades the cluster to the highest version that this node supports. */
   upgrade(request: FastifyRequest, reply: FastifyReply): void {
     const { headers, timeoutMs } = READERS.upgrade(request)
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
@@ -87,7 +93,6 @@ export class ClusterRoutes {
     this.#applyChange(reply, { change, timeoutMs, idempotency }, settingsBody)
   }
 
-  /** `type`: what becomes of the node that the path names. */
   change(type: 'drain' | 'undrain' | 'remove', request: FastifyRequest, reply: FastifyReply): void {
     const { headers, timeoutMs } = READERS[type](request)
     const node = pathParameterOf(request)
@@ -98,7 +103,7 @@ export class ClusterRoutes {
     })
   }
 
-  /** Answers with what `bodyOf` makes of the cluster as it is after the change. */
+  /** `bodyOf` receives the cluster view after the change. */
   #applyChange(
     reply: FastifyReply,
     { change, timeoutMs, idempotency }: ChangeRequest,
@@ -114,7 +119,7 @@ export class ClusterRoutes {
           return
         }
         const { view } = outcome.placement
-        // Whoever asks this node next must not be told what was before.
+        // The next request to this node must not see the old map.
         backend.updateMap?.(view.map)
         finish({ ok: true, body: bodyOf(view), groups: [] })
       })

@@ -54,14 +54,14 @@ const READERS = {
 const readIncrement = jsonReader(API.increment.body.schema)
 const readTouch = jsonReader(API.touch.body.schema)
 
-/** Node.js joins what is given twice, and it would mean something else. */
+/** Node.js joins repeated headers with commas, which would change these values. */
 const SINGLE_VALUE_HEADERS = [
   'idempotency-key',
   'keymesh-fence-key',
   'keymesh-fence-token'
 ] as const
 
-const NO_SUCH_KEY = failure('not_found', 'there is no such key')
+const NO_SUCH_KEY = failure('not_found', 'the key does not exist')
 
 type OnDone = (outcome: CallOutcome) => void
 
@@ -73,7 +73,6 @@ interface WriteHeaders extends FenceHeaders {
   readonly 'idempotency-key'?: string
 }
 
-/** What the headers of a change ask for beside its condition. */
 interface WriteOptions {
   readonly idempotencyKey: IdempotencyKey | undefined
   readonly fence: LockCheck | undefined
@@ -91,7 +90,7 @@ interface KeyWrite extends WriteOptions {
 interface KeyCall {
   readonly operation: CallOperation
   readonly timeoutMs: number
-  /** Has it done in another way than by one call. */
+  /** Replaces the default, which is a single `backend.call`. */
   readonly start?: ((finish: OnDone) => Cancel) | undefined
 }
 
@@ -176,19 +175,19 @@ export class KeyRoutes {
     )
   }
 
-  /** Nothing before the cluster is upgraded: until then no record can hold it. */
+  /** Drops the header until the cluster version lets records store it. */
   #contentEncodingOf({ 'content-encoding': contentEncoding = '' }: EncodingHeaders) {
     const { clusterVersion = 1 } = this.#backend().view()?.map ?? {}
     return contentEncoding === '' || clusterVersion < ATTRIBUTES_SINCE ? {} : { contentEncoding }
   }
 
-  /** Its time to run counts from the head of the request on. Throws BadRequest. */
+  /** Runs before the body is read, because `notAfter` counts from the request headers. */
   #writeOptionsOf({ raw }: FastifyRequest, headers: WriteHeaders): WriteOptions {
     const key = headers['idempotency-key']
     const fence = fenceOf(headers)
     for (const name of SINGLE_VALUE_HEADERS) {
       if ((raw.headersDistinct[name]?.length ?? 0) > 1)
-        throw new BadRequest(`${name} is given twice`)
+        throw new BadRequest(`${name} is given twice; send it once`)
     }
     if (key === undefined) return { idempotencyKey: undefined, fence }
     return { idempotencyKey: idempotencyKeyOf(key, this.#backend().time()), fence }
@@ -236,7 +235,6 @@ export class KeyRoutes {
     )
   }
 
-  /** A caller who hangs up gives the call up. */
   #run(reply: FastifyReply, { operation, timeoutMs, start }: KeyCall, done: OnDone): void {
     const backend = this.#backend()
     const session = readSession(reply, backend)
@@ -273,7 +271,7 @@ function sendRecord(
   reply.type('application/octet-stream').send(toBuffer(value))
 }
 
-/** Fastify sends a Buffer as it is. */
+/** Fastify sends a Buffer without copying or serializing it. */
 function toBuffer(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
 }
@@ -282,7 +280,7 @@ function sendWriteResult(reply: FastifyReply, operation: DataOperation, result: 
   switch (result.type) {
     case 'written':
       reply.headers(revisionHeaders(result.revision))
-      // The whole of it: how much of it the way of the answer took, nobody knows.
+      // Report the full TTL: the time elapsed since the write is unknown.
       if ('ttlMs' in operation) reply.header('keymesh-expires-in', String(operation.ttlMs))
       reply.send({ revision: result.revision })
       return
@@ -307,7 +305,10 @@ function sendWriteResult(reply: FastifyReply, operation: DataOperation, result: 
     case 'not-a-number':
       sendError(
         reply,
-        failure('not_a_number', 'the value is not a safe integer, or would not be one')
+        failure(
+          'not_a_number',
+          'cannot increment: the stored value or the result is not a safe integer'
+        )
       )
       return
     case 'refused':
@@ -325,9 +326,8 @@ function sendWriteResult(reply: FastifyReply, operation: DataOperation, result: 
 }
 
 /**
- * A change that needs a lock and bears an idempotency key: a transaction under that key, which
- * reads the revision of the key where the change may not be. A touch is none of a transaction's
- * steps, and does no harm twice: of that only the answer is kept.
+ * Runs a fenced write as an idempotent transaction, whose else branch reads the current revision. A
+ * touch is not a transaction step but is harmless to repeat, so only its response is stored.
  */
 export function writeFencedIdempotent(
   backend: Backend,
@@ -372,7 +372,7 @@ function touchFencedIdempotent(
       finish(outcome.ok ? { ...outcome, body: outcome.result } : outcome)
     })
   return runChange({ backend, clock: realClock }, { idempotency, run }, options, (outcome) => {
-    // What `make` put there, now or the first time.
+    // The body was produced by `run`, in this request or the first one.
     done(outcome.ok ? { ...outcome, result: outcome.body as KeyResult } : outcome)
   })
 }
@@ -385,7 +385,14 @@ function fencedOutcome(outcome: TransactionOutcome): FencedOutcome {
     return { ok: true, result, groups }
   }
   if (result?.type !== 'got') {
-    return { ok: false, failure: failure('internal', 'a change has no result', 'unknown') }
+    return {
+      ok: false,
+      failure: failure(
+        'internal',
+        'the transaction of a fenced write returned no result',
+        'unknown'
+      )
+    }
   }
   const revision = result.record?.revision ?? 0
   // The lock is the first condition.
@@ -393,41 +400,42 @@ function fencedOutcome(outcome: TransactionOutcome): FencedOutcome {
   return { ok: true, result: { type: 'conflict', revision }, groups }
 }
 
-/** Headers of a change, as the table of calls describes them. */
 interface ConditionHeaders {
   readonly 'if-match'?: string
   readonly 'if-none-match'?: string
 }
 
-/** What they ask of the revision; 0: there must be no such key. Throws BadRequest. */
+/** Revision 0 means that the key must not exist. Throws BadRequest. */
 export function conditionOf(headers: ConditionHeaders): { readonly ifRevision?: number } {
   const match = headers['if-match']
   const noneMatch = headers['if-none-match']
   if (match === undefined) return noneMatch === undefined ? {} : { ifRevision: 0 }
-  if (noneMatch !== undefined) throw new BadRequest('give either If-Match or If-None-Match')
+  if (noneMatch !== undefined)
+    throw new BadRequest('send either If-Match or If-None-Match, not both')
   const ifRevision = Number(match.slice(1, -1))
   if (Number.isSafeInteger(ifRevision)) return { ifRevision }
-  throw new BadRequest('If-Match must be an entity tag as we gave it: this number is none of ours')
+  throw new BadRequest(
+    `If-Match must be a revision from 0 to ${Number.MAX_SAFE_INTEGER}; ${match} is too large`
+  )
 }
 
-/** The same of those that name a lock. */
 export interface FenceHeaders {
   readonly 'keymesh-fence-key'?: string
   readonly 'keymesh-fence-token'?: number
 }
 
-/** The lock that a change depends on. Throws BadRequest. */
+/** Throws BadRequest. */
 export function fenceOf(headers: FenceHeaders): LockCheck | undefined {
   const key = headers['keymesh-fence-key']
   const token = headers['keymesh-fence-token']
   if (key === undefined && token === undefined) return undefined
   if (key === undefined || token === undefined) {
-    throw new BadRequest('give both keymesh-fence-key and keymesh-fence-token')
+    throw new BadRequest('send both keymesh-fence-key and keymesh-fence-token, or neither')
   }
   return { type: 'lock', key: decodeHeaderKey('keymesh-fence-key', key), guard: false, token }
 }
 
-/** Whether an `If-None-Match` names `revision`: any of its tags, weak or strong, or `*`. */
+/** Evaluates `If-None-Match` with weak comparison. */
 export function matchesRevision(header: string, revision: number): boolean {
   return header
     .split(',')

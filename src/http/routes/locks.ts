@@ -29,7 +29,7 @@ import {
   serveChange
 } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
-import { BadRequest } from '../url-keys.ts'
+import { BadRequest, quoteValue } from '../url-keys.ts'
 
 const READERS = {
   lock: keyRequestReader(API.lock),
@@ -43,7 +43,6 @@ const readRenewal = jsonReader(API.keepLock.body.schema)
 
 const BODY_BYTES_MAX = 64 * 1024
 
-/** `/v1/locks/{key}`. */
 export class LockRoutes {
   readonly #backend: () => Backend
   readonly #bodies: RequestBodies
@@ -96,7 +95,8 @@ export class LockRoutes {
   unlock(request: FastifyRequest, reply: FastifyReply): void {
     const { key, query, headers, timeoutMs } = READERS.unlock(request)
     const { token } = query
-    if (token === undefined) throw new BadRequest('token is missing: that of the lock')
+    if (token === undefined)
+      throw new BadRequest('token is missing; add ?token= with the token of the lock')
     const backend = this.#backend()
     const options = { timeoutMs, trace: traceOf(request) }
     const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
@@ -124,7 +124,7 @@ export class LockRoutes {
   }
 }
 
-/** Who hangs up while it waits leaves the line, and gives back what it was granted meanwhile. */
+/** If the client disconnects, leaves the queue or releases the undelivered grant. */
 function acquireWhileConnected(
   { raw }: FastifyReply,
   backend: Backend,
@@ -132,7 +132,7 @@ function acquireWhileConnected(
   finish: Parameters<Change['run']>[0]
 ): Cancel {
   probeOnHalfClose(raw, () => {
-    // HTTP/1.0 has no interim answers: nobody can tell whether somebody is there.
+    // HTTP/1.0 has no interim responses to probe with, so assume that the client is gone.
     if (raw.req.httpVersion === '1.0') raw.destroy()
     else sendInterim(raw)
   })
@@ -150,14 +150,14 @@ function acquireWhileConnected(
 }
 
 /**
- * Runs `then` when all has been read that stood in the kernel: whoever hung up before is known to
- * have. The first turn may have looked at the network already, the second has not.
+ * Runs `callback` after the next poll phase, when earlier disconnects have been noticed. A single
+ * immediate could run before that phase.
  */
 function afterPoll(callback: () => void): void {
   setImmediate(() => setImmediate(callback))
 }
 
-/** Runs `then` if the caller is gone before all of the answer left for him. */
+/** Runs `callback` if the client disconnects before the whole response is sent. */
 function onUndelivered(response: ServerResponse, callback: () => void): void {
   if (response.destroyed) callback()
   else {
@@ -169,7 +169,10 @@ function onUndelivered(response: ServerResponse, callback: () => void): void {
 
 function ownerOf(owner = ''): string {
   if (owner.isWellFormed() && utf8(owner).length <= LOCK_OWNER_BYTES_MAX) return owner
-  throw new BadRequest(`owner must be text of at most ${LOCK_OWNER_BYTES_MAX} bytes`)
+  throw new BadRequest(
+    `owner must be valid Unicode text of at most ${LOCK_OWNER_BYTES_MAX} bytes; ` +
+      `${quoteValue(owner)} has ${utf8(owner).length} bytes`
+  )
 }
 
 function jsonView({ token, waiters, holders, held }: LockView): object {
@@ -181,14 +184,12 @@ function jsonView({ token, waiters, holders, held }: LockView): object {
 type OnDone = (outcome: ChangeOutcome) => void
 
 const LOST = failure('lock_lost', CODES.lock_lost.advice)
-/** Only a node of another kind than ours would say that. */
 export const UNEXPECTED_RESULT = failure(
   'internal',
-  'a partition answered what no lock gives',
+  'the partition returned an unexpected result for a lock request',
   'unknown'
 )
 
-/** What a command of a lock answers: the body, or why not. */
 type LockReply = { readonly body: object } | Failure
 
 export function grantResponse({
@@ -199,8 +200,9 @@ export function grantResponse({
 }
 
 /**
- * Takes a lock under an idempotency key. Whoever sends one comes back for the answer: what was
- * granted stays his until its ttl is over, also if he hung up, and a repeat renews it.
+ * Acquires a lock under an idempotency key. The grant survives a disconnect, because the client
+ * will retry. A retry renews the lock before it returns the stored response, so that an expired
+ * lock is never reported as held.
  */
 export function acquireIdempotent(
   deps: ChangeDeps & { readonly backend: Backend },

@@ -23,22 +23,28 @@ import { type Change, serveChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 import { BadRequest } from '../url-keys.ts'
 
-/** Of the JSON of a page; the first entry always fits. */
+/** Limits the JSON of a page. The first entry is included whatever its size. */
 const PAGE_BYTES_MAX = 4 * 1024 * 1024
-/** For brackets and the cursor. */
+/** Reserved for the brackets and the cursor. */
 const ENVELOPE_BYTES = 8 * 1024
 
 const READERS = {
   scan: requestReader(API.scan),
   deleteRange: requestReader(API.deleteRange)
 } as const
-const BUSY = failure('overloaded', 'other scans of all partitions took the time of this one')
-const NO_MAP = failure('unavailable', 'this node belongs to no cluster yet')
+const BUSY = failure(
+  'overloaded',
+  'the scan timed out waiting for other wide scans on this node; retry later or with a longer ' +
+    'timeout'
+)
+const NO_MAP = failure(
+  'unavailable',
+  'this node has not joined a cluster yet; retry later or use another node'
+)
 
-/** A page of one group takes a node a part of a millisecond, and more while it has other work. */
+/** Reading a page from one group takes under 1 ms on an idle node, and longer under load. */
 const TIMEOUT_MS_PER_GROUP = 5
 
-/** Unless the caller says how long a scan of so many groups may take. */
 function defaultTimeoutMs(groups: number): number {
   return Math.max(TIMEOUT_MS_DEFAULT, groups * TIMEOUT_MS_PER_GROUP)
 }
@@ -52,7 +58,6 @@ interface PageFormat {
   readonly encoding: Encoding
 }
 
-/** `/v1/kv` without a key. */
 export class ScanRoutes {
   readonly #backend: () => Backend
   readonly #slots = new ScanSlots(realClock, realTimers)
@@ -105,8 +110,9 @@ export class ScanRoutes {
   delete(request: FastifyRequest, reply: FastifyReply): void {
     const { query, headers, timeoutMs } = READERS.deleteRange(request)
     const { prefix = '', encoding } = query
-    // A variable that is not set must not cost everything.
-    if (prefix === '') throw new BadRequest('prefix is missing or empty: name what to delete')
+    // An unset variable in a script must not delete all keys.
+    if (prefix === '')
+      throw new BadRequest('prefix is missing or empty; give the prefix of the keys to delete')
     const backend = this.#backend()
     const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
     const { span, ...range } = rangeOf({ prefix }, encoding)
@@ -154,7 +160,7 @@ export class ScanRoutes {
   }
 }
 
-/** As many of its entries as fit. */
+/** Truncates the page to `PAGE_BYTES_MAX`. */
 function encodePage({ entries, rest }: Page, format: PageFormat): Buffer {
   const texts: string[] = []
   let bytes = ENVELOPE_BYTES
@@ -164,7 +170,7 @@ function encodePage({ entries, rest }: Page, format: PageFormat): Buffer {
     bytes += Buffer.byteLength(text) + 1
     if (bytes > PAGE_BYTES_MAX && texts.length > 0) {
       const { key } = entry
-      // Of what is left only the bound is told.
+      // The cursor encodes only one of these bounds, depending on the direction.
       remaining = { start: key, end: keyAfter(key) }
       break
     }
@@ -187,18 +193,17 @@ function jsonEntry(entry: ScanEntry, { keysOnly, encoding }: PageFormat): object
 }
 
 /**
- * Wide scans that read at the same time. One calls for as many pages as a node always takes: those
- * of another would be refused, and wait before they are called for again, while the node is idle.
+ * One wide scan already sends as many requests as a node always admits. The requests of a second
+ * scan would be rejected and back off, leaving the node idle.
  */
 const ACTIVE_MAX = 1
 
-/** Reads within `timeoutMs` and then calls `done`, once. The result gives it up. */
+/** Starts a scan, which must call `done` when it ends. */
 export type StartScan = (timeoutMs: number, done: () => void) => Cancel
 
 /**
- * Scans over so many groups that one of them is the work of seconds read one after the other, first
- * come, first served. All at once each would take as long as all together, and none would end
- * before its timeout.
+ * A FIFO queue for wide scans, which cover so many groups that they take seconds. Run concurrently,
+ * they would slow each other down until all of them timed out.
  */
 export class ScanSlots {
   readonly #clock: Clock
@@ -211,10 +216,7 @@ export class ScanSlots {
     this.#timers = timers
   }
 
-  /**
-   * Calls `start` as soon as there is a slot, with what is left of `timeoutMs`; or `late`, if there
-   * is none in that time. The result gives up what is queued or was started.
-   */
+  /** Calls `start` with the remaining time once a slot is free, or else `onTimeout`. */
   acquire(timeoutMs: number, start: StartScan, onTimeout: () => void): Cancel {
     const deadline = this.#clock.monotonic() + timeoutMs
     let cancel: Cancel

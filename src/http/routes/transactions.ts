@@ -2,6 +2,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { TransactionOutcome } from '../../operations/transaction-steps.ts'
 import type { Cancel } from '../../platform/clock.ts'
 import { failure } from '../../protocol/errors.ts'
+import { partitionOfGroup } from '../../protocol/ids.ts'
 import type { Result } from '../../protocol/result.ts'
 import {
   formatTransactionId,
@@ -28,14 +29,12 @@ import {
   stateOf,
   TRANSACTION_BODY_BYTES_MAX
 } from '../transaction-json.ts'
-import { BadRequest } from '../url-keys.ts'
+import { BadRequest, quoteValue } from '../url-keys.ts'
 
 const READERS = { txn: requestReader(API.txn), txnState: requestReader(API.txnState) } as const
 
-/** Only a node of another kind than ours would say that. */
-const UNEXPECTED_RESULT = 'a partition answered what no transaction gives'
+const UNEXPECTED_RESULT = 'the partition returned an unexpected result for a transaction'
 
-/** `/v1/txn`. */
 export class TransactionRoutes {
   readonly #backend: () => Backend
   readonly #bodies: RequestBodies
@@ -47,7 +46,7 @@ export class TransactionRoutes {
 
   run(request: FastifyRequest, reply: FastifyReply): void {
     const { query, headers, timeoutMs } = READERS.txn(request)
-    // Its time to run counts from the head of the request on.
+    // `notAfter` counts from the request headers, so set it before the body is read.
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
     const limits = { bytesMax: TRANSACTION_BODY_BYTES_MAX, timeoutMs }
     this.#bodies.read(request, reply, limits, (body, remainingMs) => {
@@ -71,7 +70,10 @@ export class TransactionRoutes {
     const session = readSession(reply, backend)
     const partitions = backend.view()?.map.settings.partitions
     if (partitions !== undefined && of.anchor > partitions) {
-      throw new BadRequest(`no transaction of this cluster has this id: it has no such partition`)
+      throw new BadRequest(
+        `the transaction id names partition ${partitionOfGroup(of.anchor)}, but there are only ` +
+          `${partitions} partitions; check that the id is from this cluster`
+      )
     }
     const options = { timeoutMs, trace: traceOf(request) }
     const begin = (finish: Parameters<Backend['call']>[2]) =>
@@ -102,7 +104,9 @@ function sendOutcome(reply: FastifyReply, outcome: TransactionOutcome, session: 
 function readTransactionId(text: string): TransactionRef {
   const ref = parseTransactionId(text)
   if (ref !== undefined) return ref
-  throw new BadRequest('this is no id of a transaction: send it as it was answered, whole')
+  throw new BadRequest(
+    `${quoteValue(text)} is not a transaction id; send the id exactly as it was returned`
+  )
 }
 
 function sendState(

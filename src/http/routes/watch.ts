@@ -21,29 +21,28 @@ import { BadRequest, decodeUrlKey } from '../url-keys.ts'
 
 type Encoding = 'base64url' | undefined
 
-/** Of all connections of a node. */
+/** The maximum number of open watches per node. */
 const WATCHES_MAX = 1_000
-/** What is written at once. Who reads it may be slow: what comes next waits for that. */
+/** Backpressure is checked after each chunk of this size. */
 const CHUNK_CHARACTERS = 64 * 1024
-/** Whoever takes nothing for so long is gone, or may as well come back. */
+/** A client that reads nothing for this long is disconnected; it can resume from its cursor. */
 const STALLED_MS_MAX = 30_000
-/** After that a watch is begun again that could not begin. */
+/** The delay before retrying a watch that failed to start. */
 const RETRY_MS = 1_000
 /**
- * A browser's EventSource comes back after every answer that is 200, and never after another one:
- * so whatever passes by itself is no reason for another.
+ * A browser's EventSource reconnects only after status 200, so transient failures must not produce
+ * an error status.
  */
 const TRANSIENT_CODES: ReadonlySet<string> = new Set(['unavailable', 'timeout', 'overloaded'])
 const HEADERS = {
   'content-type': 'text/event-stream',
   'cache-control': 'no-store',
-  // Some proxies would gather events.
+  // Stops nginx from buffering events.
   'x-accel-buffering': 'no'
 } as const
 
 const read = requestReader(API.watch)
 
-/** `GET /v1/watch`. */
 export class WatchRoutes {
   readonly #backend: () => Backend
   readonly #streams = new Set<EventStream>()
@@ -59,7 +58,7 @@ export class WatchRoutes {
     const from = headers['last-event-id'] ?? query.from
     const spec = { ...watchTarget(query, encoding), timeoutMs, from }
     if (request.method === 'HEAD') {
-      // Fastify would give it a length, which a stream has not.
+      // Fastify would add a Content-Length, which a stream does not have.
       reply.hijack()
       reply.raw.writeHead(200, { ...pendingHeaders(reply), ...HEADERS }).end()
       return
@@ -71,14 +70,19 @@ export class WatchRoutes {
     })
     if (this.#isClosed) stream.end()
     else if (this.#streams.size >= WATCHES_MAX) {
-      stream.fail(failure('overloaded', `${WATCHES_MAX} watches are open here. Ask another node`))
+      stream.fail(
+        failure(
+          'overloaded',
+          `this node has ${WATCHES_MAX} open watches, the maximum; use another node`
+        )
+      )
     } else {
       this.#streams.add(stream)
       stream.begin()
     }
   }
 
-  /** Ends all: who watches comes back to another node, and goes on there. */
+  /** Ends all streams. Clients can resume on another node. */
   end(): void {
     this.#isClosed = true
     for (const stream of [...this.#streams]) stream.end()
@@ -87,21 +91,19 @@ export class WatchRoutes {
 
 interface EventStreamOptions {
   readonly encoding: Encoding
-  /** Undefined: the node is starting. */
+  /** Returns undefined while the node is starting. */
   readonly watch: (onUpdate: () => void) => OpenWatch | undefined
   readonly onEnd: () => void
 }
 
-/** One watch, written to whoever asked for it as fast as that one reads. */
+/** Writes one watch as server-sent events, with backpressure. */
 class EventStream {
   readonly #reply: FastifyReply
   readonly #response: ServerResponse
   readonly #options: EventStreamOptions
   #watcher: OpenWatch | undefined
   #stopTimer: Cancel = () => {}
-  /** The head of the answer is written. */
   #headersSent = false
-  /** The watch has told something. */
   #hasSentEvent = false
   #isClosed = false
   #isStalled = false
@@ -115,7 +117,7 @@ class EventStream {
   begin(): void {
     this.#response.on('close', () => this.#close())
     this.#response.on('drain', () => this.flush())
-    // Of the socket: it counts from the last byte that left, not from the last write.
+    // The socket timeout counts from the last byte sent, not from the last `write` call.
     this.#response.on('timeout', () => {
       if (this.#isStalled) this.#response.destroy()
     })
@@ -135,7 +137,7 @@ class EventStream {
     }
   }
 
-  /** What it needs is away. Its caller waits for the first event, and is shown that we do, too. */
+  /** The SSE comment shows the client that the stream is alive while the cluster is unavailable. */
   #retryLater(): void {
     this.#watcher?.close()
     this.#watcher = undefined
@@ -143,7 +145,7 @@ class EventStream {
     this.#stopTimer = realTimers.after(RETRY_MS, () => this.#start())
   }
 
-  /** Writes what there is, as far as the connection takes it. */
+  /** Writes pending events until the socket buffer is full. */
   flush(): void {
     const watcher = this.#watcher
     if (watcher === undefined || this.#isClosed || this.#isBackpressured()) return
@@ -163,7 +165,7 @@ class EventStream {
     else this.fail(failed)
   }
 
-  /** As the last event; instead of an answer, if it stays so and there is none yet. */
+  /** Sends an error response if possible and the failure is permanent, else an error event. */
   fail(failed: Failure): void {
     if (this.#isClosed) return
     if (!this.#headersSent && !TRANSIENT_CODES.has(failed.code)) {
@@ -218,7 +220,7 @@ class EventStream {
   }
 }
 
-/** Headers that were set before the answer was known. */
+/** Returns the headers set by hooks, which Fastify does not send for a hijacked reply. */
 function pendingHeaders(reply: FastifyReply): Readonly<Record<string, string>> {
   return Object.fromEntries(Object.entries(reply.getHeaders()).map(([k, v]) => [k, String(v)]))
 }
@@ -229,10 +231,10 @@ function watchTarget(
   encoding: Encoding
 ): Pick<WatchSpec, 'span' | 'groupsOf'> {
   if ((key === undefined) === (prefix === undefined)) {
-    throw new BadRequest('name what to watch: either key or prefix, which may be empty')
+    throw new BadRequest('give exactly one of key and prefix; an empty prefix watches all keys')
   }
   if (key !== undefined) {
-    // Decoded once already, as all of a query is: what is left of % stands for itself.
+    // The query is already decoded, so escape any literal % before decoding again.
     const bytes = decodeUrlKey(encoding === undefined ? encodeURIComponent(key) : key, encoding)
     return {
       span: { start: bytes, end: keyAfter(bytes) },

@@ -15,9 +15,8 @@ export interface RequestParts {
 }
 
 /**
- * Asks over a connection of its own, with `path` as it stands; the answer is one that
- * /openapi.json describes, or the test fails. Rejects if `signal` is aborted first: its caller hung
- * up.
+ * Sends `line` ("METHOD PATH", not normalized) on a new connection, and checks the response against
+ * /openapi.json.
  */
 export async function sendRequest(
   url: URL,

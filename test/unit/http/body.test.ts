@@ -5,8 +5,6 @@ import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
 import type { FakeBackend } from './table-calls.ts'
 import { startTestServer } from './table-door.ts'
 
-// How bodies may come, on a real socket.
-
 let server: HttpServer
 let backend: FakeBackend
 
@@ -29,7 +27,7 @@ async function statusesOf(...parts: string[]): Promise<number[]> {
 
 const stored = (): string => Buffer.from(backend.table.get('a')?.value ?? []).toString()
 
-test('goal: a value may be empty, however that is said', async () => {
+test('an empty value is accepted with any framing', async () => {
   for (const part of [
     `${PUT}\r\n`,
     `${PUT}content-length: 0\r\n\r\n`,
@@ -42,7 +40,7 @@ test('goal: a value may be empty, however that is said', async () => {
   }
 })
 
-test('goal: chunks make one value, up to 1 MiB of it', async () => {
+test('chunks form one value of up to 1 MiB', async () => {
   expect(await statusesOf(CHUNKED, chunk('ab'), chunk('c'), '0\r\n\r\n')).toEqual([200, 200])
   expect(stored()).toBe('abc')
   const half = chunk('x'.repeat(VALUE_BYTES_MAX / 2))
@@ -50,7 +48,7 @@ test('goal: chunks make one value, up to 1 MiB of it', async () => {
   expect(stored()).toHaveLength(VALUE_BYTES_MAX)
 })
 
-test('goal: a byte more is refused, and the connection goes on', async () => {
+test('a body over 1 MiB is rejected and the connection stays usable', async () => {
   const half = chunk('x'.repeat(VALUE_BYTES_MAX / 2))
   expect(await statusesOf(CHUNKED, half, half, chunk('y'), '0\r\n\r\n')).toEqual([413, 200])
   const length = VALUE_BYTES_MAX + 1
@@ -61,7 +59,7 @@ test('goal: a byte more is refused, and the connection goes on', async () => {
   expect(await statusesOf(whole, 'x'.repeat(VALUE_BYTES_MAX))).toEqual([200, 200])
 })
 
-test('goal: what is too large is refused before it came', async () => {
+test('an excessive Content-Length is rejected before the body arrives', async () => {
   const connection = new RawHttp(server.url)
   connection.write(`${PUT}content-length: 99999999999\r\n\r\n`)
   await expect.poll(() => connection.statuses).toEqual([413])
@@ -73,7 +71,7 @@ test('goal: what is too large is refused before it came', async () => {
   long.disconnect()
 })
 
-test('goal: a body that comes byte by byte is the same body', async () => {
+test('a body may arrive byte by byte', async () => {
   const connection = new RawHttp(server.url)
   const text = `${PUT}content-length: 5\r\n\r\nvalue${rawRequest('GET /v1/kv/a', CLOSE)}`
   for (const byte of text) {
@@ -84,7 +82,7 @@ test('goal: a body that comes byte by byte is the same body', async () => {
   expect(connection.statuses).toEqual([200, 200])
 })
 
-test('goal: a body cut off does nothing', async () => {
+test('a truncated body writes nothing', async () => {
   const connection = new RawHttp(server.url)
   connection.write(`${PUT}content-length: 5\r\n\r\nval`)
   connection.write('')
@@ -96,7 +94,7 @@ test('goal: a body cut off does nothing', async () => {
   expect(backend.timeouts).toEqual([])
 })
 
-test('goal: who waits for a go-ahead gets one, or the refusal', async () => {
+test('Expect: 100-continue gets an interim and a final response', async () => {
   const connection = new RawHttp(server.url)
   const expecting = 'expect: 100-continue\r\n'
   connection.write(`${PUT}${expecting}content-length: 5\r\n\r\n`)
@@ -107,7 +105,7 @@ test('goal: who waits for a go-ahead gets one, or the refusal', async () => {
   expect(stored()).toBe('value')
 })
 
-test('goal: HTTP/1.0 is served, and its connection ends with the answer', async () => {
+test('HTTP/1.0 is served and the connection closes after the response', async () => {
   const connection = new RawHttp(server.url)
   connection.write('PUT /v1/kv/a HTTP/1.0\r\ncontent-length: 3\r\n\r\nold')
   expect(await connection.end()).toMatch(/connection: close/i)
@@ -122,7 +120,7 @@ test('goal: HTTP/1.0 is served, and its connection ends with the answer', async 
   expect(head.statuses).toEqual([200, 400])
 })
 
-test('goal: a GET may carry a body, an upgrade is passed over', async () => {
+test('a GET body and an Upgrade header are ignored', async () => {
   await statusesOf(rawRequest('PUT /v1/kv/a', '', 'v'))
   expect(await statusesOf(rawRequest('GET /v1/kv/a', '', 'ignored'))).toEqual([200, 200])
   const upgrade = 'connection: Upgrade\r\nupgrade: h2c\r\n'

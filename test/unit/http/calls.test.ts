@@ -7,9 +7,6 @@ import { codeOf, type HttpResponse, messageOf, type RequestParts, sendRequest } 
 import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
 import { FakeBackend } from './table-calls.ts'
 
-// Each call on a single key as a caller sees it: headers, conditions, keys, bounds. Every answer is
-// held against /openapi.json by `ask`.
-
 let server: HttpServer
 let backend: FakeBackend
 
@@ -38,7 +35,7 @@ const revisionInfo = ({ status, headers }: HttpResponse): unknown[] => [
   headers['keymesh-expires-in']
 ]
 
-test('goal: every answer about a key that exists tells its revision and its rest', async () => {
+test('responses about an existing key include its revision and TTL', async () => {
   const actual: unknown[][] = []
   for (const [line, parts] of [
     ['PUT /v1/kv/n', { body: '1' }],
@@ -68,7 +65,7 @@ test('goal: every answer about a key that exists tells its revision and its rest
   ])
 })
 
-test('goal: an answer about a key that does not exist has none of that', async () => {
+test('responses about a missing key include no revision or TTL', async () => {
   for (const line of [
     'GET /v1/kv/a',
     'HEAD /v1/kv/a',
@@ -83,7 +80,7 @@ test('goal: an answer about a key that does not exist has none of that', async (
   }
 })
 
-test('goal: HEAD is GET without the body, its length included', async () => {
+test('HEAD returns the headers of GET, including Content-Length', async () => {
   await send('PUT /v1/kv/a', { body: 'value' })
   const [get, head] = [await send('GET /v1/kv/a'), await send('HEAD /v1/kv/a')]
   const { date: _, ...actual } = get.headers
@@ -137,7 +134,7 @@ test.each(CONDITIONS)('%s with %j is %d', async (line, headers, status) => {
   if (status === 412) expect(response.headers['keymesh-revision']).toBe(revision)
 })
 
-test('goal: a condition that came twice is one too many, wherever it stands', async () => {
+test('a repeated If-Match is rejected, and a late one is not dropped', async () => {
   const url = new URL('/v1/kv/a', server.url)
   const headers = new Headers([
     ['if-match', '"0"'],
@@ -145,7 +142,7 @@ test('goal: a condition that came twice is one too many, wherever it stands', as
   ])
   const twice = await fetch(url, { method: 'PUT', headers })
   expect(twice.status).toBe(400)
-  // Some versions of Node.js drop what comes behind 2,000 headers.
+  // Some versions of Node.js drop all headers after the first 2,000.
   const connection = new RawHttp(server.url)
   connection.write(
     rawRequest('PUT /v1/kv/a', `${'x:y\r\n'.repeat(2_100)}if-match: "9"\r\n${CLOSE}`, 'v')
@@ -181,7 +178,7 @@ test.each([
   expect((await send(`DELETE ${other}`)).text).toContain('"existed":true')
 })
 
-test('goal: a key has up to 4,096 bytes, in the longest of forms', async () => {
+test('a key may have 4,096 bytes even if all are percent-encoded', async () => {
   const path = `/v1/kv/${'%6B'.repeat(4_096)}`
   expect((await send(`PUT ${path}`, { body: 'v' })).status).toBe(200)
   expect((await send(`GET ${path}`)).text).toBe('v')
@@ -197,17 +194,17 @@ test.each([
   ['GET /v1/kv/%ff', /not UTF-8/],
   ['GET /v1/kv/?timeout=5', /at least 1 byte/],
   ['POST /v1/kv//increment', /at least 1 byte/],
-  ['GET /v1/kv/a?timeout=0', /timeout must be a whole number from 1 to 600000/],
+  ['GET /v1/kv/a?timeout=0', /timeout must be a whole number of milliseconds from 1 to 600000/],
   ['GET /v1/kv/a?timeout=600001', /timeout must be/],
   ['GET /v1/kv/a?timeout=', /timeout must be/],
   ['GET /v1/kv/a?timeout=5&timeout=5', /timeout is given twice/],
-  ['GET /v1/kv/a?ttl=5', /unknown query parameter "ttl"; this call takes: timeout, encoding/],
+  ['GET /v1/kv/a?ttl=5', /unknown query parameter "ttl"; this endpoint accepts: timeout, encoding/],
   ['GET /v1/kv/a?Timeout=5', /unknown query parameter "Timeout"/],
   ['GET /v1/kv/a?encoding=hex', /encoding must be base64url/],
   ['PUT /v1/kv/a?ttl=0', /ttl must be/],
   ['PUT /v1/kv/a?tll=5', /unknown query parameter "tll"/],
   ['DELETE /v1/kv/a?ttl=5', /unknown query parameter "ttl"/],
-  ['GET /v1/cluster?x=1', /unknown query parameter "x"; this call takes: timeout/],
+  ['GET /v1/cluster?x=1', /unknown query parameter "x"; this endpoint accepts: timeout/],
   ['GET /openapi.json?timeout=x', /timeout must be/],
   ['POST /v1/kv/a/touch', /the body lacks the field "ttl"/]
 ])('%s is an invalid argument: %s', async (line, message) => {
@@ -218,18 +215,21 @@ test.each([
 })
 
 test.each([
-  ['{"ttl":0}', /ttl must be a whole number from 1 to 31622400000000, or null/],
+  [
+    '{"ttl":0}',
+    /ttl must be a whole number of milliseconds from 1 to 31622400000000 or null, not 0/
+  ],
   ['{"ttl":"5"}', /ttl must be/],
   ['{"ttl":5,"value":1}', /unknown field "value"/],
   ['5', /not a JSON object/],
   ['{"ttl":', /not JSON/]
-])('the touch %s is refused', async (body, message) => {
+])('a touch with the body %s is rejected', async (body, message) => {
   const response = await send('POST /v1/kv/a/touch', { body })
   expect(response.status).toBe(400)
   expect(messageOf(response)).toMatch(message)
 })
 
-test('goal: the bounds of a timeout are within them', async () => {
+test('the minimum and maximum timeouts are accepted', async () => {
   await send('GET /v1/kv/a?timeout=1')
   await send('GET /v1/kv/a?timeout=600000')
   expect(backend.timeouts).toEqual([1, 600_000])
@@ -251,7 +251,7 @@ test.each([
   'GET //v1/kv/a',
   'GET /livez/',
   'GET /%6Civez'
-])('%s is no route, in our form', async (line) => {
+])('%s returns unknown_route', async (line) => {
   const response = await send(line)
   expect(response.status).toBe(404)
   if (!line.startsWith('HEAD')) expect(codeOf(response)).toBe('unknown_route')
@@ -259,10 +259,10 @@ test.each([
 })
 
 function throwError(): never {
-  throw new Error('a fault of ours')
+  throw new Error('injected error')
 }
 
-test('goal: each code that this version knows is met by a caller', async () => {
+test('each error code of the key endpoints reaches the client', async () => {
   const codes = new Set<string>()
   const collectCode = async (line: string, parts?: RequestParts): Promise<void> => {
     codes.add(codeOf(await send(line, parts)))
@@ -278,7 +278,7 @@ test('goal: each code that this version knows is met by a caller', async () => {
   const secured = await open('secret')
   codes.add(codeOf(await sendRequest(secured.url, 'GET /v1/kv/a')))
   await secured.stop(0)
-  // What the node behind the door says of its own.
+  // These failures come from the backend.
   for (const code of ['overloaded', 'unavailable', 'timeout', 'unknown_outcome'] as const) {
     backend.forcedFailure = failure(
       code,
@@ -306,7 +306,7 @@ test('goal: each code that this version knows is met by a caller', async () => {
   ])
 })
 
-test('goal: 401 says what is asked for, whatever was sent; probes stay open', async () => {
+test('a bad token gets 401 with WWW-Authenticate, except on probes', async () => {
   const secured = await open('secret')
   for (const authorization of [
     '',
@@ -329,7 +329,7 @@ test('goal: 401 says what is asked for, whatever was sent; probes stay open', as
   await secured.stop(0)
 })
 
-test('goal: whatever /openapi.json names is there', async () => {
+test('every endpoint in /openapi.json is routed', async () => {
   const { paths } = JSON.parse((await send('GET /openapi.json')).text) as {
     readonly paths: Readonly<Record<string, object>>
   }
@@ -343,4 +343,33 @@ test('goal: whatever /openapi.json names is there', async () => {
     if (line.startsWith('HEAD'))
       expect((await send(line.replace('HEAD', 'GET'))).status).toBe(response.status)
   }
+})
+
+const TTL = 'ttl must be a whole number of milliseconds from 1 to 31622400000000'
+
+test.each([
+  ['PUT /v1/kv/a?ttl=1h30m', `${TTL}; '1h30m' is not understood, use digits only`],
+  ['PUT /v1/kv/a?ttl=', `${TTL}; '' is not understood, use digits only`],
+  ['PUT /v1/kv/a?ttl=0', `${TTL}; 0 is too small`],
+  ['PUT /v1/kv/a?ttl=-5', `${TTL}; -5 is too small`],
+  ['PUT /v1/kv/a?ttl=31622400000001', `${TTL}; 31622400000001 is too large`],
+  ['PUT /v1/kv/a?ttl=99999999999999999999', `${TTL}; 99999999999999999999 is too large`],
+  ['GET /v1/kv/a?timeout=5s', "milliseconds from 1 to 600000; '5s' is not understood"],
+  ['GET /v1/kv?limit=10001', 'entries from 1 to 10000; 10001 is too large'],
+  ['GET /v1/kv/a?consistency=weak', "strong, session or eventual, not 'weak'"]
+])('the error for %s names the value and what is expected', async (line, message) => {
+  expect(messageOf(await send(line))).toContain(message)
+})
+
+test.each([
+  ['if-match', '17', `with its double quotes (such as "17"), not '17'`],
+  ['if-match', 'W/"17"', `not 'W/"17"'`],
+  ['if-match', '"9999999999999999"', '"9999999999999999" is too large'],
+  ['keymesh-fence-token', 'abc', "'abc' is not understood"],
+  ['keymesh-fence-token', '0', '0 is too small'],
+  ['idempotency-key', 'x'.repeat(129), `bytes of text, not '${'x'.repeat(64)}…' (129 characters)`],
+  ['content-range', 'bytes 5-8/9', "Content-Range (sent as 'bytes 5-8/9')"]
+])('the error for the header %s names the value (%#)', async (name, value, message) => {
+  const response = await send('PUT /v1/kv/a', { headers: { [name]: value } })
+  expect(messageOf(response)).toContain(message)
 })

@@ -29,7 +29,7 @@ function view(): ClusterView {
   }
 }
 
-test('goal: a node out of reach is down, and what it led is unavailable', () => {
+test('an unreachable node is down and the partitions it led are unavailable', () => {
   const status = clusterStatus(view(), (node) => node !== 'c')
   expect(status.nodes.map(({ state }) => state)).toEqual(['up', 'up', 'down'])
   expect(status.system).toMatchObject({ leader: 'a', state: 'serving' })
@@ -39,7 +39,7 @@ test('goal: a node out of reach is down, and what it led is unavailable', () => 
   ])
 })
 
-test('goal: who does not know what is reachable believes the map', () => {
+test('without reachability data, the states come from the map', () => {
   const { nodes, partitions } = clusterStatus(view())
   expect(nodes.map(({ state }) => state)).toEqual(['up', 'up', 'up'])
   expect(partitions.map(({ state }) => state)).toEqual(['serving', 'serving'])

@@ -9,8 +9,6 @@ import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
 import type { FakeBackend } from './table-calls.ts'
 import { startTestServer } from './table-door.ts'
 
-// How connections end, on real sockets.
-
 let server: HttpServer
 let backend: FakeBackend
 
@@ -25,7 +23,7 @@ afterEach(async () => {
 
 const halfOpenClients: HalfOpenClient[] = []
 
-/** A caller who keeps its side of the connection open, whatever the door does. */
+/** A client that keeps its side of the connection open after the server closes. */
 class HalfOpenClient {
   text = ''
   errorCode = ''
@@ -50,7 +48,7 @@ class HalfOpenClient {
     return [...this.text.matchAll(/HTTP\/1\.1 (\d{3}) /g)].map((match) => Number(match[1]))
   }
 
-  /** After the door has closed its side. */
+  /** Resolves when the server has closed its side. */
   async end(): Promise<string> {
     await once(this.socket, 'end')
     return this.text
@@ -60,7 +58,7 @@ class HalfOpenClient {
 const serverSockets = (): number =>
   process.getActiveResourcesInfo().filter((name) => name === 'TCPServerWrap').length
 
-test('goal: a door that stops serves once more whoever is connected', async () => {
+test('a stopping server serves one more request per connection', async () => {
   const working = new RawHttp(server.url)
   working.write(rawRequest('GET /livez'))
   const late = new RawHttp(server.url)
@@ -78,7 +76,7 @@ test('goal: a door that stops serves once more whoever is connected', async () =
   await stopped
 })
 
-test('goal: nobody who got a connection before a stop is reset', async () => {
+test('no connection established before a stop is reset', async () => {
   const clients = Array.from({ length: 100 }, () => new HalfOpenClient())
   for (const client of clients) client.socket.write(rawRequest('GET /livez'))
   await once(clients[0]?.socket as Socket, 'connect')
@@ -89,7 +87,7 @@ test('goal: nobody who got a connection before a stop is reset', async () => {
   await stopped
 })
 
-test('goal: who is answered late in a stop does not hold it up', async () => {
+test('a keep-alive response during a stop does not delay the stop', async () => {
   const client = new HalfOpenClient()
   client.socket.write(rawRequest('PUT /v1/kv/a', 'content-length: 2\r\n'))
   client.socket.write('v')
@@ -107,7 +105,7 @@ test('goal: who is answered late in a stop does not hold it up', async () => {
   expect(performance.now() - startedAt).toBeLessThan(5_000)
 })
 
-test('goal: what comes after the last word is not done, and holds nothing up', async () => {
+test('a request after the server has closed its side does not run', async () => {
   const client = new HalfOpenClient()
   await once(client.socket, 'connect')
   const startedAt = performance.now()
@@ -119,7 +117,7 @@ test('goal: what comes after the last word is not done, and holds nothing up', a
   expect([client.text, backend.table.size, backend.timeouts]).toEqual(['', 0, []])
 })
 
-test('goal: who sends all of a refused body before he looks up hears why', async () => {
+test('a client that sends all of a rejected body still gets the response', async () => {
   const body = 'x'.repeat(24 * 1024 * 1024)
   for (const [head, status] of [
     ['', 413],
@@ -137,7 +135,7 @@ test('goal: who sends all of a refused body before he looks up hears why', async
   }
 })
 
-test('goal: who is hung up on and stays is cut off', async () => {
+test('a client that ignores a graceful close is disconnected', async () => {
   const accepted: Socket[] = []
   const onAccepted = (message: unknown): void => {
     accepted.push((message as { socket: Socket }).socket)
@@ -159,7 +157,7 @@ test('goal: who is hung up on and stays is cut off', async () => {
   await expect.poll(() => accepted.every((one) => one.destroyed), { timeout: 5_000 }).toBe(true)
 })
 
-test('goal: one request has one answer, wherever it breaks off', async () => {
+test('a malformed body after an early response gets no second response', async () => {
   const broken = [
     `${rawRequest('PUT /v1/kv/a?ttl=x', 'transfer-encoding: chunked\r\n')}1\r\na\r\nzz\r\n`,
     `${rawRequest('GET /v1/kv/a', 'transfer-encoding: chunked\r\n')}zz\r\n`,
@@ -177,7 +175,7 @@ test('goal: one request has one answer, wherever it breaks off', async () => {
   }
 })
 
-test('goal: a tunnel is refused in our form, after the answers before it', async () => {
+test('CONNECT is rejected after the responses to earlier requests', async () => {
   const client = new RawHttp(server.url)
   client.write(`${rawRequest('PUT /v1/kv/a', '', 'v')}${rawRequest('CONNECT localhost:80')}`)
   client.write(rawRequest('GET /v1/kv/a', CLOSE))
@@ -185,7 +183,7 @@ test('goal: a tunnel is refused in our form, after the answers before it', async
   expect(client.statuses).toEqual([200, 404])
 })
 
-test('goal: a load balancer closes an idle connection before the node does', async () => {
+test('the keep-alive timeout exceeds those of load balancers', async () => {
   const client = new RawHttp(server.url)
   client.write(rawRequest('GET /livez'))
   await expect.poll(() => client.statuses).toEqual([200])
@@ -194,7 +192,7 @@ test('goal: a load balancer closes an idle connection before the node does', asy
   client.disconnect()
 })
 
-test('where connections are many, the one that is idle for longest makes way', async () => {
+test('near the limit, the least recently used idle connection is closed', async () => {
   const order = new RequestPipeline()
   const server = createServer((request, response) => {
     order.enqueue(request, response, () => {
@@ -216,7 +214,7 @@ test('where connections are many, the one that is idle for longest makes way', a
   await call('/held')
   const [first, second] = [await call('/'), await call('/')]
   for (let i = 0; i < 4; i++) await call('/')
-  // It was used since.
+  // Make `second` the least recently used idle connection.
   first.write(rawRequest('GET /'))
   await expect.poll(() => first.statuses).toEqual([200, 200])
   await call('/')

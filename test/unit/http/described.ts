@@ -5,8 +5,6 @@ import { API, type EndpointName } from '../../../src/http/api/table.ts'
 import { createRouter } from '../../../src/http/url-router.ts'
 import type { HttpResponse } from './ask.ts'
 
-// What /openapi.json says about an answer, and whether the answer keeps to it.
-
 interface ResponseDescription {
   readonly headers?: Readonly<Record<string, { readonly schema: object }>>
   readonly content?: Readonly<Record<string, { readonly schema: object }>>
@@ -22,7 +20,6 @@ const document = openApiDocument(API)
 const { paths } = resolveReferences(document) as Document
 const route = createRouter<EndpointName>(API)
 
-/** `at` with what its references mean in their places. */
 function resolveReferences(node: unknown): unknown {
   if (typeof node !== 'object' || node === null) return node
   if (Array.isArray(node)) return node.map(resolveReferences)
@@ -37,7 +34,6 @@ function resolveReferences(node: unknown): unknown {
   )
 }
 
-/** Fails unless the document describes `answer` as one to this request. */
 export function expectMatchesOpenApi(method: string, url: string, response: HttpResponse): void {
   const target = route(method, url)
   if (target === undefined) {

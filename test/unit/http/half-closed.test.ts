@@ -5,8 +5,8 @@ import { CLOSE, rawRequest } from './raw-http.ts'
 import type { FakeBackend } from './table-calls.ts'
 import { startTestServer } from './table-door.ts'
 
-// Goal: a caller who closes its sending side after the last request gets all answers (RFC 9112,
-// 9.6), and one that is gone holds nothing.
+// A client that half-closes gets all its responses (RFC 9112, 9.6). A client that has exited must
+// not keep holding resources.
 
 let server: HttpServer
 let backend: FakeBackend
@@ -39,13 +39,13 @@ test.each([
   [rawRequest('POST /v1/kv/n/increment')],
   [rawRequest('POST /v1/txn', '', '{"ops":[{"put":"a","value":"b"}]}')],
   [rawRequest('GET /livez')]
-])('goal: it is answered: %j', async (request) => {
+])('a half-closed client gets the response to %j', async (request) => {
   socket.end(request)
   await ended()
   expect(statuses()).toEqual([200])
 })
 
-test('goal: so are all requests that it sent at once, in their order', async () => {
+test('a half-closed client gets all pipelined responses in order', async () => {
   const put = rawRequest('PUT /v1/kv/a', '', 'kept')
   socket.end(
     put + rawRequest('GET /v1/kv/a') + rawRequest('DELETE /v1/kv/a') + rawRequest('GET /v1/kv/a')
@@ -54,7 +54,7 @@ test('goal: so are all requests that it sent at once, in their order', async () 
   expect(statuses()).toEqual([200, 200, 200, 404])
 })
 
-test('an answer that takes long comes after an interim one', async () => {
+test('a slow response is preceded by 102 Processing', async () => {
   backend.isPaused = true
   socket.end(rawRequest('PUT /v1/kv/a', '', 'kept'))
   await expect.poll(statuses, { timeout: 5_000 }).toEqual([102])
@@ -63,7 +63,7 @@ test('an answer that takes long comes after an interim one', async () => {
   expect(statuses()).toEqual([102, 200])
 })
 
-test('a lock is waited for, and granted', async () => {
+test('a half-closed client can wait for a lock', async () => {
   backend.isPaused = true
   socket.end(rawRequest('POST /v1/locks/job'))
   await expect.poll(statuses).toEqual([102])
@@ -74,7 +74,7 @@ test('a lock is waited for, and granted', async () => {
   expect(text).toContain('"token":')
 })
 
-test('goal: a caller that is gone gives up what it waits for, a read as well', async () => {
+test('a read is cancelled when probes find that its client is gone', async () => {
   backend.isPaused = true
   socket.write(rawRequest('GET /v1/kv/a'))
   await expect.poll(() => backend.pending.length).toBe(1)
@@ -82,7 +82,7 @@ test('goal: a caller that is gone gives up what it waits for, a read as well', a
   await expect.poll(() => backend.cancelCount, { timeout: 5_000 }).toBe(1)
 })
 
-test('a request that ends early is refused with the cause', async () => {
+test('a truncated request is rejected with the cause', async () => {
   socket.end(rawRequest('PUT /v1/kv/a', 'content-length: 9\r\n').concat('kept'))
   await ended()
   expect(statuses()).toEqual([400])

@@ -4,8 +4,6 @@ import { silentLogger } from '../../../src/platform/logger.ts'
 import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
 import { FakeBackend } from './table-calls.ts'
 
-// What the heads of requests may say, on a real socket.
-
 let server: HttpServer
 let backend: FakeBackend
 
@@ -43,7 +41,7 @@ test.each([
   ['host: localhost:8101\r\norigin: null\r\n'],
   ['host: evil.example\r\norigin: http://evil.example\r\n'],
   ['host: localhost\r\nsec-fetch-site: cross-site\r\n']
-])('goal: on loopback no web page gets in, whatever its name points to: %j', async (head) => {
+])('on loopback, a foreign host or origin is forbidden: %j', async (head) => {
   const response = await send(read(head))
   expect(response.status).toBe(403)
   expect(response.text).toContain('"code":"forbidden"')
@@ -57,11 +55,11 @@ test.each([
   ['host: 127.1.2.3\r\n'],
   ['host: [::1]:8101\r\n'],
   ['host: localhost:8101\r\norigin: http://localhost:8101\r\n']
-])('goal: loopback names, and the origin of that name, are served: %j', async (head) => {
+])('loopback hosts and their own origins are allowed: %j', async (head) => {
   expect((await send(read(head))).status).toBe(404)
 })
 
-test('goal: a host that was let in opens the door to no other', async () => {
+test('caching an allowed host does not allow other hosts', async () => {
   const connection = new RawHttp(server.url)
   const at = (host: string): string => `GET /v1/kv/a HTTP/1.1\r\nhost: ${host}\r\n\r\n`
   connection.write(at('127.0.0.1:1').repeat(2) + at('evil.example') + at('127.0.0.1:1'))
@@ -70,7 +68,7 @@ test('goal: a host that was let in opens the door to no other', async () => {
   expect(connection.statuses).toEqual([404, 404, 403, 404, 403])
 })
 
-test('goal: with a token, or open to all by order, names and origins do not matter', async () => {
+test('any host is allowed with a token or on a non-loopback address', async () => {
   const secured = await open('127.0.0.1', 'secret')
   const head = 'host: kv.example\r\norigin: https://app.example\r\n'
   expect((await send(read(`${head}authorization: Bearer secret\r\n`), secured)).status).toBe(404)
@@ -79,14 +77,14 @@ test('goal: with a token, or open to all by order, names and origins do not matt
   await Promise.all([secured.stop(0), insecure.stop(0)])
 })
 
-test('goal: a whole URL in the request line is served, and its host judged', async () => {
+test('an absolute URL is served and its host is checked', async () => {
   const at = (url: string): string => `GET ${url} HTTP/1.1\r\nhost: x\r\n${CLOSE}\r\n`
   expect((await send(at('http://127.0.0.1:8101/livez'))).status).toBe(200)
   expect((await send(at('http://127.0.0.1:8101/v1/kv/a?timeout=5'))).status).toBe(404)
   expect((await send(at('http://evil.example/v1/kv/a'))).status).toBe(403)
 })
 
-test('goal: a missing Host and a strange Expect are answered in our form', async () => {
+test('a missing Host and an unknown Expect get a JSON error', async () => {
   for (const text of [read(''), rawRequest('PUT /v1/kv/a', `expect: foo\r\n${CLOSE}`, 'v')]) {
     const response = await send(text)
     expect(response.status).toBe(400)
@@ -104,7 +102,7 @@ test.each([
   ['PUT /v1/kv/a HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: gzip, chunked\r\n'],
   ['PUT /v1/kv/a HTTP/1.0\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n'],
   ['GET /livez HTTP/2.0\r\nhost: localhost\r\n']
-])('goal: what another reader may understand otherwise is refused: %j', async (head) => {
+])('ambiguous framing is rejected: %j', async (head) => {
   const response = await send(`${head}${CLOSE}\r\n1\r\nv\r\n0\r\n\r\n`)
   expect(response.status).toBe(400)
   expect(response.text).toContain('"code":"invalid_argument"')
@@ -115,38 +113,38 @@ const HOST = 'host: localhost\r\n'
 const PUT_A = `PUT /v1/kv/a HTTP/1.1\r\n${HOST}`
 
 test.each([
-  [`patch /v1/cluster HTTP/1.1\r\n${HOST}\r\n`, 'unknown method; methods are in capitals'],
-  [`GET /v1/kv/a b HTTP/1.1\r\n${HOST}\r\n`, 'a space is %20'],
+  [`patch /v1/cluster HTTP/1.1\r\n${HOST}\r\n`, 'unknown method; write it in upper case'],
+  [`GET /v1/kv/a b HTTP/1.1\r\n${HOST}\r\n`, 'a space in the path as %20'],
   [`GET /v1/kv/\u00e9 HTTP/1.1\r\n${HOST}\r\n`, 'percent-encode'],
   [`GET /v1/kv/a HTTP/3.1\r\n${HOST}\r\n`, 'invalid HTTP version'],
-  ['PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', 'speaks HTTP/1.1, not HTTP/2'],
+  ['PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', 'HTTP/2 is not supported'],
   [`GET /v1/kv/a HTTP/1.1\r\n${HOST}x y: 1\r\n\r\n`, 'invalid header token'],
   [`${PUT_A}content-length: -5\r\n\r\n`, 'invalid character in Content-Length'],
   [`${PUT_A}content-length: 1\r\ncontent-length: 2\r\n\r\nab`, 'duplicate Content-Length'],
   [`${PUT_A}transfer-encoding: chunked\r\n\r\nzz\r\n`, 'invalid character in chunk size']
-])('goal: what the parser refuses is answered with the cause: %j', async (text, cause) => {
+])('a parser error is returned with its cause: %j', async (text, cause) => {
   const response = await send(text)
   expect(response.status).toBe(400)
   expect(response.text).toContain(cause)
   expect(response.text).toMatch(/^cache-control: no-store\r$/m)
 })
 
-test('goal: a coding is the same in capitals', async () => {
+test('Transfer-Encoding is case-insensitive', async () => {
   const head = rawRequest('PUT /v1/kv/a', `transfer-encoding: CHUNKED\r\n${CLOSE}`)
   expect((await send(`${head}1\r\nv\r\n0\r\n\r\n`)).status).toBe(200)
 })
 
-test('goal: the timeout of a call is also that of its body, and what is left of it', async () => {
+test('the time spent reading the body counts toward the timeout', async () => {
   const slow = new RawHttp(server.url)
   const head = 'host: localhost\r\ncontent-length: 9\r\n\r\n'
   slow.write(`PUT /v1/kv/a?timeout=200 HTTP/1.1\r\n${head}abc`)
   await expect.poll(() => slow.statuses).toEqual([503])
   expect(slow.text).toContain('"code":"unavailable"')
   expect(slow.text).toContain('"outcome":"not_applied"')
-  // The late rest is dropped, and the connection goes on.
+  // The rest of the late body is discarded, and the connection stays usable.
   slow.write('defghi')
   slow.write(`PUT /v1/kv/b?timeout=60000 HTTP/1.1\r\n${head}abc`)
-  // It is inside, beside the one that asks: what it takes counts from there.
+  // Wait until the PUT has started. The other request in progress is the scrape.
   const scrape = async (): Promise<string> => (await fetch(new URL('/metrics', server.url))).text()
   await expect.poll(scrape).toContain('keymesh_http_requests_inside 2\n')
   await new Promise((resolve) => setTimeout(resolve, 50))

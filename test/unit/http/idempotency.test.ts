@@ -13,14 +13,10 @@ import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import type { FakeBackend } from './table-calls.ts'
 import { startTestServer } from './table-door.ts'
 
-// Goal: a change with an Idempotency-Key is claimed, then made, and answered as the first time;
-// each end of either step is told for what it is. Method: the steps alone on calls that are
-// answered by hand; then the door on a real socket, with the memory of a partition behind it.
-
 const COUNT: DataOperation = { type: 'increment', key: utf8('n'), by: 1 }
 const COUNTED: KeyResult = { type: 'counted', value: 1, revision: 7 }
 
-/** Two steps, answered by hand. */
+/** Runs one idempotent increment; the test completes each backend request. */
 class ManualBackend {
   readonly requests: { operation: CallOperation; timeoutMs: number; cancelled: boolean }[] = []
   readonly outcomes: CallOutcome[] = []
@@ -61,7 +57,7 @@ class ManualBackend {
   }
 }
 
-test('it claims the key, then asks for the change in what is left of the time', () => {
+test('the write follows the claim and gets the remaining timeout', () => {
   const manual = new ManualBackend()
   const expected = {
     key: Uint8Array.of(0xe9, 0xff),
@@ -89,14 +85,14 @@ test('it claims the key, then asks for the change in what is left of the time', 
   expect(manual.outcomes).toMatchObject([{ ok: true, result: COUNTED }])
 })
 
-test('a claim that is refused ends it', () => {
+test('no write follows a rejected claim', () => {
   const manual = new ManualBackend()
   manual.respond({ type: 'not-run', why: 'reused' })
   expect(manual.requests.length).toBe(1)
   expect(manual.outcomes).toMatchObject([{ ok: true, result: { type: 'not-run', why: 'reused' } }])
 })
 
-test('a claim nobody knows the fate of changed nothing for sure', () => {
+test('a claim with an unknown outcome fails as not_applied', () => {
   const manual = new ManualBackend()
   const message = `no answer came. ${CODES.unknown_outcome.advice}`
   manual.end({ ok: false, failure: failure('unknown_outcome', message, 'unknown') })
@@ -107,14 +103,14 @@ test('a claim nobody knows the fate of changed nothing for sure', () => {
       failure: {
         code: 'unavailable',
         outcome: 'not_applied',
-        message: expect.stringContaining('the change was not tried')
+        message: expect.stringContaining('the write was not attempted')
       }
     }
   ])
   expect(JSON.stringify(manual.outcomes)).not.toContain(CODES.unknown_outcome.advice)
 })
 
-test('a change nobody knows the fate of may be sent again', () => {
+test('a write with an unknown outcome is marked repeatable', () => {
   const manual = new ManualBackend()
   manual.respond({ type: 'done' })
   manual.end({ ok: false, failure: failure('unknown_outcome', 'no answer', 'unknown') })
@@ -123,7 +119,7 @@ test('a change nobody knows the fate of may be sent again', () => {
   ])
 })
 
-test('a failure that is sure is told as it is', () => {
+test('a not_applied failure is returned unchanged', () => {
   for (const claimed of [false, true]) {
     const manual = new ManualBackend()
     if (claimed) manual.respond({ type: 'done' })
@@ -133,7 +129,7 @@ test('a failure that is sure is told as it is', () => {
   }
 })
 
-test('who gives up gives up the step under way', () => {
+test('cancellation applies to the current step', () => {
   const first = new ManualBackend()
   first.cancel()
   expect(first.requests.map((call) => call.cancelled)).toEqual([true])
@@ -143,7 +139,7 @@ test('who gives up gives up the step under way', () => {
   expect(second.requests.map((call) => call.cancelled)).toEqual([false, true])
 })
 
-test('two changes that differ in anything have two digests', () => {
+test('different writes have different digests', () => {
   const key = utf8('a')
   const value = utf8('1')
   const changes: readonly DataOperation[] = [
@@ -189,7 +185,7 @@ async function send(method: string, path: string, key: string, more = {}): Promi
 
 const headersOf = (more: { headers?: object }): object => more.headers ?? {}
 
-test('a repeat has the answer of the first, status and revision included', async () => {
+test('a retry gets the status, body and ETag of the first response', async () => {
   const create = { body: 'x', headers: { 'if-none-match': '*' } }
   const requests: readonly Parameters<typeof send>[] = [
     ['POST', '/v1/kv/n/increment', 'a', {}],
@@ -209,7 +205,7 @@ test('a repeat has the answer of the first, status and revision included', async
   expect(backend.table.size).toBe(1)
 })
 
-test('another request under the key is a 422', async () => {
+test('reusing a key for a different request returns 422', async () => {
   await send('PUT', '/v1/kv/a', 'k', { body: '1' })
   for (const [path, body] of [
     ['/v1/kv/a', '2'],
@@ -226,7 +222,7 @@ test('another request under the key is a 422', async () => {
   })
 })
 
-test('what the memory cannot hold is a 429; what could not run in time a 503', async () => {
+test('a full key table returns 429, and a late or early request 503', async () => {
   backend.forcedResult = { type: 'not-run', why: 'full' }
   const full = await fetch(new URL('/v1/kv/a', server.url), {
     method: 'PUT',
@@ -242,7 +238,7 @@ test('what the memory cannot hold is a 429; what could not run in time a 503', a
   }
 })
 
-test('an unknown outcome is retryable with a key, and not without', async () => {
+test('an unknown outcome is retryable only with an Idempotency-Key', async () => {
   backend.isPaused = true
   const requests = send('DELETE', '/v1/kv/a', 'k')
   await expect.poll(() => backend.pending.length).toBe(1)
@@ -254,12 +250,12 @@ test('an unknown outcome is retryable with a key, and not without', async () => 
   expect(await without.json()).toMatchObject({ error: { ...error, retryable: false } })
 })
 
-test('a read takes the header and passes it over', async () => {
+test('a read ignores the Idempotency-Key', async () => {
   await send('PUT', '/v1/kv/a', 'k', { body: '1' })
   expect(await send('GET', '/v1/kv/a', 'k')).toMatchObject({ status: 200, body: 1 })
 })
 
-test('a header that is given twice is no key', async () => {
+test('a repeated Idempotency-Key header is rejected', async () => {
   const { port } = server.url
   const headers = ['Host', `127.0.0.1:${port}`, 'Idempotency-Key', 'a', 'Idempotency-Key', 'b']
   const request = httpRequest({ port, method: 'DELETE', path: '/v1/kv/a', headers })

@@ -13,16 +13,16 @@ test.each([
   ['{}', {}],
   ['{"by":-5}', { by: -5 }],
   ['{"by":9007199254740991}', { by: 9_007_199_254_740_991 }]
-])('%j is an increment', (text, body) => {
+])('%j is a valid increment', (text, body) => {
   expect(increment(utf8(text))).toEqual(body)
 })
 
 test.each([
-  ['{"by":1.5}', 'by must be a safe integer'],
-  ['{"by":"1"}', 'by must be a safe integer'],
-  ['{"by":null}', 'by must be a safe integer'],
-  ['{"by":9007199254740992}', 'by must be a safe integer'],
-  ['{"by":1e999}', 'by must be a safe integer'],
+  ['{"by":1.5}', 'by must be a safe integer, not 1.5'],
+  ['{"by":"1"}', 'by must be a safe integer, not "1"'],
+  ['{"by":null}', 'by must be a safe integer, not null'],
+  ['{"by":9007199254740992}', 'by must be a safe integer, not 9007199254740992'],
+  ['{"by":1e999}', 'by must be a safe integer, not Infinity'],
   ['{"to":1}', 'unknown field "to" in the body'],
   ['{"__proto__":1}', 'unknown field "__proto__" in the body'],
   ['[]', 'the body is not a JSON object'],
@@ -32,11 +32,11 @@ test.each([
   ["{'by':5}", 'the body is not JSON: invalid symbol at line 1, column 2'],
   ['by=5', 'the body is not JSON: invalid symbol at line 1, column 1'],
   ['{"by":5,"by":6}', 'the body has "by" twice: again at line 1, column 9']
-])('%s is none: %s', (text, line) => {
+])('%s is rejected: %s', (text, line) => {
   expect(() => increment(utf8(text))).toThrow(new BadRequest(line))
 })
 
-test('goal: bodies as other systems encode them are read, or refused with the cause', () => {
+test('a byte order mark is accepted and other encodings are diagnosed', () => {
   expect(increment(utf8('\ufeff{"by":5}'))).toEqual({ by: 5 })
   const utf16 = Buffer.from('\ufeff{"by":5}', 'utf16le')
   expect(() => increment(utf16)).toThrow('the body is UTF-16')
@@ -47,7 +47,7 @@ test('goal: bodies as other systems encode them are read, or refused with the ca
   )
 })
 
-test('a field that is needed is named, and so is the place inside', () => {
+test('errors name the field and its path', () => {
   const entry = {
     type: 'object',
     required: ['key'],
@@ -65,7 +65,7 @@ test('a field that is needed is named, and so is the place inside', () => {
   expect(() => read(utf8('{"all":[{"key":"a","b":1}]}'))).toThrow('unknown field "b" in all.0')
 })
 
-test('whatever stands in a body, it is read or a BadRequest', () => {
+test('any body is either parsed or rejected with BadRequest', () => {
   const bytes = fc.oneof(fc.uint8Array(), fc.json().map(utf8))
   fc.assert(
     fc.property(bytes, (body) => {

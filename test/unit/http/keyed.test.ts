@@ -7,9 +7,6 @@ import { codeOf, type HttpResponse, messageOf, sendRequest } from './ask.ts'
 import { type FakeBackend, TRANSACTION } from './table-calls.ts'
 import { startTestServer } from './table-door.ts'
 
-// Goal: a transaction with an Idempotency-Key bears what makes it one with its repeats, and nothing
-// that does not. Method: the door on a real socket, and what it hands on.
-
 let server: HttpServer
 let backend: FakeBackend
 
@@ -32,7 +29,7 @@ async function idempotencyOf(body: string, query = ''): Promise<IdempotentReques
 const digestOf = async (body: string, query = ''): Promise<string> =>
   Buffer.from((await idempotencyOf(body, query))?.digest ?? []).toString('hex')
 
-test('the key, and a minute to run from when it came; without the header neither', async () => {
+test('the header gives the transaction its key and a one-minute deadline', async () => {
   backend.now = 5_000
   const idempotency = await idempotencyOf('{"ops":[{"put":"a","value":"1"}]}')
   expect([Buffer.from(idempotency?.key ?? []).toString(), idempotency?.notAfter]).toEqual([
@@ -43,7 +40,7 @@ test('the key, and a minute to run from when it came; without the header neither
   expect(backend.transactions.at(-1)?.idempotency).toBeUndefined()
 })
 
-test('one request however its JSON is spelled', async () => {
+test('the digest does not depend on the JSON formatting', async () => {
   const plain = await digestOf('{"if":[{"key":"a","revision":0}],"ops":[{"put":"a","value":"1"}]}')
   for (const same of [
     '{ "ops": [{ "value": "1", "put": "a" }], "if": [{ "revision": 0, "key": "a" }] }',
@@ -56,7 +53,7 @@ test('one request however its JSON is spelled', async () => {
   expect(await digestOf(encoded, '?encoding=base64url')).toBe(plain)
 })
 
-test('another request if anything of it differs, or stands elsewhere', async () => {
+test('the digest depends on all conditions and operations, in order', async () => {
   const bodies = [
     '{"ops":[{"put":"a","value":"1"}]}',
     '{"ops":[{"put":"a","value":"2"}]}',
@@ -80,18 +77,18 @@ test('another request if anything of it differs, or stands elsewhere', async () 
   expect(digests.size).toBe(bodies.length)
 })
 
-test('it is not waited for longer than it may run', async () => {
+test('the timeout is capped at the lifetime of an idempotent request', async () => {
   await send('{"ops":[{"get":"a"}]}', '?timeout=600000')
   expect(backend.timeouts.at(-1)).toBe(60_000)
 })
 
-test('an unknown outcome says how to find out, and that it is safe', async () => {
-  const failed = failure('unknown_outcome', 'so it is', 'unknown')
+test('an unknown outcome is retryable and the message says how', async () => {
+  const failed = failure('unknown_outcome', 'injected failure', 'unknown')
   backend.forcedTransactionOutcome = { ok: false, failure: failed, id: TRANSACTION }
   const response = await send('{"ops":[{"get":"a"}]}')
   expect([response.status, codeOf(response)]).toEqual([504, 'unknown_outcome'])
   expect(messageOf(response)).toBe(
-    'no answer came. Send it again with the same Idempotency-Key to find out.'
+    'the write may have been applied; retry with the same Idempotency-Key to find out'
   )
   expect(response.text).toContain('"retryable":true')
 })

@@ -6,8 +6,6 @@ import { parseMetrics, total } from './metrics-parser.ts'
 import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
 import { FakeBackend } from './table-calls.ts'
 
-// What the door refuses while nodes have too much to do, before anything else looks at it.
-
 let server: HttpServer
 let backend: FakeBackend
 
@@ -40,7 +38,7 @@ test.each([
   ['DELETE', '/v1/kv/a', null],
   ['POST', '/v1/kv/a/increment', '{"by":2}'],
   ['POST', '/v1/kv/a/touch', '{"ttl":1}']
-])('goal: %s %s is refused as any other part would refuse it', async (method, path, body) => {
+])('shedding %s %s looks like any other 429', async (method, path, body) => {
   const init = { method, body }
   backend.forcedFailure = failure('overloaded', 'elsewhere')
   const other = await send(path, init)
@@ -58,7 +56,7 @@ test.each([
   expect(backend.table.size).toBe(0)
 })
 
-test('goal: only what is refused is refused, and what may pass says so', async () => {
+test('only throttled requests are shed; the others are marked as admitted', async () => {
   backend.shedding.add('mutate')
   expect((await send('/v1/kv/a')).status).toBe(404)
   expect((await send('/v1/kv/free', { method: 'PUT', body: 'x' })).status).toBe(200)
@@ -68,7 +66,7 @@ test('goal: only what is refused is refused, and what may pass says so', async (
   expect(backend.admitted).toEqual([true, true, false])
 })
 
-test('goal: what another answer may be due to goes on to those who know', async () => {
+test('requests that may need a different response are not shed early', async () => {
   shed()
   const idempotent = { 'idempotency-key': 'one' }
   expect((await send('/v1/kv/a', { method: 'PUT', body: 'x', headers: idempotent })).status).toBe(
@@ -84,7 +82,7 @@ test('goal: what another answer may be due to goes on to those who know', async 
   expect(backend.admitted).not.toContain(true)
 })
 
-test('goal: who may not call hears that first', async () => {
+test('access checks take precedence over shedding', async () => {
   shed()
   const foreign = new RawHttp(server.url)
   foreign.write(`GET /v1/kv/a HTTP/1.1\r\nhost: evil.example\r\n${CLOSE}\r\n`)
@@ -96,7 +94,7 @@ test('goal: who may not call hears that first', async () => {
   expect((await send('/v1/kv/a', { headers })).status).toBe(429)
 })
 
-test('goal: the body is passed over, and the connection goes on', async () => {
+test('the body of a shed request is discarded and the connection stays usable', async () => {
   shed()
   const connection = new RawHttp(server.url)
   connection.write(rawRequest('PUT /v1/kv/a', '', 'x'.repeat(1024 * 1024)))
@@ -107,7 +105,7 @@ test('goal: the body is passed over, and the connection goes on', async () => {
   expect(text.match(/"code":"overloaded"/g)).toHaveLength(1)
 })
 
-test('goal: answers keep the order of their requests', async () => {
+test('shedding preserves the order of pipelined responses', async () => {
   backend.isPaused = true
   const connection = new RawHttp(server.url)
   connection.write(rawRequest('PUT /v1/kv/a', '', 'x'))
@@ -121,7 +119,7 @@ test('goal: answers keep the order of their requests', async () => {
   expect(connection.statuses).toEqual([200, 429, 200])
 })
 
-test('goal: a refusal repeats the name its caller follows it by, and counts once', async () => {
+test('a shed request echoes its trace id and is counted once', async () => {
   shed()
   const headers = { 'x-request-id': 'mine' }
   expect((await send('/v1/kv/a', { headers })).headers).toMatchObject({ 'keymesh-trace': 'mine' })

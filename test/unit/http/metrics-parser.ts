@@ -1,4 +1,3 @@
-/** One line of a scrape. */
 export interface ParsedSample {
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
@@ -17,12 +16,9 @@ const NAME = /^[a-zA-Z_:][a-zA-Z0-9_:]*$/
 const SAMPLE = /^([a-zA-Z_:][a-zA-Z0-9_:]*)(?:\{(.*)\})? (\S+)$/
 const PAIR = /^([a-zA-Z_][a-zA-Z0-9_]*)="((?:[^"\\\n]|\\["\\n])*)"(,|$)/
 
-/**
- * The text format of Prometheus, 0.0.4, taken at its word: throws at anything the page on
- * exposition formats does not allow, and at histograms that do not add up.
- */
+/** A strict parser for Prometheus text format 0.0.4. It also throws on inconsistent histograms. */
 export function parseMetrics(text: string): Scrape {
-  if (!text.endsWith('\n')) throw new Error('the last line does not end')
+  if (!text.endsWith('\n')) throw new Error('the final newline is missing')
   const families = new Map<string, ParsedFamily>()
   let help: readonly [name: string, text: string] | undefined
   let current: [name: string, family: ParsedFamily] | undefined
@@ -31,19 +27,21 @@ export function parseMetrics(text: string): Scrape {
     if (line === '') continue
     const [, kind, name = '', rest = ''] = /^# (HELP|TYPE) (\S+) ?(.*)$/.exec(line) ?? []
     if (kind === 'HELP') {
-      if (families.has(name) || !NAME.test(name)) throw new Error(`twice or no name: ${line}`)
+      if (families.has(name) || !NAME.test(name))
+        throw new Error(`duplicate or invalid name: ${line}`)
       help = [name, rest]
     } else if (kind === 'TYPE') {
       if (!/^(counter|gauge|histogram|summary|untyped)$/.test(rest)) throw new Error(line)
-      if (families.has(name) || help?.[0] !== name) throw new Error(`out of place: ${line}`)
+      if (families.has(name) || help?.[0] !== name) throw new Error(`unexpected TYPE: ${line}`)
       current = [name, { type: rest, help: help[1], samples: [] }]
       families.set(...current)
     } else {
       const sample = sampleOf(line)
-      if (current === undefined) throw new Error(`before any type: ${line}`)
-      if (!belongs(sample.name, current[0], current[1].type)) throw new Error(`astray: ${line}`)
+      if (current === undefined) throw new Error(`sample before TYPE: ${line}`)
+      if (!belongs(sample.name, current[0], current[1].type))
+        throw new Error(`sample outside its family: ${line}`)
       const identity = line.slice(0, line.lastIndexOf(' '))
-      if (seen.has(identity)) throw new Error(`twice: ${line}`)
+      if (seen.has(identity)) throw new Error(`duplicate sample: ${line}`)
       seen.add(identity)
       current[1].samples.push(sample)
     }
@@ -68,10 +66,7 @@ export function total(
   return sum
 }
 
-/**
- * What fell between two scrapes of one process though it must only grow: counters, and all of a
- * histogram. A series that is gone fell, too.
- */
+/** Lists the counter and histogram series that decreased or disappeared between two scrapes. */
 export function fallen(before: Scrape, after: Scrape): string[] {
   const now = new Map([...monotonicSeries(after)])
   return [...monotonicSeries(before)].flatMap(([series, value]) => {
@@ -96,7 +91,7 @@ function sampleOf(line: string): ParsedSample {
     if (whole === undefined || label === undefined || label in labels) throw new Error(line)
     labels[label] = (escaped ?? '').replace(/\\(.)/g, (_, c: string) => (c === 'n' ? '\n' : c))
     rest = rest.slice(whole.length)
-    if (end === ',' && rest === '') throw new Error(`a comma too many: ${line}`)
+    if (end === ',' && rest === '') throw new Error(`trailing comma: ${line}`)
   }
   return { name, labels, value: numberOf(value) }
 }
@@ -104,9 +99,9 @@ function sampleOf(line: string): ParsedSample {
 function numberOf(text: string): number {
   if (text === '+Inf') return Number.POSITIVE_INFINITY
   if (text === '-Inf') return Number.NEGATIVE_INFINITY
-  // Prometheus reads it in any case, and prom-client writes Nan.
+  // Prometheus ignores the case, and prom-client writes "Nan".
   if (/^nan$/i.test(text)) return Number.NaN
-  if (!/^[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?$/i.test(text)) throw new Error(`no number: ${text}`)
+  if (!/^[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?$/i.test(text)) throw new Error(`not a number: ${text}`)
   return Number(text)
 }
 
@@ -116,7 +111,7 @@ function belongs(sample: string, name: string, type: string): boolean {
   return sample === name || (type === 'summary' && sample.startsWith(name))
 }
 
-/** Buckets rise, the last is that of infinity, and counts what `_count` says. */
+/** Buckets must be cumulative and end with a +Inf bucket that equals `_count`. */
 function checkSums(name: string, { samples }: ParsedFamily): void {
   const series = new Map<string, { le: number; cumulative: number; count: number }>()
   for (const { name: part, labels, value } of samples) {

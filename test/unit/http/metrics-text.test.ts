@@ -12,7 +12,7 @@ import { parseMetrics, total } from './metrics-parser.ts'
 
 const format = (...metrics: readonly Metric<undefined>[]): string => metricsText(metrics, undefined)
 
-test('a counter and a gauge are written as the format wants them', () => {
+test('counters and gauges are rendered in the Prometheus text format', () => {
   const text = format(
     counter('a_total', 'Things done.', () => 3),
     gauge('b', 'How it\nis with a \\.', () => -0.5)
@@ -23,13 +23,13 @@ test('a counter and a gauge are written as the format wants them', () => {
   )
 })
 
-test('what has no value has a head, and no more', () => {
+test('a metric without a value has only HELP and TYPE lines', () => {
   const text = format(gauge('a', 'Not known.', () => undefined))
   expect(text).toBe('# HELP a Not known.\n# TYPE a gauge\n')
   expect(parseMetrics(text).get('a')?.samples).toEqual([])
 })
 
-test('labels may hold anything', () => {
+test('label values are escaped', () => {
   const odd = 'a"b\\c\nd,e}'
   const metric = labelled<undefined>(
     'gauge',
@@ -40,7 +40,7 @@ test('labels may hold anything', () => {
   expect(sample).toEqual({ name: 'a', labels: { x: odd, y: '' }, value: 1e21 })
 })
 
-test('a histogram in ms is told in seconds, its buckets added up', () => {
+test('a histogram in ms is rendered in seconds with cumulative buckets', () => {
   const histogram = new Histogram([1, 10])
   for (const ms of [0.5, 1, 10, 11, 2_000]) histogram.observe(ms)
   const text = format(timing('a_seconds', 'How long.', () => histogram))
@@ -54,7 +54,7 @@ test('a histogram in ms is told in seconds, its buckets added up', () => {
   expect(total(parseMetrics(text), 'a_seconds_count')).toBe(5)
 })
 
-test('numbers that are none are written in words', () => {
+test('non-finite values are rendered as NaN, +Inf and -Inf', () => {
   const text = format(
     gauge('a', 'A.', () => Number.NaN),
     gauge('b', 'B.', () => Number.POSITIVE_INFINITY),
@@ -65,7 +65,7 @@ test('numbers that are none are written in words', () => {
   expect(text).toContain('\nc -Inf\n')
 })
 
-test('the parser of these tests accuses what is wrong', () => {
+test('the test parser rejects invalid text', () => {
   const head = '# HELP a A.\n# TYPE a gauge\n'
   const wrong = [
     'a 1',

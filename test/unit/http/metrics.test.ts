@@ -9,8 +9,6 @@ import { parseMetrics, type Scrape, total } from './metrics-parser.ts'
 import type { FakeBackend } from './table-calls.ts'
 import { startTestServer } from './table-door.ts'
 
-// Goal: what callers asked for and got is what the metrics say, to the last one.
-
 const ADDRESS = { host: '127.0.0.1', port: 0 }
 
 let server: HttpServer
@@ -36,7 +34,7 @@ async function scrape(): Promise<Scrape> {
 
 const requests = 'keymesh_http_requests_total'
 
-test('each request counts once, by what it was and how it ended', async () => {
+test('each request is counted once, by endpoint and outcome', async () => {
   for (let i = 0; i < 5; i++) await send('/v1/kv/a', { method: 'PUT', body: 'x' })
   for (let i = 0; i < 3; i++) await send('/v1/kv/a')
   expect(await send('/v1/kv/b')).toBe(404)
@@ -58,7 +56,7 @@ test('each request counts once, by what it was and how it ended', async () => {
   expect(total(await scrape(), requests, { call: 'metrics' })).toBe(1)
 })
 
-test('a count is there at 0 before the first request that ends so', async () => {
+test('every series starts at 0 before its first request', async () => {
   const metrics = await scrape()
   const samples = metrics.get(requests)?.samples ?? []
   for (const call of Object.keys(API)) {
@@ -71,7 +69,7 @@ test('a count is there at 0 before the first request that ends so', async () => 
   expect(outcomes).toContainEqual({ call: 'put', status: '503', code: 'unavailable' })
   expect(outcomes).toContainEqual({ call: 'put', status: '504', code: 'unknown_outcome' })
   expect(outcomes).toContainEqual({ call: 'put', status: '200', code: '' })
-  // What is asked for adds no series.
+  // Requests add no new series.
   const before = samples.length
   await send('/v1/kv/a', { method: 'PUT', body: 'x' })
   await send('/v1/nothing')
@@ -80,7 +78,7 @@ test('a count is there at 0 before the first request that ends so', async () => 
   expect((await scrape()).get(requests)?.samples.length).toBe(before)
 })
 
-test('goal: HEAD goes wherever GET does, and who probes may add any query', async () => {
+test('every GET endpoint serves HEAD, and probes ignore the query', async () => {
   for (const { path, method } of Object.values<Endpoint>(API)) {
     if (method !== 'GET') continue
     const at = path.replace('{key}', 'a')
@@ -91,7 +89,7 @@ test('goal: HEAD goes wherever GET does, and who probes may add any query', asyn
   }
 })
 
-test('a caller who hangs up counts as that', async () => {
+test('a disconnect is counted as status 499', async () => {
   backend.isPaused = true
   const request = httpRequest(new URL('/v1/kv/a', server.url))
   const closed = new Promise((resolve) => request.on('error', resolve))
@@ -105,7 +103,7 @@ test('a caller who hangs up counts as that', async () => {
   expect(total(metrics, 'keymesh_http_requests_inside')).toBe(1)
 })
 
-test('the process is told of, and the node where there is one', async () => {
+test('a scrape includes the metrics of the process and the node', async () => {
   Object.assign(backend, { metrics: () => '# HELP a A.\n# TYPE a gauge\na 1\n' })
   const metrics = await scrape()
   expect(total(metrics, 'a')).toBe(1)
@@ -113,7 +111,7 @@ test('the process is told of, and the node where there is one', async () => {
   expect(metrics.has('nodejs_eventloop_lag_seconds')).toBe(true)
 })
 
-test('a node with a token tells only who has it', async () => {
+test('/metrics requires the token if the node has one', async () => {
   const secured = await startHttpServer({ address: ADDRESS, token: 'secret', logger: silentLogger })
   const url = new URL('/metrics', secured.url)
   expect((await fetch(url)).status).toBe(401)

@@ -1,5 +1,5 @@
-// The parts of https://spec.openapis.org/oas/3.1/schema that documents of one file need, with the
-// names of fields closed, so that a misspelt one is found.
+// The subset of https://spec.openapis.org/oas/3.1/schema that a single-file document needs. Unknown
+// fields are rejected to catch misspellings.
 
 const text = { type: 'string' } as const
 const reference = {

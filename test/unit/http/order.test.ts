@@ -4,8 +4,6 @@ import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
 import type { FakeBackend } from './table-calls.ts'
 import { startTestServer } from './table-door.ts'
 
-// Pipelined requests, written as one, on a real socket.
-
 let server: HttpServer
 let backend: FakeBackend
 
@@ -14,7 +12,7 @@ beforeEach(async () => {
 })
 afterEach(() => server.stop(0))
 
-test('goal: a change is not overtaken by what follows it on its connection', async () => {
+test('later pipelined requests do not overtake a write', async () => {
   const connection = new RawHttp(server.url)
   connection.write(
     rawRequest('PUT /v1/kv/k', '', 'value') +
@@ -29,7 +27,7 @@ test('goal: a change is not overtaken by what follows it on its connection', asy
   expect(backend.table.size).toBe(0)
 })
 
-test('goal: a change waits for all before it, reads do not for each other', async () => {
+test('a write waits for earlier requests, while reads run concurrently', async () => {
   const connection = new RawHttp(server.url)
   backend.isPaused = true
   connection.write(rawRequest('GET /v1/kv/a').repeat(3) + rawRequest('DELETE /v1/kv/a', CLOSE))
@@ -45,7 +43,7 @@ test('goal: a change waits for all before it, reads do not for each other', asyn
   expect(await connection.end()).toMatch(/\{"existed":false\}$/)
 })
 
-test('goal: who hangs up has done nothing by the requests that still waited', async () => {
+test('queued requests do not run after a disconnect', async () => {
   const connection = new RawHttp(server.url)
   backend.isPaused = true
   connection.write(rawRequest('GET /v1/kv/a') + rawRequest('PUT /v1/kv/a', '', 'value'))
@@ -60,7 +58,7 @@ test('goal: who hangs up has done nothing by the requests that still waited', as
   expect(backend.timeouts).toHaveLength(2)
 })
 
-test('goal: garbage is answered after the requests before it, never in their place', async () => {
+test('a parser error is sent after the responses to earlier requests', async () => {
   const connection = new RawHttp(server.url)
   backend.isPaused = true
   const malformed = `${rawRequest('PUT /v1/kv/c', 'transfer-encoding: chunked\r\n')}zz\r\n`
@@ -77,7 +75,7 @@ test('goal: garbage is answered after the requests before it, never in their pla
   expect(backend.timeouts).toHaveLength(2)
 })
 
-test('goal: what follows the last request of a connection is not done', async () => {
+test('requests after Connection: close do not run', async () => {
   const connection = new RawHttp(server.url)
   connection.write(rawRequest('DELETE /v1/kv/a', CLOSE) + rawRequest('PUT /v1/kv/a', '', 'value'))
   await connection.end()
@@ -85,14 +83,14 @@ test('goal: what follows the last request of a connection is not done', async ()
   expect(backend.table.size).toBe(0)
 })
 
-test('goal: what waits on one connection is bounded, and refused in its place', async () => {
+test('a request beyond the queue limit gets 429, in order', async () => {
   const connection = new RawHttp(server.url)
   backend.isPaused = true
   connection.write(rawRequest('DELETE /v1/kv/a').repeat(1_025))
   await expect.poll(() => backend.pending).toHaveLength(1)
   connection.write(rawRequest('DELETE /v1/kv/b', CLOSE))
   backend.isPaused = false
-  // The one too many is refused while the first is still held.
+  // This round trip lets the server reject the extra request while the first is pending.
   const probe = new RawHttp(server.url)
   probe.write(rawRequest('GET /livez', CLOSE))
   await probe.end()

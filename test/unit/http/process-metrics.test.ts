@@ -8,12 +8,10 @@ import {
 } from '../../../src/http/metrics.ts'
 import { parseMetrics } from './metrics-parser.ts'
 
-// Goal: delays of the event loop are shown as they were measured, and never before.
-
-/** As that of the event loop, without a timer that fills it. */
+/** An event-loop histogram without the timer that records samples. */
 const histogram = (): IntervalHistogram => createHistogram() as unknown as IntervalHistogram
 
-test('nothing was measured before the first scrape, nor is shown', () => {
+test('no event-loop delay is reported before the first sample', () => {
   const delays = takeDelays(histogram(), undefined)
   expect(delays).toBe(undefined)
   for (const { samples } of parseMetrics(metricsText(EVENT_LOOP_METRICS, { delays })).values()) {
@@ -21,7 +19,7 @@ test('nothing was measured before the first scrape, nor is shown', () => {
   }
 })
 
-test('a scrape shows what came since the one before, or the same if nothing did', () => {
+test('a scrape reports the new delays, or else the previous ones', () => {
   const measured = createHistogram()
   for (let i = 0; i < 99; i++) measured.record(10_000_000)
   measured.record(2_000_000_000)
@@ -32,7 +30,7 @@ test('a scrape shows what came since the one before, or the same if nothing did'
   expect(takeDelays(measured as unknown as IntervalHistogram, delays)).toEqual(delays)
 })
 
-test('scrapes one right after the other show finite numbers, and each name once', async () => {
+test('back-to-back scrapes report finite values and no duplicates', async () => {
   for (let i = 0; i < 5; i++) {
     const scrape = parseMetrics(await processMetrics())
     for (const [name, { samples }] of scrape) {

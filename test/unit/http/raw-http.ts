@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 
-/** A connection on which requests are written as they are. */
+/** A TCP connection for sending raw HTTP text. */
 export class RawHttp {
   readonly #socket: Socket
   readonly #ended: Promise<unknown>
@@ -20,17 +20,14 @@ export class RawHttp {
     this.#socket.write(text)
   }
 
-  /** What came so far. */
   get text(): string {
     return this.#text
   }
 
-  /** The statuses that came so far. */
   get statuses(): number[] {
     return [...this.#text.matchAll(/HTTP\/1\.1 (\d{3}) /g)].map((match) => Number(match[1]))
   }
 
-  /** Neither side has closed it. */
   get isOpen(): boolean {
     return this.#socket.readable && this.#socket.writable
   }
@@ -39,7 +36,7 @@ export class RawHttp {
     this.#socket.destroy()
   }
 
-  /** All that came, after the other side closed the connection. */
+  /** Waits until the connection closes, and returns all received text. */
   async end(): Promise<string> {
     await this.#ended
     return this.#text
@@ -48,7 +45,7 @@ export class RawHttp {
 
 export const CLOSE = 'connection: close\r\n'
 
-/** One request; `head` are further header lines. */
+/** `head` holds additional header lines. */
 export function rawRequest(start: string, head = '', body = ''): string {
   const length = body === '' ? '' : `content-length: ${body.length}\r\n`
   return `${start} HTTP/1.1\r\nhost: localhost\r\n${length}${head}\r\n${body}`

@@ -8,8 +8,6 @@ import { CODES, failure } from '../../../src/protocol/errors.ts'
 import type { FakeBackend } from './table-calls.ts'
 import { startTestServer } from './table-door.ts'
 
-// The door on a real socket, with a table in place of the node behind it.
-
 const ADDRESS = { host: '127.0.0.1', port: 0 }
 const MIB = 1024 * 1024
 
@@ -39,7 +37,7 @@ function code({ text }: TextResponse): string {
   return (JSON.parse(text) as { readonly error: { readonly code: string } }).error.code
 }
 
-test('a value comes back byte for byte with its revision', async () => {
+test('a value is returned byte for byte with its revision', async () => {
   const bytes = Uint8Array.from({ length: 256 }, (_, i) => i)
   const written = await put('/v1/kv/a/b%20c', bytes)
   expect(written).toMatchObject({ status: 200, text: '{"revision":1}' })
@@ -54,7 +52,7 @@ test('a value comes back byte for byte with its revision', async () => {
   })
 })
 
-test('HEAD answers as GET does, without the value', async () => {
+test('HEAD responds like GET, without the value', async () => {
   await put('/v1/kv/a', 'value')
   const head = await send('/v1/kv/a', { method: 'HEAD' })
   expect(head).toMatchObject({ status: 200, text: '' })
@@ -69,7 +67,7 @@ test('an absent key is a 404 that carries no revision', async () => {
   expect(JSON.parse(response.text)).toEqual({
     error: {
       code: 'not_found',
-      message: 'there is no such key',
+      message: 'the key does not exist',
       outcome: 'not_applied',
       retryable: false
     }
@@ -78,7 +76,7 @@ test('an absent key is a 404 that carries no revision', async () => {
   expect(response.headers.has('keymesh-revision')).toBe(false)
 })
 
-test('conditions hold or answer 412 with the revision the key has', async () => {
+test('a failed condition returns 412 with the current revision', async () => {
   expect((await put('/v1/kv/a', '1', { 'if-none-match': '*' })).status).toBe(200)
   const again = await put('/v1/kv/a', '2', { 'if-none-match': '*' })
   expect([again.status, code(again), again.headers.get('etag')]).toEqual([412, 'conflict', '"1"'])
@@ -93,7 +91,7 @@ test('conditions hold or answer 412 with the revision the key has', async () => 
   expect(await send('/v1/kv/a', { method: 'DELETE' })).toMatchObject({ text: '{"existed":false}' })
 })
 
-test('a read that knows the revision is a 304', async () => {
+test('a read with a matching If-None-Match returns 304', async () => {
   await put('/v1/kv/a', 'value')
   const fresh = await send('/v1/kv/a', { headers: { 'if-none-match': '"1"' } })
   expect([fresh.status, fresh.text, fresh.headers.get('etag')]).toEqual([304, '', '"1"'])
@@ -101,7 +99,7 @@ test('a read that knows the revision is a 304', async () => {
   expect([stale.status, stale.text]).toEqual([200, 'value'])
 })
 
-test('an increment counts, and refuses what is no number', async () => {
+test('an increment adds to a number and rejects other values', async () => {
   const counted = await send('/v1/kv/n/increment', { method: 'POST', body: '{"by":41}' })
   expect(counted.text).toBe('{"value":41,"revision":1}')
   expect((await send('/v1/kv/n/increment', { method: 'POST' })).text).toContain('"value":42')
@@ -110,7 +108,7 @@ test('an increment counts, and refuses what is no number', async () => {
   expect([refused.status, code(refused)]).toEqual([409, 'not_a_number'])
 })
 
-test('goal: no cache answers for the node: it asks again, or keeps nothing', async () => {
+test('every response is marked no-cache or no-store', async () => {
   const cached = async (path: string, init: RequestInit = {}): Promise<string | null> =>
     (await send(path, init)).headers.get('cache-control')
   const change = { method: 'PUT', body: '1' }
@@ -123,12 +121,12 @@ test('goal: no cache answers for the node: it asks again, or keeps nothing', asy
   }
 })
 
-test('a ttl goes in as milliseconds and comes out as those left', async () => {
+test('a TTL is given and reported in milliseconds', async () => {
   await put('/v1/kv/a?ttl=1500', 'value')
   expect((await send('/v1/kv/a')).headers.get('keymesh-expires-in')).toBe('1500')
 })
 
-test('a timeout of the caller is the timeout of the call', async () => {
+test('the timeout parameter reaches the backend', async () => {
   await send('/v1/kv/a?timeout=77')
   await send('/v1/kv/a')
   expect(backend.timeouts).toEqual([77, 5_000])
@@ -155,7 +153,7 @@ test.each([
   ['PATCH', '/v1/cluster', { 'content-range': 'bytes 0-7/9' }],
   ['PUT', '/v1/kv/a', { 'if-unmodified-since': 'Thu, 01 Jan 2026 00:00:00 GMT' }],
   ['DELETE', '/v1/kv/a', { 'if-unmodified-since': 'Thu, 01 Jan 2026 00:00:00 GMT' }]
-])('%s %s with %o is an invalid argument and reaches nobody', async (method, path, headers) => {
+])('%s %s with %o is rejected before the backend', async (method, path, headers) => {
   const response = await send(path, { method, headers })
   expect([response.status, code(response)]).toEqual([400, 'invalid_argument'])
   expect(backend.timeouts).toEqual([])
@@ -170,12 +168,12 @@ test.each([
   ['DELETE', '/v1/cluster'],
   ['GET', '/%FF%00/..'],
   ['GET', '/value']
-])('%s %s is no route', async (method, path) => {
+])('%s %s returns unknown_route', async (method, path) => {
   const response = await send(path, { method })
   expect([response.status, code(response)]).toEqual([404, 'unknown_route'])
 })
 
-test('a body is raw whatever type it claims, and may be empty', async () => {
+test('a body is raw bytes whatever its Content-Type, and may be empty', async () => {
   for (const type of ['nonsense', 'application/json', 'multipart/form-data']) {
     expect((await put('/v1/kv/a', '{', { 'content-type': type })).status).toBe(200)
   }
@@ -183,7 +181,7 @@ test('a body is raw whatever type it claims, and may be empty', async () => {
   expect(backend.table.get('a')?.value).toHaveLength(0)
 })
 
-test('1 MiB is a value, a byte more is too large, announced or not', async () => {
+test('a value is limited to 1 MiB, with or without Content-Length', async () => {
   expect((await put('/v1/kv/a', new Uint8Array(MIB))).status).toBe(200)
   const over = await put('/v1/kv/b', new Uint8Array(MIB + 1))
   expect([over.status, code(over)]).toEqual([413, 'too_large'])
@@ -206,7 +204,7 @@ test.each(Object.keys(CODES) as (keyof typeof CODES)[])('%s has its status', asy
   expect(response.headers.get('retry-after')).toBe(name === 'overloaded' ? '1' : null)
 })
 
-test('a caller who hangs up gives the call up', async () => {
+test('a disconnect cancels the request', async () => {
   backend.isPaused = true
   const request = httpRequest(new URL('/v1/kv/a', server.url)).on('error', () => {})
   request.end()
@@ -215,7 +213,7 @@ test('a caller who hangs up gives the call up', async () => {
   await expect.poll(() => backend.cancelCount).toBe(1)
 })
 
-test('stopping finishes what is inside, for as long as it may', async () => {
+test('a stop waits for requests in progress until the grace period ends', async () => {
   backend.isPaused = true
   const response = send('/v1/kv/a')
   await expect.poll(() => backend.timeouts).toHaveLength(1)
@@ -225,7 +223,7 @@ test('stopping finishes what is inside, for as long as it may', async () => {
   await expect.poll(() => backend.cancelCount).toBe(1)
 })
 
-test('probes tell why a node is not ready', async () => {
+test('/readyz reports why a node is not ready', async () => {
   expect((await send('/readyz')).status).toBe(200)
   backend.reasons = ['no cluster yet']
   expect(await send('/readyz')).toMatchObject({
@@ -236,7 +234,7 @@ test('probes tell why a node is not ready', async () => {
   expect((await send('/healthz')).status).toBe(200)
 })
 
-test('with a token, only who sends it is served; probes are open', async () => {
+test('a configured token is required everywhere except on probes', async () => {
   const secured = await startHttpServer({ address: ADDRESS, token: 'secret', logger: silentLogger })
   secured.serve(backend)
   const status = async (path: string, authorization?: string): Promise<number> => {
@@ -253,7 +251,7 @@ test('with a token, only who sends it is served; probes are open', async () => {
   await secured.stop(0)
 })
 
-test('a web page of another site is turned away', async () => {
+test('a cross-site request is forbidden', async () => {
   const headers = { 'sec-fetch-site': 'cross-site' }
   const response = await new Promise<number | undefined>((resolve) => {
     const url = new URL('/v1/kv/a/increment', server.url)
@@ -274,21 +272,21 @@ async function raw(text: string | Uint8Array): Promise<string> {
 }
 
 test.each([
-  ['no HTTP at all', 'GARBAGE\r\n\r\n', '400'],
-  ['bytes of nothing', Uint8Array.from({ length: 100 }, (_, i) => 255 - i), '400'],
-  ['a header without end', `GET / HTTP/1.1\r\nhost: a\r\nx: ${'y'.repeat(60_000)}`, '413'],
+  ['text that is not HTTP', 'GARBAGE\r\n\r\n', '400'],
+  ['binary data', Uint8Array.from({ length: 100 }, (_, i) => 255 - i), '400'],
+  ['an oversized header', `GET / HTTP/1.1\r\nhost: a\r\nx: ${'y'.repeat(60_000)}`, '413'],
   ['a bad length', 'PUT /v1/kv/a HTTP/1.1\r\nhost: a\r\ncontent-length: -5\r\n\r\n', '400'],
   [
-    'two lengths',
+    'conflicting framing',
     'PUT /v1/kv/a HTTP/1.1\r\nhost: a\r\ncontent-length: 5\r\ntransfer-encoding: chunked\r\n\r\n',
     '400'
   ],
   [
-    'bad chunks',
+    'an invalid chunk',
     'PUT /v1/kv/a HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\nzz\r\n',
     '400'
   ]
-])('%s is answered in our form, and others are served on', async (_name, text, status) => {
+])('%s gets a JSON error and the server keeps serving', async (_name, text, status) => {
   const response = await raw(text)
   expect(response).toMatch(new RegExp(`^HTTP/1.1 ${status} `))
   expect(response).toContain('"outcome":"not_applied"')
@@ -296,6 +294,6 @@ test.each([
   expect([...backend.table.keys()]).toEqual(['b'])
 })
 
-test('a path that is not percent-encoded is named as such', async () => {
+test('the error for a non-ASCII path suggests percent-encoding', async () => {
   expect(await raw('GET /v1/kv/ключ HTTP/1.1\r\nhost: a\r\n\r\n')).toContain('percent-encode')
 })

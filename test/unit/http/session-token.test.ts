@@ -40,7 +40,7 @@ const seen = fc.record({
   observedExpiry: fc.option(fc.record({ revision: number, expiresAt: number }), { nil: undefined })
 })
 
-test('a token keeps the highest of each group that it was ever told of', () => {
+test('a token keeps the highest index observed for each group', () => {
   fc.assert(
     fc.property(fc.array(seen, { minLength: 1, maxLength: 50 }), (responses) => {
       let token: string | undefined
@@ -59,7 +59,7 @@ test('a token keeps the highest of each group that it was ever told of', () => {
   )
 })
 
-/** As `toEqual` wants it: without a field for what there is not. */
+/** Merges two expiries, and omits the field if there are none. */
 function latest(
   one: ObservedExpiry | undefined,
   other: ObservedExpiry | undefined
@@ -73,7 +73,7 @@ function latest(
   return { observedExpiry }
 }
 
-test('the form of a token does not change: others keep them', () => {
+test('the token format is stable, because clients store tokens', () => {
   const one = tokenAfter(minAppliedOf(undefined, CLUSTER_ID), CLUSTER_ID, { group: 5, applied: 77 })
   expect(one).toBe('1.0123456789abcdef.5-25')
   const two = tokenAfter(minAppliedOf(one, CLUSTER_ID), CLUSTER_ID, { group: 40, applied: 36 ** 5 })
@@ -116,11 +116,11 @@ test.each([
   '1.0123456789abcdef.zzzzzzzz-1',
   '1.0123456789abcdef.5-zzzzzzzzzzzzz',
   '1.0123456789abcdef.5-1, 1.0123456789abcdef.5-2'
-])('%j is no token', (text) => {
+])('%j is rejected as a token', (text) => {
   expect(() => minAppliedOf(text, CLUSTER_ID)).toThrow(/keymesh-session/)
 })
 
-test('whatever is read as a token is the one text for what it says', () => {
+test('every accepted token is in canonical form', () => {
   const text = fc.stringMatching(/^1\.0123456789abcdef\.[0-9a-z_-]{1,30}$/)
   fc.assert(
     fc.property(text, (token) => {
@@ -136,7 +136,7 @@ test('whatever is read as a token is the one text for what it says', () => {
   )
 })
 
-test('a token of another cluster is refused, unless the node does not know its own yet', () => {
+test('a token of another cluster is rejected once the cluster id is known', () => {
   const token = tokenAfter(minAppliedOf(undefined, CLUSTER_ID), OTHER_CLUSTER_ID, {
     group: 1,
     applied: 1
@@ -145,7 +145,7 @@ test('a token of another cluster is refused, unless the node does not know its o
   expect(minAppliedOf(token, '')).toEqual(new Map([[1, { applied: 1 }]]))
 })
 
-/** A cluster of many groups, each committed up to an index, and replicas that are behind. */
+/** One request to a cluster of 1,000 groups whose followers lag by `behind` entries. */
 const step = fc.record({
   kind: fc.oneof(
     { weight: 100, arbitrary: fc.constantFrom('write', 'strong', 'session', 'eventual') },
@@ -155,7 +155,7 @@ const step = fc.record({
   behind: fc.nat({ max: 50 })
 })
 
-test('goal: with thousands of partitions a token stays short, and no read goes back', () => {
+test('with 1,000 partitions, tokens stay short and session reads monotonic', () => {
   fc.assert(
     fc.property(fc.array(step, { minLength: 500, maxLength: 800 }), (steps) => {
       const committed = new Map<number, number>()
@@ -189,7 +189,7 @@ test('goal: with thousands of partitions a token stays short, and no read goes b
 
 const many = Array.from({ length: 4_096 }, (_, i) => ({ group: i + 1, applied: 1_000_000 + i }))
 
-test('goal: nodes of the version before get no token that they cannot read', () => {
+test('version 2 tokens are issued only after the cluster is upgraded', () => {
   const state = stateAfter({ minApplied: new Map() }, many)
   const long = encodeToken(state, clusterAt(1)) ?? ''
   expect(long).toMatch(/^1\./)
@@ -198,7 +198,7 @@ test('goal: nodes of the version before get no token that they cannot read', () 
   expect(encodeToken(state, { id: CLUSTER_ID, map: () => undefined })).toBe(long)
 })
 
-test('goal: what a session saw end by a clock stays absent, also if the token is full', () => {
+test('a key seen to expire stays absent after its group is omitted', () => {
   const observedExpiry = { revision: 7, expiresAt: 5_000 }
   const afterExpiry = stateAfter({ minApplied: new Map() }, [
     { group: 4_000, applied: 9, observedExpiry }
@@ -250,7 +250,7 @@ const withToken = (pairs: string): RequestInit => ({
   headers: { 'keymesh-session': tokenWith(pairs) }
 })
 
-test('every answer about a key carries the token: changes, values, 304, 404 and 412', async () => {
+test('key responses include the token, also with 304, 404 and 412', async () => {
   const put = { method: 'PUT', body: '1' }
   expect(await send('/v1/kv/a', put)).toMatchObject({ status: 200, session: tokenWith('1-1') })
   backend.applied = 9
@@ -266,7 +266,7 @@ test('every answer about a key carries the token: changes, values, 304, 404 and 
   expect((await send('/v1/kv/a', { method: 'DELETE' })).session).toBe(tokenWith('1-9'))
 })
 
-test('the floors of a session read are those of its token, and of nothing else', async () => {
+test('minApplied of a session read comes only from its token', async () => {
   backend.applied = 50
   const read = '/v1/kv/a?consistency=session'
   await send(read)
@@ -282,7 +282,7 @@ test('the floors of a session read are those of its token, and of nothing else',
   expect(backend.operations.at(-1)).not.toHaveProperty('minApplied')
 })
 
-test('a failure gives the token back as it came', async () => {
+test('a backend failure echoes the token', async () => {
   backend.forcedFailure = failure('unavailable', 'planted')
   expect(await send('/v1/kv/a', withToken('1-a'))).toMatchObject({
     status: 503,
@@ -291,7 +291,7 @@ test('a failure gives the token back as it came', async () => {
   expect(await send('/v1/kv/a')).toMatchObject({ status: 503, session: null })
 })
 
-test('so does a refusal, whatever else is wrong with the request', async () => {
+test('an invalid request echoes the token', async () => {
   const { headers = {} } = withToken('1-a')
   const observed = { status: 400, session: tokenWith('1-a') }
   expect(await send('/v1/kv/a?ttl=5', { headers })).toMatchObject(observed)
@@ -303,7 +303,7 @@ test('so does a refusal, whatever else is wrong with the request', async () => {
   expect(await send('/v1/kv/a', large)).toMatchObject({ status: 413, session: tokenWith('1-a') })
 })
 
-test('eventual answers say how old they are, also of keys that are not there', async () => {
+test('eventual reads report their staleness, also for missing keys', async () => {
   backend.stalenessMs = 123
   const read = '/v1/kv/a?consistency=eventual'
   expect(await send(read)).toMatchObject({ status: 404, staleness: '123' })
@@ -316,7 +316,7 @@ test('eventual answers say how old they are, also of keys that are not there', a
   }
 })
 
-test('what is no token of this cluster is 400, on reads and on changes', async () => {
+test('a malformed or foreign token returns 400 on reads and writes', async () => {
   const bad = ['nonsense', '1.0123456789abcdef.2-1_1-1', '1.fedcba9876543210.1-1']
   for (const token of bad) {
     const headers = { 'keymesh-session': token }
@@ -328,12 +328,12 @@ test('what is no token of this cluster is 400, on reads and on changes', async (
   }
   expect(backend.operations).toEqual([])
   expect((await send('/v1/kv/a?consistency=stale')).status).toBe(400)
-  // Where no key is read it says nothing, and harms nothing.
+  // Endpoints that read no key ignore the token.
   const { status } = await fetch(new URL('/openapi.json', server.url), withToken('1-a'))
   expect(status).toBe(200)
 })
 
-test('goal: long tokens of before are taken, and every answer has a short one', async () => {
+test('a long version 1 token is accepted and returned shortened', async () => {
   backend.clusterView = viewOf(backend, 4_096, 2)
   const long = tokenWith(
     many.map(({ group, applied }) => `${group.toString(36)}-${applied.toString(36)}`).join('_')

@@ -8,10 +8,6 @@ import { codeOf, type HttpResponse, sendRequest } from './ask.ts'
 import type { FakeBackend } from './table-calls.ts'
 import { startTestServer } from './table-door.ts'
 
-// Goal: a change that is more than one command is answered by its Idempotency-Key as the first
-// time, whatever happened since. Method: the door on a real socket, with the memory of a partition
-// behind it.
-
 const LOCK = { key: Buffer.from('job'), guard: false }
 
 let server: HttpServer
@@ -36,11 +32,11 @@ async function resultOf(...parts: Parameters<typeof send>): Promise<unknown> {
   return response.status === 200 ? JSON.parse(response.text) : [response.status, codeOf(response)]
 }
 
-/** How often the lock was asked for; there are others, of those who wait for their turn. */
+/** Counts acquires of user locks, excluding the pessimistic locks on idempotency keys. */
 const acquireCount = (): number =>
   backend.locks.applied.filter((one) => one.type === 'acquire' && !one.guard).length
 
-test('a lock that is asked for again is the same one, and its ttl begins anew', async () => {
+test('a retried acquire returns the same grant and renews it', async () => {
   const first = await send('POST /v1/locks/job', { ttl: 9_000, owner: 'Ada' })
   backend.now += 8_000
   const again = await send('POST /v1/locks/job', { ttl: 9_000, owner: 'Ada', wait: 7 })
@@ -54,7 +50,7 @@ test('a lock that is asked for again is the same one, and its ttl begins anew', 
   ])
 })
 
-test('a lock that is over is not shown as held to who asks again', async () => {
+test('a retried acquire returns lock_lost after the lock was released', async () => {
   const { token } = (await resultOf('POST /v1/locks/job')) as { token: number }
   expect(await resultOf(`DELETE /v1/locks/job?token=${token}`, undefined, 'two')).toEqual({
     released: true
@@ -63,7 +59,7 @@ test('a lock that is over is not shown as held to who asks again', async () => {
   expect(backend.locks.view(LOCK).holders).toBe(0)
 })
 
-test('what a lock was told once it is told again', async () => {
+test('a retried renewal or release gets the first response', async () => {
   const { token } = (await resultOf('POST /v1/locks/job')) as { token: number }
   const renewal = { token, ttl: 5_000 }
   expect(await resultOf('PUT /v1/locks/job', renewal, 'kept')).toEqual(renewal)
@@ -79,14 +75,14 @@ test('what a lock was told once it is told again', async () => {
   ])
 })
 
-test('who does not get a lock may ask again under the same key', async () => {
+test('a failed acquire can be retried with the same key', async () => {
   const { token } = (await resultOf('POST /v1/locks/job')) as { token: number }
   expect(await resultOf('POST /v1/locks/job', { wait: 0 }, 'two')).toEqual([409, 'locked'])
   await resultOf(`DELETE /v1/locks/job?token=${token}`, undefined, 'gone')
   expect(await resultOf('POST /v1/locks/job', { wait: 0 }, 'two')).toMatchObject({ ttl: 10_000 })
 })
 
-test('who hung up before the answer finds his lock when he comes back', async () => {
+test('a client that disconnected gets its lock when it retries', async () => {
   backend.isPaused = true
   const socket = connect({ port: Number(server.url.port), host: server.url.hostname })
   const head = `host: ${server.url.host}\r\nidempotency-key: one`
@@ -94,7 +90,7 @@ test('who hung up before the answer finds his lock when he comes back', async ()
   const next = async (): Promise<void> => {
     while (backend.pending.length === 0) await new Promise((resolve) => setImmediate(resolve))
   }
-  // His turn, the claim, then the grant; the answer is being kept when he leaves.
+  // Complete the pessimistic lock, the claim and the grant; disconnect while storing the response.
   for (const _ of [1, 2, 3]) {
     await next()
     backend.complete(0)
@@ -110,13 +106,13 @@ test('who hung up before the answer finds his lock when he comes back', async ()
   expect(await resultOf('POST /v1/locks/job')).toEqual({ token, ttl: 10_000 })
 })
 
-test('a lock whose answer cannot be kept is given back', async () => {
+test('a lock is released if its response cannot be stored', async () => {
   backend.forcedStoreResult = { type: 'not-run', why: 'full' }
   expect(await resultOf('POST /v1/locks/job')).toEqual([429, 'overloaded'])
   expect([acquireCount(), backend.locks.view(LOCK).holders]).toEqual([1, 0])
 })
 
-test('a prefix is deleted once, whatever is written since', async () => {
+test('a retried delete by prefix does not delete newer keys', async () => {
   for (const key of ['u:1', 'u:2'])
     await sendRequest(server.url, `PUT /v1/kv/${key}`, { body: 'x' })
   expect(await resultOf('DELETE /v1/kv?prefix=u:')).toEqual({ deleted: 2 })
@@ -127,7 +123,7 @@ test('a prefix is deleted once, whatever is written since', async () => {
   expect(await resultOf('DELETE /v1/kv?prefix=u:', undefined, 'two')).toEqual({ deleted: 1 })
 })
 
-test('a node is drained once, and not again by a late repeat', async () => {
+test('a late retry does not repeat a cluster change', async () => {
   const drained = await resultOf('POST /v1/cluster/nodes/d/drain')
   expect(drained).toMatchObject({ id: 'd', state: 'draining' })
   await resultOf('DELETE /v1/cluster/nodes/d/drain', undefined, 'back')
@@ -143,7 +139,7 @@ test('a node is drained once, and not again by a late repeat', async () => {
   expect(backend.clusterView?.map.settings.replicas).toBe(3)
 })
 
-test('a touch that needs a lock is answered as the first time', async () => {
+test('a retried fenced touch gets the first response', async () => {
   const { token } = (await resultOf('POST /v1/locks/job', {}, 'lock')) as { token: number }
   await sendRequest(server.url, 'PUT /v1/kv/a', { body: 'x' })
   const fence = { 'keymesh-fence-key': 'job', 'keymesh-fence-token': String(token) }
@@ -157,7 +153,7 @@ test('a touch that needs a lock is answered as the first time', async () => {
   ])
 })
 
-test('without a sure answer of the key nothing is tried', async () => {
+test('the change is not attempted if locking its idempotency key fails', async () => {
   backend.forcedFailure = failure('unknown_outcome', 'no answer', 'unknown')
   expect(await resultOf('DELETE /v1/kv?prefix=u:')).toEqual([503, 'unavailable'])
   expect(backend.timeouts).toHaveLength(1)

@@ -37,7 +37,7 @@ import { MapTable } from '../state/fixture.ts'
 import { pageOf } from './table-scans.ts'
 import { applyTransaction } from './table-transactions.ts'
 
-/** The name of every transaction that writes. */
+/** The id of every transaction that writes. */
 export const TRANSACTION: TransactionRef = {
   session: '000102030405060708090a0b0c0d0e0f',
   seq: 7,
@@ -48,38 +48,33 @@ const UNKNOWN_HOLDER = { owner: '', heldMs: 0 }
 
 const CANCELLED: TransactionOutcome = {
   ok: false,
-  failure: failure('unknown_outcome', 'given up', 'unknown'),
+  failure: failure('unknown_outcome', 'cancelled', 'unknown'),
   id: TRANSACTION
 }
 
-/**
- * What a node would do with calls, over a table in memory; failures and waits are set by a test.
- */
+/** An in-memory backend that records requests. Tests set the `forced*` fields to inject results. */
 export class FakeBackend implements Backend {
   readonly table = new Map<string, ReadRecord>()
   readonly locks = new ModelLocks(() => this.now)
   readonly timeouts: number[] = []
-  /** Of each lock that was asked for. */
+  /** The `waitMs` of each lock request. */
   readonly waits: number[] = []
   readonly traces: string[] = []
-  /** Thrown at each call, when set: a fault of ours. */
+  /** Thrown by `call`. */
   forcedError: Error | undefined
-  /** All calls end so, when set. */
   forcedFailure: Failure | undefined
-  /** Calls are not answered while set; giving one up ends it as unknown. */
+  /** While set, requests wait in `pending` until the test calls `complete`. */
   isPaused = false
-  /** What all changes are answered with, when set. */
   forcedResult: KeyResult | undefined
-  /** Answers cannot be kept, when set, for this reason. */
+  /** Returned instead of storing a response. */
   forcedStoreResult: NotRunResult | undefined
   reasons: readonly string[] = []
-  /** Kinds of calls of which new ones are refused just now. */
+  /** The kinds of requests that are throttled. */
   readonly shedding = new Set<CallOperation['kind']>()
-  /** Of each call, whether it was said to be admitted. */
+  /** The `admitted` option of each request. */
   readonly admitted: boolean[] = []
   now = 1_000_000
   cancelCount = 0
-  /** What waits while `holding`. */
   readonly pending: (() => void)[] = []
   #revision = 0
   readonly #idempotencyKeys = new IdempotencyKeys(
@@ -102,7 +97,7 @@ export class FakeBackend implements Backend {
     else done(this.#serve(operation))
     return () => {
       this.cancelCount++
-      done({ ok: false, failure: failure('unknown_outcome', 'given up', 'unknown') })
+      done({ ok: false, failure: failure('unknown_outcome', 'cancelled', 'unknown') })
     }
   }
 
@@ -123,7 +118,7 @@ export class FakeBackend implements Backend {
     }
   }
 
-  /** Waits for nothing but the hand of the test. */
+  /** Never queues for a held lock, whatever `waitMs` is. */
   lock(
     { waitMs, ...spec }: LockSpec,
     { timeoutMs }: OperationOptions,
@@ -148,7 +143,7 @@ export class FakeBackend implements Backend {
     else run()
     return () => {
       this.cancelCount++
-      done({ ok: false, failure: failure('unavailable', 'given up') })
+      done({ ok: false, failure: failure('unavailable', 'cancelled') })
     }
   }
 
@@ -177,23 +172,21 @@ export class FakeBackend implements Backend {
     return this.shedding.size > 0
   }
 
-  /** Refuses all but the key `free`. */
+  /** The key "free" is never throttled. */
   shedMs(kind: CallOperation['kind'], key: Uint8Array): number {
     return this.shedding.has(kind) && tableKey(key) !== 'free' ? 50 : 0
   }
 
-  /** What every transaction is told to have become, when set; and what is asked for one. */
   forcedTransactionOutcome: TransactionOutcome | undefined
   outcome: Result = { type: 'gone' }
   groups: readonly ObservedGroup[] = [{ group: 1, applied: 1 }]
   readonly transactions: TransactionRequest[] = []
 
-  /** Serves what is held at place `index`. */
   complete(index: number): void {
     this.pending.splice(index, 1)[0]?.()
   }
 
-  /** Where every call is served, and how old `eventual` answers are. */
+  /** The group, applied index and staleness that replies report. */
   group = 1
   applied = 1
   stalenessMs = 0
@@ -203,7 +196,6 @@ export class FakeBackend implements Backend {
     return '0123456789abcdef0123456789abcdef'
   }
 
-  /** What is known of the cluster, when set. */
   clusterView: ClusterView | undefined
 
   view(): ClusterView | undefined {
@@ -218,7 +210,6 @@ export class FakeBackend implements Backend {
     return this.reasons
   }
 
-  /** Maps that the node was told of. */
   readonly receivedMaps: ClusterMap[] = []
 
   updateMap(map: ClusterMap): void {
@@ -226,7 +217,7 @@ export class FakeBackend implements Backend {
   }
 
   #changeCluster(change: ClusterChange): KeyResult {
-    assert(this.clusterView !== undefined, 'no cluster to steer')
+    assert(this.clusterView !== undefined, 'a cluster change needs clusterView')
     const { map } = this.clusterView
     const changed = applyClusterChange(map, change)
     if (typeof changed === 'string') return { type: 'refused', reason: changed }
@@ -239,7 +230,7 @@ export class FakeBackend implements Backend {
     this.operations.push(operation)
     const source = { ok: true, group: this.group, applied: this.applied } as const
     if (operation.kind === 'prospect') {
-      assert(this.clusterView !== undefined, 'no cluster to look at')
+      assert(this.clusterView !== undefined, 'the placement status needs clusterView')
       const placement = { view: this.clusterView, waiting: [], isSettled: true }
       return { ...source, kind: 'prospect', placement }
     }
@@ -261,14 +252,14 @@ export class FakeBackend implements Backend {
       const page = pageOf(this.table, operation, this.clusterView?.map.settings.partitions ?? 1)
       return { ...source, kind: 'scan', page, group, stalenessMs: this.stalenessMs }
     }
-    assert(operation.kind === 'get', `${operation.kind} is not for tables`)
+    assert(operation.kind === 'get', `FakeBackend does not support ${operation.kind}`)
     const record = this.table.get(tableKey(operation.key))
     return { ...source, kind: 'get', record, stalenessMs: this.stalenessMs }
   }
 
-  /** The only transaction that comes by here: one that writes nothing but an answer. */
+  /** The only transaction sent through `call` is the empty one that stores a response. */
   #storeResponse({ idempotent }: CallOperation & { readonly kind: 'transact' }): CallOutcome {
-    assert(idempotent !== undefined, 'a transaction that keeps nothing')
+    assert(idempotent !== undefined, 'the transaction has no response to store')
     const { session, seq, anchor } = TRANSACTION
     const claim =
       this.forcedStoreResult ?? this.#idempotencyKeys.claimForTransaction(idempotent, this.now)
@@ -290,7 +281,7 @@ export class FakeBackend implements Backend {
       const run = (): KeyResult => asKeyResult(this.#change(operation.operation))
       return this.#idempotencyKeys.runOnce(operation.idempotency, this.now, run)
     }
-    if (!isDataOperation(operation)) return { type: 'refused', reason: 'not for users' }
+    if (!isDataOperation(operation)) return { type: 'refused', reason: 'not a data operation' }
     const key = tableKey(operation.key)
     const found = this.table.get(key)
     const { ifRevision } = operation
@@ -317,9 +308,8 @@ export class FakeBackend implements Backend {
   }
 }
 
-/** No single change is answered as what was kept of another. */
 function asKeyResult(result: KeyResult | StoredTransactionResult): KeyResult {
-  assert(result.type !== 'known', 'a change is answered as a transaction')
+  assert(result.type !== 'known', 'a single write returned a stored transaction result')
   return result
 }
 

@@ -2,7 +2,7 @@ import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
 import { FakeBackend } from './table-calls.ts'
 
-/** The door on a real socket, without a token, and a table in place of the node behind it. */
+/** Starts an HTTP server with a `FakeBackend` on a free loopback port. */
 export async function startTestServer(): Promise<{ server: HttpServer; backend: FakeBackend }> {
   const backend = new FakeBackend()
   const address = { host: '127.0.0.1', port: 0 }

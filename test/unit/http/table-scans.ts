@@ -9,7 +9,6 @@ import { keyAfter, type ScanEntry, type ScanPage } from '../../../src/protocol/s
 import type { CallOperation } from '../../../src/routing/types.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 
-/** A cluster of so many partitions, as the node behind the door knows it. */
 export function viewOf(
   backend: Pick<Backend, 'clusterId'>,
   partitions: number,
@@ -31,7 +30,7 @@ export function viewOf(
   }
 }
 
-/** What a group of so many answers to a scan, by a table of all their keys as latin1 text. */
+/** Returns one group's page. `table` holds the keys of all groups as Latin-1 strings. */
 export function pageOf(
   table: ReadonlyMap<string, ReadRecord>,
   { group, scan }: Extract<CallOperation, { readonly kind: 'scan' }>,

@@ -20,7 +20,6 @@ interface Tables {
   readonly locks: { holds(check: LockCheck): boolean }
 }
 
-/** What a transaction means, over tables of which nobody else knows. */
 export function applyTransaction(
   tables: Tables,
   request: TransactionRequest,

@@ -4,7 +4,7 @@ import { parseTraceId } from '../../../src/http/tracing.ts'
 const ID = '4bf92f3577b34da6a3ce929d0e0e4736'
 const PARENT = '00f067aa0ba902b7'
 
-test('a trace context is followed by its trace id, of later versions too', () => {
+test('the trace id is read from traceparent, including future versions', () => {
   expect(parseTraceId({ traceparent: `00-${ID}-${PARENT}-01` })).toBe(ID)
   expect(parseTraceId({ traceparent: `00-${ID}-${PARENT}-ff` })).toBe(ID)
   expect(parseTraceId({ traceparent: `01-${ID}-${PARENT}-00` })).toBe(ID)
@@ -13,12 +13,12 @@ test('a trace context is followed by its trace id, of later versions too', () =>
   expect(parseTraceId({ traceparent: `00-${ID}-${PARENT}-01`, 'x-request-id': 'other' })).toBe(ID)
 })
 
-test('else by the id of the request', () => {
+test('x-request-id is used if there is no valid traceparent', () => {
   expect(parseTraceId({ 'x-request-id': 'a-1_2.3:4/5=+' })).toBe('a-1_2.3:4/5=+')
   expect(parseTraceId({ traceparent: 'garbage', 'x-request-id': 'a' })).toBe('a')
 })
 
-test('what is malformed, too long or nothing names nothing', () => {
+test('missing, malformed and overlong ids are ignored', () => {
   const none = [
     {},
     { traceparent: '' },
@@ -45,7 +45,7 @@ test('what is malformed, too long or nothing names nothing', () => {
     { traceparent: `cc-${ID}-${PARENT}-01.more` },
     { traceparent: `cc-${ID}-${PARENT}-01x-more` },
     { traceparent: `cc-${'0'.repeat(32)}-${PARENT}-01-more` },
-    // Node.js joins two headers of one name.
+    // Node.js joins repeated headers with a comma.
     { traceparent: `00-${ID}-${PARENT}-01, 00-${ID}-${PARENT}-01` },
     { traceparent: `cc-${ID}-${PARENT}-01-more, cc-${ID}-${PARENT}-01` },
     { traceparent: [`00-${ID}-${PARENT}-01`] },

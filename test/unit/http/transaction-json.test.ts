@@ -7,8 +7,6 @@ import { BadRequest } from '../../../src/http/url-keys.ts'
 import type { TransactionRequest } from '../../../src/operations/transaction-steps.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 
-// Transactions in JSON, as HTTP and the command line read them.
-
 const read = (json: unknown, encoding?: 'base64url'): TransactionRequest =>
   readTransaction(utf8(typeof json === 'string' ? json : JSON.stringify(json)), encoding)
 
@@ -19,11 +17,11 @@ function errorOf(json: unknown, encoding?: 'base64url'): string {
     if (error instanceof BadRequest) return `${error.code}: ${error.message}`
     throw error
   }
-  return 'taken'
+  return 'accepted'
 }
 
-describe('goal: every form of a condition and of an operation is read for what it says', () => {
-  test('conditions, operations in their order, and the other branch', () => {
+describe('valid transactions', () => {
+  test('if, ops and else are parsed in order', () => {
     const json = {
       if: [
         { key: 'a', revision: 5 },
@@ -60,17 +58,17 @@ describe('goal: every form of a condition and of an operation is read for what i
     })
   })
 
-  test('an if alone is a check, ops alone are a write of all; neither is nothing', () => {
+  test('either if or ops may be empty, but not both', () => {
     expect(read({ if: [{ key: 'a', exists: true }] })).toMatchObject({ steps: [], otherwise: [] })
     expect(read({ ops: [{ delete: 'a' }], if: [], else: [{ get: 'a' }] }).if).toEqual([])
     for (const json of ['', {}, { if: [], ops: [] }, { else: [{ get: 'a' }] }]) {
       expect(errorOf(json)).toBe(
-        'invalid_argument: a transaction has at least one operation, or one condition'
+        'invalid_argument: the transaction is empty; add an operation or a condition'
       )
     }
   })
 
-  test('with base64url every key that is text is that, and values are what they were', () => {
+  test('base64url applies to string keys but not to values', () => {
     const json = {
       if: [{ key: '_w', value: '_w' }],
       ops: [{ put: '_w', value: '_w' }, { get: { base64: '/w==' } }]
@@ -85,11 +83,11 @@ describe('goal: every form of a condition and of an operation is read for what i
       otherwise: []
     })
     expect(errorOf({ ops: [{ get: 'ü' }] }, 'base64url')).toBe(
-      'invalid_argument: ops.0.get: the key is not base64url (no padding)'
+      "invalid_argument: ops.0.get 'ü' is not base64url in canonical form, without padding"
     )
   })
 
-  test('any bytes come back as they went in', () => {
+  test('arbitrary bytes survive a round trip', () => {
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 1, maxLength: 64 }), (bytes) => {
         const json = jsonBytes(bytes)
@@ -104,48 +102,54 @@ describe('goal: every form of a condition and of an operation is read for what i
 })
 
 const CONDITION =
-  'must be one condition: key with revision, exists or value; or lock with token. ' +
-  'Several conditions are several items'
-const OPERATION = 'must be one operation: put, delete, get or increment'
-const KEY = 'must be a key: text, or {"base64":"…"}'
-const VALUE = 'must be a value: text, or {"base64":"…"}'
+  'must be exactly one condition ("key" with one of "revision", "exists" and "value", or ' +
+  '"lock" with "token")'
+const OPERATION = 'must be exactly one operation (put, delete, get or increment)'
+const KEY = 'must be a key (a string or {"base64":"…"})'
+const VALUE = 'must be a value (a string or {"base64":"…"})'
 
 test.each([
   ['[]', 'the body is not a JSON object'],
   ['{"ops":{}}', 'ops must be a list of operations'],
   ['{"ops":[{"get":"a"}],"then":[]}', 'unknown field "then" in the body'],
-  ['{"ops":["get"]}', `ops.0 ${OPERATION}`],
+  ['{"ops":["get"]}', `ops.0 ${OPERATION}, not "get"`],
   ['{"ops":[{}]}', `ops.0 ${OPERATION}`],
   ['{"ops":[{"get":"a"},{"put":"a","value":"b","delete":"a"}]}', `ops.1 ${OPERATION}`],
   ['{"ops":[{"put":"a","get":"a"}]}', `ops.0 ${OPERATION}`],
-  ['{"ops":[{"put":"a"}]}', 'ops.0 lacks the field "value" that goes with "put"'],
-  ['{"ops":[{"get":"a","ttl":5}]}', 'ops.0 lacks the field "put" that goes with "ttl"'],
-  ['{"ops":[{"get":"a","by":5}]}', 'ops.0 lacks the field "increment" that goes with "by"'],
+  ['{"ops":[{"put":"a"}]}', 'ops.0 lacks the field "value", which "put" requires'],
+  ['{"ops":[{"get":"a","ttl":5}]}', 'ops.0 lacks the field "put", which "ttl" requires'],
+  ['{"ops":[{"get":"a","by":5}]}', 'ops.0 lacks the field "increment", which "by" requires'],
   ['{"ops":[{"put":"a","value":"b","tll":5}]}', 'unknown field "tll" in ops.0'],
-  ['{"ops":[{"put":"a","value":"b","ttl":0}]}', /^ops.0.ttl must be a whole number from 1 to/],
-  ['{"ops":[{"increment":"a","by":0.5}]}', 'ops.0.by must be a safe integer'],
-  ['{"ops":[{"put":"a","value":1}]}', `ops.0.value ${VALUE}`],
-  ['{"ops":[{"put":"a","value":null}]}', `ops.0.value ${VALUE}`],
+  [
+    '{"ops":[{"put":"a","value":"b","ttl":0}]}',
+    /^ops.0.ttl must be a whole number of milliseconds from 1 to/
+  ],
+  ['{"ops":[{"increment":"a","by":0.5}]}', 'ops.0.by must be a safe integer, not 0.5'],
+  ['{"ops":[{"put":"a","value":1}]}', `ops.0.value ${VALUE}, not 1`],
+  ['{"ops":[{"put":"a","value":null}]}', `ops.0.value ${VALUE}, not null`],
   ['{"ops":[{"put":"a","value":{"base65":""}}]}', `ops.0.value ${VALUE}`],
   ['{"ops":[{"put":["a"],"value":""}]}', `ops.0.put ${KEY}`],
-  ['{"ops":[{"get":""}]}', 'ops.0.get: a key has at least 1 byte'],
-  ['{"ops":[{"get":{"base64":""}}]}', 'ops.0.get: a key has at least 1 byte'],
+  ['{"ops":[{"get":""}]}', 'ops.0.get: the key is empty; it must have at least 1 byte'],
+  ['{"ops":[{"get":{"base64":""}}]}', 'ops.0.get: the key is empty; it must have at least 1 byte'],
   ['{"ops":[{"get":{"base64":"_w=="}}]}', /^ops.0.get.base64 must be base64 with padding/],
   ['{"ops":[{"get":{"base64":"/w"}}]}', /^ops.0.get.base64 must be base64 with padding/],
   ['{"ops":[{"get":{"base64":"/x=="}}]}', /^ops.0.get.base64 must be base64 with padding/],
   ['{"ops":[{"get":{"base64":" /w=="}}]}', /^ops.0.get.base64 must be base64 with padding/],
-  ['{"ops":[{"get":"\\ud800"}]}', /^ops.0.get has half a surrogate pair/],
-  ['{"ops":[{"put":"a","value":"\\udfff"}]}', /^ops.0.value has half a surrogate pair/],
+  ['{"ops":[{"get":"\\ud800"}]}', /^ops.0.get has an unpaired surrogate/],
+  ['{"ops":[{"put":"a","value":"\\udfff"}]}', /^ops.0.value has an unpaired surrogate/],
   ['{"if":[{"key":"a"}]}', `if.0 ${CONDITION}`],
   ['{"if":[{"key":"a","revision":1,"exists":true}]}', `if.0 ${CONDITION}`],
   ['{"if":[{"key":"a","token":1}]}', `if.0 ${CONDITION}`],
-  ['{"if":[{"key":"a","revision":-1}]}', 'if.0.revision must be a revision'],
-  ['{"if":[{"key":"a","revision":"1"}]}', 'if.0.revision must be a revision'],
-  ['{"if":[{"key":"a","revision":9007199254740992}]}', 'if.0.revision must be a revision'],
-  ['{"if":[{"key":"a","exists":1}]}', 'if.0.exists must be true or false'],
+  ['{"if":[{"key":"a","revision":-1}]}', 'if.0.revision must be a revision, not -1'],
+  ['{"if":[{"key":"a","revision":"1"}]}', 'if.0.revision must be a revision, not "1"'],
+  [
+    '{"if":[{"key":"a","revision":9007199254740992}]}',
+    'if.0.revision must be a revision, not 9007199254740992'
+  ],
+  ['{"if":[{"key":"a","exists":1}]}', 'if.0.exists must be true or false, not 1'],
   ['{"if":[{"lock":"a"}]}', `if.0 ${CONDITION}`],
-  ['{"if":[{"lock":"a","token":0}]}', 'if.0.token must be the token of a lock'],
-  ['{"if":[{"lock":"","token":3}]}', 'if.0.lock: a key has at least 1 byte'],
+  ['{"if":[{"lock":"a","token":0}]}', 'if.0.token must be a lock token, not 0'],
+  ['{"if":[{"lock":"","token":3}]}', 'if.0.lock: the key is empty; it must have at least 1 byte'],
   ['{"ops":[{"get":"a"}],"ops":[]}', 'the body has "ops" twice: again at line 1, column 22'],
   ['{"ops":[{"get":"a","g\\u0065t":"b"}]}', 'the body has "get" twice: again at line 1, column 20'],
   ['{"ops":[{"__proto__":{"put":"a"},"get":"b"}]}', 'unknown field "__proto__" in ops.0'],
@@ -153,7 +157,7 @@ test.each([
   ['{"ops":[{"put":"a","value":{"__proto__":{"base64":""}}}]}', `ops.0.value ${VALUE}`],
   ['{"constructor":1}', 'unknown field "constructor" in the body'],
   ['{"ops":[{"get":"a"}]', 'the body is not JSON: close brace expected at line 1, column 21']
-])('goal: what makes no sense is told where it stands: %s', (json, expected) => {
+])('the error for %s names its location', (json, expected) => {
   const [code, ...message] = errorOf(json).split(': ')
   expect(code).toBe('invalid_argument')
   expect(message.join(': ')).toEqual(
@@ -161,32 +165,36 @@ test.each([
   )
 })
 
-describe('goal: what is larger than a transaction is too_large, and what fits is taken', () => {
+describe('size limits', () => {
   const MIB = 1024 * 1024
   const gets = (count: number) => Array.from({ length: count }, (_, i) => ({ get: `k${i}` }))
   const puts = (sizes: readonly number[]) =>
     sizes.map((size) => ({ put: 'k', value: 'x'.repeat(size) }))
 
-  test('operations and conditions, each list by itself', () => {
+  test('each list may have 1,024 items', () => {
     const conditions = gets(1_024).map(({ get: key }) => ({ key, exists: true }))
     const most = { if: conditions, ops: gets(1_024), else: gets(1_024) }
-    expect(errorOf(most)).toBe('taken')
-    const over = /^too_large: (if|ops|else) has more than 1024 items$/
+    expect(errorOf(most)).toBe('accepted')
+    const over = /^too_large: (if|ops|else) has more than 1024 items; split the request$/
     expect(errorOf({ ops: gets(1_025) })).toMatch(over)
     expect(errorOf({ ...most, else: gets(1_025) })).toMatch(over)
     expect(errorOf({ ...most, if: [...conditions, { key: 'k', exists: true }] })).toMatch(over)
   })
 
-  test('keys and values', () => {
-    expect(errorOf({ ops: [{ get: 'k'.repeat(4_096) }] })).toBe('taken')
-    expect(errorOf({ ops: [{ get: 'k'.repeat(4_097) }] })).toMatch(/^too_large: ops.0.get: a key/)
-    expect(errorOf({ ops: puts([MIB]) })).toBe('taken')
-    expect(errorOf({ ops: puts([MIB + 1]) })).toMatch(/^too_large: ops.0.value: a value has at/)
+  test('a key may have 4,096 bytes and a value 1 MiB', () => {
+    expect(errorOf({ ops: [{ get: 'k'.repeat(4_096) }] })).toBe('accepted')
+    expect(errorOf({ ops: [{ get: 'k'.repeat(4_097) }] })).toMatch(
+      /^too_large: ops.0.get: the key has 4097/
+    )
+    expect(errorOf({ ops: puts([MIB]) })).toBe('accepted')
+    expect(errorOf({ ops: puts([MIB + 1]) })).toMatch(
+      /^too_large: ops.0.value: the value has 1048577/
+    )
   })
 
-  test('a body of nothing but brackets ends before it takes memory', () => {
+  test('a body with too many delimiters is rejected before it is parsed', () => {
     for (const text of ['['.repeat(MIB), '{"a":'.repeat(MIB), `[${'{},'.repeat(MIB)}0]`]) {
-      expect(errorOf(text)).toMatch(/^too_large: the body has more fields and items/)
+      expect(errorOf(text)).toMatch(/^too_large: the body has too many fields and items/)
     }
     expect(errorOf('['.repeat(60_000))).toMatch(
       /^invalid_argument: the body has more than 500 levels at/

@@ -5,7 +5,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 
 const nonEmpty = fc.string({ unit: 'binary', minLength: 1, maxLength: 200 })
 
-test('any text survives as a percent-encoded key, any bytes as base64url', () => {
+test('text survives percent-encoding and bytes survive base64url', () => {
   fc.assert(
     fc.property(nonEmpty, (text) => {
       fc.pre(text !== '.' && text !== '..')
@@ -23,7 +23,7 @@ test('any text survives as a percent-encoded key, any bytes as base64url', () =>
   )
 })
 
-test('whatever stands in a path is a key or a BadRequest', () => {
+test('any path is either decoded or rejected with BadRequest', () => {
   fc.assert(
     fc.property(fc.string(), fc.constantFrom(undefined, 'base64url' as const), (text, encoding) => {
       try {
@@ -49,11 +49,11 @@ test.each([
   ['', 'base64url', /at least 1 byte/],
   ['_w==', 'base64url', /not base64url/],
   ['_x', 'base64url', /not base64url in canonical form/]
-] as const)('key %s with encoding %s is refused', (text, encoding, line) => {
+] as const)('key %s with encoding %s is rejected', (text, encoding, line) => {
   expect(() => decodeUrlKey(text, encoding)).toThrow(line)
 })
 
-test('a key holds 4,096 bytes and no more, however it is written', () => {
+test('the limit of 4,096 bytes applies to the decoded key', () => {
   expect(decodeUrlKey('%6b'.repeat(4_096), undefined)).toHaveLength(4_096)
   const long = (): Uint8Array => decodeUrlKey('k'.repeat(4_097), undefined)
   expect(long).toThrow(expect.objectContaining({ code: 'too_large' }))

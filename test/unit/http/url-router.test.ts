@@ -24,7 +24,7 @@ test.each([
   ['GET', '/openapi.json', 'openapi', ''],
   ['GET', 'http://127.0.0.1:8101/livez', 'livez', ''],
   ['PUT', 'HTTP://a/v1/kv/b?ttl=1', 'put', 'b']
-])('%s %s is %s of %j', (method, url, endpoint, key) => {
+])('%s %s routes to %s with the key %j', (method, url, endpoint, key) => {
   expect(route(method, url)).toEqual({ endpoint, key })
 })
 
@@ -41,11 +41,11 @@ test.each([
   ['GET', '//v1/kv/a'],
   ['get', '/v1/kv/a'],
   ['GET', '']
-])('%s %s is no call', (method, url) => {
+])('%s %s has no route', (method, url) => {
   expect(route(method, url)).toBeUndefined()
 })
 
-test('whatever stands in a request line, it names one call or none', () => {
+test('any request line routes to a known endpoint or to none', () => {
   fc.assert(
     fc.property(fc.constantFrom('GET', 'POST', 'x'), fc.string(), (method, text) => {
       for (const url of [text, `/v1/kv/${text}`]) {
@@ -56,7 +56,7 @@ test('whatever stands in a request line, it names one call or none', () => {
   )
 })
 
-test('only a whole URL names a host', () => {
+test('only an absolute URL has an authority', () => {
   expect(authorityOf('http://a:1/b')).toBe('a:1')
   expect(authorityOf('HTTPS://a?b')).toBe('a')
   expect(authorityOf('/http://a/b')).toBeUndefined()

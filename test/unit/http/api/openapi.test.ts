@@ -17,19 +17,19 @@ interface Document {
   readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>
 }
 
-/** Every object below `at`, itself included. */
+/** Yields the value and every object nested in it. */
 function* objectsIn(at: unknown): Generator<Record<string, unknown>> {
   if (typeof at !== 'object' || at === null) return
   yield at as Record<string, unknown>
   for (const child of Object.values(at)) yield* objectsIn(child)
 }
 
-test('the document has the shape of OpenAPI 3.1', () => {
+test('the document conforms to OpenAPI 3.1', () => {
   const [, errors] = Compile(OPENAPI_3_1).Errors(document)
   expect(errors).toEqual([])
 })
 
-test('that shape is one that documents can fail', () => {
+test('the OpenAPI schema of these tests rejects invalid documents', () => {
   const shape = Compile(OPENAPI_3_1)
   const { openapi: _, ...unversioned } = document as Document & { openapi: string }
   expect(shape.Check(unversioned)).toBe(false)
@@ -39,7 +39,7 @@ test('that shape is one that documents can fail', () => {
   expect(shape.Check({ ...document, paths: { '/a': { fetch: {} } } })).toBe(false)
 })
 
-test('every schema in it is one of JSON Schema 2020-12', () => {
+test('every schema is valid JSON Schema 2020-12', () => {
   const meta = Compile(Meta['https://json-schema.org/draft/2020-12/schema'])
   const schemas = [...objectsIn(document)].flatMap(({ schema }) => schema ?? [])
   expect(schemas.length).toBeGreaterThan(40)
@@ -47,7 +47,7 @@ test('every schema in it is one of JSON Schema 2020-12', () => {
   expect(meta.Check({ type: 'number', minimum: 'x' })).toBe(false)
 })
 
-test('every reference leads somewhere', () => {
+test('every reference resolves', () => {
   const references = [...objectsIn(document)].flatMap(({ $ref }) => $ref ?? [])
   expect(references.length).toBeGreaterThan(10)
   for (const reference of references) {
@@ -60,7 +60,7 @@ test('every reference leads somewhere', () => {
   }
 })
 
-test('the table is told whole, each call under a name of its own', () => {
+test('every endpoint is documented under a unique operation id', () => {
   const operations = Object.entries(document.paths).flatMap(([path, operations]) =>
     Object.entries(operations).map(([method, { operationId, parameters }]) => ({
       at: `${method} ${path}`,

@@ -7,9 +7,6 @@ import { codeOf, type HttpResponse, messageOf, type RequestParts, sendRequest } 
 import type { FakeBackend } from '../table-calls.ts'
 import { startTestServer } from '../table-door.ts'
 
-// Steering a cluster over HTTP: what is true afterwards is told, what cannot be is refused, and to
-// ask again does no harm. Every answer is held against /openapi.json by `ask`.
-
 let server: HttpServer
 let backend: FakeBackend
 
@@ -35,7 +32,7 @@ async function resultOf(line: string, body?: object): Promise<unknown> {
   return response.status === 200 ? JSON.parse(response.text) : [response.status, codeOf(response)]
 }
 
-test('goal: settings change together, and all of them are told', async () => {
+test('settings change atomically and the response lists all of them', async () => {
   const changed = await resultOf('PATCH /v1/cluster', { replicas: 2, movesMax: 4 })
   expect(changed).toMatchObject({ epoch: 2, settings: { replicas: 2, movesMax: 4, partitions: 2 } })
   expect(await resultOf('PATCH /v1/cluster', { replicas: 2 })).toEqual(changed)
@@ -43,7 +40,7 @@ test('goal: settings change together, and all of them are told', async () => {
   expect(backend.receivedMaps.map(({ epoch }) => epoch)).toEqual([2, 2])
 })
 
-test('goal: an upgrade raises the version once, and is shown while it is possible', async () => {
+test('an upgrade is offered when possible and raises the version once', async () => {
   const versions = new Map(['a', 'b', 'c', 'd'].map((id) => [id, 2]))
   const view = backend.clusterView as ClusterView
   backend.clusterView = { ...view, versions: new Map([...versions, ['d', 1]]) }
@@ -58,10 +55,10 @@ test('goal: an upgrade raises the version once, and is shown while it is possibl
   expect(await resultOf('GET /v1/cluster')).not.toHaveProperty('upgradeTo')
 })
 
-test('goal: a bad setting changes none, and the answer says what may be', async () => {
+test('an invalid setting changes nothing and the error names the limits', async () => {
   for (const [body, message] of [
-    [{ movesMax: 4, replicas: 0 }, /^replicas must be a whole number from 1 to 9$/],
-    [{}, /^the body has no field$/],
+    [{ movesMax: 4, replicas: 0 }, /^replicas must be a whole number from 1 to 9, not 0$/],
+    [{}, /^the body must have at least one field$/],
     [{ partitions: 8 }, /^unknown field "partitions" in the body$/],
     [{ replicas: '5' }, /^replicas must be a whole number/]
   ] as [object, RegExp][]) {
@@ -71,7 +68,7 @@ test('goal: a bad setting changes none, and the answer says what may be', async 
   expect(backend.operations).toEqual([])
 })
 
-test('goal: a node is drained, let back and removed; each may be asked for again', async () => {
+test('drain, undrain and remove are idempotent', async () => {
   for (const [line, state] of [
     ['POST /v1/cluster/nodes/d/drain', 'draining'],
     ['POST /v1/cluster/nodes/d/drain', 'draining'],
@@ -84,7 +81,7 @@ test('goal: a node is drained, let back and removed; each may be asked for again
   }
 })
 
-test('goal: what a cluster cannot do is refused, with a code for each reason', async () => {
+test('impossible changes return unknown_node or too_few_nodes', async () => {
   expect(await resultOf('POST /v1/cluster/nodes/x/drain')).toEqual([404, 'unknown_node'])
   expect(await resultOf('DELETE /v1/cluster/nodes/x')).toEqual([404, 'unknown_node'])
   expect(await resultOf('DELETE /v1/cluster/nodes/')).toEqual([404, 'unknown_node'])
@@ -93,7 +90,7 @@ test('goal: what a cluster cannot do is refused, with a code for each reason', a
   expect(await resultOf('POST /v1/cluster/nodes/b/drain')).toEqual([409, 'too_few_nodes'])
 })
 
-test('goal: who does not know what became of it may ask again', async () => {
+test('a cluster change with an unknown outcome is retryable', async () => {
   backend.forcedFailure = failure('unknown_outcome', 'no answer', 'unknown')
   const { status, text } = await send('POST /v1/cluster/nodes/a/drain')
   expect([status, JSON.parse(text).error]).toEqual([

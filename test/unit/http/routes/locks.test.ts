@@ -35,7 +35,7 @@ async function acquire(key: string, json?: unknown): Promise<number> {
   return (jsonOf(response) as { token: number }).token
 }
 
-test('goal: a lock is granted with its token, kept, shown and given back', async () => {
+test('a lock is acquired, inspected, renewed and released', async () => {
   const free = await send('GET /v1/locks/job')
   expect([free.status, jsonOf(free)]).toEqual([200, { held: false, token: 0 }])
   const response = await send('POST /v1/locks/job', { ttl: 20_000, wait: 0, owner: 'Ada' })
@@ -60,14 +60,14 @@ test('goal: a lock is granted with its token, kept, shown and given back', async
   expect((await send('HEAD /v1/locks/job')).status).toBe(200)
 })
 
-test('goal: without a body it is exclusive, for ten seconds, after a wait of five', async () => {
+test('by default a lock is exclusive, with a 10 s TTL and a 5 s wait', async () => {
   const response = await send('POST /v1/locks/job?timeout=700')
   expect(jsonOf(response)).toMatchObject({ ttl: 10_000 })
   expect([backend.waits.at(-1), backend.timeouts.at(-1)]).toEqual([5_000, 700])
   expect(codeOf(await send('POST /v1/locks/job', { shared: true }))).toBe('locked')
 })
 
-test('goal: who does not get it is told who has it, and since when', async () => {
+test('the locked error names the holder and the time of the grant', async () => {
   await acquire('job', { owner: 'Ada' })
   backend.now += 3_000
   const response = await send('POST /v1/locks/job', { wait: 0 })
@@ -83,7 +83,7 @@ test('goal: who does not get it is told who has it, and since when', async () =>
   })
 })
 
-test('goal: a token that is not held keeps nothing and releases nothing', async () => {
+test('a stale token can neither renew nor release a lock', async () => {
   const token = await acquire('job')
   await send(`DELETE /v1/locks/job?token=${token}`)
   for (const response of [
@@ -95,7 +95,7 @@ test('goal: a token that is not held keeps nothing and releases nothing', async 
   }
 })
 
-test('goal: a caller who hangs up gives up its wait', async () => {
+test('a disconnect cancels the wait for a lock', async () => {
   backend.isPaused = true
   const socket = connect({ port: Number(server.url.port), host: server.url.hostname })
   socket.write(`POST /v1/locks/job HTTP/1.1\r\nhost: ${server.url.host}\r\n\r\n`)
@@ -106,13 +106,13 @@ test('goal: a caller who hangs up gives up its wait', async () => {
   expect(backend.cancelCount).toBe(1)
 })
 
-test('goal: who hung up just before the grant leaves no lock behind', async () => {
+test('a lock granted just after a disconnect is released', async () => {
   backend.isPaused = true
   const socket = connect({ port: Number(server.url.port), host: server.url.hostname })
   socket.write(`POST /v1/locks/job HTTP/1.1\r\nhost: ${server.url.host}\r\n\r\n`)
   while (backend.pending.length === 0) await new Promise((resolve) => setImmediate(resolve))
   const lock = { key: Buffer.from('job'), guard: false }
-  // The kernel knows, and the server has not looked yet.
+  // Grant the lock after the socket has closed, but before the server notices.
   const closed = new Promise<void>((resolve) => {
     socket.on('close', () => {
       backend.isPaused = false
@@ -128,7 +128,7 @@ test('goal: who hung up just before the grant leaves no lock behind', async () =
   }
 })
 
-test('goal: every change takes a fence, and is refused when the lock moved on', async () => {
+test('every fenced write is rejected after its lock is released', async () => {
   const token = await acquire('lock%20%2F1')
   const headers = { 'keymesh-fence-key': 'lock%20%2f1', 'keymesh-fence-token': String(token) }
   const changes: [line: string, body?: unknown][] = [
@@ -151,7 +151,7 @@ test('goal: every change takes a fence, and is refused when the lock moved on', 
   expect(backend.table.size).toBe(0)
 })
 
-test('goal: a fenced change with an Idempotency-Key is a transaction under that key', async () => {
+test('a fenced write with an Idempotency-Key runs as a transaction', async () => {
   const token = String(await acquire('job'))
   const headers = { 'keymesh-fence-key': 'job', 'idempotency-key': 'x' }
   const held = { ...headers, 'keymesh-fence-token': token }
@@ -174,7 +174,7 @@ test('goal: a fenced change with an Idempotency-Key is a transaction under that 
   expect(jsonOf(await send('DELETE /v1/kv/a', undefined, held))).toEqual({ existed: false })
 })
 
-test('goal: who is refused for a lock is told of what the store showed', async () => {
+test('the fenced error includes the current revision and a session token', async () => {
   const put = await send('PUT /v1/kv/a', 1)
   await acquire('job')
   const stale = { 'keymesh-fence-key': 'job', 'keymesh-fence-token': '99' }
@@ -186,7 +186,7 @@ test('goal: who is refused for a lock is told of what the store showed', async (
   expect([codeOf(absent), absent.headers.etag]).toEqual(['fenced', undefined])
 })
 
-test('goal: an answer about a lock goes on from what its caller had seen', async () => {
+test('lock responses advance the session token', async () => {
   backend.groups = [{ group: 2, applied: 9 }]
   const first = (await send('PUT /v1/kv/a', 1)).headers['keymesh-session']?.toString() ?? ''
   const granted = await send('POST /v1/locks/job', {}, { 'keymesh-session': first })
@@ -197,7 +197,7 @@ test('goal: an answer about a lock goes on from what its caller had seen', async
   }
 })
 
-test('goal: a transaction takes conditions on locks', async () => {
+test('a transaction accepts lock conditions', async () => {
   const token = await acquire('job')
   const ops = [{ put: 'a', value: '1' }]
   const done = await send('POST /v1/txn', { if: [{ lock: 'job', token }], ops })
@@ -206,12 +206,12 @@ test('goal: a transaction takes conditions on locks', async () => {
   expect(jsonOf(aborted)).toMatchObject({ committed: false, failed: [0] })
 })
 
-test('goal: keys in base64url name locks, too', async () => {
+test('lock keys may be in base64url', async () => {
   await acquire('_w?encoding=base64url')
   expect(backend.locks.view({ key: Uint8Array.of(0xff), guard: false }).holders).toBe(1)
 })
 
-test('goal: a failure is told as it is', async () => {
+test('backend failures are returned unchanged', async () => {
   backend.forcedFailure = failure('unavailable', 'no leader')
   for (const [line, body] of [
     ['POST /v1/locks/a', {}],
@@ -224,26 +224,28 @@ test('goal: a failure is told as it is', async () => {
 })
 
 test.each([
-  ['POST /v1/locks/a', { ttl: 99 }, {}, /ttl must be a whole number from 100/],
-  ['POST /v1/locks/a', { wait: -1 }, {}, /wait must be a whole number from 0/],
-  ['POST /v1/locks/a', { owner: 'ä'.repeat(65) }, {}, /owner must be text of at most 128 bytes/],
+  ['POST /v1/locks/a', { ttl: 99 }, {}, /ttl must be a whole number of milliseconds from 100/],
+  ['POST /v1/locks/a', { wait: -1 }, {}, /wait must be a whole number of milliseconds from 0/],
+  [
+    'POST /v1/locks/a',
+    { owner: 'ä'.repeat(65) },
+    {},
+    /owner must be valid Unicode text of at most 128 bytes/
+  ],
   ['POST /v1/locks/a', { shared: 1 }, {}, /shared must be true or false/],
   ['POST /v1/locks/a', { tll: 1 }, {}, /unknown field "tll"/],
   ['POST /v1/locks/a?token=1', {}, {}, /unknown query parameter "token"/],
   ['PUT /v1/locks/a', {}, {}, /lacks the field "token"/],
-  ['PUT /v1/locks/a', { token: 0 }, {}, /token must be the token of a lock/],
+  ['PUT /v1/locks/a', { token: 0 }, {}, /token must be a lock token/],
   ['DELETE /v1/locks/a', undefined, {}, /token is missing/],
-  ['DELETE /v1/locks/a?token=0', undefined, {}, /token must be the token of a lock/],
-  ['PUT /v1/kv/a', 1, { 'keymesh-fence-key': 'a' }, /give both/],
-  ['PUT /v1/kv/a', 1, { 'keymesh-fence-token': '1' }, /give both/],
+  ['DELETE /v1/locks/a?token=0', undefined, {}, /token must be a lock token/],
+  ['PUT /v1/kv/a', 1, { 'keymesh-fence-key': 'a' }, /send both/],
+  ['PUT /v1/kv/a', 1, { 'keymesh-fence-token': '1' }, /send both/],
   ['PUT /v1/kv/a', 1, { 'keymesh-fence-key': 'a%2', 'keymesh-fence-token': '1' }, /hex digits/],
-  ['GET /v1/kv/a', undefined, { 'keymesh-fence-key': 'a' }, /does not take the header/]
-] as const)(
-  'goal: what makes no sense is refused: %s %j %j',
-  async (line, json, headers, message) => {
-    const response = await send(line, json, headers)
-    expect([response.status, codeOf(response)]).toEqual([400, 'invalid_argument'])
-    expect(messageOf(response)).toMatch(message)
-    expect(backend.operations).toEqual([])
-  }
-)
+  ['GET /v1/kv/a', undefined, { 'keymesh-fence-key': 'a' }, /does not support the header/]
+] as const)('an invalid request is rejected: %s %j %j', async (line, json, headers, message) => {
+  const response = await send(line, json, headers)
+  expect([response.status, codeOf(response)]).toEqual([400, 'invalid_argument'])
+  expect(messageOf(response)).toMatch(message)
+  expect(backend.operations).toEqual([])
+})

@@ -3,11 +3,9 @@ import { ScanSlots } from '../../../../src/http/routes/scans.ts'
 import type { Cancel } from '../../../../src/platform/clock.ts'
 import { Simulator } from '../../../../src/simulation/simulator.ts'
 
-// Goal: of more wide scans than a node can serve in their time, as many end as would one by one.
-
 const WORK_MS = 1_000
 
-/** A node that reads for all active scans in turn: two of them take twice as long. */
+/** Models a node that shares its time among the active scans, so two take twice as long. */
 class Fixture {
   readonly sim = new Simulator('slots')
   readonly process = this.sim.spawn('node')
@@ -49,7 +47,7 @@ class Fixture {
   }
 }
 
-test('scans read one by one, in the order they came, and the rest are late', () => {
+test('scans run one at a time in FIFO order, and the rest time out', () => {
   const fixture = new Fixture()
   for (const name of 'abcdefgh') fixture.scan(name)
   expect(fixture.active).toEqual(['a'])
@@ -61,7 +59,7 @@ test('scans read one by one, in the order they came, and the rest are late', () 
   expect(fixture.active).toEqual(['i'])
 })
 
-test('a scan that is given up leaves its slot, or the queue, to others', () => {
+test('a cancelled scan frees its slot or leaves the queue', () => {
   const fixture = new Fixture()
   const [first, , third] = ['a', 'b', 'c', 'd'].map((name) => fixture.scan(name))
   third?.()

@@ -10,9 +10,6 @@ import type { FakeBackend } from '../table-calls.ts'
 import { startTestServer } from '../table-door.ts'
 import { viewOf } from '../table-scans.ts'
 
-// Ranges as a caller sees them: the door on a real socket, a table of eight partitions behind it.
-// Every answer is held against /openapi.json by `ask`.
-
 const PARTITIONS = 8
 
 let server: HttpServer
@@ -43,7 +40,6 @@ async function fill(count: number): Promise<string[]> {
   return keys
 }
 
-/** All pages, to the end. */
 async function readAll(query: string): Promise<{ keys: unknown[]; pages: number }> {
   const keys: unknown[] = []
   let cursor: string | undefined = ''
@@ -55,8 +51,8 @@ async function readAll(query: string): Promise<{ keys: unknown[]; pages: number 
   }
 }
 
-describe('goal: pages in byte order over all partitions, to the end', () => {
-  test('each key once, forward and in reverse', async () => {
+describe('pagination in byte order across partitions', () => {
+  test('returns each key once, forward and in reverse', async () => {
     const keys = await fill(230)
     await send('PUT /v1/kv/t:other', { body: 'x' })
     const forward = await readAll('?prefix=u:')
@@ -68,7 +64,7 @@ describe('goal: pages in byte order over all partitions, to the end', () => {
     expect((await readAll('?start=u:0100&end=u:0150&limit=7')).keys).toEqual(keys.slice(100, 150))
   })
 
-  test('values, revisions, ttl and keys only', async () => {
+  test('returns values, revisions and TTLs, or only keys', async () => {
     await send('PUT /v1/kv/a', { body: 'one' })
     await send('PUT /v1/kv/b?ttl=900', { body: Uint8Array.of(255) })
     expect(await read('?prefix=')).toEqual({
@@ -83,7 +79,7 @@ describe('goal: pages in byte order over all partitions, to the end', () => {
     expect(await read('?prefix=zz&start=&end=&cursor=')).toEqual({ entries: [] })
   })
 
-  test('keys that are no text', async () => {
+  test('supports binary keys', async () => {
     await send('PUT /v1/kv/_wE?encoding=base64url', { body: 'x' })
     expect((await read('?keysOnly=true')).entries[0]?.key).toEqual({ base64: '/wE=' })
     const query = '?prefix=_w&encoding=base64url&keysOnly=true'
@@ -91,12 +87,12 @@ describe('goal: pages in byte order over all partitions, to the end', () => {
     const response = await send('GET /v1/kv?prefix=%FF')
     expect(response.status).toBe(400)
     expect(messageOf(response)).toBe(
-      'the query has a % that does not stand for UTF-8: ' +
-        'send keys of other bytes with encoding=base64url'
+      "the query 'prefix=%FF' is not percent-encoded UTF-8; " +
+        'send binary keys with encoding=base64url'
     )
   })
 
-  test('a tag sends the scan to one partition', async () => {
+  test('a prefix with a hash tag reads only one partition', async () => {
     await send('PUT /v1/kv/{ada}:1', { body: 'x' })
     await send('PUT /v1/kv/{ada}:2', { body: 'y' })
     backend.operations.length = 0
@@ -107,12 +103,12 @@ describe('goal: pages in byte order over all partitions, to the end', () => {
     expect(backend.operations).toHaveLength(PARTITIONS)
   })
 
-  test('skewed keys fill a page all the same', async () => {
+  test('a page is filled even if all keys are in one partition', async () => {
     for (let i = 0; i < 150; i++) await send(`PUT /v1/kv/x{hot}${String(i).padStart(3, '0')}`)
     expect((await read('?prefix=x&limit=120')).entries).toHaveLength(120)
   })
 
-  test('a page holds at most 4 MiB, and any one entry', async () => {
+  test('a page has at most 4 MiB, unless its only entry is larger', async () => {
     const text = 'v'.repeat(700_000)
     for (const key of ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']) {
       await send(`PUT /v1/kv/{t}${key}`, { body: text })
@@ -125,13 +121,13 @@ describe('goal: pages in byte order over all partitions, to the end', () => {
   })
 })
 
-describe('goal: what makes no sense is refused, and says why', () => {
+describe('scan errors', () => {
   test.each([
     ['?limit=0', 'limit must be'],
     ['?limit=10001', 'limit must be'],
-    ['?cursor=AQ', 'cursor must be one as we gave it'],
-    ['?cursor=AgBh', 'cursor must be one as we gave it'],
-    ['?cursor=!', 'cursor must be a cursor as we gave it'],
+    ['?cursor=AQ', "cursor must be a cursor returned by a scan, not 'AQ'"],
+    ['?cursor=AgBh', "cursor must be a cursor returned by a scan, not 'AgBh'"],
+    ['?cursor=!', "cursor must be a cursor returned by a scan, not '!'"],
     ['?cursor=AQBh&reverse=true', 'other direction'],
     ['?cursor=AQBh&prefix=b', 'another range'],
     ['?keysOnly=1', 'keysOnly must be true or false'],
@@ -141,7 +137,7 @@ describe('goal: what makes no sense is refused, and says why', () => {
     expect([response.status, messageOf(response)]).toEqual([400, expect.stringContaining(message)])
   })
 
-  test('a node without a map, and one that fails', async () => {
+  test('a backend failure and a missing cluster map are reported', async () => {
     backend.forcedFailure = failure('timeout', 'late')
     expect(codeOf(await send('GET /v1/kv'))).toBe('timeout')
     backend.clusterView = undefined
@@ -149,8 +145,8 @@ describe('goal: what makes no sense is refused, and says why', () => {
   })
 })
 
-describe('goal: a session sees what it was shown, and no older', () => {
-  test('floors go to every partition and come back from every one', async () => {
+describe('session consistency', () => {
+  test('the token carries the applied index of every partition', async () => {
     await fill(3)
     backend.applied = 5
     const token = (await send('GET /v1/kv?prefix=u:')).headers['keymesh-session'] ?? ''
@@ -166,8 +162,8 @@ describe('goal: a session sees what it was shown, and no older', () => {
   })
 })
 
-describe('goal: a prefix is deleted as a whole, and nothing else', () => {
-  test('counts what it deleted', async () => {
+describe('delete by prefix', () => {
+  test('deletes only the matching keys and returns their number', async () => {
     await fill(70)
     await send('PUT /v1/kv/v:1', { body: 'stays' })
     const response = await send('DELETE /v1/kv?prefix=u:')
@@ -176,7 +172,7 @@ describe('goal: a prefix is deleted as a whole, and nothing else', () => {
     expect((await send('DELETE /v1/kv?prefix=u:')).text).toBe('{"deleted":0}')
   })
 
-  test('an empty prefix is refused', async () => {
+  test('an empty prefix is rejected', async () => {
     await fill(1)
     for (const query of ['', '?prefix=']) {
       const response = await send(`DELETE /v1/kv${query}`)
@@ -185,7 +181,7 @@ describe('goal: a prefix is deleted as a whole, and nothing else', () => {
     expect((await read('')).entries).toHaveLength(1)
   })
 
-  test('what failed before anything was deleted surely did nothing', async () => {
+  test('a failure before the first deletion is not_applied', async () => {
     await fill(1)
     backend.forcedFailure = failure('timeout', 'late')
     const response = await send('DELETE /v1/kv?prefix=u:')
@@ -195,7 +191,7 @@ describe('goal: a prefix is deleted as a whole, and nothing else', () => {
   })
 })
 
-/** What a caller has seen of thousands of partitions is more than `fetch` takes in headers. */
+/** Avoids `fetch`, whose header limit is too small for a token of thousands of partitions. */
 async function readWide(query: string): Promise<Page> {
   const request = get(new URL(`/v1/kv${query}`, server.url), { maxHeaderSize: 128 * 1024 })
   const [response] = (await once(request, 'response')) as [IncomingMessage]
@@ -203,7 +199,7 @@ async function readWide(query: string): Promise<Page> {
   return JSON.parse(await text(response)) as Page
 }
 
-test('4,096 partitions are scanned by several callers at once', async () => {
+test('several clients scan 4,096 partitions concurrently', async () => {
   const keys = await fill(50)
   backend.clusterView = viewOf(backend, 4_096)
   backend.timeouts.length = 0
@@ -213,7 +209,7 @@ test('4,096 partitions are scanned by several callers at once', async () => {
     expect([...entries, ...rest.entries].map(({ key }) => key)).toEqual(keys)
     expect(rest.cursor).toBe(undefined)
   }
-  // Of the first, which had to wait for nobody.
+  // The first scan was not queued, so it has the whole default timeout.
   expect(backend.timeouts[0]).toBeGreaterThan(20_000)
   backend.timeouts.length = 0
   await readWide('?limit=30&timeout=3000')

@@ -10,9 +10,6 @@ import { codeOf, type HttpResponse, type RequestParts, sendRequest } from '../as
 import { type FakeBackend, TRANSACTION } from '../table-calls.ts'
 import { startTestServer } from '../table-door.ts'
 
-// Transactions as a caller sees them: the door on a real socket, a table behind it. Every answer is
-// held against /openapi.json by `ask`.
-
 const ID = formatTransactionId(TRANSACTION)
 const CLUSTER = '0123456789abcdef'
 
@@ -30,8 +27,8 @@ const run = (json: unknown, query = '', headers = {}): Promise<HttpResponse> =>
   send(`POST /v1/txn${query}`, { body: JSON.stringify(json), headers })
 const jsonOf = ({ text }: HttpResponse): unknown => JSON.parse(text)
 
-describe('goal: a transaction answers what each of its operations gave', () => {
-  test('committed: the results of ops, in their order', async () => {
+describe('transaction results', () => {
+  test('a commit returns the results of ops in order', async () => {
     await send('PUT /v1/kv/old', { body: 'x' })
     await send('PUT /v1/kv/n?ttl=900', { body: '4' })
     const response = await run({
@@ -67,7 +64,7 @@ describe('goal: a transaction answers what each of its operations gave', () => {
     ])
   })
 
-  test('a condition does not hold: which, and the results of else', async () => {
+  test('failed conditions are listed with the results of else', async () => {
     await send('PUT /v1/kv/a', { body: 'x' })
     const json = {
       if: [
@@ -90,7 +87,7 @@ describe('goal: a transaction answers what each of its operations gave', () => {
     expect((await send('GET /v1/kv/a')).text).toBe('x')
   })
 
-  test('conditions alone are a check; what wrote nothing has no id', async () => {
+  test('a transaction with only conditions commits without an id', async () => {
     expect(jsonOf(await run({ if: [{ key: 'a', revision: 0 }] }))).toEqual({
       id: null,
       committed: true,
@@ -98,7 +95,7 @@ describe('goal: a transaction answers what each of its operations gave', () => {
     })
   })
 
-  test('keys in base64url, and only they', async () => {
+  test('base64url applies to keys but not to values', async () => {
     const ops = [{ put: '_w', value: '_w' }, { get: '_w' }]
     const response = await run({ ops }, '?encoding=base64url')
     expect(jsonOf(response)).toMatchObject({ results: [{}, { value: '_w' }] })
@@ -106,7 +103,7 @@ describe('goal: a transaction answers what each of its operations gave', () => {
   })
 })
 
-describe('goal: what cannot be run is told so, and nothing is', () => {
+describe('invalid transactions do not run', () => {
   const cases: [json: unknown, query: string, headers: Record<string, string>, code: Code][] = [
     [{ ops: [{ get: 'a' }, { put: 'a' }] }, '', {}, 'invalid_argument'],
     [{}, '', {}, 'invalid_argument'],
@@ -128,7 +125,7 @@ describe('goal: what cannot be run is told so, and nothing is', () => {
     expect(backend.transactions).toEqual([])
   })
 
-  test('a body that is no JSON, and one that is too long', async () => {
+  test('an invalid, empty or oversized body is rejected', async () => {
     expect(codeOf(await send('POST /v1/txn', { body: '{"ops"' }))).toBe('invalid_argument')
     expect(codeOf(await send('POST /v1/txn'))).toBe('invalid_argument')
     const body = Buffer.alloc(25 * 1024 * 1024 + 1, ' ')
@@ -136,25 +133,25 @@ describe('goal: what cannot be run is told so, and nothing is', () => {
     expect(backend.transactions).toEqual([])
   })
 
-  test('the same path has no other method', async () => {
+  test('other methods return unknown_route', async () => {
     for (const line of ['GET /v1/txn', 'PUT /v1/txn', `DELETE /v1/txn/${ID}`, 'POST /v1/txn/x']) {
       expect(codeOf(await send(line))).toBe('unknown_route')
     }
   })
 })
 
-test('goal: 8 MiB of bytes that are no text fit in one body', async () => {
+test('8 MiB of binary values fit in one body', async () => {
   const value = { base64: Buffer.alloc(1024 * 1024 - 1, 0xff).toString('base64') }
   const ops = Array.from({ length: 8 }, (_, i) => ({ put: String(i), value }))
   const response = await run({ ops })
   expect([response.status, backend.table.get('7')?.value.length]).toEqual([200, 1024 * 1024 - 1])
 })
 
-describe('goal: a failure tells what is certain', () => {
+describe('transaction failures', () => {
   const ended = (code: Code, outcome: 'not_applied' | 'unknown' = 'not_applied') => {
     backend.forcedTransactionOutcome = {
       ok: false,
-      failure: failure(code, 'so it is', outcome),
+      failure: failure(code, 'injected failure', outcome),
       id: TRANSACTION
     }
   }
@@ -171,18 +168,18 @@ describe('goal: a failure tells what is certain', () => {
     ['timeout', 504, true]
   ] as const)('%s is %i', async (code, status, retryable) => {
     ended(code)
-    const error = { code, message: 'so it is', outcome: 'not_applied', retryable }
+    const error = { code, message: 'injected failure', outcome: 'not_applied', retryable }
     expect(errorOf(await run({ ops: [{ get: 'a' }] }))).toEqual([status, error])
   })
 
-  test('an unknown outcome has the id to ask for', async () => {
+  test('an unknown outcome includes the transaction id', async () => {
     ended('unknown_outcome', 'unknown')
     const response = await run({ ops: [{ delete: 'a' }] })
     expect(errorOf(response)).toEqual([
       504,
       {
         code: 'unknown_outcome',
-        message: 'so it is',
+        message: 'injected failure',
         outcome: 'unknown',
         retryable: false,
         id: ID
@@ -190,7 +187,7 @@ describe('goal: a failure tells what is certain', () => {
     ])
   })
 
-  test('a result that no operation gives is a fault, not an end of the process', async () => {
+  test('an unexpected result returns 500 and does not crash the process', async () => {
     backend.forcedTransactionOutcome = {
       ok: true,
       id: TRANSACTION,
@@ -205,14 +202,14 @@ describe('goal: a failure tells what is certain', () => {
     ])
   })
 
-  test('a node that starts is unavailable', async () => {
+  test('a starting node is unavailable', async () => {
     server.serve(STARTING_BACKEND)
     expect(codeOf(await run({ ops: [{ get: 'a' }] }))).toBe('unavailable')
     expect(codeOf(await send(`GET /v1/txn/${ID}`))).toBe('unavailable')
   })
 })
 
-test('goal: who hangs up gives the transaction up', async () => {
+test('a disconnect cancels the transaction', async () => {
   backend.isPaused = true
   const { hostname, port } = server.url
   const socket = connect(Number(port), hostname)
@@ -224,7 +221,7 @@ test('goal: who hangs up gives the transaction up', async () => {
   await expect.poll(() => backend.cancelCount).toBe(1)
 })
 
-test('goal: the timeout and the trace go along, 5,000 ms unless given', async () => {
+test('the trace id and the timeout (default 5 s) reach the backend', async () => {
   const ops = [{ get: 'a' }]
   await run({ ops })
   await run({ ops }, '?timeout=60', { 'x-request-id': 'mine' })
@@ -233,7 +230,7 @@ test('goal: the timeout and the trace go along, 5,000 ms unless given', async ()
   expect(backend.traces).toEqual(['', 'mine'])
 })
 
-test('goal: transactions are counted as other requests are', async () => {
+test('transactions are counted in the request metrics', async () => {
   await run({ ops: [{ get: 'a' }] })
   await run({})
   await send(`GET /v1/txn/${ID}`)
@@ -247,11 +244,11 @@ test('goal: transactions are counted as other requests are', async () => {
   }
 })
 
-describe('goal: a session goes on from every group the transaction saw', () => {
+describe('session tokens of transactions', () => {
   const ops = [{ get: 'a' }]
   const token = (parts: string): string => `1.${CLUSTER}.${parts}`
 
-  test('the highest of each, and what was seen before', async () => {
+  test('the token keeps the highest index of each group', async () => {
     backend.groups = [
       { group: 5, applied: 20 },
       { group: 2, applied: 36 }
@@ -263,7 +260,7 @@ describe('goal: a session goes on from every group the transaction saw', () => {
     expect(second.headers['keymesh-session']).toBe(token('2-10_3-1-2-3_5-l'))
   })
 
-  test('a failure gives it back as it came', async () => {
+  test('a failure echoes the token', async () => {
     const session = { 'keymesh-session': token('2-z') }
     backend.forcedTransactionOutcome = {
       ok: false,
@@ -276,7 +273,7 @@ describe('goal: a session goes on from every group the transaction saw', () => {
   })
 })
 
-describe('goal: GET /v1/txn/{id} tells what became of a transaction', () => {
+describe('GET /v1/txn/{id}', () => {
   test.each([
     [{ type: 'pending' }, 'pending'],
     [{ type: 'ended', committed: true }, 'committed'],
@@ -291,7 +288,7 @@ describe('goal: GET /v1/txn/{id} tells what became of a transaction', () => {
     expect((await send(`HEAD /v1/txn/${ID}`)).status).toBe(200)
   })
 
-  test('what is no id is refused', async () => {
+  test('an invalid id is rejected', async () => {
     for (const id of ['x', '', `${ID}/`, `${ID}0000000000`, ID.toUpperCase(), `${ID}%20`]) {
       expect(codeOf(await send(`GET /v1/txn/${id}`))).toBe('invalid_argument')
     }
@@ -299,7 +296,7 @@ describe('goal: GET /v1/txn/{id} tells what became of a transaction', () => {
     expect(backend.operations).toEqual([])
   })
 
-  test('a failure is told, and so is an answer about nothing of the kind', async () => {
+  test('an unexpected result and a backend failure are reported', async () => {
     backend.outcome = { type: 'done' }
     expect(codeOf(await send(`GET /v1/txn/${ID}`))).toBe('internal')
     backend.forcedFailure = failure('timeout', 'no answer came')

@@ -7,15 +7,11 @@ import { silentLogger } from '../../../../src/platform/logger.ts'
 import { utf8, utf8Text } from '../../../../src/protocol/bytes.ts'
 import { type Failure, failure } from '../../../../src/protocol/errors.ts'
 
-// Goal: a watch over HTTP is a stream of events as the contract has them, that goes on from where
-// its caller stood, and lets go of everything when either side ends.
-
 let server: HttpServer | undefined
 afterEach(async () => {
   await server?.stop(0)
 })
 
-/** A watch that tells what it is given. */
 class FakeWatch implements OpenWatch {
   readonly items: WatchItem[] = []
   failed: Failure | undefined
@@ -92,7 +88,7 @@ async function read(response: Response, until: string): Promise<string> {
   return text
 }
 
-test('changes come as events, each with its cursor', async () => {
+test('each change is sent as an event with its cursor', async () => {
   const url = await open((watch) => watch.items.push(progress('1-a-1-0')))
   const response = await fetch(`${url}v1/watch?prefix=user:`)
   expect(response.status).toBe(200)
@@ -108,7 +104,7 @@ test('changes come as events, each with its cursor', async () => {
   await expect.poll(() => watch?.isClosed).toBe(true)
 })
 
-test('HEAD tells what would come, and watches nothing', async () => {
+test('HEAD returns the stream headers and starts no watch', async () => {
   const url = await open()
   const response = await fetch(`${url}v1/watch?prefix=user:`, { method: 'HEAD' })
   expect(response.status).toBe(200)
@@ -118,7 +114,7 @@ test('HEAD tells what would come, and watches nothing', async () => {
   expect(watches).toEqual([])
 })
 
-test('goal: an EventSource survives what passes by itself: its first event is late', async () => {
+test('a transient failure returns 200 and only delays the first event', async () => {
   const url = await open()
   const pending = fetch(`${url}v1/watch?prefix=&from=1-a-1-7`)
   await expect.poll(() => watches.length).toBe(1)
@@ -134,7 +130,7 @@ test('goal: an EventSource survives what passes by itself: its first event is la
   await expect.poll(() => second?.isClosed).toBe(true)
 })
 
-test('goal: it survives a node that starts or stops, and one with too many watches', async () => {
+test('a starting, stopping or overloaded node still returns 200', async () => {
   const url = await open()
   server?.serve(STARTING_BACKEND)
   const starting = await fetch(`${url}v1/watch?prefix=`)
@@ -158,7 +154,7 @@ test('goal: it survives a node that starts or stops, and one with too many watch
   ])
 })
 
-test('goal: a reader that closed its sending side still reads, until it is gone', async () => {
+test('a half-closed client receives events until it disconnects', async () => {
   const url = new URL(await open((watch) => watch.items.push(progress('1-a-1-0'))))
   const socket = connect({ port: Number(url.port), host: '127.0.0.1', allowHalfOpen: true })
   let text = ''
@@ -175,7 +171,7 @@ test('goal: a reader that closed its sending side still reads, until it is gone'
   await expect.poll(() => watches[0]?.isClosed, { timeout: 5_000 }).toBe(true)
 })
 
-test('Last-Event-ID counts more than from', async () => {
+test('Last-Event-ID takes precedence over from', async () => {
   const url = await open((watch) => watch.items.push(progress('1-a-1-0')))
   const headers = { 'last-event-id': '1-a-1-9' }
   for (const init of [{}, { headers }]) {
@@ -185,7 +181,7 @@ test('Last-Event-ID counts more than from', async () => {
   expect(watches.map(({ request }) => request.from)).toEqual(['1-a-1-7', '1-a-1-9'])
 })
 
-test('what fails at the beginning is an answer, and later the last event', async () => {
+test('a failure is an error response at first, and an error event later', async () => {
   const url = await open()
   const pending = fetch(`${url}v1/watch?prefix=`)
   await expect.poll(() => watches.length).toBe(1)
@@ -204,7 +200,7 @@ test('what fails at the beginning is an answer, and later the last event', async
   expect(watches.every(({ isClosed }) => isClosed)).toBe(true)
 })
 
-test('a door that closes ends its streams at once', async () => {
+test('a stopping server ends its streams immediately', async () => {
   const url = await open((watch) => watch.items.push(progress('1-a-1-0')))
   const response = await fetch(`${url}v1/watch?prefix=`)
   await read(response, '\n\n')
@@ -214,7 +210,7 @@ test('a door that closes ends its streams at once', async () => {
   expect(watches[0]?.isClosed).toBe(true)
 })
 
-test('who reads nothing is waited for, and nothing is taken meanwhile', async () => {
+test('no events are consumed while the client does not read', async () => {
   const url = await open((watch) => watch.items.push(progress('1-a-1-0')))
   const response = await fetch(`${url}v1/watch?prefix=`)
   const [watch] = watches
@@ -230,7 +226,7 @@ test('who reads nothing is waited for, and nothing is taken meanwhile', async ()
 })
 
 test.each(['', '?key=a&prefix=b', '?prefix=a&from=%20', '?key=', '?start=a'])(
-  'GET /v1/watch%s makes no sense',
+  'GET /v1/watch%s is rejected',
   async (query) => {
     const url = await open()
     const response = await fetch(`${url}v1/watch${query}`)
