@@ -20,7 +20,7 @@ export type PlacementStatusOutcome =
   | { readonly ok: true; readonly placement: PlacementStatus }
   | { readonly ok: false; readonly failure: Failure }
 
-export interface AdminContext {
+interface AdminContext {
   readonly call: RequestRouter['call']
   readonly clock: Clock
 }

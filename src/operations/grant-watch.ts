@@ -11,12 +11,12 @@ const WATCHED_MAX = 64
 const POLLS_MAX = 256
 const POLL_RETRY_MS = 200
 
-export interface QueuedEntry extends LockEntryId {
+interface QueuedEntry extends LockEntryId {
   readonly shared: boolean
 }
 
 /** `applied` is the applied index of the lock's group at the time of the reply. */
-export type OnWaitEnd = (end: Granted | Lost, applied: number) => void
+type OnWaitEnd = (end: Granted | Lost, applied: number) => void
 
 class WatchedEntry {
   readonly entry: QueuedEntry

@@ -5,7 +5,7 @@ import { CODES, type Failure, failure, isRetryable } from '../protocol/errors.ts
 import type { GroupId } from '../protocol/ids.ts'
 import type { LockHolder, LockOperation, LockResult, RenewalStatus } from '../protocol/lock.ts'
 import type { CallOutcome, ObservedGroup, RequestOptions } from '../routing/types.ts'
-import { GrantWatch } from './grant-watch.ts'
+import type { GrantWatch } from './grant-watch.ts'
 import {
   expiryTime,
   type Grant,
@@ -98,13 +98,13 @@ export class LockRequest {
     return this.#applied === 0 ? [] : [{ group: this.#group, applied: this.#applied }]
   }
 
-  get #waitLeftMs(): number {
+  get #remainingWaitMs(): number {
     return this.#isCancelled ? 0 : this.#waitDeadline - this.#deps.context.clock.monotonic()
   }
 
   #acquire(): void {
     const { key, guard, shared, ttlMs, owner } = this.#spec
-    const wait = this.#waitLeftMs > 0
+    const wait = this.#remainingWaitMs > 0
     const operation = { type: 'acquire', key, guard, shared, wait, ttlMs, owner } as const
     let isDone = false
     const call = this.#send(operation, (reply) => {
@@ -118,7 +118,7 @@ export class LockRequest {
 
   /** A request that has been queued outlasts cluster failures until its wait ends. */
   #scheduleRetry(failed: Failure): boolean {
-    if (this.#holder === undefined || this.#waitLeftMs <= ACQUIRE_RETRY_MS) return false
+    if (this.#holder === undefined || this.#remainingWaitMs <= ACQUIRE_RETRY_MS) return false
     if (!isRetryable(failed) && failed.outcome !== 'unknown') return false
     this.#stops.push(this.#deps.context.timers.after(ACQUIRE_RETRY_MS, () => this.#reacquire()))
     return true
@@ -149,7 +149,7 @@ export class LockRequest {
 
   #wait(ticket: number): void {
     this.#ticket = ticket
-    if (this.#waitLeftMs <= 0) {
+    if (this.#remainingWaitMs <= 0) {
       this.#leave(ticket)
       return
     }
@@ -158,26 +158,26 @@ export class LockRequest {
     const entry = { key, guard, number: ticket }
     const lease = { group: this.#group, ttlMs, since: this.#since, isHeld: false }
     const listener = {
-      onVerdict: (verdict: RenewalStatus, info: ReplyInfo) => this.#onVerdict(verdict, info),
+      onStatus: (status: RenewalStatus, info: ReplyInfo) => this.#onStatus(status, info),
       onExpired: () => {}
     }
     const renewal = renewals.add({ ...entry, ...lease }, listener)
     this.#stops = [
       () => renewal.stop(),
       watch.watch({ ...entry, shared }, (end, applied) => {
-        this.#onVerdict(end, { since: this.#since, applied })
+        this.#onStatus(end, { since: this.#since, applied })
       })
     ]
     if (Number.isFinite(this.#waitDeadline)) {
-      this.#stops.push(context.timers.after(this.#waitLeftMs, () => this.#leave(ticket)))
+      this.#stops.push(context.timers.after(this.#remainingWaitMs, () => this.#leave(ticket)))
     }
   }
 
-  #onVerdict(verdict: RenewalStatus, { since, applied }: ReplyInfo): void {
+  #onStatus(status: RenewalStatus, { since, applied }: ReplyInfo): void {
     this.#since = Math.max(this.#since, since)
     this.#applied = Math.max(this.#applied, applied)
-    if (verdict.type === 'granted') this.#onGranted(verdict.token, this.#since)
-    else if (verdict.type === 'lost') this.#reacquire()
+    if (status.type === 'granted') this.#onGranted(status.token, this.#since)
+    else if (status.type === 'lost') this.#reacquire()
   }
 
   /** Starts over after the entry has expired or an acquire has failed. */
@@ -185,7 +185,7 @@ export class LockRequest {
     probe('operations: an entry in a lock queue is lost')
     this.#stop()
     this.#ticket = undefined
-    if (this.#waitLeftMs > 0) this.#acquire()
+    if (this.#remainingWaitMs > 0) this.#acquire()
     else this.#fail(this.#lockedFailure(this.#holder))
   }
 

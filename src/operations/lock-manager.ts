@@ -19,7 +19,7 @@ import type { BaseContext } from './queued-call.ts'
 
 const CANCELLED = failure('unavailable', 'the call was cancelled')
 
-export type OnReleased = (failed: Failure | undefined) => void
+type OnReleased = (failed: Failure | undefined) => void
 
 /** `left`: the release failed. The lock is no longer renewed; the release can be retried. */
 type LockState = 'held' | 'releasing' | 'left' | 'released' | 'lost'
@@ -163,8 +163,8 @@ export class HeldLock implements RenewalListener {
     }
   }
 
-  onVerdict(verdict: RenewalStatus): void {
-    if (verdict.type === 'lost' && this.#state === 'held') this.#lose(LOCK_LOST)
+  onStatus(status: RenewalStatus): void {
+    if (status.type === 'lost' && this.#state === 'held') this.#lose(LOCK_LOST)
   }
 
   onExpired(): void {

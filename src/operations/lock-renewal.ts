@@ -36,13 +36,13 @@ export const NOT_RENEWED = failure(
 )
 
 export interface RenewalListener {
-  onVerdict(verdict: RenewalStatus, info: ReplyInfo): void
+  onStatus(status: RenewalStatus, info: ReplyInfo): void
   /** A held lock was not renewed in time and must be treated as lost. */
   onExpired(): void
 }
 
 /** A holder or waiter of a lock. */
-export interface LeasedEntry extends LockEntryId, Lease {
+interface LeasedEntry extends LockEntryId, Lease {
   readonly group: GroupId
   /** Holders also expire on the client; waiters expire only on the server. */
   readonly isHeld: boolean
@@ -55,7 +55,7 @@ export interface Renewal {
   stop(): void
 }
 
-export interface Lease {
+interface Lease {
   readonly ttlMs: number
   /** When the last successful request was sent, on the monotonic clock. */
   readonly since: number
@@ -265,22 +265,22 @@ export class Renewals {
   /** Returns false if the renewal failed. */
   #onOutcome(entries: readonly RenewedEntry[], outcome: CallOutcome, since: number): boolean {
     const now = this.#context.clock.monotonic()
-    const reply = verdictsOf(outcome, entries.length)
+    const reply = statusesOf(outcome, entries.length)
     if (reply === undefined) {
       probe('operations: a lock renewal fails')
       this.#scheduleRetry(entries, now)
       return false
     }
     for (const [i, entry] of entries.entries()) {
-      const verdict = reply.verdicts[i]
+      const status = reply.statuses[i]
       // The entry was stopped or has expired while the request was in flight.
-      if (verdict === undefined || !this.#has(entry)) continue
-      if (verdict.type === 'lost' || verdict.type === 'granted') this.#drop(entry)
+      if (status === undefined || !this.#has(entry)) continue
+      if (status.type === 'lost' || status.type === 'granted') this.#drop(entry)
       else {
         entry.since = since
         this.#timerQueue.set(entry, renewalTime(entry))
       }
-      entry.listener.onVerdict(verdict, { since, applied: reply.applied })
+      entry.listener.onStatus(status, { since, applied: reply.applied })
     }
     this.#armTimer()
     return true
@@ -299,20 +299,20 @@ function shortestTtl(all: readonly RenewedEntry[]): number {
   return all.reduce((ms, { ttlMs }) => Math.min(ms, ttlMs), Number.POSITIVE_INFINITY)
 }
 
-function verdictsOf(
+function statusesOf(
   outcome: CallOutcome,
   count: number
-): { readonly verdicts: readonly RenewalStatus[]; readonly applied: number } | undefined {
+): { readonly statuses: readonly RenewalStatus[]; readonly applied: number } | undefined {
   if (!outcome.ok || outcome.kind !== 'lock' || outcome.result.type !== 'renewed') return undefined
   const { statuses } = outcome.result
-  return statuses.length === count ? { verdicts: statuses, applied: outcome.applied } : undefined
+  return statuses.length === count ? { statuses, applied: outcome.applied } : undefined
 }
 
-export function renewalTime({ since, ttlMs }: Lease): number {
+function renewalTime({ since, ttlMs }: Lease): number {
   return since + ttlMs * RENEW_SHARE
 }
 
-export function canJoinBatch({ since, ttlMs }: Lease, now: number): boolean {
+function canJoinBatch({ since, ttlMs }: Lease, now: number): boolean {
   return now >= since + ttlMs * BATCH_SHARE
 }
 

@@ -59,7 +59,7 @@ interface StreamSource {
   entriesMax: number
 }
 
-export interface MergeSource {
+interface MergeSource {
   /** In scan order, all before `rest`. */
   readonly entries: readonly ScanEntry[]
   /** The span that remains to be read; undefined at the end. */
@@ -70,11 +70,11 @@ export interface MergeSource {
  * How far all groups have been read. `at`: up to `bound`. `end`: completely. `stuck`: some group
  * has not returned the first page of an open-ended reverse scan.
  */
-export type Frontier =
+type Frontier =
   | { readonly type: 'end' | 'stuck' }
   | { readonly type: 'at'; readonly bound: Uint8Array }
 
-export interface ScannedGroup extends ObservedGroup {
+interface ScannedGroup extends ObservedGroup {
   readonly observedExpiry?: ObservedExpiry | undefined
 }
 
@@ -102,7 +102,7 @@ interface PageSource {
 
 export type ScanContext = Pick<CallContext, 'call' | 'clock' | 'timers'>
 
-export interface PageOptions {
+interface PageOptions {
   /** On the monotonic clock. */
   readonly deadline: number
   readonly trace?: string | undefined
@@ -282,15 +282,15 @@ function bytesOf(entries: readonly ScanEntry[]): number {
 }
 
 /** Where `rest` begins in scan order; undefined for the open end of a reverse scan. */
-export function boundOf(rest: KeySpan, reverse: boolean): Uint8Array | undefined {
+function boundOf(rest: KeySpan, reverse: boolean): Uint8Array | undefined {
   return reverse ? rest.end : rest.start
 }
 
-export function isBefore(key: Uint8Array, bound: Uint8Array, reverse: boolean): boolean {
+function isBefore(key: Uint8Array, bound: Uint8Array, reverse: boolean): boolean {
   return reverse ? compareBytes(key, bound) >= 0 : compareBytes(key, bound) < 0
 }
 
-export function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Frontier {
+function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Frontier {
   let least: Uint8Array | undefined
   for (const { rest } of sources) {
     if (rest === undefined) continue
@@ -307,7 +307,7 @@ function isFurther(one: Uint8Array, other: Uint8Array, reverse: boolean): boolea
 }
 
 /** An undefined `bound` lies after all entries. */
-export function countBefore(
+function countBefore(
   entries: readonly ScanEntry[],
   bound: Uint8Array | undefined,
   reverse: boolean
@@ -323,12 +323,12 @@ export function countBefore(
   return low
 }
 
-export function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
+function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
   const sign = reverse ? -1 : 1
   return entries.sort((a, b) => sign * compareBytes(a.key, b.key))
 }
 
-export function restAfter(
+function restAfter(
   span: KeySpan,
   next: Uint8Array | undefined,
   reverse: boolean
@@ -515,7 +515,7 @@ function restAt(
  * Fetches one page of one group, retrying after `overloaded` until the deadline. `done` is not
  * called after cancellation.
  */
-export function fetchPage(
+function fetchPage(
   context: ScanContext,
   operation: Extract<CallOperation, { readonly kind: 'scan' }>,
   { deadline, trace }: PageOptions,

@@ -32,7 +32,7 @@ export type SnapshotOutcome =
     }
   | { readonly ok: false; readonly failure: Failure }
 
-export type Validation =
+type Validation =
   | {
       readonly ok: true
       readonly reads: ReadSet
@@ -43,11 +43,11 @@ export type Validation =
   | { readonly ok: false; readonly failure: Failure }
 
 /** `keysRead` is in the order of the requested keys. */
-export type ReadAllOutcome =
+type ReadAllOutcome =
   | { readonly ok: true; readonly keysRead: readonly ReadKey[] }
   | { readonly ok: false; readonly failure: Failure }
 
-export interface ReadQuery {
+interface ReadQuery {
   readonly keys: readonly Uint8Array[]
   readonly consistency: Consistency
 }
@@ -304,8 +304,8 @@ class ParallelReader {
       return
     }
     const key = this.#query.keys[index] as Uint8Array
-    const quiet = absentSince === undefined ? {} : { absentSince }
-    this.#keysRead[index] = { key, record, group, applied, ...quiet }
+    const absence = absentSince === undefined ? {} : { absentSince }
+    this.#keysRead[index] = { key, record, group, applied, ...absence }
     this.advance()
   }
 

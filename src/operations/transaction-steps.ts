@@ -182,9 +182,9 @@ export function checkRequestSize(request: TransactionRequest): Failure | undefin
   const { if: conditions, steps, otherwise } = request
   const count = Math.max(steps.length, otherwise.length)
   if (Math.max(count, conditions.length) > TRANSACTION_OPERATIONS_MAX) {
-    const what = `the transaction has ${count} operations and ${conditions.length} conditions`
-    const most = `the maximum is ${TRANSACTION_OPERATIONS_MAX} of each. Split it`
-    return failure('too_large', `${what}; ${most}`)
+    const size = `the transaction has ${count} operations and ${conditions.length} conditions`
+    const limit = `the maximum is ${TRANSACTION_OPERATIONS_MAX} of each. Split it`
+    return failure('too_large', `${size}; ${limit}`)
   }
   let bytes = 0
   for (const check of conditions) {

@@ -59,7 +59,7 @@ interface CommitResult {
 /** The lock conditions that are satisfied. */
 type HeldLocks = ReadonlySet<Check>
 
-export type StoredOutcome = CallOutcome & { readonly ok: true; readonly kind: 'told' }
+type StoredOutcome = CallOutcome & { readonly ok: true; readonly kind: 'told' }
 
 /**
  * Runs a transaction, retrying aborted attempts until the deadline. `done` is called exactly once,
@@ -395,7 +395,7 @@ export function idempotencyOf(
 }
 
 /** The stored reads are part of the command, so they count towards its size limit. */
-export function checkIdempotentSize(
+function checkIdempotentSize(
   { checks, writes }: Work,
   { responseData }: IdempotentTransaction
 ): Failure | undefined {
@@ -415,10 +415,7 @@ export function checkIdempotentSize(
 }
 
 /** Rebuilds the outcome from the result stored under the idempotency key. */
-export function replayOutcome(
-  request: TransactionRequest,
-  outcome: StoredOutcome
-): TransactionOutcome {
+function replayOutcome(request: TransactionRequest, outcome: StoredOutcome): TransactionOutcome {
   const { result } = outcome
   if (result.type === 'not-run') return failedOutcome(notRunFailure(result.why))
   try {
@@ -474,7 +471,7 @@ function failedOutcome(why: Failure): TransactionOutcome {
  * Reads the applied indexes of the groups of `keys`. Slow groups are omitted, so that they do not
  * delay a rejection that is already certain.
  */
-export function observeGroups(
+function observeGroups(
   loop: RetryLoop,
   keys: readonly Uint8Array[],
   done: (groups: readonly ObservedGroup[]) => void

@@ -77,7 +77,7 @@ interface BufferedChange {
 }
 
 /** The state of a watch for one group. */
-export interface GroupFeed {
+interface GroupFeed {
   readonly group: GroupId
   /** The next poll requests the changes after this position. */
   after: number
@@ -494,7 +494,7 @@ export function isCompacted(
 }
 
 /** Chooses the replica to poll. A random offset spreads watches over the nodes. */
-export class NodePicker {
+class NodePicker {
   readonly #preferredNode: NodeId | undefined
   readonly #offset: number
 

@@ -23,7 +23,7 @@ interface Latency {
   readonly at: number
 }
 
-export interface PickOptions {
+interface PickOptions {
   readonly randomOffset: number
   /** Chosen if it is among the nearest nodes. */
   readonly preferred: NodeId | undefined

@@ -94,7 +94,7 @@ function readGet(call: Call, route: GroupRoute, { applied, body, waitMs }: Reply
   const isExpired =
     record !== undefined && observed !== undefined && isKnownExpired(record, observed)
   const visible = isExpired ? undefined : record
-  const quiet = absentSince === undefined ? {} : { absentSince }
+  const absence = absentSince === undefined ? {} : { absentSince }
   return {
     ok: true,
     kind: 'get',
@@ -103,7 +103,7 @@ function readGet(call: Call, route: GroupRoute, { applied, body, waitMs }: Reply
     applied,
     observedExpiry,
     stalenessMs,
-    ...quiet
+    ...absence
   }
 }
 

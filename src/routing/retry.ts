@@ -27,7 +27,7 @@ export function backOff(attempt: number, random: Random, policy = DEFAULT_BACK_O
  * - `renumber`: retry in a new session.
  * - `stop`: never retry.
  */
-export type RetryAction = 'redirect' | 'refresh' | 'later' | 'shed' | 'fail' | 'renumber' | 'stop'
+type RetryAction = 'redirect' | 'refresh' | 'later' | 'shed' | 'fail' | 'renumber' | 'stop'
 
 const RETRY_ACTIONS: Partial<Record<Code | RoutingCode, RetryAction>> = {
   not_leader: 'redirect',

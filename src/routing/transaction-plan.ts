@@ -5,7 +5,7 @@ import type { KeyResult, Vote } from '../protocol/result.ts'
 import type { Check, Work } from '../protocol/transaction.ts'
 
 /** The checks and writes of a transaction in one group. */
-export interface PlannedPart extends Work {
+interface PlannedPart extends Work {
   readonly group: GroupId
   /** The index of each write within the whole transaction. */
   readonly writeIndexes: readonly number[]

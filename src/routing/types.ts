@@ -87,7 +87,7 @@ export type CallOperation =
     }
   /** Queries the current watch position of a group. */
   | { readonly kind: 'position'; readonly group: GroupId }
-  /** Queries the placement status. */
+  /** Queries the placement status; named after its request kind. */
   | { readonly kind: 'prospect' }
 
 /** `group`, `applied` and `observedExpiry` let the caller maintain its own `MinApplied`. */

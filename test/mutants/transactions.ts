@@ -110,8 +110,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/operations/snapshot-read.ts',
-        from: 'if (found.size <= 1) done(',
-        to: 'if (found.size >= 0) done('
+        from: 'if (reads.size <= 1) done(',
+        to: 'if (reads.size >= 0) done('
       }
     ]
   },
@@ -121,8 +121,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/operations/snapshot-read.ts',
-        from: 'record === undefined && quietSince > applied',
-        to: 'record === undefined && quietSince < 0 && applied < 0'
+        from: 'record === undefined && absentSince > applied',
+        to: 'record === undefined && absentSince < 0 && applied < 0'
       }
     ]
   },

@@ -46,8 +46,8 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/operations/watcher.ts',
-        from: 'if (position === lane.asked + 1 && place < lane.skip) continue',
-        to: 'if (position === lane.asked + 1 && place < 0) continue'
+        from: 'if (position === feed.after + 1 && ordinal < feed.skip) continue',
+        to: 'if (position === feed.after + 1 && ordinal < 0) continue'
       }
     ]
   },

@@ -1,4 +1,4 @@
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { localRejection } from '../../../src/routing/call.ts'
 import { LatencyTracker } from '../../../src/routing/latency.ts'
@@ -187,7 +187,8 @@ test("the caller's minApplied replaces the session of the router", () => {
 })
 
 test('a router inside a node reads locally first, then from another node', () => {
-  const request = vi.fn<LocalNode['request']>()
+  const received: Parameters<LocalNode['request']>[] = []
+  const request: LocalNode['request'] = (...args) => received.push(args)
   const local = { self: 'nodeB', request, cancel: () => {} }
   const cluster = new ModelCluster('local', { seeds: [], local })
   cluster.start()
@@ -195,8 +196,8 @@ test('a router inside a node reads locally first, then from another node', () =>
   for (const node of NODES) cluster.link(node)
   cluster.get(1, 'key', 'eventual')
   expect(cluster.sent).toEqual([])
-  expect(request.mock.calls).toMatchObject([[{ kind: 'get', body: key }, expect.any(Function)]])
-  for (const [{ id }, onReply] of request.mock.calls) {
+  expect(received).toMatchObject([[{ kind: 'get', body: key }, expect.any(Function)]])
+  for (const [{ id }, onReply] of received) {
     onReply({ ...localRejection('not_leader', '', 0), id, epoch: 1 })
   }
   const [next] = cluster.sent

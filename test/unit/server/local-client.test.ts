@@ -1,4 +1,4 @@
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { realTimers } from '../../../src/platform/system.ts'
 import type { Reply, Request } from '../../../src/protocol/request.ts'
 import type { LocalNode } from '../../../src/routing/types.ts'
@@ -26,16 +26,16 @@ function createTransport(
 
 test('a congested link rejects large frames, but not small or local ones', async () => {
   const link = { fill: 0, sent: 0 }
-  const handle = vi.fn()
-  const transport = createTransport(link, handle)
+  const reply = { outcome: 'ok', body: new Uint8Array(0) } as Reply
+  const transport = createTransport(link, (_, respond) => respond(reply))
   const small = [new Uint8Array(1_000)]
   const large = [new Uint8Array(10), new Uint8Array(100_000)]
   expect(transport.send('other', large)).toBe(true)
   link.fill = 0.1
   expect(transport.send('other', large)).toBe(false)
   expect(transport.send('other', small)).toBe(true)
-  transport.request({ kind: 'mutate', body: large[1] } as Request, () => {})
-  await vi.waitFor(() => expect(handle).toHaveBeenCalledOnce())
+  const request = { kind: 'mutate', body: large[1] } as Request
+  expect(await new Promise((resolve) => transport.request(request, resolve))).toEqual(reply)
   expect(link.sent).toBe(2)
 })
 
