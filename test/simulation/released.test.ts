@@ -2,36 +2,88 @@ import { expect, test } from 'vitest'
 import { changeCluster, type PlacementStatusOutcome } from '../../src/operations/cluster-admin.ts'
 import { utf8 } from '../../src/protocol/bytes.ts'
 import { SYSTEM_GROUP } from '../../src/protocol/ids.ts'
+import type { ReplicaObserver } from '../../src/replication/ports.ts'
 import type { RequestRouter } from '../../src/routing/request-router.ts'
 import type { NodeServer } from '../../src/server/node.ts'
+import type { NodeDeps } from '../../src/server/ports.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { addressOf, type SimulatedNode } from '../../src/simulation/node.ts'
 import { releasedBuild } from '../processes/released.ts'
 import { awaitResult, fill, missingKeys, requestChange, startCluster } from './harness/cluster.ts'
 
-// Goal: the released build works beside this one. Method: its own nodes and clients, as they were
-// compiled then, in simulated clusters with nodes of this build.
+// Goal: the released build interoperates with this one. Method: run its compiled nodes and clients
+// in simulated clusters, with all invariant checks.
 
 interface Released {
   readonly Node: typeof NodeServer
   readonly Driver: typeof RequestRouter
 }
 
+/** Pairs of a member's current name and its name in the released build. */
+const RENAMED = [
+  ['formation', 'forming'],
+  ['observer', 'onlooker'],
+  ['onRemoved', 'dismissed'],
+  ['flushOverheadBytes', 'flushRoomBytes'],
+  ['notReadyReasons', 'unready'],
+  ['diskMonitor', 'room'],
+  ['snapshotMetadataAt', 'markAt'],
+  ['onOpened', 'opened'],
+  ['onEvent', 'passes'],
+  ['onReady', 'obeys'],
+  ['wrapRead', 'reads'],
+  ['wrapResolver', 'inquires'],
+  ['onConfirm', 'confirms'],
+  ['onSend', 'sends'],
+  ['onExecuted', 'ran'],
+  ['onApplied', 'applied'],
+  ['isExpired', 'isOver'],
+  ['pushAfterMs', 'waitedForMsMax'],
+  ['queryStatus', 'ask'],
+  ['push', 'settle']
+] as const
+
 const build = releasedBuild()
 const released = build === undefined ? undefined : await load(build.module)
 
-async function load(module: (file: string) => string): Promise<Released> {
-  const node = (await import(module('node/machine.js'))) as { NodeMachine: typeof NodeServer }
-  const client = (await import(module('client/driver.js'))) as {
-    ClientDriver: typeof RequestRouter
+/** Makes each renamed member of `object` available under both names. */
+function withAliases<T extends object>(object: T): T {
+  for (const [current, old] of RENAMED) {
+    if (current in object === old in object) continue
+    const [name, alias] = current in object ? [current, old] : [old, current]
+    const get = (): unknown => Reflect.get(object, name)
+    Object.defineProperty(object, alias, { get, enumerable: true })
   }
-  return { Node: node.NodeMachine, Driver: client.ClientDriver }
+  return object
 }
 
-/** Three nodes of the released build. */
-function formedThen(seed: string, { Node }: Released): SimulatedCluster {
+function adaptObserver(observer: ReplicaObserver): ReplicaObserver {
+  return withAliases<ReplicaObserver>({
+    ...observer,
+    onOpened: (replica) => {
+      withAliases(replica.raft)
+      observer.onOpened(replica)
+    },
+    wrapRead: (replica, read) => withAliases(observer.wrapRead(replica, withAliases(read))),
+    wrapResolver: (resolver) => withAliases(observer.wrapResolver(withAliases(resolver)))
+  })
+}
+
+async function load(module: (file: string) => string): Promise<Released> {
+  const Base: typeof NodeServer = (await import(module('node/machine.js'))).NodeMachine
+  class Node extends Base {
+    constructor(deps: NodeDeps) {
+      const observer = deps.observer && adaptObserver(deps.observer)
+      super(withAliases({ ...deps, observer, limits: withAliases({ ...deps.limits }) }))
+      withAliases(this)
+    }
+  }
+  return { Node, Driver: (await import(module('client/driver.js'))).ClientDriver }
+}
+
+function startReleasedCluster(seed: string, { Node }: Released): SimulatedCluster {
   const cluster = startCluster(seed, 3, 0, { version: 1, program: Node })
-  // What tells it from a node of this build that is only limited to version 1.
+  // Released nodes have no `versions`, unlike current nodes that are limited to version 1.
   expect(cluster.nodes.map(({ server }) => server?.versions)).toEqual(Array(3).fill(undefined))
   return cluster
 }
@@ -44,28 +96,28 @@ function replace(cluster: SimulatedCluster, node: SimulatedNode, program?: typeo
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
 }
 
-/** Counts with a client of the released build; the result ends that and says what came of it. */
+/** Increments a counter with a released client until the returned function is called. */
 function count(cluster: SimulatedCluster, { Driver }: Released): () => object {
-  const life = cluster.sim.spawn('released client')
-  const transport = cluster.network.endpoint(life, 'released', 'client', '')
+  const process = cluster.sim.spawn('released client')
+  const transport = cluster.network.endpoint(process, 'released', 'client', '')
   const seeds = cluster.nodes.map(({ name }) => addressOf(name))
-  const driver = new Driver({ ...life, transport, seeds })
+  const driver = new Driver({ ...process, transport, seeds })
   driver.start(() => {})
   const key = utf8('count')
   const failures: string[] = []
   let counted = 0
-  let isOver = false
+  let isStopped = false
   const next = (): void => {
     const operation = { type: 'increment', key, by: 1 } as const
     driver.call({ kind: 'mutate', operation }, { timeoutMs: 10_000 }, (outcome) => {
       if (outcome.ok) counted++
       else failures.push(outcome.failure.message)
-      if (!isOver) next()
+      if (!isStopped) next()
     })
   }
   next()
   return () => {
-    isOver = true
+    isStopped = true
     cluster.run(1_000)
     const value = awaitResult<string>(cluster, (done) =>
       driver.call({ kind: 'get', key, consistency: 'strong' }, { timeoutMs: 10_000 }, (outcome) => {
@@ -78,13 +130,13 @@ function count(cluster: SimulatedCluster, { Driver }: Released): () => object {
 }
 
 test.skipIf(released === undefined)(
-  'nodes are updated one by one, put back, updated and upgraded while released clients write',
+  'a released client loses no write during a rolling update, rollback and upgrade',
   () => {
-    const then = released as Released
-    const cluster = formedThen('updates', then)
+    const old = released as Released
+    const cluster = startReleasedCluster('updates', old)
     fill(cluster, 20)
-    const stop = count(cluster, then)
-    for (const program of [undefined, then.Node, undefined]) {
+    const stop = count(cluster, old)
+    for (const program of [undefined, old.Node, undefined]) {
       for (const node of cluster.nodes) replace(cluster, node, program)
       expect(cluster.nodes[0]?.server?.membership.map?.clusterVersion).toBe(1)
     }
@@ -98,13 +150,13 @@ test.skipIf(released === undefined)(
 
     const [node] = cluster.nodes as [SimulatedNode]
     node.kill(false)
-    node.program = then.Node
+    node.program = old.Node
     expect(() => node.boot()).toThrow(/format version 2.*this one knows 1/)
   }
 )
 
-test.skipIf(released === undefined)('a released node that leads is named by an upgrade', () => {
-  const cluster = formedThen('old leader', released as Released)
+test.skipIf(released === undefined)('an upgrade fails under a released leader', () => {
+  const cluster = startReleasedCluster('old leader', released as Released)
   const isLeader = ({ server }: SimulatedNode): boolean =>
     server?.host.get(SYSTEM_GROUP)?.isLeader === true
   const leader = cluster.nodes.find(isLeader)
