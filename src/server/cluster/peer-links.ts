@@ -15,14 +15,21 @@ interface DialState {
   backoffMs: number
   /** The address of the dial in progress. */
   pending: string | undefined
-  /** The link has just closed, so a refused connection means that the process has exited. */
-  isSuspect: boolean
-  /** The peer accepted the last link, so it is redialled without back-off when the link closes. */
-  isAccepted: boolean
   /** Seeds only: the node that announces this address or answered there. */
   peer: PeerId | undefined
   /** Seeds only: the node that answered the last dial. */
   answeredBy: PeerId | undefined
+}
+
+/** A node to stay linked with. */
+interface Target {
+  readonly addresses: readonly string[]
+  /** One per address, so that a dial that hangs does not delay the other addresses. */
+  readonly dials: readonly DialState[]
+  /** The link has just closed, so a refused connection means that the process has exited. */
+  isSuspect: boolean
+  /** The peer accepted the last link, so it is redialled without back-off when the link closes. */
+  isAccepted: boolean
 }
 
 /** `node` is undefined unless a linked node, or this node, answered at `address`. */
@@ -55,7 +62,7 @@ export class PeerLinks {
   readonly #isEligible: (peer: PeerId) => boolean
   readonly #verifiesSeeds: () => boolean
   readonly #seeds: DialState[]
-  readonly #targets = new Map<PeerId, DialState>()
+  readonly #targets = new Map<PeerId, Target>()
   readonly #links = new Map<PeerId, Link>()
   readonly #lostAt = new Map<PeerId, number>()
   readonly #damagedGroups = new Map<PeerId, ReadonlySet<GroupId>>()
@@ -141,7 +148,8 @@ export class PeerLinks {
     if (node === this.#transport.self || addresses.length === 0) return
     const known = this.#targets.get(node)
     if (known !== undefined && sameAddresses(known.addresses, addresses)) return
-    this.#targets.set(node, newDialState(addresses))
+    const dials = addresses.map((address) => newDialState([address]))
+    this.#targets.set(node, { addresses, dials, isSuspect: false, isAccepted: false })
   }
 
   removeTarget(node: PeerId): void {
@@ -160,9 +168,10 @@ export class PeerLinks {
     if (target !== undefined) {
       target.isSuspect = false
       target.isAccepted = false
-      target.pending = undefined
+      for (const dial of target.dials) dial.pending = undefined
     }
-    for (const state of [...this.#seeds, ...this.#targets.values()]) {
+    const dials = [...this.#targets.values()].flatMap((other) => other.dials)
+    for (const state of [...this.#seeds, ...dials]) {
       if (link.address === undefined || state.pending !== link.address) continue
       state.pending = undefined
       // Keep backing off until `markAccepted`: the peer may close the link immediately.
@@ -187,19 +196,24 @@ export class PeerLinks {
     const target = this.#targets.get(peer)
     if (target?.isAccepted !== false) return
     target.isAccepted = true
-    target.backoffMs = BACKOFF_MS_MIN
+    for (const dial of target.dials) dial.backoffMs = BACKOFF_MS_MIN
     for (const seed of this.#seeds) if (seed.peer === peer) seed.backoffMs = BACKOFF_MS_MIN
   }
 
   /** Redials quickly: a refused connection distinguishes an exited process from a network fault. */
   onLinkDown(peer: PeerId, now: number): void {
+    const address = this.#links.get(peer)?.address
     this.#links.delete(peer)
     this.#lostAt.set(peer, now)
     const target = this.#targets.get(peer)
     if (target === undefined) return
     target.isSuspect = true
-    if (target.isAccepted) this.#dial(target, now)
-    else this.#backOff(target, now, BACKOFF_MS_MAX)
+    // Start with one address: another one, such as loopback, may refuse although the peer runs.
+    const first = target.dials.find(({ addresses }) => addresses[0] === address) ?? target.dials[0]
+    for (const dial of target.dials) {
+      if (target.isAccepted && dial === first) this.#dial(dial, now)
+      else this.#backOff(dial, now, BACKOFF_MS_MAX)
+    }
   }
 
   onDialFailed(address: string, failure: DialFailure, now: number): void {
@@ -213,8 +227,9 @@ export class PeerLinks {
       seed.answeredBy = this.#transport.self
     }
     for (const [peer, target] of this.#targets) {
-      if (target.pending !== address) continue
-      this.#backOff(target, now, UNREACHABLE_BACKOFF_MS_MAX)
+      const dial = target.dials.find(({ pending }) => pending === address)
+      if (dial === undefined) continue
+      this.#backOff(dial, now, UNREACHABLE_BACKOFF_MS_MAX)
       if (failure === 'refused' && target.isSuspect && !this.#links.has(peer)) {
         target.isSuspect = false
         this.#onProcessExit(peer)
@@ -231,7 +246,7 @@ export class PeerLinks {
     for (const [peer, target] of this.#targets) {
       if (this.#links.has(peer)) continue
       const delayMs = peer < this.#transport.self ? HIGHER_ID_DELAY_MS : 0
-      if (isDue(target, now - delayMs)) this.#dial(target, now)
+      for (const dial of target.dials) if (isDue(dial, now - delayMs)) this.#dial(dial, now)
     }
   }
 
@@ -251,19 +266,19 @@ export class PeerLinks {
     if (seed.pending === address && this.#links.has(peer)) this.onDialAnswered(address, peer, now)
   }
 
-  #dial(target: DialState, now: number): void {
-    const address = target.addresses[target.next % target.addresses.length] as string
-    target.next++
-    target.pending = address
-    target.notBefore = now + target.backoffMs
+  #dial(dial: DialState, now: number): void {
+    const address = dial.addresses[dial.next % dial.addresses.length] as string
+    dial.next++
+    dial.pending = address
+    dial.notBefore = now + dial.backoffMs
     this.#transport.dial(address)
   }
 
-  #backOff(target: DialState, now: number, backoffMsMax: number): void {
-    target.pending = undefined
-    target.backoffMs = Math.min(target.backoffMs, backoffMsMax)
-    target.notBefore = now + target.backoffMs + this.#random.below(BACKOFF_MS_MIN)
-    target.backoffMs = Math.min(target.backoffMs * 2, backoffMsMax)
+  #backOff(dial: DialState, now: number, backoffMsMax: number): void {
+    dial.pending = undefined
+    dial.backoffMs = Math.min(dial.backoffMs, backoffMsMax)
+    dial.notBefore = now + dial.backoffMs + this.#random.below(BACKOFF_MS_MIN)
+    dial.backoffMs = Math.min(dial.backoffMs * 2, backoffMsMax)
   }
 }
 
@@ -274,8 +289,6 @@ function newDialState(addresses: readonly string[]): DialState {
     notBefore: 0,
     backoffMs: BACKOFF_MS_MIN,
     pending: undefined,
-    isSuspect: false,
-    isAccepted: false,
     peer: undefined,
     answeredBy: undefined
   }

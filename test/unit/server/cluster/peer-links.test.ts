@@ -7,9 +7,11 @@ import type { DialFailure, Transport } from '../../../../src/transport/transport
 
 const OWN = '/ip4/203.0.113.1/tcp/7101'
 const OTHER = '/ip4/203.0.113.2/tcp/7101'
+/** Dials to this address never complete. */
+const SILENT = '/ip4/203.0.113.3/tcp/7101'
 const TICK_MS = 100
 
-/** Every dial fails immediately with `failure`. */
+/** Other dials fail immediately with `failure`. */
 function createPeerLinks(seeds: readonly string[], failure: DialFailure) {
   const dials: { readonly address: string; readonly at: number }[] = []
   let now = 0
@@ -34,7 +36,9 @@ function createPeerLinks(seeds: readonly string[], failure: DialFailure) {
     for (const end = now + ms; now < end; now += TICK_MS) {
       const before = dials.length
       peerLinks.tick(now)
-      for (const { address } of dials.slice(before)) peerLinks.onDialFailed(address, failure, now)
+      for (const { address } of dials.slice(before)) {
+        if (address !== SILENT) peerLinks.onDialFailed(address, failure, now)
+      }
     }
   }
   return { peerLinks, dials, run }
@@ -56,4 +60,13 @@ test.each(['a', 'c'])('dials missing member %s at least once a second', (node) =
   const gaps = dials.map(({ at }, i) => at - (dials[i - 1]?.at ?? 0))
   expect(Math.max(...gaps)).toBeLessThan(1_000)
   expect(dials.length).toBeGreaterThan(60)
+})
+
+test('a silent address does not delay dials to the other addresses', () => {
+  const { peerLinks, dials, run } = createPeerLinks([], 'refused')
+  peerLinks.addTarget({ node: 'a', addresses: [SILENT, OTHER] })
+  run(60_000)
+  const times = dials.filter(({ address }) => address === OTHER).map(({ at }) => at)
+  const gaps = [...times, 60_000].map((at, i) => at - (times[i - 1] ?? 0))
+  expect(Math.max(...gaps)).toBeLessThan(1_000)
 })
