@@ -54,6 +54,7 @@ import type { RequestRouter } from '../routing/request-router.ts'
 import { checkEntry } from '../state/log-entry.ts'
 import type { Channel, DialFailure, Link, PeerId, Transport } from '../transport/transport.ts'
 import type { ClusterClock } from './cluster/cluster-clock.ts'
+import { SUPERSEDED_BY } from './cluster/duplicate-cluster.ts'
 import type { Formation } from './cluster/formation.ts'
 import type { LeaderTable } from './cluster/leader-table.ts'
 import type { LinkLog } from './cluster/link-log.ts'
@@ -224,7 +225,7 @@ export class MessageHandler {
     try {
       const frame = decodeFrame(bytes)
       if (isOlderVersion(this.#node.versions.own)) this.#requireVersion(frameSince(frame.kind))
-      if (refusal !== undefined) this.#onRefusedPeerFrame(refusal.clusterId, frame)
+      if (refusal !== undefined) this.#onRefusedPeerFrame(peer, refusal.clusterId, frame)
       else if (frame.kind === FRAME.request) this.#onRequest(peer, frame)
       else if (frame.kind === FRAME.cancel) this.#onCancel(peer, frame)
       else if (frame.kind === FRAME.relay) this.#onRelay(peer, frame)
@@ -241,11 +242,11 @@ export class MessageHandler {
   }
 
   /** Nodes of different clusters refuse each other; only the peer's own refusal is processed. */
-  #onRefusedPeerFrame(clusterId: ClusterId, { kind, head }: Frame): void {
+  #onRefusedPeerFrame(peer: PeerId, clusterId: ClusterId, { kind, head }: Frame): void {
     if (kind !== FRAME.refused) return
     const { reason, nonce } = decodeRefused(head)
     if (reason !== LOST_MEMBER_ADDRESS || nonce !== this.#bootNonce) return
-    this.#node.maps.failIfDuplicateOf(clusterId)
+    this.#node.maps.onAddressClaimed(clusterId, peer)
   }
 
   onLocalRequest(request: Request, onReply: (reply: Reply) => void): void {
@@ -281,6 +282,12 @@ export class MessageHandler {
     for (let from = 0; from < claims.length; from += DIGESTS_PER_FRAME) {
       const parts = encodeDigests(claims.slice(from, from + DIGESTS_PER_FRAME))
       for (const { peer } of this.#node.peerLinks.links()) this.#transport.send(peer, parts)
+    }
+  }
+
+  broadcastRefusal(reason: string): void {
+    for (const { nodeId, bootNonce } of this.#node.membership.hellos) {
+      this.#transport.send(nodeId, encodeRefused(reason, bootNonce))
     }
   }
 
@@ -469,8 +476,13 @@ export class MessageHandler {
    */
   #onRefused(peer: PeerId, { reason, nonce }: ReturnType<typeof decodeRefused>): void {
     this.#node.linkLog.onRefusedBy(peer, reason)
-    if (nonce === this.#bootNonce && reason === 'removed') this.#node.maps.onRemoved()
-    if (reason !== 'stale_disk' || nonce !== this.#bootNonce) return
+    if (nonce !== this.#bootNonce) return
+    const { maps, membership } = this.#node
+    if (reason === 'removed') maps.onRemoved()
+    if (reason.startsWith(SUPERSEDED_BY) && membership.map?.nodes.some(({ id }) => id === peer)) {
+      maps.stopAsDuplicateOf(reason.slice(SUPERSEDED_BY.length))
+    }
+    if (reason !== 'stale_disk') return
     throw new UnusableData(
       `node ${peer} refuses this node because its data directory is an older copy, or a copy ` +
         'of it runs elsewhere. Use the latest copy, or remove the node from the cluster and ' +

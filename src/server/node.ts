@@ -196,6 +196,7 @@ export class NodeServer implements NodeComponents {
       ...this.#deps,
       membership: this.membership,
       localReplicas: () => this.localReplicas,
+      broadcastRefusal: (reason) => this.#messages.broadcastRefusal(reason),
       onMapChange: (map) => this.#onMapChange(map),
       fatal
     })
@@ -454,6 +455,7 @@ export class NodeServer implements NodeComponents {
     const { formation, random, clock } = this.#deps
     const version = Math.min(...nodes.map(({ id }) => this.versions.of(id) ?? 1))
     const inputs = { random: random.fork('cluster'), wallMs: clock.wall(), version }
+    this.maps.onClusterFormed()
     this.#publish(createBootstrapMap(nodes, formation, inputs))
   }
 

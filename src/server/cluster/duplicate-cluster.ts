@@ -14,18 +14,34 @@ import { UnusableData } from '../data/identity.ts'
 /** Contains the id of the older cluster. The node does not start while this file exists. */
 const FILE = 'superseded-by'
 
+/** A refusal reason, followed by the older cluster's id, that stops a member of the duplicate. */
+export const SUPERSEDED_BY = 'superseded_by '
+
+/** What a node knows when another cluster claims its address for a missing member. */
+interface Claim {
+  readonly map: ClusterMap
+  readonly bootstrapMap: ClusterMap | undefined
+  readonly isFormedByThisProcess: boolean
+  /** At least two nodes of the other cluster have made the claim. */
+  readonly hasSecondClaimant: boolean
+}
+
 /**
- * Whether this node must stop after cluster `other` has claimed its address. Only a cluster that
- * was bootstrapped with one node and still has one yields, and only to an older cluster: an outside
- * claim must never stop a larger cluster.
+ * Whether this node's cluster must stop in favour of `other`.
+ *
+ * The process that formed the cluster has held its address ever since, so the missing member had it
+ * earlier: `other` is older, whatever the clocks show. But a single claimant may be a leftover of a
+ * cluster that was rebuilt on purpose, so it stops only a cluster that was formed by one node and
+ * has fewer nodes than replicas. After a restart only the timestamps in the ids remain, and these
+ * are not trusted to stop more than one node.
  */
-export function isDuplicateOf(
-  other: ClusterId,
-  { map, bootstrapMap }: { readonly map: ClusterMap; readonly bootstrapMap: ClusterMap | undefined }
-): boolean {
-  return (
-    bootstrapMap?.nodes.length === 1 && map.nodes.length === 1 && isYounger(map.clusterId, other)
-  )
+export function isDuplicateOf(other: ClusterId, claim: Claim): boolean {
+  const { clusterId, nodes, settings } = claim.map
+  const isFormedAlone = claim.bootstrapMap?.nodes.length === 1
+  if (!claim.isFormedByThisProcess) {
+    return isFormedAlone && nodes.length === 1 && isYounger(clusterId, other)
+  }
+  return claim.hasSecondClaimant || (isFormedAlone && nodes.length < Math.max(2, settings.replicas))
 }
 
 /** The marker is durable when this function returns. */
@@ -41,10 +57,9 @@ export function checkSuperseded(disk: Disk, own: ClusterId): void {
 
 export function supersededError(own: ClusterId, other: ClusterId): UnusableData {
   return new UnusableData(
-    `the data directory belongs to cluster ${own}, which this node formed without data, but ` +
-      `cluster ${other} is running and is missing the member at this address. A disk may be ` +
-      `lost or not mounted. To join ${other}, start the node with that disk or with an empty ` +
-      `data directory. To keep ${own}, remove the lost member from ${other} and delete ` +
-      `log/${FILE} in the data directory`
+    `the data directory belongs to cluster ${own}, which was formed at the address of a missing ` +
+      `member of the running cluster ${other}. A disk may be lost or not mounted. To join ` +
+      `${other}, start the node with that disk or with an empty data directory. To keep ${own}, ` +
+      `stop the nodes of ${other} and delete log/${FILE} in the data directory`
   )
 }

@@ -12,7 +12,12 @@ import {
   saveMap,
   UnusableData
 } from '../data/identity.ts'
-import { isDuplicateOf, markSuperseded, supersededError } from './duplicate-cluster.ts'
+import {
+  isDuplicateOf,
+  markSuperseded,
+  SUPERSEDED_BY,
+  supersededError
+} from './duplicate-cluster.ts'
 import type { Membership } from './membership.ts'
 
 interface MapManagerDeps {
@@ -24,6 +29,7 @@ interface MapManagerDeps {
     applyMap(map: ClusterMap): void
   }
   readonly onMapChange: (map: ClusterMap) => void
+  readonly broadcastRefusal: (reason: string) => void
   readonly fatal: (fault: Error) => void
   readonly onRemoved: (reason: Error) => void
 }
@@ -33,7 +39,8 @@ export class MapManager {
   readonly #deps: MapManagerDeps
   #isOpen = false
   #isRemoved = false
-  #claimedBy: ClusterId | undefined
+  #isFormedByThisProcess = false
+  #claim: { readonly cluster: ClusterId; readonly by: PeerId } | undefined
   #joining: ClusterId | undefined
 
   constructor(deps: MapManagerDeps) {
@@ -48,6 +55,10 @@ export class MapManager {
   /** Undefined unless this node is an initial member. */
   get bootstrapMap(): ClusterMap | undefined {
     return readBootstrapMap(this.#deps.disk)
+  }
+
+  onClusterFormed(): void {
+    this.#isFormedByThisProcess = true
   }
 
   /** Adopts `map` if it is newer than the current one. `from` is the node that sent it. */
@@ -94,12 +105,8 @@ export class MapManager {
     this.#joining ??= clusterId
     if (clusterId === this.#joining) return true
     const joining = `this node is joining cluster ${this.#joining}`
-    if (membership.map === undefined)
-      fatal(
-        new Error(
-          `${joining}, but only cluster ${clusterId} is reachable now. Restart the node to join it`
-        )
-      )
+    const advice = `only cluster ${clusterId} is reachable now. Restart the node to join that one`
+    if (membership.map === undefined) fatal(new Error(`${joining}, but ${advice}`))
     else logger.log('warn', 'cluster map rejected', { reason: `${joining}, not ${clusterId}` })
     return false
   }
@@ -109,20 +116,33 @@ export class MapManager {
     this.#isRemoved = true
   }
 
-  /** Called when cluster `other` reports that this node has the address of a missing member. */
-  failIfDuplicateOf(other: ClusterId): void {
-    const { membership, disk, logger, fatal } = this.#deps
-    const { map, isMember, identity } = membership
+  /** Node `by` of another `cluster` reports that this node has the address of a missing member. */
+  onAddressClaimed(cluster: ClusterId, by: PeerId): void {
+    const { map, isMember } = this.#deps.membership
     if (map === undefined || !isMember) return
-    if (isDuplicateOf(other, { map, bootstrapMap: this.bootstrapMap })) {
-      probe('node: stops as the duplicate of an older cluster')
-      markSuperseded(disk, other)
-      fatal(supersededError(identity.clusterId, other))
-    } else if (this.#claimedBy !== other) {
-      this.#claimedBy = other
-      const advice = 'remove the missing member from that cluster, or give it another address'
-      logger.log('warn', 'address claimed by another cluster', { cluster: other, advice })
+    if (this.#claim?.cluster !== cluster) {
+      this.#claim = { cluster, by }
+      const advice = 'check which of the two clusters has your data, and stop the other one'
+      this.#deps.logger.log('warn', 'address claimed by another cluster', { cluster, advice })
     }
+    const claim = {
+      map,
+      bootstrapMap: this.bootstrapMap,
+      isFormedByThisProcess: this.#isFormedByThisProcess,
+      hasSecondClaimant: this.#claim.by !== by
+    }
+    if (isDuplicateOf(cluster, claim)) this.stopAsDuplicateOf(cluster)
+  }
+
+  /** Also stops the linked members. The stop is graceful, so that the message reaches them. */
+  stopAsDuplicateOf(other: ClusterId): void {
+    const { membership, disk, broadcastRefusal, onRemoved } = this.#deps
+    if (this.#isRemoved || !membership.isMember) return
+    this.#isRemoved = true
+    probe('node: stops as the duplicate of an older cluster')
+    markSuperseded(disk, other)
+    broadcastRefusal(SUPERSEDED_BY + other)
+    onRemoved(supersededError(membership.identity.clusterId, other))
   }
 
   open(map: ClusterMap, done: () => void): void {
