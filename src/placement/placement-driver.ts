@@ -21,6 +21,11 @@ export interface ClusterHealth {
 
 /** After a longer gap between observations, the recorded downtimes are discarded. */
 const OBSERVATION_GAP_MS_MAX = 2_000
+/**
+ * Replaces `replaceAfterMs` for a node whose addresses another node has taken over, as after a lost
+ * disk. A wrong guess only causes moves: a node that returns is marked as up again.
+ */
+const TAKEN_OVER_MS = 5_000
 
 /** The planned nodes of each group. */
 type Target = ReadonlyMap<GroupId, readonly NodeId[]>
@@ -64,12 +69,18 @@ export class PlacementDriver {
   }
 
   /** A node is declared dead only if enough other nodes remain to take over its replicas. */
-  #declareDead({ map, now }: ClusterHealth): PlacementChange | undefined {
+  #declareDead({ map, now, isLinked }: ClusterHealth): PlacementChange | undefined {
     const { replaceAfterMs, replicas } = map.settings
     const candidates = candidateNodes(map.nodes)
     if (candidates.length <= replicas) return undefined
-    const dead = candidates.find(({ id }) => {
-      return now - (this.#unreachableSince.get(id) ?? now) >= replaceAfterMs
+    const dead = candidates.find(({ id, addresses }) => {
+      const unreachableMs = now - (this.#unreachableSince.get(id) ?? now)
+      if (unreachableMs >= replaceAfterMs) return true
+      if (unreachableMs < TAKEN_OVER_MS || addresses.length === 0) return false
+      return candidates.some(
+        (other) =>
+          isLinked(other.id) && addresses.every((address) => other.addresses.includes(address))
+      )
     })
     if (dead === undefined) return undefined
     probe('placement: a node is declared dead')

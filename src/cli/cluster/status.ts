@@ -41,7 +41,10 @@ function formatSummary(summary: Summary): readonly string[] {
       : [`version     ${clusterVersion}; all nodes know ${upgradeTo}: keymesh cluster upgrade`]),
     ...(moves.running + moves.waiting === 0
       ? []
-      : [`moves       ${moves.running} under way, ${moves.waiting} waiting`])
+      : [`moves       ${moves.running} under way, ${moves.waiting} waiting`]),
+    ...(state === 'degraded' && nodes.up >= replicas ? nodes.down : []).map(
+      (id) => `hint        if ${name(id)} will not return: keymesh cluster remove ${name(id)}`
+    )
   ]
 }
 

@@ -79,7 +79,7 @@ export class Versions {
     return (
       `the cluster stays at version ${this.cluster} because some nodes are not ready for ` +
       `version ${version}: ${blockers.join(', ')}. Update and start these nodes, or remove ` +
-      'them, then retry'
+      'them with `keymesh cluster remove NODE`, then retry'
     )
   }
 }

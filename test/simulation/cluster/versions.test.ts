@@ -144,7 +144,9 @@ test('nodes update and roll back under load until the cluster is upgraded', () =
   expect(cluster.nodes.map(versionOf)).toEqual([1, 1, 1])
   third.kill(false)
   cluster.run(1_000)
-  expect(requestChange(cluster, UPGRADE)).toMatch(/stays at version 1.* node3 is down/)
+  expect(requestChange(cluster, UPGRADE)).toMatch(
+    /stays at version 1.* node3 is down.*cluster remove/
+  )
   third.version = 1
   third.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)

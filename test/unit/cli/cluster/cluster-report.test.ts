@@ -74,6 +74,12 @@ replicas    3 wanted of each partition
 exit 0`)
 })
 
+test('status suggests removing a down node if enough nodes remain', () => {
+  const { map, ...rest } = view([A, B, B], [C])
+  const text = statusText({ ...rest, map: { ...map, settings: { ...map.settings, replicas: 2 } } })
+  expect(text).toContain('keymesh cluster remove CCCC3333')
+})
+
 test('status with full disks is degraded and exits with 0', () => {
   const clusterView = { ...view([A, B, B]), low: [A], full: [C] }
   expect(statusText(clusterView)).toBe(`degraded: 2 disks are almost full
