@@ -3,6 +3,7 @@ import { fstatSync, readFileSync, statSync } from 'node:fs'
 import process from 'node:process'
 import { addAbortSignal } from 'node:stream'
 import { checkKey } from '../client/arguments.ts'
+import { errorMessage } from '../platform/errors.ts'
 import { concatBytes, utf8 } from '../protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError } from '../protocol/errors.ts'
 import { VALUE_BYTES_MAX } from '../protocol/limits.ts'
@@ -77,7 +78,7 @@ export async function readStdin(signal: AbortSignal, limit: SizeLimit): Promise<
   } catch (error) {
     signal.throwIfAborted()
     if (error instanceof KeyMeshError) throw error
-    const reason = error instanceof Error ? error.message : String(error)
+    const reason = errorMessage(error)
     throw new InvalidOptions(`standard input cannot be read: ${reason}`, { cause: error })
   }
   return concatBytes(parts)
@@ -88,7 +89,7 @@ export function readInputFile(file: string, limit: SizeLimit): Uint8Array {
   try {
     if (statSync(file).size <= limit.bytesMax) return readFileSync(file)
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause)
+    const reason = errorMessage(cause)
     throw new InvalidOptions(`cannot read ${file}: ${reason}`, { cause })
   }
   throw tooLarge(file, limit)

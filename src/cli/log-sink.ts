@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import { constants, fstatSync, openSync, writeSync } from 'node:fs'
 import process from 'node:process'
 import { isatty } from 'node:tty'
+import { isError } from '../platform/errors.ts'
 import { formatLogEntry } from './log-format.ts'
 
 /** When more output than this is buffered, the oldest lines are dropped. */
@@ -100,7 +101,7 @@ export class LogSink {
     try {
       return this.#options.write(bytes)
     } catch (error) {
-      if (!(error instanceof Error && 'code' in error)) throw error
+      if (!(isError(error) && 'code' in error)) throw error
       return error.code === 'EAGAIN' ? 'later' : 'refused'
     }
   }

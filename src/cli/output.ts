@@ -1,4 +1,5 @@
 import process from 'node:process'
+import { isError } from '../platform/errors.ts'
 import { concatBytes } from '../protocol/bytes.ts'
 import { sinkFor } from './log-sink.ts'
 import { type CommandResult, EXIT, type StreamedResult, toCommandFailure } from './result.ts'
@@ -35,7 +36,7 @@ export async function printFailure(error: unknown, json: boolean): Promise<numbe
   }
   const failure = toCommandFailure(error)
   if (failure === undefined) {
-    const detail = error instanceof Error ? error.stack : String(error)
+    const detail = isError(error) ? error.stack : String(error)
     sinkFor(2).write(`keymesh: internal error; please report it\n${detail}\n`)
     return EXIT.fault
   }

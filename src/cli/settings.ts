@@ -1,4 +1,5 @@
 import fs, { existsSync } from 'node:fs'
+import { errorCode, errorMessage } from '../platform/errors.ts'
 import { utf8Text } from '../protocol/bytes.ts'
 import { findEncodingError, findJsonError, stripByteOrderMark } from '../protocol/json-syntax.ts'
 import { InvalidOptions } from '../server/options.ts'
@@ -235,8 +236,8 @@ function readTextFile(name: string, file: string, bytesMax: number): string {
   try {
     bytes = readSmallFile(file, bytesMax)
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause)
-    const isMissing = cause instanceof Error && 'code' in cause && cause.code === 'ENOENT'
+    const reason = errorMessage(cause)
+    const isMissing = errorCode(cause) === 'ENOENT'
     const message = `${name}: cannot read ${file}: ${reason}`
     throw new InvalidOptions(message, {
       cause: isMissing ? new MissingFile(reason, { cause }) : cause
@@ -324,7 +325,7 @@ function readSome(descriptor: number, into: Uint8Array): number | 'later' {
   try {
     return fs.readSync(descriptor, into)
   } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'EAGAIN') return 'later'
+    if (errorCode(error) === 'EAGAIN') return 'later'
     throw error
   }
 }

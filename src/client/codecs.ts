@@ -1,3 +1,4 @@
+import { isError } from '../platform/errors.ts'
 import { toUint8Array, utf8 } from '../protocol/bytes.ts'
 import { invalid } from '../protocol/errors.ts'
 import type { Codec } from './api.ts'
@@ -51,7 +52,7 @@ export function jsonOrText<V = unknown>(): Codec<V> {
       try {
         return parse(stored) as V
       } catch (error) {
-        if (error instanceof SyntaxError) return stored as V
+        if (isError(error) && error.name === 'SyntaxError') return stored as V
         throw error
       }
     }

@@ -1,6 +1,15 @@
 import { assert } from '../platform/assert.ts'
 import { transientSlab } from './slab.ts'
 
+export const JSDOM_ADVICE =
+  'run this test file in the environment "node" ' +
+  '(// @vitest-environment node, or @jest-environment node)'
+
+// This is the first module to use a global that Jest's jsdom environment removes.
+if (typeof TextEncoder === 'undefined') {
+  throw new Error(`KeyMesh needs TextEncoder, which jsdom does not provide; ${JSDOM_ADVICE}`)
+}
+
 const encoder = new TextEncoder()
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 

@@ -1,3 +1,4 @@
+import { isError } from '../platform/errors.ts'
 /**
  * `not_applied`: the request changed nothing and never will. `unknown`: it may have been applied,
  * or may still be.
@@ -219,7 +220,7 @@ export class UndecodableError extends KeyMeshError {
     const { length } = record.bytes
     const size = `${length} ${length === 1 ? 'byte' : 'bytes'}`
     // A RangeError from the codec explains which value it cannot represent.
-    const reason = cause instanceof RangeError ? ` (${cause.message})` : ''
+    const reason = isError(cause) && cause.name === 'RangeError' ? ` (${cause.message})` : ''
     const message =
       `the codec cannot decode the value of ${JSON.stringify(key)} (${size})${reason}; read ` +
       `it with the codec that wrote it, such as text, or use the error's .bytes`

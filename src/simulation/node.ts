@@ -1,4 +1,5 @@
 import { DiskFault } from '../platform/disk.ts'
+import { isError } from '../platform/errors.ts'
 import { type Logger, silentLogger } from '../platform/logger.ts'
 import type { ReplicaObserver } from '../replication/ports.ts'
 import type { FormationOptions } from '../server/cluster/membership.ts'
@@ -218,7 +219,7 @@ export class SimulatedNode {
     try {
       this.#start(process, fatal)
     } catch (error) {
-      if (!(error instanceof DiskFault || (error instanceof Error && isPermanentFault(error)))) {
+      if (!(error instanceof DiskFault || (isError(error) && isPermanentFault(error)))) {
         throw error
       }
       fatal(error)

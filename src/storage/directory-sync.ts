@@ -1,5 +1,6 @@
 import fs from 'node:fs'
 import path from 'node:path'
+import { errorCode } from '../platform/errors.ts'
 
 /**
  * Error codes of systems that cannot sync a directory: Windows, some shared folders, FUSE and
@@ -38,7 +39,7 @@ export function syncParentNow(directory: string): void {
   try {
     syncDirectoryNow(path.dirname(path.resolve(directory)))
   } catch (error) {
-    if (!(error instanceof Error && 'code' in error && error.code === 'EACCES')) throw error
+    if (errorCode(error) !== 'EACCES') throw error
   }
 }
 
@@ -53,5 +54,4 @@ export function syncDirectory(directory: string, done: (error: Error | undefined
   })
 }
 
-const isUnsupported = (error: unknown): boolean =>
-  error instanceof Error && 'code' in error && UNSUPPORTED.has(error.code)
+const isUnsupported = (error: unknown): boolean => UNSUPPORTED.has(errorCode(error))

@@ -1,3 +1,4 @@
+import { errorCode, errorMessage } from '../platform/errors.ts'
 import type { DialFailure } from './transport.ts'
 
 /** The message for each failure, printed after the address: "/ip4/…/tcp/7101: …". */
@@ -61,10 +62,10 @@ const PROBLEMS: Readonly<Record<string, readonly [ListenProblem, message: string
 
 /** Classifies the error of a failed `listen`, on a libp2p or HTTP socket. */
 export function listenFailureOf(address: string, error: unknown): ListenFailure {
-  const code = error instanceof Error && 'code' in error ? String(error.code) : ''
+  const code = errorCode(error)
   const known = Object.hasOwn(PROBLEMS, code) ? PROBLEMS[code] : undefined
   if (known !== undefined) return { address, problem: known[0], message: known[1] }
-  const message = error instanceof Error ? error.message : String(error)
+  const message = errorMessage(error)
   return { address, problem: 'other', message }
 }
 

@@ -1,4 +1,5 @@
 import type { Stream } from '@libp2p/interface'
+import { errorMessage } from '../platform/errors.ts'
 import { turnEnd } from '../platform/system.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import type { Traffic } from './traffic.ts'
@@ -127,7 +128,7 @@ export class FrameStream {
     try {
       run()
     } catch (error) {
-      this.abort(error instanceof Error ? error.message : String(error))
+      this.abort(errorMessage(error))
     }
   }
 
@@ -143,7 +144,7 @@ export class FrameStream {
       if (data instanceof Uint8Array) this.#feed(data)
       else for (const chunk of data) this.#feed(chunk)
     } catch (error) {
-      this.abort(error instanceof Error ? error.message : String(error))
+      this.abort(errorMessage(error))
     }
   }
 
@@ -176,7 +177,7 @@ export class FrameStream {
       }
       this.#queue = from === this.#queue.length ? [] : this.#queue.slice(from)
     } catch (error) {
-      this.abort(error instanceof Error ? error.message : String(error))
+      this.abort(errorMessage(error))
     }
     if (this.#retiring && this.#queue.length === 0) void this.#closeWrite()
   }
@@ -185,7 +186,7 @@ export class FrameStream {
     try {
       await this.#stream.close()
     } catch (error) {
-      this.abort(error instanceof Error ? error.message : String(error))
+      this.abort(errorMessage(error))
     }
   }
 

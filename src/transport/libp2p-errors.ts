@@ -1,4 +1,5 @@
 import type { MultiaddrConnection } from '@libp2p/interface'
+import { isError } from '../platform/errors.ts'
 import { utf8 } from '../protocol/bytes.ts'
 import { boundMethod, type NoiseFactory } from './libp2p-patches.ts'
 import type { DialFailure } from './transport.ts'
@@ -29,11 +30,16 @@ const NEGOTIATION_ERROR_NAMES = ['UnsupportedProtocolError', 'MuxerUnavailableEr
  * is returned only if every address refused the connection.
  */
 export function dialFailureOf(error: unknown): DialFailure {
-  if (error instanceof AggregateError && error.errors.length > 0) {
+  if (
+    isError(error) &&
+    'errors' in error &&
+    Array.isArray(error.errors) &&
+    error.errors.length > 0
+  ) {
     const [first, ...rest] = error.errors.map(dialFailureOf)
     return first !== undefined && rest.every((other) => other === first) ? first : 'unreachable'
   }
-  if (!(error instanceof Error)) return 'unreachable'
+  if (!isError(error)) return 'unreachable'
   const { message, name } = error
   const code = 'code' in error ? String(error.code) : ''
   if (Object.hasOwn(CODES, code)) return CODES[code] as DialFailure
@@ -70,7 +76,7 @@ export function withHandshakeErrors(factory: NoiseFactory): NoiseFactory {
 }
 
 function rejectionOf(error: unknown): string {
-  if (!(error instanceof Error)) return String(error)
+  if (!isError(error)) return String(error)
   if (error.message.startsWith('handshake stage 1')) return HANDSHAKE_ERRORS['wrong-key']
   return error.name === 'UnexpectedPeerError' ? HANDSHAKE_ERRORS['wrong-peer'] : error.message
 }

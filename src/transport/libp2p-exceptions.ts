@@ -1,4 +1,5 @@
 import type { StreamMuxerFactory } from '@libp2p/interface'
+import { isError } from '../platform/errors.ts'
 import { boundMethod, type Method, type NoiseFactory } from './libp2p-patches.ts'
 
 /** Aborts a connection at its socket. Idempotent, and never throws. */
@@ -157,7 +158,7 @@ function containListeners(target: object, abortConnection: AbortConnection): voi
 
 function contained(run: Method, abortConnection: AbortConnection): Method {
   const fail = (error: unknown): void => {
-    abortConnection(error instanceof Error ? error : new Error(String(error)))
+    abortConnection(isError(error) ? error : new Error(String(error)))
   }
   return (...args) => {
     try {

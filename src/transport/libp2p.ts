@@ -1,3 +1,4 @@
+import { JSDOM_ADVICE } from '../protocol/bytes.ts'
 import type { ListenFailure } from './errors.ts'
 import { withHandshakeErrors } from './libp2p-errors.ts'
 import { containedNoise } from './libp2p-exceptions.ts'
@@ -77,7 +78,6 @@ function checkRuntime(): void {
   // If a Buffer fails its `instanceof Uint8Array` checks, libp2p sends corrupt data.
   if (globalThis.Buffer === undefined || Buffer.alloc(0) instanceof Uint8Array) return
   throw new Error(
-    'this environment replaces the global Uint8Array of Node.js, as jsdom does; run this test ' +
-      'file in the environment "node" (// @vitest-environment node, or @jest-environment node)'
+    `this environment replaces the global Uint8Array of Node.js, as jsdom does; ${JSDOM_ADVICE}`
   )
 }

@@ -1,4 +1,5 @@
 import type { Stream } from '@libp2p/interface'
+import { errorMessage } from '../platform/errors.ts'
 import { dialFailureOf } from './libp2p-errors.ts'
 import type { Host } from './libp2p-host.ts'
 import { type Hello, PeerConnection } from './link-handshake.ts'
@@ -100,7 +101,7 @@ export class Renewals {
       const isUnsupported = dialFailureOf(error) === 'incompatible'
       if (isUnsupported) this.#closeWhenIdle(old)
       if (next === undefined) this.#retryLater(old)
-      else fail(next, error instanceof Error ? error.message : String(error))
+      else fail(next, errorMessage(error))
     }
   }
 

@@ -3,6 +3,7 @@ import { constants, hostname } from 'node:os'
 import process from 'node:process'
 import type { Lock, LockOptions } from '../../client/api.ts'
 import { LOCK_TTL_MS_DEFAULT } from '../../client/locks.ts'
+import { errorMessage } from '../../platform/errors.ts'
 import { LOCK_WAIT_MS_MAX } from '../../protocol/limits.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { withClient } from '../connection.ts'
@@ -76,9 +77,7 @@ async function runUnderLock(
       group.signal(signal)
     } catch (error) {
       // The command may run as another user. It keeps running, so the lock stays held.
-      printMessage(
-        `cannot signal ${file}: ${error instanceof Error ? error.message : String(error)}`
-      )
+      printMessage(`cannot signal ${file}: ${errorMessage(error)}`)
     }
   }
   const onLost = (): void => {

@@ -2,6 +2,7 @@ import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_pr
 import { closeSync, constants, openSync, readdirSync, readFileSync } from 'node:fs'
 import process from 'node:process'
 import { setTimeout as pause } from 'node:timers/promises'
+import { errorCode } from '../../platform/errors.ts'
 import { ignoresHangUp } from '../hang-up.ts'
 
 const POLL_MS = 50
@@ -125,7 +126,7 @@ function sendSignal(target: number, signal: NodeJS.Signals): void {
     process.kill(target, signal)
     process.kill(target, 'SIGCONT')
   } catch (error) {
-    if (!(error instanceof Error && 'code' in error && error.code === 'ESRCH')) throw error
+    if (errorCode(error) !== 'ESRCH') throw error
   }
 }
 

@@ -1,4 +1,5 @@
 import { DiskFault, isDiskDamage } from '../../platform/disk.ts'
+import { isError } from '../../platform/errors.ts'
 import { UnusableData } from '../../server/data/identity.ts'
 import type { RecoveredPartition, Recovery } from '../../server/data/recovery.ts'
 import { NODE_DEFAULTS } from '../../server/limits.ts'
@@ -39,7 +40,7 @@ export async function recover(values: SettingValues): Promise<CommandResult> {
 
 /** Strips the advice to replace the node, which applies only while its cluster is running. */
 function toRecoveryError(data: string, error: unknown): unknown {
-  if (!(error instanceof Error) || error instanceof InvalidOptions) return error
+  if (!isError(error) || error instanceof InvalidOptions) return error
   const message = error.message.replace(DATA_LOST, '').replace(REPLACE_NODE, '').trim()
   const isBadData = [UnusableData, LogCorrupt, StoreNewer].some((type) => error instanceof type)
   if (isBadData || isDiskDamage(error)) {

@@ -1,6 +1,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import process from 'node:process'
+import { isError } from '../../platform/errors.ts'
 import type { StateStore } from '../../platform/state-store.ts'
 import { systemRandom } from '../../platform/system.ts'
 import { loadHash } from '../../protocol/partitioning.ts'
@@ -164,7 +165,7 @@ async function buildCluster(data: string, work: string): Promise<Recovery> {
     const result = await new Promise<Recovery | Error>((resolve) => {
       recoverCluster({ disk, store, target, random: systemRandom() }, resolve)
     })
-    if (result instanceof Error) throw result
+    if (isError(result)) throw result
     return result
   } catch (error) {
     await closeStore(store)

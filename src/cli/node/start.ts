@@ -3,6 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { isatty } from 'node:tty'
 import { pino } from 'pino'
 import { isTemporaryFault, isUnwritable } from '../../platform/disk.ts'
+import { errorMessage, isError } from '../../platform/errors.ts'
 import type { Logger, LogLevel } from '../../platform/logger.ts'
 import { isPermanentFault } from '../../server/fault-guard.ts'
 import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../server/options.ts'
@@ -84,7 +85,7 @@ function printReady(node: RunningNode, options: NodeOptions): void {
 /** Prints the error without a stack. Exits with 1 if a restart may help, otherwise with 2. */
 export function exitWithError(error: unknown, json = false): never {
   if (error instanceof StartInterrupted) process.exit(0)
-  const message = error instanceof Error ? error.message : String(error)
+  const message = errorMessage(error)
   const retryable = !needsOperator(error)
   if (json) {
     const code = retryable ? 'unavailable' : 'invalid_argument'
@@ -96,7 +97,7 @@ export function exitWithError(error: unknown, json = false): never {
 
 /** Whether every restart would fail in the same way until an operator intervenes. */
 function needsOperator(error: unknown): boolean {
-  if (!(error instanceof Error) || isTemporary(error)) return false
+  if (!isError(error) || isTemporary(error)) return false
   return error instanceof InvalidOptions || isPermanentFault(error) || isUnwritable(error)
 }
 /** The node has already logged the fault. */
@@ -222,7 +223,7 @@ export async function retryWhileTemporary<T>(
       return await attempt()
     } catch (error) {
       const leftMs = Math.round(deadline - performance.now())
-      if (!(error instanceof Error) || !isTemporary(error) || leftMs <= 0) throw error
+      if (!isError(error) || !isTemporary(error) || leftMs <= 0) throw error
       const { message } = error
       if (message !== lastMessage)
         logger.log('warn', 'start is delayed', { reason: message, leftMs })

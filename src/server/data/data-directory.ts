@@ -1,6 +1,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault } from '../../platform/disk.ts'
+import { errorMessage } from '../../platform/errors.ts'
 import { syncDirectoryNow, syncParentNow } from '../../storage/directory-sync.ts'
 import { StoreLocked } from '../../storage/errors.ts'
 import { UnusableData } from './identity.ts'
@@ -75,7 +76,7 @@ function read(file: string): string {
   try {
     return fs.readFileSync(file, 'utf8')
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause)
+    const reason = errorMessage(cause)
     throw new DiskFault(`cannot read ${file}: ${reason}`, { cause })
   }
 }

@@ -1,4 +1,5 @@
 import { probe } from '../../platform/code-probe.ts'
+import { isError } from '../../platform/errors.ts'
 import type { Random } from '../../platform/random.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import type { ClusterMap, Placement } from '../../protocol/cluster-map.ts'
@@ -145,7 +146,7 @@ export function openState(
     scan(TRANSACTION_PREFIX, (transactions) => {
       scan(LOCK_PREFIX, (locks) => {
         const state = readState(options, { sessions, transactions, locks })
-        if (state instanceof Error) deps.fatal(state)
+        if (isError(state)) deps.fatal(state)
         else done(state)
       })
     })
