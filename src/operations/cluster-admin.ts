@@ -13,6 +13,10 @@ const STATUS_UNKNOWN = markRepeatable(
   )
 )
 
+const TOO_FEW_NODES =
+  'the number of nodes ($1) would be below the number of replicas ($2); ' +
+  'add a node first, or lower the number with "keymesh cluster set --replicas"'
+
 /** Rejection codes of the system group that are also public error codes. */
 const PUBLIC_CODES: readonly Code[] = ['unknown_node', 'too_few_nodes']
 
@@ -83,8 +87,9 @@ function markRepeatable(failed: Failure): Failure {
 /** Parses a rejection by the system group, which has the form `code: message`. */
 export function parseRejection(reason: string): Failure {
   const [name = '', ...sentence] = reason.split(': ')
-  return failure(
-    PUBLIC_CODES.find((code) => code === name) ?? 'invalid_argument',
-    sentence.join(': ')
-  )
+  // The stored text is part of the data format, so it is reworded here.
+  const message = sentence
+    .join(': ')
+    .replace(/there are (\d+) to keep (\d+) replicas.*/, TOO_FEW_NODES)
+  return failure(PUBLIC_CODES.find((code) => code === name) ?? 'invalid_argument', message)
 }

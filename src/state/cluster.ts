@@ -26,6 +26,9 @@ import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
 import { CLUSTER_MAP_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
+// The texts of rejections are part of the data format. Sessions store them and the state digest
+// covers them, so replicas of different versions would diverge if one were reworded.
+
 type SystemOperation = Extract<Operation, { type: 'register-node' | 'change-cluster' }>
 
 const MAP_BYTES_MAX = 4 * 1024 * 1024

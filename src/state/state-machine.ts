@@ -75,6 +75,7 @@ interface GroupStart {
   readonly map?: ClusterMap
 }
 
+/** These texts are stored in sessions and must be identical in all versions. */
 const wrongGroup = (why: string): Result => ({ type: 'refused', reason: `wrong_group: ${why}` })
 const NOT_A_PARTITION = wrongGroup('the system group holds no keys')
 const NOT_SYSTEM = wrongGroup('only the system group knows the nodes')

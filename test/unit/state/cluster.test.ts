@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { parseRejection } from '../../../src/operations/cluster-admin.ts'
 import {
   type ClusterMap,
   encodeNodeRecord,
@@ -119,4 +120,16 @@ test('the digest depends on the bootstrap map, which is set only once', () => {
   expect(() => on.machine.seedClusterMap(MAP)).toThrow(/seeded/)
   register(on, node('b'))
   expect(() => on.machine.begin({ index: 5, term: 1 }, Uint8Array.of())).toThrow(/begun/)
+})
+
+test('a rejection is stored with its released text and reworded for the operator', () => {
+  const on = formed({ ...MAP, settings: { ...SETTINGS, replicas: 2 } })
+  const reason =
+    'too_few_nodes: without node b there are 1 to keep 2 replicas; ' +
+    'add a node first, or ask for fewer replicas'
+  const applied = on.run({ type: 'change-cluster', change: { type: 'remove', node: 'b' } })
+  expect(applied).toEqual({ type: 'result', result: { type: 'refused', reason } })
+  expect(parseRejection(reason).message).toContain(
+    'nodes (1) would be below the number of replicas (2)'
+  )
 })
