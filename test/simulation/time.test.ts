@@ -6,9 +6,11 @@ import { CLOCK_KEY } from '../../src/server/data/node-records.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
 import { Simulator } from '../../src/simulation/simulator.ts'
+import { scaled } from '../scale.ts'
 
 // Goal: a key expires after its TTL, whatever the wall clocks of the nodes show.
 
+const SESSION_TTL_MS = scaled(60_000, 600_000)
 const HOUR_MS = 3_600_000
 const YEAR_MS = 365 * 24 * HOUR_MS
 
@@ -84,7 +86,7 @@ test.each([
   [3, 'back', -HOUR_MS]
 ])('setting all %i clocks %s does not affect TTLs', (nodes, _, ms) => {
   const cluster = startCluster('together', nodes)
-  put(cluster, 'session', 600_000)
+  put(cluster, 'session', SESSION_TTL_MS)
   shiftAll(cluster, ms)
   expect(has(cluster, 'session')).toBe(true)
   expectTimeGoesOn(cluster)
@@ -102,26 +104,26 @@ test.each([
   }
   restart(cluster)
   expect(has(cluster, 'session')).toBe(true)
-  cluster.run(600_000)
+  cluster.run(SESSION_TTL_MS)
   expect(has(cluster, 'session')).toBe(false)
 })
 
 test.each([1, 3])('setting the clocks of %i stopped nodes does not affect TTLs', (nodes) => {
   const cluster = startCluster('while stopped', nodes)
-  put(cluster, 'session', 600_000)
+  put(cluster, 'session', SESSION_TTL_MS)
   cluster.run(2_000)
   for (const node of cluster.nodes) node.kill()
   shiftAll(cluster, HOUR_MS)
-  cluster.run(300_000)
+  cluster.run(SESSION_TTL_MS / 2)
   restart(cluster)
   expect(has(cluster, 'session')).toBe(true)
-  cluster.run(300_000)
+  cluster.run(SESSION_TTL_MS / 2)
   expect(has(cluster, 'session')).toBe(false)
 })
 
 test('a machine that boots with a wrong clock adopts the cluster time', () => {
   const cluster = startCluster('one machine')
-  put(cluster, 'session', 600_000)
+  put(cluster, 'session', SESSION_TTL_MS)
   shiftAll(cluster, HOUR_MS)
   cluster.run(2_000)
   for (const node of cluster.nodes) {
@@ -139,7 +141,7 @@ test('a machine that boots with a wrong clock adopts the cluster time', () => {
 
 test('two nodes that lost their clock record expire nothing early', () => {
   const cluster = startCluster('lost notes', 5)
-  put(cluster, 'session', 600_000)
+  put(cluster, 'session', SESSION_TTL_MS)
   shiftAll(cluster, HOUR_MS)
   cluster.run(2_000)
   const [first, second, ...others] = cluster.nodes
@@ -329,4 +331,27 @@ test('an overloaded group rejects a read that has to log an expiry', () => {
   expect(refused).toMatchObject({ ok: false, failure: { code: 'overloaded' } })
   cluster.run(1_500)
   expect(has(cluster, 'short')).toBe(false)
+})
+
+test.each([
+  ['ahead', 'process', HOUR_MS],
+  ['ahead', 'machine', HOUR_MS],
+  ['behind', 'process', -HOUR_MS],
+  ['behind', 'machine', -HOUR_MS]
+])('a wiped node, a clock that is %s and a late %s expire no key', (_, restarted, ms) => {
+  const cluster = startCluster('wiped and wrong')
+  put(cluster, 'session', SESSION_TTL_MS)
+  const [wrong, late, wiped] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  for (const node of cluster.nodes) node.kill(false)
+  wrong.restartMachine()
+  wrong.setClock(ms)
+  wrong.boot()
+  wiped.replace()
+  wiped.boot()
+  cluster.run(11_000)
+  if (restarted === 'machine') late.restartMachine()
+  late.boot()
+  cluster.run(15_000)
+  expect(has(cluster, 'session')).toBe(true)
+  expectTimeGoesOn(cluster)
 })

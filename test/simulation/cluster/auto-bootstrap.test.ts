@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { readBootstrapMap, readIdentity, readMap } from '../../../src/server/data/identity.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { scaled } from '../../scale.ts'
 import { clusterOf, FormationFixture, type Options, reasons } from '../harness/formation-fixture.ts'
 
 // Goal: nodes started with identical flags form exactly one cluster, in any start order. Method:
@@ -161,7 +162,7 @@ test.each(PARTIAL_DELIVERIES)('only node $receiver gets the map; disk lost: $los
   expect(fixture.ended).toEqual([])
 })
 
-const SEEDS = Array.from({ length: 40 }, (_, i) => i)
+const SEEDS = Array.from({ length: scaled(3, 40) }, (_, i) => i)
 test.each(SEEDS)('nodes form one cluster despite random kills and wipes: seed %i', (seed) => {
   const fixture = createNodes(`chance ${seed}`)
   const random = fixture.sim.random.fork('chance')

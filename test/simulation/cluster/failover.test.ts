@@ -3,12 +3,13 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
+import { scaled } from '../../scale.ts'
 
 // Goal: after a node is killed or stopped, its groups have new leaders in less than an election
 // timeout (at least 1,100 ms). Method: measure the failover time with the latency of a busy machine
 // and with writes that make the logs differ.
 
-const ENDS = 30
+const FAILOVERS = scaled(3, 30)
 const GROUPS = 17
 const WRITE_EVERY_MS = 20
 const LED_MS_MAX = 900
@@ -49,7 +50,7 @@ test.for(['killed', 'stopped'])('the groups of a %s node fail over quickly', (ho
   const { sim } = cluster
   const moments = sim.random.fork('moments')
   keepWriting(cluster)
-  for (let i = 0; i < ENDS; i++) {
+  for (let i = 0; i < FAILOVERS; i++) {
     cluster.run(1_000 + moments.below(1_000))
     const node = cluster.nodes[i % 3] as SimulatedNode
     const began = sim.now

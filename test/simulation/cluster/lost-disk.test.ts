@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { scaled } from '../../scale.ts'
 import { clusterOf, FormationFixture, type Options, reasons } from '../harness/formation-fixture.ts'
 
 // Goal: a wiped node never serves an empty store beside a running cluster. Method: wipe the first
@@ -30,7 +31,7 @@ function loseDisk(fixture: FormationFixture, node: SimulatedNode, ms: number): v
   node.boot()
 }
 
-test.each([0, 50, 500, 2_000, 7_300, 60_000])(
+test.each(scaled([0, 2_000, 60_000], [0, 50, 500, 2_000, 7_300, 60_000]))(
   'the wiped first node joins the cluster that dials it, after %s ms down',
   (ms) => {
     const fixture = grown(`lost ${ms}`)

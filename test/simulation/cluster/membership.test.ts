@@ -3,6 +3,7 @@ import { groupOfPartition, type NodeId } from '../../../src/protocol/ids.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
+import { scaled } from '../../scale.ts'
 import {
   fill,
   hasNoMoves,
@@ -171,7 +172,7 @@ test('a replica that missed its removal does not block a move to its node', () =
 })
 
 test('a joining node can be stopped at any moment', () => {
-  for (let ms = 0; ms < 1_500; ms += 50) {
+  for (let ms = 0; ms < 1_500; ms += scaled(300, 50)) {
     const cluster = startCluster(`stops after ${ms}`, 4, 1)
     fill(cluster, 10)
     const late = cluster.nodes[3] as SimulatedNode

@@ -9,6 +9,7 @@ import { saveMap } from '../../../src/server/data/identity.ts'
 import { NUMBERS_PER_CLUSTER, type Recovery } from '../../../src/server/data/recovery.ts'
 import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import { groupOfStateKey } from '../../../src/storage/store-keys.ts'
+import { IS_LONG } from '../../scale.ts'
 import { PARTITIONS, RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { runTrial } from '../harness/recovery-trial.ts'
 
@@ -241,7 +242,8 @@ test('rejects the disk of a non-member and a damaged log, with the reason', () =
 
 test('recovery keeps complete transactions atomic and leaves no intents', () => {
   const resolved = { committed: 0, aborted: 0 }
-  for (let i = 0; i < 5; i++) {
+  const hasBoth = (): boolean => resolved.committed > 0 && resolved.aborted > 0
+  for (let i = 0; i < 5 && (IS_LONG || !hasBoth()); i++) {
     const { recovery, faults } = runTrial(`pairs ${i}`)
     expect([i, ...faults]).toEqual([i])
     resolved.committed += recovery.transactions.committed

@@ -10,6 +10,7 @@ import type { CallOperation } from '../../../src/routing/types.ts'
 import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
+import { scaled } from '../../scale.ts'
 import { routerContext } from '../harness/callers.ts'
 
 // Goal: transactions and writes on contended keys do not starve. Method: many clients on a cluster
@@ -18,7 +19,8 @@ import { routerContext } from '../harness/callers.ts'
 const A = utf8('a')
 const B = utf8('b')
 const PARTITIONS = 8
-const TOTAL_MS_MAX = 60_000
+const TRANSACTIONS_PER_CLIENT = scaled(2, 20)
+const TOTAL_MS_MAX = 3_000 * TRANSACTIONS_PER_CLIENT
 const LATENCY_MS_MAX = 1_000
 
 function startCluster(seed: string, clients: number): SimulatedCluster {
@@ -55,11 +57,13 @@ const BOTH = [A, B].flatMap((key): TransactionStep[] => [
 
 test('fifty clients read and write the same two keys, and all commit', () => {
   const cluster = startCluster('a thousand', 50)
+  const total = cluster.clients.length * TRANSACTIONS_PER_CLIENT
   const outcomes: TransactionOutcome[] = []
   for (const client of cluster.clients) {
-    for (let i = 0; i < 20; i++) run(client, BOTH, (outcome) => outcomes.push(outcome))
+    for (let i = 0; i < TRANSACTIONS_PER_CLIENT; i++)
+      run(client, BOTH, (outcome) => outcomes.push(outcome))
   }
-  expect(cluster.runTo(TOTAL_MS_MAX, () => outcomes.length === 1_000)).toBe(true)
+  expect(cluster.runTo(TOTAL_MS_MAX, () => outcomes.length === total)).toBe(true)
   expect(outcomes.filter(({ ok }) => !ok)).toEqual([])
   const seen = outcomes.map((outcome) => {
     const [first] = outcome.ok ? outcome.results : []
@@ -75,7 +79,7 @@ test('continuous writes do not starve a transaction that reads the key', () => {
     client.call(WRITE, TOTAL_MS_MAX, () => write(client))
   }
   for (const client of writers) for (let i = 0; i < 4; i++) write(client)
-  cluster.run(1_000)
+  cluster.run(scaled(200, 1_000))
   const steps: TransactionStep[] = [
     { type: 'get', key: A },
     { type: 'increment', key: B, by: 1 }
@@ -94,7 +98,7 @@ test('contending transactions do not starve a plain write', () => {
   const [writer, ...others] = cluster.clients as [SimulatedClient, ...SimulatedClient[]]
   const change = (client: SimulatedClient): void => run(client, BOTH, () => change(client))
   for (const client of others) change(client)
-  cluster.run(1_000)
+  cluster.run(scaled(200, 1_000))
   for (let i = 0; i < 5; i++) {
     let isDone = false
     writer.call(WRITE, TOTAL_MS_MAX, ({ ok }) => {

@@ -8,6 +8,7 @@ import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
+import { IS_LONG } from '../../scale.ts'
 import { type Caller, clientCaller, HttpCaller } from '../harness/callers.ts'
 
 // Goal: replicas answer `session` and `eventual` reads correctly and never understate staleness.
@@ -151,7 +152,7 @@ test('an isolated leader or follower answers and reports its staleness', () => {
 
 test('a deposed leader does not understate its staleness', () => {
   let unaware = 0
-  for (let seed = 0; seed < 12; seed++) {
+  for (let seed = 0; seed < 12 && (IS_LONG || unaware <= 10); seed++) {
     const cluster = startCluster(`replaced ${seed}`)
     put(cluster, 'one')
     cluster.run(1_500)
@@ -294,7 +295,7 @@ test('eventual reads see an expiry at once, session reads once it is logged', ()
 
 test('an expired key never reappears to a session, despite clock skew', () => {
   let early = 0
-  for (let seed = 0; seed < 6; seed++) {
+  for (let seed = 0; seed < 6 && (IS_LONG || early <= 50); seed++) {
     const cluster = startCluster(`skewed ${seed}`)
     const followers = cluster.nodes.filter((node) => !leads(node))
     // Shift gradually, because nodes ignore clock jumps.

@@ -216,7 +216,7 @@ test('node-only operations are also rejected when forwarded', () => {
   }
   cluster.runTo(6_000, () => outcomes.length === KEYS.length)
   const answers = outcomes.map((outcome) => (outcome.ok ? 'ok' : outcome.failure.message))
-  expect(new Set(answers)).toEqual(new Set(['only nodes ask for that']))
+  expect(new Set(answers)).toEqual(new Set(['only nodes may send this command']))
 })
 
 test('a version 1 client is served for the partitions that its node hosts', () => {

@@ -3,6 +3,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { CallOutcome } from '../../../src/routing/types.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
+import { scaled } from '../../scale.ts'
 
 // Goal: under overload, excess requests are rejected at once, admitted ones meet their deadline, no
 // acknowledged write is lost, and the cluster recovers quickly. Method: slow disks, and callers
@@ -98,7 +99,7 @@ test('sheds a tenfold overload, serves the rest in time and recovers', () => {
   const cluster = startCluster('overload')
   for (const { disk } of cluster.nodes) disk.syncDelayMs = 150
   const load = new Load(cluster, 3_000)
-  cluster.run(4_000)
+  cluster.run(scaled(2_000, 4_000))
   for (const { server } of cluster.nodes) {
     expect(server?.requestHandler.inFlight).toBeLessThan(2_048)
   }

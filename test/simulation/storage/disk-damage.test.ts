@@ -7,6 +7,7 @@ import { Simulator } from '../../../src/simulation/simulator.ts'
 import { DATA_PREFIX } from '../../../src/state/row-keys.ts'
 import { RecordReader } from '../../../src/storage/log-records.ts'
 import { subKeyOf } from '../../../src/storage/store-keys.ts'
+import { IS_LONG } from '../../scale.ts'
 
 // Goal: a node that lost durable data reports the loss and stops, and the cluster continues.
 // Method: damage one disk of three in each possible way.
@@ -191,7 +192,7 @@ const isRecordOfKey = (key: Uint8Array): boolean =>
 
 test('a running node exits instead of serving a corrupt record', () => {
   let ended = 0
-  for (let seed = 0; seed < 8; seed++) {
+  for (let seed = 0; seed < 8 && (IS_LONG || ended <= 2); seed++) {
     const { cluster } = startCluster(`rot ${seed}`)
     for (let i = 0; i < 6; i++) expect(put(cluster, `key${i}`, `value${i}`)).toBe(true)
     cluster.run(3_000)

@@ -6,6 +6,7 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
+import { scaled } from '../../scale.ts'
 
 // Goal: no single group can make the log of a node exceed its limit. Method: continuous writes with
 // tiny segments and a tiny limit.
@@ -32,7 +33,7 @@ function put(client: SimulatedClient, key: string, done: () => void): void {
 }
 
 /** Puts in a closed loop. `count` is the number of replies so far. */
-function putForEver(cluster: SimulatedCluster, key: string, pauseMs = 0): { count: number } {
+function putContinuously(cluster: SimulatedCluster, key: string, pauseMs = 0): { count: number } {
   const client = cluster.clients[0] as SimulatedClient
   const answered = { count: 0 }
   const next = (): void =>
@@ -56,9 +57,9 @@ const oldest = ({ disk }: SimulatedNode): string | undefined =>
 test('idle groups do not pin log segments', () => {
   const cluster = startCluster('idle groups', { nodes: 3, partitions: 1, kept: 10 })
   const before = cluster.nodes.map(oldest)
-  const answered = putForEver(cluster, 'key')
+  const answered = putContinuously(cluster, 'key')
   for (let i = 0; i < 10; i++) {
-    cluster.run(2_000)
+    cluster.run(scaled(500, 2_000))
     for (const node of cluster.nodes) expect(logBytes(node)).toBeLessThan(LIMITS.logBytesMax)
   }
   expect(answered.count).toBeGreaterThan(1_000)
@@ -67,8 +68,8 @@ test('idle groups do not pin log segments', () => {
 
 test('the size limit overrides the number of entries to keep', () => {
   const cluster = startCluster('many kept', { nodes: 3, partitions: 2, kept: 1_000_000 })
-  putForEver(cluster, 'key')
-  cluster.run(20_000)
+  putContinuously(cluster, 'key')
+  cluster.run(scaled(2_000, 20_000))
   for (const node of cluster.nodes) {
     expect(logBytes(node)).toBeLessThan(LIMITS.logBytesMax)
     expect(logBytes(node)).toBeGreaterThan(LIMITS.logBytesMax / 2 - LIMITS.segmentBytes)
@@ -91,12 +92,12 @@ test('a group without a majority does not pin log segments', () => {
   }
   for (const other of others) other.kill()
   const before = oldest(victim)
-  const answered = Array.from({ length: 16 }, (_, i) => putForEver(cluster, `key${i}`, 20))
+  const answered = Array.from({ length: 16 }, (_, i) => putContinuously(cluster, `key${i}`, 20))
   for (let i = 0; i < 10; i++) {
-    cluster.run(5_000)
+    cluster.run(scaled(500, 5_000))
     expect(logBytes(victim)).toBeLessThan(LIMITS.logBytesMax * 1.3)
   }
-  expect(Math.max(...answered.map(({ count }) => count))).toBeGreaterThan(1_000)
+  expect(Math.max(...answered.map(({ count }) => count))).toBeGreaterThan(scaled(100, 1_000))
   expect(oldest(victim)).not.toBe(before)
   expect(victim.server?.services.flusher.truncator.movedBytes).toBeGreaterThan(20_000)
   const { lastIndex } = stuck.raft.status

@@ -4,6 +4,7 @@ import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
+import { scaled } from '../../scale.ts'
 
 // Goal: entries moved out of old segments survive any crash. Method: move entries continuously and
 // kill nodes after random file changes, with and without power loss.
@@ -15,8 +16,9 @@ const LIMITS = {
   logBytesMax: 24_000,
   tailBytesMax: 256
 }
-const CHAOS_MS = 10_000
+const CHAOS_MS = scaled(5_000, 10_000)
 const KEYS = 12
+const SEEDS = scaled(1, 4)
 
 class Run {
   readonly sim: Simulator
@@ -139,13 +141,13 @@ function revive(node: SimulatedNode): void {
 test('moved entries survive kills at any change of a file', () => {
   let moved = 0
   let kills = 0
-  for (let seed = 1; seed <= 4; seed++) {
+  for (let seed = 1; seed <= SEEDS; seed++) {
     const run = new Run(`moves ${seed}`)
     run.chaos()
     run.check()
     moved += run.moved
     kills += run.kills
   }
-  expect(kills).toBeGreaterThan(30)
-  expect(moved).toBeGreaterThan(100_000)
+  expect(kills).toBeGreaterThan(scaled(3, 30))
+  expect(moved).toBeGreaterThan(scaled(12_500, 100_000))
 })

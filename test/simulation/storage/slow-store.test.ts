@@ -4,6 +4,7 @@ import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
+import { scaled } from '../../scale.ts'
 import { replicaCounts, requestChange } from '../harness/cluster.ts'
 
 // Goal: a state store that is slower than the log only reduces write throughput.
@@ -69,7 +70,7 @@ test('rejects writes to keep unflushed data bounded', () => {
   for (const node of cluster.nodes) throttle(node, 100)
   const counts = load(cluster, { bytes: 3_000, concurrency: 4 })
   let most = 0
-  for (let i = 0; i < 120; i++) {
+  for (let i = 0; i < scaled(40, 120); i++) {
     cluster.run(500)
     for (const { server } of cluster.nodes) {
       most = Math.max(most, server?.services.flusher.unflushedBytes ?? 0)
