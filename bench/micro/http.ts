@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import autocannon from 'autocannon'
 import Fastify from 'fastify'
-import type { Backend } from '../../src/http/backend.ts'
+import { type Backend, STARTING_BACKEND } from '../../src/http/backend.ts'
 import { startHttpServer } from '../../src/http/server.ts'
 import { silentLogger } from '../../src/platform/logger.ts'
 import { failure } from '../../src/protocol/errors.ts'
@@ -40,6 +40,7 @@ function stubCalls(): Backend {
     return { ...where, kind: 'get', record: { value: VALUE, revision: 17 }, stalenessMs: 0 }
   }
   return {
+    ...STARTING_BACKEND,
     call: (operation, _call, done) => {
       if (waiting.push(() => done(outcomeOf(operation))) === 1) setImmediate(flush)
       return () => {}

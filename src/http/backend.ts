@@ -13,45 +13,54 @@ export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'pri
 
 /** The interface through which the HTTP server uses its node. */
 export interface Backend {
-  call(operation: CallOperation, call: RequestOptions, done: (outcome: CallOutcome) => void): Cancel
+  call(
+    operation: CallOperation,
+    options: RequestOptions,
+    done: (outcome: CallOutcome) => void
+  ): Cancel
   transact(
     request: TransactionRequest,
-    call: OperationOptions,
+    options: OperationOptions,
     done: (outcome: TransactionOutcome) => void
   ): Cancel
-  lock(spec: LockSpec, call: OperationOptions, done: (outcome: LockOutcome) => void): Cancel
+  lock(spec: LockSpec, options: OperationOptions, done: (outcome: LockOutcome) => void): Cancel
   writeFenced(
     change: FencedChange,
-    call: OperationOptions,
+    options: OperationOptions,
     done: (outcome: FencedOutcome) => void
   ): Cancel
   /** Creates a watch without starting it. Returns undefined while the node is starting. */
-  watch?(request: Omit<WatchSpec, 'near'>, onUpdate: () => void): OpenWatch
+  watch(request: Omit<WatchSpec, 'preferredNode'>, onUpdate: () => void): OpenWatch | undefined
   /** Fails pending lock waits, so that they do not delay the shutdown. */
-  onStopping?(): void
+  onStopping(): void
   /** Whether requests to any node are being throttled. */
-  isShedding?(): boolean
+  isShedding(): boolean
   /**
    * Returns the back-off in ms for a request to the leader of `key`. After 0, the request must be
    * sent with `admitted` set, so that it is not throttled a second time.
    */
-  shedMs?(kind: 'get' | 'mutate', key: Uint8Array): number
+  shedMs(kind: 'get' | 'mutate', key: Uint8Array): number
   /** Returns undefined until the node has a cluster map. */
   view(): ClusterView | undefined
   /** Cheaper than `view().map`. */
-  map?(): ClusterMap | undefined
+  map(): ClusterMap | undefined
   /** Adopts `map` if it is newer than the node's own. */
-  updateMap?(map: ClusterMap): void
+  updateMap(map: ClusterMap): void
   /** Empty until the node has a cluster map. */
   clusterId(): ClusterId
   /** The cluster time in ms since the Unix epoch. */
   time(): number
   notReadyReasons(): readonly string[]
   /** Whether this node recently had a link to `node`. */
-  isReachable?(node: NodeId): boolean
+  isReachable(node: NodeId): boolean
   /** The node's metrics in the Prometheus text format. */
-  metrics?(): string
+  metrics(): string
 }
+
+export const NO_MAP = failure(
+  'unavailable',
+  'this node has not joined a cluster yet; retry later or use another node'
+)
 
 const STARTING = failure(
   'unavailable',
@@ -76,8 +85,16 @@ export const STARTING_BACKEND: Backend = {
     done({ ok: false, failure: STARTING })
     return () => {}
   },
+  watch: () => undefined,
+  onStopping: () => {},
+  isShedding: () => false,
+  shedMs: () => 0,
   view: () => undefined,
+  map: () => undefined,
+  updateMap: () => {},
   clusterId: () => '',
   time: () => 0,
-  notReadyReasons: () => [STARTING.message]
+  notReadyReasons: () => ['this node is starting'],
+  isReachable: () => true,
+  metrics: () => ''
 }

@@ -8,6 +8,18 @@ import { catchBadRequest, echoSessionToken, sendError } from './response.ts'
 /** Limits the total size of the bodies of all requests in progress. */
 const BODIES_BYTES_MAX = 64 * 1024 * 1024
 
+interface BodyLimits {
+  readonly bytesMax: number
+  readonly timeoutMs: number
+}
+
+/** `aborted` means that the client disconnected. */
+type Body =
+  | { readonly type: 'bytes'; readonly bytes: Uint8Array }
+  | { readonly type: 'too-large' | 'overloaded' | 'late' | 'aborted' }
+
+const EMPTY = new Uint8Array(0)
+
 /** Reads request bodies, and sends the error response if one is too large or too slow. */
 export class RequestBodies {
   readonly #reader = new BodyReader(BODIES_BYTES_MAX)
@@ -60,19 +72,7 @@ function bodyFailure(
   }
 }
 
-export interface BodyLimits {
-  readonly bytesMax: number
-  readonly timeoutMs: number
-}
-
-/** `aborted` means that the client disconnected. */
-export type Body =
-  | { readonly type: 'bytes'; readonly bytes: Uint8Array }
-  | { readonly type: 'too-large' | 'overloaded' | 'late' | 'aborted' }
-
-const EMPTY = new Uint8Array(0)
-
-export class BodyReader {
+class BodyReader {
   readonly #bytesMax: number
   #bufferedBytes = 0
 

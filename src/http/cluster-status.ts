@@ -35,7 +35,7 @@ export interface ClusterStatus {
   readonly partitions: readonly (GroupStatus & { readonly partition: number })[]
 }
 
-export type SettingsStatus = ClusterView['map']['settings'] & { readonly clusterVersion: number }
+type SettingsStatus = ClusterView['map']['settings'] & { readonly clusterVersion: number }
 
 export function clusterStatus(
   view: ClusterView,

@@ -15,7 +15,7 @@ import { type Check, writeCheck } from '../protocol/transaction.ts'
 import type { CallOutcome } from '../routing/types.ts'
 import type { EndpointName } from './api/table.ts'
 import type { Backend, OperationOptions } from './backend.ts'
-import { BadRequest } from './url-keys.ts'
+import { BadRequest } from './bad-request.ts'
 
 /** `notAfter` is the cluster time after which the request must not run. */
 export interface IdempotencyKey {
@@ -23,7 +23,7 @@ export interface IdempotencyKey {
   readonly notAfter: number
 }
 
-export interface IdempotentWrite {
+interface IdempotentWrite {
   readonly idempotencyKey: IdempotencyKey
   readonly digest: Uint8Array
   readonly operation: DataOperation
@@ -36,6 +36,11 @@ export interface IdempotentTransaction {
   readonly idempotencyKey: IdempotencyKey
   readonly digest: Uint8Array
 }
+
+/** No encoded operation starts with these tags, so different kinds of requests hash differently. */
+const TRANSACTION_TAG = 0xff
+const ENDPOINT_TAG = 0xfe
+const GET_TAG = 0
 
 /**
  * Applies a write at most once per idempotency key. First it claims the idempotency key in that
@@ -114,11 +119,6 @@ export function markRepeatable(failed: Failure): Failure {
   const message = 'the write may have been applied; retry with the same Idempotency-Key to find out'
   return { ...failed, message, repeatable: true }
 }
-
-/** No encoded operation starts with these tags, so different kinds of requests hash differently. */
-const TRANSACTION_TAG = 0xff
-const ENDPOINT_TAG = 0xfe
-const GET_TAG = 0
 
 /** Node.js decodes headers as Latin-1. `time` is the cluster time in ms. */
 export function idempotencyKeyOf(text: string, time: number): IdempotencyKey {

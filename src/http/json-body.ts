@@ -1,8 +1,10 @@
 import { Compile, type XStatic } from 'typebox/schema'
 import { utf8Text } from '../protocol/bytes.ts'
 import { findEncodingError, findJsonError, stripByteOrderMark } from '../protocol/json-syntax.ts'
-import { BadRequest, quote } from './url-keys.ts'
+import { BadRequest, quote } from './bad-request.ts'
 
+/** Limits every JSON body except that of a transaction. */
+export const JSON_BYTES_MAX = 64 * 1024
 /** Bounds the memory that `JSON.parse` allocates. The largest transaction needs under half. */
 const DELIMITERS_MAX = 65_536
 
@@ -13,6 +15,23 @@ interface ValidationError {
   readonly instancePath: string
   readonly params: object
   readonly message: string
+}
+
+/** Matches errors in one branch of a union. The error of the union itself is more useful. */
+const IN_UNION = /\/(?:anyOf|oneOf)\//
+
+const QUOTE = 0x22
+const BACKSLASH = 0x5c
+const COLON = 0x3a
+const COMMA = 0x2c
+const BRACKET = 0x5b
+const BRACE = 0x7b
+
+interface JsonParts {
+  /** The number of object fields in the text, including duplicates. */
+  readonly fields: number
+  /** The number of `:`, `,`, `[` and `{` outside strings, which bounds the number of values. */
+  readonly delimiters: number
 }
 
 /** Compiles `schema` into a parser that throws BadRequest. An empty body counts as `{}`. */
@@ -50,9 +69,6 @@ function parseJson(body: Uint8Array): unknown {
 }
 
 const invalidBody = (problem = 'is not JSON'): BadRequest => new BadRequest(`the body ${problem}`)
-
-/** Matches errors in one branch of a union. The error of the union itself is more useful. */
-const IN_UNION = /\/(?:anyOf|oneOf)\//
 
 function toBadRequest(
   schema: object,
@@ -118,20 +134,6 @@ function titleAt(schema: object, path: readonly string[]): string | undefined {
       title = String(current.title)
   }
   return title
-}
-
-const QUOTE = 0x22
-const BACKSLASH = 0x5c
-const COLON = 0x3a
-const COMMA = 0x2c
-const BRACKET = 0x5b
-const BRACE = 0x7b
-
-export interface JsonParts {
-  /** The number of object fields in the text, including duplicates. */
-  readonly fields: number
-  /** The number of `:`, `,`, `[` and `{` outside strings, which bounds the number of values. */
-  readonly delimiters: number
 }
 
 /** The counts are meaningless if `text` is not JSON. */

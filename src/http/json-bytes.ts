@@ -1,7 +1,7 @@
 import { assert } from '../platform/assert.ts'
 import { utf8, utf8Text } from '../protocol/bytes.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../protocol/limits.ts'
-import { BadRequest } from './url-keys.ts'
+import { BadRequest } from './bad-request.ts'
 
 /** A key or value in JSON. A string stands for its UTF-8 bytes. */
 export type JsonBytes = string | { readonly base64: string }

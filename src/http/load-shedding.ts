@@ -15,7 +15,7 @@ const REJECTION = buildRejection(
   `the leader of this key's partition is overloaded. ${CODES.overloaded.advice}`
 )
 
-export interface LoadShedderDeps {
+interface LoadShedderDeps {
   readonly backend: () => Backend
   readonly checkAccess: AccessCheck
   readonly onRejected: (endpoint: EndpointName) => void
@@ -35,13 +35,13 @@ export class LoadShedder {
   /** Returns true if it sent a 429 response. */
   tryReject(request: IncomingMessage, response: ServerResponse): boolean {
     const backend = this.#deps.backend()
-    if (backend.isShedding?.() !== true) return false
+    if (!backend.isShedding()) return false
     const target = leaderRequestOf(request)
     const { headers, url = '' } = request
     if (target === undefined || !isPlain(headers)) return false
     if (this.#deps.checkAccess(headers, url) !== undefined) return false
     const { endpoint, kind, key } = target
-    if ((backend.shedMs?.(kind, key) ?? 0) === 0) {
+    if (backend.shedMs(kind, key) === 0) {
       ;(request as AdmittedRequest)[ADMITTED] = true
       return false
     }

@@ -24,6 +24,30 @@ const CLIENT_CLOSED_STATUS = '499'
 
 const errorCodes = new WeakMap<ServerResponse, string>()
 
+const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
+
+/** The sampling interval for event-loop delays. */
+const RESOLUTION_MS = 10
+/** The longest interval that Node.js accepts; it effectively disables sampling. */
+const NEVER_MS = 2 ** 31 - 1
+const NS_PER_SECOND = 1e9
+
+/** Event-loop delays between two scrapes, in seconds. */
+interface EventLoopDelays {
+  readonly min: number
+  readonly max: number
+  readonly mean: number
+  readonly stddev: number
+  readonly p50: number
+  readonly p90: number
+  readonly p99: number
+}
+
+/** `delays` is undefined until the first sample. */
+interface DelaySource {
+  readonly delays: EventLoopDelays | undefined
+}
+
 /** Sets the `code` label under which `response` is counted. */
 export function recordErrorCode(response: ServerResponse, code: string): void {
   errorCodes.set(response, code)
@@ -115,12 +139,10 @@ export async function sendMetrics(
   metrics: HttpMetrics,
   backend: Backend
 ): Promise<void> {
-  const ofProcess = await processMetrics()
-  const nodeText = (backend.metrics?.() ?? '') + metricsText(HTTP_METRICS, metrics)
-  await reply.type(METRICS_TYPE).send(`${nodeText}${ofProcess}`)
+  const processText = await processMetrics()
+  const nodeText = backend.metrics() + metricsText(HTTP_METRICS, metrics)
+  await reply.type(METRICS_TYPE).send(`${nodeText}${processText}`)
 }
-
-export const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 /** Renders `metrics` in the Prometheus text format. */
 export function metricsText<S>(metrics: readonly Metric<S>[], source: S): string {
@@ -175,28 +197,6 @@ function escapeLabel(text: string): string {
 
 function escapeHelp(text: string): string {
   return text.replace(/\\/g, '\\\\').replace(/\n/g, '\\n')
-}
-
-/** The sampling interval for event-loop delays. */
-const RESOLUTION_MS = 10
-/** The longest interval that Node.js accepts; it effectively disables sampling. */
-const NEVER_MS = 2 ** 31 - 1
-const NS_PER_SECOND = 1e9
-
-/** Event-loop delays between two scrapes, in seconds. */
-export interface EventLoopDelays {
-  readonly min: number
-  readonly max: number
-  readonly mean: number
-  readonly stddev: number
-  readonly p50: number
-  readonly p90: number
-  readonly p99: number
-}
-
-/** `delays` is undefined until the first sample. */
-interface DelaySource {
-  readonly delays: EventLoopDelays | undefined
 }
 
 /** Uses the metric names of prom-client. */
@@ -260,9 +260,9 @@ class ProcessMetrics {
   }
 }
 
-let ofProcess: ProcessMetrics | undefined
+let collector: ProcessMetrics | undefined
 
 export async function processMetrics(): Promise<string> {
-  ofProcess ??= new ProcessMetrics()
-  return await ofProcess.text()
+  collector ??= new ProcessMetrics()
+  return await collector.text()
 }

@@ -2,11 +2,19 @@ import { type KeyRange, resolveRange } from '../client/arguments.ts'
 import { compareBytes, concatBytes, utf8 } from '../protocol/bytes.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import type { KeySpan } from '../protocol/scan.ts'
-import { BadRequest, quoteValue, readBase64url } from './url-keys.ts'
-
-type Encoding = 'base64url' | undefined
+import { BadRequest, quoteValue } from './bad-request.ts'
+import { type Encoding, readBase64url } from './url-keys.ts'
 
 const NO_PREFIX = new Uint8Array(0)
+
+// Nodes keep no state for a cursor, so any node can continue a scan. A cursor is the base64url of
+//
+//   version (01) · direction (00 forward, 01 reverse) · bound
+//
+// The bound is the inclusive start of the remaining range, or in reverse its exclusive end.
+
+const VERSION = 1
+const HEAD_BYTES = 2
 
 /** Throws BadRequest. */
 export function rangeOf(
@@ -28,15 +36,6 @@ function decodeBound(text: string, name: string, encoding: Encoding): Uint8Array
   const message = `${name} has ${bound.length} bytes; the maximum is ${KEY_BYTES_MAX}`
   throw new BadRequest(message, 'too_large')
 }
-
-// Nodes keep no state for a cursor, so any node can continue a scan. A cursor is the base64url of
-//
-//   version (01) · direction (00 forward, 01 reverse) · bound
-//
-// The bound is the inclusive start of the remaining range, or in reverse its exclusive end.
-
-const VERSION = 1
-const HEAD_BYTES = 2
 
 /** In a reverse scan, `rest` must have an end. */
 export function encodeCursor(rest: KeySpan, reverse: boolean): string {

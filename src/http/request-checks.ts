@@ -1,11 +1,17 @@
 import { hash, timingSafeEqual } from 'node:crypto'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { type Failure, failure } from '../protocol/errors.ts'
-import { quoteValue } from './url-keys.ts'
+import { quoteValue } from './bad-request.ts'
 import { authorityOf } from './url-router.ts'
 
 /** Returns a failure if access is denied. `url` is the raw request target. */
 export type AccessCheck = (headers: IncomingHttpHeaders, url: string) => Failure | undefined
+
+/** An error from the HTTP parser of Node.js. */
+interface ParserError extends Error {
+  readonly code?: string
+  readonly reason?: string
+}
 
 /** Without a token, every client is allowed except web pages of other origins. */
 export function createAccessCheck(listenHost: string, token: string | undefined): AccessCheck {
@@ -117,12 +123,6 @@ function countHostHeaders(rawHeaders: readonly string[]): number {
     if (name.length === 4 && name.toLowerCase() === 'host') hosts++
   }
   return hosts
-}
-
-/** An error from the HTTP parser of Node.js. */
-interface ParserError extends Error {
-  readonly code?: string
-  readonly reason?: string
 }
 
 export function parserFailure({ code, reason }: ParserError, headerBytesMax: number): Failure {

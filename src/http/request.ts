@@ -4,7 +4,8 @@ import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
 import { SESSION_HEADERS } from './api/schemas.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint, IntegerSchema, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
-import { BadRequest, decodeUrlKey, quote, quoteValue, truncate } from './url-keys.ts'
+import { BadRequest, quote, quoteValue, truncate } from './bad-request.ts'
+import { decodeUrlKey } from './url-keys.ts'
 import { createRouter, type Target } from './url-router.ts'
 
 const TARGET = Symbol('target')
@@ -12,6 +13,63 @@ const TARGET = Symbol('target')
 type RoutedRequest = IncomingMessage & { [TARGET]?: Target<EndpointName> }
 
 const route = createRouter<EndpointName>(API)
+
+/** A single-key request that only the partition's leader can serve. */
+interface LeaderRequest {
+  readonly endpoint: EndpointName
+  readonly kind: 'get' | 'mutate'
+  readonly key: Uint8Array
+}
+
+const KINDS: Partial<Record<EndpointName, LeaderRequest['kind']>> = {
+  get: 'get',
+  put: 'mutate',
+  delete: 'mutate',
+  increment: 'mutate',
+  touch: 'mutate'
+}
+
+interface ParsedRequest<C extends Endpoint> {
+  readonly query: ValuesOf<C['query']>
+  readonly headers: ValuesOf<C['headers']>
+  readonly timeoutMs: number
+}
+
+interface ParsedKeyRequest<C extends Endpoint> extends ParsedRequest<C> {
+  readonly key: Uint8Array
+}
+
+/** Clients may send their session token to any endpoint. */
+const IGNORABLE_HEADERS: readonly string[] = Object.keys(SESSION_HEADERS)
+
+const IDEMPOTENCY_HEADER = 'idempotency-key'
+
+/** These headers change the meaning of a request, so endpoints must support or reject them. */
+const SEMANTIC_HEADERS: readonly string[] = [
+  ...new Set([
+    ...Object.values<Endpoint>(API).flatMap(({ headers }) => Object.keys(headers)),
+    'if-match',
+    'if-none-match',
+    IDEMPOTENCY_HEADER
+  ])
+].filter((name) => !IGNORABLE_HEADERS.includes(name))
+
+/**
+ * Ignoring these would store a partial body as the whole value (RFC 9110, 14.5) or skip a
+ * condition. Keys have no modification time.
+ */
+const UNSUPPORTED_WRITE_HEADERS: readonly string[] = ['content-range', 'if-unmodified-since']
+
+interface EncodingParameter {
+  readonly encoding: { readonly type: 'string'; readonly enum: readonly ['base64url'] }
+}
+
+/** Throws BadRequest. */
+type ParameterReader = (name: string, text: string) => unknown
+
+type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
+
+const NONE: Readonly<Record<string, never>> = Object.freeze({})
 
 /**
  * Routes `request` and returns the path under which Fastify knows its endpoint. Fastify must not
@@ -37,21 +95,6 @@ export function pathParameterOf(request: FastifyRequest): string {
   return (request.raw as RoutedRequest)[TARGET]?.key ?? ''
 }
 
-/** A single-key request that only the partition's leader can serve. */
-export interface LeaderRequest {
-  readonly endpoint: EndpointName
-  readonly kind: 'get' | 'mutate'
-  readonly key: Uint8Array
-}
-
-const KINDS: Partial<Record<EndpointName, LeaderRequest['kind']>> = {
-  get: 'get',
-  put: 'mutate',
-  delete: 'mutate',
-  increment: 'mutate',
-  touch: 'mutate'
-}
-
 /** Returns undefined for other requests, and if the query would have to be parsed. */
 export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undefined {
   const { method = '', url = '' } = request
@@ -66,37 +109,6 @@ export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undef
     return undefined
   }
 }
-
-export interface ParsedRequest<C extends Endpoint> {
-  readonly query: ValuesOf<C['query']>
-  readonly headers: ValuesOf<C['headers']>
-  readonly timeoutMs: number
-}
-
-export interface ParsedKeyRequest<C extends Endpoint> extends ParsedRequest<C> {
-  readonly key: Uint8Array
-}
-
-/** Clients may send their session token to any endpoint. */
-const IGNORABLE_HEADERS: readonly string[] = Object.keys(SESSION_HEADERS)
-
-const IDEMPOTENCY_HEADER = 'idempotency-key'
-
-/** These headers change the meaning of a request, so endpoints must support or reject them. */
-const SEMANTIC_HEADERS: readonly string[] = [
-  ...new Set([
-    ...Object.values<Endpoint>(API).flatMap(({ headers }) => Object.keys(headers)),
-    'if-match',
-    'if-none-match',
-    IDEMPOTENCY_HEADER
-  ])
-].filter((name) => !IGNORABLE_HEADERS.includes(name))
-
-/**
- * Ignoring these would store a partial body as the whole value (RFC 9110, 14.5) or skip a
- * condition. Keys have no modification time.
- */
-const UNSUPPORTED_WRITE_HEADERS: readonly string[] = ['content-range', 'if-unmodified-since']
 
 /** Returns a parser for the query and headers of `endpoint`. The parser throws BadRequest. */
 export function requestReader<C extends Endpoint>(
@@ -129,17 +141,6 @@ export function keyRequestReader<
     return { query, headers, timeoutMs, key }
   }
 }
-
-interface EncodingParameter {
-  readonly encoding: { readonly type: 'string'; readonly enum: readonly ['base64url'] }
-}
-
-/** Throws BadRequest. */
-type ParameterReader = (name: string, text: string) => unknown
-
-type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
-
-const NONE: Readonly<Record<string, never>> = Object.freeze({})
 
 /** The returned parser throws BadRequest for unknown, repeated and invalid parameters. */
 export function queryReader<P extends Parameters>(parameters: P): (url: string) => ValuesOf<P> {

@@ -1,9 +1,9 @@
 import type { FastifyReply } from 'fastify'
 import type { Cancel } from '../platform/clock.ts'
-import type { ClusterMap } from '../protocol/cluster-map.ts'
 import { CODES, type Failure, failure, isRetryable } from '../protocol/errors.ts'
 import { formatTransactionId, type TransactionRef } from '../protocol/transaction.ts'
 import type { Backend } from './backend.ts'
+import { BadRequest } from './bad-request.ts'
 import { recordErrorCode } from './metrics.ts'
 import {
   decodeToken,
@@ -13,7 +13,30 @@ import {
   stateAfter,
   type TokenCluster
 } from './session-token.ts'
-import { BadRequest } from './url-keys.ts'
+
+/** The client's session at the start of a request. */
+export interface HttpSession {
+  readonly state: SessionState
+  readonly cluster: TokenCluster
+}
+
+interface ErrorResponse {
+  readonly status: number
+  readonly headers: Readonly<Record<string, string>>
+  readonly body: {
+    readonly error: {
+      readonly code: string
+      readonly message: string
+      readonly outcome: string
+      readonly retryable: boolean
+      readonly id?: string
+      readonly owner?: string
+      readonly since?: number
+    }
+  }
+}
+
+const RETRY_AFTER_MS_DEFAULT = 1_000
 
 export function sendError(
   reply: FastifyReply,
@@ -45,12 +68,6 @@ export function echoSessionToken(reply: FastifyReply): void {
   if (token !== undefined && isToken(token)) reply.header('keymesh-session', token)
 }
 
-/** The client's session at the start of a request. */
-export interface HttpSession {
-  readonly state: SessionState
-  readonly cluster: TokenCluster
-}
-
 /** Throws BadRequest. */
 export function readSession(reply: FastifyReply, backend: Backend): HttpSession {
   const token = reply.request.headers['keymesh-session']?.toString()
@@ -61,8 +78,7 @@ export function readSession(reply: FastifyReply, backend: Backend): HttpSession 
 }
 
 export function clusterOf(backend: Backend): TokenCluster {
-  const map = (): ClusterMap | undefined => (backend.map ? backend.map() : backend.view()?.map)
-  return { id: backend.clusterId(), map }
+  return { id: backend.clusterId(), map: () => backend.map() }
 }
 
 /** Sets the response's session token to include `groups`; see `stateAfter`. */
@@ -93,24 +109,6 @@ export function runCancellable<O>(
     if (!isDone) cancel()
   })
 }
-
-export interface ErrorResponse {
-  readonly status: number
-  readonly headers: Readonly<Record<string, string>>
-  readonly body: {
-    readonly error: {
-      readonly code: string
-      readonly message: string
-      readonly outcome: string
-      readonly retryable: boolean
-      readonly id?: string
-      readonly owner?: string
-      readonly since?: number
-    }
-  }
-}
-
-const RETRY_AFTER_MS_DEFAULT = 1_000
 
 /** The id of `transaction` lets the client query an unknown outcome. */
 export function errorResponseOf(failed: Failure, transaction?: TransactionRef): ErrorResponse {

@@ -13,10 +13,12 @@ import { openApiDocument } from './api/openapi.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
 import { type Backend, STARTING_BACKEND } from './backend.ts'
+import { BadRequest, quoteValue } from './bad-request.ts'
 import { RequestBodies } from './body.ts'
-import { Connections, closeGracefully, QUEUED_MAX, RequestPipeline } from './connections.ts'
+import { Connections, closeGracefully } from './connections.ts'
 import { LoadShedder } from './load-shedding.ts'
 import { HttpMetrics, sendMetrics } from './metrics.ts'
+import { QUEUED_MAX, RequestPipeline } from './pipeline.ts'
 import { endpointOf, internalPath, internalUrl, requestReader } from './request.ts'
 import {
   type AccessCheck,
@@ -33,9 +35,8 @@ import { TransactionRoutes } from './routes/transactions.ts'
 import { WatchRoutes } from './routes/watch.ts'
 import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
 import { ensureTrace } from './tracing.ts'
-import { BadRequest, quoteValue } from './url-keys.ts'
 
-export interface HttpOptions {
+interface HttpOptions {
   readonly address: { readonly host: string; readonly port: number }
   /** The bearer token that clients must send, if any. */
   readonly token: string | undefined
@@ -61,6 +62,15 @@ const REQUEST_TIMEOUT_MS = 60_000
  */
 const KEEP_ALIVE_MS = 620_000
 const TIMEOUT_CHECK_MS = 2_000
+
+type Handler = (request: FastifyRequest, reply: FastifyReply) => void
+
+type Handlers = Readonly<Record<EndpointName, Handler>>
+
+const CONNECTIONS_MAX = 10_000
+/** File descriptors reserved for LevelDB, the log, and links to nodes and clients. */
+const RESERVED_FILES = 3_500
+const FILE_SHARE_MIN = 1 / 4
 
 /** Rejects if it cannot listen on `address`. */
 export async function startHttpServer({
@@ -103,7 +113,7 @@ export async function startHttpServer({
     },
     stop: async (graceMs) => {
       watches.end()
-      backend.onStopping?.()
+      backend.onStopping()
       await connections.end(graceMs)
       await app.close()
     }
@@ -225,10 +235,6 @@ function addRequestChecks(app: FastifyInstance, checkAccess: AccessCheck): void 
   }
 }
 
-type Handler = (request: FastifyRequest, reply: FastifyReply) => void
-
-type Handlers = Readonly<Record<EndpointName, Handler>>
-
 function addRoutes(app: FastifyInstance, handlers: Handlers): void {
   for (const name of Object.keys(handlers) as EndpointName[]) {
     const { method, head }: Endpoint = API[name]
@@ -315,11 +321,6 @@ function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
     }
   })
 }
-
-const CONNECTIONS_MAX = 10_000
-/** File descriptors reserved for LevelDB, the log, and links to nodes and clients. */
-const RESERVED_FILES = 3_500
-const FILE_SHARE_MIN = 1 / 4
 
 /** Keeps HTTP from using all file descriptors: the node stops if its store cannot open a file. */
 export function connectionLimit(filesMax: number): number {

@@ -4,7 +4,7 @@ import { type ClusterId, type GroupId, groupOfPartition } from '../protocol/ids.
 import { partitionOf } from '../protocol/partitioning.ts'
 import { isKnownExpired, mergeExpiries, type ObservedExpiry } from '../protocol/read.ts'
 import type { CallOperation, CallOutcome, MinApplied } from '../routing/types.ts'
-import { BadRequest, quoteValue } from './url-keys.ts'
+import { BadRequest, quoteValue } from './bad-request.ts'
 
 // A session token records, per group, the highest applied index and the expiries that an HTTP
 // client has observed, so that any node can continue the session:
@@ -36,7 +36,7 @@ const CLUSTER_DIGITS = 16
 const BASE = 36
 const GROUP_MAX = 0xffff_ffff
 
-export type MinAppliedByGroup = ReadonlyMap<GroupId, MinApplied>
+type MinAppliedByGroup = ReadonlyMap<GroupId, MinApplied>
 
 export interface SessionState {
   readonly minApplied: MinAppliedByGroup
@@ -55,6 +55,18 @@ interface MapSummary {
 }
 
 const EMPTY_SESSION: SessionState = { minApplied: new Map() }
+
+interface GroupProgress extends MinApplied {
+  readonly group: GroupId
+}
+
+type Read = Extract<CallOperation, { readonly kind: 'get' }>
+
+interface SessionCall {
+  readonly operation: CallOperation
+  /** Identifies records that the client has seen expire but the reply may still contain. */
+  readonly observedExpiry: ObservedExpiry | undefined
+}
 
 /** Checks the syntax only, not the cluster id. */
 export function isToken(text: string): boolean {
@@ -101,10 +113,6 @@ function decodeGroups(parts: string): MinAppliedByGroup {
 function decodeExpiry([revision, time]: readonly string[]): ObservedExpiry | undefined {
   if (revision === undefined || time === undefined) return undefined
   return { revision: decodeNumber(revision), expiresAt: decodeNumber(time) }
-}
-
-interface GroupProgress extends MinApplied {
-  readonly group: GroupId
 }
 
 /** Merges `groups` into the session. With `isEventual`, they may be older than the session. */
@@ -162,14 +170,6 @@ export function encodeToken(
 export function shortenToken(token: string, cluster: TokenCluster): string {
   if (token.length <= TOKEN_LENGTH_MAX || !isToken(token)) return token
   return encodeToken(decodeToken(token, ''), { ...cluster, id: token.split('.')[1] ?? '' }) ?? token
-}
-
-type Read = Extract<CallOperation, { readonly kind: 'get' }>
-
-export interface SessionCall {
-  readonly operation: CallOperation
-  /** Identifies records that the client has seen expire but the reply may still contain. */
-  readonly observedExpiry: ObservedExpiry | undefined
 }
 
 /** Bounds a `session` read by the client's token instead of the node's shared local session. */

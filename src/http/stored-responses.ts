@@ -42,6 +42,16 @@ const STORE_TIMEOUT_MS_MIN = 1_000
 const LOCK_TTL_MS = 10_000
 const [LOCK_PREFIX, LOCK_SUFFIX] = [utf8('idempotency key {'), utf8('}')]
 
+const BUSY = failure(
+  'unavailable',
+  'a request with this Idempotency-Key is still in progress; retry to get its response'
+)
+
+const NOT_STORED: ChangeOutcome = {
+  ok: false,
+  failure: markRepeatable(failure('unknown_outcome', '', 'unknown'))
+}
+
 /**
  * Runs a change that takes several commands. With an idempotency key, a retry gets the response of
  * the first request. Cancelling has no effect once the response is being stored.
@@ -179,16 +189,6 @@ class IdempotentChange {
 function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
   const name = concatBytes([LOCK_PREFIX, key, LOCK_SUFFIX])
   return { key: name, guard: true, shared: false, ttlMs: LOCK_TTL_MS, waitMs, owner: '' }
-}
-
-const BUSY = failure(
-  'unavailable',
-  'a request with this Idempotency-Key is still in progress; retry to get its response'
-)
-
-const NOT_STORED: ChangeOutcome = {
-  ok: false,
-  failure: markRepeatable(failure('unknown_outcome', '', 'unknown'))
 }
 
 /** Returns the stored response or the rejection of the idempotency key, if there is either. */

@@ -6,6 +6,19 @@ const TRACE_BYTES = 16
 
 type TracedRequest = IncomingMessage & { [TRACE]?: string }
 
+export const TRACE_HEADER = 'keymesh-trace'
+
+/**
+ * W3C Trace Context, section 3.2: version, trace id, parent id and flags, in lower case. Version ff
+ * and all-zero ids are invalid. Only versions after 00 may have more fields. A comma means that the
+ * header was repeated, which makes it invalid.
+ */
+const TRACEPARENT =
+  /^(?!ff)([0-9a-f]{2})-(?!0{32})([0-9a-f]{32})-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}(-[^,]*)?$/
+const REQUEST_ID = /^[A-Za-z0-9._:=+/-]{1,64}$/
+
+type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
+
 /** Reads the trace id and echoes it in the response. With `always`, generates a missing id. */
 export function beginTrace(request: FastifyRequest, reply: FastifyReply, always: boolean): void {
   const trace = parseTraceId(request.headers)
@@ -31,19 +44,6 @@ function setTrace(request: FastifyRequest, reply: FastifyReply, trace: string): 
   reply.header(TRACE_HEADER, trace)
   return trace
 }
-
-export const TRACE_HEADER = 'keymesh-trace'
-
-/**
- * W3C Trace Context, section 3.2: version, trace id, parent id and flags, in lower case. Version ff
- * and all-zero ids are invalid. Only versions after 00 may have more fields. A comma means that the
- * header was repeated, which makes it invalid.
- */
-const TRACEPARENT =
-  /^(?!ff)([0-9a-f]{2})-(?!0{32})([0-9a-f]{32})-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}(-[^,]*)?$/
-const REQUEST_ID = /^[A-Za-z0-9._:=+/-]{1,64}$/
-
-type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
 
 /** Returns the trace id of `traceparent`, else `x-request-id`, else ''. Ignores invalid values. */
 export function parseTraceId(headers: Headers): string {

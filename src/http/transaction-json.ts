@@ -8,16 +8,15 @@ import type {
 import type { Result } from '../protocol/result.ts'
 import { type Check, formatTransactionId } from '../protocol/transaction.ts'
 import { TRANSACTION_BODY } from './api/transactions.ts'
+import { BadRequest } from './bad-request.ts'
 import { jsonReader } from './json-body.ts'
 import { bytesOf, checkSize, type JsonBytes, jsonBytes } from './json-bytes.ts'
-import { BadRequest, readBase64url } from './url-keys.ts'
+import { type Encoding, readBase64url } from './url-keys.ts'
 
 // The JSON form of transactions, shared by the HTTP API and the command line.
 
 /** Fits the largest transaction (8 MiB) even if JSON escapes triple its size. */
 export const TRANSACTION_BODY_BYTES_MAX = 25 * 1024 * 1024
-
-type Encoding = 'base64url' | undefined
 
 export type TransactionState = 'pending' | 'committed' | 'aborted' | 'unknown'
 

@@ -1,11 +1,15 @@
 import { utf8, utf8Text } from '../protocol/bytes.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
+import { BadRequest, quoteValue } from './bad-request.ts'
+
+/** How keys are written in a request. The default is UTF-8. */
+export type Encoding = 'base64url' | undefined
 
 /** Printable ASCII without `%` and without a leading dot. */
 const PLAIN = /^[\x20-\x24\x26-\x2d\x2f-\x7e][\x20-\x24\x26-\x7e]*$/
 
 /** Throws BadRequest. */
-export function decodeUrlKey(text: string, encoding: 'base64url' | undefined): Uint8Array {
+export function decodeUrlKey(text: string, encoding: Encoding): Uint8Array {
   // Fast path: most keys need no decoding and have one byte per character.
   if (encoding === undefined && PLAIN.test(text) && text.length <= KEY_BYTES_MAX) return utf8(text)
   const plain = percentDecode(text)
@@ -76,36 +80,4 @@ export function readBase64url(text: string, name: string): Uint8Array {
   throw new BadRequest(
     `${name} ${quoteValue(text)} is not base64url in canonical form, without padding`
   )
-}
-
-const QUOTED_LENGTH_MAX = 64
-
-type Code = 'invalid_argument' | 'too_large'
-
-/** An invalid request. The message is sent to the client. */
-export class BadRequest extends Error {
-  override readonly name = 'BadRequest'
-  readonly code: Code
-  /** If set, the response does not echo the session token. */
-  readonly isBadSessionToken: boolean
-
-  constructor(message: string, code: Code = 'invalid_argument', isBadSessionToken = false) {
-    super(message)
-    this.code = code
-    this.isBadSessionToken = isBadSessionToken
-  }
-}
-
-/** Quotes a name or a JSON string for an error message. */
-export function quote(text: string): string {
-  return JSON.stringify(truncate(text))
-}
-
-/** Quotes text from a URL or header. Single quotes keep the double quotes of an ETag visible. */
-export function quoteValue(text: string): string {
-  return `'${quote(text).slice(1, -1).replaceAll('\\"', '"')}'`
-}
-
-export function truncate(text: string): string {
-  return text.length > QUOTED_LENGTH_MAX ? `${text.slice(0, QUOTED_LENGTH_MAX)}…` : text
 }

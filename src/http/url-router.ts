@@ -6,7 +6,7 @@ export interface Target<Name extends string> {
   readonly key: string
 }
 
-export type Router<Name extends string> = (method: string, url: string) => Target<Name> | undefined
+type Router<Name extends string> = (method: string, url: string) => Target<Name> | undefined
 
 interface SuffixRoute<Name extends string> {
   readonly suffix: string

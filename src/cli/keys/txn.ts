@@ -1,10 +1,10 @@
+import { BadRequest } from '../../http/bad-request.ts'
 import {
   checkTransaction,
   readTransaction,
   stateOf,
   TRANSACTION_BODY_BYTES_MAX
 } from '../../http/transaction-json.ts'
-import { BadRequest } from '../../http/url-keys.ts'
 import { createCallContext } from '../../operations/call-context.ts'
 import type { TransactionOutcome, TransactionRequest } from '../../operations/transaction-steps.ts'
 import type { Cancel } from '../../platform/clock.ts'

@@ -1,4 +1,5 @@
 import { CODES, type Code } from '../../protocol/errors.ts'
+import { TRACE_HEADER } from '../tracing.ts'
 import { PROBLEM, RESPONSE_HEADERS } from './schemas.ts'
 import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
 
@@ -6,6 +7,49 @@ const JSON_TYPE = 'application/json'
 
 const COMMON_ERRORS = ['invalid_argument', 'too_large', 'overloaded', 'internal'] as const
 const AUTH_ERRORS = ['unauthenticated', 'forbidden'] as const
+
+const KEY_PARAMETER = {
+  name: 'key',
+  in: 'path',
+  required: true,
+  description:
+    'The key, 1 to 4,096 bytes. Percent-encode it as encodeURIComponent does; otherwise URL ' +
+    'parsers resolve `..` segments and change the key. A `/` needs no encoding. The keys `.` ' +
+    'and `..`, and keys that are not UTF-8, require `encoding=base64url`.',
+  schema: { type: 'string', minLength: 1 }
+} as const
+
+const ID_PARAMETER = {
+  name: 'id',
+  description: 'The id of the transaction or node.',
+  in: 'path',
+  required: true,
+  schema: { type: 'string', minLength: 1 }
+}
+
+/** These headers are not in the endpoint table because invalid values are ignored. */
+const TRACE_PARAMETERS = [
+  {
+    name: 'traceparent',
+    in: 'header',
+    description: 'W3C Trace Context. Its trace id identifies the request in the logs of all nodes.',
+    schema: { type: 'string' }
+  },
+  {
+    name: 'x-request-id',
+    in: 'header',
+    description:
+      'The trace id if `traceparent` is absent: 1 to 64 characters of `A-Za-z0-9._:=+/-`.',
+    schema: { type: 'string' }
+  }
+] as const
+
+const ERROR_HEADERS: Partial<Record<Code, readonly string[]>> = {
+  overloaded: ['Retry-After'],
+  unauthenticated: ['WWW-Authenticate'],
+  not_found: ['keymesh-staleness-ms'],
+  conflict: ['ETag', 'keymesh-revision']
+}
 
 /** Generates the OpenAPI 3.1 document from the endpoint table. */
 export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): object {
@@ -65,44 +109,6 @@ function operation(operationId: string, endpoint: Endpoint): object {
     }
   }
 }
-
-const KEY_PARAMETER = {
-  name: 'key',
-  in: 'path',
-  required: true,
-  description:
-    'The key, 1 to 4,096 bytes. Percent-encode it as encodeURIComponent does; otherwise URL ' +
-    'parsers resolve `..` segments and change the key. A `/` needs no encoding. The keys `.` ' +
-    'and `..`, and keys that are not UTF-8, require `encoding=base64url`.',
-  schema: { type: 'string', minLength: 1 }
-} as const
-
-const ID_PARAMETER = {
-  name: 'id',
-  description: 'The id of the transaction or node.',
-  in: 'path',
-  required: true,
-  schema: { type: 'string', minLength: 1 }
-}
-
-/** These headers are not in the endpoint table because invalid values are ignored. */
-const TRACE_PARAMETERS = [
-  {
-    name: 'traceparent',
-    in: 'header',
-    description: 'W3C Trace Context. Its trace id identifies the request in the logs of all nodes.',
-    schema: { type: 'string' }
-  },
-  {
-    name: 'x-request-id',
-    in: 'header',
-    description:
-      'The trace id if `traceparent` is absent: 1 to 64 characters of `A-Za-z0-9._:=+/-`.',
-    schema: { type: 'string' }
-  }
-] as const
-
-const TRACE_HEADER = 'keymesh-trace'
 
 function parametersIn(location: 'query' | 'header', parameters: Parameters): object[] {
   return Object.entries(parameters).map(([name, { description, ...schema }]) => ({
@@ -177,13 +183,6 @@ function describeError(codes: readonly Code[], echoedHeaders: readonly string[])
       }
     }
   }
-}
-
-const ERROR_HEADERS: Partial<Record<Code, readonly string[]>> = {
-  overloaded: ['Retry-After'],
-  unauthenticated: ['WWW-Authenticate'],
-  not_found: ['keymesh-staleness-ms'],
-  conflict: ['ETag', 'keymesh-revision']
 }
 
 function headOperation(getOperation: object): object {

@@ -2,7 +2,7 @@ import { revision } from './schemas.ts'
 import type { ResponseShape } from './types.ts'
 
 export const PAGE_ENTRIES_DEFAULT = 100
-export const PAGE_ENTRIES_MAX = 10_000
+const PAGE_ENTRIES_MAX = 10_000
 
 const key = {
   type: 'string',

@@ -32,7 +32,7 @@ export const timeout = {
   description: 'The timeout in ms, counted from the arrival of the request headers.'
 } as const
 
-export const encoding = {
+const encoding = {
   type: 'string',
   enum: ['base64url'],
   description: 'Keys are given in base64url without padding. By default they are UTF-8 text.'
@@ -136,7 +136,7 @@ export const RESPONSE_HEADERS = {
   }
 } as const
 
-export const KEY_RESPONSE_HEADERS = [
+const KEY_RESPONSE_HEADERS = [
   'ETag',
   'keymesh-revision',
   'keymesh-expires-in',

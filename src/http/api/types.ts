@@ -3,7 +3,7 @@ import type { Code } from '../../protocol/errors.ts'
 // All schemas are JSON Schema 2020-12, the dialect of OpenAPI 3.1, so the same objects validate
 // requests and document them.
 
-export type Method = 'GET' | 'PUT' | 'POST' | 'DELETE' | 'PATCH'
+type Method = 'GET' | 'PUT' | 'POST' | 'DELETE' | 'PATCH'
 
 /** `title` completes the error message "NAME must be ...", so it includes the unit. */
 interface Described {
@@ -43,7 +43,7 @@ export type ParameterSchema = IntegerSchema | EnumSchema | StringSchema | Boolea
 export type Parameters = Readonly<Record<string, ParameterSchema>>
 
 /** The type of a parsed parameter. */
-export type ValueOf<S> = S extends { readonly type: 'integer' }
+type ValueOf<S> = S extends { readonly type: 'integer' }
   ? number
   : S extends { readonly type: 'boolean' }
     ? boolean

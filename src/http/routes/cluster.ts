@@ -4,16 +4,14 @@ import { realClock } from '../../platform/system.ts'
 import { utf8 } from '../../protocol/bytes.ts'
 import type { ClusterView } from '../../protocol/cluster-map.ts'
 import type { OperatorChange } from '../../protocol/cluster-operation.ts'
-import { failure } from '../../protocol/errors.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import type { IdempotentRequest } from '../../protocol/idempotency.ts'
-import type { NodeId } from '../../protocol/ids.ts'
 import { API } from '../api/table.ts'
-import type { Backend } from '../backend.ts'
+import { type Backend, NO_MAP } from '../backend.ts'
 import type { RequestBodies } from '../body.ts'
 import { type ClusterStatus, clusterStatus, settingsStatus } from '../cluster-status.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
-import { jsonReader } from '../json-body.ts'
+import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
 import { runCancellable, sendError } from '../response.ts'
 import { type Change, type ChangeOutcome, runChange } from '../stored-responses.ts'
@@ -32,7 +30,6 @@ const readSettings = jsonReader(API.setCluster.body.schema)
 
 const NODE_ENDPOINTS = { drain: 'drain', undrain: 'undrain', remove: 'removeNode' } as const
 
-const BODY_BYTES_MAX = 64 * 1024
 const NO_KEY = new Uint8Array(0)
 
 const settingsBody = (view: ClusterView): object => {
@@ -58,14 +55,7 @@ export class ClusterRoutes {
     READERS.cluster(request)
     const view = this.#backend().view()
     if (view !== undefined) reply.send(this.#statusOf(view))
-    else
-      sendError(
-        reply,
-        failure(
-          'unavailable',
-          'this node has not joined a cluster yet; retry later or use another node'
-        )
-      )
+    else sendError(reply, NO_MAP)
   }
 
   set(request: FastifyRequest, reply: FastifyReply): void {
@@ -74,7 +64,7 @@ export class ClusterRoutes {
     this.#bodies.read(
       request,
       reply,
-      { bytesMax: BODY_BYTES_MAX, timeoutMs },
+      { bytesMax: JSON_BYTES_MAX, timeoutMs },
       (body, remainingMs) => {
         const settings = readSettings(body)
         const idempotency = idempotentRequestOf(idempotencyKey, 'setCluster', NO_KEY, settings)
@@ -120,7 +110,7 @@ export class ClusterRoutes {
         }
         const { view } = outcome.placement
         // The next request to this node must not see the old map.
-        backend.updateMap?.(view.map)
+        backend.updateMap(view.map)
         finish({ ok: true, body: bodyOf(view), groups: [] })
       })
     runCancellable<ChangeOutcome>(
@@ -134,7 +124,6 @@ export class ClusterRoutes {
   }
 
   #statusOf(view: ClusterView): ClusterStatus {
-    const isReachable = (node: NodeId): boolean => this.#backend().isReachable?.(node) ?? true
-    return clusterStatus(view, isReachable)
+    return clusterStatus(view, (node) => this.#backend().isReachable(node))
   }
 }

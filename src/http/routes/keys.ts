@@ -15,6 +15,7 @@ import type { Check, LockCheck } from '../../protocol/transaction.ts'
 import type { CallOperation, CallOutcome } from '../../routing/types.ts'
 import { API } from '../api/table.ts'
 import type { Backend, OperationOptions } from '../backend.ts'
+import { BadRequest } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
 import {
   digestOf,
@@ -25,7 +26,7 @@ import {
   runIdempotent,
   transactIdempotent
 } from '../idempotency.ts'
-import { jsonReader } from '../json-body.ts'
+import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { isAdmitted } from '../load-shedding.ts'
 import { keyRequestReader } from '../request.ts'
 import {
@@ -39,9 +40,7 @@ import {
 import { hideExpired, inSession, sessionHeaders } from '../session-token.ts'
 import { type Change, runChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
-import { BadRequest, decodeHeaderKey } from '../url-keys.ts'
-
-const JSON_BYTES_MAX = 64 * 1024
+import { decodeHeaderKey } from '../url-keys.ts'
 
 const READERS = {
   get: keyRequestReader(API.get),
@@ -92,6 +91,16 @@ interface KeyCall {
   readonly timeoutMs: number
   /** Replaces the default, which is a single `backend.call`. */
   readonly start?: ((finish: OnDone) => Cancel) | undefined
+}
+
+interface ConditionHeaders {
+  readonly 'if-match'?: string
+  readonly 'if-none-match'?: string
+}
+
+interface FenceHeaders {
+  readonly 'keymesh-fence-key'?: string
+  readonly 'keymesh-fence-token'?: number
 }
 
 /** The calls on single keys: `/v1/kv/{key}` and its actions. */
@@ -177,7 +186,7 @@ export class KeyRoutes {
 
   /** Drops the header until the cluster version lets records store it. */
   #contentEncodingOf({ 'content-encoding': contentEncoding = '' }: EncodingHeaders) {
-    const { clusterVersion = 1 } = this.#backend().view()?.map ?? {}
+    const { clusterVersion = 1 } = this.#backend().map() ?? {}
     return contentEncoding === '' || clusterVersion < ATTRIBUTES_SINCE ? {} : { contentEncoding }
   }
 
@@ -329,7 +338,7 @@ function sendWriteResult(reply: FastifyReply, operation: DataOperation, result: 
  * Runs a fenced write as an idempotent transaction, whose else branch reads the current revision. A
  * touch is not a transaction step but is harmless to repeat, so only its response is stored.
  */
-export function writeFencedIdempotent(
+function writeFencedIdempotent(
   backend: Backend,
   change: FencedChange & { readonly idempotencyKey: IdempotencyKey },
   options: OperationOptions,
@@ -400,11 +409,6 @@ function fencedOutcome(outcome: TransactionOutcome): FencedOutcome {
   return { ok: true, result: { type: 'conflict', revision }, groups }
 }
 
-interface ConditionHeaders {
-  readonly 'if-match'?: string
-  readonly 'if-none-match'?: string
-}
-
 /** Revision 0 means that the key must not exist. Throws BadRequest. */
 export function conditionOf(headers: ConditionHeaders): { readonly ifRevision?: number } {
   const match = headers['if-match']
@@ -419,13 +423,8 @@ export function conditionOf(headers: ConditionHeaders): { readonly ifRevision?: 
   )
 }
 
-export interface FenceHeaders {
-  readonly 'keymesh-fence-key'?: string
-  readonly 'keymesh-fence-token'?: number
-}
-
 /** Throws BadRequest. */
-export function fenceOf(headers: FenceHeaders): LockCheck | undefined {
+function fenceOf(headers: FenceHeaders): LockCheck | undefined {
   const key = headers['keymesh-fence-key']
   const token = headers['keymesh-fence-token']
   if (key === undefined && token === undefined) return undefined

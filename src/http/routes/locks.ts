@@ -13,10 +13,11 @@ import type { LockResult, LockView, Renewal } from '../../protocol/lock.ts'
 import type { CallOutcome, RequestOptions } from '../../routing/types.ts'
 import { API } from '../api/table.ts'
 import type { Backend } from '../backend.ts'
+import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
-import { afterProbe, probeOnHalfClose, sendInterim } from '../connections.ts'
+import { afterProbe, probeOnHalfClose, sendInterim } from '../half-close.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
-import { jsonReader } from '../json-body.ts'
+import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { keyRequestReader } from '../request.ts'
 import { readSession, runCancellable, sendError } from '../response.ts'
 import { sessionHeaders } from '../session-token.ts'
@@ -29,7 +30,6 @@ import {
   serveChange
 } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
-import { BadRequest, quoteValue } from '../url-keys.ts'
 
 const READERS = {
   lock: keyRequestReader(API.lock),
@@ -41,7 +41,16 @@ const READERS = {
 const readLock = jsonReader(API.lock.body.schema)
 const readRenewal = jsonReader(API.keepLock.body.schema)
 
-const BODY_BYTES_MAX = 64 * 1024
+type OnDone = (outcome: ChangeOutcome) => void
+
+const LOST = failure('lock_lost', CODES.lock_lost.advice)
+const UNEXPECTED_RESULT = failure(
+  'internal',
+  'the partition returned an unexpected result for a lock request',
+  'unknown'
+)
+
+type LockReply = { readonly body: object } | Failure
 
 export class LockRoutes {
   readonly #backend: () => Backend
@@ -55,7 +64,7 @@ export class LockRoutes {
   lock(request: FastifyRequest, reply: FastifyReply): void {
     const { key, headers, timeoutMs } = READERS.lock(request)
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
-    const limits = { bytesMax: BODY_BYTES_MAX, timeoutMs }
+    const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
     this.#bodies.read(request, reply, limits, (body, remainingMs) => {
       const json = readLock(body)
       const { ttl = LOCK_TTL_MS_DEFAULT, wait = LOCK_WAIT_MS_DEFAULT, shared = false } = json
@@ -75,7 +84,7 @@ export class LockRoutes {
   renew(request: FastifyRequest, reply: FastifyReply): void {
     const { key, headers, timeoutMs } = READERS.keepLock(request)
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
-    const limits = { bytesMax: BODY_BYTES_MAX, timeoutMs }
+    const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
     this.#bodies.read(request, reply, limits, (body, remainingMs) => {
       const { token, ttl } = readRenewal(body)
       const renewal = {
@@ -181,21 +190,7 @@ function jsonView({ token, waiters, holders, held }: LockView): object {
   return { held: true, token: held.token, owner, expiresIn, waiters, shared, holders }
 }
 
-type OnDone = (outcome: ChangeOutcome) => void
-
-const LOST = failure('lock_lost', CODES.lock_lost.advice)
-export const UNEXPECTED_RESULT = failure(
-  'internal',
-  'the partition returned an unexpected result for a lock request',
-  'unknown'
-)
-
-type LockReply = { readonly body: object } | Failure
-
-export function grantResponse({
-  grant,
-  groups
-}: LockOutcome & { readonly ok: true }): StoredResponse {
+function grantResponse({ grant, groups }: LockOutcome & { readonly ok: true }): StoredResponse {
   return { ok: true, body: { token: grant.token, ttl: grant.ttlMs }, groups }
 }
 
@@ -204,7 +199,7 @@ export function grantResponse({
  * will retry. A retry renews the lock before it returns the stored response, so that an expired
  * lock is never reported as held.
  */
-export function acquireIdempotent(
+function acquireIdempotent(
   deps: ChangeDeps & { readonly backend: Backend },
   { idempotency, spec }: { readonly idempotency: IdempotentRequest; readonly spec: LockSpec },
   options: RequestOptions,
@@ -233,7 +228,7 @@ export function acquireIdempotent(
   })
 }
 
-export function renewLock(
+function renewLock(
   backend: Backend,
   renewal: Renewal,
   options: RequestOptions,
@@ -250,7 +245,7 @@ export function renewLock(
   })
 }
 
-export function releaseLock(
+function releaseLock(
   backend: Backend,
   lock: { readonly key: Uint8Array; readonly token: number },
   options: RequestOptions,

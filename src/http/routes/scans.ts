@@ -3,7 +3,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import { groupsOf, type KeyRange } from '../../client/arguments.ts'
 import { deleteRange } from '../../operations/delete-range.ts'
 import { type MergedPage, PAGES_IN_FLIGHT_MAX, scanPage } from '../../operations/scan.ts'
-import type { Cancel, Clock, Timers } from '../../platform/clock.ts'
+import type { Cancel } from '../../platform/clock.ts'
 import { realClock, realTimers } from '../../platform/system.ts'
 import { failure } from '../../protocol/errors.ts'
 import type { GroupId } from '../../protocol/ids.ts'
@@ -12,7 +12,8 @@ import { isKnownExpired } from '../../protocol/read.ts'
 import { type KeySpan, keyAfter, type ScanEntry } from '../../protocol/scan.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
 import { API } from '../api/table.ts'
-import type { Backend } from '../backend.ts'
+import { type Backend, NO_MAP } from '../backend.ts'
+import { BadRequest } from '../bad-request.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { encodeCursor, rangeOf, remainingSpan } from '../ranges.ts'
@@ -21,7 +22,8 @@ import { advanceSession, readSession, runCancellable, sendError } from '../respo
 import { scanInSession } from '../session-token.ts'
 import { type Change, serveChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
-import { BadRequest } from '../url-keys.ts'
+import type { Encoding } from '../url-keys.ts'
+import { ScanSlots } from './scan-slots.ts'
 
 /** Limits the JSON of a page. The first entry is included whatever its size. */
 const PAGE_BYTES_MAX = 4 * 1024 * 1024
@@ -37,10 +39,6 @@ const BUSY = failure(
   'the scan timed out waiting for other wide scans on this node; retry later or with a longer ' +
     'timeout'
 )
-const NO_MAP = failure(
-  'unavailable',
-  'this node has not joined a cluster yet; retry later or use another node'
-)
 
 /** Reading a page from one group takes under 1 ms on an idle node, and longer under load. */
 const TIMEOUT_MS_PER_GROUP = 5
@@ -49,7 +47,6 @@ function defaultTimeoutMs(groups: number): number {
   return Math.max(TIMEOUT_MS_DEFAULT, groups * TIMEOUT_MS_PER_GROUP)
 }
 
-type Encoding = 'base64url' | undefined
 type Page = Extract<MergedPage, { readonly ok: true }>
 
 interface PageFormat {
@@ -155,7 +152,7 @@ export class ScanRoutes {
   }
 
   #groups(range: KeyRange): readonly GroupId[] | undefined {
-    const partitions = this.#backend().view()?.map.settings.partitions
+    const partitions = this.#backend().map()?.settings.partitions
     return partitions === undefined ? undefined : groupsOf(range, partitions)
   }
 }
@@ -189,66 +186,5 @@ function jsonEntry(entry: ScanEntry, { keysOnly, encoding }: PageFormat): object
     ...(keysOnly ? {} : { value: jsonBytes(value) }),
     revision,
     ...(expiresInMs === undefined ? {} : { expiresIn: expiresInMs })
-  }
-}
-
-/**
- * One wide scan already sends as many requests as a node always admits. The requests of a second
- * scan would be rejected and back off, leaving the node idle.
- */
-const ACTIVE_MAX = 1
-
-/** Starts a scan, which must call `done` when it ends. */
-export type StartScan = (timeoutMs: number, done: () => void) => Cancel
-
-/**
- * A FIFO queue for wide scans, which cover so many groups that they take seconds. Run concurrently,
- * they would slow each other down until all of them timed out.
- */
-export class ScanSlots {
-  readonly #clock: Clock
-  readonly #timers: Timers
-  readonly #queue = new Set<() => void>()
-  #active = 0
-
-  constructor(clock: Clock, timers: Timers) {
-    this.#clock = clock
-    this.#timers = timers
-  }
-
-  /** Calls `start` with the remaining time once a slot is free, or else `onTimeout`. */
-  acquire(timeoutMs: number, start: StartScan, onTimeout: () => void): Cancel {
-    const deadline = this.#clock.monotonic() + timeoutMs
-    let cancel: Cancel
-    const begin = (): void => {
-      cancel()
-      this.#active++
-      let isReleased = false
-      cancel = start(Math.max(1, deadline - this.#clock.monotonic()), () => {
-        if (isReleased) return
-        isReleased = true
-        this.#active--
-        this.#startQueued()
-      })
-    }
-    const stopTimer = this.#timers.after(timeoutMs, () => {
-      this.#queue.delete(begin)
-      onTimeout()
-    })
-    cancel = () => {
-      stopTimer()
-      this.#queue.delete(begin)
-    }
-    this.#queue.add(begin)
-    this.#startQueued()
-    return () => cancel()
-  }
-
-  #startQueued(): void {
-    for (const begin of this.#queue) {
-      if (this.#active >= ACTIVE_MAX) return
-      this.#queue.delete(begin)
-      begin()
-    }
   }
 }

@@ -12,6 +12,7 @@ import {
 import type { ObservedGroup } from '../../routing/types.ts'
 import { API } from '../api/table.ts'
 import type { Backend } from '../backend.ts'
+import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
 import { digestOfTransaction, readIdempotencyKey, transactIdempotent } from '../idempotency.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
@@ -29,7 +30,6 @@ import {
   stateOf,
   TRANSACTION_BODY_BYTES_MAX
 } from '../transaction-json.ts'
-import { BadRequest, quoteValue } from '../url-keys.ts'
 
 const READERS = { txn: requestReader(API.txn), txnState: requestReader(API.txnState) } as const
 
@@ -68,7 +68,7 @@ export class TransactionRoutes {
     const of = readTransactionId(pathParameterOf(request))
     const backend = this.#backend()
     const session = readSession(reply, backend)
-    const partitions = backend.view()?.map.settings.partitions
+    const partitions = backend.map()?.settings.partitions
     if (partitions !== undefined && of.anchor > partitions) {
       throw new BadRequest(
         `the transaction id names partition ${partitionOfGroup(of.anchor)}, but there are only ` +

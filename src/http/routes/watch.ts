@@ -11,15 +11,14 @@ import { partitionOf } from '../../protocol/partitioning.ts'
 import { keyAfter } from '../../protocol/scan.ts'
 import { API } from '../api/table.ts'
 import type { Backend } from '../backend.ts'
-import { probeOnHalfClose } from '../connections.ts'
+import { BadRequest } from '../bad-request.ts'
+import { probeOnHalfClose } from '../half-close.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { recordErrorCode } from '../metrics.ts'
 import { rangeOf } from '../ranges.ts'
 import { requestReader } from '../request.ts'
 import { errorResponseOf, sendError } from '../response.ts'
-import { BadRequest, decodeUrlKey } from '../url-keys.ts'
-
-type Encoding = 'base64url' | undefined
+import { decodeUrlKey, type Encoding } from '../url-keys.ts'
 
 /** The maximum number of open watches per node. */
 const WATCHES_MAX = 1_000
@@ -65,7 +64,7 @@ export class WatchRoutes {
     }
     const stream = new EventStream(reply, {
       encoding,
-      watch: (onUpdate) => this.#backend().watch?.(spec, onUpdate),
+      watch: (onUpdate) => this.#backend().watch(spec, onUpdate),
       onEnd: () => this.#streams.delete(stream)
     })
     if (this.#isClosed) stream.end()

@@ -1,6 +1,11 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
-import { fallen, parseMetrics, type Scrape, total } from '../../unit/http/metrics-parser.ts'
+import {
+  decreasedSeries,
+  parseMetrics,
+  type Scrape,
+  total
+} from '../../unit/http/metrics-parser.ts'
 import { get, NodeSandbox, put, ThreeNodeCluster } from '../harness.ts'
 
 // Compares the metrics of a running cluster with the requests and faults of the test.
@@ -92,7 +97,8 @@ test('a lost link is reported, and no counter decreases when it returns', async 
     .toBe(1)
   await cluster.restart(2, 0)
   const after = await scrapes()
-  for (const i of [0, 1]) expect(fallen(before[i] as Scrape, after[i] as Scrape)).toEqual([])
+  for (const i of [0, 1])
+    expect(decreasedSeries(before[i] as Scrape, after[i] as Scrape)).toEqual([])
 })
 
 const clientLinks = (scrape: Scrape): number =>

@@ -6,7 +6,12 @@ import { NODE_METRICS } from '../../../src/server/metrics.ts'
 import { collectReplicaStats } from '../../../src/server/replica-metrics.ts'
 import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { DiskCounts } from '../../../src/storage/disk-metrics.ts'
-import { fallen, parseMetrics, type Scrape, total } from '../../unit/http/metrics-parser.ts'
+import {
+  decreasedSeries,
+  parseMetrics,
+  type Scrape,
+  total
+} from '../../unit/http/metrics-parser.ts'
 import {
   awaitResult,
   hasNoMoves,
@@ -55,7 +60,9 @@ class Scraper {
       const next = parseMetrics(metricsText(NODE_METRICS, source))
       const before = this.#last.get(server)
       this.#last.set(server, next)
-      return before === undefined ? [] : fallen(before, next).map((what) => `${name} ${what}`)
+      return before === undefined
+        ? []
+        : decreasedSeries(before, next).map((what) => `${name} ${what}`)
     })
   }
 

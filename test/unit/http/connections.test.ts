@@ -3,11 +3,11 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { Connections, RequestPipeline } from '../../../src/http/connections.ts'
+import { Connections } from '../../../src/http/connections.ts'
+import { RequestPipeline } from '../../../src/http/pipeline.ts'
 import type { HttpServer } from '../../../src/http/server.ts'
+import { type FakeBackend, startTestServer } from './fake-backend.ts'
 import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
-import type { FakeBackend } from './table-calls.ts'
-import { startTestServer } from './table-door.ts'
 
 let server: HttpServer
 let backend: FakeBackend

@@ -10,8 +10,7 @@ import type { DataOperation } from '../../../src/protocol/key-operation.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../src/protocol/limits.ts'
 import type { KeyResult } from '../../../src/protocol/result.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import type { FakeBackend } from './table-calls.ts'
-import { startTestServer } from './table-door.ts'
+import { type FakeBackend, startTestServer } from './fake-backend.ts'
 
 const COUNT: DataOperation = { type: 'increment', key: utf8('n'), by: 1 }
 const COUNTED: KeyResult = { type: 'counted', value: 1, revision: 7 }

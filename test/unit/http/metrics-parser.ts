@@ -1,10 +1,10 @@
-export interface ParsedSample {
+interface ParsedSample {
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
   readonly value: number
 }
 
-export interface ParsedFamily {
+interface ParsedFamily {
   readonly type: string
   readonly help: string
   readonly samples: ParsedSample[]
@@ -67,7 +67,7 @@ export function total(
 }
 
 /** Lists the counter and histogram series that decreased or disappeared between two scrapes. */
-export function fallen(before: Scrape, after: Scrape): string[] {
+export function decreasedSeries(before: Scrape, after: Scrape): string[] {
   const now = new Map([...monotonicSeries(after)])
   return [...monotonicSeries(before)].flatMap(([series, value]) => {
     const next = now.get(series)

@@ -5,9 +5,8 @@ import type { Endpoint } from '../../../src/http/api/types.ts'
 import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
 import { failure } from '../../../src/protocol/errors.ts'
+import { type FakeBackend, startTestServer } from './fake-backend.ts'
 import { parseMetrics, type Scrape, total } from './metrics-parser.ts'
-import type { FakeBackend } from './table-calls.ts'
-import { startTestServer } from './table-door.ts'
 
 const ADDRESS = { host: '127.0.0.1', port: 0 }
 

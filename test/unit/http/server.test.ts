@@ -2,11 +2,15 @@ import { once } from 'node:events'
 import { request as httpRequest } from 'node:http'
 import { connect } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
+import {
+  connectionLimit,
+  type HttpServer,
+  openFilesMax,
+  startHttpServer
+} from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
 import { CODES, failure } from '../../../src/protocol/errors.ts'
-import type { FakeBackend } from './table-calls.ts'
-import { startTestServer } from './table-door.ts'
+import { type FakeBackend, startTestServer } from './fake-backend.ts'
 
 const ADDRESS = { host: '127.0.0.1', port: 0 }
 const MIB = 1024 * 1024
@@ -296,4 +300,13 @@ test.each([
 
 test('the error for a non-ASCII path suggests percent-encoding', async () => {
   expect(await raw('GET /v1/kv/ключ HTTP/1.1\r\nhost: a\r\n\r\n')).toContain('percent-encode')
+})
+
+test('the connection limit leaves file descriptors for the store', () => {
+  const limits = [Number.POSITIVE_INFINITY, 20_000, 10_000, 4_096, 1_024]
+  expect(limits.map(connectionLimit)).toEqual([10_000, 10_000, 6_500, 1_024, 256])
+})
+
+test('the limit on open files is read from the system', () => {
+  expect(openFilesMax()).toBeGreaterThan(100)
 })

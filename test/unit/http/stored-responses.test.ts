@@ -4,9 +4,8 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../src/http/server.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../state/cluster-maps.ts'
-import { codeOf, type HttpResponse, sendRequest } from './ask.ts'
-import type { FakeBackend } from './table-calls.ts'
-import { startTestServer } from './table-door.ts'
+import { type FakeBackend, startTestServer } from './fake-backend.ts'
+import { codeOf, type HttpResponse, sendRequest } from './http-client.ts'
 
 const LOCK = { key: Buffer.from('job'), guard: false }
 

@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
+import { BadRequest } from '../../../src/http/bad-request.ts'
 import { jsonBytes } from '../../../src/http/json-bytes.ts'
 import { readTransaction } from '../../../src/http/transaction-json.ts'
-import { BadRequest } from '../../../src/http/url-keys.ts'
 import type { TransactionRequest } from '../../../src/operations/transaction-steps.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 

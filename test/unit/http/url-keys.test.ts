@@ -1,6 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { BadRequest, decodeUrlKey } from '../../../src/http/url-keys.ts'
+import { BadRequest } from '../../../src/http/bad-request.ts'
+import { decodeUrlKey } from '../../../src/http/url-keys.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 
 const nonEmpty = fc.string({ unit: 'binary', minLength: 1, maxLength: 200 })

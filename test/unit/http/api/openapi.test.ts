@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { openApiDocument } from '../../../../src/http/api/openapi.ts'
 import { API } from '../../../../src/http/api/table.ts'
 import type { Endpoint } from '../../../../src/http/api/types.ts'
-import { OPENAPI_3_1 } from '../openapi-shape.ts'
+import { OPENAPI_3_1 } from './openapi-schema.ts'
 
 const document = JSON.parse(JSON.stringify(openApiDocument(API))) as Document
 

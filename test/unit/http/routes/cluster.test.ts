@@ -3,9 +3,14 @@ import type { HttpServer } from '../../../../src/http/server.ts'
 import type { ClusterView } from '../../../../src/protocol/cluster-map.ts'
 import { failure } from '../../../../src/protocol/errors.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../state/cluster-maps.ts'
-import { codeOf, type HttpResponse, messageOf, type RequestParts, sendRequest } from '../ask.ts'
-import type { FakeBackend } from '../table-calls.ts'
-import { startTestServer } from '../table-door.ts'
+import { type FakeBackend, startTestServer } from '../fake-backend.ts'
+import {
+  codeOf,
+  type HttpResponse,
+  messageOf,
+  type RequestParts,
+  sendRequest
+} from '../http-client.ts'
 
 let server: HttpServer
 let backend: FakeBackend

@@ -3,9 +3,8 @@ import { connect } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../../src/http/server.ts'
 import { failure } from '../../../../src/protocol/errors.ts'
-import { codeOf, type HttpResponse, messageOf, sendRequest } from '../ask.ts'
-import type { FakeBackend } from '../table-calls.ts'
-import { startTestServer } from '../table-door.ts'
+import { type FakeBackend, startTestServer } from '../fake-backend.ts'
+import { codeOf, type HttpResponse, messageOf, sendRequest } from '../http-client.ts'
 
 let server: HttpServer
 let backend: FakeBackend

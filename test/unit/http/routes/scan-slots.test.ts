@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { ScanSlots } from '../../../../src/http/routes/scans.ts'
+import { ScanSlots } from '../../../../src/http/routes/scan-slots.ts'
 import type { Cancel } from '../../../../src/platform/clock.ts'
 import { Simulator } from '../../../../src/simulation/simulator.ts'
 

@@ -5,10 +5,14 @@ import { text } from 'node:stream/consumers'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { HttpServer } from '../../../../src/http/server.ts'
 import { failure } from '../../../../src/protocol/errors.ts'
-import { codeOf, type HttpResponse, messageOf, type RequestParts, sendRequest } from '../ask.ts'
-import type { FakeBackend } from '../table-calls.ts'
-import { startTestServer } from '../table-door.ts'
-import { viewOf } from '../table-scans.ts'
+import { type FakeBackend, startTestServer, viewOf } from '../fake-backend.ts'
+import {
+  codeOf,
+  type HttpResponse,
+  messageOf,
+  type RequestParts,
+  sendRequest
+} from '../http-client.ts'
 
 const PARTITIONS = 8
 

@@ -6,9 +6,8 @@ import type { HttpServer } from '../../../../src/http/server.ts'
 import { type Code, failure } from '../../../../src/protocol/errors.ts'
 import type { Result } from '../../../../src/protocol/result.ts'
 import { formatTransactionId } from '../../../../src/protocol/transaction.ts'
-import { codeOf, type HttpResponse, type RequestParts, sendRequest } from '../ask.ts'
-import { type FakeBackend, TRANSACTION } from '../table-calls.ts'
-import { startTestServer } from '../table-door.ts'
+import { type FakeBackend, startTestServer, TRANSACTION } from '../fake-backend.ts'
+import { codeOf, type HttpResponse, type RequestParts, sendRequest } from '../http-client.ts'
 
 const ID = formatTransactionId(TRANSACTION)
 const CLUSTER = '0123456789abcdef'

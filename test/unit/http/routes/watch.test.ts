@@ -16,10 +16,10 @@ class FakeWatch implements OpenWatch {
   readonly items: WatchItem[] = []
   failed: Failure | undefined
   isClosed = false
-  readonly request: Omit<WatchSpec, 'near'>
+  readonly request: Omit<WatchSpec, 'preferredNode'>
   readonly #onUpdate: () => void
 
-  constructor(request: Omit<WatchSpec, 'near'>, onUpdate: () => void) {
+  constructor(request: Omit<WatchSpec, 'preferredNode'>, onUpdate: () => void) {
     this.request = request
     this.#onUpdate = onUpdate
   }

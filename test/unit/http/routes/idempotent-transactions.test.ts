@@ -1,11 +1,10 @@
 import { Buffer } from 'node:buffer'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import type { HttpServer } from '../../../src/http/server.ts'
-import { failure } from '../../../src/protocol/errors.ts'
-import type { IdempotentRequest } from '../../../src/protocol/idempotency.ts'
-import { codeOf, type HttpResponse, messageOf, sendRequest } from './ask.ts'
-import { type FakeBackend, TRANSACTION } from './table-calls.ts'
-import { startTestServer } from './table-door.ts'
+import type { HttpServer } from '../../../../src/http/server.ts'
+import { failure } from '../../../../src/protocol/errors.ts'
+import type { IdempotentRequest } from '../../../../src/protocol/idempotency.ts'
+import { type FakeBackend, startTestServer, TRANSACTION } from '../fake-backend.ts'
+import { codeOf, type HttpResponse, messageOf, sendRequest } from '../http-client.ts'
 
 let server: HttpServer
 let backend: FakeBackend

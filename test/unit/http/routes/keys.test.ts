@@ -1,11 +1,20 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { STARTING_BACKEND } from '../../../src/http/backend.ts'
-import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
-import { silentLogger } from '../../../src/platform/logger.ts'
-import { failure } from '../../../src/protocol/errors.ts'
-import { codeOf, type HttpResponse, messageOf, type RequestParts, sendRequest } from './ask.ts'
-import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
-import { FakeBackend } from './table-calls.ts'
+import { API } from '../../../../src/http/api/table.ts'
+import { STARTING_BACKEND } from '../../../../src/http/backend.ts'
+import { headerReader } from '../../../../src/http/request.ts'
+import { conditionOf, matchesRevision } from '../../../../src/http/routes/keys.ts'
+import { type HttpServer, startHttpServer } from '../../../../src/http/server.ts'
+import { silentLogger } from '../../../../src/platform/logger.ts'
+import { failure } from '../../../../src/protocol/errors.ts'
+import { FakeBackend } from '../fake-backend.ts'
+import {
+  codeOf,
+  type HttpResponse,
+  messageOf,
+  type RequestParts,
+  sendRequest
+} from '../http-client.ts'
+import { CLOSE, RawHttp, rawRequest } from '../raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend
@@ -372,4 +381,32 @@ test.each([
 ])('the error for the header %s names the value (%#)', async (name, value, message) => {
   const response = await send('PUT /v1/kv/a', { headers: { [name]: value } })
   expect(messageOf(response)).toContain(message)
+})
+
+const read = headerReader(API.put.headers, [])
+
+test('a write condition is one strong ETag or the absence of the key', () => {
+  expect(conditionOf(read({}))).toEqual({})
+  expect(conditionOf(read({ 'if-match': '"17"' }))).toEqual({ ifRevision: 17 })
+  expect(conditionOf(read({ 'if-match': '"0"' }))).toEqual({ ifRevision: 0 })
+  expect(conditionOf(read({ 'if-none-match': '*' }))).toEqual({ ifRevision: 0 })
+})
+
+test.each(['17', '*', '"01"', '"00"', 'W/"17"', '"1", "2"', '"x"', '"9999999999999999"', ''])(
+  'If-Match: %s is rejected',
+  (header) => {
+    expect(() => conditionOf(read({ 'if-match': header }))).toThrow(/If-Match must be/)
+  }
+)
+
+test.each(['"17"', '', '**', '*, "1"'])('a write rejects If-None-Match: %s', (header) => {
+  expect(() => read({ 'if-none-match': header })).toThrow(
+    'If-None-Match must be * in a write request'
+  )
+})
+
+test('a read accepts several ETags, including weak ones', () => {
+  expect(matchesRevision('"1", W/"17"', 17)).toBe(true)
+  expect(matchesRevision('*', 17)).toBe(true)
+  expect(matchesRevision('"1", "7"', 17)).toBe(false)
 })

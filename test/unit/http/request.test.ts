@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { BadRequest } from '../../../src/http/bad-request.ts'
 import { headerReader, queryReader } from '../../../src/http/request.ts'
-import { BadRequest } from '../../../src/http/url-keys.ts'
 
 const size = {
   type: 'integer',

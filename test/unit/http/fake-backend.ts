@@ -1,4 +1,6 @@
+import { Buffer } from 'node:buffer'
 import type { Backend, OperationOptions } from '../../../src/http/backend.ts'
+import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import {
   FENCED,
   type FencedChange,
@@ -6,15 +8,21 @@ import {
 } from '../../../src/operations/fenced-write.ts'
 import type { LockOutcome, LockSpec } from '../../../src/operations/lock-renewal.ts'
 import type {
+  StepResult,
   TransactionOutcome,
-  TransactionRequest
+  TransactionRequest,
+  TransactionStep
 } from '../../../src/operations/transaction-steps.ts'
 import { assert } from '../../../src/platform/assert.ts'
+import { silentLogger } from '../../../src/platform/logger.ts'
+import { compareBytes } from '../../../src/protocol/bytes.ts'
 import type { ClusterMap, ClusterView } from '../../../src/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../src/protocol/cluster-operation.ts'
 import type { Operation } from '../../../src/protocol/command.ts'
 import { type Failure, failure } from '../../../src/protocol/errors.ts'
+import { groupOfPartition } from '../../../src/protocol/ids.ts'
 import { isDataOperation } from '../../../src/protocol/key-operation.ts'
+import { partitionOf } from '../../../src/protocol/partitioning.ts'
 import type { ReadRecord } from '../../../src/protocol/read.ts'
 import type {
   KeyResult,
@@ -22,7 +30,8 @@ import type {
   Result,
   StoredTransactionResult
 } from '../../../src/protocol/result.ts'
-import type { TransactionRef } from '../../../src/protocol/transaction.ts'
+import { keyAfter, type ScanEntry, type ScanPage } from '../../../src/protocol/scan.ts'
+import type { Check, LockCheck, TransactionRef } from '../../../src/protocol/transaction.ts'
 import type {
   CallOperation,
   CallOutcome,
@@ -33,9 +42,8 @@ import { applyClusterChange } from '../../../src/state/cluster.ts'
 import { IDEMPOTENCY_LIMITS, IdempotencyKeys } from '../../../src/state/idempotency-keys.ts'
 import { MultisetHash } from '../../../src/state/multiset-hash.ts'
 import { ModelLocks } from '../client/model-locks.ts'
+import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 import { MapTable } from '../state/fixture.ts'
-import { pageOf } from './table-scans.ts'
-import { applyTransaction } from './table-transactions.ts'
 
 /** The id of every transaction that writes. */
 export const TRANSACTION: TransactionRef = {
@@ -50,6 +58,19 @@ const CANCELLED: TransactionOutcome = {
   ok: false,
   failure: failure('unknown_outcome', 'cancelled', 'unknown'),
   id: TRANSACTION
+}
+
+type Records = Map<string, ReadRecord>
+
+interface TransactionResult {
+  readonly committed: boolean
+  readonly failed: readonly number[]
+  readonly results: readonly StepResult[]
+}
+
+interface Tables {
+  readonly table: Records
+  readonly locks: { holds(check: LockCheck): boolean }
 }
 
 /** An in-memory backend that records requests. Tests set the `forced*` fields to inject results. */
@@ -202,6 +223,22 @@ export class FakeBackend implements Backend {
     return this.clusterView
   }
 
+  map(): ClusterMap | undefined {
+    return this.clusterView?.map
+  }
+
+  watch(): undefined {}
+
+  onStopping(): void {}
+
+  isReachable(): boolean {
+    return true
+  }
+
+  metrics(): string {
+    return ''
+  }
+
   time(): number {
     return this.now
   }
@@ -314,3 +351,104 @@ function asKeyResult(result: KeyResult | StoredTransactionResult): KeyResult {
 }
 
 const tableKey = (key: Uint8Array): string => Buffer.from(key).toString('latin1')
+
+export function viewOf(
+  backend: Pick<Backend, 'clusterId'>,
+  partitions: number,
+  clusterVersion = 1
+): ClusterView {
+  return {
+    map: {
+      clusterId: backend.clusterId(),
+      epoch: 1,
+      clusterVersion,
+      settings: { ...SETTINGS, partitions, replicas: 1 },
+      nodes: [],
+      placements: [],
+      firstReplicas: 0,
+      nextReplica: 1
+    },
+    leaders: [],
+    ...NOTHING_KNOWN
+  }
+}
+
+/** Returns one group's page. `table` holds the keys of all groups as Latin-1 strings. */
+function pageOf(
+  table: ReadonlyMap<string, ReadRecord>,
+  { group, scan }: Extract<CallOperation, { readonly kind: 'scan' }>,
+  partitions: number
+): ScanPage {
+  const { start, end, reverse, keysOnly, entriesMax, bytesMax } = scan
+  const found = [...table]
+    .map(
+      ([name, record]): ScanEntry => ({
+        ...record,
+        key: new Uint8Array(Buffer.from(name, 'latin1'))
+      })
+    )
+    .filter(({ key }) => groupOfPartition(partitionOf(key, partitions)) === group)
+    .filter(({ key }) => compareBytes(key, start) >= 0 && (!end || compareBytes(key, end) < 0))
+    .sort((a, b) => (reverse ? -1 : 1) * compareBytes(a.key, b.key))
+  let bytes = 0
+  let count = 0
+  for (const { key, value } of found) {
+    bytes += key.length + (keysOnly ? 0 : value.length)
+    if (count === entriesMax || (count > 0 && bytes > bytesMax)) break
+    count++
+  }
+  const next = found[count]?.key
+  const included = found.slice(0, count)
+  const entries = keysOnly
+    ? included.map((entry) => ({ ...entry, value: new Uint8Array(0) }))
+    : included
+  return { entries, next: next && reverse ? keyAfter(next) : next }
+}
+
+function applyTransaction(
+  tables: Tables,
+  request: TransactionRequest,
+  revision: () => number
+): TransactionResult {
+  const { table } = tables
+  const failed = request.if.flatMap((check, i) => (holds(tables, check) ? [] : [i]))
+  const steps = failed.length === 0 ? request.steps : request.otherwise
+  const results = steps.map((step) => applyStep(table, step, revision))
+  return { committed: failed.length === 0, failed, results }
+}
+
+function holds({ table, locks }: Tables, check: Check): boolean {
+  if (check.type === 'lock') return locks.holds(check)
+  const found = table.get(tableKey(check.key))
+  if (check.type === 'revision') return check.revision === (found?.revision ?? 0)
+  if (check.type === 'exists') return check.exists === (found !== undefined)
+  return found !== undefined && Buffer.from(found.value).equals(check.value)
+}
+
+function applyStep(table: Records, step: TransactionStep, next: () => number): StepResult {
+  const key = tableKey(step.key)
+  const found = table.get(key)
+  if (step.type === 'get') return { type: 'got', record: found }
+  if (step.type === 'delete') {
+    return table.delete(key) ? { type: 'deleted', revision: next() } : { type: 'absent' }
+  }
+  const revision = next()
+  if (step.type === 'put') {
+    const ttl = step.ttlMs === undefined ? {} : { expiresInMs: step.ttlMs }
+    table.set(key, { value: step.value, revision, ...ttl })
+    return { type: 'written', revision }
+  }
+  const value = Number(Buffer.from(found?.value ?? []).toString()) + step.by
+  const expiry = found?.expiresInMs === undefined ? {} : { expiresInMs: found.expiresInMs }
+  table.set(key, { value: Buffer.from(String(value)), revision, ...expiry })
+  return { type: 'counted', value, revision, ...expiry }
+}
+
+/** Starts an HTTP server with a `FakeBackend` on a free loopback port. */
+export async function startTestServer(): Promise<{ server: HttpServer; backend: FakeBackend }> {
+  const backend = new FakeBackend()
+  const address = { host: '127.0.0.1', port: 0 }
+  const server = await startHttpServer({ address, token: undefined, logger: silentLogger })
+  server.serve(backend)
+  return { server, backend }
+}

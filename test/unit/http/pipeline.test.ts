@@ -1,8 +1,7 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../src/http/server.ts'
+import { type FakeBackend, startTestServer } from './fake-backend.ts'
 import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
-import type { FakeBackend } from './table-calls.ts'
-import { startTestServer } from './table-door.ts'
 
 let server: HttpServer
 let backend: FakeBackend

@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
+import { FakeBackend } from './fake-backend.ts'
 import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
-import { FakeBackend } from './table-calls.ts'
 
 let server: HttpServer
 let backend: FakeBackend

@@ -1,9 +1,22 @@
+import { request as httpRequest, type IncomingHttpHeaders } from 'node:http'
 import { Compile } from 'typebox/schema'
 import { expect } from 'vitest'
 import { openApiDocument } from '../../../src/http/api/openapi.ts'
 import { API, type EndpointName } from '../../../src/http/api/table.ts'
 import { createRouter } from '../../../src/http/url-router.ts'
-import type { HttpResponse } from './ask.ts'
+
+export interface HttpResponse {
+  readonly status: number
+  readonly headers: Readonly<Record<string, string | undefined>>
+  readonly bytes: Buffer
+  readonly text: string
+}
+
+export interface RequestParts {
+  readonly headers?: Readonly<Record<string, string>>
+  readonly body?: string | Uint8Array
+  readonly signal?: AbortSignal
+}
 
 interface ResponseDescription {
   readonly headers?: Readonly<Record<string, { readonly schema: object }>>
@@ -20,6 +33,58 @@ const document = openApiDocument(API)
 const { paths } = resolveReferences(document) as Document
 const route = createRouter<EndpointName>(API)
 
+const API_HEADERS = /^(etag|retry-after|www-authenticate|keymesh-.*)$/
+
+/**
+ * Sends `line` ("METHOD PATH", not normalized) on a new connection, and checks the response against
+ * /openapi.json.
+ */
+export async function sendRequest(
+  url: URL,
+  line: string,
+  { headers = {}, body, signal }: RequestParts = {}
+): Promise<HttpResponse> {
+  const [method = '', path = ''] = line.split(' ')
+  const { hostname, port } = url
+  const result = await new Promise<HttpResponse>((resolve, reject) => {
+    const options = { method, path, headers, agent: false, ...(signal && { signal }) } as const
+    const request = httpRequest({ hostname, port, ...options })
+    request.on('error', reject).on('response', (response) => {
+      const chunks: Buffer[] = []
+      response.on('data', (chunk: Buffer) => chunks.push(chunk)).on('error', reject)
+      response.on('end', () => {
+        const bytes = Buffer.concat(chunks)
+        const { statusCode: status = 0 } = response
+        resolve({
+          status,
+          headers: flattenHeaders(response.headers),
+          bytes,
+          text: bytes.toString()
+        })
+      })
+    })
+    request.end(body)
+  })
+  expectMatchesOpenApi(method, path, result)
+  return result
+}
+
+function flattenHeaders(headers: IncomingHttpHeaders): Record<string, string | undefined> {
+  return Object.fromEntries(Object.entries(headers).map(([name, value]) => [name, String(value)]))
+}
+
+export function codeOf(result: HttpResponse): string {
+  return errorIn(result).code
+}
+
+export function messageOf(result: HttpResponse): string {
+  return errorIn(result).message
+}
+
+function errorIn({ text }: HttpResponse): { readonly code: string; readonly message: string } {
+  return (JSON.parse(text) as { readonly error: { code: string; message: string } }).error
+}
+
 function resolveReferences(node: unknown): unknown {
   if (typeof node !== 'object' || node === null) return node
   if (Array.isArray(node)) return node.map(resolveReferences)
@@ -34,7 +99,7 @@ function resolveReferences(node: unknown): unknown {
   )
 }
 
-export function expectMatchesOpenApi(method: string, url: string, response: HttpResponse): void {
+function expectMatchesOpenApi(method: string, url: string, response: HttpResponse): void {
   const target = route(method, url)
   if (target === undefined) {
     expect(response.status === 404 || response.status === 401 || response.status === 403).toBe(true)
@@ -57,8 +122,6 @@ export function expectMatchesOpenApi(method: string, url: string, response: Http
     expect(Compile(body.schema).Errors(JSON.parse(response.text))[1], label).toEqual([])
   }
 }
-
-const API_HEADERS = /^(etag|retry-after|www-authenticate|keymesh-.*)$/
 
 function expectHeaders(
   headers: NonNullable<ResponseDescription['headers']>,

@@ -1,9 +1,8 @@
 import { connect, type Socket } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../src/http/server.ts'
+import { type FakeBackend, startTestServer } from './fake-backend.ts'
 import { CLOSE, rawRequest } from './raw-http.ts'
-import type { FakeBackend } from './table-calls.ts'
-import { startTestServer } from './table-door.ts'
 
 // A client that half-closes gets all its responses (RFC 9112, 9.6). A client that has exited must
 // not keep holding resources.

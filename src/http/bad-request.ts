@@ -1,0 +1,31 @@
+const QUOTED_LENGTH_MAX = 64
+
+type Code = 'invalid_argument' | 'too_large'
+
+/** An invalid request. The message is sent to the client. */
+export class BadRequest extends Error {
+  override readonly name = 'BadRequest'
+  readonly code: Code
+  /** If set, the response does not echo the session token. */
+  readonly isBadSessionToken: boolean
+
+  constructor(message: string, code: Code = 'invalid_argument', isBadSessionToken = false) {
+    super(message)
+    this.code = code
+    this.isBadSessionToken = isBadSessionToken
+  }
+}
+
+/** Quotes a name or a JSON string for an error message. */
+export function quote(text: string): string {
+  return JSON.stringify(truncate(text))
+}
+
+/** Quotes text from a URL or header. Single quotes keep the double quotes of an ETag visible. */
+export function quoteValue(text: string): string {
+  return `'${quote(text).slice(1, -1).replaceAll('\\"', '"')}'`
+}
+
+export function truncate(text: string): string {
+  return text.length > QUOTED_LENGTH_MAX ? `${text.slice(0, QUOTED_LENGTH_MAX)}…` : text
+}

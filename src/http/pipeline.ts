@@ -1,0 +1,147 @@
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
+
+/** The maximum number of queued requests per connection. */
+export const QUEUED_MAX = 1_024
+
+interface Exchange {
+  readonly request: IncomingMessage
+  readonly response: ServerResponse
+}
+
+interface QueuedExchange extends Exchange {
+  readonly run: () => void
+}
+
+interface ConnectionQueue {
+  readonly active: Set<ServerResponse>
+  reads: number
+  /** A write never runs together with another request. */
+  write: IncomingMessage | undefined
+  readonly waiting: QueuedExchange[]
+  /** The most recently received request. */
+  last: Exchange | undefined
+  /** Set once no more requests can be parsed; runs after the last response. */
+  onDrained: (() => void) | undefined
+}
+
+/**
+ * Orders the pipelined requests of each connection (RFC 9112, 9.3.2). A write waits for all earlier
+ * requests and blocks all later ones; adjacent reads run concurrently. Otherwise a later request
+ * could overtake a write whose body is still being read.
+ */
+export class RequestPipeline {
+  readonly #queues = new WeakMap<Socket, ConnectionQueue>()
+
+  /**
+   * Calls `run` as soon as `request` may start, unless the client disconnects first. Returns false
+   * if the queue is full.
+   */
+  enqueue(request: IncomingMessage, response: ServerResponse, run: () => void): boolean {
+    const queue = this.#queueOf(request.socket)
+    const exchange = { request, response, run }
+    queue.last = exchange
+    // A request whose response can no longer be sent must not run.
+    if (!request.socket.writable) return true
+    if (queue.waiting.length === 0 && canStart(queue, request)) start(queue, exchange)
+    else if (queue.waiting.length < QUEUED_MAX) queue.waiting.push(exchange)
+    else return false
+    return true
+  }
+
+  /**
+   * Handles unparsable input on `socket`. Calls `run` once, after the responses to all complete
+   * requests: the client would mistake an earlier error for one of those responses. `needsResponse`
+   * is true if the malformed request has no response yet.
+   */
+  end(socket: Socket, run: (needsResponse: boolean) => void): void {
+    const queue = this.#queueOf(socket)
+    if (queue.onDrained !== undefined) return
+    queue.onDrained = () => run(!wasAnsweredEarly(queue.last))
+    if (queue.waiting.at(-1)?.request.complete === false) queue.waiting.pop()
+    // The running write is the malformed request, so waiting for it would never end.
+    if (queue.write?.complete === false) notifyDrained(queue)
+    else startQueued(queue)
+  }
+
+  /** Records a request that was answered without `enqueue`. */
+  markAnswered(request: IncomingMessage, response: ServerResponse): void {
+    this.#queueOf(request.socket).last = { request, response }
+  }
+
+  active(socket: Socket): Iterable<ServerResponse> {
+    return this.#queues.get(socket)?.active ?? []
+  }
+
+  isIdle(socket: Socket): boolean {
+    const queue = this.#queues.get(socket)
+    return queue === undefined || (queue.reads === 0 && queue.write === undefined)
+  }
+
+  isLastRequestComplete(socket: Socket): boolean {
+    return this.#queues.get(socket)?.last?.request.complete ?? true
+  }
+
+  #queueOf(socket: Socket): ConnectionQueue {
+    const previous = this.#queues.get(socket)
+    if (previous !== undefined) return previous
+    const queue: ConnectionQueue = {
+      active: new Set(),
+      reads: 0,
+      write: undefined,
+      waiting: [],
+      last: undefined,
+      onDrained: undefined
+    }
+    this.#queues.set(socket, queue)
+    return queue
+  }
+}
+
+/** A request can be answered from its headers alone, before its body turns out malformed. */
+function wasAnsweredEarly(exchange: Exchange | undefined): boolean {
+  return exchange?.request.complete === false && exchange.response.writableEnded
+}
+
+function start(queue: ConnectionQueue, { request, response, run }: QueuedExchange): void {
+  const reads = isRead(request)
+  if (reads) queue.reads++
+  else queue.write = request
+  queue.active.add(response)
+  // 'close' fires once, after the response is sent or the client disconnects.
+  response.on('close', () => {
+    queue.active.delete(response)
+    if (reads) queue.reads--
+    else queue.write = undefined
+    startQueued(queue)
+  })
+  run()
+}
+
+function startQueued(queue: ConnectionQueue): void {
+  for (let next = queue.waiting[0]; next !== undefined; next = queue.waiting[0]) {
+    // Requests whose responses can no longer be sent must not run.
+    if (!next.request.socket.writable) queue.waiting.length = 0
+    else if (!canStart(queue, next.request)) return
+    else {
+      queue.waiting.shift()
+      start(queue, next)
+    }
+  }
+  if (queue.reads === 0 && queue.write === undefined) notifyDrained(queue)
+}
+
+function notifyDrained(queue: ConnectionQueue): void {
+  const { onDrained } = queue
+  if (onDrained === undefined) return
+  queue.onDrained = () => {}
+  onDrained()
+}
+
+function canStart(queue: ConnectionQueue, request: IncomingMessage): boolean {
+  return queue.write === undefined && (queue.reads === 0 || isRead(request))
+}
+
+function isRead({ method }: IncomingMessage): boolean {
+  return method === 'GET' || method === 'HEAD'
+}
