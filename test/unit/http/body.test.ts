@@ -1,16 +1,20 @@
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../src/http/server.ts'
 import { VALUE_BYTES_MAX } from '../../../src/protocol/limits.ts'
-import { type FakeBackend, startTestServer } from './fake-backend.ts'
-import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
+import { FakeBackend, startTestServer } from './fake-backend.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from './raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend
 
-beforeEach(async () => {
-  ;({ server, backend } = await startTestServer())
+beforeAll(async () => {
+  ;({ server } = await startTestServer())
 })
-afterEach(() => server.stop(0))
+beforeEach(() => {
+  backend = new FakeBackend()
+  server.serve(backend)
+})
+afterAll(() => server.stop(0))
 
 const PUT = 'PUT /v1/kv/a HTTP/1.1\r\nhost: localhost\r\n'
 const CHUNKED = `${PUT}transfer-encoding: chunked\r\n\r\n`
@@ -61,11 +65,11 @@ test('a body over 1 MiB is rejected and the connection stays usable', async () =
 test('an excessive Content-Length is rejected before the body arrives', async () => {
   const connection = new RawHttp(server.url)
   connection.write(`${PUT}content-length: 99999999999\r\n\r\n`)
-  await expect.poll(() => connection.statuses).toEqual([413])
+  await poll(() => connection.statuses).toEqual([413])
   connection.disconnect()
   const long = new RawHttp(server.url)
   long.write(`POST /v1/kv/a/increment HTTP/1.1\r\nhost: localhost\r\ncontent-length: 65537\r\n\r\n`)
-  await expect.poll(() => long.statuses).toEqual([413])
+  await poll(() => long.statuses).toEqual([413])
   expect(long.text).toContain('"code":"too_large"')
   long.disconnect()
 })
@@ -97,7 +101,7 @@ test('Expect: 100-continue gets an interim and a final response', async () => {
   const connection = new RawHttp(server.url)
   const expecting = 'expect: 100-continue\r\n'
   connection.write(`${PUT}${expecting}content-length: 5\r\n\r\n`)
-  await expect.poll(() => connection.text).toBe('HTTP/1.1 100 Continue\r\n\r\n')
+  await poll(() => connection.text).toBe('HTTP/1.1 100 Continue\r\n\r\n')
   connection.write(`value${rawRequest('PUT /v1/kv/%', `${expecting}${CLOSE}`, 'v')}`)
   await connection.end()
   expect(connection.statuses).toEqual([100, 200, 100, 400])
@@ -125,7 +129,7 @@ test('a GET body and an Upgrade header are ignored', async () => {
   const upgrade = 'connection: Upgrade\r\nupgrade: h2c\r\n'
   const connection = new RawHttp(server.url)
   connection.write(rawRequest('PUT /v1/kv/a', upgrade, 'w'))
-  await expect.poll(() => connection.statuses).toEqual([200])
+  await poll(() => connection.statuses).toEqual([200])
   connection.write(rawRequest('GET /v1/kv/a', CLOSE))
   expect(await connection.end()).toMatch(/w$/)
 })

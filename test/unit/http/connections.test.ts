@@ -7,7 +7,7 @@ import { Connections } from '../../../src/http/connections.ts'
 import { RequestPipeline } from '../../../src/http/pipeline.ts'
 import type { HttpServer } from '../../../src/http/server.ts'
 import { type FakeBackend, startTestServer } from './fake-backend.ts'
-import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from './raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend
@@ -62,11 +62,11 @@ test('a stopping server serves one more request per connection', async () => {
   const working = new RawHttp(server.url)
   working.write(rawRequest('GET /livez'))
   const late = new RawHttp(server.url)
-  await expect.poll(() => working.statuses).toEqual([200])
+  await poll(() => working.statuses).toEqual([200])
   const stopped = server.stop(3_000)
   const racing = new RawHttp(server.url)
   racing.write(rawRequest('PUT /v1/kv/a', '', 'v'))
-  await expect.poll(serverSockets).toBe(0)
+  await poll(serverSockets).toBe(0)
   late.write(rawRequest('GET /livez'))
   working.write(rawRequest('GET /livez'))
   expect(await working.end()).toMatch(/connection: close/i)
@@ -84,6 +84,7 @@ test('no connection established before a stop is reset', async () => {
   await Promise.all(clients.map((client) => client.end()))
   expect(new Set(clients.map(({ errorCode }) => errorCode))).toEqual(new Set(['']))
   expect(new Set(clients.flatMap(({ statuses }) => statuses))).toEqual(new Set([200]))
+  for (const { socket } of clients) socket.end()
   await stopped
 })
 
@@ -93,10 +94,11 @@ test('a keep-alive response during a stop does not delay the stop', async () => 
   client.socket.write('v')
   const idle = new HalfOpenClient()
   idle.socket.write(rawRequest('GET /livez'))
-  await expect.poll(() => idle.statuses).toEqual([200])
+  await poll(() => idle.statuses).toEqual([200])
   const startedAt = performance.now()
   const stopped = server.stop(10_000)
   await idle.end()
+  idle.socket.end()
   client.socket.write('w')
   await client.end()
   expect(client.statuses).toEqual([200])
@@ -154,7 +156,7 @@ test('a client that ignores a graceful close is disconnected', async () => {
   expect(clients.map(({ statuses }) => statuses)).toEqual([[400], [404]])
   unsubscribe('net.server.socket', onAccepted)
   expect(accepted).toHaveLength(clients.length)
-  await expect.poll(() => accepted.every((one) => one.destroyed), { timeout: 5_000 }).toBe(true)
+  await poll(() => accepted.every((one) => one.destroyed)).toBe(true)
 })
 
 test('a malformed body after an early response gets no second response', async () => {
@@ -168,7 +170,7 @@ test('a malformed body after an early response gets no second response', async (
     const client = new RawHttp(server.url)
     const head = text.indexOf('\r\n\r\n') + 4
     client.write(text.slice(0, head))
-    await expect.poll(() => client.statuses).toEqual(statuses[i])
+    await poll(() => client.statuses).toEqual(statuses[i])
     client.write(text.slice(head))
     await client.end()
     expect(client.statuses, text).toEqual(statuses[i])
@@ -186,7 +188,7 @@ test('CONNECT is rejected after the responses to earlier requests', async () => 
 test('the keep-alive timeout exceeds those of load balancers', async () => {
   const client = new RawHttp(server.url)
   client.write(rawRequest('GET /livez'))
-  await expect.poll(() => client.statuses).toEqual([200])
+  await poll(() => client.statuses).toEqual([200])
   const seconds = Number(/^keep-alive: timeout=(\d+)/im.exec(client.text)?.[1])
   expect(seconds).toBeGreaterThan(600)
   client.disconnect()
@@ -208,7 +210,7 @@ test('near the limit, the least recently used idle connection is closed', async 
     const client = new RawHttp(url)
     clients.push(client)
     client.write(rawRequest(`GET ${path}`))
-    if (path !== '/held') await expect.poll(() => client.statuses).toEqual([200])
+    if (path !== '/held') await poll(() => client.statuses).toEqual([200])
     return client
   }
   await call('/held')
@@ -216,7 +218,7 @@ test('near the limit, the least recently used idle connection is closed', async 
   for (let i = 0; i < 4; i++) await call('/')
   // Make `second` the least recently used idle connection.
   first.write(rawRequest('GET /'))
-  await expect.poll(() => first.statuses).toEqual([200, 200])
+  await poll(() => first.statuses).toEqual([200, 200])
   await call('/')
   await second.end()
   for (let i = 0; i < 30; i++) await call('/')

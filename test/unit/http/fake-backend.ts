@@ -60,6 +60,9 @@ const CANCELLED: TransactionOutcome = {
   id: TRANSACTION
 }
 
+/** Without this cache, a wide scan would hash every key once per partition. */
+const groupCache = new Map<string, { partitions: number; group: number }>()
+
 type Records = Map<string, ReadRecord>
 
 interface TransactionResult {
@@ -373,6 +376,14 @@ export function viewOf(
   }
 }
 
+function groupOf(name: string, partitions: number): number {
+  const cached = groupCache.get(name)
+  if (cached?.partitions === partitions) return cached.group
+  const group = groupOfPartition(partitionOf(Buffer.from(name, 'latin1'), partitions))
+  groupCache.set(name, { partitions, group })
+  return group
+}
+
 /** Returns one group's page. `table` holds the keys of all groups as Latin-1 strings. */
 function pageOf(
   table: ReadonlyMap<string, ReadRecord>,
@@ -381,13 +392,13 @@ function pageOf(
 ): ScanPage {
   const { start, end, reverse, keysOnly, entriesMax, bytesMax } = scan
   const found = [...table]
+    .filter(([name]) => groupOf(name, partitions) === group)
     .map(
       ([name, record]): ScanEntry => ({
         ...record,
         key: new Uint8Array(Buffer.from(name, 'latin1'))
       })
     )
-    .filter(({ key }) => groupOfPartition(partitionOf(key, partitions)) === group)
     .filter(({ key }) => compareBytes(key, start) >= 0 && (!end || compareBytes(key, end) < 0))
     .sort((a, b) => (reverse ? -1 : 1) * compareBytes(a.key, b.key))
   let bytes = 0

@@ -2,7 +2,7 @@ import { connect, type Socket } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../src/http/server.ts'
 import { type FakeBackend, startTestServer } from './fake-backend.ts'
-import { CLOSE, rawRequest } from './raw-http.ts'
+import { CLOSE, poll, rawRequest } from './raw-http.ts'
 
 // A client that half-closes gets all its responses (RFC 9112, 9.6). A client that has exited must
 // not keep holding resources.
@@ -56,7 +56,7 @@ test('a half-closed client gets all pipelined responses in order', async () => {
 test('a slow response is preceded by 102 Processing', async () => {
   backend.isPaused = true
   socket.end(rawRequest('PUT /v1/kv/a', '', 'kept'))
-  await expect.poll(statuses, { timeout: 5_000 }).toEqual([102])
+  await poll(statuses).toEqual([102])
   backend.complete(0)
   await ended()
   expect(statuses()).toEqual([102, 200])
@@ -65,7 +65,7 @@ test('a slow response is preceded by 102 Processing', async () => {
 test('a half-closed client can wait for a lock', async () => {
   backend.isPaused = true
   socket.end(rawRequest('POST /v1/locks/job'))
-  await expect.poll(statuses).toEqual([102])
+  await poll(statuses).toEqual([102])
   expect(backend.cancelCount).toBe(0)
   backend.complete(0)
   await ended()
@@ -76,9 +76,9 @@ test('a half-closed client can wait for a lock', async () => {
 test('a read is cancelled when probes find that its client is gone', async () => {
   backend.isPaused = true
   socket.write(rawRequest('GET /v1/kv/a'))
-  await expect.poll(() => backend.pending.length).toBe(1)
+  await poll(() => backend.pending.length).toBe(1)
   socket.destroy()
-  await expect.poll(() => backend.cancelCount, { timeout: 5_000 }).toBe(1)
+  await poll(() => backend.cancelCount).toBe(1)
 })
 
 test('a truncated request is rejected with the cause', async () => {

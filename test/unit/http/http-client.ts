@@ -1,5 +1,5 @@
 import { request as httpRequest, type IncomingHttpHeaders } from 'node:http'
-import { Compile } from 'typebox/schema'
+import { Compile, type Validator } from 'typebox/schema'
 import { expect } from 'vitest'
 import { openApiDocument } from '../../../src/http/api/openapi.ts'
 import { API, type EndpointName } from '../../../src/http/api/table.ts'
@@ -32,6 +32,8 @@ interface Document {
 const document = openApiDocument(API)
 const { paths } = resolveReferences(document) as Document
 const route = createRouter<EndpointName>(API)
+
+const validators = new Map<object, Validator>()
 
 const API_HEADERS = /^(etag|retry-after|www-authenticate|keymesh-.*)$/
 
@@ -119,7 +121,7 @@ function expectMatchesOpenApi(method: string, url: string, response: HttpRespons
   }
   expect(response.headers['content-type']?.split(';')[0], label).toBe(type)
   if (type === 'application/json') {
-    expect(Compile(body.schema).Errors(JSON.parse(response.text))[1], label).toEqual([])
+    expect(validatorOf(body.schema).Errors(JSON.parse(response.text))[1], label).toEqual([])
   }
 }
 
@@ -136,6 +138,12 @@ function expectHeaders(
     const schema = known.get(name)?.schema
     expect(schema, `${name} of ${label}`).toBeDefined()
     const value = schema !== undefined && 'minimum' in schema ? Number(text) : text
-    expect(Compile(schema ?? {}).Errors(value)[1], `${name} of ${label}`).toEqual([])
+    expect(validatorOf(schema ?? {}).Errors(value)[1], `${name} of ${label}`).toEqual([])
   }
+}
+
+function validatorOf(schema: object): Validator {
+  const validator = validators.get(schema) ?? Compile(schema)
+  validators.set(schema, validator)
+  return validator
 }

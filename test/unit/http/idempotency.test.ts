@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { request as httpRequest, type IncomingMessage } from 'node:http'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { digestOf, idempotencyKeyOf, runIdempotent } from '../../../src/http/idempotency.ts'
 import type { HttpServer } from '../../../src/http/server.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
@@ -10,7 +10,8 @@ import type { DataOperation } from '../../../src/protocol/key-operation.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../src/protocol/limits.ts'
 import type { KeyResult } from '../../../src/protocol/result.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import { type FakeBackend, startTestServer } from './fake-backend.ts'
+import { FakeBackend, startTestServer } from './fake-backend.ts'
+import { poll } from './raw-http.ts'
 
 const COUNT: DataOperation = { type: 'increment', key: utf8('n'), by: 1 }
 const COUNTED: KeyResult = { type: 'counted', value: 1, revision: 7 }
@@ -164,10 +165,14 @@ test('different writes have different digests', () => {
 let server: HttpServer
 let backend: FakeBackend
 
-beforeEach(async () => {
-  ;({ server, backend } = await startTestServer())
+beforeAll(async () => {
+  ;({ server } = await startTestServer())
 })
-afterEach(() => server.stop(0))
+beforeEach(() => {
+  backend = new FakeBackend()
+  server.serve(backend)
+})
+afterAll(() => server.stop(0))
 
 interface JsonResponse {
   readonly status: number
@@ -240,7 +245,7 @@ test('a full key table returns 429, and a late or early request 503', async () =
 test('an unknown outcome is retryable only with an Idempotency-Key', async () => {
   backend.isPaused = true
   const requests = send('DELETE', '/v1/kv/a', 'k')
-  await expect.poll(() => backend.pending.length).toBe(1)
+  await poll(() => backend.pending.length).toBe(1)
   backend.forcedFailure = failure('unknown_outcome', 'no answer', 'unknown')
   backend.complete(0)
   const error = { code: 'unknown_outcome', outcome: 'unknown', retryable: true }

@@ -4,7 +4,7 @@ import { silentLogger } from '../../../src/platform/logger.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { FakeBackend } from './fake-backend.ts'
 import { parseMetrics, total } from './metrics-parser.ts'
-import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from './raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend
@@ -109,7 +109,7 @@ test('shedding preserves the order of pipelined responses', async () => {
   backend.isPaused = true
   const connection = new RawHttp(server.url)
   connection.write(rawRequest('PUT /v1/kv/a', '', 'x'))
-  await expect.poll(() => backend.pending.length).toBe(1)
+  await poll(() => backend.pending.length).toBe(1)
   shed()
   connection.write(rawRequest('GET /v1/kv/a'))
   connection.write(rawRequest('GET /livez', CLOSE))

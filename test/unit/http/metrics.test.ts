@@ -7,6 +7,7 @@ import { silentLogger } from '../../../src/platform/logger.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import { type FakeBackend, startTestServer } from './fake-backend.ts'
 import { parseMetrics, type Scrape, total } from './metrics-parser.ts'
+import { poll } from './raw-http.ts'
 
 const ADDRESS = { host: '127.0.0.1', port: 0 }
 
@@ -93,10 +94,10 @@ test('a disconnect is counted as status 499', async () => {
   const request = httpRequest(new URL('/v1/kv/a', server.url))
   const closed = new Promise((resolve) => request.on('error', resolve))
   request.end()
-  await expect.poll(() => backend.pending.length).toBe(1)
-  request.destroy(new Error('hung up'))
+  await poll(() => backend.pending.length).toBe(1)
+  request.socket?.resetAndDestroy()
   await closed
-  await expect.poll(() => backend.cancelCount).toBe(1)
+  await poll(() => backend.cancelCount).toBe(1)
   const metrics = await scrape()
   expect(total(metrics, requests, { call: 'get', status: '499' })).toBe(1)
   expect(total(metrics, 'keymesh_http_requests_inside')).toBe(1)

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../src/http/server.ts'
 import { type FakeBackend, startTestServer } from './fake-backend.ts'
-import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from './raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend
@@ -30,13 +30,13 @@ test('a write waits for earlier requests, while reads run concurrently', async (
   const connection = new RawHttp(server.url)
   backend.isPaused = true
   connection.write(rawRequest('GET /v1/kv/a').repeat(3) + rawRequest('DELETE /v1/kv/a', CLOSE))
-  await expect.poll(() => backend.pending).toHaveLength(3)
+  await poll(() => backend.pending).toHaveLength(3)
   backend.complete(2)
   backend.complete(1)
   expect(backend.pending).toHaveLength(1)
   expect(connection.statuses).toEqual([])
   backend.complete(0)
-  await expect.poll(() => backend.pending).toHaveLength(1)
+  await poll(() => backend.pending).toHaveLength(1)
   expect(connection.statuses).toEqual([404, 404, 404])
   backend.complete(0)
   expect(await connection.end()).toMatch(/\{"existed":false\}$/)
@@ -46,10 +46,10 @@ test('queued requests do not run after a disconnect', async () => {
   const connection = new RawHttp(server.url)
   backend.isPaused = true
   connection.write(rawRequest('GET /v1/kv/a') + rawRequest('PUT /v1/kv/a', '', 'value'))
-  await expect.poll(() => backend.pending).toHaveLength(1)
+  await poll(() => backend.pending).toHaveLength(1)
   backend.isPaused = false
-  connection.disconnect()
-  await expect.poll(() => backend.cancelCount).toBe(1)
+  connection.reset()
+  await poll(() => backend.cancelCount).toBe(1)
   const other = new RawHttp(server.url)
   other.write(rawRequest('GET /v1/kv/a', CLOSE))
   await other.end()
@@ -62,7 +62,7 @@ test('a parser error is sent after the responses to earlier requests', async () 
   backend.isPaused = true
   const malformed = `${rawRequest('PUT /v1/kv/c', 'transfer-encoding: chunked\r\n')}zz\r\n`
   connection.write(rawRequest('DELETE /v1/kv/a') + rawRequest('DELETE /v1/kv/b') + malformed)
-  await expect.poll(() => backend.pending).toHaveLength(1)
+  await poll(() => backend.pending).toHaveLength(1)
   backend.isPaused = false
   const probe = new RawHttp(server.url)
   probe.write(rawRequest('GET /livez', CLOSE))
@@ -86,7 +86,7 @@ test('a request beyond the queue limit gets 429, in order', async () => {
   const connection = new RawHttp(server.url)
   backend.isPaused = true
   connection.write(rawRequest('DELETE /v1/kv/a').repeat(1_025))
-  await expect.poll(() => backend.pending).toHaveLength(1)
+  await poll(() => backend.pending).toHaveLength(1)
   connection.write(rawRequest('DELETE /v1/kv/b', CLOSE))
   backend.isPaused = false
   // This round trip lets the server reject the extra request while the first is pending.

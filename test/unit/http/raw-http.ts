@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
+import { expect } from 'vitest'
 
 /** A TCP connection for sending raw HTTP text. */
 export class RawHttp {
@@ -32,6 +33,11 @@ export class RawHttp {
     return this.#socket.readable && this.#socket.writable
   }
 
+  /** Unlike `disconnect`, sends a TCP reset, which the server notices without probing. */
+  reset(): void {
+    this.#socket.resetAndDestroy()
+  }
+
   disconnect(): void {
     this.#socket.destroy()
   }
@@ -49,4 +55,9 @@ export const CLOSE = 'connection: close\r\n'
 export function rawRequest(start: string, head = '', body = ''): string {
   const length = body === '' ? '' : `content-length: ${body.length}\r\n`
   return `${start} HTTP/1.1\r\nhost: localhost\r\n${length}${head}\r\n${body}`
+}
+
+/** `expect.poll` with an interval that suits a server in the same process. */
+export function poll<T>(read: () => T) {
+  return expect.poll(read, { interval: 2, timeout: 5_000 })
 }

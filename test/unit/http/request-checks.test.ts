@@ -1,8 +1,8 @@
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
-import { FakeBackend } from './fake-backend.ts'
-import { CLOSE, RawHttp, rawRequest } from './raw-http.ts'
+import { FakeBackend, startTestServer } from './fake-backend.ts'
+import { CLOSE, poll, RawHttp, rawRequest } from './raw-http.ts'
 
 let server: HttpServer
 let backend: FakeBackend
@@ -13,11 +13,14 @@ async function open(host = '127.0.0.1', token?: string): Promise<HttpServer> {
   return opened
 }
 
-beforeEach(async () => {
-  backend = new FakeBackend()
-  server = await open()
+beforeAll(async () => {
+  ;({ server } = await startTestServer())
 })
-afterEach(() => server.stop(0))
+beforeEach(() => {
+  backend = new FakeBackend()
+  server.serve(backend)
+})
+afterAll(() => server.stop(0))
 
 async function send(text: string, target = server): Promise<{ status: number; text: string }> {
   const connection = new RawHttp(target.url)
@@ -138,7 +141,7 @@ test('the time spent reading the body counts toward the timeout', async () => {
   const slow = new RawHttp(server.url)
   const head = 'host: localhost\r\ncontent-length: 9\r\n\r\n'
   slow.write(`PUT /v1/kv/a?timeout=200 HTTP/1.1\r\n${head}abc`)
-  await expect.poll(() => slow.statuses).toEqual([503])
+  await poll(() => slow.statuses).toEqual([503])
   expect(slow.text).toContain('"code":"unavailable"')
   expect(slow.text).toContain('"outcome":"not_applied"')
   // The rest of the late body is discarded, and the connection stays usable.
@@ -146,7 +149,7 @@ test('the time spent reading the body counts toward the timeout', async () => {
   slow.write(`PUT /v1/kv/b?timeout=60000 HTTP/1.1\r\n${head}abc`)
   // Wait until the PUT has started. The other request in progress is the scrape.
   const scrape = async (): Promise<string> => (await fetch(new URL('/metrics', server.url))).text()
-  await expect.poll(scrape).toContain('keymesh_http_requests_inside 2\n')
+  await poll(scrape).toContain('keymesh_http_requests_inside 2\n')
   await new Promise((resolve) => setTimeout(resolve, 50))
   slow.write(`defghi${rawRequest('GET /livez', CLOSE)}`)
   await slow.end()

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { request as httpRequest } from 'node:http'
 import { connect } from 'node:net'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest'
 import {
   connectionLimit,
   type HttpServer,
@@ -10,7 +10,8 @@ import {
 } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
 import { CODES, failure } from '../../../src/protocol/errors.ts'
-import { type FakeBackend, startTestServer } from './fake-backend.ts'
+import { FakeBackend, startTestServer } from './fake-backend.ts'
+import { poll } from './raw-http.ts'
 
 const ADDRESS = { host: '127.0.0.1', port: 0 }
 const MIB = 1024 * 1024
@@ -18,10 +19,14 @@ const MIB = 1024 * 1024
 let server: HttpServer
 let backend: FakeBackend
 
-beforeEach(async () => {
-  ;({ server, backend } = await startTestServer())
+beforeAll(async () => {
+  ;({ server } = await startTestServer())
 })
-afterEach(() => server.stop(0))
+beforeEach(() => {
+  backend = new FakeBackend()
+  server.serve(backend)
+})
+afterAll(() => server.stop(0))
 
 interface TextResponse {
   readonly status: number
@@ -212,19 +217,22 @@ test('a disconnect cancels the request', async () => {
   backend.isPaused = true
   const request = httpRequest(new URL('/v1/kv/a', server.url)).on('error', () => {})
   request.end()
-  await expect.poll(() => backend.timeouts).toHaveLength(1)
-  request.destroy()
-  await expect.poll(() => backend.cancelCount).toBe(1)
+  await poll(() => backend.timeouts).toHaveLength(1)
+  request.socket?.resetAndDestroy()
+  await poll(() => backend.cancelCount).toBe(1)
 })
 
 test('a stop waits for requests in progress until the grace period ends', async () => {
+  onTestFinished(async () => {
+    ;({ server } = await startTestServer())
+  })
   backend.isPaused = true
   const response = send('/v1/kv/a')
-  await expect.poll(() => backend.timeouts).toHaveLength(1)
+  await poll(() => backend.timeouts).toHaveLength(1)
   const startedAt = performance.now()
   await Promise.all([server.stop(200), expect(response).rejects.toThrow()])
   expect(performance.now() - startedAt).toBeGreaterThan(150)
-  await expect.poll(() => backend.cancelCount).toBe(1)
+  await poll(() => backend.cancelCount).toBe(1)
 })
 
 test('/readyz reports why a node is not ready', async () => {

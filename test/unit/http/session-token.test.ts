@@ -1,5 +1,5 @@
 import fc from 'fast-check'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../src/http/server.ts'
 import {
   decodeToken,
@@ -16,7 +16,8 @@ import { failure } from '../../../src/protocol/errors.ts'
 import { VALUE_BYTES_MAX } from '../../../src/protocol/limits.ts'
 import type { ObservedExpiry } from '../../../src/protocol/read.ts'
 import type { MinApplied } from '../../../src/routing/types.ts'
-import { type FakeBackend, startTestServer, viewOf } from './fake-backend.ts'
+import { scaled } from '../../scale.ts'
+import { FakeBackend, startTestServer, viewOf } from './fake-backend.ts'
 
 const CLUSTER_ID = '0123456789abcdef0123456789abcdef'
 const OTHER_CLUSTER_ID = 'fedcba9876543210fedcba9876543210'
@@ -181,7 +182,7 @@ test('with 1,000 partitions, tokens stay short and session reads monotonic', () 
         expect(token).toMatch(new RegExp(TOKEN_PATTERN))
       }
     }),
-    { numRuns: 6, endOnFailure: true }
+    { numRuns: scaled(1, 6), endOnFailure: true }
   )
 })
 
@@ -223,10 +224,14 @@ test('a key seen to expire stays absent after its group is omitted', () => {
 let server: HttpServer
 let backend: FakeBackend
 
-beforeEach(async () => {
-  ;({ server, backend } = await startTestServer())
+beforeAll(async () => {
+  ;({ server } = await startTestServer())
 })
-afterEach(() => server.stop(0))
+beforeEach(() => {
+  backend = new FakeBackend()
+  server.serve(backend)
+})
+afterAll(() => server.stop(0))
 
 interface SessionResponse {
   readonly status: number

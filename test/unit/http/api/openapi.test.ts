@@ -43,7 +43,8 @@ test('every schema is valid JSON Schema 2020-12', () => {
   const meta = Compile(Meta['https://json-schema.org/draft/2020-12/schema'])
   const schemas = [...objectsIn(document)].flatMap(({ schema }) => schema ?? [])
   expect(schemas.length).toBeGreaterThan(40)
-  for (const schema of schemas) expect(meta.Errors(schema)[1]).toEqual([])
+  const distinct = new Map(schemas.map((schema) => [JSON.stringify(schema), schema]))
+  for (const schema of distinct.values()) expect(meta.Errors(schema)[1]).toEqual([])
   expect(meta.Check({ type: 'number', minimum: 'x' })).toBe(false)
 })
 

@@ -1,18 +1,22 @@
 import { Buffer } from 'node:buffer'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../../src/http/server.ts'
 import { failure } from '../../../../src/protocol/errors.ts'
 import type { IdempotentRequest } from '../../../../src/protocol/idempotency.ts'
-import { type FakeBackend, startTestServer, TRANSACTION } from '../fake-backend.ts'
+import { FakeBackend, startTestServer, TRANSACTION } from '../fake-backend.ts'
 import { codeOf, type HttpResponse, messageOf, sendRequest } from '../http-client.ts'
 
 let server: HttpServer
 let backend: FakeBackend
 
-beforeEach(async () => {
-  ;({ server, backend } = await startTestServer())
+beforeAll(async () => {
+  ;({ server } = await startTestServer())
 })
-afterEach(() => server.stop(0))
+beforeEach(() => {
+  backend = new FakeBackend()
+  server.serve(backend)
+})
+afterAll(() => server.stop(0))
 
 const KEY = { 'idempotency-key': 'order 7' }
 const send = (

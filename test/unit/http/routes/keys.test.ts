@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { API } from '../../../../src/http/api/table.ts'
 import { STARTING_BACKEND } from '../../../../src/http/backend.ts'
 import { headerReader } from '../../../../src/http/request.ts'
@@ -6,7 +6,7 @@ import { conditionOf, matchesRevision } from '../../../../src/http/routes/keys.t
 import { type HttpServer, startHttpServer } from '../../../../src/http/server.ts'
 import { silentLogger } from '../../../../src/platform/logger.ts'
 import { failure } from '../../../../src/protocol/errors.ts'
-import { FakeBackend } from '../fake-backend.ts'
+import { FakeBackend, startTestServer } from '../fake-backend.ts'
 import {
   codeOf,
   type HttpResponse,
@@ -29,11 +29,14 @@ async function open(token?: string): Promise<HttpServer> {
   return opened
 }
 
-beforeEach(async () => {
-  backend = new FakeBackend()
-  server = await open()
+beforeAll(async () => {
+  ;({ server } = await startTestServer())
 })
-afterEach(() => server.stop(0))
+beforeEach(() => {
+  backend = new FakeBackend()
+  server.serve(backend)
+})
+afterAll(() => server.stop(0))
 
 const send = (line: string, parts?: RequestParts): Promise<HttpResponse> =>
   sendRequest(server.url, line, parts)

@@ -1,19 +1,22 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import type { HttpServer } from '../../../../src/http/server.ts'
 import { failure } from '../../../../src/protocol/errors.ts'
-import { type FakeBackend, startTestServer } from '../fake-backend.ts'
+import { FakeBackend, startTestServer } from '../fake-backend.ts'
 import { codeOf, type HttpResponse, messageOf, sendRequest } from '../http-client.ts'
 
 let server: HttpServer
 let backend: FakeBackend
 
-beforeEach(async () => {
-  ;({ server, backend } = await startTestServer())
+beforeAll(async () => {
+  ;({ server } = await startTestServer())
 })
-
-afterEach(() => server.stop(0))
+beforeEach(() => {
+  backend = new FakeBackend()
+  server.serve(backend)
+})
+afterAll(() => server.stop(0))
 
 function send(
   line: string,

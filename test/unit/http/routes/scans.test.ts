@@ -2,10 +2,11 @@ import { Buffer } from 'node:buffer'
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
-import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import type { HttpServer } from '../../../../src/http/server.ts'
 import { failure } from '../../../../src/protocol/errors.ts'
-import { type FakeBackend, startTestServer, viewOf } from '../fake-backend.ts'
+import { scaled } from '../../../scale.ts'
+import { FakeBackend, startTestServer, viewOf } from '../fake-backend.ts'
 import {
   codeOf,
   type HttpResponse,
@@ -19,11 +20,15 @@ const PARTITIONS = 8
 let server: HttpServer
 let backend: FakeBackend
 
-beforeEach(async () => {
-  ;({ server, backend } = await startTestServer())
-  backend.clusterView = viewOf(backend, PARTITIONS)
+beforeAll(async () => {
+  ;({ server } = await startTestServer())
 })
-afterEach(() => server.stop(0))
+beforeEach(() => {
+  backend = new FakeBackend()
+  backend.clusterView = viewOf(backend, PARTITIONS)
+  server.serve(backend)
+})
+afterAll(() => server.stop(0))
 
 interface Page {
   readonly entries: readonly { key: unknown; value?: unknown; revision: number }[]
@@ -38,9 +43,13 @@ const read = async (query: string): Promise<Page> => {
   return JSON.parse(response.text) as Page
 }
 
-async function fill(count: number): Promise<string[]> {
+function store(key: string): void {
+  backend.table.set(key, { value: Buffer.from(key), revision: 1 })
+}
+
+function fill(count: number): string[] {
   const keys = Array.from({ length: count }, (_, i) => `u:${String(i).padStart(4, '0')}`)
-  for (const key of keys) await send(`PUT /v1/kv/${key}`, { body: `of ${key}` })
+  for (const key of keys) store(key)
   return keys
 }
 
@@ -57,7 +66,7 @@ async function readAll(query: string): Promise<{ keys: unknown[]; pages: number 
 
 describe('pagination in byte order across partitions', () => {
   test('returns each key once, forward and in reverse', async () => {
-    const keys = await fill(230)
+    const keys = fill(230)
     await send('PUT /v1/kv/t:other', { body: 'x' })
     const forward = await readAll('?prefix=u:')
     expect(forward.keys).toEqual(keys)
@@ -108,7 +117,7 @@ describe('pagination in byte order across partitions', () => {
   })
 
   test('a page is filled even if all keys are in one partition', async () => {
-    for (let i = 0; i < 150; i++) await send(`PUT /v1/kv/x{hot}${String(i).padStart(3, '0')}`)
+    for (let i = 0; i < 150; i++) store(`x{hot}${String(i).padStart(3, '0')}`)
     expect((await read('?prefix=x&limit=120')).entries).toHaveLength(120)
   })
 
@@ -151,7 +160,7 @@ describe('scan errors', () => {
 
 describe('session consistency', () => {
   test('the token carries the applied index of every partition', async () => {
-    await fill(3)
+    fill(3)
     backend.applied = 5
     const token = (await send('GET /v1/kv?prefix=u:')).headers['keymesh-session'] ?? ''
     expect(token.match(/-5/g)).toHaveLength(PARTITIONS)
@@ -168,7 +177,7 @@ describe('session consistency', () => {
 
 describe('delete by prefix', () => {
   test('deletes only the matching keys and returns their number', async () => {
-    await fill(70)
+    fill(70)
     await send('PUT /v1/kv/v:1', { body: 'stays' })
     const response = await send('DELETE /v1/kv?prefix=u:')
     expect([response.status, response.text]).toEqual([200, '{"deleted":70}'])
@@ -177,7 +186,7 @@ describe('delete by prefix', () => {
   })
 
   test('an empty prefix is rejected', async () => {
-    await fill(1)
+    fill(1)
     for (const query of ['', '?prefix=']) {
       const response = await send(`DELETE /v1/kv${query}`)
       expect([response.status, codeOf(response)]).toEqual([400, 'invalid_argument'])
@@ -186,7 +195,7 @@ describe('delete by prefix', () => {
   })
 
   test('a failure before the first deletion is not_applied', async () => {
-    await fill(1)
+    fill(1)
     backend.forcedFailure = failure('timeout', 'late')
     const response = await send('DELETE /v1/kv?prefix=u:')
     expect(JSON.parse(response.text)).toMatchObject({
@@ -204,10 +213,10 @@ async function readWide(query: string): Promise<Page> {
 }
 
 test('several clients scan 4,096 partitions concurrently', async () => {
-  const keys = await fill(50)
+  const keys = fill(50)
   backend.clusterView = viewOf(backend, 4_096)
   backend.timeouts.length = 0
-  const pages = await Promise.all([1, 2, 3, 4].map(() => readWide('?limit=30')))
+  const pages = await Promise.all(Array.from({ length: scaled(2, 4) }, () => readWide('?limit=30')))
   for (const { entries, cursor } of pages) {
     const rest = await readWide(`?cursor=${cursor}`)
     expect([...entries, ...rest.entries].map(({ key }) => key)).toEqual(keys)

@@ -1,13 +1,14 @@
 import { Buffer } from 'node:buffer'
 import { connect } from 'node:net'
-import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { STARTING_BACKEND } from '../../../../src/http/backend.ts'
 import type { HttpServer } from '../../../../src/http/server.ts'
 import { type Code, failure } from '../../../../src/protocol/errors.ts'
 import type { Result } from '../../../../src/protocol/result.ts'
 import { formatTransactionId } from '../../../../src/protocol/transaction.ts'
-import { type FakeBackend, startTestServer, TRANSACTION } from '../fake-backend.ts'
+import { FakeBackend, startTestServer, TRANSACTION } from '../fake-backend.ts'
 import { codeOf, type HttpResponse, type RequestParts, sendRequest } from '../http-client.ts'
+import { poll } from '../raw-http.ts'
 
 const ID = formatTransactionId(TRANSACTION)
 const CLUSTER = '0123456789abcdef'
@@ -15,10 +16,14 @@ const CLUSTER = '0123456789abcdef'
 let server: HttpServer
 let backend: FakeBackend
 
-beforeEach(async () => {
-  ;({ server, backend } = await startTestServer())
+beforeAll(async () => {
+  ;({ server } = await startTestServer())
 })
-afterEach(() => server.stop(0))
+beforeEach(() => {
+  backend = new FakeBackend()
+  server.serve(backend)
+})
+afterAll(() => server.stop(0))
 
 const send = (line: string, parts?: RequestParts): Promise<HttpResponse> =>
   sendRequest(server.url, line, parts)
@@ -215,9 +220,9 @@ test('a disconnect cancels the transaction', async () => {
   const body = JSON.stringify({ ops: [{ get: 'a' }] })
   const head = `POST /v1/txn HTTP/1.1\r\nhost: localhost\r\ncontent-length: ${body.length}`
   socket.write(`${head}\r\n\r\n${body}`)
-  await expect.poll(() => backend.pending.length).toBe(1)
-  socket.destroy()
-  await expect.poll(() => backend.cancelCount).toBe(1)
+  await poll(() => backend.pending.length).toBe(1)
+  socket.resetAndDestroy()
+  await poll(() => backend.cancelCount).toBe(1)
 })
 
 test('the trace id and the timeout (default 5 s) reach the backend', async () => {
@@ -230,6 +235,8 @@ test('the trace id and the timeout (default 5 s) reach the backend', async () =>
 })
 
 test('transactions are counted in the request metrics', async () => {
+  await server.stop(0)
+  ;({ server, backend } = await startTestServer())
   await run({ ops: [{ get: 'a' }] })
   await run({})
   await send(`GET /v1/txn/${ID}`)

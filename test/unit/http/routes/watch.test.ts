@@ -1,11 +1,13 @@
 import { connect } from 'node:net'
-import { afterEach, expect, test } from 'vitest'
+import { afterEach, expect, test, vi } from 'vitest'
 import { STARTING_BACKEND } from '../../../../src/http/backend.ts'
 import { type HttpServer, startHttpServer } from '../../../../src/http/server.ts'
 import type { OpenWatch, WatchItem, WatchSpec } from '../../../../src/operations/watcher.ts'
 import { silentLogger } from '../../../../src/platform/logger.ts'
+import { realTimers } from '../../../../src/platform/system.ts'
 import { utf8, utf8Text } from '../../../../src/protocol/bytes.ts'
 import { type Failure, failure } from '../../../../src/protocol/errors.ts'
+import { poll, RawHttp, rawRequest } from '../raw-http.ts'
 
 let server: HttpServer | undefined
 afterEach(async () => {
@@ -101,7 +103,7 @@ test('each change is sent as an event with its cursor', async () => {
       'event: delete\nid: 1-a-1-5\ndata: {"key":"user:2","revision":3,"expired":true}\n\n'
   )
   await response.body?.cancel()
-  await expect.poll(() => watch?.isClosed).toBe(true)
+  await poll(() => watch?.isClosed).toBe(true)
 })
 
 test('HEAD returns the stream headers and starts no watch', async () => {
@@ -117,17 +119,22 @@ test('HEAD returns the stream headers and starts no watch', async () => {
 test('a transient failure returns 200 and only delays the first event', async () => {
   const url = await open()
   const pending = fetch(`${url}v1/watch?prefix=&from=1-a-1-7`)
-  await expect.poll(() => watches.length).toBe(1)
+  await poll(() => watches.length).toBe(1)
+  const after = vi.spyOn(realTimers, 'after').mockReturnValueOnce(() => {})
   watches[0]?.fail('unavailable')
+  const [delayMs, retry] = after.mock.lastCall ?? []
+  after.mockRestore()
+  expect(delayMs).toBe(1_000)
+  retry?.()
   const response = await pending
   expect(response.status).toBe(200)
-  await expect.poll(() => watches.length, { timeout: 5_000 }).toBe(2)
+  await poll(() => watches.length).toBe(2)
   const [first, second] = watches
   expect([first?.isClosed, second?.request.from]).toEqual([true, '1-a-1-7'])
   second?.emit(progress('1-a-1-9'))
   expect(await read(response, 'data: {}\n\n')).toMatch(/^: waiting.*\n\nevent: progress/)
   await response.body?.cancel()
-  await expect.poll(() => second?.isClosed).toBe(true)
+  await poll(() => second?.isClosed).toBe(true)
 })
 
 test('a starting, stopping or overloaded node still returns 200', async () => {
@@ -142,11 +149,12 @@ test('a starting, stopping or overloaded node still returns 200', async () => {
   expect(await read(starting, '(end)')).toBe('(end)')
   await stopped
   const other = await open((watch) => watch.items.push(progress('1-a-1-0')))
-  const signal = AbortSignal.timeout(20_000)
-  const all = await Promise.all(
-    Array.from({ length: 1_000 }, () => fetch(`${other}v1/watch?prefix=`, { signal }))
-  )
-  expect(all.every(({ status }) => status === 200)).toBe(true)
+  // Batches stay below the listen backlog; a dropped SYN would cost a second.
+  for (let batch = 0; batch < 10; batch++) {
+    const clients = Array.from({ length: 100 }, () => new RawHttp(new URL(other)))
+    for (const client of clients) client.write(rawRequest('GET /v1/watch?prefix='))
+    await poll(() => clients.every(({ statuses }) => statuses[0] === 200)).toBe(true)
+  }
   const last = await fetch(`${other}v1/watch?prefix=`)
   expect([last.status, await last.text()]).toEqual([
     200,
@@ -162,13 +170,13 @@ test('a half-closed client receives events until it disconnects', async () => {
     text += chunk.toString()
   })
   socket.end('GET /v1/watch?prefix= HTTP/1.1\r\nhost: localhost\r\n\r\n')
-  await expect.poll(() => text).toContain('1-a-1-0')
-  await expect.poll(() => text).toContain('\n:\n\n')
+  await poll(() => text).toContain('1-a-1-0')
+  await poll(() => text).toContain('\n:\n\n')
   watches[0]?.emit(change('a', 'Ada', '1-a-1-4'))
-  await expect.poll(() => text).toContain('"value":"Ada"')
+  await poll(() => text).toContain('"value":"Ada"')
   expect(watches[0]?.isClosed).toBe(false)
   socket.destroy()
-  await expect.poll(() => watches[0]?.isClosed, { timeout: 5_000 }).toBe(true)
+  await poll(() => watches[0]?.isClosed).toBe(true)
 })
 
 test('Last-Event-ID takes precedence over from', async () => {
@@ -184,13 +192,13 @@ test('Last-Event-ID takes precedence over from', async () => {
 test('a failure is an error response at first, and an error event later', async () => {
   const url = await open()
   const pending = fetch(`${url}v1/watch?prefix=`)
-  await expect.poll(() => watches.length).toBe(1)
+  await poll(() => watches.length).toBe(1)
   watches[0]?.fail('compacted')
   const response = await pending
   expect(response.status).toBe(410)
   expect(await response.json()).toMatchObject({ error: { code: 'compacted', retryable: false } })
   const later = fetch(`${url}v1/watch?prefix=`)
-  await expect.poll(() => watches.length).toBe(2)
+  await poll(() => watches.length).toBe(2)
   watches[1]?.emit(progress('1-a-1-0'))
   const stream = await later
   watches[1]?.fail('compacted')
@@ -215,14 +223,14 @@ test('no events are consumed while the client does not read', async () => {
   const response = await fetch(`${url}v1/watch?prefix=`)
   const [watch] = watches
   const value = 'x'.repeat(64 * 1024)
-  for (let i = 0; i < 2_000; i++) watch?.items.push(change('a', value, '1-a-1-4'))
+  watch?.items.push(...Array(2_000).fill(change('a', value, '1-a-1-4')))
   watch?.emit()
-  await expect.poll(() => watch?.items.length).toBeGreaterThan(0)
+  await poll(() => watch?.items.length).toBeGreaterThan(0)
   const left = watch?.items.length ?? 0
   watch?.emit()
   expect(watch?.items.length).toBe(left)
   await response.body?.cancel()
-  await expect.poll(() => watch?.isClosed).toBe(true)
+  await poll(() => watch?.isClosed).toBe(true)
 })
 
 test.each(['', '?key=a&prefix=b', '?prefix=a&from=%20', '?key=', '?start=a'])(
