@@ -14,48 +14,46 @@ import { type Process, runInProcess, type Simulator } from './simulator.ts'
 import { SimulatedStore } from './state-store.ts'
 
 export interface SimulatedNodeOptions {
-  /** Its PeerId: letters and digits. */
+  /** The peer id: letters and digits. */
   readonly name: string
-  /** Its address is that of a node of this name. Default: its own. */
+  /** Listen at the address of the node with this name. Default: `name`. */
   readonly at?: string
   readonly zone?: string
   readonly seeds: readonly string[]
-  /** Seeds of those who start here later, as other nodes. Default: the same. */
+  /** The seeds to use after the disk is wiped. Default: `seeds`. */
   readonly replacementSeeds?: readonly string[]
   readonly formation: FormationOptions
-  /** See SimulatedNode. */
   readonly version?: number | undefined
   readonly program?: typeof NodeServer | undefined
-  /** Whoever starts on its machine after a lost disk has the same flags. Default: only seeds. */
+  /** Keep `seeds` and the bootstrap flag after the disk is wiped. Default: false. */
   readonly keepsFlags?: boolean
   readonly limits: Partial<NodeLimits>
   readonly stateLimits?: Partial<StateLimits> | undefined
-  /** Watches a life of it; called for each. */
+  /** Called at every start. */
   readonly observer?: (node: SimulatedNode) => ReplicaObserver
   readonly logger?: Logger | undefined
   readonly slowMs?: number | undefined
-  /** Its disk is not what it should be. */
   readonly onDiskLost?: (node: SimulatedNode) => void
-  /** The node ended itself. Not for kills. */
+  /** Called when the node exits by itself, but not when it is killed. */
   readonly onFatal: (node: SimulatedNode, fault: Error) => void
 }
 
-/** A disk without a bound is never low, and a reserve on it would be only memory. */
+/** An unlimited disk needs no reserve, which would only cost memory. */
 const UNLIMITED_DISK = { diskReserveBytes: 0, flushOverheadBytes: 0 } as const
 
 export const addressOf = (name: string): string => `/sim/${name}`
 
-/** A node's machine, and what outlives its lives: the disk under it. */
+/** A simulated machine: a disk, a state store, and the NodeServer that currently runs on them. */
 export class SimulatedNode {
   readonly disk: SimulatedDisk
   readonly store: SimulatedStore
-  /** Seconds by the clocks of its next lives that pass in one. */
+  /** Clock speed relative to virtual time. Like the next three fields, it is read at boot. */
   clockRate = 1
-  /** The newest formats that the program of its next lives knows; undefined: all there are. */
+  /** The highest supported protocol version. Default: the latest. */
   version: number | undefined
-  /** What its next lives run; undefined: this build. */
+  /** The server class to run. Default: that of this build. */
   program: typeof NodeServer | undefined
-  /** Where its next lives say that their HTTP API is. */
+  /** The advertised URL of the HTTP API. */
   http = ''
   readonly #sim: Simulator
   readonly #network: SimulatedNetwork
@@ -87,45 +85,41 @@ export class SimulatedNode {
     return this.#name
   }
 
-  /** What was done to its disk that no node can make good again; undefined: nothing. */
+  /** The fault that permanently damaged the disk, if any. */
   get diskLoss(): string | undefined {
     return this.#diskLoss
   }
 
-  /** How it is missing from now on; undefined: it is there. */
   get absence(): Absence | undefined {
     return this.#absence
   }
 
-  /** When it was last lost or went, in virtual ms. */
+  /** Virtual time at which the node last lost its disk or became absent. */
   get goneAt(): number {
     return this.#goneAt
   }
 
-  /** Why it ended itself, the last time it did. */
+  /** The error with which the node last exited. */
   get fault(): Error | undefined {
     return this.#fault
   }
 
-  /**
-   * From now on its disk is not what its last life left: it may refuse to start, or others may
-   * refuse it, and nobody may need it to get on.
-   */
+  /** From now on the node may refuse to start or be rejected by its peers. */
   markDiskLost(reason: string): void {
     this.#diskLoss ??= reason
     this.#goneAt = this.#sim.now
     this.#options.onDiskLost?.(this)
   }
 
-  /** From now on it is missing: nobody may need it to get on. */
+  /** From now on the cluster must make progress without this node. */
   markAbsent(absence: Absence): void {
     this.#absence = absence
     if (absence !== 'removed') this.#goneAt = this.#sim.now
   }
 
   /**
-   * It gets an empty disk, which knows nothing of the cluster, and is asked to join one from then
-   * on: who forms another on it, with others that are new, has two. Requires: it is down.
+   * Empties the disk. The node restarts without the bootstrap flag, which could create a second
+   * cluster. The node must be down.
    */
   wipe(): void {
     this.#hasOriginalDisk = false
@@ -133,10 +127,7 @@ export class SimulatedNode {
     this.store.restore(new Map())
   }
 
-  /**
-   * Whoever was here never comes back: on an empty disk another node starts next time, at the same
-   * address, with the id `name`. Requires: it is down.
-   */
+  /** Wipes the disk and gives the node a new id at the same address. The node must be down. */
   replace(name = `${this.#name}b`): void {
     this.wipe()
     this.#options.onDiskLost?.(this)
@@ -147,22 +138,21 @@ export class SimulatedNode {
     this.#absence = undefined
   }
 
-  /** Its failure domain; empty: none. */
+  /** The failure domain, or an empty string. */
   get zone(): string {
     return this.#options.zone ?? ''
   }
 
-  /** How often it was started. */
   get boots(): number {
     return this.#boots
   }
 
-  /** Whether it should be up: it is not missing, and no spare machine that nobody ever started. */
+  /** False for an absent node and for a spare that was never started. */
   get shouldRun(): boolean {
     return this.#absence === undefined && (this.#boots > 0 || !this.#hasOriginalDisk)
   }
 
-  /** Undefined while it is down. */
+  /** Undefined while the node is down. */
   get server(): NodeServer | undefined {
     return this.#server
   }
@@ -171,13 +161,13 @@ export class SimulatedNode {
     return this.#process
   }
 
-  /** Sets the clock of its machine, for the next processes too. */
+  /** Shifts the wall clock by `ms`. The shift survives restarts. */
   setClock(ms: number): void {
     this.#wallShiftMs += ms
     this.#process?.shiftWall(ms)
   }
 
-  /** Its machine starts again, and counts from there how long it runs. Requires: it is down. */
+  /** Simulates a reboot of the operating system by changing the boot id. The node must be down. */
   restartMachine(): void {
     this.#machineBoots++
   }
@@ -186,7 +176,7 @@ export class SimulatedNode {
     runInProcess(() => this.#boot())
   }
 
-  /** Stops as a signal makes it; then the process is gone. Requires: it runs. */
+  /** Shuts the node down gracefully, like SIGTERM. */
   stop(): void {
     const server = this.#server
     runInProcess(() =>
@@ -196,9 +186,7 @@ export class SimulatedNode {
     )
   }
 
-  /**
-   * Kills it right after change number `count` of its disk from now on; then calls `dead`.
-   */
+  /** Kills the node after `count` more changes to its disk. */
   killAfterChange(count: number, powerLoss: boolean, onKilled: () => void): void {
     this.disk.dieAfter(count, () => {
       this.kill(powerLoss)
@@ -261,7 +249,7 @@ export class SimulatedNode {
     this.#server.start()
   }
 
-  /** Ends the process at once. A `power` cut may take what was not synced; a mere kill does not. */
+  /** Kills the process. Unsynced log data is at risk only with `powerLoss`. */
   kill(powerLoss = true): void {
     const process = this.#process
     if (process === undefined) return
