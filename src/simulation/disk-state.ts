@@ -19,13 +19,23 @@ import type { SimulatedNode } from './node.ts'
 const SEGMENT = /^log-\d+\.segment$/
 
 /** The content of identity.json. */
-export interface DiskIdentity {
+interface DiskIdentity {
   readonly storeId: StoreId
   readonly clusterId: string
   readonly bootCount: number
 }
 
-export function identityOf(image: DiskImage): DiskIdentity | undefined {
+/** The bytes [from, to) of a file. */
+export interface FileRange {
+  readonly name: string
+  readonly from: number
+  readonly to: number
+}
+
+/** An expired key must be deleted within this time. Half of the time allows for clock skew. */
+const EXPIRY_DELAY_MS_MAX = 10_000
+
+function identityOf(image: DiskImage): DiskIdentity | undefined {
   const bytes = image.get('identity.json')
   if (bytes === undefined) return undefined
   return JSON.parse(utf8Text(bytes) ?? '') as DiskIdentity
@@ -38,19 +48,12 @@ export function isMember({ disk }: SimulatedNode): boolean {
 }
 
 /** Returns the sequence number of the last log record. */
-export function logEnd(image: DiskImage): number {
+function logEnd(image: DiskImage): number {
   let last = 0
   for (const bytes of segmentsOf(image).values()) {
     for (const [sequence] of records(bytes)) last = sequence
   }
   return last
-}
-
-/** The bytes [from, to) of a file. */
-export interface FileRange {
-  readonly name: string
-  readonly from: number
-  readonly to: number
 }
 
 /**
@@ -116,9 +119,6 @@ function* records(bytes: Uint8Array): Generator<readonly [number, number, number
     yield [header.sequence, at, header.batch]
   }
 }
-
-/** An expired key must be deleted within this time. Half of the time allows for clock skew. */
-const EXPIRY_DELAY_MS_MAX = 10_000
 
 /**
  * Checks that the store holds every hosted group intact, at the index that the flusher reports, and

@@ -3,7 +3,7 @@ import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../platfo
 import type { Random } from '../platform/random.ts'
 import { type Process, ProcessKilled, type Simulator } from './simulator.ts'
 
-export interface SimulatedDiskOptions {
+interface SimulatedDiskOptions {
   /** Minimum and maximum duration of a sync. Default: 0.1 and 2. */
   readonly syncMs?: readonly [number, number]
 }
@@ -14,6 +14,33 @@ const NO_BYTES = new Uint8Array(0)
 
 /** The contents of all files of a disk at one moment. */
 export type DiskImage = ReadonlyMap<string, Uint8Array>
+
+interface SimulatedFile {
+  bytes: Uint8Array
+  length: number
+  /** Length of the synced prefix. */
+  durable: number
+  /** Offset of the last append, which a power loss may tear. */
+  lastAppend: number
+  /** Ranges whose sync failed: readable from the cache but never written (fsyncgate). */
+  holes: (readonly [from: number, to: number])[]
+  /** Bad sectors. */
+  unreadable?: (readonly [from: number, to: number])[]
+}
+
+const SECTOR_BYTES = 512
+
+/** The possible effects of a power loss on the unsynced bytes of a file. */
+export const POWER_LOSS_OUTCOMES = [
+  'keep',
+  'lose',
+  'lose-suffix',
+  'zero-sectors',
+  'stale-sectors',
+  'zero-range',
+  'tear-last'
+] as const
+export type PowerLossOutcome = (typeof POWER_LOSS_OUTCOMES)[number]
 
 /**
  * The disk of a simulated node: a page cache over durable bytes. The disk survives restarts:
@@ -333,19 +360,6 @@ export class SimulatedDisk implements Disk {
 const outOfSpace = (what: string): DiskFault =>
   new DiskFault(`cannot ${what}: no space left on device`)
 
-export interface SimulatedFile {
-  bytes: Uint8Array
-  length: number
-  /** Length of the synced prefix. */
-  durable: number
-  /** Offset of the last append, which a power loss may tear. */
-  lastAppend: number
-  /** Ranges whose sync failed: readable from the cache but never written (fsyncgate). */
-  holes: (readonly [from: number, to: number])[]
-  /** Bad sectors. */
-  unreadable?: (readonly [from: number, to: number])[]
-}
-
 export function emptyFile(): SimulatedFile {
   return { bytes: new Uint8Array(1024), length: 0, durable: 0, lastAppend: 0, holes: [] }
 }
@@ -366,7 +380,7 @@ export function appendTo(file: SimulatedFile, bytes: Uint8Array): void {
 }
 
 /** Added bytes are zero. */
-export function resize(file: SimulatedFile, length: number): void {
+function resize(file: SimulatedFile, length: number): void {
   if (length > file.bytes.length) {
     const grown = new Uint8Array(Math.max(file.bytes.length * 2, length))
     grown.set(file.bytes.subarray(0, file.length))
@@ -375,20 +389,6 @@ export function resize(file: SimulatedFile, length: number): void {
   if (length > file.length) file.bytes.fill(0, file.length, length)
   file.length = length
 }
-
-const SECTOR_BYTES = 512
-
-/** The possible effects of a power loss on the unsynced bytes of a file. */
-export const POWER_LOSS_OUTCOMES = [
-  'keep',
-  'lose',
-  'lose-suffix',
-  'zero-sectors',
-  'stale-sectors',
-  'zero-range',
-  'tear-last'
-] as const
-export type PowerLossOutcome = (typeof POWER_LOSS_OUTCOMES)[number]
 
 /**
  * Damages the unsynced bytes and marks the result as durable. Ranges whose sync failed are zeroed,

@@ -1,5 +1,6 @@
 import { assert } from '../platform/assert.ts'
 import type { Cancel } from '../platform/clock.ts'
+import type { Random } from '../platform/random.ts'
 import { concatBytes } from '../protocol/bytes.ts'
 import { FRAME_BYTES_MAX } from '../protocol/limits.ts'
 import type {
@@ -10,13 +11,31 @@ import type {
   Transport,
   TransportHandlers
 } from '../transport/transport.ts'
-import type { SimulatedNetwork } from './network.ts'
-import type { Process } from './simulator.ts'
+import type { NetworkKnobs } from './network-knobs.ts'
+import type { Process, Simulator } from './simulator.ts'
+
+/** The part of SimulatedNetwork that links and endpoints use. */
+interface Network {
+  readonly sim: Simulator
+  readonly random: Random
+  readonly knobs: NetworkKnobs
+  readonly sent: { frames: number; bytes: number }
+  readonly malformed: string[]
+  find(address: string): SimulatedEndpoint | undefined
+  isBlocked(from: PeerId, to: PeerId): boolean
+  isPartitioned(a: PeerId, b: PeerId): boolean
+  delay(from: PeerId, to: PeerId): number
+  between(range: readonly [number, number]): number
+  chance(probability: number): boolean
+  startTimeout(link: SimulatedLink): void
+  replayLater(from: PeerId, to: SimulatedEndpoint, frame: Uint8Array, channel: Channel): void
+  onKilled(process: Process): void
+}
 
 /** A `pending` end waits for the hello reply. An `over` end is closed. */
-export type EndState = 'pending' | 'up' | 'over'
+type EndState = 'pending' | 'up' | 'over'
 
-export interface End {
+interface End {
   readonly endpoint: SimulatedEndpoint
   state: EndState
 }
@@ -35,6 +54,20 @@ interface Pipe {
   stuckBytes: number
 }
 
+interface PendingDial {
+  readonly address: string
+  /** Set when the other side has answered. */
+  peer: PeerId | undefined
+  helloSent: boolean
+  over: boolean
+  readonly timer: Cancel
+}
+
+interface OpenLink {
+  readonly link: SimulatedLink
+  readonly end: End
+}
+
 /** A connection between two processes. A broken link delivers nothing. */
 export class SimulatedLink {
   readonly ends: readonly [End, End]
@@ -42,11 +75,11 @@ export class SimulatedLink {
   hasTimeout = false
   /** The link breaks at its timeout even if the network partition has healed. */
   mustTimeOut = false
-  readonly #network: SimulatedNetwork
+  readonly #network: Network
   /** Indexed by the receiving end. */
   readonly #pipes: readonly [Record<Channel, Pipe>, Record<Channel, Pipe>]
 
-  constructor(network: SimulatedNetwork, dialler: SimulatedEndpoint, acceptor: SimulatedEndpoint) {
+  constructor(network: Network, dialler: SimulatedEndpoint, acceptor: SimulatedEndpoint) {
     this.#network = network
     this.ends = [
       { endpoint: dialler, state: 'pending' },
@@ -262,25 +295,11 @@ function emptyPipe(channel: Channel): Pipe {
   return { channel, items: [], queuedBytes: 0, stuckBytes: 0 }
 }
 
-interface PendingDial {
-  readonly address: string
-  /** Set when the other side has answered. */
-  peer: PeerId | undefined
-  helloSent: boolean
-  over: boolean
-  readonly timer: Cancel
-}
-
-interface OpenLink {
-  readonly link: SimulatedLink
-  readonly end: End
-}
-
 /** The transport of a simulated process. Follows the dialling rules of transport/links.ts. */
 export class SimulatedEndpoint implements Transport {
   readonly self: PeerId
   readonly process: Process
-  readonly #network: SimulatedNetwork
+  readonly #network: Network
   readonly #role: Link['role']
   readonly #address: string
   #handlers: TransportHandlers | undefined
@@ -289,7 +308,7 @@ export class SimulatedEndpoint implements Transport {
   readonly #attempts = new Map<string, PendingDial>()
 
   constructor(
-    network: SimulatedNetwork,
+    network: Network,
     process: Process,
     identity: { readonly peer: PeerId; readonly role: Link['role']; readonly address: string }
   ) {

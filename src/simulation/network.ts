@@ -5,47 +5,38 @@ import { operationTypeOf } from '../protocol/command.ts'
 import { decodeFrame, FRAME } from '../protocol/frame.ts'
 import { decodeRequest, encodeRequest } from '../protocol/request.ts'
 import type { Channel, PeerId, Transport } from '../transport/transport.ts'
+import { DEFAULT_KNOBS, drawDelay, type NetworkKnobs } from './network-knobs.ts'
 import { SimulatedEndpoint, type SimulatedLink } from './network-link.ts'
 import type { Process, Simulator } from './simulator.ts'
 
-/** Network parameters. A change applies to the frames sent afterwards. */
-export interface NetworkKnobs {
-  /** Minimum and maximum one-way latency. */
-  latencyMs: readonly [number, number]
-  distribution: Distribution
-  /** The probabilities, in [0, 1], that a frame is lost, duplicated or reordered. */
-  loss: number
-  duplicate: number
-  reorder: number
-  /** Probability that a frame is replayed seconds later, possibly after either side restarted. */
-  replay: number
-  /** Maximum extra delay of a reordered frame. */
-  reorderMs: number
-  /** Time until a link across a network partition breaks. */
-  linkTimeoutMs: readonly [number, number]
-  /** Delay of a late close after a process is killed. */
-  lateCloseMs: readonly [number, number]
-  dialTimeoutMs: number
-  /** Limit of undelivered bytes per link, direction and channel. */
-  queuedBytesMax: number
-}
-
-const DEFAULT_KNOBS: NetworkKnobs = {
-  latencyMs: [0.1, 1],
-  distribution: 'even',
-  loss: 0,
-  duplicate: 0,
-  reorder: 0,
-  replay: 0,
-  reorderMs: 20,
-  linkTimeoutMs: [3_000, 10_000],
-  lateCloseMs: [50, 3_000],
-  dialTimeoutMs: 3_000,
-  queuedBytesMax: 16 * 1024 * 1024
-}
-
 /** Long enough for processes to restart in between. */
 const REPLAY_DELAY_MS = [200, 20_000] as const
+
+/**
+ * These frames carry terms or nonces and must be safe to replay across restarts. Other frames, such
+ * as requests and replies, are valid only on their own link.
+ */
+const REPLAYABLE_FRAMES: ReadonlySet<number> = new Set([
+  FRAME.raft,
+  FRAME.confirm,
+  FRAME.confirmReply,
+  FRAME.staleness,
+  FRAME.stalenessReply,
+  FRAME.snapshot
+])
+/** Two-phase commit must tolerate these requests at any time. Replays get unused request ids. */
+const REPLAYABLE_OPERATIONS: ReadonlySet<string | undefined> = new Set([
+  'prepare',
+  'resolve',
+  'abort'
+])
+const LATE_ID = 2 ** 40
+
+interface LateCopy {
+  readonly frame: Uint8Array
+  /** False for frames between replicas, because replayed heartbeats would delay elections. */
+  readonly isSafeAfterFaults: boolean
+}
 
 /**
  * The network between simulated processes. By default links are ordered and lossless, like TCP.
@@ -231,8 +222,8 @@ export class SimulatedNetwork {
     return shortest + (this.random.below(1_000_000) / 1_000_000) * (longest - shortest)
   }
 
-  chance(share: number): boolean {
-    return share > 0 && this.random.below(1_000_000) < share * 1_000_000
+  chance(probability: number): boolean {
+    return probability > 0 && this.random.below(1_000_000) < probability * 1_000_000
   }
 
   #reap(): void {
@@ -250,64 +241,8 @@ export class SimulatedNetwork {
   }
 }
 
-/**
- * Latency distributions: `even` is uniform, `tail` is exponential, and `spikes` stays near the
- * minimum except for one frame in twenty, which takes the maximum.
- */
-export type Distribution = (typeof DISTRIBUTIONS)[number]
-
-export const DISTRIBUTIONS = ['even', 'tail', 'spikes'] as const
-
-/** The latency range divided by the mean of the `tail` distribution. */
-const TAIL_MEANS = 8
-const SPIKE_ONE_IN = 20
-const STEPS = 1_000_000
-
-export function drawDelay(
-  [shortest, longest]: readonly [number, number],
-  distribution: Distribution,
-  random: Random
-): number {
-  const share = random.below(STEPS) / STEPS
-  const range = longest - shortest
-  switch (distribution) {
-    case 'even':
-      return shortest + share * range
-    case 'tail':
-      return shortest + Math.min(1, -Math.log(1 - share) / TAIL_MEANS) * range
-    case 'spikes':
-      return share * SPIKE_ONE_IN < 1 ? longest : shortest + (share * range) / SPIKE_ONE_IN
-  }
-}
-
-/**
- * These frames carry terms or nonces and must be safe to replay across restarts. Other frames, such
- * as requests and replies, are valid only on their own link.
- */
-const REPLAYABLE_FRAMES: ReadonlySet<number> = new Set([
-  FRAME.raft,
-  FRAME.confirm,
-  FRAME.confirmReply,
-  FRAME.staleness,
-  FRAME.stalenessReply,
-  FRAME.snapshot
-])
-/** Two-phase commit must tolerate these requests at any time. Replays get unused request ids. */
-const REPLAYABLE_OPERATIONS: ReadonlySet<string | undefined> = new Set([
-  'prepare',
-  'resolve',
-  'abort'
-])
-const LATE_ID = 2 ** 40
-
-export interface LateCopy {
-  readonly frame: Uint8Array
-  /** False for frames between replicas, because replayed heartbeats would delay elections. */
-  readonly isSafeAfterFaults: boolean
-}
-
 /** Returns the frame to replay, or undefined if `frame` must not be replayed. */
-export function lateCopy(frame: Uint8Array): LateCopy | undefined {
+function lateCopy(frame: Uint8Array): LateCopy | undefined {
   const { kind, head, body } = decodeFrame(frame)
   if (REPLAYABLE_FRAMES.has(kind)) return { frame, isSafeAfterFaults: false }
   if (kind !== FRAME.request) return undefined

@@ -8,12 +8,11 @@ import { NODE_LIMITS, type NodeLimits } from '../server/limits.ts'
 import { NodeServer } from '../server/node.ts'
 import type { StateLimits } from '../state/state-machine.ts'
 import { SimulatedDisk } from './disk.ts'
-import type { PermanentFault } from './faults/process.ts'
 import type { SimulatedNetwork } from './network.ts'
 import { type Process, runInProcess, type Simulator } from './simulator.ts'
 import { SimulatedStore } from './state-store.ts'
 
-export interface SimulatedNodeOptions {
+interface SimulatedNodeOptions {
   /** The peer id: letters and digits. */
   readonly name: string
   /** Listen at the address of the node with this name. Default: `name`. */
@@ -40,6 +39,12 @@ export interface SimulatedNodeOptions {
 
 /** An unlimited disk needs no reserve, which would only cost memory. */
 const UNLIMITED_DISK = { diskReserveBytes: 0, flushOverheadBytes: 0 } as const
+
+type Absence = PermanentFault | 'removed'
+
+/** The ways in which a node with an intact disk can be permanently unavailable. */
+export const ABSENCES = ['dead', 'paused', 'cut-off', 'deaf', 'mute', 'hung-disk'] as const
+export type PermanentFault = (typeof ABSENCES)[number]
 
 export const addressOf = (name: string): string => `/sim/${name}`
 
@@ -263,5 +268,3 @@ export class SimulatedNode {
     this.store.crash(random)
   }
 }
-
-export type Absence = PermanentFault | 'removed'

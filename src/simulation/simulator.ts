@@ -44,6 +44,15 @@ export interface Process {
   shiftWall(ms: number): void
 }
 
+/**
+ * More events and frames than this within LIVELOCK_MS indicate a livelock. A loaded cluster has a
+ * few hundred, and about 12,000 under tenfold overload.
+ */
+const LIVELOCK_STEPS = 100_000
+const LIVELOCK_MS = 100
+
+const UNIX_START = 1_700_000_000_000
+
 /** Thrown to kill a process in the middle of an event. */
 export class ProcessKilled extends Error {
   override readonly name = 'LifeOver'
@@ -65,15 +74,6 @@ export function runInProcess(run: () => void): void {
     error.end()
   }
 }
-
-/**
- * More events and frames than this within LIVELOCK_MS indicate a livelock. A loaded cluster has a
- * few hundred, and about 12,000 under tenfold overload.
- */
-const LIVELOCK_STEPS = 100_000
-const LIVELOCK_MS = 100
-
-const UNIX_START = 1_700_000_000_000
 
 /** A deterministic discrete-event simulator. The same seed and code give the same `traceHash`. */
 export class Simulator {

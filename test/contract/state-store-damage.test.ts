@@ -7,15 +7,15 @@ import { type DiskFault, isDiskDamage } from '../../src/platform/disk.ts'
 import { type Random, seededRandom } from '../../src/platform/random.ts'
 import type { StateStore, StateWrite } from '../../src/platform/state-store.ts'
 import { utf8 } from '../../src/protocol/bytes.ts'
-import { Simulator } from '../../src/simulation/simulator.ts'
 import {
   BLOCK_BYTES,
   batchBytes,
-  SimulatedStore,
   survivingBatches,
   type WalDamage,
   walBytes
-} from '../../src/simulation/state-store.ts'
+} from '../../src/simulation/leveldb-wal.ts'
+import { Simulator } from '../../src/simulation/simulator.ts'
+import { SimulatedStore } from '../../src/simulation/state-store.ts'
 import { openLevel } from '../../src/storage/leveldb.ts'
 
 // Goal: the simulated store has the weaknesses of the real one, no more and no fewer. Method: the

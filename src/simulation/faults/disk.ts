@@ -26,7 +26,7 @@ const PERMANENT = [
   'new-node'
 ] as const
 const NAMES = [...TRANSIENT, ...PERMANENT] as const
-export type DiskFaultName = (typeof NAMES)[number]
+type DiskFaultName = (typeof NAMES)[number]
 /** Faults that are applied while the node is down. */
 type AtRest = Exclude<
   DiskFaultName,

@@ -15,6 +15,20 @@ export interface FaultContext {
   later(duration: DurationRange, label: string, undo: () => void): void
 }
 
+/**
+ * A leader may base membership changes on a dead node for this long. Losing two nodes within this
+ * time could leave a group without a majority.
+ */
+const DETECTION_MS = 6_000
+/** With fewer replicas, a group depends on single nodes during membership changes. */
+const REPLICAS_MIN = 3
+
+interface Group {
+  /** The configurations that may be active according to the members' logs. */
+  readonly configurations: readonly Configuration[]
+  readonly target: Configuration
+}
+
 export function pick<T>(random: Random, from: readonly T[]): T {
   return from[random.below(from.length)] as T
 }
@@ -33,14 +47,6 @@ export function shuffled<T>(random: Random, from: readonly T[]): T[] {
   }
   return out
 }
-
-/**
- * A leader may base membership changes on a dead node for this long. Losing two nodes within this
- * time could leave a group without a majority.
- */
-const DETECTION_MS = 6_000
-/** With fewer replicas, a group depends on single nodes during membership changes. */
-const REPLICAS_MIN = 3
 
 /**
  * Whether every group keeps a majority, in its current and its pending configuration, if `node` is
@@ -69,12 +75,6 @@ export function canLose(cluster: SimulatedCluster, node: SimulatedNode): boolean
     }
   }
   return true
-}
-
-interface Group {
-  /** The configurations that may be active according to the members' logs. */
-  readonly configurations: readonly Configuration[]
-  readonly target: Configuration
 }
 
 function groupsOf({ intactNodes }: SimulatedCluster): readonly Group[] {

@@ -30,6 +30,12 @@ const POLL_MS = 4
 /** Maximum time from finding a target to injecting the fault. */
 const DELAY_MS_MAX = 40
 
+interface Target {
+  readonly node: SimulatedNode
+  /** Unique per term or transaction. */
+  readonly id: string
+}
+
 export function injectLeaderFault(context: FaultContext, fault: LeaderFault): void {
   if (fault === 'hunt-leaders' || fault === 'hunt-coordinators') {
     injectRepeatedly(context, fault)
@@ -56,12 +62,6 @@ export function injectLeaderFault(context: FaultContext, fault: LeaderFault): vo
     default:
       unreachable(fault)
   }
-}
-
-interface Target {
-  readonly node: SimulatedNode
-  /** Unique per term or transaction. */
-  readonly id: string
 }
 
 function leaderTargets(node: SimulatedNode): Target[] {

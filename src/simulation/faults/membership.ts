@@ -19,7 +19,7 @@ const NAMES = [
   'replicas',
   'moves'
 ] as const
-export type MembershipFault = (typeof NAMES)[number]
+type MembershipFault = (typeof NAMES)[number]
 
 const PAUSE_MS: DurationRange = [100, 3_000]
 const TIMEOUT_MS = 3_000

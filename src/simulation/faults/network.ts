@@ -1,5 +1,5 @@
 import { unreachable } from '../../platform/assert.ts'
-import { DISTRIBUTIONS } from '../network.ts'
+import { DISTRIBUTIONS } from '../network-knobs.ts'
 import { between, type DurationRange, type FaultContext, pick, shuffled } from './fault.ts'
 
 export const NETWORK_FAULTS = [

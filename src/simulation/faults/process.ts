@@ -1,7 +1,7 @@
 import { unreachable } from '../../platform/assert.ts'
 import type { Random } from '../../platform/random.ts'
 import type { SimulatedCluster } from '../cluster.ts'
-import type { SimulatedNode } from '../node.ts'
+import { ABSENCES, type PermanentFault, type SimulatedNode } from '../node.ts'
 import { between, canLose, type DurationRange, type FaultContext, pick, shuffled } from './fault.ts'
 
 export const PROCESS_FAULTS = [
@@ -131,12 +131,8 @@ function end(
 export function restartIfDown(node: SimulatedNode): void {
   if (node.server === undefined && node.shouldRun) node.boot()
 }
-
-/** The ways in which a node with an intact disk can be permanently unavailable. */
-export const ABSENCES = ['dead', 'paused', 'cut-off', 'deaf', 'mute', 'hung-disk'] as const
 /** Peers detect only these faults. A node that still sends or receives is not replaced. */
 const DETECTABLE: readonly PermanentFault[] = ['dead', 'paused', 'cut-off']
-export type PermanentFault = (typeof ABSENCES)[number]
 
 /** Makes random nodes permanently unavailable, while every group keeps a majority. */
 export function injectPermanentFaults(cluster: SimulatedCluster, random: Random): void {

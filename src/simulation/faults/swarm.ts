@@ -23,7 +23,7 @@ import { Upgrades } from './upgrades.ts'
 const IO_FAULTS = ['slow-disk', 'hang-disk', 'fail-append', 'fail-sync', 'fail-store'] as const
 type IoFault = (typeof IO_FAULTS)[number]
 
-export type Fault = ProcessFault | NetworkFault | LeaderFault | StepFault | ReplicaFault | IoFault
+type Fault = ProcessFault | NetworkFault | LeaderFault | StepFault | ReplicaFault | IoFault
 
 interface Kind {
   readonly fault: Fault

@@ -4,7 +4,7 @@ import type { Index } from '../../raft/types.ts'
 import { Violation } from '../violation.ts'
 import type { CommitInvariants } from './commits.ts'
 
-export interface ReturnedAnswer {
+interface ReturnedAnswer {
   readonly session: string
   readonly kind: 'get' | 'mutate'
   /** Always `strong` for a mutation. */

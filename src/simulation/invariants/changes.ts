@@ -9,7 +9,7 @@ import type { Table } from '../../state/rows.ts'
 import { type StateLimits, StateMachine } from '../../state/state-machine.ts'
 import { Violation } from '../violation.ts'
 
-export interface CommittedChange {
+interface CommittedChange {
   readonly position: number
   /** Order among the changes with the same position. */
   readonly place: number
@@ -27,6 +27,14 @@ interface RowWrite {
 
 const NO_ROWS = { sessions: [], transactions: [], locks: [] } as const
 
+/** A second state machine of a group, built only from its log entries. */
+interface Shadow {
+  readonly table: RecordingTable
+  readonly state: StateMachine
+  readonly changes: CommittedChange[]
+  reported: KeyChange[]
+}
+
 /** Records the writes to the rows of user keys. */
 class RecordingTable implements Table {
   readonly #rows = new Map<string, Uint8Array>()
@@ -41,14 +49,6 @@ class RecordingTable implements Table {
     if (value === undefined) this.#rows.delete(nameOf(key))
     else this.#rows.set(nameOf(key), value)
   }
-}
-
-/** A second state machine of a group, built only from its log entries. */
-interface Shadow {
-  readonly table: RecordingTable
-  readonly state: StateMachine
-  readonly changes: CommittedChange[]
-  reported: KeyChange[]
 }
 
 /**

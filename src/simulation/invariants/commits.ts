@@ -10,7 +10,7 @@ import type { TermInvariants } from './terms.ts'
 const FIRST = { index: 1, term: 1 } as const
 
 /** The committed log of a group, taken from the first replica that commits each entry. */
-export interface Committed {
+interface Committed {
   readonly terms: TermList
   /** By index: an upper bound of the term in which the entry was committed. */
   readonly commitTerms: Term[]

@@ -25,7 +25,7 @@ export interface NodeStorage {
   readonly store: SimulatedStore
 }
 
-export interface CommittedEntry {
+interface CommittedEntry {
   readonly group: GroupId
   readonly index: Index
   readonly term: Term
@@ -180,7 +180,7 @@ function checkCompaction(
 }
 
 /** Returns the applied index of `group` in the store, or 0. */
-export function storedIndex(store: SimulatedStore, group: GroupId): Index {
+function storedIndex(store: SimulatedStore, group: GroupId): Index {
   const pointer = store.get(pointerKey(group))
   if (pointer === undefined) return 0
   const { generation, live } = decodePointer(pointer)

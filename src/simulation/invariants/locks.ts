@@ -47,6 +47,26 @@ const FREE_LOCK: LockState = {
 /** An owner with this prefix acquires only once, so it must not appear twice in a lock. */
 export const UNIQUE_OWNER_PREFIX = 'once '
 
+/** Checks whether a log entry justifies the removal of a holder or waiter. */
+interface Removals {
+  problemWith(slot: EntryState, of: LockState): string | undefined
+}
+
+/** The holders of each lock, keyed by lockText. */
+type Holders = ReadonlyMap<string, { readonly holders: readonly { readonly token: number }[] }>
+
+interface Execution extends Pick<Entry, 'index' | 'data'> {
+  readonly answers: readonly ApplyResult[]
+  /** The group's revision counter before the entry. */
+  readonly counter: number
+}
+
+/** A written or checked key, with the pessimistic lock tokens presented for it. */
+interface KeyAccess {
+  readonly key: Uint8Array
+  readonly tokens: readonly number[]
+}
+
 /**
  * Compares every lock before and after each log entry. A lock has one exclusive holder or only
  * shared holders, tokens increase, and grants follow queue order. Holders and waiters are removed
@@ -128,7 +148,7 @@ function findProblem(
   return undefined
 }
 
-export function stateProblem({ token, holders, queue }: LockState): string | undefined {
+function stateProblem({ token, holders, queue }: LockState): string | undefined {
   if (holders.length > 1 && holders.some(({ shared }) => !shared)) {
     return `an exclusive lock has ${holders.length} holders`
   }
@@ -146,7 +166,7 @@ export function stateProblem({ token, holders, queue }: LockState): string | und
   return twice === undefined ? undefined : `owner ${twice} appears twice in one lock`
 }
 
-export function transitionProblem(previous: LockState, current: LockState): string | undefined {
+function transitionProblem(previous: LockState, current: LockState): string | undefined {
   const known = new Set(previous.holders.map(({ ticket }) => ticket))
   for (const { ticket, token, shared } of current.holders) {
     if (known.has(ticket)) continue
@@ -203,11 +223,6 @@ function locksOf(work: Work | undefined): readonly LockCheck[] {
   return (work?.checks ?? []).filter((check) => check.type === 'lock').filter((one) => !one.guard)
 }
 
-/** Checks whether a log entry justifies the removal of a holder or waiter. */
-interface Removals {
-  problemWith(slot: EntryState, of: LockState): string | undefined
-}
-
 function removalsIn(entry: Uint8Array): Removals {
   const commands = decodeBody(entry).commands.map(decodeCommand)
   const operations = commands.map(({ operation }) => operation)
@@ -250,27 +265,8 @@ function isAscending(numbers: readonly number[]): boolean {
   return numbers.every((number, i) => i === 0 || number > (numbers[i - 1] as number))
 }
 
-/** The holders of each lock, keyed by lockText. */
-type Holders = ReadonlyMap<string, { readonly holders: readonly { readonly token: number }[] }>
-
-interface Execution extends Pick<Entry, 'index' | 'data'> {
-  readonly answers: readonly ApplyResult[]
-  /** The group's revision counter before the entry. */
-  readonly counter: number
-}
-
-/** A written or checked key, with the pessimistic lock tokens presented for it. */
-interface KeyAccess {
-  readonly key: Uint8Array
-  readonly tokens: readonly number[]
-}
-
 /** Finds an access to a key whose pessimistic lock another owner held throughout the entry. */
-export function lockBypass(
-  before: Holders,
-  after: Holders,
-  execution: Execution
-): string | undefined {
+function lockBypass(before: Holders, after: Holders, execution: Execution): string | undefined {
   const { commands } = decodeBody(execution.data)
   for (const [i, answer] of execution.answers.entries()) {
     if (answer.type !== 'result') continue
@@ -327,7 +323,7 @@ function accessesOfWork({ checks, writes }: Work): readonly KeyAccess[] {
 }
 
 /** Returns the index at which the transaction was committed or prepared, if it was. */
-export function happenedAt(result: Result): Index | undefined {
+function happenedAt(result: Result): Index | undefined {
   if (result.type === 'prepared') return result.vote.applied
   return result.type === 'transacted' ? result.votes[0]?.applied : undefined
 }

@@ -11,6 +11,8 @@ interface Run {
   readonly hashes: number[]
 }
 
+const KINDS = { command: 1, configuration: 2, empty: 3 } as const
+
 /**
  * Checks Election Safety and Log Matching (Raft paper, figure 3). A leader only appends, so the
  * entries of a term form one run. Logs that agree on a run also agree on all earlier entries.
@@ -81,8 +83,6 @@ function ofGroup<V>(map: Map<GroupId, Map<Term, V>>, group: GroupId): Map<Term, 
   }
   return found
 }
-
-const KINDS = { command: 1, configuration: 2, empty: 3 } as const
 
 function hashOf({ kind, data }: Entry): number {
   let hash = 0x811c9dc5 ^ KINDS[kind]

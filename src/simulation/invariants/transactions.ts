@@ -14,6 +14,7 @@ import { decodeBody } from '../../state/log-entry.ts'
 import { transactionName } from '../../state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../state/state-machine.ts'
 import { Violation } from '../violation.ts'
+import { type KeyChange, KeyHistories } from './key-histories.ts'
 
 type Decision = 'committed' | 'aborted'
 
@@ -44,6 +45,21 @@ interface ExecutedCommand {
 }
 
 type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperation, { type: Type }>
+
+/** The part of a condition that can be evaluated from revisions alone. */
+interface KeyCheck {
+  readonly key: string
+  /** Revision 0 means that the key is absent. */
+  holds(revision: number): boolean
+}
+
+/** The conditions and writes of one transaction in one group. */
+interface Part {
+  readonly checks: readonly KeyCheck[]
+  readonly changes: readonly KeyChange[]
+  /** Includes keys whose write changed nothing. */
+  readonly written: ReadonlySet<string>
+}
 
 /**
  * Checks two-phase commit (docs/transactions.md) on the first replica that executes each command:
@@ -359,23 +375,8 @@ function fail({ name }: TransactionState, what: string): never {
   throw new Violation(`transaction ${name} ${what}`)
 }
 
-/** The part of a condition that can be evaluated from revisions alone. */
-export interface KeyCheck {
-  readonly key: string
-  /** Revision 0 means that the key is absent. */
-  holds(revision: number): boolean
-}
-
-/** The conditions and writes of one transaction in one group. */
-export interface Part {
-  readonly checks: readonly KeyCheck[]
-  readonly changes: readonly KeyChange[]
-  /** Includes keys whose write changed nothing. */
-  readonly written: ReadonlySet<string>
-}
-
 /** The prepared transactions of one group. */
-export class Parts {
+class Parts {
   checkedIndex: Index = 0
   /** The revision counter at `checkedIndex`. */
   counter = 0
@@ -423,7 +424,7 @@ export const keyNameOf = (key: Uint8Array): string =>
   Buffer.prototype.latin1Slice.call(key, 0, key.length)
 
 /** `results` has one element per write. */
-export function partOf({ checks, writes }: Work, results: readonly KeyResult[]): Part {
+function partOf({ checks, writes }: Work, results: readonly KeyResult[]): Part {
   const changes = new Map<string, KeyChange>()
   writes.forEach((operation, i) => {
     const result = results[i]
@@ -439,7 +440,7 @@ export function partOf({ checks, writes }: Work, results: readonly KeyResult[]):
 }
 
 /** Returns undefined if the key did not change. */
-export function changeOf(operation: DataOperation, result: KeyResult): KeyChange | undefined {
+function changeOf(operation: DataOperation, result: KeyResult): KeyChange | undefined {
   const key = keyNameOf(operation.key)
   switch (result.type) {
     case 'written':
@@ -464,113 +465,5 @@ function checkOf(check: Check): KeyCheck {
       return { key, holds: (revision) => revision > 0 === check.exists }
     default:
       return { key, holds: (revision) => revision > 0 }
-  }
-}
-
-/** The state of a key from logical time `at` until its next version. */
-interface Version {
-  readonly at: number
-  /** Revision of the write or deletion; 0 if the key never existed. */
-  readonly revision: number
-  readonly exists: boolean
-}
-
-export interface KeyChange {
-  readonly key: string
-  readonly revision: number
-  readonly exists: boolean
-  /** Keys with a TTL are not checked, because they can expire without a command. */
-  readonly hasTtl: boolean
-}
-
-/** Revision 0 means that the key was absent. */
-export type KeyRead = readonly [key: string, revision: number]
-
-const NEVER: Version = { at: 0, revision: 0, exists: false }
-
-/**
- * The versions of every key in logical time. A version starts when the first replica applies the
- * write, or the COMMIT of its transaction. No read may see the version earlier, and no strong read
- * that starts later may miss it.
- */
-export class KeyHistories {
-  readonly #versions = new Map<string, Version[]>()
-  readonly #withTtl = new Set<string>()
-  #moment = 0
-
-  /** Advances the logical clock. */
-  now(): number {
-    return ++this.#moment
-  }
-
-  /** Records the changes as one atomic step. */
-  record(changes: readonly KeyChange[]): void {
-    const at = this.now()
-    for (const { key, revision, exists, hasTtl } of changes) {
-      if (hasTtl) this.#withTtl.add(key)
-      const versions = this.#of(key)
-      const before = (versions.at(-1) as Version).revision
-      if (revision <= before) {
-        throw new Violation(`${key} got revision ${revision} after revision ${before}`)
-      }
-      versions.push({ at, revision, exists })
-    }
-  }
-
-  isKnown({ key, revision }: KeyChange): boolean {
-    return this.#of(key).some((version) => version.revision === revision)
-  }
-
-  /** Returns 0 for an absent key and undefined for a key that had a TTL. */
-  revisionOf(key: string): number | undefined {
-    if (this.#withTtl.has(key)) return undefined
-    const { revision, exists } = this.#of(key).at(-1) as Version
-    return exists ? revision : 0
-  }
-
-  /** Checks that all `reads` held together at some moment since `startedAt`. */
-  checkRead(checkRead: readonly KeyRead[], startedAt: number): void {
-    const checked = checkRead.filter(([key]) => !this.#withTtl.has(key))
-    const spans = checked.map((one) => this.#spansOf(one, startedAt))
-    const starts = [startedAt, ...spans.flatMap((some) => some.map(([from]) => from))]
-    const isWithin = (moment: number): boolean =>
-      spans.every((some) => some.some(([from, to]) => from <= moment && moment < to))
-    if (starts.some(isWithin)) return
-    const [alone] = checked.filter((_, i) => spans[i]?.length === 0)
-    if (alone !== undefined) throw new Violation(this.#describeBadRead(alone))
-    const all = checked.map(([key, revision]) => `${key} at ${revision}`).join(', ')
-    throw new Violation(`a snapshot returned ${all}, which never coexisted during the read`)
-  }
-
-  /** Returns the intervals since `startedAt` in which the key had `revision`. */
-  #spansOf([key, revision]: KeyRead, startedAt: number): (readonly [from: number, to: number])[] {
-    const versions = this.#of(key)
-    return versions.flatMap((version, i) => {
-      const to = versions[i + 1]?.at ?? Number.POSITIVE_INFINITY
-      const is = version.exists ? version.revision : 0
-      return is === revision && to > startedAt
-        ? [[Math.max(version.at, startedAt), to] as const]
-        : []
-    })
-  }
-
-  #describeBadRead([key, revision]: KeyRead): string {
-    const versions = this.#of(key)
-    const what = revision === 0 ? 'nothing' : `revision ${revision}`
-    const was = versions.some((one) => (one.exists ? one.revision : 0) === revision)
-    const now = versions.at(-1) as Version
-    const last = `${now.exists ? 'revision' : 'deleted at'} ${now.revision}`
-    return was
-      ? `a strong read returned ${what} for ${key}, which was stale (latest: ${last})`
-      : `a strong read returned ${what} for ${key}, which was never committed (latest: ${last})`
-  }
-
-  #of(key: string): Version[] {
-    let versions = this.#versions.get(key)
-    if (versions === undefined) {
-      versions = [NEVER]
-      this.#versions.set(key, versions)
-    }
-    return versions
   }
 }

@@ -1,5 +1,4 @@
-import type { CallContext } from '../../../src/operations/call-context.ts'
-import { createCallContext } from '../../../src/operations/call-context.ts'
+import { type CallContext, createCallContext } from '../../../src/operations/call-context.ts'
 import { readSnapshot, type SnapshotOutcome } from '../../../src/operations/snapshot-read.ts'
 import type { Cancel } from '../../../src/platform/clock.ts'
 import type { Random } from '../../../src/platform/random.ts'
@@ -15,8 +14,8 @@ import type {
 } from '../../../src/routing/types.ts'
 import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { KeyRead } from '../../../src/simulation/invariants/key-histories.ts'
 import {
-  type KeyRead,
   keyNameOf,
   type TransactionInvariants
 } from '../../../src/simulation/invariants/transactions.ts'

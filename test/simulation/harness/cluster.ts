@@ -12,12 +12,12 @@ const PARTITIONS = 8
 export function startCluster(
   seed: string,
   nodes: number,
-  later: number,
+  spares: number,
   more: Partial<ClusterOptions> = {}
 ): SimulatedCluster {
   const cluster = new SimulatedCluster(new Simulator(seed), {
     nodes,
-    spares: later,
+    spares,
     replicas: 3,
     partitions: PARTITIONS,
     clients: 1,

@@ -6,7 +6,7 @@ import { Violation } from '../../../src/simulation/violation.ts'
 import { BURST_MS_MAX, ContentionWorkload } from '../workloads/contention.ts'
 import { LockWorkload } from '../workloads/locks.ts'
 import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
-import { drawShape, type Shape } from './shape.ts'
+import { drawShape, hasDefaultLimits } from './shape.ts'
 
 export interface LockSeedReport {
   readonly seed: string
@@ -20,8 +20,6 @@ export interface LockSeedReport {
 const CHAOS_MS = 12_000
 const HEALTHY_MS_MAX = 20_000
 const SETTLED_MS_MAX = 20_000
-/** The default timeout of a two-phase commit step. */
-const DEFAULT_STEP_MS = 4_000
 
 /** Runs only the lock and contention workloads on a small cluster. Much faster than runSeed. */
 export function runLockSeed(seed: string): LockSeedReport {
@@ -73,12 +71,4 @@ export function runLockSeed(seed: string): LockSeedReport {
     calls: locks.calls + contention.calls,
     failure
   }
-}
-
-/** With short step timeouts or very few sessions, transactions may never succeed. */
-function hasDefaultLimits({ limits, stateLimits }: Shape): boolean {
-  return (
-    (limits.stepMsMax ?? DEFAULT_STEP_MS) >= DEFAULT_STEP_MS &&
-    stateLimits.sessionsMax === undefined
-  )
 }

@@ -25,7 +25,8 @@ import { WatchWorkload } from '../workloads/watches.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from './callers.ts'
 import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
 import { operationOf, outcomeOf } from './operations.ts'
-import { drawShape, factsOf, type Shape } from './shape.ts'
+import { DEFAULT_STEP_MS, drawShape, factsOf, hasDefaultLimits, type Shape } from './shape.ts'
+import type { Workload, WorkloadDeps } from './workers.ts'
 
 /** The result of one seed. Identical in every run of the same code. */
 export interface SeedReport {
@@ -50,8 +51,6 @@ const HEALTHY_MS_MAX = 20_000
 /** Limit of abandoned writes per key. Each one doubles the linearizability search. */
 const UNKNOWN_MAX = 12
 const TIMEOUT_MS = 4_000
-/** The default timeout of a two-phase commit step. */
-const DEFAULT_STEP_MS = 4_000
 /** Time for the watches to deliver the last change. */
 const WATCHED_MS_MAX = 30_000
 /** An impatient call is cancelled or times out within this time. */
@@ -133,42 +132,18 @@ class SeedScenario {
     this.#firewalled = this.#drawFirewalls()
     this.#swarm = new Swarm(this.#cluster)
     this.#impatientEvery = draw(0, 0, 2, 10)
-    const deps = { random: sim.random.fork('repeats'), process: sim.spawn('repeaters') }
-    this.#increments =
-      deps.random.below(2) === 0 ? undefined : new IdempotentIncrementWorkload(this.#cluster, deps)
-    const bank = { random: sim.random.fork('transfers'), process: sim.spawn('bankers') }
-    // With short step timeouts or very few sessions, transactions may never get a known outcome.
-    const { limits, stateLimits } = this.#shape
-    const hasDefaultLimits =
-      (limits.stepMsMax ?? DEFAULT_STEP_MS) >= DEFAULT_STEP_MS &&
-      stateLimits.sessionsMax === undefined
-    this.#transfers =
-      bank.random.below(2) === 0 || !hasDefaultLimits
-        ? undefined
-        : new IdempotentTransferWorkload(this.#cluster, bank)
-    const probeDeps = { random: sim.random.fork('probes'), process: sim.spawn('probes') }
-    this.#staleReads =
-      probeDeps.random.below(2) === 0 ? undefined : new StaleReadWorkload(this.#cluster, probeDeps)
-    const setDeps = { random: sim.random.fork('sets'), process: sim.spawn('adders') }
-    this.#sets = setDeps.random.below(2) === 0 ? undefined : new SetWorkload(this.#cluster, setDeps)
-    const ledgerDeps = { random: sim.random.fork('ledgers'), process: sim.spawn('clerks') }
-    this.#transactions =
-      ledgerDeps.random.below(2) === 0
-        ? undefined
-        : new TransactionWorkload(this.#cluster, ledgerDeps)
-    const endDeps = { random: sim.random.fork('expiring'), process: sim.spawn('mourners') }
-    this.#expiring =
-      endDeps.random.below(2) === 0 ? undefined : new TtlWorkload(this.#cluster, endDeps)
-    const watchDeps = { random: sim.random.fork('watchers'), process: sim.spawn('watchers') }
-    this.#watchers =
-      watchDeps.random.below(2) === 0 ? undefined : new WatchWorkload(this.#cluster, watchDeps)
-    const rangeDeps = { random: sim.random.fork('ranges'), process: sim.spawn('scanners') }
-    this.#scans =
-      rangeDeps.random.below(2) === 0
-        ? undefined
-        : new ScanWorkload(this.#cluster, { ...rangeDeps, shape: this.#shape })
-    this.#followerReads = this.#drawFollowerReads()
-    this.#locks = this.#drawLocks()
+    this.#increments = this.#drawWorkload(IdempotentIncrementWorkload, 'repeats', 'repeaters')
+    this.#transfers = hasDefaultLimits(this.#shape)
+      ? this.#drawWorkload(IdempotentTransferWorkload, 'transfers', 'bankers')
+      : undefined
+    this.#staleReads = this.#drawWorkload(StaleReadWorkload, 'probes')
+    this.#sets = this.#drawWorkload(SetWorkload, 'sets', 'adders')
+    this.#transactions = this.#drawWorkload(TransactionWorkload, 'ledgers', 'clerks')
+    this.#expiring = this.#drawWorkload(TtlWorkload, 'expiring', 'mourners')
+    this.#watchers = this.#drawWorkload(WatchWorkload, 'watchers')
+    this.#scans = this.#drawWorkload(ScanWorkload, 'ranges', 'scanners')
+    this.#followerReads = this.#drawWorkload(FollowerReadWorkload, 'glances', 'glancers')
+    this.#locks = this.#drawWorkload(LockWorkload, 'locksmiths')
     this.#keys = Array.from({ length: 1 + this.#random.below(6) }, (_, i) => `key${i}`)
   }
 
@@ -189,22 +164,29 @@ class SeedScenario {
     )
   }
 
-  #drawFollowerReads(): FollowerReadWorkload | undefined {
-    const random = this.#sim.random.fork('glances')
+  /** The two names seed the workload's random streams, so changing them changes every run. */
+  #drawWorkload<T>(
+    Kind: new (cluster: SimulatedCluster, deps: WorkloadDeps & { shape: Shape }) => T,
+    streamName: string,
+    processName = streamName
+  ): T | undefined {
+    const random = this.#sim.random.fork(streamName)
     if (random.below(2) === 0) return undefined
-    const process = this.#sim.spawn('glancers')
-    const callers = [
-      ...this.#cluster.clients.map(clientCaller),
-      new HttpCaller(this.#cluster, process)
-    ]
-    const judging = callers.map((caller) => withChecks(this.#cluster, caller))
-    return new FollowerReadWorkload(judging, { random, process, now: () => this.#sim.now })
+    const process = this.#sim.spawn(processName)
+    return new Kind(this.#cluster, { random, process, shape: this.#shape })
   }
 
-  #drawLocks(): LockWorkload | undefined {
-    const random = this.#sim.random.fork('locksmiths')
-    if (random.below(2) === 0) return undefined
-    return new LockWorkload(this.#cluster, { random, process: this.#sim.spawn('locksmiths') })
+  /** The enabled workloads, except watches and idempotent requests, which end differently. */
+  get #workloads(): readonly Workload[] {
+    return [
+      this.#sets,
+      this.#expiring,
+      this.#locks,
+      this.#scans,
+      this.#transactions,
+      this.#followerReads,
+      this.#staleReads
+    ].filter((workload) => workload !== undefined)
   }
 
   get counts(): Pick<
@@ -221,14 +203,8 @@ class SeedScenario {
         this.#history.length +
         (this.#increments?.attempts ?? 0) +
         (this.#transfers?.attempts ?? 0) +
-        (this.#sets?.calls ?? 0) +
-        (this.#transactions?.calls ?? 0) +
-        (this.#followerReads?.calls ?? 0) +
-        (this.#expiring?.calls ?? 0) +
-        (this.#locks?.calls ?? 0) +
         (this.#watchers?.calls ?? 0) +
-        (this.#scans?.calls ?? 0) +
-        (this.#staleReads?.calls ?? 0),
+        this.#workloads.reduce((sum, { calls }) => sum + calls, 0),
       ok: of('ok'),
       unknown: of('unknown'),
       entries: this.#cluster.invariants.entries,
@@ -287,19 +263,9 @@ class SeedScenario {
     this.#working = false
     this.#increments?.stop()
     this.#transfers?.stop()
-    this.#sets?.stop()
-    this.#transactions?.stop()
-    this.#followerReads?.stop()
-    this.#expiring?.stop()
-    this.#locks?.stop()
-    this.#scans?.stop()
-    this.#staleReads?.stop()
+    for (const workload of this.#workloads) workload.stop()
     settle(cluster, TIMEOUT_MS * 3, () => this.#unanswered)
-    this.#sets?.readAll()
-    this.#expiring?.readAll()
-    this.#locks?.readAll()
-    this.#scans?.readAll()
-    this.#transactions?.readAll()
+    for (const workload of this.#workloads) workload.readAll?.()
     const [client] = cluster.clients
     const caller = this.#caller(client as SimulatedClient)
     for (const repeats of [this.#increments, this.#transfers]) {
@@ -315,11 +281,7 @@ class SeedScenario {
   }
 
   get #unanswered(): string | undefined {
-    const { inFlight = 0 } = this.#locks ?? {}
-    const first = [this.#sets, this.#staleReads, this.#expiring, this.#transactions]
-    const workloads = [...first, this.#scans, this.#followerReads]
-    const others = workloads.reduce((sum, workload) => sum + (workload?.inFlight ?? 0), inFlight)
-    const calls = this.#inFlight + others
+    const calls = this.#workloads.reduce((sum, { inFlight }) => sum + inFlight, this.#inFlight)
     return calls === 0 ? undefined : `${calls} calls have no answer`
   }
 
@@ -328,13 +290,13 @@ class SeedScenario {
   }
 
   check(): void {
-    const [garbled] = this.#cluster.network.malformed
-    if (garbled !== undefined) throw new Violation(`a node could not read a frame: ${garbled}`)
+    const [malformed] = this.#cluster.network.malformed
+    if (malformed !== undefined) throw new Violation(`a node could not read a frame: ${malformed}`)
     const strong = this.#history.filter(({ near }) => near === undefined)
     const verdict = checkLinearizable(strong)
     if (verdict.type !== 'linearizable') throw new Violation(verdict.message)
-    const isMoved = this.#swarm.kinds.includes('clock-jump')
-    const stalenessMsMax = isMoved ? WALL_CLAIM_MS : Number.POSITIVE_INFINITY
+    const hasClockJumps = this.#swarm.kinds.includes('clock-jump')
+    const stalenessMsMax = hasClockJumps ? WALL_CLAIM_MS : Number.POSITIVE_INFINITY
     const [violation] = checkNearReads(this.#history, { stalenessMsMax })
     if (violation !== undefined) throw new Violation(violation)
     const last = this.#history.slice(-this.#keys.length)
@@ -347,10 +309,10 @@ class SeedScenario {
     this.#watchers?.check()
     const rate = Math.min(1, ...this.#cluster.nodes.map(({ clockRate }) => clockRate))
     this.#followerReads?.check({ rate, claimMsMax: stalenessMsMax })
-    const isRate = this.#cluster.nodes.every(({ clockRate }) => clockRate === 1)
+    const hasNoDrift = this.#cluster.nodes.every(({ clockRate }) => clockRate === 1)
     // A cluster with nodes of the old version uses wall clocks.
-    const isElapsed = !(isMoved && this.#swarm.upgrades.isMixed)
-    this.#expiring?.check(isRate && isElapsed)
+    const usesElapsedTime = !(hasClockJumps && this.#swarm.upgrades.isMixed)
+    this.#expiring?.check(hasNoDrift && usesElapsedTime)
   }
 
   #work(caller: Caller): void {

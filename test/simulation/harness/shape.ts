@@ -21,6 +21,8 @@ export interface Shape {
   readonly replicasMin: number
 }
 
+/** The default timeout of a two-phase commit step. */
+export const DEFAULT_STEP_MS = 4_000
 const MOVING_PARTITIONS_MAX = 8
 
 type Weights = readonly (readonly [drawn: number, share: number])[]
@@ -148,4 +150,10 @@ export function factsOf(
     'absent nodes': String(gone),
     'lost disks': String(lost)
   }
+}
+
+/** With short step timeouts or very few sessions, transactions may never get a known outcome. */
+export function hasDefaultLimits({ limits, stateLimits }: Shape): boolean {
+  const stepMs = limits.stepMsMax ?? DEFAULT_STEP_MS
+  return stepMs >= DEFAULT_STEP_MS && stateLimits.sessionsMax === undefined
 }

@@ -5,6 +5,18 @@ import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { Process } from '../../../src/simulation/simulator.ts'
 import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from './callers.ts'
 
+/** A load generator with its own checks. A run calls the methods in this order. */
+export interface Workload {
+  /** The number of calls made so far. */
+  readonly calls: number
+  readonly inFlight: number
+  start(): void
+  /** Starts no more operations. Those in flight continue. */
+  stop(): void
+  /** Starts the final reads. Requires that the faults have ended and nothing is in flight. */
+  readAll?(): void
+}
+
 export interface WorkloadDeps {
   readonly random: Random
   readonly process: Process

@@ -8,7 +8,7 @@ import type { KeyCheck } from '../../../src/protocol/transaction.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { type CoinEvent, checkCoin } from '../checkers/coin.ts'
 import { type Caller, contextOf, readCheckedSnapshot } from '../harness/callers.ts'
-import { Workers, type WorkloadDeps } from '../harness/workers.ts'
+import { Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 4_000
 const PAUSE_MS_MAX = 250
@@ -27,7 +27,7 @@ interface Coin {
  * move one coin between otherwise absent keys and count its moves. Every snapshot must contain the
  * coin once, and the count must never decrease.
  */
-export class CoinWorkload {
+export class CoinWorkload implements Workload {
   readonly #workers: Workers
   readonly #events: CoinEvent[] = []
 

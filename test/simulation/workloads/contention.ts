@@ -9,6 +9,7 @@ import type { Process } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { checkCounter, type Increment } from '../checkers/counter.ts'
 import { routerContext } from '../harness/callers.ts'
+import type { Workload, WorkloadDeps } from '../harness/workers.ts'
 
 const KEYS = ['rush/a', 'rush/b', 'rush/c'] as const
 const PAUSE_MS_MAX = 400
@@ -33,7 +34,7 @@ const DEAD = {
  * crashed client does not block keys for long. Method: run the library's transactions inside client
  * and node processes, which are killed and paused.
  */
-export class ContentionWorkload {
+export class ContentionWorkload implements Workload {
   calls = 0
   inFlight = 0
   readonly #cluster: SimulatedCluster
@@ -44,10 +45,7 @@ export class ContentionWorkload {
   #burstFailure: string | undefined
   #working = true
 
-  constructor(
-    cluster: SimulatedCluster,
-    { random, process }: { readonly random: Random; readonly process: Process }
-  ) {
+  constructor(cluster: SimulatedCluster, { random, process }: WorkloadDeps) {
     this.#cluster = cluster
     this.#random = random
     this.#process = process

@@ -1,9 +1,10 @@
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import type { Consistency } from '../../../src/protocol/request.ts'
 import type { CallOutcome } from '../../../src/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import type { Caller } from '../harness/callers.ts'
-import { Workers, type WorkloadDeps } from '../harness/workers.ts'
+import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 4_000
 const PAUSE_MS_MAX = 250
@@ -33,16 +34,16 @@ interface FollowerRead {
  * is no staler than it reports. Method: append to two lists in transactions and read them from the
  * nearest replica.
  */
-export class FollowerReadWorkload {
+export class FollowerReadWorkload implements Workload {
   readonly #workers: Workers
   readonly #now: () => number
   readonly #added: Added[] = []
   readonly #reads: FollowerRead[] = []
   #drawn = 0
 
-  constructor(callers: readonly Caller[], deps: WorkloadDeps & { readonly now: () => number }) {
-    this.#workers = new Workers(callers, deps)
-    this.#now = deps.now
+  constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {
+    this.#workers = new Workers(callersOf(cluster, deps.process), deps)
+    this.#now = () => cluster.sim.now
   }
 
   get calls(): number {

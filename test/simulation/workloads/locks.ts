@@ -8,6 +8,7 @@ import type { Process } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { type Append, checkGuarded, checkTenures, type Tenure } from '../checkers/locks.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from '../harness/callers.ts'
+import type { Workload, WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 2_000
 /** A read may wait for the recovery of a transaction whose coordinator died. */
@@ -40,7 +41,7 @@ interface Attempt {
  * Method: workers acquire two locks and append to the lists that the locks protect. They also leave
  * queues, renew late, stall for three TTLs and disappear.
  */
-export class LockWorkload {
+export class LockWorkload implements Workload {
   calls = 0
   /** The number of workers that acquire, hold or wait for a lock. */
   inFlight = 0
@@ -54,10 +55,7 @@ export class LockWorkload {
   #working = true
   #drawn = 0
 
-  constructor(
-    cluster: SimulatedCluster,
-    { random, process }: { readonly random: Random; readonly process: Process }
-  ) {
+  constructor(cluster: SimulatedCluster, { random, process }: WorkloadDeps) {
     const callers = [...cluster.clients.map(clientCaller), new HttpCaller(cluster, process)]
     this.#cluster = cluster
     this.#callers = callers.map((caller) => withChecks(cluster, caller))

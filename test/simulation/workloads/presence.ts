@@ -1,17 +1,13 @@
-import type { Random } from '../../../src/platform/random.ts'
-import type { Process } from '../../../src/simulation/simulator.ts'
 import type { Caller } from '../harness/callers.ts'
+import type { Workload, WorkloadDeps } from '../harness/workers.ts'
 import { CoinWorkload } from './coin.ts'
 import { WriteSkewWorkload } from './write-skew.ts'
 
 /** Runs one or both of the workloads whose transactions create and delete keys. */
-export class PresenceWorkloads {
+export class PresenceWorkloads implements Workload {
   readonly #all: readonly (CoinWorkload | WriteSkewWorkload)[]
 
-  constructor(
-    callers: readonly Caller[],
-    { random, process }: { readonly random: Random; readonly process: Process }
-  ) {
+  constructor(callers: readonly Caller[], { random, process }: WorkloadDeps) {
     const drawn = random.below(3)
     const coin = new CoinWorkload(callers, { random: random.fork('coin'), process })
     const writeSkew = new WriteSkewWorkload(callers, { random: random.fork('lamps'), process })

@@ -9,7 +9,7 @@ import { Violation } from '../../../src/simulation/violation.ts'
 import { checkPage, checkScan, type SeenPage, spanText, textOf } from '../checkers/scans.ts'
 import type { Caller } from '../harness/callers.ts'
 import type { Shape } from '../harness/shape.ts'
-import { callersOf, Workers, type WorkloadDeps } from '../harness/workers.ts'
+import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 import { KeyModel } from './key-model.ts'
 
 const TIMEOUT_MS = 4_000
@@ -28,7 +28,7 @@ export const RANGED: readonly string[] = Array.from({ length: KEYS }, (_, i) => 
  * despite concurrent writes, transactions, expiries and leader changes. Method: compare each page
  * with a model of its group at the page's applied index.
  */
-export class ScanWorkload {
+export class ScanWorkload implements Workload {
   readonly #workers: Workers
   readonly #partitions: number
   readonly #model: KeyModel

@@ -5,7 +5,7 @@ import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { type Add, checkSet, type SetRead, wrongOf } from '../checkers/set.ts'
 import type { Caller } from '../harness/callers.ts'
-import { callersOf, Workers, type WorkloadDeps } from '../harness/workers.ts'
+import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 4_000
 const ADD_EVERY_MS = 200
@@ -26,7 +26,7 @@ type CallResult =
  * would hide such a loss. Method: two grow-only sets, one with a key per element and one in a
  * single list that is updated by compare-and-set.
  */
-export class SetWorkload {
+export class SetWorkload implements Workload {
   readonly #workers: Workers
   readonly #adds: Add[] = []
   readonly #reads: SetRead[] = []

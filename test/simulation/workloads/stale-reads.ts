@@ -2,7 +2,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/routing/types.ts'
 import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { clientCaller, HttpCaller, withChecks } from '../harness/callers.ts'
-import { Workers, type WorkloadDeps } from '../harness/workers.ts'
+import { Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 
 const EVERY_MS = 25
 /** Short, so that calls do not pile up at a dead leader. */
@@ -14,7 +14,7 @@ const KEYS = 16
  * Method: many short calls to all groups. AnswerInvariants compares their applied indexes, so any
  * two calls to a group check each other.
  */
-export class StaleReadWorkload {
+export class StaleReadWorkload implements Workload {
   readonly #workers: Workers
 
   constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {

@@ -10,6 +10,7 @@ import { type BankRead, checkBank, type Transfer } from '../checkers/bank.ts'
 import { checkListAppend } from '../checkers/list-append.ts'
 import type { Step, Transaction } from '../checkers/transactions.ts'
 import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from '../harness/callers.ts'
+import type { Workload, WorkloadDeps } from '../harness/workers.ts'
 import { PresenceWorkloads } from './presence.ts'
 
 const TIMEOUT_MS = 4_000
@@ -35,7 +36,7 @@ type Completion = Decision | { readonly type: 'failed' | 'unknown' }
  * Goal: transactions and single-key operations are strictly serializable. Method: a list-append
  * workload checked for dependency cycles, and bank transfers that must preserve the total.
  */
-export class TransactionWorkload {
+export class TransactionWorkload implements Workload {
   readonly #cluster: SimulatedCluster
   readonly #callers: readonly Caller[]
   readonly #random: Random
@@ -52,10 +53,7 @@ export class TransactionWorkload {
   #inFlight = 0
   #drawn = 0
 
-  constructor(
-    cluster: SimulatedCluster,
-    { random, process }: { readonly random: Random; readonly process: Process }
-  ) {
+  constructor(cluster: SimulatedCluster, { random, process }: WorkloadDeps) {
     const callers = [...cluster.clients.map(clientCaller), new HttpCaller(cluster, process)]
     this.#cluster = cluster
     this.#callers = callers.map((caller) => withChecks(cluster, caller))

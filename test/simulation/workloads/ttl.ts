@@ -4,7 +4,7 @@ import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { checkExpiry, type Mortal, type MortalRead } from '../checkers/expiry.ts'
 import type { Caller } from '../harness/callers.ts'
-import { callersOf, Workers, type WorkloadDeps } from '../harness/workers.ts'
+import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 4_000
 const PUT_EVERY_MS = 150
@@ -17,7 +17,7 @@ const TTL_MS_MAX = 2_500
  * Goal: a key exists until its TTL ends and never reappears, despite leader changes and clock
  * faults. Method: write keys once with short TTLs and read them repeatedly around their expiry.
  */
-export class TtlWorkload {
+export class TtlWorkload implements Workload {
   readonly #cluster: SimulatedCluster
   readonly #workers: Workers
   readonly #keys: Mortal[] = []

@@ -3,7 +3,7 @@ import type { DataOperation } from '../../../src/protocol/key-operation.ts'
 import type { Check } from '../../../src/protocol/transaction.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { type Caller, contextOf, readCheckedSnapshot } from '../harness/callers.ts'
-import { Workers, type WorkloadDeps } from '../harness/workers.ts'
+import { Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 2_000
 /** Short, so that transactions of a few milliseconds overlap. */
@@ -15,7 +15,7 @@ const FLAGS: readonly Uint8Array[] = ['lamp/left', 'lamp/right'].map(utf8)
  * Goal: a condition holds until its transaction is decided (no write skew). Method: each of two
  * flags is set only if the other is absent, so no snapshot may contain both.
  */
-export class WriteSkewWorkload {
+export class WriteSkewWorkload implements Workload {
   readonly #workers: Workers
   #violation: string | undefined
   readonly #hasTtl: boolean

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../src/platform/random.ts'
 import { SimulatedCluster } from '../../../../src/simulation/cluster.ts'
-import { ABSENCES, injectPermanentFaults } from '../../../../src/simulation/faults/process.ts'
+import { injectPermanentFaults } from '../../../../src/simulation/faults/process.ts'
+import { ABSENCES } from '../../../../src/simulation/node.ts'
 import { Simulator } from '../../../../src/simulation/simulator.ts'
 
 function startCluster(nodes: number, replicas: number, partitions: number): SimulatedCluster {

@@ -1,5 +1,8 @@
 import { expect, test } from 'vitest'
-import { type KeyChange, KeyHistories } from '../../../../src/simulation/invariants/transactions.ts'
+import {
+  type KeyChange,
+  KeyHistories
+} from '../../../../src/simulation/invariants/key-histories.ts'
 
 // Goal: KeyHistories accepts a read exactly if its values coexisted at a moment after its start.
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
-import { DISTRIBUTIONS, drawDelay } from '../../../src/simulation/network.ts'
+import { DISTRIBUTIONS, drawDelay } from '../../../src/simulation/network-knobs.ts'
 
 const drawn = (spread: (typeof DISTRIBUTIONS)[number]): number[] => {
   const random = seededRandom(spread)
