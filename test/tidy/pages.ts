@@ -18,25 +18,35 @@ export function machinePathViolations(pages: readonly Page[]): string[] {
   )
 }
 
-/** Every error code needs a row with its HTTP status in docs/errors.md. */
-export function undocumentedCodes(
-  codes: Readonly<Record<string, { readonly status: number }>>,
-  page: string
-): string[] {
-  return Object.entries(codes)
-    .filter(([code, { status }]) => {
-      const row = page.split('\n').find((line) => line.startsWith(`| \`${code}\` |`))
-      return row?.includes(` ${status} `) !== true
-    })
-    .map(([code, { status }]) => `docs/errors.md has no row for ${code} with status ${status}`)
-}
-
 export function brokenLinks(pages: readonly Page[], exists = existsSync): string[] {
   return pages.flatMap(({ path, text }) =>
     [...text.matchAll(/\]\(([^)#\s]+)(?:#[^)]*)?\)/g)]
       .map((match) => match[1] ?? '')
       .filter((link) => !/^[a-z]+:/.test(link) && !exists(join(dirname(path), link)))
-      .map((link) => `${path} links to ${link}, which is not there`)
+      .map((link) => `${path} links to ${link}, which does not exist`)
+  )
+}
+
+export function brokenAnchors(pages: readonly Page[]): string[] {
+  const anchors = new Map(pages.map(({ path, text }) => [path, headingAnchors(text)]))
+  return pages.flatMap(({ path, text }) =>
+    [...text.matchAll(/\]\(([^)#:\s]*)#([^)]*)\)/g)]
+      .filter(([, file = '', anchor = '']) => {
+        const target = file === '' ? path : join(dirname(path), file)
+        return anchors.get(target)?.includes(anchor) !== true
+      })
+      .map(([, file, anchor]) => `${path} links to ${file}#${anchor}, which is not a heading`)
+  )
+}
+
+/** Derives anchors from headings as GitHub does. */
+function headingAnchors(text: string): string[] {
+  const headings = text.replace(/^```.*?^```/gms, '').matchAll(/^#+ (.+)$/gm)
+  return [...headings].map(([, title = '']) =>
+    title
+      .toLowerCase()
+      .replace(/[^\p{L}\d _-]/gu, '')
+      .replaceAll(' ', '-')
   )
 }
 
@@ -48,7 +58,7 @@ export function missingScriptFiles(
     [...script.matchAll(/\bnode ([\w./-]+\.[jt]s)/g)]
       .map((match) => match[1] ?? '')
       .filter((file) => !exists(file))
-      .map((file) => `npm run ${name} runs ${file}, which is not there`)
+      .map((file) => `npm run ${name} runs ${file}, which does not exist`)
   )
 }
 
@@ -56,7 +66,7 @@ export function missingScriptFiles(
 export function unlistedPages(names: readonly string[], index: string): string[] {
   return names
     .filter((name) => name.endsWith('.md') && name !== 'README.md' && !index.includes(`](${name})`))
-    .map((name) => `docs/README.md does not lead to ${name}`)
+    .map((name) => `docs/README.md does not link to ${name}`)
 }
 
 /**
@@ -75,14 +85,4 @@ export function lockGaps(lock: {
     }
   }
   return gaps
-}
-
-/** Decisions are numbered once each, without a gap inside their ten. */
-export function decisionViolations(names: readonly string[]): string[] {
-  const numbers = names.map((name) => /^(\d{4})-[a-z0-9-]+\.md$/.exec(name)?.[1])
-  const found = names
-    .filter((_, index) => numbers[index] === undefined)
-    .map((name) => `docs/decisions/${name} is not NNNN-name.md`)
-  const twice = numbers.filter((n, index) => n !== undefined && numbers.indexOf(n) !== index)
-  return [...found, ...twice.map((n) => `two decisions are numbered ${n}`)]
 }

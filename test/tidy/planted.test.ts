@@ -9,11 +9,9 @@ import {
 import * as imports from './imports.ts'
 import {
   brokenLinks,
-  decisionViolations,
   lockGaps,
   machinePathViolations,
   missingScriptFiles,
-  undocumentedCodes,
   unlistedPages
 } from './pages.ts'
 import { rewrap } from './rewrap.ts'
@@ -248,20 +246,13 @@ describe('rules about names and pages', () => {
     expect(machinePathViolations(good)).toEqual([])
   })
 
-  test('error codes', () => {
-    const codes = { conflict: { status: 412 }, gone: { status: 410 } }
-    const page = '| `conflict` | 412 | no |\n| `gone` | 404 | no |'
-    expect(undocumentedCodes(codes, page)).toHaveLength(1)
-    expect(undocumentedCodes({ conflict: { status: 412 } }, page)).toEqual([])
-  })
-
   test('links', () => {
     const text = '[a](b.md) [c](d.md#part) [e](https://example.org) [f](#here)'
     const pages = [{ path: 'docs/a.md', text }]
     expect(brokenLinks(pages, (path) => path === 'docs/b.md')).toHaveLength(1)
     expect(brokenLinks(pages, () => true)).toEqual([])
     expect(unlistedPages(['a.md', 'b.md', 'README.md'], '[b](b.md)')).toHaveLength(1)
-    expect(unlistedPages(['b.md', 'README.md', 'decisions'], '[b](b.md)')).toEqual([])
+    expect(unlistedPages(['b.md', 'README.md', 'images'], '[b](b.md)')).toEqual([])
   })
 
   test('scripts', () => {
@@ -270,10 +261,7 @@ describe('rules about names and pages', () => {
     expect(missingScriptFiles(scripts, () => true)).toEqual([])
   })
 
-  test('decisions and the lock', () => {
-    expect(decisionViolations(['0001-a.md', '0001-b.md'])).toHaveLength(1)
-    expect(decisionViolations(['a.md'])).toHaveLength(1)
-    expect(decisionViolations(['0001-a.md', '0002-b.md'])).toEqual([])
+  test('the lock file', () => {
     const root = { optionalDependencies: { a: '1' } }
     expect(lockGaps({ packages: { '': root } })).toHaveLength(1)
     expect(lockGaps({ packages: { '': root, 'node_modules/a': {} } })).toEqual([])

@@ -1,0 +1,88 @@
+import { readdirSync, readFileSync } from 'node:fs'
+import type { Page } from '../tidy/pages.ts'
+
+// The info string of a code block decides how test/processes/docs tests it:
+// - `ts` is compiled and run. It must print the `text output` block that follows it, or nothing.
+// - `sh` has commands that must succeed. Indented lines continue a command.
+// - `console` has commands after `$ `, each followed by its output. `…` matches any text.
+// - `sh long=NAME` and `console long=NAME` need their own nodes; see SCENARIOS.
+// - `text diagram` is not code.
+// npm commands, and blocks that use docker, kubectl or sudo, are checked but not run.
+
+/** The blocks that examples.long.test.ts runs. */
+export const SCENARIOS = ['dev', 'three-machines', 'form', 'add', 'change', 'recover'] as const
+
+/** Pages whose code blocks have no info strings yet. */
+const UNCHECKED = /architecture|-format|testing|performance|tour|keyspace|raft|evidence|style/
+const FENCE = /^([ \t]*)(```+|~~~+)([^\n]*)\n(.*?)^[ \t]*\2$/gms
+
+export interface Example {
+  /** The page and line. */
+  readonly location: string
+  readonly kind: 'program' | 'commands' | 'scenario' | 'privileged' | 'diagram' | 'untested'
+  readonly info: string
+  readonly code: string
+  /** What a program must print. */
+  output: string
+}
+
+export interface Command {
+  line: string
+  /** Undefined if the page does not show the output. */
+  output: string | undefined
+}
+
+/** README.md comes first, because its output is that of an empty cluster. */
+export function readManual(): Page[] {
+  const names = readdirSync('docs').filter((name) => name.endsWith('.md') && !UNCHECKED.test(name))
+  const paths = ['README.md', ...names.sort().map((name) => `docs/${name}`)]
+  return paths.map((path) => ({ path, text: readFileSync(path, 'utf8') }))
+}
+
+export function parseExamples({ path, text }: Page): Example[] {
+  const examples: Example[] = []
+  for (const match of text.matchAll(FENCE)) {
+    const [, indent = '', , info = '', body = ''] = match
+    const code = body.replace(new RegExp(`^${indent}`, 'gm'), '')
+    const previous = examples.at(-1)
+    if (info === 'text output' && previous?.kind === 'program' && previous.output === '') {
+      previous.output = code
+    } else {
+      const location = `${path}:${text.slice(0, match.index).split('\n').length}`
+      examples.push({ location, kind: classify(info, code), info, code, output: '' })
+    }
+  }
+  return examples
+}
+
+function classify(info: string, code: string): Example['kind'] {
+  if (info === 'ts') return 'program'
+  if (info === 'text diagram') return 'diagram'
+  const [language, tag] = info.split(' ')
+  if (language !== 'sh' && !(language === 'console' && code.startsWith('$ '))) return 'untested'
+  if (tag === undefined) return /^(docker|kubectl|sudo) /m.test(code) ? 'privileged' : 'commands'
+  return SCENARIOS.some((name) => tag === `long=${name}`) ? 'scenario' : 'untested'
+}
+
+export function parseCommands({ info, code }: Example): Command[] {
+  const hasOutput = info.startsWith('console')
+  const commands: Command[] = []
+  for (const line of code.trimEnd().split('\n')) {
+    const last = commands.at(-1)
+    if (last !== undefined && !last.output && line.startsWith(' ')) last.line += `\n${line}`
+    else if (!hasOutput) commands.push({ line, output: undefined })
+    else if (line.startsWith('$ ')) commands.push({ line: line.slice(2), output: '' })
+    else if (last !== undefined) last.output += `${line}\n`
+  }
+  return commands
+}
+
+/** `…` matches any text within a line or, on a line of its own, any number of lines. */
+export function outputPattern(output: string): RegExp {
+  const lines = output
+    .trim()
+    .split('\n')
+    .map((line) => line.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'))
+    .map((line) => (line === '…' ? '(.*\\n)*.*' : line.replaceAll('…', '.*')))
+  return new RegExp(`^${lines.join('\\n')}\\n*$`)
+}

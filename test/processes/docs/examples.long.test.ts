@@ -1,0 +1,87 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import { freePorts } from '../../../cluster/ports.ts'
+import { type Example, parseExamples, readManual, type SCENARIOS } from '../../docs/examples.ts'
+import { READY_MS_MAX } from '../harness.ts'
+import { Terminal } from './terminal.ts'
+
+// Runs the examples that start or change a cluster. A directory and a loopback port stand for each
+// machine.
+
+const examples = readManual().flatMap(parseExamples)
+const CLIENT = { KEYMESH_CLUSTER_KEY_FILE: 'key', KEYMESH_TIMEOUT: '30s' }
+
+function scenario(name: (typeof SCENARIOS)[number]): Example {
+  return examples.find(({ info }) => info.endsWith(` long=${name}`)) as Example
+}
+
+function openTerminal(...args: ConstructorParameters<typeof Terminal>): Terminal {
+  const terminal = new Terminal(...args)
+  onTestFinished(() => terminal[Symbol.asyncDispose]())
+  writeFileSync(join(terminal.directory, 'key'), 'ab'.repeat(32))
+  writeFileSync(join(terminal.directory, 'token'), 'cd'.repeat(32))
+  return terminal
+}
+
+function openMachine(ports: readonly number[], index: number): Terminal {
+  const replacements: Record<string, string> = {
+    '/var/lib/keymesh': 'data',
+    '0.0.0.0/tcp/7101': `127.0.0.1/tcp/${ports[index]}`,
+    '0.0.0.0:7101': `127.0.0.1:${ports[index]}`,
+    '0.0.0.0:8101': '127.0.0.1:0'
+  }
+  for (const [i, port] of ports.entries()) {
+    replacements[`node-${i + 1}/tcp/7101`] = `localhost/tcp/${port}`
+    replacements[`node-${i + 1}:7101`] = `localhost:${port}`
+  }
+  return openTerminal(replacements, { KEYMESH_HTTP: '127.0.0.1:0', KEYMESH_PARTITIONS: '4' })
+}
+
+function openClient(ports: readonly number[], replacements = {}): Terminal {
+  return openTerminal(replacements, { ...CLIENT, KEYMESH_SEED: `127.0.0.1:${ports[0]}` })
+}
+
+/** Returns the id of the node when it is ready. */
+async function startNode(machine: Terminal, example: Example): Promise<string> {
+  const ready = /^ready: .*\/p2p\/(\w+)\n/m
+  await machine.runExample(example)
+  await expect.poll(() => machine.output, { timeout: READY_MS_MAX }).toMatch(ready)
+  return ready.exec(machine.output)?.[1] ?? ''
+}
+
+test('keymesh dev starts a store', async () => {
+  const [p2p, http] = await freePorts(2)
+  const terminal = openTerminal(
+    { 'keymesh dev': `keymesh dev --listen 127.0.0.1:${p2p}` },
+    { KEYMESH_HTTP: `127.0.0.1:${http}`, KEYMESH_SEED: `127.0.0.1:${p2p}` }
+  )
+  await terminal.runExample(scenario('dev'))
+  await expect.poll(() => terminal.output, { timeout: READY_MS_MAX }).toContain('curl')
+  await terminal.run('keymesh put a 1')
+})
+
+test('the same command on three machines forms one cluster', async () => {
+  const ports = await freePorts(3)
+  const machines = ports.map((_, i) => openMachine(ports, i))
+  await Promise.all(machines.map((machine) => startNode(machine, scenario('three-machines'))))
+  await openClient(ports).run('keymesh status', /3 of 3 up/)
+})
+
+test('a cluster is formed, grown, shrunk and recovered', { timeout: 300_000 }, async () => {
+  const ports = await freePorts(4)
+  const survivor = openMachine(ports, 0)
+  const machines = [survivor, openMachine(ports, 1), openMachine(ports, 2)]
+  await Promise.all(machines.map((machine) => startNode(machine, scenario('form'))))
+  const id = await startNode(openMachine(ports, 3), scenario('add'))
+  const client = openClient(ports, { '3fGh7KqW': id.slice(-8) })
+  await client.run('keymesh put a 1')
+  await client.runExample(scenario('change'))
+
+  await Promise.all(machines.map((machine) => machine.stop()))
+  await survivor.runExample(scenario('recover'))
+  await startNode(survivor, scenario('form'))
+  await client.run('keymesh get a', /^1$/m)
+  await Promise.all([1, 2].map((i) => startNode(openMachine(ports, i), scenario('form'))))
+  await client.run('keymesh cluster set replicas 3 --wait')
+})

@@ -1,0 +1,67 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { stripVTControlCharacters } from 'node:util'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { waitForLeaders } from '../../../cluster/nodes.ts'
+import { outputPattern, parseExamples, readManual } from '../../docs/examples.ts'
+import { Consumer } from '../consumer.ts'
+import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { substitute, Terminal } from './terminal.ts'
+
+// Runs the examples of the manual against one cluster, and compares the output that they show.
+
+const SEPARATOR = '--- end of example'
+/** For examples without imports of their own. */
+const PRELUDE = `import { ConflictError, lockAll, msgpack } from 'keymesh'
+import { kv } from './shared.js'
+`
+const SHARED = `import { connect } from 'keymesh'
+export const kv = await connect({ seeds: '127.0.0.1:7101', timeout: 20_000 })
+`
+
+const examples = readManual().flatMap(parseExamples)
+const sandbox = new NodeSandbox()
+const addresses: Record<string, string> = {}
+let seed = ''
+
+beforeAll(async () => {
+  const { nodes, urls } = await new ThreeNodeCluster(sandbox).bootstrap(4)
+  seed = `127.0.0.1:${(await nodes[0]?.listening())?.split('/')[4]}`
+  addresses['127.0.0.1:7101'] = seed
+  for (const [i, url] of urls.entries()) {
+    addresses[`http://127.0.0.1:${8101 + i}`] = url
+    await waitForLeaders(url, READY_MS_MAX)
+  }
+})
+afterAll(() => sandbox[Symbol.asyncDispose]())
+
+test.each(examples.filter(({ kind }) => kind === 'commands'))(
+  'the commands at $location work as shown',
+  async (example) => {
+    await using terminal = new Terminal(addresses, { KEYMESH_SEED: seed, KEYMESH_TIMEOUT: '30s' })
+    await terminal.runExample(example)
+  }
+)
+
+test('the programs compile against the package and work as shown', async () => {
+  using consumer = new Consumer()
+  await consumer.install()
+  const write = (name: string, code: string): void =>
+    writeFileSync(join(consumer.directory, name), substitute(code, addresses))
+  const programs = examples.filter(({ kind }) => kind === 'program')
+  write('shared.ts', SHARED)
+  // One process runs all programs, because loading the package takes most of the time.
+  const main = [PRELUDE, 'process.chdir(import.meta.dirname)']
+  for (const [i, { code }] of programs.entries()) {
+    write(`example-${i}.ts`, code.startsWith('import ') ? code : PRELUDE + code)
+    main.push(`await import('./example-${i}.js')`, `console.log('${SEPARATOR}')`)
+  }
+  await consumer.compile('main', [...main, 'await kv.close()'].join('\n'))
+  const outputs = (await consumer.start('main', [], 90_000)).split(`${SEPARATOR}\n`)
+  expect(programs).not.toEqual([])
+  for (const [i, { location, output }] of programs.entries()) {
+    expect
+      .soft(stripVTControlCharacters(outputs[i] ?? 'did not run'), location)
+      .toMatch(outputPattern(output))
+  }
+})

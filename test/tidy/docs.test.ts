@@ -1,0 +1,87 @@
+import { spawnSync } from 'node:child_process'
+import { existsSync, readFileSync } from 'node:fs'
+import { expect, test } from 'vitest'
+import {
+  outputPattern,
+  parseCommands,
+  parseExamples,
+  readManual,
+  SCENARIOS
+} from '../docs/examples.ts'
+import { GENERATORS, regenerate } from '../docs/reference.ts'
+import { brokenAnchors } from './pages.ts'
+import { filesUnder } from './source.ts'
+
+// Checks the manual without a cluster. test/processes/docs runs its examples.
+
+const pages = readManual()
+const examples = pages.flatMap(parseExamples)
+const manual = pages.map(({ text }) => text).join('\n')
+const { scripts, version } = JSON.parse(readFileSync('package.json', 'utf8'))
+
+function findAll(pattern: RegExp, text = manual): string[] {
+  const matches = [...text.matchAll(pattern)].map(([, group = '']) => group)
+  expect(matches, `nothing matches ${pattern}`).not.toEqual([])
+  return matches
+}
+
+test('the generated sections are up to date', () => {
+  for (const { path, text } of pages) {
+    expect(text, `${path} is outdated; run "npm run docs"`).toBe(regenerate(text))
+  }
+  const sections = findAll(/^<!-- generated: (\S+) -->.*?<!-- end generated -->/gms)
+  expect(sections.sort()).toEqual(Object.keys(GENERATORS).sort())
+})
+
+test('a test covers every code block', () => {
+  const untested = examples.filter(({ kind }) => kind === 'untested')
+  expect(untested, 'test/docs/examples.ts lists the kinds of block').toEqual([])
+  const scenarios = examples.flatMap(({ info }) => info.split(' long=').slice(1))
+  expect(scenarios.sort()).toEqual([...SCENARIOS].sort())
+})
+
+test('every shell command has valid syntax', () => {
+  for (const example of examples.filter(({ info }) => /^(sh|console)/.test(info))) {
+    const lines = parseCommands(example).map(({ line }) => line)
+    const result = spawnSync('bash', ['-n'], { input: lines.join('\n'), encoding: 'utf8' })
+    expect(result, example.location).toMatchObject({ status: 0, stderr: '' })
+  }
+})
+
+test('the scripts and files that the manual names exist', () => {
+  expect(findAll(/npm run (?:--silent )?([\w:-]*\w)/g).filter((name) => !scripts[name])).toEqual([])
+  const files = findAll(/(cluster\/deploy\/(?!secrets)[\w.]*\w)/g)
+  expect(files.filter((path) => !existsSync(path))).toEqual([])
+  expect(new Set(findAll(/keymesh-([\d.]+)\.tgz/g))).toEqual(new Set([version]))
+})
+
+test('the documented log messages exist', () => {
+  const source = filesUnder('src')
+    .map((path) => readFileSync(path, 'utf8'))
+    .join()
+  const cells = findAll(/^\| ([^|]+) \| (?:info|warn|error|fatal)\b/gm)
+  const messages = findAll(/`([^`]+)`/g, cells.join())
+  expect(messages.filter((message) => !source.includes(`'${message}'`))).toEqual([])
+})
+
+test.each(['', 'js', 'text', 'text output', 'console', 'sh long=unknown'])(
+  'a block with the info string "%s" counts as untested',
+  (info) => {
+    const text = `- item\n  \`\`\`${info}\n  ls\n  \`\`\`\n`
+    expect(parseExamples({ path: 'a.md', text })).toMatchObject([{ kind: 'untested' }])
+  }
+)
+
+test('output must match exactly, except at an ellipsis', () => {
+  expect('{"a":17}\nb\nc\n').toMatch(outputPattern('{"a":…}\n…\n'))
+  expect('{"a":17}\nb\n').not.toMatch(outputPattern('{"a":…}\n'))
+  expect('abc').not.toMatch(outputPattern('a.c\n'))
+  expect('a').not.toMatch(outputPattern(''))
+})
+
+test('a link to a missing anchor is reported', () => {
+  const target = { path: 'docs/b.md', text: '## One, `two`\n```sh\n# comment\n```\n' }
+  const check = (text: string): string[] => brokenAnchors([{ path: 'a.md', text }, target])
+  expect(check('# Top\n[a](docs/b.md#one-two) [b](#top) [c](https://example.org/#c)')).toEqual([])
+  expect(check('[a](docs/b.md#comment) [b](#one-two)')).toHaveLength(2)
+})
