@@ -1,7 +1,7 @@
 // `npm run build`. npm also runs this after `npm ci`, before `npm pack` and for an installation
 // from git. It is plain JavaScript, because the installing Node.js may not support TypeScript.
 import { execFileSync } from 'node:child_process'
-import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
@@ -9,11 +9,11 @@ const SOURCES = ['package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 's
 const BUILD_DEPENDENCIES = ['typescript', '@types/node']
 const INSTALL_FLAGS = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund']
 const COMPILER = join('node_modules', 'typescript', 'bin', 'tsc')
+/** Replaces `dist` only when it is complete, so that an interrupted build keeps the old one. */
+const STAGING = '.dist'
 
-/** Empties `dist` and compiles into it. Requires: the development packages are in `directory`. */
-function build(directory) {
-  rmSync(join(directory, 'dist'), { recursive: true, force: true })
-  run(process.execPath, [COMPILER, '-p', 'tsconfig.build.json'], directory)
+function compile(directory) {
+  run(process.execPath, [COMPILER, '-p', 'tsconfig.build.json', '--outDir', STAGING], directory)
 }
 
 /** Used when the compiler is not installed, as after `npm ci --omit=dev`. */
@@ -26,9 +26,8 @@ function buildInTempDirectory() {
     manifest.devDependencies = Object.fromEntries(needed)
     writeFileSync(join(directory, 'package.json'), JSON.stringify(manifest))
     npm(['install', '--include=dev', ...INSTALL_FLAGS], directory)
-    build(directory)
-    rmSync('dist', { recursive: true, force: true })
-    cpSync(join(directory, 'dist'), 'dist', { recursive: true })
+compile(directory)
+cpSync(join(directory, STAGING), STAGING, { recursive: true })
   } finally {
     rmSync(directory, { recursive: true, force: true })
   }
@@ -49,5 +48,8 @@ function run(program, args, cwd, shell = false) {
   execFileSync(program, args, { cwd, env, shell, stdio: ['ignore', 2, 2] })
 }
 
-if (existsSync(COMPILER)) build('.')
+rmSync(STAGING, { recursive: true, force: true })
+if (existsSync(COMPILER)) compile('.')
 else buildInTempDirectory()
+rmSync('dist', { recursive: true, force: true })
+renameSync(STAGING, 'dist')

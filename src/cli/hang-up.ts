@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { fstatSync, readFileSync } from 'node:fs'
 import process from 'node:process'
 import { isatty } from 'node:tty'
 
@@ -10,7 +10,12 @@ const SIGHUP_BIT = 1n
  * they ran, and from the signals that the parent ignores. bin/keymesh.js imports this by name.
  */
 export function ignoresHangUp(): boolean {
-  return /(^|\/)nohup$/.test(process.env._ ?? '') || parentIgnoresHangUp()
+  const program = process.env._ ?? ''
+  if (/(^|\/)nohup$/.test(program) || parentIgnoresHangUp()) return true
+  if (process.platform === 'win32' || /(^|\/)(node|npx|keymesh(\.js)?)$/.test(program)) return false
+  // dash does not set `$_`, so assume `nohup` if the output goes to a file or to /dev/null.
+  const stdout = fstatSync(1)
+  return !usesTerminal() && (stdout.isFile() || stdout.isCharacterDevice())
 }
 
 /**
@@ -18,8 +23,10 @@ export function ignoresHangUp(): boolean {
  * redirects the standard streams away from the terminal. bin/keymesh.js imports this by name.
  */
 export function nodeIgnoresHangUp(): boolean {
-  return ignoresHangUp() || ![0, 1, 2].some((descriptor) => isatty(descriptor))
+  return ignoresHangUp() || !usesTerminal()
 }
+
+const usesTerminal = (): boolean => [0, 1, 2].some((descriptor) => isatty(descriptor))
 
 /** Always false on systems without /proc. */
 function parentIgnoresHangUp(): boolean {

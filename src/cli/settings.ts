@@ -3,6 +3,7 @@ import { errorCode, errorMessage } from '../platform/errors.ts'
 import { utf8Text } from '../protocol/bytes.ts'
 import { findEncodingError, findJsonError, stripByteOrderMark } from '../protocol/json-syntax.ts'
 import { InvalidOptions } from '../server/options.ts'
+import { cleanPath, unquote } from '../server/setting-text.ts'
 import { parseDuration } from './units.ts'
 
 const CONFIG_BYTES_MAX = 1024 * 1024
@@ -55,18 +56,18 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
     const isKnown = name === 'config' || settings.some((setting) => setting.name === name)
     if (!isKnown && value !== undefined) fail(`--${kebab(name)}: this command has no such option`)
   }
-  const file = flags.config ?? environment[variableOf('config')]
+  const file = flags.config ?? readVariable(environment, 'config')
   const path = typeof file === 'string' && file !== '' ? trimSetting(CONFIG, file, warn) : undefined
   const fromFile = path === undefined ? new Map() : readConfigFile(path, spec.fileSettings)
   const values = new Map<string, SettingValue>()
   for (const setting of settings) {
     const { name } = setting
     const isFlagOnly = spec.flags.includes(setting)
-    const variable = isFlagOnly ? undefined : environment[variableOf(name)]
+    const variable = isFlagOnly ? undefined : readVariable(environment, name)
     const [value, source] =
       flags[name] !== undefined
         ? [flags[name], `--${kebab(name)}`]
-        : variable !== undefined && variable !== ''
+        : variable !== undefined
           ? [variable, variableOf(name)]
           : [fromFile.get(name), `${name} in ${path}`]
     // Flag-only values are not trimmed, because they may be part of a key.
@@ -81,26 +82,22 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
   return values
 }
 
-/**
- * Removes surrounding white space and quotes, which env files and editors often leave in a value. A
- * path that exists under the untrimmed name is kept, with a warning.
- */
+/** A blank variable counts as unset, unless a file has exactly that name. */
+function readVariable(environment: Sources['environment'], name: string): string | undefined {
+  const text = environment[variableOf(name)] ?? ''
+  return unquote(text) !== '' || existsSync(text) ? text : undefined
+}
+
 function trimSetting(
   { name, isPath }: Setting,
   text: string,
   warn: Sources['warn'] = () => {},
   source = name
 ): string {
-  const trimmed = text.trim()
-  const clean = /^(["'])(.*)\1$/.exec(trimmed)?.[2] ?? trimmed
-  if (/\p{Cc}/u.test(clean)) {
-    fail(`${source}: has a control character: ${JSON.stringify(clean)}`)
-  }
-  if (clean === text || isPath !== true || !existsSync(text)) return clean
-  warn(
-    `${source}: ${JSON.stringify(text)} exists and is used; rename it to ${JSON.stringify(clean)}`
-  )
-  return text
+  if (isPath) return cleanPath(source, text, existsSync, warn)
+  const clean = unquote(text)
+  if (/\p{Cc}/u.test(clean)) fail(`${source}: has a control character: ${JSON.stringify(clean)}`)
+  return clean
 }
 
 /** Converts a value to the type of its setting. Flags and variables arrive as strings. */
@@ -113,9 +110,7 @@ function parseValue(setting: Setting, value: unknown, source: string): SettingVa
       if (setting.choices?.includes(value as string)) return value as string
       return value === true || value === 'true' || value === '1'
     case 'list':
-      return (Array.isArray(value) ? (value as string[]) : [String(value)])
-        .flatMap((item) => item.split(','))
-        .map((item) => item.trim())
+      return parseList(String(value), source)
     case 'count':
       return parseCount(String(value), source)
     case 'duration':
@@ -167,6 +162,12 @@ function findJsonTypeProblem(setting: Setting, value: unknown): string | undefin
   return findTypeProblem(setting, value)
 }
 
+/** Quotes may enclose each item or the whole list, so they need not match within an item. */
+function parseList(text: string, source: string): readonly string[] {
+  const items = text.split(',').map((item) => item.replace(/^[\s"']+|[\s"']+$/g, ''))
+  return items.some(Boolean) ? items.filter(Boolean) : fail(`${source}: is empty`)
+}
+
 function parseCount(text: string, source: string): number {
   const count = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
   return Number.isSafeInteger(count)
@@ -204,13 +205,13 @@ export function readClusterKey(
   values: SettingValues,
   { flags, environment }: Sources
 ): string | undefined {
-  const key = environment.KEYMESH_CLUSTER_KEY
-  if (flags.clusterKeyFile === undefined && key !== undefined && key !== '') {
-    if ((environment.KEYMESH_CLUSTER_KEY_FILE ?? '') === '') return key.trim()
+  const key = readVariable(environment, 'clusterKey')
+  if (flags.clusterKeyFile === undefined && key !== undefined) {
+    if (readVariable(environment, 'clusterKeyFile') === undefined) return unquote(key)
     fail('set either KEYMESH_CLUSTER_KEY or KEYMESH_CLUSTER_KEY_FILE, not both')
   }
   const file = values.get('clusterKeyFile') as string | undefined
-  return file === undefined ? undefined : readSecret('cluster-key-file', file)
+  return file === undefined ? undefined : unquote(readSecret('cluster-key-file', file))
 }
 
 /** The `cause` of InvalidOptions for a missing or empty file, which may be written later. */

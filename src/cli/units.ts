@@ -25,7 +25,7 @@ export function parseSize(text: string): number | undefined {
     /^(\d{1,15}(?:\.\d{1,6})?)\s*([kmgt]?)(i?)b$/i.exec(text.trim()) ?? []
   if (digits === undefined || (letter === '' && binary !== '')) return undefined
   const unitSize = (binary === '' ? 1_000 : 1_024) ** POWERS.indexOf(letter.toLowerCase())
-  const size = Number(digits) * unitSize
+  const size = unitSize === 1 ? Number(digits) : Math.round(Number(digits) * unitSize)
   return Number.isSafeInteger(size) ? size : undefined
 }
 
@@ -74,7 +74,8 @@ export function parseDuration(text: string): number | undefined {
     const [, digits, unit] = PART.exec(text) ?? []
     const unitMs = UNIT_MS[unit as keyof typeof UNIT_MS] ?? last
     if (unitMs >= last) return undefined
-    ms += Number(digits) * unitMs
+    // Remove the floating-point error of products such as 1.1 * 3,600,000.
+    ms += Number((Number(digits) * unitMs).toPrecision(15))
     last = unitMs
   }
   return text !== '' && Number.isSafeInteger(ms) ? ms : undefined

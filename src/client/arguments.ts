@@ -138,13 +138,11 @@ export function checkTtl(ttl: unknown): number {
 
 export function checkTimeout(timeout: unknown): number | undefined {
   if (timeout === undefined) return undefined
-  const isValid = typeof timeout === 'number' && timeout > 0 && timeout <= TIMEOUT_MS_MAX
-  if (!isValid)
-    throw invalid(
-      `timeout must be more than 0 and at most ${TIMEOUT_MS_MAX} ms, not ` +
-        `${describeArgument(timeout)}`
-    )
-  return timeout
+  if (typeof timeout !== 'number') {
+    throw invalid(`timeout must be a number, not ${describeArgument(timeout)}`)
+  }
+  if (timeout > 0 && timeout <= TIMEOUT_MS_MAX) return timeout
+  throw invalid(`timeout must be more than 0 and at most ${TIMEOUT_MS_MAX} ms, not ${timeout}`)
 }
 
 export function checkConsistency(consistency: unknown): Consistency | undefined {

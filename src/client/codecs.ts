@@ -70,10 +70,7 @@ function parse(stored: string): unknown {
     : JSON.parse(source)
 }
 
-/**
- * A reviver that throws if a number overflows or an integer loses precision. Accepts everything
- * that `JSON.stringify` writes, even where it rounds the digits of a large integer.
- */
+/** A reviver that throws if a number overflows, or if writing an integer back would change it. */
 function rejectInexactNumber(
   _name: string,
   value: unknown,
@@ -84,11 +81,13 @@ function rejectInexactNumber(
   if (!Number.isFinite(value))
     throw new RangeError(`${source} is too large for a JavaScript number`)
   if (!/^-?\d+$/.test(source)) return value
-  if (String(value) === source || BigInt(value) === BigInt(source)) return value
+  if (significantDigits(String(value)) === significantDigits(source)) return value
   throw new RangeError(
     `the integer ${source} would be rounded to ${value}; read it with the text codec`
   )
 }
+
+const significantDigits = (number: string): string => number.replace(/[-.]|e.*|0+$/g, '')
 
 /** Stores strings as UTF-8. Rejects unpaired surrogates, which UTF-8 cannot represent. */
 export const text: Codec<string> = {

@@ -180,8 +180,9 @@ const CLUSTER_KEY_BYTES = 32
 
 function checkClusterKey(key: string | Uint8Array | undefined): Uint8Array | undefined {
   if (key === undefined) return undefined
-  if (typeof key === 'string' && /^[0-9a-fA-F]{64}$/.test(key)) {
-    const pair = (i: number): number => Number.parseInt(key.slice(2 * i, 2 * i + 2), 16)
+  const hex = typeof key === 'string' ? key.trim() : ''
+  if (/^[0-9a-fA-F]{64}$/.test(hex)) {
+    const pair = (i: number): number => Number.parseInt(hex.slice(2 * i, 2 * i + 2), 16)
     return Uint8Array.from({ length: CLUSTER_KEY_BYTES }, (_, i) => pair(i))
   }
   const bytes = toUint8Array(key)

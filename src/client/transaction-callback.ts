@@ -274,7 +274,7 @@ export class Attempt {
     this.#assertOpen()
     const pendingValues = keys.map((key) => this.#writes.get(key))
     const stored = keys.filter((_, i) => pendingValues[i]?.replacesStored !== true)
-    this.#fetch(distinct(stored).filter((key) => !this.#reads.has(nameOfKey(key))))
+    this.#startReads(distinct(stored).filter((key) => !this.#reads.has(nameOfKey(key))))
     const reads = keys.map((key, i) => {
       return pendingValues[i]?.replacesStored === true ? undefined : this.#reads.get(nameOfKey(key))
     })
@@ -285,7 +285,7 @@ export class Attempt {
     })
   }
 
-  #fetch(keys: readonly Uint8Array[]): void {
+  #startReads(keys: readonly Uint8Array[]): void {
     if (keys.length === 0) return
     const all = new Promise<readonly ReadKey[]>((resolve, reject) => {
       readAll(this.#retryLoop, { keys, consistency: 'strong' }, (read) => {

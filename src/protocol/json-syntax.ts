@@ -77,7 +77,9 @@ export function findJsonError(text: string): string | undefined {
     } else {
       const close = within === undefined ? 'close bracket' : 'close brace'
       const isEnd = offset === text.length && open.length > 0 && (isEmpty || expected === 'comma')
-      return `is not JSON: ${isEnd ? close : expected} expected ${at(offset)}`
+      const isTrailing = closes && text.slice(0, offset).trimEnd().endsWith(',')
+      const advice = isTrailing ? '; remove the trailing comma' : ''
+      return `is not JSON: ${isEnd ? close : expected} expected ${at(offset)}${advice}`
     }
     isEmpty = first === '{' || first === '['
     offset = end

@@ -69,7 +69,6 @@ export class HealthLog {
     if (lateMs > PAUSE_MS) {
       this.#logger.log('warn', 'process did not run for a while', { forMs: Math.round(lateMs) })
     }
-    this.#checkMap()
     this.checkGroups(now)
     this.#checkDisk(now, previous)
     this.#checkLoad(now)
@@ -99,8 +98,9 @@ export class HealthLog {
     this.#logger.log('info', 'cluster map updated', { epoch: map.epoch, nodes: map.nodes.length })
   }
 
-  /** Also called just before the node becomes ready, so that its leaderships are logged first. */
+  /** Also called just before the node becomes ready, so that these lines precede `ready`. */
   checkGroups(now = this.#clock.monotonic()): void {
+    this.#checkMap()
     const led = new Set<GroupId>()
     const leaderless: GroupId[] = []
     let sessionsMax = { group: 0, sessions: 0 }

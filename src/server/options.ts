@@ -198,14 +198,17 @@ function hasEphemeralAddress({
   return usesFreePorts && announce.length === 0 && seeds.length === 0
 }
 
+const describeNumber = (value: unknown): string =>
+  typeof value === 'string' ? `the string ${JSON.stringify(value)}` : String(value)
+
 function checkSlowMs(ms: number): number {
   if (Number.isSafeInteger(ms) && ms >= 0 && ms <= TIMEOUT_MS_MAX) return ms
-  refuse(`slow-ms: must be a whole number up to ${TIMEOUT_MS_MAX}, not ${ms}`)
+  refuse(`slow-ms: must be a whole number up to ${TIMEOUT_MS_MAX}, not ${describeNumber(ms)}`)
 }
 
 function checkCount(name: string, value: number, max: number): number {
   if (!Number.isSafeInteger(value) || value < 1 || value > max) {
-    refuse(`${name}: must be a whole number from 1 to ${max}, not ${value}`)
+    refuse(`${name}: must be a whole number from 1 to ${max}, not ${describeNumber(value)}`)
   }
   return value
 }
@@ -269,7 +272,7 @@ export function isLoopback(host: string): boolean {
 
 function checkClusterKey(key: string | Uint8Array | undefined): Uint8Array | undefined {
   if (key === undefined) return undefined
-  const bytes = typeof key === 'string' ? hexBytes(key) : key
+  const bytes = typeof key === 'string' ? hexBytes(key.trim()) : key
   if (bytes?.length !== KEY_BYTES) {
     refuse('cluster key: must be 64 hex digits; generate one with `openssl rand -hex 32`')
   }

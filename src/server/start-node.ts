@@ -24,6 +24,7 @@ import { generateIdentity, isDialable, peerIdOf } from '../transport/libp2p-host
 import {
   checkDataDirectory,
   claimDataDirectory,
+  cleanDataPath,
   hideFromGit,
   makeDirectory,
   markDataDirectory
@@ -77,10 +78,10 @@ interface OpenedNode extends NodeResources {
  * the operator must act. Nothing stays open after a rejection.
  */
 export async function startNode(options: NodeOptions, listenMs?: number): Promise<RunningNode> {
-  const checked = checkOptions(options)
+  const logger = options.logger ?? silentLogger
+  const checked = { ...checkOptions(options), data: cleanDataPath(options.data, logger) }
   for (const seed of checked.seeds) checkDialable('seed', seed)
   for (const address of checked.announce) checkDialable('announce', address)
-  const logger = options.logger ?? silentLogger
   await loadHash()
   checkDataDirectory(checked.data)
   createDataDirectory(checked.data)

@@ -31,6 +31,7 @@ export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
   'src/server/index.ts',
   'src/cli/main.ts',
+  'src/cli/keys/lock-watchdog.ts',
   'src/cli/node/dev-member.ts'
 ]
 

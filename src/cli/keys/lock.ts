@@ -1,9 +1,9 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { constants, hostname } from 'node:os'
 import process from 'node:process'
+import { fileURLToPath } from 'node:url'
 import type { Lock, LockOptions } from '../../client/api.ts'
 import { LOCK_TTL_MS_DEFAULT } from '../../client/locks.ts'
-import { errorMessage } from '../../platform/errors.ts'
 import { LOCK_WAIT_MS_MAX } from '../../protocol/limits.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { withClient } from '../connection.ts'
@@ -12,8 +12,9 @@ import { parseKey } from '../input.ts'
 import { printMessage } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
-import { ProcessGroup } from './process-group.ts'
+import { type GroupIdentity, ProcessGroup, spawnGroup } from './process-group.ts'
 
+const WATCHDOG_SCRIPT = fileURLToPath(new URL('lock-watchdog.js', import.meta.url))
 const FORWARDED_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
 /** The exit codes that POSIX shells use. */
 const EXIT_NOT_FOUND = 127
@@ -73,33 +74,31 @@ async function runUnderLock(
   const forward = (signal: NodeJS.Signals): void => {
     if (signal === 'SIGHUP' && ignoresHangUp()) return
     isSignalled = true
-    try {
-      group.signal(signal)
-    } catch (error) {
-      // The command may run as another user. It keeps running, so the lock stays held.
-      printMessage(`cannot signal ${file}: ${errorMessage(error)}`)
-    }
+    group?.signal(signal)
   }
+  // The command may run as another user. It then keeps running, so the lock stays held.
+  const onError = ({ message }: Error): void => printMessage(`cannot signal ${file}: ${message}`)
   const onLost = (): void => {
     printMessage(`the lock is lost; sending SIGTERM to ${file}`)
     forward('SIGTERM')
   }
   // Listen before spawning: an unhandled signal would kill this process but not the command.
   for (const signal of FORWARDED_SIGNALS) process.on(signal, forward)
-  const group = new ProcessGroup(command, lockEnv)
-  const stopWatchdog = startWatchdog(group, ttlMs)
+  const [child, identity] = spawnGroup(command, lockEnv)
+  const group = identity && new ProcessGroup(identity, onError)
+  const stopWatchdog = startWatchdog(identity, ttlMs)
   heldLock.signal.addEventListener('abort', onLost, { once: true })
   if (heldLock.signal.aborted) onLost()
   try {
-    const code = await waitForExit(group.child, file)
+    const code = await waitForExit(child, file)
     // Descendants may still do protected work, so the lock is held until they exit.
-    if (isSignalled) {
+    if (isSignalled || child.signalCode !== null) {
       const graceTimer = setTimeout(() => {
         printMessage(`processes started by ${file} are still running; sending SIGTERM to them`)
         // Background jobs of a shell ignore SIGINT.
         forward('SIGTERM')
       }, DESCENDANT_GRACE_MS)
-      await group.waitForExit()
+      await group?.waitForExit()
       clearTimeout(graceTimer)
     }
     return code
@@ -114,12 +113,12 @@ async function runUnderLock(
  * Starts a process that terminates the command before the lock expires, in case this process is
  * killed and stops renewing the lock. Returns a function that stops the watchdog.
  */
-function startWatchdog({ child, target }: ProcessGroup, ttlMs: number): () => void {
-  if (child.pid === undefined || process.platform === 'win32') return () => {}
-  // At least two thirds of the TTL remain. `read` fails when the pipe closes without a line.
-  const seconds = Math.floor(ttlMs / 3_000)
-  const script = 'read -r line || { kill -s TERM -- "$1"; sleep "$2"; kill -s KILL -- "$1"; }'
-  const watchdog = spawn('sh', ['-c', script, 'sh', String(target), String(seconds)], {
+function startWatchdog(identity: GroupIdentity | undefined, ttlMs: number): () => void {
+  if (identity === undefined || process.platform === 'win32') return () => {}
+  // A waiting shell is cheaper than Node.js. `read` fails when the pipe closes without a line.
+  const script = 'read -r line || exec "$@"'
+  const command = [process.execPath, WATCHDOG_SCRIPT, JSON.stringify(identity), String(ttlMs)]
+  const watchdog = spawn('sh', ['-c', script, 'sh', ...command], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore']
   })

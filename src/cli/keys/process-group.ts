@@ -11,53 +11,70 @@ const REAPED_MS_MAX = 2_000
 /** The terminal itself sends these signals to its whole foreground process group. */
 const KEYBOARD_SIGNALS: readonly NodeJS.Signals[] = ['SIGINT', 'SIGQUIT']
 
+/** Identifies the processes of a command. The watchdog receives it as JSON. */
+export interface GroupIdentity {
+  readonly pid: number
+  /** Equals `pid` if the command has its own session. */
+  readonly session: number
+  /** `NAME=VALUE` entries that the descendants inherit. */
+  readonly envEntries: readonly string[]
+}
+
 /**
- * A command and all its descendants. Without a terminal, they get their own process group. Node.js
- * can create one only together with a new session, which detaches the terminal and breaks password
- * prompts, Ctrl-Z and `fg`. So with a terminal they stay in this process's group, and are
- * identified by their parent pid or their environment.
+ * Starts a command with `env` added to its environment. It gets its own session only if there is no
+ * terminal, because a new session would break password prompts, Ctrl-Z and `fg`. The identity is
+ * undefined if the command could not be started.
+ */
+export function spawnGroup(
+  [file = '', ...args]: readonly string[],
+  env: Readonly<Record<string, string>>
+): [ChildProcess, GroupIdentity | undefined] {
+  // Node.js resets the signal dispositions of a child, so a shell has to ignore SIGHUP again.
+  const ignoreHangUp = ['-c', 'trap "" HUP; exec "$@"', 'sh', file, ...args]
+  const [program, argv] = ignoresHangUp() ? ['sh', ignoreHangUp] : [file, args]
+  const detached = process.platform !== 'win32' && !hasTerminal()
+  const session = detached ? undefined : ownEntry()?.session
+  const child = spawn(program, argv, {
+    stdio: 'inherit',
+    env: { ...process.env, ...env },
+    detached
+  })
+  const { pid } = child
+  const envEntries = Object.entries(env).map(([name, value]) => `${name}=${value}`)
+  return [child, pid === undefined ? undefined : { pid, session: session ?? pid, envEntries }]
+}
+
+/**
+ * A command and its descendants, except daemons that have left the session. In a session shared
+ * with other programs, descendants are recognized by their parent pid or their environment.
  */
 export class ProcessGroup {
-  readonly child: ChildProcess
-  readonly #hasOwnGroup = process.platform !== 'win32' && !hasTerminal()
-  readonly #envEntries: readonly string[]
-  /** All descendants found so far. Used only when they share this process's group. */
-  readonly #knownPids = new Set<number>()
-  /** Used only when the descendants share this process's group. */
-  #lastSignal: { readonly signal: NodeJS.Signals; readonly recipients: Set<number> } | undefined
+  readonly #identity: GroupIdentity
+  readonly #onError: (error: Error) => void
+  readonly #hasOwnSession: boolean
+  /** All descendants found so far in a shared session. */
+  readonly #knownPids: Set<number>
+  #lastSignal: { readonly signal: NodeJS.Signals; readonly targets: Set<number> } | undefined
 
-  /** `env` is added to the environment, and identifies orphaned descendants. */
-  constructor([file = '', ...args]: readonly string[], env: Readonly<Record<string, string>>) {
-    this.#envEntries = Object.entries(env).map(([name, value]) => `${name}=${value}`)
-    // Node.js resets the signal dispositions of a child, so a shell has to ignore SIGHUP again.
-    const ignoreHangUp = ['-c', 'trap "" HUP; exec "$@"', 'sh', file, ...args]
-    const [program, argv] = ignoresHangUp() ? ['sh', ignoreHangUp] : [file, args]
-    this.child = spawn(program, argv, {
-      stdio: 'inherit',
-      env: { ...process.env, ...env },
-      detached: this.#hasOwnGroup
-    })
-    if (this.child.pid !== undefined) this.#knownPids.add(this.child.pid)
+  /** `onError` is called for each process that cannot be signalled, as with EPERM. */
+  constructor(identity: GroupIdentity, onError: (error: Error) => void) {
+    this.#identity = identity
+    this.#onError = onError
+    this.#hasOwnSession = identity.session === identity.pid
+    this.#knownPids = new Set([identity.pid])
   }
 
-  /** The argument for `kill`: the negated group id, or the pid if the group is shared. */
-  get target(): number {
-    const { pid = 0 } = this.child
-    return this.#hasOwnGroup ? -pid : pid
-  }
-
-  /** Signals the command and its descendants. Throws system errors such as EPERM. */
   signal(signal: NodeJS.Signals): void {
-    if (this.child.pid === undefined) return
-    if (this.#hasOwnGroup) {
-      sendSignal(this.target, signal)
-    } else if (process.platform === 'win32') {
-      spawnSync('taskkill', ['/pid', String(this.child.pid), '/T', '/F'])
-    } else {
-      const isSent = KEYBOARD_SIGNALS.includes(signal) && isInForeground()
-      this.#lastSignal = { signal, recipients: new Set(isSent ? this.#members() : []) }
-      this.#signalNewMembers()
+    if (process.platform === 'win32') {
+      spawnSync('taskkill', ['/pid', String(this.#identity.pid), '/T', '/F'])
+      return
     }
+    const own = KEYBOARD_SIGNALS.includes(signal) ? ownEntry() : undefined
+    const signalled = this.#members().filter(
+      ({ group }) => group === own?.group && group === own.foreground
+    )
+    this.#lastSignal = { signal, targets: new Set(signalled.map(({ pid }) => pid)) }
+    this.#signalNewMembers()
   }
 
   /** Resolves when the command and all its descendants have exited. */
@@ -74,37 +91,43 @@ export class ProcessGroup {
 
   #exists(): boolean {
     try {
-      return this.#hasOwnGroup && process.kill(this.target, 0)
+      return this.#hasOwnSession && process.kill(-this.#identity.pid, 0)
     } catch {
       return false
     }
   }
 
-  /** Covers processes that were forked while the signal was being sent. */
+  /** Is repeated to cover processes that were forked while the signal was being sent. */
   #signalNewMembers(): void {
     if (this.#lastSignal === undefined) return
-    const { signal, recipients } = this.#lastSignal
-    for (const pid of this.#members().filter((member) => !recipients.has(member))) {
-      recipients.add(pid)
-      sendSignal(pid, signal)
+    const { signal, targets } = this.#lastSignal
+    for (const { pid, group } of this.#members()) {
+      // A session can have several process groups; `timeout`, for example, creates one.
+      const target = this.#hasOwnSession ? -group : pid
+      if (targets.has(target)) continue
+      targets.add(target)
+      try {
+        process.kill(target, signal)
+        // A stopped process handles no signal until it continues.
+        process.kill(target, 'SIGCONT')
+      } catch (error) {
+        if (errorCode(error) !== 'ESRCH') this.#onError(error as Error)
+      }
     }
   }
 
-  #members(): number[] {
-    const table = listProcesses()
-    const { pid = 0 } = this.child
-    if (this.#hasOwnGroup)
-      return table.filter(({ group }) => group === pid).map((entry) => entry.pid)
-    const own = table.find((entry) => entry.pid === process.pid)?.group
-    const others = table.filter((entry) => entry.group === own && entry.pid !== process.pid)
+  #members(): ProcessEntry[] {
+    const candidates = listProcesses().filter(
+      ({ pid, session }) => session === this.#identity.session && pid !== process.pid
+    )
+    if (this.#hasOwnSession) return candidates
     for (let before = -1; before !== this.#knownPids.size; ) {
       before = this.#knownPids.size
-      for (const entry of others) {
-        if (this.#knownPids.has(entry.parent) || this.#hasCommandEnv(entry.pid))
-          this.#knownPids.add(entry.pid)
+      for (const { pid, parent } of candidates) {
+        if (this.#knownPids.has(parent) || this.#hasCommandEnv(pid)) this.#knownPids.add(pid)
       }
     }
-    return others.map((entry) => entry.pid).filter((entry) => this.#knownPids.has(entry))
+    return candidates.filter(({ pid }) => this.#knownPids.has(pid))
   }
 
   /** Recognizes a descendant whose parent has exited. Works only on Linux. */
@@ -112,21 +135,11 @@ export class ProcessGroup {
     if (process.platform !== 'linux' || this.#knownPids.has(pid)) return false
     try {
       const environment = readFileSync(`/proc/${pid}/environ`, 'utf8').split('\0')
-      return this.#envEntries.every((entry) => environment.includes(entry))
+      return this.#identity.envEntries.every((entry) => environment.includes(entry))
     } catch {
       // The process has exited or belongs to another user.
       return false
     }
-  }
-}
-
-/** Also sends SIGCONT, because a stopped process handles no signal until it continues. */
-function sendSignal(target: number, signal: NodeJS.Signals): void {
-  try {
-    process.kill(target, signal)
-    process.kill(target, 'SIGCONT')
-  } catch (error) {
-    if (errorCode(error) !== 'ESRCH') throw error
   }
 }
 
@@ -139,10 +152,7 @@ function hasTerminal(): boolean {
   }
 }
 
-function isInForeground(): boolean {
-  const own = listProcesses().find(({ pid }) => pid === process.pid)
-  return own !== undefined && own.group === own.foreground
-}
+const ownEntry = () => listProcesses().find(({ pid }) => pid === process.pid)
 
 export interface ProcessEntry {
   readonly pid: number
@@ -151,6 +161,8 @@ export interface ProcessEntry {
   readonly group: number
   /** The foreground process group of the controlling terminal; below 1 without a terminal. */
   readonly foreground: number
+  /** The session id on Linux. Elsewhere `ps` may not report it, so the group id is used. */
+  readonly session: number
 }
 
 /** Lists all processes except zombies. Returns an empty list on Windows. */
@@ -167,8 +179,8 @@ function listFromProc(): ProcessEntry[] {
       const stat = readFileSync(`/proc/${name}/stat`, 'utf8')
       // The command name, in parentheses, may itself contain spaces and parentheses.
       const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-      const [state = '', parent, group, , , foreground] = fields
-      return parseEntry(state, [name, parent, group, foreground])
+      const [state = '', parent, group, session, , foreground] = fields
+      return parseEntry(state, [name, parent, group, foreground, session])
     } catch {
       // The process has exited since the directory was listed.
       return []
@@ -187,6 +199,6 @@ function listFromPs(): ProcessEntry[] {
 
 function parseEntry(state: string, numbers: readonly (string | undefined)[]): ProcessEntry[] {
   if (/^[ZX]/.test(state)) return []
-  const [pid = 0, parent = 0, group = 0, foreground = 0] = numbers.map(Number)
-  return [{ pid, parent, group, foreground }]
+  const [pid = 0, parent = 0, group = 0, foreground = 0, session = group] = numbers.map(Number)
+  return [{ pid, parent, group, foreground, session }]
 }

@@ -18,7 +18,11 @@ export function parseLines(text: string, isBase64url: boolean): TransactionReque
   // Spreadsheets on macOS export lines that end with a bare carriage return.
   const lines = text.split(text.includes('\n') ? /\r?\n/ : '\r')
   for (const [i, line] of lines.entries()) {
-    const parser = new LineParser(`line ${i + 1}`, isBase64url, splitWords(line, `line ${i + 1}`))
+    const parser = new LineParser(
+      `line ${i + 1}`,
+      isBase64url,
+      splitWords(line.trimEnd(), `line ${i + 1}`)
+    )
     const first = parser.verb()
     if (first === undefined) continue
     if (first === 'else') {
@@ -164,7 +168,7 @@ class LineParser {
 }
 
 /** Matches white space, a comment, a quoted word or a bare word. */
-const TOKEN = /\s+|#.*|"(?:[^"\\]|\\.)*"|'[^']*'|[^\s"']+/y
+const TOKEN = /\s+|#.*|"(?:[^"\\]|\\.)*"|'[^']*'|[^\s"']+/sy
 
 /** `"…"` supports JSON escapes and `'…'` none. A `#` at the start of a word begins a comment. */
 function splitWords(line: string, location: string): readonly string[] {
@@ -187,12 +191,12 @@ function splitWords(line: string, location: string): readonly string[] {
       )
     }
     isSeparated = isSpace
-    if (token.startsWith('#')) {
-      if (TOKEN.lastIndex === line.length) return words
-      throw new InvalidOptions(
-        `${location}: the comment ends with a bare carriage return; use one kind of line ending`
-      )
+    const [lineBreak] = /^["']/.test(token) ? [] : (/[\r\v\f\x85\u2028\u2029]/.exec(token) ?? [])
+    if (lineBreak !== undefined) {
+      const code = lineBreak.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0')
+      throw new InvalidOptions(`${location}: has the line break U+${code}; end all lines with LF`)
     }
+    if (token.startsWith('#')) return words
     if (/^[\u2018\u201c\u201e]/.test(token)) {
       throw new InvalidOptions(`${location}: ${token[0]} is a typographic quote; use " or '`)
     }

@@ -34,7 +34,7 @@ export async function runDev({ nodes, others, logLevel, json }: DevOptions): Pro
     logLevel,
     timeoutMs: 0,
     json,
-    open: (options) => cluster.open(options),
+    open: (options, stopping) => cluster.open(options, stopping),
     printReady: (first) => {
       sinkFor(1).write(json ? cluster.json(first) : cluster.text(first))
       if (!json && nodes.length >= FAILOVER_NODES_MIN) cluster.printFailoverHint(first)
@@ -46,7 +46,8 @@ class DevCluster {
   readonly #nodes: readonly DevNode[]
   readonly #others: readonly DevProcess[]
   readonly #json: boolean
-  #isStopping = false
+  /** Ctrl-C also reaches the other nodes, which may exit before `stop` is called. */
+  #stopping: AbortSignal | undefined
 
   constructor(nodes: readonly DevNode[], others: readonly DevProcess[], json: boolean) {
     this.#nodes = nodes
@@ -55,7 +56,8 @@ class DevCluster {
   }
 
   /** Starts the first node, then the others. `ready` and `stop` of the result cover all nodes. */
-  async open(options: NodeOptions): Promise<RunningNode> {
+  async open(options: NodeOptions, stopping: AbortSignal): Promise<RunningNode> {
+    this.#stopping = stopping
     const first = await this.#openFirst(options)
     const others = this.#others.map((other) => {
       void other.exited.then((reason) => this.#onExit(first, other, reason))
@@ -69,7 +71,6 @@ class DevCluster {
       ...first,
       ready: ready.then(() => {}),
       stop: async () => {
-        this.#isStopping = true
         await Promise.all([first.stop(), ...this.#others.map((other) => other.stop())])
       }
     }
@@ -110,7 +111,7 @@ class DevCluster {
 
   /** Prints how to kill a node, as soon as every partition has enough replicas to survive that. */
   printFailoverHint(first: RunningNode): void {
-    if (this.#isStopping) return
+    if (this.#stopping?.aborted) return
     if (!isReplicated(first)) {
       setTimeout(() => this.printFailoverHint(first), REPLICATED_POLL_MS)
       return
@@ -136,7 +137,7 @@ class DevCluster {
   }
 
   #onExit(first: RunningNode, { node, lastError }: DevProcess, reason: number | string): void {
-    if (this.#isStopping) return
+    if (this.#stopping?.aborted) return
     const cause = lastError ?? `its exit status is ${reason}`
     // The bootstrap waits for all nodes, so the cluster would never form.
     if (!first.server.membership.isMember) {

@@ -38,13 +38,18 @@ export async function planDev(request: DevRequest): Promise<readonly DevNode[]> 
     const { host, port } = endpoint
     return `${host}:${await ports.reserve(host, (port || HTTP_PORT) + number - 1)}`
   }
+  const listenOf = async (number: number): Promise<string> => {
+    if (number > 1 || firstListen === undefined) {
+      return `/ip4/${HOST}/tcp/${await ports.reserve(HOST, P2P_PORT + number - 1)}`
+    }
+    const [, family, host = '', , port] = firstListen.split('/')
+    return port === '0' ? `/${family}/${host}/tcp/${await ports.reserve(host, 0)}` : firstListen
+  }
   try {
     const nodes: DevNode[] = []
     for (let number = 1; number <= count; number++) {
       const directory = number === 1 ? data : join(data, `node-${number}`)
-      const listen =
-        (number === 1 ? firstListen : undefined) ??
-        `/ip4/${HOST}/tcp/${await ports.reserve(HOST, P2P_PORT + number - 1)}`
+      const listen = await listenOf(number)
       nodes.push({ number, data: directory, listen, http: await httpOf(number) })
     }
     return nodes
@@ -56,7 +61,12 @@ export async function planDev(request: DevRequest): Promise<readonly DevNode[]> 
 /** Rejects a directory with unrelated files, to keep the private key out of a project's sources. */
 function checkDirectory(data: string): void {
   if (!existsSync(data) || existsSync(join(data, 'format'))) return
-  const other = readdirSync(data).find((name) => !OWN_FILES.test(name))
+  let other: string | undefined
+  try {
+    other = readdirSync(data).find((name) => !OWN_FILES.test(name))
+  } catch (cause) {
+    throw new InvalidOptions(`data: cannot read ${data}: ${(cause as Error).message}`, { cause })
+  }
   if (other === undefined) return
   throw new InvalidOptions(
     `data: ${data} contains other files (${other}); use a new or empty directory`

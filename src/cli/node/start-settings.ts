@@ -105,6 +105,10 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
   const number = (name: string) => values.get(name) as number | undefined
   const tokenFile = text('httpTokenFile')
   const token = tokenFile === undefined ? undefined : readSecret('http-token-file', tokenFile)
+  // Removing the quotes would lock out the clients that already send them.
+  if (/^(["']).*\1$/.test(token ?? '')) {
+    sources.warn?.(`http-token-file: the quotes in ${tokenFile} are part of the token`)
+  }
   const node: NodeOptions = {
     data: text('data') ?? NODE_DEFAULTS.data,
     ...optional('listen', items('listen')),

@@ -26,8 +26,8 @@ export interface StartOptions {
   readonly logLevel: LogLevel
   /** How long to retry a start that fails for a temporary reason. */
   readonly timeoutMs: number
-  /** Default: `startNode`. */
-  readonly open?: (options: NodeOptions) => Promise<RunningNode>
+  /** Defaults to `startNode`. `stopping` is aborted as soon as a signal arrives. */
+  readonly open?: (options: NodeOptions, stopping: AbortSignal) => Promise<RunningNode>
   /** Replaces the default `ready: …` line. */
   readonly printReady?: (node: RunningNode, options: NodeOptions) => void
   /** Whether a start-up error is printed as JSON on standard output. */
@@ -55,7 +55,7 @@ export async function start(request: StartOptions): Promise<void> {
       // Read the options outside the second retry loop, because a pipe can be read only once.
       const options = await retryWhileTemporary(readNode, wait)
       const node = await retryWhileTemporary(
-        () => open({ ...options, logger, onFatal: exitOnFatal }),
+        () => open({ ...options, logger, onFatal: exitOnFatal }, stopping.signal),
         wait
       )
       return { node, options }
@@ -194,7 +194,7 @@ const RETRY_MS = 1_000
 
 /** A signal arrived while the start was being retried. */
 export class StartInterrupted extends Error {
-  override readonly name = 'NotStarted'
+  override readonly name = 'StartInterrupted'
 }
 
 export interface RetryOptions {

@@ -2,14 +2,22 @@ import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault } from '../../platform/disk.ts'
 import { errorMessage } from '../../platform/errors.ts'
+import type { Logger } from '../../platform/logger.ts'
 import { syncDirectoryNow, syncParentNow } from '../../storage/directory-sync.ts'
 import { StoreLocked } from '../../storage/errors.ts'
+import { cleanPath } from '../setting-text.ts'
 import { UnusableData } from './identity.ts'
 
 const FORMAT_FILE = 'format'
 const FORMAT = 1
 /** `keymesh recover` builds the new cluster in this subdirectory before moving it into place. */
 export const RECOVERED_DIRECTORY = 'recovered'
+
+export function cleanDataPath(data: string, logger: Logger): string {
+  return cleanPath('data', data, fs.existsSync, (reason) => {
+    logger.log('warn', 'data directory has an unusual name', { reason })
+  })
+}
 
 /** Shared by all copies of this module in the process. */
 const CLAIMED = Symbol.for('keymesh.claimedDataDirectories')

@@ -48,6 +48,7 @@ class DevProcess {
     this.child = spawn(process.execPath, [BIN, 'dev', ...args], {
       cwd: folder,
       env: ENVIRONMENT,
+      detached: true,
       stdio: ['ignore', 'pipe', 'pipe']
     })
     started.push(this.child)
@@ -165,6 +166,7 @@ longTest(
     const restarted = spawn(process.execPath, [BIN, ...words.split(' ')], {
       cwd: folder,
       env: ENVIRONMENT,
+      detached: true,
       stdio: ['ignore', 'pipe', 'ignore']
     })
     started.push(restarted)
@@ -220,7 +222,7 @@ test('invalid options are rejected before anything is written', async () => {
     [['--nodes', '0'], /^keymesh: nodes: must be from 1 to 9, not 0\n$/],
     [['--nodes', '10'], /^keymesh: nodes: must be from 1 to 9, not 10\n$/],
     [['--http', '0.0.0.0:8101'], /^keymesh: http: keymesh dev listens only on loopback/],
-    [['--http', 'x'], /^keymesh: http: not HOST:PORT/]
+    [['--http', 'x'], /^keymesh: http: must be HOST:PORT/]
   ]
   for (const [args, line] of refused) {
     const dev = new DevProcess(...args)
@@ -229,4 +231,12 @@ test('invalid options are rejected before anything is written', async () => {
     expect(existsSync(join(folder, 'keymesh-data'))).toBe(false)
   }
   expect(readFileSync(join(folder, 'app.js'), 'utf8')).toBe('')
+})
+
+test('Ctrl-C during the start, which also reaches other nodes, exits silently', async () => {
+  const dev = new DevProcess('--nodes', '3', '--listen', '127.0.0.1:0', '--http', 'off')
+  const path = join(folder, 'keymesh-data', '.gitignore')
+  await expect.poll(() => existsSync(path), { interval: 2, timeout: 60_000 }).toBe(true)
+  process.kill(-Number(dev.child.pid), 'SIGINT')
+  expect([await dev.exited(), dev.stderr]).toEqual([0, ''])
 })

@@ -26,7 +26,7 @@ test('a size needs an unambiguous unit', () => {
   expect(['5MB', '1.5 MiB', '64kB', '2tib', '7B'].map(parseSize)).toEqual([
     5_000_000, 1_572_864, 64_000, 2_199_023_255_552, 7
   ])
-  for (const text of ['5', '5M', '5iB', 'MiB', '-1KiB', '1.0001KiB', '9999999999999GiB']) {
+  for (const text of ['5', '5M', '5iB', 'MiB', '-1KiB', '1.5B', '9999999999999GiB']) {
     expect(parseSize(text), text).toBeUndefined()
   }
 })
@@ -45,4 +45,9 @@ test('rounded sizes and durations have about two digits', () => {
     '2m',
     '2h'
   ])
+})
+
+test('decimal fractions are accepted, and sizes are rounded to whole bytes', () => {
+  expect(['1.1h', '2.01s'].map(parseDuration)).toEqual([3_960_000, 2_010])
+  expect(['4.1MB', '1.2MiB'].map(parseSize)).toEqual([4_100_000, 1_258_291])
 })

@@ -128,3 +128,10 @@ test('arrays and objects from another realm are accepted', () => {
   expect(() => json().encode(runInNewContext('new Map()'))).toThrow('a Map')
   expect(() => json().encode(runInNewContext('new (class A {})()'))).toThrow('an A')
 })
+
+test('an exact integer is rejected if writing it back would change its digits', () => {
+  const decode = (source: string): unknown => json().decode(Buffer.from(source))
+  expect(() => decode('{"id":1234567890123456768}')).toThrow('rounded to 1234567890123456800')
+  expect(() => decode(`${2n ** 80n}`)).toThrow('would be rounded')
+  expect(decode('[-0,1234567890123456800]')).toEqual([-0, 1234567890123456800])
+})

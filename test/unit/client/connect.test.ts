@@ -78,3 +78,15 @@ test('invalid options are rejected before dialling', async () => {
   }
   await expect(connect(wrong(null))).rejects.toMatchObject(refused)
 })
+
+test('a timeout of the wrong type is not reported as out of range', async () => {
+  await expect(connect({ timeout: '1000' as never })).rejects.toThrow(
+    'must be a number, not "1000"'
+  )
+})
+
+test('a cluster key may end with the newline of its file', async () => {
+  const options = { seeds: DEAD_ADDRESS, clusterKey: `${'ab'.repeat(32)}\n` }
+  const signal = AbortSignal.abort('options are valid')
+  await expect(connect({ ...options, signal })).rejects.toBe(signal.reason)
+})

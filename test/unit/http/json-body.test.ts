@@ -28,7 +28,10 @@ test.each([
   ['[]', 'the body is not a JSON object'],
   ['null', 'the body is not a JSON object'],
   ['{', 'the body is not JSON: close brace expected at line 1, column 2'],
-  ['{"by":\n 5,}', 'the body is not JSON: property name expected at line 2, column 4'],
+  [
+    '{"by":\n 5,}',
+    'the body is not JSON: property name expected at line 2, column 4; remove the trailing comma'
+  ],
   ["{'by':5}", 'the body is not JSON: invalid symbol at line 1, column 2'],
   ['by=5', 'the body is not JSON: invalid symbol at line 1, column 1'],
   ['{"by":5,"by":6}', 'the body has "by" twice: again at line 1, column 9']

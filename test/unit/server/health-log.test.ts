@@ -127,3 +127,11 @@ test('logs the number of shed requests', () => {
   fixture.run(5)
   expect(fixture.log(0).of('accepting all requests again')).toHaveLength(1)
 })
+
+test('the check before readiness logs the map, so that the line does not follow `ready`', () => {
+  const [{ server, process } = {}] = new Fixture('healthy').logged.cluster.nodes
+  if (server === undefined || process === undefined) throw new Error('a node is down')
+  const log = new RecordingLogger()
+  new HealthLog(server, log, process.clock).checkGroups()
+  expect(log.events).toContain('cluster map updated')
+})

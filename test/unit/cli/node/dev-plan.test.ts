@@ -16,3 +16,16 @@ test('the first node uses the requested address, which must be loopback', async 
     'listen: keymesh dev'
   )
 })
+
+const DEFAULTS = { data: join(directory, 'data'), nodes: 1, http: 'off', listen: '127.0.0.1:0' }
+
+test('port 0 is replaced by a free port, which other nodes can dial', async () => {
+  expect((await planDev(DEFAULTS))[0]?.listen).toMatch(/\/tcp\/[1-9]\d*$/)
+})
+
+test('a file is rejected as the data directory', async () => {
+  await expect(planDev({ ...DEFAULTS, data: import.meta.filename })).rejects.toMatchObject({
+    name: 'InvalidOptions',
+    message: expect.stringContaining('not a directory')
+  })
+})

@@ -35,6 +35,8 @@ test('a log directory that is a symbolic link is rejected', async () => {
 
 test('a failed recovery of empty directories leaves no files behind', async () => {
   for (const name of ['log', 'state']) mkdirSync(join(data, name))
-  expect(await refusal(data)).toMatch(/cannot be recovered: no node has its log there/)
+  expect(await refusal(data)).toMatch(
+    /cannot be recovered: the directory is not the data directory of a node/
+  )
   expect(readdirSync(data)).toEqual(['log', 'state'])
 })

@@ -86,6 +86,8 @@ test('KEYMESH_CLUSTER_KEY holds the key itself, and the flag overrides it', () =
 })
 
 test.each([
+  [{ seed: [','] }, /--seed: is empty/],
+  [{ config: file('comma.json', '{"zone":"a",}') }, /remove the trailing comma/],
   [{ logLevel: 'loud' }, /log-level: must be one of/],
   [{ replicas: 'three' }, /replicas: must be a whole number/],
   [{ replicas: '-1' }, /replicas: must be a whole number/],
@@ -106,4 +108,41 @@ test('empty text is rejected, but an empty variable counts as unset', () => {
   expect(() => from({ zone: '' })).toThrow(/--zone: is empty/)
   expect(() => from({ config: config({ zone: ' ' }) })).toThrow(/zone in .*: is empty/)
   expect(from({}, { KEYMESH_ZONE: '' }).node).not.toHaveProperty('zone')
+})
+
+test.each([
+  ['store"', 'a quote'],
+  ['“store”', 'a quote'],
+  ['store # the data', 'a comment'],
+  ['stor\ufffd', 'not UTF-8'],
+  ['~/store', 'begins with ~']
+])('the new data path %j is rejected', (data, reason) => {
+  expect(() => from({}, { KEYMESH_DATA: data })).toThrow(reason)
+})
+
+test('an unusual path is used if its unusual part exists', () => {
+  const existing = mkdtempSync(join(directory, 'disk #'))
+  for (const data of [existing, join(existing, 'new', 'store')]) {
+    expect(from({ data }).node.data).toBe(data)
+  }
+})
+
+test.each([
+  [{}, { KEYMESH_DATA: '"store "' }, { data: 'store' }],
+  [{}, { KEYMESH_CLUSTER_KEY: `"${KEY}"\r` }, { clusterKey: KEY }],
+  [{ clusterKeyFile: file('quoted-key', `"${KEY}"\n`) }, {}, { clusterKey: KEY }],
+  [{ seed: ['"a:1"'] }, {}, { seeds: ['a:1'] }],
+  [{}, { KEYMESH_SEED: '"a:1","b:1"' }, { seeds: ['a:1', 'b:1'] }],
+  [{}, { KEYMESH_SEED: 'a:1,' }, { seeds: ['a:1'] }],
+  [{}, { KEYMESH_ZONE: '\r', KEYMESH_CLUSTER_KEY: '\r', KEYMESH_CONFIG: '\r' }, {}]
+])('leftovers of env files are removed: %j %j', (flags, environment, expected) => {
+  expect(from(flags, environment).node).toEqual({ data: './keymesh-data', ...expected })
+})
+
+test('quotes in a token file stay part of the token, with a warning', () => {
+  const warnings: string[] = []
+  const sources = { flags: {}, environment: {}, warn: (line: string) => warnings.push(line) }
+  const values = new Map([['httpTokenFile', file('quoted-token', '"token"\n')]])
+  expect(startSettings(values, sources).node.httpToken).toBe('"token"')
+  expect(warnings).toEqual([expect.stringContaining('are part of the token')])
 })

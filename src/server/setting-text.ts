@@ -1,0 +1,48 @@
+import { InvalidOptions } from './options.ts'
+
+/** Signs that a path was not meant literally. Such a path would silently start an empty store. */
+const PATH_PROBLEMS: readonly (readonly [pattern: RegExp, problem: string])[] = [
+  [/^["'\u2018-\u201f]|["'\u2018-\u201f]$/, 'begins or ends with a quote'],
+  [/\s#/, 'seems to end with a comment'],
+  [/\ufffd/, 'is not UTF-8'],
+  [/\p{Cc}/u, 'has a control character'],
+  [/^~([/\\]|$)/, 'begins with ~, which only a shell expands']
+]
+
+/** Removes surrounding white space and quotes, which env files often leave in a value. */
+export function unquote(text: string): string {
+  return text
+    .trim()
+    .replace(/^(["'])(.*)\1$/s, '$2')
+    .trim()
+}
+
+/**
+ * Unquotes the path of the setting `source`, and throws InvalidOptions if it still looks like a
+ * mistake. A path that exists under its literal name is used instead, with a warning.
+ */
+export function cleanPath(
+  source: string,
+  text: string,
+  exists: (path: string) => boolean,
+  warn: (message: string) => void
+): string {
+  const path = exists(text) ? text : unquote(text)
+  if (path === '') throw new InvalidOptions(`${source}: is empty`)
+  // The names of existing parent directories are not checked.
+  const parent = [...path.matchAll(/[/\\](?=.)/gs)].findLast(({ index }) =>
+    exists(path.slice(0, index + 1))
+  )
+  const rest = path.slice((parent?.index ?? -1) + 1)
+  const problem =
+    path === path.trim()
+      ? PATH_PROBLEMS.find(([pattern]) => pattern.test(rest))?.[1]
+      : 'begins or ends with white space'
+  if (problem === undefined) return path
+  const subject = `${source}: ${JSON.stringify(path)}`
+  if (!exists(path)) {
+    throw new InvalidOptions(`${subject} ${problem}; correct the path, or create it first`)
+  }
+  warn(`${subject} exists and is used, but its name ${problem}; consider renaming it`)
+  return path
+}
