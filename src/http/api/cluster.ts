@@ -1,6 +1,7 @@
 import type { SettingName } from '../../protocol/cluster-map.ts'
 import { DISK_LEVELS } from '../../protocol/limits.ts'
 import { SETTING_BOUNDS } from '../../state/cluster.ts'
+import { json, strictObject } from './schemas.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
 const node = { type: 'string', description: 'The node id.' } as const
@@ -41,28 +42,24 @@ export const SETTINGS_BODY = {
   }
 } as const satisfies BodyShape
 
-const SETTINGS = {
-  type: 'object',
-  required: ['partitions', ...Object.keys(MUTABLE_SETTINGS), 'hash', 'clusterVersion'],
-  additionalProperties: false,
-  properties: {
+const SETTINGS = strictObject(
+  ['partitions', ...Object.keys(MUTABLE_SETTINGS), 'hash', 'clusterVersion'],
+  {
     partitions: { type: 'integer' },
     ...MUTABLE_SETTINGS,
     hash: { type: 'string' },
     clusterVersion: { type: 'integer' }
   }
-} as const
+)
 
 const epoch = {
   type: 'integer',
   description: 'The epoch of the cluster map; it increases with every change.'
 } as const
 
-const NODE = {
-  type: 'object',
-  required: ['id', 'addresses', 'http', 'zone', 'state', 'disk', 'leads', 'replicas'],
-  additionalProperties: false,
-  properties: {
+const NODE = strictObject(
+  ['id', 'addresses', 'http', 'zone', 'state', 'disk', 'leads', 'replicas'],
+  {
     id: node,
     addresses: { type: 'array', items: { type: 'string' } },
     http: { type: 'string', description: 'The URL of the HTTP API; empty if the node has none.' },
@@ -84,7 +81,7 @@ const NODE = {
       description: 'The highest cluster version that the node supports; absent if unreachable.'
     }
   }
-} as const
+)
 
 const group = {
   leader: {
@@ -94,12 +91,7 @@ const group = {
   replicas: {
     type: 'array',
     description: 'The current replicas. A replica that is not a voter is still catching up.',
-    items: {
-      type: 'object',
-      required: ['node', 'voter'],
-      additionalProperties: false,
-      properties: { node, voter: { type: 'boolean' } }
-    }
+    items: strictObject(['node', 'voter'], { node, voter: { type: 'boolean' } })
   },
   state: {
     enum: ['serving', 'degraded', 'unavailable'],
@@ -121,64 +113,43 @@ const requiredGroupFields = ['leader', 'replicas', 'state'] as const
 
 export const CLUSTER_RESPONSE = {
   description: 'The cluster as the responding node sees it.',
-  content: [
-    'application/json',
-    {
-      type: 'object',
-      required: ['clusterId', 'epoch', 'settings', 'nodes', 'moves', 'system', 'partitions'],
-      additionalProperties: false,
-      properties: {
-        clusterId: { type: 'string' },
-        epoch,
-        settings: SETTINGS,
-        upgradeTo: {
-          type: 'integer',
-          description:
-            'The version that `POST /v1/cluster/upgrade` would set. Present only if all ' +
-            'nodes support a version above `settings.clusterVersion`.'
-        },
-        nodes: { type: 'array', items: NODE },
-        moves: {
-          type: 'object',
-          description: 'The number of partition moves, including a move of the system group.',
-          required: ['running', 'waiting'],
-          additionalProperties: false,
-          properties: { running: count, waiting: count }
-        },
-        system: {
-          type: 'object',
-          required: requiredGroupFields,
-          additionalProperties: false,
-          properties: group
-        },
-        partitions: {
-          type: 'array',
-          items: {
-            type: 'object',
-            required: ['partition', ...requiredGroupFields],
-            additionalProperties: false,
-            properties: { partition: { type: 'integer' }, ...group }
-          }
-        }
+  content: json(
+    strictObject(['clusterId', 'epoch', 'settings', 'nodes', 'moves', 'system', 'partitions'], {
+      clusterId: { type: 'string' },
+      epoch,
+      settings: SETTINGS,
+      upgradeTo: {
+        type: 'integer',
+        description:
+          'The version that `POST /v1/cluster/upgrade` would set. Present only if all ' +
+          'nodes support a version above `settings.clusterVersion`.'
+      },
+      nodes: { type: 'array', items: NODE },
+      moves: {
+        type: 'object',
+        description: 'The number of partition moves, including a move of the system group.',
+        required: ['running', 'waiting'],
+        additionalProperties: false,
+        properties: { running: count, waiting: count }
+      },
+      system: strictObject(requiredGroupFields, group),
+      partitions: {
+        type: 'array',
+        items: strictObject(['partition', ...requiredGroupFields], {
+          partition: { type: 'integer' },
+          ...group
+        })
       }
-    }
-  ]
+    })
+  )
 } as const satisfies ResponseShape
 
 export const SETTINGS_RESPONSE = {
   description: 'All settings after the change.',
-  content: [
-    'application/json',
-    {
-      type: 'object',
-      required: ['epoch', 'settings'],
-      additionalProperties: false,
-      properties: { epoch, settings: SETTINGS }
-    }
-  ]
+  content: json(strictObject(['epoch', 'settings'], { epoch, settings: SETTINGS }))
 } as const satisfies ResponseShape
 
 export const NODE_RESPONSE = {
   description: 'The node after the change. Its replicas move in the background.',
-  content: ['application/json', NODE]
+  content: json(NODE)
 } as const satisfies ResponseShape

@@ -4,6 +4,7 @@ import {
   LOCK_TTL_MS_MIN,
   LOCK_WAIT_MS_MAX
 } from '../../protocol/limits.ts'
+import { json, strictObject } from './schemas.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
 export const token = {
@@ -71,58 +72,29 @@ export const LOCK_BODY = {
 export const RENEW_BODY = {
   type: 'json',
   required: true,
-  schema: {
-    type: 'object',
-    required: ['token'],
-    additionalProperties: false,
-    properties: {
-      token,
-      ttl: { ...ttl, description: 'The new TTL in ms. By default the lock keeps its TTL.' }
-    }
-  }
+  schema: strictObject(['token'], {
+    token,
+    ttl: { ...ttl, description: 'The new TTL in ms. By default the lock keeps its TTL.' }
+  })
 } as const satisfies BodyShape
 
 const HEADERS = ['keymesh-session'] as const
 
 export const ACQUIRE_RESPONSE = {
   description: 'The lock is held with this token for `ttl` ms from when the request was sent.',
-  content: [
-    'application/json',
-    {
-      type: 'object',
-      required: ['token', 'ttl'],
-      additionalProperties: false,
-      properties: { token, ttl }
-    }
-  ],
+  content: json(strictObject(['token', 'ttl'], { token, ttl })),
   headers: HEADERS
 } as const satisfies ResponseShape
 
 export const RENEW_RESPONSE = {
   description: 'The lock is still held, and its TTL has restarted.',
-  content: [
-    'application/json',
-    {
-      type: 'object',
-      required: ['token'],
-      additionalProperties: false,
-      properties: { token, ttl }
-    }
-  ],
+  content: json(strictObject(['token'], { token, ttl })),
   headers: HEADERS
 } as const satisfies ResponseShape
 
 export const RELEASE_RESPONSE = {
   description: 'The lock was released and passes to the next waiter, if there is one.',
-  content: [
-    'application/json',
-    {
-      type: 'object',
-      required: ['released'],
-      additionalProperties: false,
-      properties: { released: { const: true } }
-    }
-  ],
+  content: json(strictObject(['released'], { released: { const: true } })),
   headers: HEADERS
 } as const satisfies ResponseShape
 
@@ -130,35 +102,22 @@ const count = { type: 'integer', minimum: 0 } as const
 
 export const LOCK_STATE_RESPONSE = {
   description: 'The state of the lock. For a shared lock, the oldest holder is shown.',
-  content: [
-    'application/json',
-    {
-      oneOf: [
-        {
-          type: 'object',
-          required: ['held', 'token', 'owner', 'expiresIn', 'waiters', 'shared', 'holders'],
-          additionalProperties: false,
-          properties: {
-            held: { const: true },
-            token,
-            owner: { type: 'string' },
-            expiresIn: { ...count, description: 'The remaining TTL in ms.' },
-            waiters: count,
-            shared: { type: 'boolean' },
-            holders: { type: 'integer', minimum: 1 }
-          }
-        },
-        {
-          type: 'object',
-          required: ['held', 'token'],
-          additionalProperties: false,
-          properties: {
-            held: { const: false },
-            token: { ...count, description: 'The token of the last grant, or 0 if none is stored.' }
-          }
-        }
-      ]
-    }
-  ],
+  content: json({
+    oneOf: [
+      strictObject(['held', 'token', 'owner', 'expiresIn', 'waiters', 'shared', 'holders'], {
+        held: { const: true },
+        token,
+        owner: { type: 'string' },
+        expiresIn: { ...count, description: 'The remaining TTL in ms.' },
+        waiters: count,
+        shared: { type: 'boolean' },
+        holders: { type: 'integer', minimum: 1 }
+      }),
+      strictObject(['held', 'token'], {
+        held: { const: false },
+        token: { ...count, description: 'The token of the last grant, or 0 if none is stored.' }
+      })
+    ]
+  }),
   headers: HEADERS
 } as const satisfies ResponseShape

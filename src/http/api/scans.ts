@@ -1,4 +1,4 @@
-import { revision } from './schemas.ts'
+import { json, revision, strictObject } from './schemas.ts'
 import type { ResponseShape } from './types.ts'
 
 export const PAGE_ENTRIES_DEFAULT = 100
@@ -46,65 +46,38 @@ export const reverse = {
 
 /** See `JsonBytes`. */
 const bytes = {
-  oneOf: [
-    { type: 'string' },
-    {
-      type: 'object',
-      required: ['base64'],
-      additionalProperties: false,
-      properties: { base64: { type: 'string' } }
-    }
-  ]
+  oneOf: [{ type: 'string' }, strictObject(['base64'], { base64: { type: 'string' } })]
 } as const
 
 export const SCAN_RESPONSE = {
   description: 'A page of keys, in order.',
-  content: [
-    'application/json',
-    {
-      type: 'object',
-      required: ['entries'],
-      additionalProperties: false,
-      properties: {
-        entries: {
-          type: 'array',
-          items: {
-            type: 'object',
-            required: ['key', 'revision'],
-            additionalProperties: false,
-            properties: {
-              key: bytes,
-              value: { ...bytes, description: 'Absent with `keysOnly`.' },
-              revision,
-              expiresIn: {
-                type: 'integer',
-                minimum: 0,
-                description: 'The remaining TTL in ms, if the key has one.'
-              }
-            }
+  content: json(
+    strictObject(['entries'], {
+      entries: {
+        type: 'array',
+        items: strictObject(['key', 'revision'], {
+          key: bytes,
+          value: { ...bytes, description: 'Absent with `keysOnly`.' },
+          revision,
+          expiresIn: {
+            type: 'integer',
+            minimum: 0,
+            description: 'The remaining TTL in ms, if the key has one.'
           }
-        },
-        cursor: {
-          type: 'string',
-          description: 'The cursor for the next page; absent on the last page.'
-        }
+        })
+      },
+      cursor: {
+        type: 'string',
+        description: 'The cursor for the next page; absent on the last page.'
       }
-    }
-  ],
+    })
+  ),
   headers: ['keymesh-session', 'keymesh-staleness-ms']
 } as const satisfies ResponseShape
 
 export const DELETE_RANGE_RESPONSE = {
   description: 'The number of keys that were deleted. The deletions are durable.',
-  content: [
-    'application/json',
-    {
-      type: 'object',
-      required: ['deleted'],
-      additionalProperties: false,
-      properties: { deleted: { type: 'integer', minimum: 0 } }
-    }
-  ],
+  content: json(strictObject(['deleted'], { deleted: { type: 'integer', minimum: 0 } })),
   headers: ['keymesh-session']
 } as const satisfies ResponseShape
 

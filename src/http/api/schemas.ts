@@ -144,41 +144,31 @@ const KEY_RESPONSE_HEADERS = [
 ] as const
 
 /** The body of every error response. */
-export const PROBLEM = {
-  type: 'object',
-  required: ['error'],
-  additionalProperties: false,
-  properties: {
-    error: {
-      type: 'object',
-      required: ['code', 'message', 'outcome', 'retryable'],
-      additionalProperties: false,
-      properties: {
-        code: { type: 'string', description: 'A stable error code; see docs/errors.md.' },
-        message: { type: 'string', description: 'An explanation for people. The text may change.' },
-        outcome: {
-          enum: ['not_applied', 'unknown'],
-          description:
-            '`not_applied` guarantees that the request changed nothing and never will. ' +
-            '`unknown` means that it may have been applied.'
-        },
-        retryable: {
-          type: 'boolean',
-          description: 'Whether a retry may succeed without applying the request twice.'
-        },
-        owner: { type: 'string', description: 'With `locked`, the owner label of the holder.' },
-        since: {
-          type: 'integer',
-          description: 'With `locked`, when the lock was granted, in ms since the Unix epoch.'
-        },
-        id: {
-          type: 'string',
-          description: 'The id of a transaction with an unknown outcome, for `GET /v1/txn/{id}`.'
-        }
-      }
+export const PROBLEM = strictObject(['error'], {
+  error: strictObject(['code', 'message', 'outcome', 'retryable'], {
+    code: { type: 'string', description: 'A stable error code; see docs/errors.md.' },
+    message: { type: 'string', description: 'An explanation for people. The text may change.' },
+    outcome: {
+      enum: ['not_applied', 'unknown'],
+      description:
+        '`not_applied` guarantees that the request changed nothing and never will. ' +
+        '`unknown` means that it may have been applied.'
+    },
+    retryable: {
+      type: 'boolean',
+      description: 'Whether a retry may succeed without applying the request twice.'
+    },
+    owner: { type: 'string', description: 'With `locked`, the owner label of the holder.' },
+    since: {
+      type: 'integer',
+      description: 'With `locked`, when the lock was granted, in ms since the Unix epoch.'
+    },
+    id: {
+      type: 'string',
+      description: 'The id of a transaction with an unknown outcome, for `GET /v1/txn/{id}`.'
     }
-  }
-} as const
+  })
+})
 
 export const GET_RESPONSE = {
   description: 'The value.',
@@ -188,86 +178,59 @@ export const GET_RESPONSE = {
 
 export const WRITE_RESPONSE = {
   description: 'The write is durable on a majority of the replicas.',
-  content: [
-    'application/json',
-    {
-      type: 'object',
-      required: ['revision'],
-      additionalProperties: false,
-      properties: { revision }
-    }
-  ],
+  content: json(strictObject(['revision'], { revision })),
   headers: KEY_RESPONSE_HEADERS
 } as const satisfies ResponseShape
 
 export const INCREMENT_RESPONSE = {
   description: 'The new value, which is durable on a majority of the replicas.',
-  content: [
-    'application/json',
-    {
-      type: 'object',
-      required: ['value', 'revision'],
-      additionalProperties: false,
-      properties: { value: { type: 'integer' }, revision }
-    }
-  ],
+  content: json(strictObject(['value', 'revision'], { value: { type: 'integer' }, revision })),
   headers: KEY_RESPONSE_HEADERS
 } as const satisfies ResponseShape
 
 export const DELETE_RESPONSE = {
   description: 'Whether the key existed and, if so, the revision of the deletion.',
-  content: [
-    'application/json',
-    {
-      oneOf: [
-        {
-          type: 'object',
-          required: ['existed', 'revision'],
-          additionalProperties: false,
-          properties: { existed: { const: true }, revision }
-        },
-        {
-          type: 'object',
-          required: ['existed'],
-          additionalProperties: false,
-          properties: { existed: { const: false } }
-        }
-      ]
-    }
-  ],
+  content: json({
+    oneOf: [
+      strictObject(['existed', 'revision'], { existed: { const: true }, revision }),
+      strictObject(['existed'], { existed: { const: false } })
+    ]
+  }),
   headers: ['ETag', 'keymesh-revision', 'keymesh-session']
 } as const satisfies ResponseShape
 
 export const LIVENESS_RESPONSES = {
   200: {
     description: 'The process is alive.',
-    content: [
-      'application/json',
-      { type: 'object', required: ['live'], properties: { live: { const: true } } }
-    ]
+    content: json({ type: 'object', required: ['live'], properties: { live: { const: true } } })
   }
 } as const satisfies Endpoint['responses']
 
 export const READINESS_RESPONSES = {
   200: {
     description: 'The node is ready.',
-    content: [
-      'application/json',
-      { type: 'object', required: ['ready'], properties: { ready: { const: true } } }
-    ]
+    content: json({ type: 'object', required: ['ready'], properties: { ready: { const: true } } })
   },
   503: {
     description: 'The node is not ready; the body lists the reasons.',
-    content: [
-      'application/json',
-      {
-        type: 'object',
-        required: ['ready', 'reasons'],
-        properties: {
-          ready: { const: false },
-          reasons: { type: 'array', minItems: 1, items: { type: 'string' } }
-        }
+    content: json({
+      type: 'object',
+      required: ['ready', 'reasons'],
+      properties: {
+        ready: { const: false },
+        reasons: { type: 'array', minItems: 1, items: { type: 'string' } }
       }
-    ]
+    })
   }
 } as const satisfies Endpoint['responses']
+
+export function strictObject<const R extends readonly string[], const P extends object>(
+  required: R,
+  properties: P
+) {
+  return { type: 'object', required, additionalProperties: false, properties } as const
+}
+
+export function json(schema: object) {
+  return ['application/json', schema] as const
+}

@@ -31,11 +31,13 @@ import {
   INCREMENT_RESPONSE,
   idempotencyKey,
   ifMatch,
+  json,
   KEY_QUERY,
   LIVENESS_RESPONSES,
   READINESS_RESPONSES,
   readIfNoneMatch,
   SESSION_HEADERS,
+  strictObject,
   timeout,
   ttl,
   WRITE_RESPONSE,
@@ -167,20 +169,15 @@ export const API = {
     body: {
       type: 'json',
       required: true,
-      schema: {
-        type: 'object',
-        required: ['ttl'],
-        additionalProperties: false,
-        properties: {
-          ttl: {
-            type: ['integer', 'null'],
-            minimum: ttl.minimum,
-            maximum: ttl.maximum,
-            title: `${ttl.title} or null`,
-            description: 'The new TTL in ms from now, or null to remove the TTL.'
-          }
+      schema: strictObject(['ttl'], {
+        ttl: {
+          type: ['integer', 'null'],
+          minimum: ttl.minimum,
+          maximum: ttl.maximum,
+          title: `${ttl.title} or null`,
+          description: 'The new TTL in ms from now, or null to remove the TTL.'
         }
-      }
+      })
     },
     responses: { 200: WRITE_RESPONSE },
     errors: [...WRITE_ERRORS, 'not_found']
@@ -356,7 +353,7 @@ export const API = {
     query: { timeout },
     headers: {},
     responses: {
-      200: { description: 'The document in OpenAPI 3.1.', content: ['application/json', {}] }
+      200: { description: 'The document in OpenAPI 3.1.', content: json({}) }
     },
     errors: []
   },

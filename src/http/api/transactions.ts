@@ -1,5 +1,5 @@
 import { TRANSACTION_OPERATIONS_MAX } from '../../protocol/limits.ts'
-import { revision, ttl } from './schemas.ts'
+import { json, revision, strictObject, ttl } from './schemas.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
 // `keymesh txn` accepts the same JSON as the HTTP API.
@@ -11,12 +11,7 @@ const bytes = {
   title: BYTES,
   anyOf: [
     { type: 'string' },
-    {
-      type: 'object',
-      required: ['base64'],
-      additionalProperties: false,
-      properties: { base64: { type: 'string', contentEncoding: 'base64' } }
-    }
+    strictObject(['base64'], { base64: { type: 'string', contentEncoding: 'base64' } })
   ]
 } as const
 
@@ -125,30 +120,10 @@ const RESULT = {
   description:
     'The result of a put, an increment, a delete (of an existing or a missing key) or a get.',
   oneOf: [
-    {
-      type: 'object',
-      required: ['revision'],
-      additionalProperties: false,
-      properties: { revision }
-    },
-    {
-      type: 'object',
-      required: ['value', 'revision'],
-      additionalProperties: false,
-      properties: { value: { type: 'integer' }, revision, expiresIn }
-    },
-    {
-      type: 'object',
-      required: ['existed', 'revision'],
-      additionalProperties: false,
-      properties: { existed: { const: true }, revision }
-    },
-    {
-      type: 'object',
-      required: ['existed'],
-      additionalProperties: false,
-      properties: { existed: { const: false } }
-    },
+    strictObject(['revision'], { revision }),
+    strictObject(['value', 'revision'], { value: { type: 'integer' }, revision, expiresIn }),
+    strictObject(['existed', 'revision'], { existed: { const: true }, revision }),
+    strictObject(['existed'], { existed: { const: false } }),
     {
       type: ['object', 'null'],
       required: ['value', 'revision'],
@@ -173,55 +148,36 @@ export const TRANSACTION_RESPONSE = {
   description:
     'The transaction ran atomically and is durable on a majority of the replicas of each ' +
     'partition.',
-  content: [
-    'application/json',
-    {
-      oneOf: [
-        {
-          type: 'object',
-          required: ['id', 'committed', 'results'],
-          additionalProperties: false,
-          properties: {
-            id,
-            committed: { const: true, description: 'All conditions held, and `ops` ran.' },
-            results
-          }
+  content: json({
+    oneOf: [
+      strictObject(['id', 'committed', 'results'], {
+        id,
+        committed: { const: true, description: 'All conditions held, and `ops` ran.' },
+        results
+      }),
+      strictObject(['id', 'committed', 'failed', 'results'], {
+        id,
+        committed: { const: false, description: 'A condition failed, and `else` ran.' },
+        failed: {
+          type: 'array',
+          minItems: 1,
+          items: { type: 'integer', minimum: 0 },
+          description: 'The indexes in `if` of the conditions that failed.'
         },
-        {
-          type: 'object',
-          required: ['id', 'committed', 'failed', 'results'],
-          additionalProperties: false,
-          properties: {
-            id,
-            committed: { const: false, description: 'A condition failed, and `else` ran.' },
-            failed: {
-              type: 'array',
-              minItems: 1,
-              items: { type: 'integer', minimum: 0 },
-              description: 'The indexes in `if` of the conditions that failed.'
-            },
-            results
-          }
-        }
-      ]
-    }
-  ],
+        results
+      })
+    ]
+  }),
   headers: ['keymesh-session']
 } as const satisfies ResponseShape
 
 export const TRANSACTION_STATE_RESPONSE = {
   description: 'The state of the transaction; `unknown` if the cluster has no record of it.',
-  content: [
-    'application/json',
-    {
-      type: 'object',
-      required: ['id', 'state'],
-      additionalProperties: false,
-      properties: {
-        id: { type: 'string' },
-        state: { enum: ['pending', 'committed', 'aborted', 'unknown'] }
-      }
-    }
-  ],
+  content: json(
+    strictObject(['id', 'state'], {
+      id: { type: 'string' },
+      state: { enum: ['pending', 'committed', 'aborted', 'unknown'] }
+    })
+  ),
   headers: ['keymesh-session']
 } as const satisfies ResponseShape
