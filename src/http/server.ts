@@ -256,9 +256,7 @@ function createHandlers(
   const cluster = new ClusterRoutes(backend, bodies)
   const readOpenApiRequest = requestReader(API.openapi)
   const document = Buffer.from(JSON.stringify(openApiDocument(API)))
-  const live: Handler = (_request, reply) => {
-    reply.send({ live: true })
-  }
+  const live: Handler = (_request, reply) => void reply.send({ live: true })
   return {
     get: (request, reply) => keys.get(request, reply),
     put: (request, reply) => keys.put(request, reply),

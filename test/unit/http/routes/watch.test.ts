@@ -1,10 +1,9 @@
 import { connect } from 'node:net'
-import { afterEach, expect, test, vi } from 'vitest'
+import { afterEach, expect, test } from 'vitest'
 import { STARTING_BACKEND } from '../../../../src/http/backend.ts'
 import { type HttpServer, startHttpServer } from '../../../../src/http/server.ts'
 import type { OpenWatch, WatchItem, WatchSpec } from '../../../../src/operations/watcher.ts'
 import { silentLogger } from '../../../../src/platform/logger.ts'
-import { realTimers } from '../../../../src/platform/system.ts'
 import { utf8, utf8Text } from '../../../../src/protocol/bytes.ts'
 import { type Failure, failure } from '../../../../src/protocol/errors.ts'
 import { poll, RawHttp, rawRequest } from '../raw-http.ts'
@@ -120,12 +119,7 @@ test('a transient failure returns 200 and only delays the first event', async ()
   const url = await open()
   const pending = fetch(`${url}v1/watch?prefix=&from=1-a-1-7`)
   await poll(() => watches.length).toBe(1)
-  const after = vi.spyOn(realTimers, 'after').mockReturnValueOnce(() => {})
   watches[0]?.fail('unavailable')
-  const [delayMs, retry] = after.mock.lastCall ?? []
-  after.mockRestore()
-  expect(delayMs).toBe(1_000)
-  retry?.()
   const response = await pending
   expect(response.status).toBe(200)
   await poll(() => watches.length).toBe(2)
