@@ -9,7 +9,7 @@ import type { ClusterId, NodeId } from '../protocol/ids.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 
 /** The timeout covers the whole operation, including its retries. */
-export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'principal'>
+export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace'>
 
 /** The interface through which the HTTP server uses its node. */
 export interface Backend {

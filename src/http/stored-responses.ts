@@ -193,7 +193,7 @@ function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
 
 /** Returns the stored response or the rejection of the idempotency key, if there is either. */
 function storedOutcomeOf(outcome: CallOutcome): ChangeOutcome | undefined {
-  if (!outcome.ok || (outcome.kind !== 'mutate' && outcome.kind !== 'told')) return undefined
+  if (!outcome.ok || (outcome.kind !== 'mutate' && outcome.kind !== 'stored')) return undefined
   const { result } = outcome
   if (result.type === 'not-run') return { ok: false, failure: notRunFailure(result.why) }
   return result.type === 'known' ? decodeResponse(result.responseData) : undefined

@@ -59,7 +59,7 @@ interface CommitResult {
 /** The lock conditions that are satisfied. */
 type HeldLocks = ReadonlySet<Check>
 
-type StoredOutcome = CallOutcome & { readonly ok: true; readonly kind: 'told' }
+type StoredOutcome = CallOutcome & { readonly ok: true; readonly kind: 'stored' }
 
 /**
  * Runs a transaction, retrying aborted attempts until the deadline. `done` is called exactly once,
@@ -179,7 +179,7 @@ class TransactionRunner {
   /** Looks for a stored result first, because the keys may no longer be readable. */
   #claim(idempotency: IdempotentRequest): void {
     this.#loop.call({ kind: 'mutate', operation: { type: 'claim', idempotency } }, (outcome) => {
-      if (outcome.ok && outcome.kind === 'told') this.#done(replayOutcome(this.#request, outcome))
+      if (outcome.ok && outcome.kind === 'stored') this.#done(replayOutcome(this.#request, outcome))
       else if (!outcome.ok) {
         this.#fail(
           outcome.failure.outcome === 'unknown' ? idempotencyUnavailable() : outcome.failure
@@ -306,7 +306,7 @@ class TransactionRunner {
       this.#fail(outcome.failure, outcome.id)
       return undefined
     }
-    if (outcome.kind === 'told') {
+    if (outcome.kind === 'stored') {
       this.#done(replayOutcome(this.#request, outcome))
       return undefined
     }

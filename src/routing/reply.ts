@@ -37,7 +37,7 @@ export function decodeOutcome(
     case 'mutate': {
       const result = decodeWhole(body, readStoredResult)
       if (result.type === 'known')
-        return { ok: true, kind: 'told', result, group, applied, partitions }
+        return { ok: true, kind: 'stored', result, group, applied, partitions }
       return { ok: true, kind: 'mutate', result, group, applied }
     }
     case 'transact':
@@ -161,7 +161,7 @@ function readTransaction(
       return { ok: true, kind: 'transact', id, decision: result, groups: [anchor] }
     case 'known':
     case 'not-run':
-      return { ok: true, kind: 'told', result, ...anchor, partitions }
+      return { ok: true, kind: 'stored', result, ...anchor, partitions }
     case 'refused':
       return { ok: false, failure: failure('invalid_argument', result.reason) }
     default:

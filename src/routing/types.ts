@@ -132,7 +132,7 @@ export type CallOutcome =
   /** The request was not run: its idempotency key has a stored result or was rejected. */
   | {
       readonly ok: true
-      readonly kind: 'told'
+      readonly kind: 'stored'
       readonly result: StoredTransactionResult | NotRunResult
       readonly group: GroupId
       readonly applied: number
@@ -238,7 +238,6 @@ export interface RouterOptions {
 export interface RequestOptions {
   readonly timeoutMs: number
   readonly trace?: string
-  readonly principal?: string
   /** Bypasses the throttle, for example because the caller has checked `shedMs` already. */
   readonly admitted?: boolean
   /**

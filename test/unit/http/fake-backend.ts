@@ -276,7 +276,7 @@ export class FakeBackend implements Backend {
     }
     if (operation.kind === 'mutate') {
       const result = this.forcedResult ?? this.#change(operation.operation)
-      if (result.type === 'known') return { ...source, kind: 'told', result, partitions: 1 }
+      if (result.type === 'known') return { ...source, kind: 'stored', result, partitions: 1 }
       return { ...source, kind: 'mutate', result }
     }
     if (operation.kind === 'transact') return this.#storeResponse(operation)
@@ -305,7 +305,7 @@ export class FakeBackend implements Backend {
       this.forcedStoreResult ?? this.#idempotencyKeys.claimForTransaction(idempotent, this.now)
     if (claim?.type === 'known' || claim?.type === 'not-run') {
       const source = { group: this.group, applied: this.applied, partitions: 1 }
-      return { ok: true, kind: 'told', result: claim, ...source }
+      return { ok: true, kind: 'stored', result: claim, ...source }
     }
     this.#idempotencyKeys.begin(idempotent)
     this.#idempotencyKeys.commit(idempotent.idempotency, { session, seq, votes: [] })
