@@ -27,6 +27,8 @@ export class DiskReserve {
   readonly #pieces = new Map<string, number>()
   #reservedBytes = 0
   #missingBytes = 0
+  #appendedBytes = 0
+  #wasFull = false
   /** Whether the previous process exited for lack of disk space. */
   ranOutOfSpace = false
 
@@ -54,8 +56,19 @@ export class DiskReserve {
     return this.#missingBytes
   }
 
-  /** Adds one piece if there is space. The reserve must not be full. Throws DiskFault. */
+  /**
+   * Adds at least one piece if there is space. The reserve must not be full. Throws DiskFault.
+   *
+   * A new reserve grows twice as fast as the log. Opening LevelDB copies its write-ahead log into
+   * tables, so a node whose writes outran the reserve could not restart on a full disk.
+   */
   fill(): void {
+    const target = this.#wasFull ? 0 : Math.min(this.bytesMax, 2 * this.#appendedBytes)
+    let isWritten = this.#writePiece()
+    while (isWritten && this.#reservedBytes < target) isWritten = this.#writePiece()
+  }
+
+  #writePiece(): boolean {
     const length = Math.min(this.#pieceBytes, this.bytesMax - this.#reservedBytes)
     let number = 0
     while (this.#pieces.has(nameOf(number))) number++
@@ -68,12 +81,13 @@ export class DiskReserve {
       file.close()
       this.#disk.remove(name)
       this.#missingBytes = this.#disk.space().freeBytes
-      return
+      return false
     }
     file.close()
     this.#addPiece(name, length)
     // The whole reserve fits again, so the quota may have been raised.
     if (this.#reservedBytes >= this.bytesMax) this.#clearMissing()
+    return true
   }
 
   /**
@@ -130,6 +144,7 @@ export class DiskReserve {
           append: (bytes) => {
             this.ensureFree(bytes.length)
             this.#retryWithReserve(() => file.append(bytes))
+            this.#appendedBytes += bytes.length
           },
           sync: (done) => file.sync(done),
           close: () => file.close()
@@ -153,6 +168,7 @@ export class DiskReserve {
   #addPiece(name: string, bytes: number): void {
     this.#pieces.set(name, bytes)
     this.#reservedBytes += bytes
+    this.#wasFull ||= this.#reservedBytes >= this.bytesMax
   }
 
   #releasePiece(): void {

@@ -34,6 +34,21 @@ test('the reserve fills piece by piece and survives a restart', () => {
   expect(disk.list()).toHaveLength(16)
 })
 
+test('a new reserve grows twice as fast as the log, as far as there is space', () => {
+  const { disk, reserve } = setUp()
+  const file = reserve.wrapDisk().open('log')
+  file.append(new Uint8Array(5 * PIECE))
+  reserve.fill()
+  expect(reserve.reservedBytes).toBe(10 * PIECE)
+  file.append(new Uint8Array(WHOLE))
+  disk.bytesMax = WHOLE + 20 * PIECE
+  reserve.fill()
+  expect(reserve.reservedBytes).toBe(15 * PIECE)
+  disk.bytesMax = 10 * WHOLE
+  reserve.fill()
+  expect(reserve.reservedBytes).toBe(WHOLE)
+})
+
 test('a write releases the space that it needs plus one piece', () => {
   const { disk, reserve } = setUp()
   fill(reserve)
