@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { waitForLeaders } from '../../../cluster/nodes.ts'
+import { scaled } from '../../scale.ts'
 import { get, NodeSandbox, put, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
 import { Load } from '../load.ts'
 import { longTest } from '../long-test.ts'
@@ -18,7 +19,7 @@ let cluster: ThreeNodeCluster
 const checksAfterCrash: (() => Promise<void>)[] = []
 
 beforeAll(async () => {
-  cluster = await new ThreeNodeCluster(sandbox).bootstrap(16)
+  cluster = await new ThreeNodeCluster(sandbox).bootstrap(scaled(8, 16))
 })
 beforeEach(() => cluster.restartExited())
 afterAll(() => sandbox[Symbol.asyncDispose]())

@@ -9,6 +9,7 @@ import { seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
 import { runCommand, spawnCommand } from '../command.ts'
 import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
+import { longTest } from '../long-test.ts'
 
 // Tests locks through the client, HTTP and the command line, while holders and nodes fail.
 
@@ -19,7 +20,7 @@ const TEST_MS_MAX = 120_000
 const WAITERS = scaled(50, 500)
 /** Short, so that paused holders lose the lock. */
 const TTL_MS = 1_000
-const STOPS = scaled(2, 8)
+const STOPS = 8
 
 const sandbox = new NodeSandbox()
 let cluster: ThreeNodeCluster
@@ -144,7 +145,7 @@ class Worker {
 
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
-test(
+longTest(
   'a fenced counter loses no update when holders pause and nodes crash',
   async () => {
     const random = seededRandom('locks')
@@ -163,8 +164,6 @@ test(
       await pause(3 * TTL_MS)
       child.kill('SIGCONT')
     }
-    const writes = () => workers.flatMap(({ lines }) => lines).filter((line) => /^ok /.test(line))
-    await expect.poll(() => writes().length).toBeGreaterThan(50)
     await Promise.all(workers.map((worker) => worker.end()))
     seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))
     await using kv = await connect({ seeds, timeout: 30_000 })

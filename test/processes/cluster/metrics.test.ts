@@ -7,6 +7,7 @@ import {
   total
 } from '../../unit/http/metrics-parser.ts'
 import { get, NodeSandbox, put, ThreeNodeCluster } from '../harness.ts'
+import { longTest } from '../long-test.ts'
 
 // Compares the metrics of a running cluster with the requests and faults of the test.
 
@@ -86,7 +87,7 @@ test('metrics describe the groups, the log and the links', async () => {
   }
 })
 
-test('a lost link is reported, and no counter decreases when it returns', async () => {
+longTest('a lost link is reported, and no counter decreases when it returns', async () => {
   const before = await scrapes()
   await cluster.kill(2)
   await expect

@@ -3,6 +3,7 @@ import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { longTest } from '../long-test.ts'
 import { releasedBuild } from '../released.ts'
 import { ClientLoad, RollingCluster } from '../rolling.ts'
 
@@ -68,9 +69,13 @@ describe.skipIf(released === undefined)('updates', () => {
     expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 1.*\(too_few_nodes\)/)])
   })
 
-  test('the node is rolled back without a failed call or a lost write', async () => {
+  longTest('the node is rolled back under load', async () => {
     await cluster.replace(1, 'released')
     await load.waitForCalls(100)
+    expect(load.failures).toEqual([])
+  })
+
+  test('no call failed and no acknowledged write was lost', async () => {
     await load.stop()
     expect(load.failures).toEqual([])
     const seeds = await cluster.seeds()

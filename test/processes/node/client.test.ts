@@ -18,7 +18,14 @@ let node: NodeModule.Node
 beforeAll(async () => {
   const listen = ['/ip4/127.0.0.1/tcp/0']
   const data = sandbox.directory
-  node = await createNode({ data, listen, http: 'off', bootstrap: true, clusterKey: KEY })
+  node = await createNode({
+    data,
+    listen,
+    http: 'off',
+    bootstrap: true,
+    partitions: 4,
+    clusterKey: KEY
+  })
   await node.ready
 })
 afterAll(async () => {

@@ -17,7 +17,13 @@ const sandbox = new NodeSandbox()
 let node: NodeModule.Node
 beforeAll(async () => {
   const listen = ['/ip4/127.0.0.1/tcp/0']
-  node = await createNode({ data: sandbox.directory, listen, http: '127.0.0.1:0', bootstrap: true })
+  node = await createNode({
+    data: sandbox.directory,
+    listen,
+    http: '127.0.0.1:0',
+    bootstrap: true,
+    partitions: 4
+  })
   await node.ready
   await store('a', '{"name":"Ada"}')
   await store('b', LARGE)

@@ -88,10 +88,10 @@ export const stop: Fault = {
       cluster.allowExit(process, 0)
       process.kill('SIGTERM')
     }
-    const endings = await Promise.all(processes.map((process) => process.exited()))
+    const statuses = await Promise.all(processes.map((process) => process.exited()))
     const tookMs = Math.round(performance.now() - startedAt)
     await wait(randomDuration(context, 20, 3_000))
-    return endings.flatMap((exitStatus, i) =>
+    return statuses.flatMap((exitStatus, i) =>
       exitStatus === 0
         ? []
         : [`node ${victims[i]} exited with ${exitStatus}, ${tookMs} ms after SIGTERM`]

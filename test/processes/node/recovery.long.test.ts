@@ -4,7 +4,6 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { runCommand } from '../command.ts'
 import { get, NodeSandbox, put, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
 import { Load } from '../load.ts'
-import { longTest } from '../long-test.ts'
 import { releasedBuild } from '../released.ts'
 
 // Two of three nodes are lost permanently under load, and `keymesh recover` restores the third.
@@ -130,7 +129,7 @@ test(
   TEST_MS_MAX
 )
 
-longTest(
+test(
   'new nodes join and keep the data when the recovered node is killed',
   async () => {
     const seed = await cluster.nodes[0]?.listening()
@@ -156,7 +155,7 @@ longTest(
   TEST_MS_MAX
 )
 
-longTest(
+test(
   'recovery requires --accept-data-loss if a partition has no replica',
   async () => {
     const bootstrapArgs = ['--bootstrap', '--expect', '2', '--replicas', '1', '--partitions', '4']
@@ -198,7 +197,7 @@ function killedAfter(count: number): readonly string[] {
   return ['--import', `data:text/javascript,${encodeURIComponent(lines.join('\n'))}`]
 }
 
-longTest(
+test(
   'a recovery that was killed at any step can be run again',
   async () => {
     const [original, copy] = ['alone', 'copy'].map((name) => join(sandbox.directory, name)) as [
