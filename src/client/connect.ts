@@ -1,3 +1,4 @@
+import { errorMessage } from '../platform/errors.ts'
 import { realClock, realTimers, systemRandom } from '../platform/system.ts'
 import { toUint8Array } from '../protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../protocol/errors.ts'
@@ -112,7 +113,7 @@ async function openTransport(clusterKey: Uint8Array | undefined): Promise<Transp
   try {
     return await openLibp2p({ privateKey: undefined, listen: [], announce: [], clusterKey, role })
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause)
+    const reason = errorMessage(cause)
     const message = `the libp2p transport could not be opened: ${reason}`
     throw errorOf(failure('unavailable', message), { cause })
   }

@@ -7,6 +7,7 @@ import { writeFenced } from '../operations/fenced-write.ts'
 import { runTransaction } from '../operations/transaction.ts'
 import { Watcher } from '../operations/watcher.ts'
 import { DiskFault, isOutOfSpace, isTemporaryFault } from '../platform/disk.ts'
+import { errorMessage } from '../platform/errors.ts'
 import { type Logger, silentLogger } from '../platform/logger.ts'
 import type { StateStore } from '../platform/state-store.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../platform/system.ts'
@@ -271,7 +272,7 @@ function createDataDirectory(directory: string): void {
     makeDirectory(directory)
     hideFromGit(directory)
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause)
+    const reason = errorMessage(cause)
     const message = `data: cannot create ${directory}: ${reason}`
     const fault = new DiskFault(message, { cause })
     if (isTemporaryFault(fault) || isOutOfSpace(fault)) throw fault
@@ -317,7 +318,7 @@ function withDiskFault<T>(action: string, run: () => T): T {
   try {
     return run()
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause)
+    const reason = errorMessage(cause)
     throw new DiskFault(`cannot ${action}: ${reason}`, { cause })
   }
 }

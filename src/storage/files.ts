@@ -3,6 +3,7 @@ import fs from 'node:fs'
 import path from 'node:path'
 import { assert } from '../platform/assert.ts'
 import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../platform/disk.ts'
+import { errorMessage } from '../platform/errors.ts'
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
 
 const NAME = /^[a-z0-9.-]+$/
@@ -78,7 +79,7 @@ function attempt<T>(action: string, run: () => T): T {
 }
 
 function toDiskFault(action: string, cause: unknown): DiskFault {
-  const reason = cause instanceof Error ? cause.message : String(cause)
+  const reason = errorMessage(cause)
   return new DiskFault(`cannot ${action}: ${reason}`, { cause })
 }
 

@@ -1,6 +1,7 @@
 import fs from 'node:fs'
 import { ClassicLevel } from 'classic-level'
 import { DiskFault, diskDamage } from '../platform/disk.ts'
+import { errorCode, errorMessage, isError } from '../platform/errors.ts'
 import {
   type KeyRange,
   PAGE_BYTES,
@@ -83,8 +84,8 @@ export async function openLevel(
 }
 
 function toOpenError(directory: string, error: unknown): Error {
-  const cause = error instanceof Error ? error.cause : undefined
-  if (cause instanceof Error && 'code' in cause && cause.code === 'LEVEL_LOCKED') {
+  const cause = isError(error) ? error.cause : undefined
+  if (errorCode(cause) === 'LEVEL_LOCKED') {
     return new StoreLocked(`${directory} is in use by ${lockHolder(cause)}`, { cause })
   }
   // Except on Windows, LevelDB fails if it cannot sync its directory.
@@ -107,14 +108,14 @@ function toUint8Array(bytes: Uint8Array): Uint8Array {
 }
 
 function toDiskFault(action: string, cause: unknown): DiskFault {
-  const reason = cause instanceof Error ? cause.message : String(cause)
+  const reason = errorMessage(cause)
   const message = `cannot ${action}: ${reason}`
   if (!isDamage(cause)) return new DiskFault(message, { cause })
   return diskDamage(`${message}. ${REPLACE_NODE}`, { cause })
 }
 
 function isDamage(cause: unknown): boolean {
-  if (!(cause instanceof Error && 'code' in cause)) return false
+  if (!(isError(cause) && 'code' in cause)) return false
   return cause.code === 'LEVEL_CORRUPTION' || DAMAGE_IO_ERROR.test(cause.message)
 }
 
