@@ -3,6 +3,7 @@ import { fstatSync, readFileSync, statSync } from 'node:fs'
 import process from 'node:process'
 import { addAbortSignal } from 'node:stream'
 import { checkKey } from '../client/arguments.ts'
+import { decodeBase64url } from '../http/url-keys.ts'
 import { errorMessage } from '../platform/errors.ts'
 import { concatBytes, utf8 } from '../protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError } from '../protocol/errors.ts'
@@ -39,12 +40,6 @@ function parseBase64url(text: string, name = 'KEY'): Uint8Array {
   const bytes = decodeBase64url(text)
   if (bytes !== undefined) return bytes
   throw new InvalidOptions(`${name}: ${JSON.stringify(text)} is not base64url without padding`)
-}
-
-/** Returns undefined unless `text` is canonical: no padding, and all unused bits zero. */
-export function decodeBase64url(text: string): Uint8Array | undefined {
-  const bytes = Buffer.from(text, 'base64url')
-  return bytes.toString('base64url') === text ? new Uint8Array(bytes) : undefined
 }
 
 const STDIN = 0

@@ -1,10 +1,10 @@
 import { checkSize } from '../../http/json-bytes.ts'
+import { decodeBase64url } from '../../http/url-keys.ts'
 import type { TransactionRequest, TransactionStep } from '../../operations/transaction-steps.ts'
 import { utf8 } from '../../protocol/bytes.ts'
 import { TTL_MS_MAX } from '../../protocol/limits.ts'
 import type { Check } from '../../protocol/transaction.ts'
 import { InvalidOptions } from '../../server/options.ts'
-import { decodeBase64url } from '../input.ts'
 import { parseDuration } from '../units.ts'
 
 // Parses the text format of `keymesh txn`, in which a line is a condition, an operation or `else`.

@@ -180,7 +180,7 @@ test('`keymesh txn` runs transactions from standard input', async () => {
       'get a b',
       /^keymesh: line 1: unexpected word "b"; quote keys and values that contain spaces\n$/
     ],
-    [['txn'], '', /^keymesh: a transaction has at least one .*\(invalid_argument\)\n$/],
+    [['txn'], '', /^keymesh: the transaction is empty; .*\(invalid_argument\)\n$/],
     [['txn', '/nowhere/file'], '', /^keymesh: cannot read \/nowhere\/file: .*\n$/],
     [['txn', '--id', 'x'], '', /^keymesh: --id: "x" is not a transaction id\n$/],
     [['txn', 'f', '--id', 'x'], '', /^keymesh: FILE and --id cannot be combined\n$/]

@@ -99,8 +99,8 @@ test.each([
   ['get a # note\u2028put b 2', 'line 1: has the line break U+2028'],
   ['gte a', /^line 1: unknown operation "gte"; expected if, put/],
   ['get', 'line 1: KEY is missing'],
-  ['get ""', 'line 1: a key has at least 1 byte'],
-  [`get ${'k'.repeat(4_097)}`, /^line 1: a key has at most 4096 bytes/],
+  ['get ""', 'line 1: the key is empty; it must have at least 1 byte'],
+  [`get ${'k'.repeat(4_097)}`, /^line 1: the key has 4097 bytes; the maximum is 4096/],
   ['put a', 'line 1: VALUE is missing'],
   ['put a b c', 'line 1: unexpected word "c"; quote keys and values that contain spaces'],
   ['put a b ttl', 'line 1: TIME after ttl is missing'],
@@ -141,8 +141,8 @@ describe('the first character selects the text format or JSON', () => {
 
   test('invalid or empty input is rejected', () => {
     expect(() => ofLines('[]')).toThrow('line 1: unknown operation "[]"')
-    expect(() => ofLines('{"ops":[{}]}')).toThrow('ops.0 must be one operation')
+    expect(() => ofLines('{"ops":[{}]}')).toThrow('ops.0 must be exactly one operation')
     expect(() => ofLines(Uint8Array.of(0xff))).toThrow('the transaction is not UTF-8')
-    expect(() => ofLines('# nothing')).toThrow('a transaction has at least one operation')
+    expect(() => ofLines('# nothing')).toThrow('the transaction is empty')
   })
 })
