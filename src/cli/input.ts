@@ -1,4 +1,3 @@
-import { Buffer } from 'node:buffer'
 import { fstatSync, readFileSync, statSync } from 'node:fs'
 import process from 'node:process'
 import { addAbortSignal } from 'node:stream'
