@@ -51,7 +51,7 @@ export class PlacementDriver {
   /** Returns the next change to propose, if any. Call about once a second. */
   decide(health: ClusterHealth): PlacementChange | undefined {
     return (
-      this.#declareDead(health) ??
+      this.#markDown(health) ??
       finishRemoval(health) ??
       replaceDamaged(health) ??
       this.#startMoves(health)
@@ -68,8 +68,8 @@ export class PlacementDriver {
     }
   }
 
-  /** A node is declared dead only if enough other nodes remain to take over its replicas. */
-  #declareDead({ map, now, isLinked }: ClusterHealth): PlacementChange | undefined {
+  /** A node is marked as down only if enough other nodes remain to take over its replicas. */
+  #markDown({ map, now, isLinked }: ClusterHealth): PlacementChange | undefined {
     const { replaceAfterMs, replicas } = map.settings
     const candidates = candidateNodes(map.nodes)
     if (candidates.length <= replicas) return undefined
@@ -83,7 +83,7 @@ export class PlacementDriver {
       )
     })
     if (dead === undefined) return undefined
-    probe('placement: a node is declared dead')
+    probe('placement: a node is marked as down')
     return { type: 'mark-down', epoch: map.epoch, node: dead.id }
   }
 
@@ -183,6 +183,6 @@ function finishRemoval({ map, isSettled }: ClusterHealth): PlacementChange | und
   const removing = nodes.filter(({ state }) => state === 'removing')
   if (removing.length === 0 || !placements.every(({ group }) => isSettled(group))) return undefined
   const needed = new Set(placements.flatMap(({ members }) => members.map(({ node }) => node)))
-  const dead = removing.find(({ id }) => !needed.has(id))
-  return dead === undefined ? undefined : { type: 'mark-removed', epoch, node: dead.id }
+  const unused = removing.find(({ id }) => !needed.has(id))
+  return unused === undefined ? undefined : { type: 'mark-removed', epoch, node: unused.id }
 }

@@ -17,7 +17,7 @@ import { HashRing } from './hash-ring.ts'
 const UNDERLOADED_RATIO = 0.75
 
 interface PlanInput {
-  /** The nodes that may hold replicas (neither draining nor dead), in any order. */
+  /** The nodes that may hold replicas (neither draining nor down), in any order. */
   readonly nodes: readonly PlannedNode[]
   readonly settings: Pick<ClusterSettings, 'partitions' | 'replicas'>
   /** The nodes of each partition, preferred leader first. Empty for a new cluster. */

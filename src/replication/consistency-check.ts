@@ -92,8 +92,7 @@ export class ConsistencyCheck {
       : 'the other replicas, and no majority agrees'
     this.#options.onDamage(
       replica,
-      `the state of ${groupName(replica.group)} at index ${index} differs from that of ` +
-        `${others}`
+      `the state of ${groupName(replica.group)} at index ${index} differs from that of ${others}`
     )
   }
 }

@@ -1,5 +1,5 @@
 import { probe } from '../platform/code-probe.ts'
-import { type Command } from '../protocol/command.ts'
+import type { Command } from '../protocol/command.ts'
 import { groupName } from '../protocol/ids.ts'
 import { LOCK_BATCH_MAX } from '../protocol/limits.ts'
 import {

@@ -279,7 +279,7 @@ export class Watches {
     if (replica === undefined || tracked === undefined) return emptyPage('elsewhere')
     if (!replica.isReadable) return emptyPage('elsewhere')
     const { history, state } = tracked
-    // Checked before `compacted`, which is final: another replica may still have the changes.
+    // Checked before `compacted`: another replica may have the changes and only lack a leader.
     if (this.#isStale(replica)) return emptyPage('stale')
     if (after < history.compactedUpTo) {
       this.counts.compacted++

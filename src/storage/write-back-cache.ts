@@ -104,8 +104,7 @@ export class WriteBackCache {
     if (version > supported) {
       throw new StoreNewer(
         `the state has format version ${version}, written by a newer version of KeyMesh; ` +
-          `this one knows ${supported}. Start the version that wrote it, or a newer ` +
-          'one.'
+          `this one knows ${supported}. Start the version that wrote it, or a newer one.`
       )
     }
     this.#versionWritten = version

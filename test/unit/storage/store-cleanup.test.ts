@@ -11,7 +11,7 @@ const deleted = (group: number, ...keys: string[]): StateWrite[] =>
   keys.map((key) => ({ key: at(group, key), value: undefined }))
 
 function setUp() {
-  const sim = new Simulator('reclaimer')
+  const sim = new Simulator('compaction')
   const store = new SimulatedStore(sim, 'store')
   store.attach(sim.spawn('first'))
   const ranges: string[] = []
@@ -30,11 +30,11 @@ function setUp() {
   const scheduler = new CompactionScheduler(watched, (fault) => {
     throw fault
   })
-  return { sim, reclaimer: scheduler, ranges }
+  return { sim, scheduler, ranges }
 }
 
 test('groups are compacted one at a time over their deleted ranges', () => {
-  const { sim, reclaimer: scheduler, ranges } = setUp()
+  const { sim, scheduler, ranges } = setUp()
   scheduler.tick(0, 'low')
   scheduler.recordDeletes(deleted(1, 'f', 'b', 'z'))
   scheduler.recordDeletes([...deleted(2, 'x'), { key: at(2, 'a'), value: utf8('not deleted') }])
@@ -51,7 +51,7 @@ test('groups are compacted one at a time over their deleted ranges', () => {
 })
 
 test('compaction runs only at disk level low', () => {
-  const { reclaimer: scheduler, ranges } = setUp()
+  const { scheduler, ranges } = setUp()
   scheduler.recordDeletes(deleted(1, 'b'))
   scheduler.tick(3_000, 'ok')
   scheduler.tick(5_000, 'ok')
@@ -63,7 +63,7 @@ test('compaction runs only at disk level low', () => {
 })
 
 test('earlier deletes are compacted once disk space is low', () => {
-  const { sim, reclaimer: scheduler, ranges } = setUp()
+  const { sim, scheduler, ranges } = setUp()
   scheduler.recordDeletes(deleted(1, 'a'))
   scheduler.tick(0, 'ok')
   scheduler.tick(1_000, 'low')
@@ -80,7 +80,7 @@ test('earlier deletes are compacted once disk space is low', () => {
 })
 
 test('the whole store is compacted once after a restart', () => {
-  const { sim, reclaimer: scheduler, ranges } = setUp()
+  const { sim, scheduler, ranges } = setUp()
   scheduler.recordDeletes(deleted(1, 'a'))
   for (const now of [0, 1_000, 2_000, 3_000]) {
     scheduler.tick(now, 'low')

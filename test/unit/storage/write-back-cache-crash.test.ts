@@ -59,7 +59,7 @@ class Run {
   flushes = 0
 
   constructor(seed: number) {
-    this.harness = new CacheHarness(`overlay-crash ${seed}`)
+    this.harness = new CacheHarness(`cache-crash ${seed}`)
   }
 
   step(step: Step): void {

@@ -276,7 +276,7 @@ test('close waits for a flush in progress', () => {
 })
 
 test('a stale marker on the current generation is damage and deletes nothing', () => {
-  const harness = new CacheHarness('rotten mark')
+  const harness = new CacheHarness('corrupt marker')
   harness.set(1, 'a', '1')
   harness.flush()
   harness.wait((done) =>
@@ -289,9 +289,9 @@ test('a stale marker on the current generation is damage and deletes nothing', (
 })
 
 test('a corrupt record is never returned', () => {
-  const sim = new Simulator('rotten record')
+  const sim = new Simulator('corrupt record')
   const store = new SimulatedStore(sim, 'store')
-  store.attach(sim.spawn('life'))
+  store.attach(sim.spawn('process'))
   const isIntact = (key: Uint8Array, record: Uint8Array): boolean => key.length === record.length
   const cache = new WriteBackCache(store, { onFault: () => {}, isIntact })
   const write = (record: string): void => {
