@@ -408,15 +408,12 @@ export class StateMachine {
       case 'touch':
         return this.#writeUnlessBlocked(operation.key, () => this.#keys.apply(operation, context))
       case 'claim':
-        return this.#system
-          ? NOT_A_PARTITION
-          : this.#idempotencyKeys.claim(operation.idempotency, context.time)
+        if (this.#system) return NOT_A_PARTITION
+        return this.#idempotencyKeys.claim(operation.idempotency, context.time)
       case 'once': {
         const run = (): KeyResult => this.#keys.apply(operation.operation, context)
-        const { idempotency } = operation
-        return this.#writeUnlessBlocked(operation.operation.key, () => {
-          return this.#idempotencyKeys.runOnce(idempotency, context.time, run)
-        })
+        const once = () => this.#idempotencyKeys.runOnce(operation.idempotency, context.time, run)
+        return this.#writeUnlessBlocked(operation.operation.key, once)
       }
       case 'tick':
         return DONE
@@ -432,18 +429,13 @@ export class StateMachine {
       }
       case 'create': {
         const at = { term: this.#applied.term, knownApplied, context }
-        return this.#system
-          ? NOT_A_PARTITION
-          : this.transactions.create({ session, seq }, operation, at)
+        if (this.#system) return NOT_A_PARTITION
+        return this.transactions.create({ session, seq }, operation, at)
       }
       case 'prepare': {
-        const { anchor, anchorKnownApplied, work } = operation
+        const { anchor, anchorKnownApplied: knownApplied, work } = operation
         if (this.#system) return NOT_A_PARTITION
-        return this.transactions.prepare(
-          { session, seq, anchor, knownApplied: anchorKnownApplied },
-          work,
-          context
-        )
+        return this.transactions.prepare({ session, seq, anchor, knownApplied }, work, context)
       }
       case 'acquire':
       case 'renew':

@@ -85,7 +85,7 @@ export async function openLevel(
 
 function toOpenError(directory: string, error: unknown): Error {
   const cause = isError(error) ? error.cause : undefined
-  if (errorCode(cause) === 'LEVEL_LOCKED') {
+  if (isError(cause) && errorCode(cause) === 'LEVEL_LOCKED') {
     return new StoreLocked(`${directory} is in use by ${lockHolder(cause)}`, { cause })
   }
   // Except on Windows, LevelDB fails if it cannot sync its directory.
