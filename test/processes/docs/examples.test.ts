@@ -4,6 +4,7 @@ import { stripVTControlCharacters } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { waitForLeaders } from '../../../cluster/nodes.ts'
 import { outputPattern, parseExamples, readManual } from '../../docs/examples.ts'
+import { IS_LONG } from '../../scale.ts'
 import { Consumer } from '../consumer.ts'
 import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
 import { substitute, Terminal } from './terminal.ts'
@@ -24,8 +25,16 @@ const sandbox = new NodeSandbox()
 const addresses: Record<string, string> = {}
 let seed = ''
 
+/** To save time, `npm test` uses one node for all three addresses of the manual. */
+async function startCluster(): Promise<Pick<ThreeNodeCluster, 'nodes' | 'urls'>> {
+  if (IS_LONG) return await new ThreeNodeCluster(sandbox).bootstrap(4)
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
+  const url = await node.ready(READY_MS_MAX)
+  return { nodes: [node], urls: [url, url, url] }
+}
+
 beforeAll(async () => {
-  const { nodes, urls } = await new ThreeNodeCluster(sandbox).bootstrap(4)
+  const { nodes, urls } = await startCluster()
   seed = `127.0.0.1:${(await nodes[0]?.listening())?.split('/')[4]}`
   addresses['127.0.0.1:7101'] = seed
   for (const [i, url] of urls.entries()) {

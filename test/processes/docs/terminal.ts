@@ -11,6 +11,8 @@ import { type Example, outputPattern, parseCommands } from '../../docs/examples.
 const ENDLESS = /^(keymesh (start|dev|watch)|curl -N)\b/
 /** These would rebuild or test the checkout. test/tidy/docs.test.ts checks their scripts. */
 const NPM = /^(\w+=\S+ )*npm /
+/** On a busy machine, connecting may take long enough to cause this notice. */
+const WAITING_NOTICE = /^keymesh: waiting for the cluster .*\n/m
 
 type Strings = Readonly<Record<string, string>>
 
@@ -77,7 +79,7 @@ export class Terminal implements AsyncDisposable {
       trap 'export -p > ~/.variables' EXIT\n${command}`)
     await job.closed
     expect(job.child.exitCode, `${line}\n${job.output}`).toBe(0)
-    expect(job.output, line).toMatch(output)
+    expect(job.output.replace(WAITING_NOTICE, ''), line).toMatch(output)
   }
 
   /** Stops the commands that are still running. */
