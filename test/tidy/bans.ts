@@ -203,6 +203,7 @@ function methodName(node: Syntax): string | undefined {
 
 /** Whether this identifier stands for a value or type, and is not just the name of a field. */
 function isReference(node: Syntax, parent: Syntax): boolean {
+  if (parent.type === 'PrivateName') return false
   const isField = parent.key === node || parent.property === node
   if (isField && parent.computed !== true && parent.shorthand !== true) return false
   return parent.label !== node && parent.imported !== node && parent.exported !== node
