@@ -100,7 +100,7 @@ const changesOf = (items: readonly WatchItem[]): string[] =>
 const cursorAfter = (items: readonly WatchItem[], index = items.length - 1): string =>
   items[index]?.cursor ?? ''
 
-test('ordered', () => {
+test('ordered: the changes of a key arrive in commit order', () => {
   const fixture = new WatchFixture('ordered')
   fixture.drain()
   for (let i = 0; i < 5; i++) for (const key of ['a1', 'a2', 'b']) fixture.put(key, `${i}`)

@@ -4,6 +4,7 @@ import { SimulatedCluster } from '../../../../src/simulation/cluster.ts'
 import { injectPermanentFaults } from '../../../../src/simulation/faults/process.ts'
 import { ABSENCES } from '../../../../src/simulation/node.ts'
 import { Simulator } from '../../../../src/simulation/simulator.ts'
+import { scaled } from '../../../scale.ts'
 
 function startCluster(nodes: number, replicas: number, partitions: number): SimulatedCluster {
   const sim = new Simulator(`${nodes} ${replicas} ${partitions}`)
@@ -29,7 +30,7 @@ test('permanent faults leave every group a majority', () => {
   ] as const) {
     const groups = holders(startCluster(nodes, replicas, 4))
     const counts = new Set<number>()
-    for (let seed = 0; seed < 5; seed++) {
+    for (let seed = 0; seed < scaled(2, 5); seed++) {
       const cluster = startCluster(nodes, replicas, 4)
       injectPermanentFaults(cluster, seededRandom(`${seed}`))
       const there = new Set(cluster.intactNodes.map(({ name }) => name))
