@@ -174,6 +174,8 @@ function nextSteps(report: Report, isRefused: boolean): readonly string[] {
   return [
     '',
     `${data} is now cluster ${clusterId}, with one node. The old data is in ${kept}.`,
+    'Stop all other nodes of the old cluster, and give them empty data directories to rejoin.',
+    'Do not recover a second disk: that cluster would issue the same revisions and fencing tokens.',
     '  keymesh start --data DIR …                    starts this node',
     '  keymesh start --data DIR --seed ADDRESS …     adds a node; ADDRESS is this node',
     `  keymesh cluster set replicas ${replicas} --wait         waits for full replication`

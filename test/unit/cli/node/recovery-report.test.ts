@@ -53,3 +53,9 @@ test.each([
   expect(refused.plain()).toContain('--accept-data-loss')
   expect(recoveryResult(partial, true, NOW).exitCode).toBe(0)
 })
+
+test('the report warns about the old nodes and about a second recovery', () => {
+  const text = recoveryResult(report(WHOLE), false, NOW).plain()
+  expect(text).toContain('Stop all other nodes of the old cluster')
+  expect(text).toContain('same revisions and fencing tokens')
+})
