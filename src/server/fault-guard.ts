@@ -67,7 +67,7 @@ export class FaultGuard {
 
   handlers(handlers: TransportHandlers): TransportHandlers {
     return {
-      hello: (theirs) => handlers.hello(theirs),
+      hello: (peerHello) => handlers.hello(peerHello),
       up: (link) => this.run(() => handlers.up(link)),
       frame: (peer, frame, channel) => this.run(() => handlers.frame(peer, frame, channel)),
       down: (peer, reason) => this.run(() => handlers.down(peer, reason)),

@@ -100,7 +100,7 @@ export class Forwarder {
     const { node, request, respond } = forwarded
     const version = this.#isClosed ? undefined : this.#deps.versionOf(node)
     if (version === undefined) {
-      probe('node: has no link to forward a request on')
+      probe('server: has no link to forward a request on')
       respond(rejected('closed', `cannot forward the request: no link to node ${node}`))
       return
     }
@@ -153,7 +153,7 @@ export class Forwarder {
     for (const id of [...(this.#clients.get(peer)?.values() ?? [])]) this.#drop(id)
     for (const [id, { node, request }] of this.#pending) {
       if (node !== peer) continue
-      probe('node: a link closes with forwarded requests in flight')
+      probe('server: a link closes with forwarded requests in flight')
       const message = `the link to node ${node} closed before the forwarded request was answered`
       this.#complete(id, request.kind === 'mutate' ? unknown(message) : rejected('closed', message))
     }

@@ -261,7 +261,7 @@ export class MessageHandler {
     const now = this.#node.host.clock.monotonic()
     // This process was paused, so the peers' frames may still be waiting in the sockets.
     if (now - this.#statusSentAt > SILENCE_MS_MAX / 2) {
-      probe('node: wakes from a long pause')
+      probe('server: wakes from a long pause')
       for (const peer of this.#lastReceivedAt.keys()) this.#lastReceivedAt.set(peer, now)
     }
     this.#statusSentAt = now
@@ -272,7 +272,7 @@ export class MessageHandler {
     const silentSince = now - SILENCE_MS_MAX
     for (const { peer } of this.#node.peerLinks.links()) {
       if ((this.#lastReceivedAt.get(peer) ?? 0) < silentSince) {
-        probe('node: closes a silent link')
+        probe('server: closes a silent link')
         this.#transport.close(peer, 'silent')
       } else this.#sendStatus(peer)
     }
@@ -304,7 +304,7 @@ export class MessageHandler {
     const request = decodeRequest(head, body)
     if (isOlderVersion(this.#node.versions.own)) this.#requireVersion(requestSince(request))
     if (!this.#duplicates.admit(peer, request.id)) {
-      probe('node: drops a duplicate request')
+      probe('server: drops a duplicate request')
       return
     }
     if (!this.#isAuthorized(peer, request)) {
@@ -319,7 +319,7 @@ export class MessageHandler {
 
   #respond(peer: PeerId, request: Request, answer: ReplyContent): void {
     if (answer.code === 'not_leader' && this.#isLeaderUnreachable(peer, request, answer)) {
-      probe('node: an old client cannot reach the leader')
+      probe('server: an old client cannot reach the leader')
       this.#forward(peer, answer.leader, request)
     } else this.#transport.send(peer, this.#encodeReply(peer, request, answer))
   }

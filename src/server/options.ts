@@ -163,10 +163,13 @@ const isOptionalBoolean = (value: unknown): boolean =>
 
 function checkFormation(options: NodeOptions, isEphemeral: boolean): FormationOptions {
   const bootstrap = options.bootstrap ?? false
-  const { expect: least, partitions: parts, replicas: copies } = NODE_DEFAULTS
-  const expect = checkCount('expect', options.expect ?? least, EXPECT_MAX)
-  const replicas = checkCount('replicas', options.replicas ?? copies, REPLICAS_MAX)
-  const partitions = checkCount('partitions', options.partitions ?? parts, PARTITIONS_MAX)
+  const expect = checkCount('expect', options.expect ?? NODE_DEFAULTS.expect, EXPECT_MAX)
+  const replicas = checkCount('replicas', options.replicas ?? NODE_DEFAULTS.replicas, REPLICAS_MAX)
+  const partitions = checkCount(
+    'partitions',
+    options.partitions ?? NODE_DEFAULTS.partitions,
+    PARTITIONS_MAX
+  )
   if ((partitions & (partitions - 1)) !== 0) {
     refuse(`partitions: must be a power of two, not ${partitions}`)
   }

@@ -31,31 +31,55 @@ import {
 import type { Caller } from './cluster/peer-links.ts'
 import type { RequestLog } from './request-log.ts'
 
-export type Respond = (answer: ReplyContent) => void
+/** Handling this many body bytes costs about as much as one small request. */
+const BYTES_PER_WEIGHT = 16 * 1024
+/** A request that has been queued for this share of its timeout is unlikely to finish in time. */
+const QUEUE_TIME_SHARE_MAX = 0.7
 
-export interface RequestTracker {
+/** Requests are not queued if the expected latency exceeds this share of their timeout. */
+const LATENCY_SHARE_MAX = 0.6
+
+/** Shorter than the target latency, so that retries arrive before the node runs idle. */
+const OVERLOAD_RETRY = { waitMs: 250 } as const
+export const NODES_ONLY = 'only nodes may send this command'
+
+const EMPTY = new Uint8Array(0)
+
+type Respond = (answer: ReplyContent) => void
+
+interface RequestTracker {
   /** Called once per request, before its reply is sent. */
   onFinished(active: ActiveRequest, answer: ReplyContent): void
 }
 
-export interface Arrival {
+interface Arrival {
   readonly from: PeerId
   readonly request: Request
   readonly respond: Respond
   readonly now: number
 }
 
-/** Handling this many body bytes costs about as much as one small request. */
-const BYTES_PER_WEIGHT = 16 * 1024
-/** A request that has been queued for this share of its timeout is unlikely to finish in time. */
-const QUEUE_TIME_SHARE_MAX = 0.7
+interface RequestHandlerDeps {
+  readonly host: ReplicaHost
+  readonly scans: Scans
+  map(): ClusterMap | undefined
+  /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
+  view(from: PeerId): Uint8Array | undefined
+  /** Returns the PlacementStatus encoded for `from`. This node must lead the system group. */
+  placementStatus(from: PeerId): Uint8Array
+  leaderOf(group: number): NodeId | undefined
+  /** Whether flushes cannot keep up with writes. */
+  isStoreBehind(): boolean
+  callerOf(peer: PeerId): Caller
+  readonly requestLog: RequestLog
+}
 
 /**
  * A request from its admission until it is answered, expires or is cancelled. A write that was
  * proposed cannot be withdrawn and stays in memory, so it counts as in flight until its entry is
  * applied or lost.
  */
-export class ActiveRequest implements Responder {
+class ActiveRequest implements Responder {
   readonly from: PeerId
   readonly id: number
   readonly bytes: number
@@ -132,38 +156,6 @@ export class ActiveRequest implements Responder {
     if (this.#isRead) this.isExpired(now)
   }
 }
-
-export interface RequestHandlerDeps {
-  readonly host: ReplicaHost
-  readonly scans: Scans
-  map(): ClusterMap | undefined
-  /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
-  view(from: PeerId): Uint8Array | undefined
-  /** Returns the PlacementStatus encoded for `from`. This node must lead the system group. */
-  placementStatus(from: PeerId): Uint8Array
-  leaderOf(group: number): NodeId | undefined
-  /** Whether flushes cannot keep up with writes. */
-  isStoreBehind(): boolean
-  callerOf(peer: PeerId): Caller
-  readonly requestLog: RequestLog
-}
-
-/** Requests are not queued if the expected latency exceeds this share of their timeout. */
-const LATENCY_SHARE_MAX = 0.6
-
-/** Shorter than the target latency, so that retries arrive before the node runs idle. */
-const OVERLOAD_RETRY = { waitMs: 250 } as const
-export const NODES_ONLY = 'only nodes may send this command'
-
-/** Setting `applied` makes the client back off from this partition only, not from the node. */
-function tooManySessions({ state }: Replica): ReplyContent {
-  const message =
-    'too many clients wrote to this partition within ten minutes (the limit is 10,000 ' +
-    'sessions). Reuse one connected client, or use the HTTP API'
-  return rejected('overloaded', message, { waitMs: 1_000, applied: state.applied.index })
-}
-
-const EMPTY = new Uint8Array(0)
 
 /** The entry point for all requests: validates and admits them, and passes them to a replica. */
 export class RequestHandler implements RequestTracker {
@@ -261,7 +253,7 @@ export class RequestHandler implements RequestTracker {
     const requests = this.#active.get(from)
     if (requests === undefined) return
     this.#active.delete(from)
-    if (requests.size > 0) probe('node: a link closes with requests in flight')
+    if (requests.size > 0) probe('server: a link closes with requests in flight')
     for (const active of requests.values()) active.cancel(this.#now())
   }
 
@@ -306,7 +298,7 @@ export class RequestHandler implements RequestTracker {
       )
     }
     if (request.epoch < map.epoch) {
-      probe('node: receives a request with an old epoch')
+      probe('server: receives a request with an old epoch')
       return rejected(
         'wrong_epoch',
         `the request uses an outdated cluster map (epoch ${request.epoch}, now ${map.epoch})`
@@ -332,11 +324,11 @@ export class RequestHandler implements RequestTracker {
     }
     // A stopping node still completes the calls that its local client has accepted.
     if (this.#closing && this.#deps.callerOf(from) !== 'self') {
-      probe('node: receives a request while stopping')
+      probe('server: receives a request while stopping')
       return rejected('not_leader', 'this node is stopping')
     }
     if (this.#isInternal(request) && this.#deps.callerOf(from) === 'client') {
-      probe('node: a client sends an internal command')
+      probe('server: a client sends an internal command')
       return rejected('invalid_argument', NODES_ONLY)
     }
     const exceeded = this.#admit(request)
@@ -505,4 +497,12 @@ export class RequestHandler implements RequestTracker {
       host.followerReads.readSession(replica, { key, index: minApplied }, responder)
     } else replica.leaderReads.get(key, responder)
   }
+}
+
+/** Setting `applied` makes the client back off from this partition only, not from the node. */
+function tooManySessions({ state }: Replica): ReplyContent {
+  const message =
+    'too many clients wrote to this partition within ten minutes (the limit is 10,000 ' +
+    'sessions). Reuse one connected client, or use the HTTP API'
+  return rejected('overloaded', message, { waitMs: 1_000, applied: state.applied.index })
 }

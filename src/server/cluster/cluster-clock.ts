@@ -176,7 +176,7 @@ export class ClusterClock implements TrustedClock {
     if (this.isReliable && (hasPeers || this.#nodeCount() === 1)) this.#isKnown = true
     if (this.isReliable && hasPeers) this.#isGuess = false
     if (!isSkewed || this.#skewedTicks < CORRECTION_DELAY_TICKS) return
-    probe('node: adopts the median cluster time')
+    probe('server: adopts the median cluster time')
     this.#correctionMs += median - this.#offset
     this.#offset = median
     this.#isGuess = false

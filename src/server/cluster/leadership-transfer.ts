@@ -56,7 +56,7 @@ export class LeaderBalancer {
     if (status.transferring || !status.committedInTerm || progress === undefined) return false
     if (!progress.recentActive || progress.match < status.commit) return false
     if (isSendingSnapshot(replica)) return false
-    probe('node: transfers leadership to the preferred replica')
+    probe('server: transfers leadership to the preferred replica')
     replica.transfer(preferred.replica)
     return true
   }
@@ -93,7 +93,7 @@ export class LeaderEvictor {
     const deadline = this.#clock.monotonic() + HANDOVER_MS_MAX
     const step = (): void => {
       const isLate = this.#clock.monotonic() >= deadline
-      if (isLate) probe('node: stops before all leadership is transferred')
+      if (isLate) probe('server: stops before all leadership is transferred')
       if (!this.transferAll() || isLate) done()
       else this.#timers.after(HANDOVER_POLL_MS, step)
     }

@@ -139,7 +139,7 @@ export class MapManager {
     const { membership, disk, broadcastRefusal, onRemoved } = this.#deps
     if (this.#isRemoved || !membership.isMember) return
     this.#isRemoved = true
-    probe('node: stops as the duplicate of an older cluster')
+    probe('server: stops as the duplicate of an older cluster')
     markSuperseded(disk, other)
     broadcastRefusal(SUPERSEDED_BY + other)
     onRemoved(supersededError(membership.identity.clusterId, other))

@@ -107,7 +107,7 @@ export class Membership {
     this.#identity = identity
     // A map without a cluster id in the identity is left by a crash while joining: ignore it.
     this.#map = identity.clusterId === '' ? undefined : deps.map
-    if (this.#map !== deps.map) probe('node: restarts after an incomplete join')
+    if (this.#map !== deps.map) probe('server: restarts after an incomplete join')
     this.#formation = deps.formation
     this.#rollbackDetector = deps.rollbackDetector
     this.version = deps.version
@@ -160,7 +160,7 @@ export class Membership {
     if (hello === undefined) return refuse('malformed hello')
     const isCompatible = hello.client ? isClientCompatible : isPeerCompatible
     if (!isCompatible(hello.version, this.version)) {
-      const versions = `version ${hello.version}, the refusing node version ${this.version}`
+      const versions = `version ${hello.version}; the other side runs version ${this.version}`
       return refuse(`protocol version: the refused peer runs ${versions}`, hello)
     }
     if (hello.client !== (link.role === 'client')) return refuse('the hello has the wrong role')
@@ -200,7 +200,7 @@ export class Membership {
     if (clusterId !== '' && map.clusterId !== clusterId)
       return `the map belongs to cluster ${map.clusterId}, not ${clusterId}`
     if (map.clusterVersion > this.version) {
-      const versions = `version ${map.clusterVersion}, but this node only ${this.version}`
+      const versions = `version ${map.clusterVersion}; this node runs version ${this.version}`
       return `the cluster runs ${versions}; update KeyMesh on this node`
     }
     const record = map.nodes.find((node) => node.id === nodeId)
@@ -238,21 +238,21 @@ export class Membership {
     }
     const record = this.#map?.nodes.find((node) => node.id === hello.nodeId)
     if (record !== undefined && record.storeId !== hello.storeId) {
-      probe('node: refuses a known node with another disk')
+      probe('server: refuses a known node with another disk')
       return 'store_mismatch'
     }
     if (record === undefined && hello.clusterId !== '') {
       if (hello.epoch <= (this.#map?.epoch ?? 0)) return 'unknown_node'
     }
     if (record?.state === 'removed') {
-      probe('node: refuses a removed node')
+      probe('server: refuses a removed node')
       return 'removed'
     }
     const tooOld = this.#outdatedReason(hello)
     if (tooOld !== undefined) return tooOld
     // A node restored from a copy could vote twice in a term and lose acknowledged entries.
     if (!this.#rollbackDetector.isStale(hello)) return undefined
-    probe('node: refuses a rolled-back disk')
+    probe('server: refuses a rolled-back disk')
     return 'stale_disk'
   }
 

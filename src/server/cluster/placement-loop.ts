@@ -128,7 +128,7 @@ export class PlacementLoop {
     const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
     this.#deps.localClient.call(call, { timeoutMs: TIMEOUT_MS, trace: 'steward' }, (outcome) => {
       this.#isProposing = false
-      if (!outcome.ok) probe('node: a placement change fails')
+      if (!outcome.ok) probe('server: a placement change fails')
     })
   }
 }

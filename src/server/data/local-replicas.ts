@@ -82,9 +82,7 @@ export class LocalReplicas {
   /** Throws Malformed. */
   onRemovalFrame(peer: NodeId, kind: number, head: readonly unknown[]): void {
     if (kind === FRAME.removalQuery) this.#answerRemovalQueries(peer, decodeRemovalQueries(head))
-    else
-      for (const confirmations of decodeRemovalReplies(head))
-        this.#onRemovalConfirmed(confirmations)
+    else for (const reply of decodeRemovalReplies(head)) this.#onRemovalConfirmed(reply)
   }
 
   #openMore(): void {
@@ -160,7 +158,7 @@ export class LocalReplicas {
         done()
         return
       }
-      probe('node: drops the state of a replica removed before the restart')
+      probe('server: drops the state of a replica removed before the restart')
       services.cache.drop(group, (fault) => (fault === undefined ? next() : fatal(fault)))
     }
     next()
@@ -204,7 +202,7 @@ export class LocalReplicas {
     const { configuration, configurationIndex: index } = replica.raft
     const known = { configuration, index, term: replica.raft.term(index) ?? 0 }
     if (!mayRemoveReplica(id, known, confirmedAt)) {
-      probe('node: ignores a removal based on an older configuration')
+      probe('server: ignores a removal based on an older configuration')
       return
     }
     if (!replica.installing && this.#deps.services.snapshots.forget(group)) this.#remove(replica)
@@ -215,7 +213,7 @@ export class LocalReplicas {
     const { services, fatal, maps } = this.#deps
     const { log, host, flusher, cache } = services
     const { group, id } = replica
-    probe('node: removes a replica')
+    probe('server: removes a replica')
     this.#removing.add(group)
     host.retire(replica)
     log.tombstone(group, id + 1)

@@ -178,11 +178,11 @@ function openReplica(deps: OpenDeps, spec: ReplicaSpec, state: StateMachine): Re
   }
   const isInitialMember = spec.origin === 'bootstrap'
   const hardState = isInitialMember ? INITIAL_HARD_STATE : NO_HARD_STATE
-  const mark = isInitialMember ? initialSnapshot(deps, group) : NO_SNAPSHOT
-  deps.log.create(group, id, mark, hardState)
-  if (isInitialMember) initializeState(deps, group, state, mark)
+  const snapshot = isInitialMember ? initialSnapshot(deps, group) : NO_SNAPSHOT
+  deps.log.create(group, id, snapshot, hardState)
+  if (isInitialMember) initializeState(deps, group, state, snapshot)
   const stable = { entries: deps.log.entries.bind(deps.log, group) }
-  return createReplica(deps, { placement, id, start: startAt(mark, hardState, stable), state })
+  return createReplica(deps, { placement, id, start: startAt(snapshot, hardState, stable), state })
 }
 
 /** Uses the members in the bootstrap map, even if the group has moved since. */
@@ -201,7 +201,7 @@ function recoverReplica(
   deps.flusher.setDurable(placement.group, applied)
   if (applied.index === 0 && start.snapshot.index === INITIAL_POSITION.index) {
     // The node stopped before the group's first flush, so the log still has every entry.
-    probe('node: recovers a group that was never flushed')
+    probe('server: recovers a group that was never flushed')
     initializeState(deps, placement.group, state, start.snapshot)
     return createReplica(deps, { placement, id, start: { ...start, applied: 1 }, state })
   }
@@ -221,25 +221,25 @@ function recoverReplica(
   }
   // The node crashed after installing a snapshot but before resetting the log. The log's entries do
   // not match the snapshot and are discarded.
-  probe('node: recovers a snapshot that the log does not record')
-  const mark = { ...applied, configuration: decodeConfiguration(state.configuration) }
-  deps.log.reset(placement.group, mark)
+  probe('server: recovers a snapshot that the log does not record')
+  const snapshot = { ...applied, configuration: decodeConfiguration(state.configuration) }
+  deps.log.reset(placement.group, snapshot)
   const { stable } = start
   let { hardState } = start
-  if (hardState.term < mark.term) {
-    hardState = { term: mark.term, vote: 0 }
+  if (hardState.term < snapshot.term) {
+    hardState = { term: snapshot.term, vote: 0 }
     deps.log.setHardState(placement.group, hardState)
   }
-  const reset = startAt(mark, hardState, stable)
+  const reset = startAt(snapshot, hardState, stable)
   return createReplica(deps, { placement, id, start: reset, state })
 }
 
 /** Returns the start state of a replica whose log has no entries after the snapshot. */
-function startAt(mark: SnapshotMetadata, hardState: HardState, stable: StableLog): RaftStart {
-  const { index } = mark
+function startAt(snapshot: SnapshotMetadata, hardState: HardState, stable: StableLog): RaftStart {
+  const { index } = snapshot
   return {
     hardState,
-    snapshot: mark,
+    snapshot,
     termRuns: [],
     lastIndex: index,
     configurations: [],
@@ -263,10 +263,10 @@ export function initializeState(
   deps: Pick<OpenDeps, 'bootstrapMap'>,
   group: GroupId,
   state: StateMachine,
-  mark: SnapshotMetadata
+  snapshot: SnapshotMetadata
 ): void {
   if (group === SYSTEM_GROUP) state.seedClusterMap(deps.bootstrapMap())
-  state.begin(INITIAL_POSITION, encodeConfiguration(mark.configuration))
+  state.begin(INITIAL_POSITION, encodeConfiguration(snapshot.configuration))
 }
 
 function createReplica(deps: OpenDeps, { placement, id, start, state }: ReplicaParts): Replica {

@@ -331,10 +331,10 @@ class ClusterRecovery {
       const configuration = encodeConfiguration({ members })
       const system = group === SYSTEM_GROUP ? { map } : {}
       state.restart({ applied: start, counter: start.index, configuration, ...system })
-      const mark = { ...start, configuration: { members } }
+      const snapshot = { ...start, configuration: { members } }
       // Flush the new index and counter even if no row has changed.
       this.#cache.table(group).touch()
-      log.create(group, member.replica, mark, { term: start.term, vote: 0 })
+      log.create(group, member.replica, snapshot, { term: start.term, vote: 0 })
     }
     const { clusterId } = map
     const identity = { nodeId, storeId, clusterId, bootCount: 0, logBorn: true, damaged: [] }

@@ -19,7 +19,7 @@ import { SimulatedNetwork } from '../../../src/simulation/network.ts'
 import { addressOf, SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
-import { RecordingLogger } from '../../unit/server/heard-log.ts'
+import { RecordingLogger } from '../../unit/server/recording-logger.ts'
 import { awaitResult, fill, missingKeys, requestChange, startCluster } from '../harness/cluster.ts'
 
 // Goal: nodes and clients of different versions work together as far as docs/wire-format.md says.

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import { parseTraceId } from '../../../src/http/tracing.ts'
-import { RecordingLogger } from '../server/heard-log.ts'
+import { RecordingLogger } from '../server/recording-logger.ts'
 import { FakeBackend } from './fake-backend.ts'
 
 const ADDRESS = { host: '127.0.0.1', port: 0 }

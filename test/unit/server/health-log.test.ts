@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { HEALTH_CHECK_MS, HealthLog } from '../../../src/server/health-log.ts'
-import { RecordingLogger } from './heard-log.ts'
-import { LoggedCluster } from './watched-cluster.ts'
+import { LoggedCluster } from './logged-cluster.ts'
+import { RecordingLogger } from './recording-logger.ts'
 
 // Goal: a node logs each event that matters to the operator, once.
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/protocol/ids.ts'
 import { hash64, partitionOf } from '../../../src/protocol/partitioning.ts'
-import { LoggedCluster } from './watched-cluster.ts'
+import { LoggedCluster } from './logged-cluster.ts'
 
 // Goal: a slow request is logged with a timing breakdown and without user data.
 

@@ -6,7 +6,7 @@ import { LeaderTable } from '../../../../src/server/cluster/leader-table.ts'
 import { SimulatedCluster } from '../../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../../src/simulation/node.ts'
 import { Simulator } from '../../../../src/simulation/simulator.ts'
-import { RecordingLogger } from '../heard-log.ts'
+import { RecordingLogger } from '../recording-logger.ts'
 
 // Goal: the local client uses the leaders that its node knows, instead of trying nodes that may
 // hang.

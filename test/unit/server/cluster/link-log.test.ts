@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { LinkLog } from '../../../../src/server/cluster/link-log.ts'
-import { RecordingLogger } from '../heard-log.ts'
+import { RecordingLogger } from '../recording-logger.ts'
 
 test('logs node links at level info and client links at level debug', () => {
   const log = new RecordingLogger()

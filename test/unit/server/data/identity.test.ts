@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../../src/platform/random.ts'
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { ClusterMap } from '../../../src/protocol/cluster-map.ts'
+import { seededRandom } from '../../../../src/platform/random.ts'
+import { utf8, utf8Text } from '../../../../src/protocol/bytes.ts'
+import type { ClusterMap } from '../../../../src/protocol/cluster-map.ts'
 import {
   openIdentity,
   readBootstrapMap,
@@ -10,10 +10,10 @@ import {
   saveIdentity,
   saveMap,
   UnusableData
-} from '../../../src/server/data/identity.ts'
-import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
-import { SETTINGS } from '../state/cluster-maps.ts'
+} from '../../../../src/server/data/identity.ts'
+import { SimulatedDisk } from '../../../../src/simulation/disk.ts'
+import { Simulator } from '../../../../src/simulation/simulator.ts'
+import { SETTINGS } from '../../state/cluster-maps.ts'
 
 // Goal: corrupted identity and map files are rejected. Method: flip every bit, and truncate at
 // every length.

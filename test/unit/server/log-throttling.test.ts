@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { HealthCheck } from '../../../src/server/health-log.ts'
 import { ThrottledLog } from '../../../src/server/request-log.ts'
-import { ManualClock, RecordingLogger } from './heard-log.ts'
+import { ManualClock, RecordingLogger } from './recording-logger.ts'
 
 const noFields = (): Readonly<Record<string, unknown>> => ({})
 

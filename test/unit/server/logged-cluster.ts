@@ -2,7 +2,7 @@ import { expect } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
-import { RecordingLogger } from './heard-log.ts'
+import { RecordingLogger } from './recording-logger.ts'
 
 export interface LoggedClusterOptions {
   readonly slowMs: number
