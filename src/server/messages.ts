@@ -408,20 +408,14 @@ export class MessageHandler {
     channel: Channel
   ): void {
     const { services, localTransport } = this.#node
-    const { host, snapshots } = services
+    const { snapshots } = services
     switch (kind) {
       case FRAME.reply:
         if (!this.#node.forwarder.onReply(peer, head, body)) localTransport.frame(peer, bytes)
         return
-      case FRAME.raft: {
-        const [, batch] = asTuple(head, 2)
-        const messages = decodeGroupMessages(asBytes(batch, FRAME_HEAD_BYTES_MAX), body)
-        for (const { message } of messages) {
-          if (message.type === 'append') checkEntries(message, this.#node.versions.own)
-        }
-        for (const { group, message } of messages) host.get(group)?.receive(peer, message)
+      case FRAME.raft:
+        this.#onRaft(peer, head, body)
         return
-      }
       case FRAME.confirm:
         this.#onConfirm(peer, head)
         return
@@ -455,6 +449,16 @@ export class MessageHandler {
       default:
         throw new Malformed(`unknown frame kind ${kind} on ${channel}`)
     }
+  }
+
+  #onRaft(peer: PeerId, head: Frame['head'], body: Uint8Array): void {
+    const { host } = this.#node
+    const [, batch] = asTuple(head, 2)
+    const messages = decodeGroupMessages(asBytes(batch, FRAME_HEAD_BYTES_MAX), body)
+    for (const { message } of messages) {
+      if (message.type === 'append') checkEntries(message, this.#node.versions.own)
+    }
+    for (const { group, message } of messages) host.get(group)?.receive(peer, message)
   }
 
   /** Ignores replies addressed to an earlier incarnation of this node. */

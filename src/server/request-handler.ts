@@ -288,40 +288,9 @@ export class RequestHandler implements RequestTracker {
   }
 
   #checkAndAdmit(from: PeerId, request: Request): ReplyContent | undefined {
-    const map = this.#deps.map()
     if (request.kind === 'map') return undefined
-    if (map === undefined) return rejected('not_leader', 'this node belongs to no cluster yet')
-    if (request.clusterId !== map.clusterId) {
-      return rejected(
-        'wrong_cluster',
-        `the request is for another cluster; this node belongs to cluster ${map.clusterId}`
-      )
-    }
-    if (request.epoch < map.epoch) {
-      probe('server: receives a request with an old epoch')
-      return rejected(
-        'wrong_epoch',
-        `the request uses an outdated cluster map (epoch ${request.epoch}, now ${map.epoch})`
-      )
-    }
-    // The sender's newer map may contain a cluster upgrade that this node has not seen yet.
-    const isAhead = request.epoch > map.epoch && isOlderVersion(map.clusterVersion)
-    // The replica checks the version of a write when it decodes the command.
-    const since = request.kind === 'mutate' && !isAhead ? 1 : requestSince(request)
-    if (since > map.clusterVersion) {
-      if (isAhead)
-        return rejected(
-          'wrong_epoch',
-          `this node has not received the cluster map of epoch ${request.epoch} yet`
-        )
-      return rejected('too_few_nodes', upgradeRequiredMessage(since, map.clusterVersion))
-    }
-    if (request.timeoutMs > TIMEOUT_MS_MAX) {
-      return rejected(
-        'invalid_argument',
-        `the timeout is ${request.timeoutMs} ms; the maximum is ${TIMEOUT_MS_MAX}`
-      )
-    }
+    const rejection = validate(request, this.#deps.map())
+    if (rejection !== undefined) return rejection
     // A stopping node still completes the calls that its local client has accepted.
     if (this.#closing && this.#deps.callerOf(from) !== 'self') {
       probe('server: receives a request while stopping')
@@ -505,4 +474,33 @@ function tooManySessions({ state }: Replica): ReplyContent {
     'too many clients wrote to this partition within ten minutes (the limit is 10,000 ' +
     'sessions). Reuse one connected client, or use the HTTP API'
   return rejected('overloaded', message, { waitMs: 1_000, applied: state.applied.index })
+}
+
+function validate(request: Request, map: ClusterMap | undefined): ReplyContent | undefined {
+  if (map === undefined) return rejected('not_leader', 'this node belongs to no cluster yet')
+  if (request.clusterId !== map.clusterId) {
+    const message = `the request is for another cluster; this node is in cluster ${map.clusterId}`
+    return rejected('wrong_cluster', message)
+  }
+  if (request.epoch < map.epoch) {
+    probe('server: receives a request with an old epoch')
+    const message = `the request has map epoch ${request.epoch}; the current epoch is ${map.epoch}`
+    return rejected('wrong_epoch', message)
+  }
+  // The sender's newer map may contain a cluster upgrade that this node has not seen yet.
+  const isAhead = request.epoch > map.epoch && isOlderVersion(map.clusterVersion)
+  // The replica checks the version of a write when it decodes the command.
+  const since = request.kind === 'mutate' && !isAhead ? 1 : requestSince(request)
+  if (since > map.clusterVersion) {
+    if (isAhead) {
+      const message = `this node has not received the cluster map of epoch ${request.epoch} yet`
+      return rejected('wrong_epoch', message)
+    }
+    return rejected('too_few_nodes', upgradeRequiredMessage(since, map.clusterVersion))
+  }
+  if (request.timeoutMs > TIMEOUT_MS_MAX) {
+    const message = `the timeout is ${request.timeoutMs} ms; the maximum is ${TIMEOUT_MS_MAX}`
+    return rejected('invalid_argument', message)
+  }
+  return undefined
 }

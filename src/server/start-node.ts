@@ -90,25 +90,18 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
   const resources = await openResources(checked, limits, logger)
   const { transport, http } = resources
   const onFatal = options.onFatal ?? (() => {})
-  const lifecycle = new Lifecycle({
-    resources,
-    clock: realClock,
-    timers: realTimers,
-    logger,
-    onFatal
-  })
+  const platform = { clock: realClock, timers: realTimers, logger }
+  const lifecycle = new Lifecycle({ ...platform, resources, onFatal })
   const disk = new DiskCounts()
   let server: NodeServer
   try {
     server = new NodeServer({
+      ...platform,
       transport,
       store: resources.store,
       disk: meteredDisk(openFiles(logDirectory(checked.data)), realClock, disk),
-      clock: realClock,
       boot: machineBoot(),
-      timers: realTimers,
       random: systemRandom(),
-      logger,
       limits,
       seeds: checked.seeds,
       formation: listenMs === undefined ? checked.formation : { ...checked.formation, listenMs },

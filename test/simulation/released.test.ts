@@ -71,13 +71,13 @@ function adaptObserver(observer: ReplicaObserver): ReplicaObserver {
 
 async function load(module: (file: string) => string): Promise<Released> {
   const Base: typeof NodeServer = (await import(module('node/machine.js'))).NodeMachine
-  class Node extends Base {
-    constructor(deps: NodeDeps) {
+  const Node = new Proxy(Base, {
+    construct: (_, [deps]: [NodeDeps]) => {
       const observer = deps.observer && adaptObserver(deps.observer)
-      super(withAliases({ ...deps, observer, limits: withAliases({ ...deps.limits }) }))
-      withAliases(this)
+      const limits = withAliases({ ...deps.limits })
+      return withAliases(new Base(withAliases({ ...deps, observer, limits })))
     }
-  }
+  })
   return { Node, Driver: (await import(module('client/driver.js'))).ClientDriver }
 }
 

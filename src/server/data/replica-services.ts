@@ -97,19 +97,8 @@ export function openReplicaServices(
     syncStallMs: limits.syncStallMs,
     snapshotsNeeded: (replica, to) => snapshots.request(replica, to)
   })
-  const records = new NodeRecords({
-    ...deps,
-    clock,
-    log,
-    incarnationWrites: deps.incarnationWrites
-  })
-  const flusher = new Flusher(host, cache, {
-    ...limits,
-    clock,
-    fatal,
-    isLinked,
-    nodeRecords: records
-  })
+  const nodeRecords = new NodeRecords({ ...deps, clock, log })
+  const flusher = new Flusher(host, cache, { ...limits, clock, fatal, isLinked, nodeRecords })
   const snapshots = createSnapshots({ host, cache, flusher }, options, deps)
   const consistencyCheck = createConsistencyCheck(host, options, deps)
   const staleness = createStalenessTracker(host, options, deps.bootNonce)
