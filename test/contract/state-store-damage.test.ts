@@ -17,6 +17,7 @@ import {
 import { Simulator } from '../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../src/simulation/state-store.ts'
 import { openLevel } from '../../src/storage/leveldb.ts'
+import { scaled } from '../scale.ts'
 
 // Goal: the simulated store has the weaknesses of the real one, no more and no fewer. Method: the
 // same batches to both, the same damage to the files of the one and to the model of the other.
@@ -77,7 +78,7 @@ function found(store: StateStore, count: number): number[] {
 }
 
 test('a damaged log loses the batches that the model says, without a word', async () => {
-  for (let seed = 0; seed < 12; seed++) {
+  for (let seed = 0; seed < scaled(4, 12); seed++) {
     const random = seededRandom(`wal ${seed}`)
     const batches = Array.from({ length: 5 + random.below(60) }, (_, i) => batchOf(i, random))
     const sizes = batches.map(batchBytes)

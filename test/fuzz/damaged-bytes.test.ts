@@ -4,6 +4,7 @@ import { utf8 } from '../../src/protocol/bytes.ts'
 import { type Libp2pStage, libp2pStage, until } from '../contract/libp2p-stage.ts'
 import { type TcpProxy, tcpProxy } from '../contract/tcp-proxy.ts'
 import { Recorder } from '../contract/transport-harness.ts'
+import { scaled } from '../scale.ts'
 
 /**
  * One bit changes on the way between two transports, at any byte of the greeting, the handshake or
@@ -76,7 +77,7 @@ test('a changed bit ends at most its connection', async () => {
       peer.transport.stop(() => undefined)
       await until(() => node.links.size === 0, 'the end')
     }),
-    { numRuns: 25, seed: 14 }
+    { numRuns: scaled(6, 25), seed: 14 }
   )
   expect(unexpected).toEqual([])
   expect(node.breaches).toEqual([])

@@ -8,6 +8,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { Logger } from '../../src/platform/logger.ts'
 import { concatBytes, utf8 } from '../../src/protocol/bytes.ts'
 import { createNode, type Node } from '../../src/server/index.ts'
+import { scaled } from '../scale.ts'
 import { type HttpResponse, sendRequest } from '../unit/http/http-client.ts'
 import { rawRequest } from '../unit/http/raw-http.ts'
 import { fuzz, isReplay } from './fuzz.ts'
@@ -93,7 +94,7 @@ async function statusOf({ call, method, path, headers, body }: HttpLie): Promise
 test('requests that are nearly right', async () => {
   const counts = new Map<number, number>()
   await fuzz(
-    150,
+    scaled(10, 150),
     fc.asyncProperty(fc.array(httpLie, { minLength: 1, maxLength: 20 }), async (lies) => {
       const statuses = await Promise.all(lies.map(statusOf))
       for (const status of statuses) counts.set(status, (counts.get(status) ?? 0) + 1)
@@ -130,7 +131,7 @@ test('spoiled bytes', async () => {
     return all.reduce((before, change) => change(before), bytes)
   })
   await fuzz(
-    150,
+    scaled(10, 150),
     fc.asyncProperty(fc.array(spoiled, { minLength: 1, maxLength: 10 }), async (requests) => {
       const heard = await Promise.all(requests.map(heardAfter))
       for (const text of heard) expect(text).not.toContain('HTTP/1.1 500')

@@ -4,6 +4,7 @@ import type { ClusterView } from '../../src/protocol/cluster-map.ts'
 import { decodeFrame, FRAME } from '../../src/protocol/frame.ts'
 import { decodeHello, type Hello } from '../../src/protocol/handshake.ts'
 import { decodeReply } from '../../src/protocol/request.ts'
+import { scaled } from '../scale.ts'
 import { fuzz } from './fuzz.ts'
 import { mapLie, requestLie, statusLie, viewsIn } from './lies.ts'
 import { type Recorded, type Recording, record } from './recorded.ts'
@@ -55,7 +56,7 @@ test('the client door: spoiled frames and impossible requests', async () => {
     requestLie(view.map.clusterId)
   )
   await fuzz(
-    40,
+    scaled(8, 40),
     fc.property(fc.array(frame, { minLength: 1, maxLength: 60, size: 'max' }), (frames) => {
       const siege = new Siege('siege')
       const last = say(siege, frames, () => siege.stranger('client', asClient))
@@ -68,7 +69,7 @@ test('the client door: spoiled frames and impossible requests', async () => {
 
 test('the client door: what belongs to nodes is not for clients', async () => {
   await fuzz(
-    20,
+    scaled(8, 20),
     fc.property(spoiledFrame(recording.peer), (frame) => {
       const siege = new Siege('siege')
       say(siege, [frame], () => siege.stranger('client', asClient))
@@ -80,7 +81,7 @@ test('the client door: what belongs to nodes is not for clients', async () => {
 test('the peer door: spoiled frames', async () => {
   const frame = spoiledFrame([...recording.peer, ...recording.client, ...recording.answers])
   await fuzz(
-    40,
+    scaled(8, 40),
     fc.property(fc.array(frame, { minLength: 1, maxLength: 80, size: 'max' }), (frames) => {
       const siege = new Siege('siege')
       mustSpeakProtocol(say(siege, frames, () => siege.stranger('node', asNode)))
@@ -99,7 +100,7 @@ test.each<[of: string, frames: number, lie: () => fc.Arbitrary<Recorded>]>([
   ['times and digests', 60, () => statusLie]
 ])('the peer door: lies about %s', async (_of, maxLength, lie) => {
   await fuzz(
-    40,
+    scaled(8, 40),
     fc.property(fc.array(lie(), { minLength: 1, maxLength, size: 'max' }), (frames) => {
       const siege = new Siege('siege')
       say(siege, frames, () => siege.stranger('node', asNode))
@@ -135,7 +136,7 @@ test('both doors: hellos', async () => {
   const roles = fc.constantFrom<'client' | 'node'>('client', 'node')
   const spoils = fc.array(ofBytes, { maxLength: 2 })
   await fuzz(
-    60,
+    scaled(12, 60),
     fc.property(roles, helloLie, spoils, (role, lie, changes) => {
       const siege = new Siege('siege')
       const own = role === 'client' ? { client: true, nodeId: '' } : {}

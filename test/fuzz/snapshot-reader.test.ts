@@ -15,6 +15,7 @@ import { loadSavedState } from '../../src/state/meta.ts'
 import { LOCK_PREFIX, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../src/state/row-keys.ts'
 import { StateMachine } from '../../src/state/state-machine.ts'
 import type { SnapshotWriter } from '../../src/storage/write-back-cache.ts'
+import { scaled } from '../scale.ts'
 import { MapTable } from '../unit/state/fixture.ts'
 import { forgedState } from './forged-state.ts'
 import { fuzz, isReplay } from './fuzz.ts'
@@ -40,7 +41,7 @@ function attempt<T>(read: () => T): T | undefined {
 
 test('pages: any bytes are entries or Malformed', async () => {
   await fuzz(
-    1_500,
+    scaled(300, 1_500),
     fc.property(fc.oneof(spoiledPage, fc.uint8Array()), (bytes) => {
       const entries = attempt(() => decodeStatePage(bytes))
       if (entries === undefined) return
@@ -170,7 +171,7 @@ test('a table: any records are whole or Malformed', async () => {
     fc.uint8Array({ maxLength: 60 })
   )
   await fuzz(
-    1_500,
+    scaled(300, 1_500),
     fc.property(fc.oneof(forgedState, fc.array(entry, { maxLength: 5 })), (entries) => {
       attempt(() => {
         const check = new IntegrityCheck()

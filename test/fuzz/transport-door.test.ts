@@ -22,6 +22,7 @@ import { RENEWAL_PROTOCOL } from '../../src/transport/link-renewal.ts'
 import { PROTOCOL } from '../../src/transport/links.ts'
 import { type Libp2pStage, libp2pStage, until } from '../contract/libp2p-stage.ts'
 import { Recorder } from '../contract/transport-harness.ts'
+import { scaled } from '../scale.ts'
 
 /**
  * A raw libp2p peer, let in by its handshake, that says whatever it likes on our streams. However
@@ -333,7 +334,7 @@ test('frames that yamux cannot read, or did not expect', async () => {
       for (const connection of stranger.getConnections()) connection.abort(new Error('enough'))
       await until(() => node.links.size === 1, 'the down')
     }),
-    { numRuns: 25, seed: 14 }
+    { numRuns: scaled(6, 25), seed: 14 }
   )
 })
 

@@ -10,8 +10,9 @@ import {
   encodeReply,
   encodeRequest
 } from '../../src/protocol/request.ts'
+import { scaled } from '../scale.ts'
 
-const RUNS = { numRuns: 5_000 }
+const RUNS = { numRuns: scaled(1_000, 5_000) }
 
 /** Runs `decode` on hostile input: it may refuse it, and do nothing else. */
 function survives(decode: () => unknown): void {

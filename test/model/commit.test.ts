@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { IS_LONG, scaled } from '../scale.ts'
 import { commitModel } from './commit.ts'
 import { RULES, type Rules, type Weather } from './commit-state.ts'
 import { type Explored, explore } from './explore.ts'
@@ -7,8 +8,8 @@ import { type Explored, explore } from './explore.ts'
 // without it. Method: all states it can reach, with each rule and without, under the weather that
 // shows what it is for.
 
-const run = (weather: Weather, without: Partial<Rules> = {}): Explored =>
-  explore(commitModel({ ...RULES, ...without }, weather))
+const run = (weather: Weather, without: Partial<Rules> = {}, stopAt?: string): Explored =>
+  explore(commitModel({ ...RULES, ...without }, weather), { stopAt })
 
 const ALONE: Weather = { others: 1 }
 const LEADERS: Weather = { others: 1, secondLeader: true }
@@ -17,14 +18,18 @@ const LATE: Weather = { others: 1, secondLeader: true, evictions: true }
 const REPEAT: Weather = { others: 1, repeat: true, patient: true }
 const REPEAT_IDLE: Weather = { ...REPEAT, idleAnchor: true }
 const REPEAT_LEADERS: Weather = { ...REPEAT_IDLE, secondLeader: true }
-const WORST: Weather = { ...LATE, refusals: true, full: true }
+const WORST: Weather = { ...LATE, refusals: IS_LONG, full: IS_LONG }
+const REPEAT_EVICTIONS: Weather = { ...REPEAT, evictions: true }
+/** Searched exhaustively only by `npm run test:long`. */
+const LARGE = [REPEAT_LEADERS, REPEAT_EVICTIONS]
 
 const WHOLE: readonly (readonly [string, Weather, readonly string[]])[] = [
   ['one coordinator', ALONE, ['told committed', 'told aborted', 'a tombstone', 'forgotten']],
   ['two leaders', LEADERS, ['the second leader', 'committed, and nobody knows']],
   ['a reader beside them', { ...LEADERS, reader: true }, ['read after the answer', 'absent']],
+  ['failed checks and full tables', { ...ALONE, refusals: true, full: true }, ['forgotten']],
   ['three groups', { others: 2 }, ['told committed', 'forgotten']],
-  ['the next try', { others: 1, again: true, evictions: true }, ['the second committed']],
+  ['the next try', { others: 1, again: true, evictions: IS_LONG }, ['the second committed']],
   [
     'a repeat through another node',
     REPEAT_LEADERS,
@@ -32,11 +37,12 @@ const WHOLE: readonly (readonly [string, Weather, readonly string[]])[] = [
   ],
   ['a repeat, its anchor without work', REPEAT_IDLE, ['a repeat is told']],
   ['a repeat, and its key is forgotten', { ...REPEAT, forgets: true }, ['the key is forgotten']],
-  ['a repeat, and sessions are', { ...REPEAT, evictions: true }, ['a repeat is told']],
+  ['a repeat, and sessions are', REPEAT_EVICTIONS, ['a repeat is told']],
   ['all at once', WORST, ['a late copy', 'committed, and nobody knows', 'the second leader']]
 ]
 
 for (const [name, weather, marks] of WHOLE) {
+  if (!IS_LONG && LARGE.includes(weather)) continue
   test(`all or nothing, and never unknown for ever: ${name}`, () => {
     const explored = run(weather)
     expect([...explored.found]).toEqual([])
@@ -72,7 +78,7 @@ const WITHOUT: readonly (readonly [Partial<Rules>, Weather, string])[] = [
 
 for (const [without, weather, what] of WITHOUT) {
   test(`without ${Object.keys(without).join(' and ')}: ${what}`, () => {
-    expect([...run(weather, without).found.keys()]).toContain(what)
+    expect([...run(weather, without, what).found.keys()]).toContain(what)
   })
 }
 
@@ -85,7 +91,7 @@ const SPARE: Partial<Rules> = {
 }
 
 test('without all spare rules nothing goes wrong', () => {
-  expect([...run(LATE, SPARE).found]).toEqual([])
+  expect([...run(scaled(EVICTIONS, LATE), SPARE).found]).toEqual([])
 })
 
 test('every rule is left out once', () => {
@@ -99,7 +105,8 @@ test('what is wrong comes with a shortest way there', () => {
     'prepare 0 1'
   ])
   // Who is told "aborted" by a tombstone that was left long after all of it was forgotten.
-  expect(run(LATE, { tombstoneFits: false }).found.get('told aborted, and committed')).toEqual([
+  const violation = 'told aborted, and committed'
+  expect(run(LATE, { tombstoneFits: false }, violation).found.get(violation)).toEqual([
     'begin 0',
     'time-out 0',
     'begin 1',
@@ -117,5 +124,7 @@ test('what is wrong comes with a shortest way there', () => {
 })
 
 test('a search that cannot be finished proves nothing', () => {
-  expect(() => explore(commitModel(RULES, ALONE), 100)).toThrow('more than 100 states')
+  expect(() => explore(commitModel(RULES, ALONE), { statesMax: 100 })).toThrow(
+    'more than 100 states'
+  )
 })

@@ -19,6 +19,12 @@ export interface Explored {
   readonly marks: ReadonlyMap<string, number>
 }
 
+interface ExploreOptions {
+  readonly statesMax?: number
+  /** Ends the search as soon as this violation is found. */
+  readonly stopAt?: string | undefined
+}
+
 interface Way {
   readonly from: string | undefined
   readonly label: string
@@ -28,7 +34,10 @@ interface Way {
  * Every state that can be reached, breadth first, so that the way to what is wrong is a shortest
  * one. Throws beyond `statesMax`: a search that was not finished proves nothing.
  */
-export function explore<State>(model: Model<State>, statesMax = 2_000_000): Explored {
+export function explore<State>(
+  model: Model<State>,
+  { statesMax = 2_000_000, stopAt }: ExploreOptions = {}
+): Explored {
   const ways = new Map<string, Way>()
   const found = new Map<string, readonly string[]>()
   const marks = new Map<string, number>()
@@ -46,7 +55,10 @@ export function explore<State>(model: Model<State>, statesMax = 2_000_000): Expl
   while (layer.length > 0) {
     const next: [string, State][] = []
     for (const [from, state] of layer) {
-      model.steps(state, (label, after) => reach(after, { from, label }, next))
+      if (stopAt !== undefined && found.has(stopAt)) return { states: ways.size, found, marks }
+      model.steps(state, (label, after) => {
+        if (after !== state) reach(after, { from, label }, next)
+      })
     }
     layer = next
   }

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { IS_LONG } from '../scale.ts'
 import { type Explored, explore } from './explore.ts'
 import { IsolationModel } from './isolation.ts'
 import { type Key, type Plan, RULES, type Rules } from './isolation-state.ts'
@@ -25,15 +26,21 @@ interface Story {
   readonly together?: string
   /** Not all of them can commit. */
   readonly most?: number
+  /** Searched only by `npm run test:long`. */
+  readonly isLarge?: boolean
 }
 
-function run({ plans, absent = '', together = '' }: Story, without: Partial<Rules> = {}): Explored {
+function run(
+  { plans, absent = '', together = '' }: Story,
+  without: Partial<Rules> = {},
+  stopAt?: string
+): Explored {
   const world = {
     plans: plans.split(' ').map(plan),
     absent: [...absent] as Key[],
     together: [...together] as Key[]
   }
-  return explore(new IsolationModel({ ...RULES, ...without }, world))
+  return explore(new IsolationModel({ ...RULES, ...without }, world), { stopAt })
 }
 
 const SKEW = { name: 'write skew', plans: 'x>y y>x' }
@@ -61,18 +68,19 @@ const WHOLE: readonly Story[] = [
   AGAIN,
   EXPIRY,
   { name: 'write skew beside a snapshot', plans: 'x>y y>x xy' },
-  { name: 'writers of both keys beside a snapshot', plans: 'xy>xy x>xy yx' },
+  { name: 'writers of both keys beside a snapshot', plans: 'xy>xy x>xy yx', isLarge: true },
   { name: 'keys that come and go', plans: '!>x !-x >xy xy', absent: 'xy' },
   { name: 'swaps in one group', plans: 'xy >x-y >y-x', absent: 'x', together: 'xy' },
-  { name: 'swaps beside a plain write', plans: 'xy >x-y >y-x !>x', absent: 'x' },
+  { name: 'swaps beside a plain write', plans: 'xy >x-y >y-x !>x', absent: 'x', isLarge: true },
   { name: 'two keys of one group', plans: 'x>y yz>x xz', together: 'yz' },
   { name: 'a ring of three', plans: 'x>y y>z z>x' },
-  { name: 'three keys in a snapshot', plans: 'xyz >xy >yz' },
+  { name: 'three keys in a snapshot', plans: 'xyz >xy >yz', isLarge: true },
   { name: 'three keys and a plain write', plans: 'xyz >xyz !>y' },
-  { name: 'write skew of three', plans: 'xyz>x xyz>y xyz>z', most: 3 }
+  { name: 'write skew of three', plans: 'xyz>x xyz>y xyz>z', most: 3, isLarge: true }
 ]
 
 for (const story of WHOLE) {
+  if (!IS_LONG && story.isLarge) continue
   const { name, plans, most = plans.split(' ').length } = story
   test(`strictly serializable: ${name}`, () => {
     const explored = run(story)
@@ -107,7 +115,7 @@ const WITHOUT: readonly (readonly [Story, Partial<Rules>, string])[] = [
 
 for (const [story, without, what] of WITHOUT) {
   test(`without ${Object.keys(without).join(' and ')}, ${story.name}: ${what}`, () => {
-    expect([...run(story, without).found.keys()]).toContain(what)
+    expect([...run(story, without, what).found.keys()]).toContain(what)
   })
 }
 

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../src/platform/random.ts'
+import { scaled } from '../../scale.ts'
 import { checkBank } from './bank.ts'
 import { explain, type Move } from './bank-explanation.ts'
 import { correctBank } from './generated-bank.ts'
@@ -23,7 +24,7 @@ test.each(GOOD_BANKS)('innocent: $name', ({ history }) => {
 
 test('accuses no bank that is correct by construction', () => {
   const count = { ok: 0, failed: 0, unknown: 0 }
-  for (let seed = 0; seed < 10_000; seed++) {
+  for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`bank-${seed}`)
     const { bank, history } = correctBank(random, {
       accounts: 2 + random.below(6),
@@ -35,8 +36,8 @@ test('accuses no bank that is correct by construction', () => {
     expect(checkBank(history, bank), `seed ${seed}`).toEqual([])
     for (const { outcome } of history) count[outcome]++
   }
-  expect(count.ok).toBeGreaterThan(100_000)
-  expect(Math.min(count.failed, count.unknown)).toBeGreaterThan(20_000)
+  expect(count.ok).toBeGreaterThan(scaled(5_000, 100_000))
+  expect(Math.min(count.failed, count.unknown)).toBeGreaterThan(scaled(1_000, 20_000))
 })
 
 const ONE = { count: 1, amountMax: 3 }

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
+import { scaled } from '../../scale.ts'
 import { checkCounter, type Increment } from './counter.ts'
 
 // Goal: the counter check names every count lost, doubled or shared, and no correct life of a
@@ -35,7 +36,7 @@ test.each(BAD)('finds: %s', (_name, increments, final) => {
 })
 
 test('accuses no counter that counted right', () => {
-  for (let seed = 0; seed < 10_000; seed++) {
+  for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`counter-${seed}`)
     const increments: Increment[] = []
     let value = 0

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../src/platform/random.ts'
+import { scaled } from '../../scale.ts'
 import { checkExpiry, type Mortal, type MortalRead } from './expiry.ts'
 
 // Goal: the check of keys with a ttl finds each kind of breach, and allows whatever clocks, lags
@@ -85,7 +86,7 @@ function correct(random: Random): { mortals: Mortal[]; reads: MortalRead[] } {
 }
 
 test('accuses no store in which each key ends once', () => {
-  for (let seed = 0; seed < 10_000; seed++) {
+  for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const { mortals, reads } = correct(seededRandom(`expiry-${seed}`))
     const wrong = checkExpiry(mortals, reads, true)
     expect(wrong, `seed ${seed}`).toEqual([])

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
+import { scaled } from '../../scale.ts'
 import { correctHistory, type Shape } from './generated.ts'
 import { checkLinearizable, type Operation } from './linearizable.ts'
 import { parseHistory } from './notation.ts'
@@ -59,7 +60,7 @@ test('accuses no history of a correct store', () => {
     { clients: 8, operations: 120, unknownPercent: 5, failedPercent: 5 },
     { clients: 5, operations: 200, unknownPercent: 8, failedPercent: 5 }
   ]
-  for (let seed = 0; seed < 10_000; seed++) {
+  for (let seed = 0; seed < scaled(200, 10_000); seed++) {
     const shape = shapes[seed % shapes.length] ?? SMALL
     const history = correctHistory(seededRandom(`correct-${seed}`), shape)
     const verdict = checkLinearizable(history)
@@ -69,7 +70,7 @@ test('accuses no history of a correct store', () => {
 
 test('agrees with trying every order, on small histories good and bad', () => {
   const verdicts = new Map<string, number>()
-  for (let seed = 0; seed < 8_000; seed++) {
+  for (let seed = 0; seed < scaled(1_600, 8_000); seed++) {
     const random = seededRandom(`small-${seed}`)
     const unknownPercent = random.below(70)
     const shape = { clients: 4, operations: 7, unknownPercent, failedPercent: 5 }
@@ -80,8 +81,8 @@ test('agrees with trying every order, on small histories good and bad', () => {
     expect(verdict, `seed ${seed}`).toBe(everyOrder(mixed) ? 'linearizable' : 'violation')
     verdicts.set(verdict, (verdicts.get(verdict) ?? 0) + 1)
   }
-  expect(verdicts.get('linearizable')).toBeGreaterThan(500)
-  expect(verdicts.get('violation')).toBeGreaterThan(500)
+  expect(verdicts.get('linearizable')).toBeGreaterThan(scaled(100, 500))
+  expect(verdicts.get('violation')).toBeGreaterThan(scaled(100, 500))
 })
 
 function exchanged(history: readonly Operation[], at: number): Operation[] {

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
+import { scaled } from '../../scale.ts'
 import { dependencies } from './dependency-graph.ts'
 import { generateTransactions } from './generated-transactions.ts'
 import { checkListAppend } from './list-append.ts'
@@ -27,7 +28,7 @@ test.each(GOOD_TRANSACTIONS)('innocent: $name', ({ history }) => {
 
 test('accuses no store that is strictly serializable by construction', () => {
   const count = { ok: 0, failed: 0, unknown: 0 }
-  for (let seed = 0; seed < 10_000; seed++) {
+  for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`transactions-${seed}`)
     const history = generateTransactions(random, {
       clients: 1 + random.below(8),
@@ -41,8 +42,8 @@ test('accuses no store that is strictly serializable by construction', () => {
     expect(checkListAppend(history), `seed ${seed}`).toEqual([])
     for (const { outcome } of history) count[outcome]++
   }
-  expect(count.ok).toBeGreaterThan(100_000)
-  expect(Math.min(count.failed, count.unknown)).toBeGreaterThan(20_000)
+  expect(count.ok).toBeGreaterThan(scaled(5_000, 100_000))
+  expect(Math.min(count.failed, count.unknown)).toBeGreaterThan(scaled(1_000, 20_000))
 })
 
 test('accuses just the histories that no order explains', () => {
@@ -94,8 +95,8 @@ test.each([
 test('finds the one fault among 100,000 transactions, by a graph that grows as they do', () => {
   const history = generateTransactions(seededRandom('long'), {
     clients: 50,
-    transactions: 100_000,
-    keys: 10_000,
+    transactions: scaled(4_000, 100_000),
+    keys: scaled(400, 10_000),
     stepsMax: 5,
     unknownPercent: 5,
     failedPercent: 5,
@@ -106,13 +107,13 @@ test('finds the one fault among 100,000 transactions, by a graph that grows as t
   const graph = dependencies(history, happened, byKey.values())
   expect(graph.from.length).toBeLessThan(4 * steps)
 
-  const middle = history[50_000]?.called ?? 0
+  const middle = history[history.length / 2]?.called ?? 0
   const skew = parseTransactions('a 0-9 x[] y+1\n b 0-9 y[] x+2').map((one) => ({
     ...one,
     called: middle,
     returned: middle + 1
   }))
-  expect(named(history.toSpliced(50_000, 0, ...skew))).toEqual(['G2-item, write skew'])
+  expect(named(history.toSpliced(history.length / 2, 0, ...skew))).toEqual(['G2-item, write skew'])
 })
 
 test('the shortest cycle is told of, in whatever order they stand', () => {

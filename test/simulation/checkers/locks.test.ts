@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../src/platform/random.ts'
+import { scaled } from '../../scale.ts'
 import { type Append, checkGuarded, checkTenures, type Tenure } from './locks.ts'
 
 // Goal: the checks of locks find each kind of breach, and accuse no lock that is one. Planted
@@ -116,7 +117,7 @@ function correct(random: Random): Tenure[] {
 }
 
 test('accuses no lock that has one holder at a time', () => {
-  for (let seed = 0; seed < 10_000; seed++) {
+  for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     expect(checkTenures(correct(seededRandom(`locks-${seed}`))), `seed ${seed}`).toEqual([])
   }
 })

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
+import { scaled } from '../../scale.ts'
 import { correctNearReads } from './generated-near-reads.ts'
 import { checkLinearizable } from './linearizable.ts'
 import { checkNearReads, type Seen } from './near-reads.ts'
@@ -107,7 +108,7 @@ test('claims that rest on wall clocks are passed over where clocks jump', () => 
 
 test('accuses no replicas that lag within what they promise', () => {
   let near = 0
-  for (let seed = 0; seed < 10_000; seed++) {
+  for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`near-${seed}`)
     const history = correctNearReads(random, 1 + random.below(5), 10 + random.below(30))
     expect(checkNearReads(history), `seed ${seed}`).toEqual([])
@@ -115,5 +116,5 @@ test('accuses no replicas that lag within what they promise', () => {
     expect(checkLinearizable(strong).type, `seed ${seed}`).toBe('linearizable')
     near += history.length - strong.length
   }
-  expect(near).toBeGreaterThan(20_000)
+  expect(near).toBeGreaterThan(scaled(1_000, 20_000))
 })

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
+import { scaled } from '../../scale.ts'
 import { correctSet } from './generated-sets.ts'
 import { BAD_SETS, GOOD_SETS, parseSet } from './planted-sets.ts'
 import { checkSet, type SetVerdict, wrongOf } from './set.ts'
@@ -35,7 +36,7 @@ test('says which elements nobody looked for since', () => {
 
 test('accuses no set that kept all, and finds one read spoiled', () => {
   let spoiled = 0
-  for (let seed = 0; seed < 10_000; seed++) {
+  for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`set-${seed}`)
     const kind = seed % 2 === 0 ? 'keys' : 'list'
     const shape = {
@@ -60,5 +61,5 @@ test('accuses no set that kept all, and finds one read spoiled', () => {
     expect([...wrong.lost, ...wrong.stale].join(), `seed ${seed}`).toContain(gone)
     spoiled++
   }
-  expect(spoiled).toBeGreaterThan(3_000)
+  expect(spoiled).toBeGreaterThan(scaled(150, 3_000))
 })

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
+import { scaled } from '../../scale.ts'
 import { checkWatch, type SeenChange, type Shown } from './watch.ts'
 
 // Goal: the check of watches accuses each way to break a promise by its name, and no watch that was
@@ -68,7 +69,7 @@ test('finds revisions of a key that do not rise', () => {
 })
 
 test('accuses no right watch, and finds one that is spoiled', () => {
-  for (let seed = 0; seed < 5_000; seed++) {
+  for (let seed = 0; seed < scaled(500, 5_000); seed++) {
     const random = seededRandom(`watch-${seed}`)
     const all: SeenChange[] = []
     let position = 0
