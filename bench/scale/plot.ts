@@ -1,10 +1,20 @@
 import { parse, View } from 'vega'
 import { compile } from 'vega-lite'
-import type { Line } from './run.ts'
+import type { Traffic } from './large-cluster.ts'
 
 const INK = '#717984'
 const GRID = '#71798440'
 const COLOURS = ['#1a7f8e', '#b8691a']
+
+export interface Line {
+  readonly nodes: number
+  readonly partitions: number
+  /** Virtual ms until every partition had a leader. */
+  readonly formedMs: number
+  /** Per node and second. */
+  readonly idle: Traffic
+  readonly loaded: Traffic
+}
 
 /** How the traffic of one node grows with the cluster, as SVG. */
 export async function plot(lines: readonly Line[]): Promise<string> {

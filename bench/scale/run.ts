@@ -7,7 +7,7 @@ import { loadHash } from '../../src/protocol/partitioning.ts'
 import { digits, rounded } from '../rig/figures.ts'
 import { commitOf } from '../rig/machine.ts'
 import { LargeCluster, type Traffic } from './large-cluster.ts'
-import { plot } from './plot.ts'
+import { type Line, plot } from './plot.ts'
 
 await loadHash()
 
@@ -29,16 +29,6 @@ const { values } = parseArgs({
     help: { type: 'boolean', default: false }
   }
 })
-
-export interface Line {
-  readonly nodes: number
-  readonly partitions: number
-  /** Virtual ms until every partition had a leader. */
-  readonly formedMs: number
-  /** Per node and second. */
-  readonly idle: Traffic
-  readonly loaded: Traffic
-}
 
 if (values.help) console.log(HELP)
 else await main()
