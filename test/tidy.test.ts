@@ -103,8 +103,7 @@ test('no link between pages is broken', () => {
 })
 
 test('the index links to every page', () => {
-  const obsolete = /^(tour|keyspace|raft|evidence|style)\.md$/
-  const names = readdirSync('docs').filter((name) => !obsolete.test(name))
+  const names = readdirSync('docs')
   expect(unlistedPages(names, readFileSync('docs/README.md', 'utf8'))).toEqual([])
 })
 

@@ -21,7 +21,7 @@ export function figuresTable(results: Results): string {
 
 const CPU_HEAD = ['CPU us/op', 'nodes + generator', 'failed']
 
-export function row(one: Figures): string[] {
+function row(one: Figures): string[] {
   const { api, load, inFlight, refused, perSecond, ms, cpuMicros, failed } = one
   const what = [apiName(api), load, String(inFlight)]
   if (refused !== null) return [...what, 'not supported', ...Array<string>(7).fill('')]

@@ -10,7 +10,7 @@ export interface BesidePuts {
   readonly puts: Figures
 }
 
-export const HEAD = [
+const HEAD = [
   ...['API', 'load', 'in flight', 'ops/s', 'put', 'ratio'],
   ...['p50 ms', 'put', 'ratio', 'log sync p50', 'mean']
 ]
@@ -37,7 +37,7 @@ export function transactionsTable(results: Results): string {
   return table.toString()
 }
 
-export function besideRow({ transactions, puts }: BesidePuts): string[] {
+function besideRow({ transactions, puts }: BesidePuts): string[] {
   const { api, load, inFlight, perSecond, ms, logSyncs } = transactions
   const syncs = logSyncs === null ? ['-', '-'] : [logSyncs.p50Ms, logSyncs.meanMs].map(digits)
   return [

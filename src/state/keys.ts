@@ -75,7 +75,10 @@ interface Content {
 
 /** A change of one key. Listeners may keep its arrays, which are never modified. */
 export interface KeyChange {
-  /** The command's counter value. It is equal on all replicas, so a watch can resume on any. */
+  /**
+   * The command's counter value. It is equal on all replicas, so a watch can resume on any.
+   * Revisions are not in apply order, because a transaction takes its revision when it prepares.
+   */
   readonly position: number
   readonly rowKey: Uint8Array
   /** The encoded new record, or undefined if the key was deleted or has expired. */

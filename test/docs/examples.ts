@@ -12,8 +12,6 @@ import type { Page } from '../tidy/pages.ts'
 /** The blocks that examples.long.test.ts runs. */
 export const SCENARIOS = ['dev', 'three-machines', 'form', 'add', 'change', 'recover'] as const
 
-/** Pages whose code blocks have no info strings yet. */
-const UNCHECKED = /architecture|-format|testing|performance|tour|keyspace|raft|evidence|style/
 const FENCE = /^([ \t]*)(```+|~~~+)([^\n]*)\n(.*?)^[ \t]*\2$/gms
 
 export interface Example {
@@ -34,8 +32,8 @@ export interface Command {
 
 /** README.md comes first, because its output is that of an empty cluster. */
 export function readManual(): Page[] {
-  const names = readdirSync('docs').filter((name) => name.endsWith('.md') && !UNCHECKED.test(name))
-  const paths = ['README.md', ...names.sort().map((name) => `docs/${name}`)]
+  const names = readdirSync('docs').filter((name) => name.endsWith('.md'))
+  const paths = ['README.md', 'CONTRIBUTING.md', ...names.sort().map((name) => `docs/${name}`)]
   return paths.map((path) => ({ path, text: readFileSync(path, 'utf8') }))
 }
 

@@ -55,6 +55,11 @@ test('the scripts and files that the manual names exist', () => {
   expect(new Set(findAll(/keymesh-([\d.]+)\.tgz/g))).toEqual(new Set([version]))
 })
 
+test('the source files that the manual names exist', () => {
+  const paths = findAll(/`([\w-]+\/[\w./-]+\.ts)`/g)
+  expect(paths.filter((path) => !existsSync(path) && !existsSync(`src/${path}`))).toEqual([])
+})
+
 test('the documented log messages exist', () => {
   const source = filesUnder('src')
     .map((path) => readFileSync(path, 'utf8'))
