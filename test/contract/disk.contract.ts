@@ -61,14 +61,14 @@ export function diskContract(open: () => DiskHarness): void {
     const { disk, wait } = open()
     const file = disk.open('a')
     file.append(utf8('first'))
-    let inside = true
+    let isInCall = true
     const fault = await wait<Fault>((done) => {
       file.sync((result) => {
-        expect(inside).toBe(false)
+        expect(isInCall).toBe(false)
         done(result)
       })
       file.append(utf8(' second'))
-      inside = false
+      isInCall = false
     })
     expect(fault).toBeUndefined()
     expect(text(disk, 'a')).toBe('first second')

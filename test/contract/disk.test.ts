@@ -24,18 +24,18 @@ describe('real files', () => {
 
 describe('simulated disk', () => {
   diskContract((): DiskHarness => {
-    const world = new Simulator('disk contract')
-    const disk = new SimulatedDisk(world, 'a')
-    disk.attach(world.spawn('first'))
+    const sim = new Simulator('disk contract')
+    const disk = new SimulatedDisk(sim, 'a')
+    disk.attach(sim.spawn('first'))
     return {
       disk,
       wait: (start) =>
         new Promise((resolve) => {
           start(resolve)
-          world.runUntil(world.now + 1000)
+          sim.runUntil(sim.now + 1000)
         }),
       reopen: () => {
-        disk.attach(world.spawn('second'))
+        disk.attach(sim.spawn('second'))
         return disk
       }
     }

@@ -6,16 +6,16 @@ import {
 } from '../../src/transport/libp2p.ts'
 import { generateIdentity, peerIdOf } from '../../src/transport/libp2p-host.ts'
 import type { Transport } from '../../src/transport/transport.ts'
-import type { TransportStage } from './transport-harness.ts'
+import type { TransportFixture } from './transport-harness.ts'
 
-const PATIENCE_MS = 15_000
+const TIMEOUT_MS = 15_000
 const POLL_MS = 2
 
 /** Resolves once `holds`; rejects with `what` after a time that only a hang explains. */
-export async function until(holds: () => boolean, what: string): Promise<void> {
-  const end = performance.now() + PATIENCE_MS
-  while (!holds()) {
-    if (performance.now() > end) throw new Error(`never came: ${what}`)
+export async function until(condition: () => boolean, description: string): Promise<void> {
+  const end = performance.now() + TIMEOUT_MS
+  while (!condition()) {
+    if (performance.now() > end) throw new Error(`never came: ${description}`)
     await new Promise((resolve) => setTimeout(resolve, POLL_MS))
   }
 }
@@ -30,12 +30,12 @@ export async function freePort(): Promise<number> {
   return address.port
 }
 
-export interface Libp2pStage extends TransportStage {
+export interface Libp2pFixture extends TransportFixture {
   openWith(options: Partial<Libp2pTransportOptions>): Promise<Libp2pTransport>
 }
 
 /** Transports on loopback sockets, all stopped at `close`. */
-export async function libp2pStage(): Promise<Libp2pStage> {
+export async function libp2pFixture(): Promise<Libp2pFixture> {
   const open: Transport[] = []
   const identities = new Map<string, Uint8Array>()
   const deadAddress = `/ip4/127.0.0.1/tcp/${await freePort()}`

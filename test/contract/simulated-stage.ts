@@ -1,46 +1,46 @@
 import { SimulatedNetwork } from '../../src/simulation/network.ts'
 import { type Process, Simulator } from '../../src/simulation/simulator.ts'
 import type { PeerId, Transport } from '../../src/transport/transport.ts'
-import type { TransportStage } from './transport-harness.ts'
+import type { TransportFixture } from './transport-harness.ts'
 
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 
-export interface SimulatedStage extends TransportStage {
-  readonly world: Simulator
+export interface SimulatedFixture extends TransportFixture {
+  readonly sim: Simulator
   readonly network: SimulatedNetwork
-  lifeOf(peer: PeerId): Process
+  processOf(peer: PeerId): Process
 }
 
 /** Transports on a simulated network, in the virtual time of `seed`. */
-export function simulatedStage(seed: string): SimulatedStage {
-  const world = new Simulator(seed)
-  const network = new SimulatedNetwork(world)
-  const lives = new Map<PeerId, Process>()
+export function simulatedFixture(seed: string): SimulatedFixture {
+  const sim = new Simulator(seed)
+  const network = new SimulatedNetwork(sim)
+  const processes = new Map<PeerId, Process>()
   let opened = 0
   const open = (role: 'node' | 'client', self?: PeerId): Promise<Transport> => {
     const number = ++opened
     const peer = self ?? `peer${number}`
-    const life = world.spawn(`${peer} life ${number}`)
-    lives.set(peer, life)
+    const process = sim.spawn(`${peer} life ${number}`)
+    processes.set(peer, process)
     const host = Number.parseInt(peer.slice('peer'.length), 10)
     const address = role === 'node' ? `/ip4/10.0.0.${host}/tcp/7101` : ''
-    return Promise.resolve(network.endpoint(life, peer, role, address))
+    return Promise.resolve(network.endpoint(process, peer, role, address))
   }
   return {
-    world,
+    sim,
     network,
     open,
-    lifeOf: (peer) => {
-      const life = lives.get(peer)
-      if (life === undefined) throw new Error(`nobody is called ${peer}`)
-      return life
+    processOf: (peer) => {
+      const process = processes.get(peer)
+      if (process === undefined) throw new Error(`nobody is called ${peer}`)
+      return process
     },
-    until: (holds, what) =>
-      world.runWhile(world.now + PATIENCE_MS, holds)
+    until: (condition, description) =>
+      sim.runWhile(sim.now + TIMEOUT_MS, condition)
         ? Promise.resolve()
-        : Promise.reject(new Error(`never came: ${what}`)),
-    settle: () => Promise.resolve(world.runUntil(world.now + 10_000)),
+        : Promise.reject(new Error(`never came: ${description}`)),
+    settle: () => Promise.resolve(sim.runUntil(sim.now + 10_000)),
     deadAddress: '/ip4/10.0.0.99/tcp/7101',
-    close: () => Promise.resolve(world.runUntil(world.now + 10_000))
+    close: () => Promise.resolve(sim.runUntil(sim.now + 10_000))
   }
 }

@@ -25,12 +25,12 @@ import { scaled } from '../scale.ts'
 const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-damage-'))
 afterAll(() => fs.rmSync(root, { recursive: true }))
 let directories = 0
-const fresh = (): string => path.join(root, String(directories++))
+const newDirectory = (): string => path.join(root, String(directories++))
 
 const ALL = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff, 0xff) }
 const close = (store: StateStore): Promise<void> => new Promise((done) => store.close(done))
 
-function written(store: StateStore, batch: readonly StateWrite[]): Promise<void> {
+function writeBatch(store: StateStore, batch: readonly StateWrite[]): Promise<void> {
   return new Promise((resolve, reject) => {
     store.write(batch, (fault) => (fault === undefined ? resolve() : reject(fault)))
   })
@@ -72,7 +72,7 @@ const logsOf = (directory: string): string[] =>
     .map((name) => path.join(directory, name))
 
 /** Which of `count` batches a store still shows. */
-function found(store: StateStore, count: number): number[] {
+function presentBatches(store: StateStore, count: number): number[] {
   const numbers = Array.from({ length: count }, (_, i) => i)
   return numbers.filter((number) => store.get(utf8(`batch ${number}`)) !== undefined)
 }
@@ -82,22 +82,22 @@ test('a damaged log loses the batches that the model says, without a word', asyn
     const random = seededRandom(`wal ${seed}`)
     const batches = Array.from({ length: 5 + random.below(60) }, (_, i) => batchOf(i, random))
     const sizes = batches.map(batchBytes)
-    const original = fresh()
+    const original = newDirectory()
     const store = await openLevel(original)
-    for (const batch of batches) await written(store, batch)
+    for (const batch of batches) await writeBatch(store, batch)
     const [log = ''] = logsOf(original)
     expect(fs.statSync(log).size).toBe(walBytes(sizes))
     for (let round = 0; round < 6; round++) {
-      const copy = fresh()
+      const copy = newDirectory()
       fs.cpSync(original, copy, { recursive: true })
       const damage = damageOf(walBytes(sizes), random)
       damageFile(path.join(copy, path.basename(log)), damage, random)
       const opened = await openLevel(copy)
       const expected = survivingBatches(sizes, damage)
-      expect(found(opened, batches.length), `${seed}: ${JSON.stringify(damage)}`).toEqual(expected)
+      expect(presentBatches(opened, batches.length), `${seed}: ${JSON.stringify(damage)}`).toEqual(expected)
       const last = expected.findLast((number) => batches[number]?.[1]?.key.length === 4)
-      const shown = opened.get(utf8('last'))
-      expect(shown).toEqual(last === undefined ? undefined : utf8(String(last)))
+      const lastValue = opened.get(utf8('last'))
+      expect(lastValue).toEqual(last === undefined ? undefined : utf8(String(last)))
       await close(opened)
     }
     await close(store)
@@ -112,7 +112,7 @@ function manifestBytes(directory: string): number {
 
 /** Undefined: a file went while it was copied, as the older log does once it is a table. */
 function copyOf(directory: string): string | undefined {
-  const copy = fresh()
+  const copy = newDirectory()
   try {
     fs.cpSync(directory, copy, { recursive: true })
     return copy
@@ -125,14 +125,14 @@ function copyOf(directory: string): string | undefined {
 /** A copy of a running store with two logs, and the batches in the older one. */
 async function twoLogs(): Promise<{ copy: string; sizes: number[]; count: number }> {
   for (let tries = 0; tries < 50; tries++) {
-    const directory = fresh()
+    const directory = newDirectory()
     const level = new ClassicLevel<Uint8Array, Uint8Array>(directory, {
       keyEncoding: 'view',
       valueEncoding: 'view',
       writeBufferSize: 256 * 1024
     })
     await level.open()
-    const begun = manifestBytes(directory)
+    const initialManifestBytes = manifestBytes(directory)
     const sizes: number[] = []
     let older = 0
     for (let number = 0; logsOf(directory).length < 2 && number < 200; number++) {
@@ -148,7 +148,7 @@ async function twoLogs(): Promise<{ copy: string; sizes: number[]; count: number
     const [first, second, third] = logsOf(copy)
     const whole = first !== undefined && fs.statSync(first).size === walBytes(sizes.slice(0, older))
     // Else the older log became a table while it was copied, and the copy goes by that.
-    const isMoved = manifestBytes(copy) !== begun
+    const isMoved = manifestBytes(copy) !== initialManifestBytes
     if (whole && second !== undefined && third === undefined && !isMoved) {
       return { copy, sizes: sizes.slice(0, older), count: sizes.length }
     }
@@ -162,11 +162,11 @@ test('the tail of an older log can be missing while a newer log is kept', async 
   const length = walBytes(sizes) - 3 * BLOCK_BYTES
   damageFile(older, { type: 'cut', length }, seededRandom('two logs'))
   const opened = await openLevel(copy)
-  const kept = survivingBatches(sizes, { type: 'cut', length })
-  expect(kept.length).toBeGreaterThan(0)
-  expect(kept.length).toBeLessThan(sizes.length - 10)
+  const survivors = survivingBatches(sizes, { type: 'cut', length })
+  expect(survivors.length).toBeGreaterThan(0)
+  expect(survivors.length).toBeLessThan(sizes.length - 10)
   const newer = Array.from({ length: count - sizes.length }, (_, i) => sizes.length + i)
-  expect(found(opened, count)).toEqual([...kept, ...newer])
+  expect(presentBatches(opened, count)).toEqual([...survivors, ...newer])
   await close(opened)
 })
 
@@ -188,17 +188,17 @@ const KEYS = 300
 
 /** A store of which all is in one table. */
 async function tableOf(valueAt: (i: number) => Uint8Array): Promise<string> {
-  const directory = fresh()
+  const directory = newDirectory()
   const store = await openLevel(directory)
   for (let i = 0; i < KEYS; i++)
-    await written(store, [{ key: utf8(`key ${i}`), value: valueAt(i) }])
+    await writeBatch(store, [{ key: utf8(`key ${i}`), value: valueAt(i) }])
   await close(store)
   await close(await openLevel(directory))
   return directory
 }
 
 async function afterFlip(original: string, at: number, valueAt: (i: number) => Uint8Array) {
-  const copy = fresh()
+  const copy = newDirectory()
   fs.cpSync(original, copy, { recursive: true })
   const table = fs.readdirSync(copy).find((name) => name.endsWith('.ldb')) ?? ''
   const file = path.join(copy, table)
@@ -221,7 +221,7 @@ test('a flipped bit in a table reads as another value, as no value, or not at al
     const original = await tableOf(valueAt)
     for (let at = 0.05; at < 0.95; at += 0.1) {
       const one = await afterFlip(original, at, valueAt)
-      for (const what of one.seen) seen.add(what)
+      for (const description of one.seen) seen.add(description)
       // A block that cannot be read shows in pages as in single reads, and nothing else does.
       expect(isDiskDamage(one.all)).toBe(one.seen.has('damage'))
     }
@@ -231,15 +231,15 @@ test('a flipped bit in a table reads as another value, as no value, or not at al
 
 test('a damaged or missing file of the store is refused by name', async () => {
   const original = await tableOf((i) => seededRandom(`value ${i}`).bytes(300))
-  const spoilt: Record<string, (file: string) => void> = {
+  const corruptions: Record<string, (file: string) => void> = {
     CURRENT: (file) => fs.writeFileSync(file, 'MANIFEST,000009\n'),
     MANIFEST: (file) => fs.truncateSync(file, 20),
     '.ldb': (file) => fs.rmSync(file)
   }
-  for (const [part, spoil] of Object.entries(spoilt)) {
-    const copy = fresh()
+  for (const [part, corrupt] of Object.entries(corruptions)) {
+    const copy = newDirectory()
     fs.cpSync(original, copy, { recursive: true })
-    spoil(path.join(copy, fs.readdirSync(copy).find((name) => name.includes(part)) ?? ''))
+    corrupt(path.join(copy, fs.readdirSync(copy).find((name) => name.includes(part)) ?? ''))
     const opening = openLevel(copy)
     await expect(opening, part).rejects.toMatchObject({ isDamage: true })
     await expect(opening, part).rejects.toThrow('empty data directory')
@@ -248,25 +248,25 @@ test('a damaged or missing file of the store is refused by name', async () => {
 
 /** A simulated store, and what a damaged table of it reads as. */
 function simulated(seed: string) {
-  const world = new Simulator(seed)
-  const store = new SimulatedStore(world, 'a')
-  const attach = (life: string): void => store.attach(world.spawn(life))
+  const sim = new Simulator(seed)
+  const store = new SimulatedStore(sim, 'a')
+  const attach = (name: string): void => store.attach(sim.spawn(name))
   attach('first')
   const valueAt = (i: number): Uint8Array => seededRandom(`value ${i}`).bytes(300)
   for (let i = 0; i < KEYS; i++) {
     store.write([{ key: utf8(`key ${i}`), value: valueAt(i) }], () => {})
-    world.runUntil(world.now + 100)
+    sim.runUntil(sim.now + 100)
   }
-  return { world, store, attach, valueAt }
+  return { sim, store, attach, valueAt }
 }
 
 test('the simulated store does the same to what is in its tables', () => {
   const seen = new Set<string>()
   for (let seed = 0; seed < 40; seed++) {
-    const { world, store, attach, valueAt } = simulated(`table ${seed}`)
-    store.crash(world.random)
+    const { sim, store, attach, valueAt } = simulated(`table ${seed}`)
+    store.crash(sim.random)
     attach('second')
-    store.crash(world.random)
+    store.crash(sim.random)
     expect(store.damageTable(seededRandom(`damage ${seed}`))).toBe(true)
     try {
       attach('third')
@@ -275,9 +275,9 @@ test('the simulated store does the same to what is in its tables', () => {
       store.view().page(ALL, 10_000, (fault) => {
         all = fault
       })
-      world.runUntil(world.now + 100)
+      sim.runUntil(sim.now + 100)
       expect(isDiskDamage(all)).toBe(one.has('damage'))
-      for (const what of one) seen.add(what)
+      for (const description of one) seen.add(description)
     } catch (error) {
       if (!isDiskDamage(error)) throw error
       seen.add('refused')
@@ -288,12 +288,12 @@ test('the simulated store does the same to what is in its tables', () => {
 
 test('the simulated store loses batches of damaged logs as the model says', () => {
   const blockBytes = 1_024
-  let two = 0
+  let runsWithTwoLogs = 0
   for (let seed = 0; seed < 60; seed++) {
     const random = seededRandom(`simulated ${seed}`)
-    const world = new Simulator(`simulated ${seed}`)
-    const store = new SimulatedStore(world, 'a', { blockBytes, walBytesMax: 4_096 })
-    store.attach(world.spawn('first'))
+    const sim = new Simulator(`simulated ${seed}`)
+    const store = new SimulatedStore(sim, 'a', { blockBytes, walBytesMax: 4_096 })
+    store.attach(sim.spawn('first'))
     const batches = Array.from({ length: 1 + random.below(60) }, (_, number) => [
       { key: utf8(`batch ${number}`), value: random.bytes(1 + random.below(400)) },
       { key: utf8('last'), value: utf8(String(number)) }
@@ -303,30 +303,30 @@ test('the simulated store loses batches of damaged logs as the model says', () =
       store.write(batch, () => {
         done = true
       })
-      world.runWhile(world.now + 1_000, () => done)
+      sim.runWhile(sim.now + 1_000, () => done)
     }
     store.crash(random)
     const sizes = store.logSizes
-    if (sizes.length > 1) two++
+    if (sizes.length > 1) runsWithTwoLogs++
     const inLogs = countIn(batches.map(batchBytes), sizes, blockBytes)
     const log = random.below(sizes.length)
     const damage = damageOf(Math.max(1, sizes[log] ?? 0), random)
     store.damageLog(log, damage)
-    store.attach(world.spawn('second'))
+    store.attach(sim.spawn('second'))
     const expected: number[] = []
     let number = batches.length - inLogs.reduce((sum, count) => sum + count, 0)
     for (let before = 0; before < number; before++) expected.push(before)
     for (const [i, count] of inLogs.entries()) {
       const own = batches.slice(number, number + count).map(batchBytes)
-      const kept = i === log ? survivingBatches(own, damage, blockBytes) : own.keys()
-      for (const at of kept) expected.push(number + at)
+      const survivors = i === log ? survivingBatches(own, damage, blockBytes) : own.keys()
+      for (const at of survivors) expected.push(number + at)
       number += count
     }
-    expect(found(store, batches.length), `${seed}: ${JSON.stringify(damage)}`).toEqual(expected)
+    expect(presentBatches(store, batches.length), `${seed}: ${JSON.stringify(damage)}`).toEqual(expected)
     const last = expected.at(-1)
     expect(store.get(utf8('last'))).toEqual(last === undefined ? undefined : utf8(String(last)))
   }
-  expect(two).toBeGreaterThan(5)
+  expect(runsWithTwoLogs).toBeGreaterThan(5)
 })
 
 /** How many of the newest batches each log holds. */

@@ -55,13 +55,13 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
 
   test('done is never called inside the call', async () => {
     const harness = await open()
-    let inside = true
+    let isInCall = true
     await harness.wait((done) => {
       harness.store.write([put('a', '1')], () => {
-        expect(inside).toBe(false)
+        expect(isInCall).toBe(false)
         done(undefined)
       })
-      inside = false
+      isInCall = false
     })
   })
 
@@ -178,10 +178,10 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     const harness = await open()
     await write(harness, [put('a', '1')])
     const view = harness.store.view()
-    let told = 0
-    for (let i = 0; i < 5; i++) view.page(ALL, 100, () => told++)
+    let callbackCount = 0
+    for (let i = 0; i < 5; i++) view.page(ALL, 100, () => callbackCount++)
     await harness.reopen()
-    expect(told).toBe(0)
+    expect(callbackCount).toBe(0)
   })
 
   test('what is done is there after closing and opening', async () => {

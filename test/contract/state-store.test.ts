@@ -31,7 +31,7 @@ function manifest(directory: string): string {
   return path.join(directory, name)
 }
 
-function zeroed(directory: string, end: string): void {
+function zeroCurrentFile(directory: string, end: string): void {
   const file = path.join(directory, 'CURRENT')
   fs.writeFileSync(file, `${'\0'.repeat(15)}${end}`)
 }
@@ -87,16 +87,16 @@ describe('classic-level', () => {
     ['CURRENT cut short', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), 'MANIF')],
     ['CURRENT emptied', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), '')],
     ['CURRENT zeroed', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), zeros)],
-    ['CURRENT zeroed but for its end', (at) => zeroed(at, '\n')],
+    ['CURRENT zeroed but for its end', (at) => zeroCurrentFile(at, '\n')],
     ['CURRENT naming nothing', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), 'MANIFEST-9\n')],
     ['CURRENT a directory', (at) => asDirectory(path.join(at, 'CURRENT'))],
     ['no manifest', (at) => fs.rmSync(manifest(at))],
     ['the manifest emptied', (at) => fs.writeFileSync(manifest(at), '')],
     ['the manifest zeroed', (at) => fs.writeFileSync(manifest(at), zeros)]
-  ])('%s is told as damage, with what to do', async (_name, spoil) => {
+  ])('%s is told as damage, with what to do', async (_name, corrupt) => {
     const directory = path.join(root, String(directories++))
     await close(await openLevel(directory))
-    spoil(directory)
+    corrupt(directory)
     const error = await openLevel(directory).catch((reason: unknown) => reason)
     expect(error).toMatchObject({ name: 'DiskFault', isDamage: true })
     expect(error).toHaveProperty('message', expect.stringMatching(/empty data directory/))
@@ -118,12 +118,12 @@ describe('classic-level', () => {
     const faults: unknown[] = []
     for (let i = 0; i < 40; i++) {
       const range = { gte: Uint8Array.of(i), lt: Uint8Array.of(i + 1) }
-      const told = await new Promise((done) => view.page(range, 1, done))
-      if (told !== undefined) faults.push(told)
+      const fault = await new Promise((done) => view.page(range, 1, done))
+      if (fault !== undefined) faults.push(fault)
     }
     view.release()
     expect(faults).not.toEqual([])
-    for (const told of faults) expect(told).toMatchObject({ name: 'DiskFault', isDamage: true })
+    for (const fault of faults) expect(fault).toMatchObject({ name: 'DiskFault', isDamage: true })
   })
 
   test('a directory that may not be read is no damage', async () => {
@@ -136,20 +136,20 @@ describe('classic-level', () => {
 
 describe('simulated store', () => {
   stateStoreContract((): Promise<StoreHarness> => {
-    const world = new Simulator('store contract')
-    const store = new SimulatedStore(world, 'a')
-    store.attach(world.spawn('first'))
+    const sim = new Simulator('store contract')
+    const store = new SimulatedStore(sim, 'a')
+    store.attach(sim.spawn('first'))
     const wait: StoreHarness['wait'] = (start) =>
       new Promise((resolve) => {
         start(resolve)
-        world.runUntil(world.now + 1000)
+        sim.runUntil(sim.now + 1000)
       })
     return Promise.resolve({
       store,
       wait,
       reopen: async () => {
         await wait<void>((done) => store.close(() => done()))
-        store.attach(world.spawn('second'))
+        store.attach(sim.spawn('second'))
         return store
       }
     })

@@ -9,11 +9,11 @@ import type {
 } from '../../src/transport/transport.ts'
 
 /** Where a transport suite runs: on real sockets, or in simulated time. */
-export interface TransportStage {
+export interface TransportFixture {
   /** A transport that has not started; with `self` again: a new life of that peer. */
   open(role: 'node' | 'client', self?: string): Promise<Transport>
   /** Waits until `holds`; rejects with `what` when it takes far longer than it should. */
-  until(holds: () => boolean, what: string): Promise<void>
+  until(condition: () => boolean, description: string): Promise<void>
   /** Lets everything happen that is under way. */
   settle(): Promise<void>
   /** An address where nobody listens. */
@@ -37,7 +37,7 @@ export class Recorder implements TransportHandlers {
   readonly answers: { readonly address: string; readonly peer: PeerId }[] = []
   readonly links = new Map<PeerId, Link>()
   /** Breaches of the contract. */
-  readonly breaches: string[] = []
+  readonly violations: string[] = []
   onFrame: (received: Received) => void = () => {}
   /** What it says to a peer whose hello it answers, or to nobody it knows yet. */
   helloTo: (theirs: string) => string
@@ -53,20 +53,20 @@ export class Recorder implements TransportHandlers {
   }
 
   up(link: Link): void {
-    if (this.links.has(link.peer)) this.breaches.push(`second link to ${link.peer}`)
+    if (this.links.has(link.peer)) this.violations.push(`second link to ${link.peer}`)
     this.links.set(link.peer, link)
     this.ups.push(link)
   }
 
   frame(peer: PeerId, frame: Uint8Array, channel: Channel): void {
-    if (!this.links.has(peer)) this.breaches.push(`a frame without a link from ${peer}`)
+    if (!this.links.has(peer)) this.violations.push(`a frame without a link from ${peer}`)
     const received = { peer, frame, channel }
     this.frames.push(received)
     this.onFrame(received)
   }
 
   down(peer: PeerId, reason: string): void {
-    if (!this.links.delete(peer)) this.breaches.push(`down without a link to ${peer}`)
+    if (!this.links.delete(peer)) this.violations.push(`down without a link to ${peer}`)
     this.downs.push({ peer, reason })
   }
 

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { utf8 } from '../../src/protocol/bytes.ts'
-import { type Libp2pStage, libp2pStage, until } from '../contract/libp2p-stage.ts'
+import { type Libp2pFixture, libp2pFixture, until } from '../contract/libp2p-stage.ts'
 import { type TcpProxy, tcpProxy } from '../contract/tcp-proxy.ts'
 import { Recorder } from '../contract/transport-harness.ts'
 import { scaled } from '../scale.ts'
@@ -10,34 +10,34 @@ import { scaled } from '../scale.ts'
  * One bit changes on the way between two transports, at any byte of the greeting, the handshake or
  * what follows. The connection may end, no process does, and the next dial links.
  */
-let stage: Libp2pStage
+let fixture: Libp2pFixture
 let node: Recorder
 let proxy: TcpProxy
 let damage: { direction: 'in' | 'out'; offset: number } | undefined
 const unexpected: unknown[] = []
-const note = (error: unknown): void => void unexpected.push(error)
+const onUnexpected = (error: unknown): void => void unexpected.push(error)
 
 beforeEach(async () => {
-  process.on('uncaughtException', note)
-  process.on('unhandledRejection', note)
-  stage = await libp2pStage()
-  node = new Recorder(await stage.openWith({ bounds: { helloTimeoutMs: 300 } }), 'node')
+  process.on('uncaughtException', onUnexpected)
+  process.on('unhandledRejection', onUnexpected)
+  fixture = await libp2pFixture()
+  node = new Recorder(await fixture.openWith({ bounds: { helloTimeoutMs: 300 } }), 'node')
   proxy = await tcpProxy(node.address(), () => {
     const plan = damage
     damage = undefined
-    return [flipping(plan, 'in'), flipping(plan, 'out')]
+    return [bitFlipper(plan, 'in'), bitFlipper(plan, 'out')]
   })
 })
 
 afterEach(async () => {
-  await stage.close()
+  await fixture.close()
   proxy.close()
-  process.off('uncaughtException', note)
-  process.off('unhandledRejection', note)
+  process.off('uncaughtException', onUnexpected)
+  process.off('unhandledRejection', onUnexpected)
 })
 
 /** Passes bytes on, one bit of them changed if it is the turn of `direction`. */
-function flipping(plan: typeof damage, direction: 'in' | 'out'): (bytes: Buffer) => Uint8Array {
+function bitFlipper(plan: typeof damage, direction: 'in' | 'out'): (bytes: Buffer) => Uint8Array {
   let passed = 0
   return (bytes) => {
     const at = (plan?.offset ?? -1) - passed
@@ -58,7 +58,7 @@ test('a changed bit ends at most its connection', async () => {
   await fc.assert(
     fc.asyncProperty(cases, async ({ role, direction, offset }) => {
       const bounds = { helloTimeoutMs: 300, dialTimeoutMs: 300 }
-      const peer = new Recorder(await stage.openWith({ role, bounds }), role)
+      const peer = new Recorder(await fixture.openWith({ role, bounds }), role)
       damage = { direction, offset }
       const redial = setInterval(() => peer.transport.dial(address), 20)
       try {
@@ -80,5 +80,5 @@ test('a changed bit ends at most its connection', async () => {
     { numRuns: scaled(6, 25), seed: 14 }
   )
   expect(unexpected).toEqual([])
-  expect(node.breaches).toEqual([])
+  expect(node.violations).toEqual([])
 })

@@ -7,18 +7,18 @@ import { encodeMeta, type Meta } from '../../src/state/meta.ts'
 import { hashItem, MultisetHash } from '../../src/state/multiset-hash.ts'
 import { META_KEY } from '../../src/state/row-keys.ts'
 import { Runner } from '../unit/state/fixture.ts'
-import { ofBytes, whole } from './spoil.ts'
+import { byteCorruption, edgeInteger } from './spoil.ts'
 
 const KEY = 'k'.charCodeAt(0)
 const SESSION = 's'.charCodeAt(0)
 
 /** All records of a small state but its meta record. */
-function trueRecords(): readonly StateEntry[] {
-  const on = new Runner()
-  for (const key of ['a', 'b', 'c']) on.put(key, key.repeat(9))
-  on.put('d', 'brief', { ttlMs: 5 })
-  const once = { key: Uint8Array.of(1, 2), digest: new Uint8Array(32), notAfter: on.time }
-  on.run({ type: 'claim', idempotency: once })
+function validRecords(): readonly StateEntry[] {
+  const runner = new Runner()
+  for (const key of ['a', 'b', 'c']) runner.put(key, key.repeat(9))
+  runner.put('d', 'brief', { ttlMs: 5 })
+  const idempotency = { key: Uint8Array.of(1, 2), digest: new Uint8Array(32), notAfter: runner.time }
+  runner.run({ type: 'claim', idempotency })
   const work = {
     checks: [{ type: 'exists', key: Uint8Array.of(1), exists: false }],
     writes: [
@@ -27,29 +27,29 @@ function trueRecords(): readonly StateEntry[] {
       { type: 'delete', key: utf8('c') }
     ]
   } as const
-  on.run({ type: 'create', others: [2, 3], work })
+  runner.run({ type: 'create', others: [2, 3], work })
   const writes = [{ type: 'increment', key: utf8('n'), by: 1 }] as const
-  on.run({ type: 'prepare', anchor: 2, anchorKnownApplied: 7, work: { checks: [], writes } })
+  runner.run({ type: 'prepare', anchor: 2, anchorKnownApplied: 7, work: { checks: [], writes } })
   const lock = { guard: false, key: utf8('lock') }
   const how = { shared: true, wait: true, ttlMs: 1_000, owner: 'somebody' }
-  for (const shared of [true, true, false]) on.run({ type: 'acquire', ...lock, ...how, shared })
-  const check = { type: 'lock', ...lock, token: on.machine.counter - 1 } as const
-  on.run({
+  for (const shared of [true, true, false]) runner.run({ type: 'acquire', ...lock, ...how, shared })
+  const check = { type: 'lock', ...lock, token: runner.machine.counter - 1 } as const
+  runner.run({
     type: 'prepare',
     anchor: 2,
     anchorKnownApplied: 8,
     work: { checks: [check], writes: [] }
   })
-  on.machine.prepareFlush()
-  return [...on.table.records.values()].filter(([key]) => compareBytes(key, META_KEY) !== 0)
+  runner.machine.prepareFlush()
+  return [...runner.table.records.values()].filter(([key]) => compareBytes(key, META_KEY) !== 0)
 }
 
 /** `entries`, spoiled as may be, and the meta record that makes them whole. */
-function sealed(entries: readonly StateEntry[], more: Partial<Meta>): StateEntry[] {
+function withValidHashes(entries: readonly StateEntry[], more: Partial<Meta>): StateEntry[] {
   const data = new MultisetHash()
   const sessions = new MultisetHash()
   const counts = { keys: 0, sessions: 0 }
-  const sound = entries.map(([key, value]): StateEntry => {
+  const rehashed = entries.map(([key, value]): StateEntry => {
     if (key[0] === SESSION) {
       counts.sessions++
       sessions.add(hashItem(key, value, 0))
@@ -81,17 +81,17 @@ function sealed(entries: readonly StateEntry[], more: Partial<Meta>): StateEntry
     sessionHash: sessions,
     ...more
   })
-  return [...sound, [META_KEY, meta] as const]
+  return [...rehashed, [META_KEY, meta] as const]
 }
 
-const metaLie: fc.Arbitrary<Partial<Meta>> = fc.record(
+const forgedMeta: fc.Arbitrary<Partial<Meta>> = fc.record(
   {
-    index: whole,
-    term: whole,
-    counter: whole,
-    minKnownApplied: whole,
-    time: whole,
-    configurationIndex: whole,
+    index: edgeInteger,
+    term: edgeInteger,
+    counter: edgeInteger,
+    minKnownApplied: edgeInteger,
+    time: edgeInteger,
+    configurationIndex: edgeInteger,
     configuration: fc.uint8Array({ maxLength: 12 })
   },
   { requiredKeys: [] }
@@ -103,11 +103,11 @@ const metaLie: fc.Arbitrary<Partial<Meta>> = fc.record(
  */
 export const forgedState: fc.Arbitrary<readonly StateEntry[]> = fc
   .record({
-    changes: fc.array(fc.tuple(fc.nat(), ofBytes, ofBytes, fc.nat(5)), { maxLength: 2 }),
-    meta: fc.oneof(fc.constant({}), metaLie)
+    changes: fc.array(fc.tuple(fc.nat(), byteCorruption, byteCorruption, fc.nat(5)), { maxLength: 2 }),
+    meta: fc.oneof(fc.constant({}), forgedMeta)
   })
   .map(({ changes, meta }) => {
-    const records = [...trueRecords()]
+    const records = [...validRecords()]
     for (const [at, changeKey, changeValue, how] of changes) {
       const i = at % records.length
       const [key, value] = records[i] as StateEntry
@@ -117,5 +117,5 @@ export const forgedState: fc.Arbitrary<readonly StateEntry[]> = fc
         records[i] = [concatBytes([key.slice(0, 1), changeKey(key.slice(1))]), value]
       else records[i] = [key, changeValue(value)]
     }
-    return sealed(records, meta).sort((a, b) => compareBytes(a[0], b[0]))
+    return withValidHashes(records, meta).sort((a, b) => compareBytes(a[0], b[0]))
   })

@@ -12,16 +12,16 @@ import { scaled } from '../scale.ts'
 import { type HttpResponse, sendRequest } from '../unit/http/http-client.ts'
 import { rawRequest } from '../unit/http/raw-http.ts'
 import { fuzz, isReplay } from './fuzz.ts'
-import { type HttpLie, httpLie } from './http-lies.ts'
-import { ofBytes } from './spoil.ts'
+import { type FuzzedRequest, fuzzedRequest } from './http-lies.ts'
+import { byteCorruption } from './spoil.ts'
 
 // Goal: whatever comes in by HTTP, each request is answered as /openapi.json says and never by a
 // fault of ours, and the node serves on. Method: a whole node in this process, its door on a real
 // socket; requests drawn from the table of calls, nearly right; and spoiled bytes.
 
 /** Who stands in line for a lock or watches may hear nothing for long: these hang up. */
-const PATIENCE_MS = 40
-const ENDLESS = ['lock', 'watch']
+const HANG_UP_MS = 40
+const BLOCKING_ENDPOINTS = ['lock', 'watch']
 
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-fuzz-'))
 const faults: string[] = []
@@ -53,7 +53,7 @@ afterAll(async () => {
 
 let rounds = 0
 
-async function mustServe(): Promise<void> {
+async function expectServing(): Promise<void> {
   // A key of its own: on a slow machine the last case of one test goes on beside the next.
   const key = `probe-${++rounds}`
   await node.kv.put(key, key)
@@ -62,29 +62,29 @@ async function mustServe(): Promise<void> {
 }
 
 /** What was answered last: for `$session` and so on in what is asked next. */
-const answered = new Map<string, string>()
+const placeholders = new Map<string, string>()
 
-function learn({ headers, text }: HttpResponse): void {
+function updatePlaceholders({ headers, text }: HttpResponse): void {
   const { 'keymesh-session': session } = headers
-  if (session !== undefined) answered.set('$session', session)
+  if (session !== undefined) placeholders.set('$session', session)
   const [, transaction] = /"id":"([^"]+)"/.exec(text) ?? []
-  if (transaction !== undefined) answered.set('$transaction', transaction)
+  if (transaction !== undefined) placeholders.set('$transaction', transaction)
   const [, cursor] = /"cursor":"([^"]+)"/.exec(text) ?? []
-  if (cursor !== undefined) answered.set('$cursor', cursor)
+  if (cursor !== undefined) placeholders.set('$cursor', cursor)
 }
 
-const filledIn = (text: string): string =>
-  text.replaceAll(/(?:\$|%24)([a-z]+)/g, (all, name) => answered.get(`$${name}`) ?? all)
+const fillPlaceholders = (text: string): string =>
+  text.replaceAll(/(?:\$|%24)([a-z]+)/g, (all, name) => placeholders.get(`$${name}`) ?? all)
 
 /** Its status; 0: nobody waited for it. */
-async function statusOf({ call, method, path, headers, body }: HttpLie): Promise<number> {
-  const signal = ENDLESS.includes(call) ? AbortSignal.timeout(PATIENCE_MS) : undefined
-  const filled = Object.entries(headers).map(([name, text]) => [name, filledIn(text)])
-  const question = { headers: Object.fromEntries(filled), body, ...(signal && { signal }) }
+async function statusOf({ call, method, path, headers, body }: FuzzedRequest): Promise<number> {
+  const signal = BLOCKING_ENDPOINTS.includes(call) ? AbortSignal.timeout(HANG_UP_MS) : undefined
+  const filled = Object.entries(headers).map(([name, text]) => [name, fillPlaceholders(text)])
+  const parts = { headers: Object.fromEntries(filled), body, ...(signal && { signal }) }
   try {
-    const answer = await sendRequest(url, `${method} ${filledIn(path)}`, question)
-    learn(answer)
-    return answer.status
+    const response = await sendRequest(url, `${method} ${fillPlaceholders(path)}`, parts)
+    updatePlaceholders(response)
+    return response.status
   } catch (error) {
     if (signal?.aborted && error instanceof Error && error.name === 'AbortError') return 0
     throw error
@@ -95,11 +95,11 @@ test('requests that are nearly right', async () => {
   const counts = new Map<number, number>()
   await fuzz(
     scaled(10, 150),
-    fc.asyncProperty(fc.array(httpLie, { minLength: 1, maxLength: 20 }), async (lies) => {
-      const statuses = await Promise.all(lies.map(statusOf))
+    fc.asyncProperty(fc.array(fuzzedRequest, { minLength: 1, maxLength: 20 }), async (requests) => {
+      const statuses = await Promise.all(requests.map(statusOf))
       for (const status of statuses) counts.set(status, (counts.get(status) ?? 0) + 1)
       expect(statuses).not.toContain(500)
-      await mustServe()
+      await expectServing()
     })
   )
   // Most of it is understood, and some of it done, however many requests the time was enough for.
@@ -108,34 +108,34 @@ test('requests that are nearly right', async () => {
 })
 
 /** All that comes back to whoever writes `bytes` and, when nothing comes any more, hangs up. */
-async function heardAfter(bytes: Uint8Array): Promise<string> {
+async function sendRaw(bytes: Uint8Array): Promise<string> {
   const socket = connect(Number(url.port), url.hostname)
   const chunks: Buffer[] = []
   socket.on('data', (chunk: Buffer) => chunks.push(chunk))
   // A door that refuses what is still being written may reset the connection.
   socket.on('error', () => {})
-  socket.setTimeout(PATIENCE_MS, () => socket.end())
+  socket.setTimeout(HANG_UP_MS, () => socket.end())
   socket.write(bytes)
   await once(socket, 'close')
   return Buffer.concat(chunks).toString('latin1')
 }
 
 test('spoiled bytes', async () => {
-  const asked = httpLie.map(({ method, path, headers, body }) => {
+  const requestBytes = fuzzedRequest.map(({ method, path, headers, body }) => {
     const head = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
     return utf8(rawRequest(`${method} ${path}`, head.join(''), String(body)))
   })
-  const several = fc.array(asked, { minLength: 1, maxLength: 4 }).map(concatBytes)
-  const changes = fc.array(ofBytes, { maxLength: 3 })
-  const spoiled = fc.tuple(several, changes).map(([bytes, all]) => {
+  const several = fc.array(requestBytes, { minLength: 1, maxLength: 4 }).map(concatBytes)
+  const changes = fc.array(byteCorruption, { maxLength: 3 })
+  const corrupted = fc.tuple(several, changes).map(([bytes, all]) => {
     return all.reduce((before, change) => change(before), bytes)
   })
   await fuzz(
     scaled(10, 150),
-    fc.asyncProperty(fc.array(spoiled, { minLength: 1, maxLength: 10 }), async (requests) => {
-      const heard = await Promise.all(requests.map(heardAfter))
-      for (const text of heard) expect(text).not.toContain('HTTP/1.1 500')
-      await mustServe()
+    fc.asyncProperty(fc.array(corrupted, { minLength: 1, maxLength: 10 }), async (requests) => {
+      const responses = await Promise.all(requests.map(sendRaw))
+      for (const text of responses) expect(text).not.toContain('HTTP/1.1 500')
+      await expectServing()
     })
   )
 })

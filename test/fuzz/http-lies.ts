@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import { API, type EndpointName } from '../../src/http/api/table.ts'
 import type { Endpoint } from '../../src/http/api/types.ts'
-import { whole } from './spoil.ts'
+import { edgeInteger } from './spoil.ts'
 
 /** A request as it is written. */
-export interface HttpLie {
+export interface FuzzedRequest {
   readonly call: EndpointName
   readonly method: string
   readonly path: string
@@ -49,7 +49,7 @@ const text = fc.oneof(
 )
 
 /** What is text to the table, and must be like that. `$…`: as it was answered last. */
-const LIKELY: Readonly<Record<string, readonly string[]>> = {
+const LIKELY_VALUES: Readonly<Record<string, readonly string[]>> = {
   'keymesh-session': ['$session'],
   'if-match': ['"1"', '"2"', '"3"', '*'],
   'if-none-match': ['*', '"1"'],
@@ -61,27 +61,27 @@ const LIKELY: Readonly<Record<string, readonly string[]>> = {
   encoding: ['base64url']
 }
 /** Calls make little sense without these. */
-const MOSTLY: readonly string[] = ['token', 'prefix', 'keymesh-fence-token']
+const USUAL_PARAMETERS: readonly string[] = ['token', 'prefix', 'keymesh-fence-token']
 
-const foreign: fc.Arbitrary<unknown> = fc.oneof(
-  whole,
+const unexpectedValue: fc.Arbitrary<unknown> = fc.oneof(
+  edgeInteger,
   text,
   fc.constantFrom<unknown>(-1, 0.5, 1e300, true, null, [], {}, [[]], { base64: '=' }),
   fc.jsonValue({ maxDepth: 3 })
 )
 
 /** What fits `schema`, most of the time. */
-function fitting(schema: Schema): fc.Arbitrary<unknown> {
-  return fc.oneof({ weight: 15, arbitrary: exact(schema) }, { weight: 1, arbitrary: foreign })
+function mostlyValid(schema: Schema): fc.Arbitrary<unknown> {
+  return fc.oneof({ weight: 15, arbitrary: valid(schema) }, { weight: 1, arbitrary: unexpectedValue })
 }
 
-function exact(schema: Schema): fc.Arbitrary<unknown> {
+function valid(schema: Schema): fc.Arbitrary<unknown> {
   const { type, minimum = 0, maximum = 100, items, properties } = schema
   if (properties !== undefined) return objectOf(schema, properties)
   const choices = schema.anyOf ?? schema.oneOf
-  if (choices !== undefined) return fc.oneof(...choices.map(exact))
+  if (choices !== undefined) return fc.oneof(...choices.map(valid))
   if (schema.enum !== undefined) return fc.constantFrom(...schema.enum)
-  if (items !== undefined) return fc.array(fitting(items), { maxLength: 5 })
+  if (items !== undefined) return fc.array(mostlyValid(items), { maxLength: 5 })
   if (type === 'boolean') return fc.boolean()
   if (type === 'string') return text
   const near = fc.integer({ min: minimum, max: Math.min(maximum, minimum + 30) })
@@ -103,48 +103,48 @@ function objectOf(
     { weight: 1, arbitrary: fc.subarray(names, { maxLength: 1 }) }
   )
   return fc.tuple(together, more).chain(([some, others]) => {
-    const wanted = [...new Set([...always, ...some, ...others])]
+    const selectedNames = [...new Set([...always, ...some, ...others])]
     return fc.record(
-      Object.fromEntries(wanted.map((name) => [name, likely(name, properties[name] as Schema)]))
+      Object.fromEntries(selectedNames.map((name) => [name, likely(name, properties[name] as Schema)]))
     )
   })
 }
 
 function likely(name: string, schema: Schema): fc.Arbitrary<unknown> {
-  const known = LIKELY[name]
-  if (known === undefined) return fitting(schema)
+  const known = LIKELY_VALUES[name]
+  if (known === undefined) return mostlyValid(schema)
   return fc.oneof(
     { weight: 9, arbitrary: fc.constantFrom(...known) },
-    { weight: 1, arbitrary: fitting(schema) }
+    { weight: 1, arbitrary: mostlyValid(schema) }
   )
 }
 
 /** Some of what `schemas` name, as text; now and then what nobody knows. */
-function named(schemas: Readonly<Record<string, Schema>>): fc.Arbitrary<Record<string, string>> {
+function parametersOf(schemas: Readonly<Record<string, Schema>>): fc.Arbitrary<Record<string, string>> {
   const names = Object.keys(schemas).filter((name) => name !== 'encoding')
   const known = fc.subarray(names, { maxLength: Math.min(2, names.length) }).chain((some) => {
     const isFenced = some.includes('keymesh-fence-key')
-    const more = names.filter((name) => MOSTLY.includes(name) && (isFenced || !name.includes('-')))
-    const wanted = new Set([...some, ...more])
+    const more = names.filter((name) => USUAL_PARAMETERS.includes(name) && (isFenced || !name.includes('-')))
+    const selectedNames = new Set([...some, ...more])
     return fc.record(
-      Object.fromEntries([...wanted].map((name) => [name, likely(name, schemas[name] as Schema)]))
+      Object.fromEntries([...selectedNames].map((name) => [name, likely(name, schemas[name] as Schema)]))
     )
   })
-  const strange = fc.oneof(
+  const unexpected = fc.oneof(
     { weight: 12, arbitrary: fc.constant({}) },
     {
       weight: 1,
       arbitrary: fc.constantFrom({ x: '1' }, { 'if-match': '"1"' }, { encoding: 'base64url' })
     }
   )
-  return fc.tuple(known, strange).map(([some, more]) => {
-    const given = Object.entries({ ...some, ...more })
-    return Object.fromEntries(given.map(([name, value]) => [name, String(value)]))
+  return fc.tuple(known, unexpected).map(([some, more]) => {
+    const pairs = Object.entries({ ...some, ...more })
+    return Object.fromEntries(pairs.map(([name, value]) => [name, String(value)]))
   })
 }
 
 /** Requests to every call of the API: most of them make sense, or nearly. */
-export const httpLie: fc.Arbitrary<HttpLie> = fc
+export const fuzzedRequest: fc.Arbitrary<FuzzedRequest> = fc
   .constantFrom(...(Object.keys(API) as EndpointName[]).filter((x) => x !== 'cluster'))
   .chain((call) => {
     const { path, method, query, headers, body }: Endpoint = API[call]
@@ -152,7 +152,7 @@ export const httpLie: fc.Arbitrary<HttpLie> = fc
       { weight: 12, arbitrary: fc.constant(method) },
       { weight: 1, arbitrary: fc.constantFrom('HEAD', 'PUT', 'POST', 'DELETE', 'OPTIONS') }
     )
-    const json = fitting(body?.type === 'json' ? (body.schema as Schema) : {})
+    const json = mostlyValid(body?.type === 'json' ? (body.schema as Schema) : {})
     const bodies = fc.oneof(
       { weight: 8, arbitrary: json.map((value) => JSON.stringify(value)) },
       { weight: 1, arbitrary: fc.uint8Array({ maxLength: 60 }) }
@@ -161,12 +161,12 @@ export const httpLie: fc.Arbitrary<HttpLie> = fc
       call: fc.constant(call),
       method: methods,
       path: fc
-        .tuple(call === 'txnState' ? likely('id', {}) : text, named(query))
+        .tuple(call === 'txnState' ? likely('id', {}) : text, parametersOf(query))
         .map(([key, values]) => {
-          const asked = String(new URLSearchParams(values))
-          return `${path.replace(/\{[a-z]+\}/i, () => encoded(String(key)))}${asked && `?${asked}`}`
+          const queryString = String(new URLSearchParams(values))
+          return `${path.replace(/\{[a-z]+\}/i, () => encoded(String(key)))}${queryString && `?${queryString}`}`
         }),
-      headers: named(headers).map((values) =>
+      headers: parametersOf(headers).map((values) =>
         Object.fromEntries(Object.entries(values).map(([name, value]) => [name, printable(value)]))
       ),
       body: body === undefined ? fc.constant('') : bodies

@@ -15,27 +15,27 @@ import { encodeMapPush, encodeStatus } from '../../src/protocol/node-messages.ts
 import { encodeRequest, type Request } from '../../src/protocol/request.ts'
 import { writeTransactionId } from '../../src/protocol/transaction.ts'
 import { transactionOperations } from '../unit/protocol/transaction-arbitraries.ts'
-import type { Recorded } from './recorded.ts'
-import { whole } from './spoil.ts'
+import type { RecordedFrame } from './recorded.ts'
+import { edgeInteger } from './spoil.ts'
 
 // Frames that every decoder takes, and that no true node or client would send.
 
-const group = fc.oneof({ weight: 6, arbitrary: fc.nat(6) }, { weight: 1, arbitrary: whole })
+const group = fc.oneof({ weight: 6, arbitrary: fc.nat(6) }, { weight: 1, arbitrary: edgeInteger })
 /** Fifteen replicas were allotted. */
 const replica = fc.integer({ min: 1, max: 17 })
 const flag = fc.boolean()
 const shortBytes = fc.uint8Array({ maxLength: 24 })
 
-const frame = (parts: readonly Uint8Array[]): Recorded => ({
+const frame = (parts: readonly Uint8Array[]): RecordedFrame => ({
   bytes: concatBytes([...parts]),
   channel: 'main'
 })
 
 const name = fc.constantFrom('node1', 'node2', 'node3', 'stranger1', 'nobody', '')
-const member: fc.Arbitrary<Member> = fc.record({ replica: whole, node: name, voter: flag })
+const member: fc.Arbitrary<Member> = fc.record({ replica: edgeInteger, node: name, voter: flag })
 
 /** Another map of the cluster that `views` are of. */
-export function mapLie(views: readonly ClusterView[]): fc.Arbitrary<Recorded> {
+export function forgedMap(views: readonly ClusterView[]): fc.Arbitrary<RecordedFrame> {
   const settings = fc.record({
     partitions: fc.constantFrom(1, 2, 4, 8, 1_024, 65_536),
     replicas: fc.constantFrom(1, 3, 32),
@@ -53,9 +53,9 @@ export function mapLie(views: readonly ClusterView[]): fc.Arbitrary<Recorded> {
     .map((all) => all.toSorted((a, b) => a.group - b.group))
   const changes: fc.Arbitrary<Partial<ClusterMap>> = fc.record(
     {
-      epoch: whole,
-      clusterVersion: whole,
-      nextReplica: whole,
+      epoch: edgeInteger,
+      clusterVersion: edgeInteger,
+      nextReplica: edgeInteger,
       settings,
       placements,
       nodes: fc.constant([])
@@ -64,7 +64,7 @@ export function mapLie(views: readonly ClusterView[]): fc.Arbitrary<Recorded> {
   )
   const leaders = fc.array(name, { maxLength: 9 })
   return fc.tuple(fc.constantFrom(...views), changes, leaders).map(([view, change, led]) => {
-    const lie = {
+    const forgery = {
       map: { ...view.map, ...change },
       leaders: led,
       unreachable: [],
@@ -73,29 +73,29 @@ export function mapLie(views: readonly ClusterView[]): fc.Arbitrary<Recorded> {
       moving: [],
       waiting: 0
     }
-    return frame(encodeMapPush(encodeClusterView(lie)))
+    return frame(encodeMapPush(encodeClusterView(forgery)))
   })
 }
 
 /** What nodes say of themselves, and ask each other about reads. */
-export const statusLie: fc.Arbitrary<Recorded> = fc.oneof(
+export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
   fc
     .record({
-      epoch: whole,
-      wall: whole,
-      time: fc.record({ time: whole, isKnown: fc.boolean() }),
-      durableSequence: whole,
-      led: fc.array(fc.tuple(group, whole), { maxLength: 6 }),
+      epoch: edgeInteger,
+      wall: edgeInteger,
+      time: fc.record({ time: edgeInteger, isKnown: fc.boolean() }),
+      durableSequence: edgeInteger,
+      led: fc.array(fc.tuple(group, edgeInteger), { maxLength: 6 }),
       moving: fc.array(fc.nat(), { maxLength: 4 }),
       moves: fc.array(
         fc.record({
           group,
           members: fc.array(member, { maxLength: 3 }),
-          sentBytes: whole
+          sentBytes: edgeInteger
         }),
         { maxLength: 4 }
       ),
-      waiting: whole,
+      waiting: edgeInteger,
       ineligible: fc.array(group, { maxLength: 6 }),
       disk: fc.constantFrom(...DISK_LEVELS),
       peers: fc.constant([])
@@ -104,16 +104,16 @@ export const statusLie: fc.Arbitrary<Recorded> = fc.oneof(
   fc
     .tuple(
       fc.constantFrom(FRAME.confirm, FRAME.confirmReply, FRAME.staleness, FRAME.stalenessReply),
-      whole,
-      whole,
-      fc.array(fc.oneof(group, replica, whole), { maxLength: 12 })
+      edgeInteger,
+      edgeInteger,
+      fc.array(fc.oneof(group, replica, edgeInteger), { maxLength: 12 })
     )
     .map((head) => frame(encodeFrame(head))),
   fc
-    .array(fc.tuple(group, whole, fc.string({ minLength: 1, maxLength: 20 })), { maxLength: 5 })
+    .array(fc.tuple(group, edgeInteger, fc.string({ minLength: 1, maxLength: 20 })), { maxLength: 5 })
     .map((claims) => frame(encodeFrame([FRAME.digests, claims.flat()]))),
   fc
-    .tuple(group, replica, replica, fc.nat(3), whole, fc.nat(2))
+    .tuple(group, replica, replica, fc.nat(3), edgeInteger, fc.nat(2))
     .map((head) => frame(encodeFrame([FRAME.snapshotReply, ...head])))
 )
 
@@ -121,18 +121,18 @@ const key = fc.oneof(
   fc.constantFrom('probe 1', 'key 1', 'counter').map((text) => Buffer.from(text)),
   fc.uint8Array({ minLength: 1, maxLength: 8 })
 )
-const limits = { ifRevision: whole, ttlMs: whole }
+const limits = { ifRevision: edgeInteger, ttlMs: edgeInteger }
 const operation: fc.Arbitrary<DataOperation> = fc.oneof(
   fc.record(
     { type: fc.constant('put' as const), key, value: shortBytes, ...limits },
     { requiredKeys: ['type', 'key', 'value'] }
   ),
   fc.record(
-    { type: fc.constant('delete' as const), key, ifRevision: whole },
+    { type: fc.constant('delete' as const), key, ifRevision: edgeInteger },
     { requiredKeys: ['type', 'key'] }
   ),
   fc.record(
-    { type: fc.constant('increment' as const), key, by: fc.maxSafeInteger(), ifRevision: whole },
+    { type: fc.constant('increment' as const), key, by: fc.maxSafeInteger(), ifRevision: edgeInteger },
     { requiredKeys: ['type', 'key', 'by'] }
   ),
   fc.record(
@@ -143,23 +143,23 @@ const operation: fc.Arbitrary<DataOperation> = fc.oneof(
 const idempotency = fc.record({
   key: fc.uint8Array({ minLength: 1, maxLength: 128 }),
   digest: fc.uint8Array({ minLength: 32, maxLength: 32 }),
-  notAfter: whole
+  notAfter: edgeInteger
 })
 const session = fc.constantFrom('0'.repeat(32), 'f'.repeat(32), '12'.repeat(16))
 const transactional = transactionOperations({
   key,
   data: operation,
-  count: whole,
+  count: edgeInteger,
   group: group.filter((it) => it > 0 && it < 2 ** 32),
   session,
-  result: fc.record({ type: fc.constantFrom('written', 'deleted'), revision: whole })
+  result: fc.record({ type: fc.constantFrom('written', 'deleted'), revision: edgeInteger })
 })
 const command = fc
   .record({
     session,
-    seq: whole,
-    ackedUpTo: whole,
-    knownApplied: whole,
+    seq: edgeInteger,
+    ackedUpTo: edgeInteger,
+    knownApplied: edgeInteger,
     operation: fc.oneof(
       operation,
       transactional,
@@ -171,24 +171,24 @@ const command = fc
   })
   .map(encodeCommand)
 
-const transactionName = fc.record({ session, seq: whole }).map((id) => {
+const transactionName = fc.record({ session, seq: edgeInteger }).map((id) => {
   const writer = new ByteWriter(32)
   writeTransactionId(writer, id)
   return writer.finish().slice()
 })
 
 /** Requests to groups that may be elsewhere, for times that will not come. */
-export function requestLie(clusterId: string): fc.Arbitrary<Recorded> {
+export function forgedRequest(clusterId: string): fc.Arbitrary<RecordedFrame> {
   return fc
     .record({
-      id: whole,
+      id: edgeInteger,
       kind: fc.constantFrom<Request['kind']>('get', 'mutate', 'mutate', 'basis', 'map', 'outcome'),
       clusterId: fc.constantFrom(clusterId, clusterId, clusterId, '', 'ab'.repeat(16)),
       group: group.filter((it) => it < 2 ** 32),
-      epoch: whole,
+      epoch: edgeInteger,
       timeoutMs: fc.constantFrom(0, 1, 100, 5_000, 600_000),
       consistency: fc.constantFrom<Request['consistency']>('strong', 'session', 'eventual'),
-      minApplied: whole,
+      minApplied: edgeInteger,
       principal: fc.string({ maxLength: 9 }),
       trace: fc.string({ maxLength: 9 }),
       body: fc.oneof(
@@ -208,7 +208,7 @@ export function requestLie(clusterId: string): fc.Arbitrary<Recorded> {
 }
 
 /** The maps in `corpus`. */
-export function viewsIn(corpus: readonly Recorded[]): ClusterView[] {
+export function viewsIn(corpus: readonly RecordedFrame[]): ClusterView[] {
   const frames = corpus.map(({ bytes }) => decodeFrame(bytes))
   return frames.flatMap(({ kind, body }) => (kind === FRAME.map ? [decodeClusterView(body)] : []))
 }

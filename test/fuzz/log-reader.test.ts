@@ -6,7 +6,7 @@ import { checksum, HEADER_BYTES, RecordReader } from '../../src/storage/log-reco
 import { entries, LogHarness } from '../unit/storage/log-harness.ts'
 import { describeLog, type ModelState, type Operation, perform } from '../unit/storage/log-model.ts'
 import { fuzz, isReplay } from './fuzz.ts'
-import { ofBytes, whole } from './spoil.ts'
+import { byteCorruption, edgeInteger } from './spoil.ts'
 
 // Goal: whatever the files of the log hold, its reader opens it or refuses it as damaged, soon and
 // in little memory; and a log that it opens can be read, goes on, and opens again. Method: a true
@@ -16,13 +16,13 @@ import { ofBytes, whole } from './spoil.ts'
 const SEGMENT_BYTES = 600
 
 /** Groups that grow, are cut, compacted, reset, moved and buried. */
-function trueLog(): LogHarness {
+function validLog(): LogHarness {
   const harness = new LogHarness('fuzz', SEGMENT_BYTES)
   const state: ModelState = []
   const random = harness.sim.random.fork('work')
   for (let step = 0; step < 60; step++) {
     const group = 1 + random.below(3)
-    const works: readonly Operation[] = [
+    const operations: readonly Operation[] = [
       {
         type: 'append',
         group,
@@ -37,7 +37,7 @@ function trueLog(): LogHarness {
       { type: 'move', group, bytes: 2_000, bytesMax: 300 },
       { type: step === 40 ? 'bury' : 'reset', group, ahead: 1 }
     ]
-    perform(state, harness.log, works[random.below(step % 20 === 0 ? 6 : 5)] as Operation)
+    perform(state, harness.log, operations[random.below(step % 20 === 0 ? 6 : 5)] as Operation)
     if (random.below(3) === 0) harness.commit()
   }
   harness.commit()
@@ -47,7 +47,7 @@ function trueLog(): LogHarness {
 type Records = readonly Uint8Array[]
 
 const FILES: ReadonlyMap<string, Records> = new Map(
-  [...trueLog().disk.image()].map(([name, bytes]) => {
+  [...validLog().disk.image()].map(([name, bytes]) => {
     const reader = new RecordReader(bytes)
     const records: Uint8Array[] = []
     for (let at = 0; at < bytes.length; ) {
@@ -62,26 +62,26 @@ const FILES: ReadonlyMap<string, Records> = new Map(
 /** What is done to the records of one file. */
 type Forgery = (records: Records) => Records
 
-const place = fc.nat(1_000)
+const position = fc.nat(1_000)
 const forgery: fc.Arbitrary<Forgery> = fc.oneof(
-  fc.tuple(place, ofBytes).map(([at, change]) =>
-    ofRecord(at, (record) => {
+  fc.tuple(position, byteCorruption).map(([at, change]) =>
+    changeRecord(at, (record) => {
       const payload = change(record.slice(HEADER_BYTES))
       return concatBytes([record.slice(0, HEADER_BYTES), payload])
     })
   ),
-  fc.tuple(place, fc.constantFrom(13, 14, 24, 32), whole).map(([at, field, value]) =>
-    ofRecord(at, (record) => {
+  fc.tuple(position, fc.constantFrom(13, 14, 24, 32), edgeInteger).map(([at, field, value]) =>
+    changeRecord(at, (record) => {
       record[field] = value & 0xff
       return record
     })
   ),
-  place.map(
+  position.map(
     (at): Forgery =>
       (records) =>
         records.toSpliced(at % records.length, 1)
   ),
-  fc.tuple(place, place).map(
+  fc.tuple(position, position).map(
     ([at, from]): Forgery =>
       (records) => {
         return records.toSpliced(
@@ -93,7 +93,7 @@ const forgery: fc.Arbitrary<Forgery> = fc.oneof(
   )
 )
 
-function ofRecord(at: number, change: (record: Uint8Array) => Uint8Array): Forgery {
+function changeRecord(at: number, change: (record: Uint8Array) => Uint8Array): Forgery {
   return (records) => {
     const i = at % records.length
     return records.with(i, change((records[i] as Uint8Array).slice()))
@@ -101,12 +101,12 @@ function ofRecord(at: number, change: (record: Uint8Array) => Uint8Array): Forge
 }
 
 /** Lengths, numbers and checksums as they must be, whatever the records say. */
-function chained(files: ReadonlyMap<string, Records>): ReadonlyMap<string, Uint8Array> {
+function repairHeaders(files: ReadonlyMap<string, Records>): ReadonlyMap<string, Uint8Array> {
   let previous = 0
   let sequence: bigint | undefined
   return new Map(
     [...files].map(([name, records]) => {
-      const whole = records.map((record) => {
+      const repaired = records.map((record) => {
         const bytes = record.slice()
         const view = new DataView(bytes.buffer)
         const gap = view.getBigUint64(16, true) - view.getBigUint64(24, true)
@@ -119,13 +119,13 @@ function chained(files: ReadonlyMap<string, Records>): ReadonlyMap<string, Uint8
         view.setUint32(4, previous, true)
         return bytes
       })
-      return [name, concatBytes(whole)]
+      return [name, concatBytes(repaired)]
     })
   )
 }
 
 /** Whether `files` are opened; if so, all of it is read, and the log goes on. */
-function isTaken(files: ReadonlyMap<string, Uint8Array>): boolean {
+function tryOpen(files: ReadonlyMap<string, Uint8Array>): boolean {
   const harness = new LogHarness('reader', SEGMENT_BYTES)
   harness.disk.kill()
   harness.disk.restore(files)
@@ -150,12 +150,12 @@ function isTaken(files: ReadonlyMap<string, Uint8Array>): boolean {
 
 test('the true log is opened', () => {
   expect(FILES.size).toBeGreaterThan(3)
-  expect(isTaken(chained(FILES))).toBe(true)
+  expect(tryOpen(repairHeaders(FILES))).toBe(true)
 })
 
 test('records that say something else', async () => {
-  let taken = 0
-  const forgeries = fc.array(fc.tuple(place, forgery), { minLength: 1, maxLength: 4 })
+  let acceptedCount = 0
+  const forgeries = fc.array(fc.tuple(position, forgery), { minLength: 1, maxLength: 4 })
   await fuzz(
     600,
     fc.property(forgeries, (all) => {
@@ -164,26 +164,26 @@ test('records that say something else', async () => {
         const [name, records] = [...files][at % files.size] as [string, Records]
         if (records.length > 0) files.set(name, forge(records))
       }
-      if (isTaken(chained(files))) taken++
+      if (tryOpen(repairHeaders(files))) acceptedCount++
     })
   )
-  if (!isReplay) expect(taken).toBeGreaterThan(20)
+  if (!isReplay) expect(acceptedCount).toBeGreaterThan(20)
 })
 
 test('files of any bytes', async () => {
   const names = [...FILES.keys()]
   const files = fc.array(fc.tuple(fc.constantFrom(...names), fc.uint8Array({ maxLength: 300 })))
-  const spoiled = fc.tuple(place, ofBytes)
+  const corruption = fc.tuple(position, byteCorruption)
   await fuzz(
     400,
-    fc.property(fc.array(spoiled, { maxLength: 3 }), files, (changes, others) => {
-      const all = new Map(chained(FILES))
+    fc.property(fc.array(corruption, { maxLength: 3 }), files, (changes, others) => {
+      const all = new Map(repairHeaders(FILES))
       for (const [at, change] of changes) {
         const [name, bytes] = [...all][at % all.size] as [string, Uint8Array]
         all.set(name, change(bytes))
       }
       for (const [name, bytes] of others) all.set(name, bytes)
-      isTaken(all)
+      tryOpen(all)
     })
   )
 })

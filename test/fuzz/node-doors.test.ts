@@ -6,11 +6,11 @@ import { decodeHello, type Hello } from '../../src/protocol/handshake.ts'
 import { decodeReply } from '../../src/protocol/request.ts'
 import { scaled } from '../scale.ts'
 import { fuzz } from './fuzz.ts'
-import { mapLie, requestLie, statusLie, viewsIn } from './lies.ts'
-import { type Recorded, type Recording, record } from './recorded.ts'
-import { raftLie, snapshotLie, stateLie } from './replica-lies.ts'
-import { asClient, asNode, Siege, type Stranger } from './siege.ts'
-import { ofBytes, spoiledFrame, whole } from './spoil.ts'
+import { forgedMap, forgedRequest, forgedStatus, viewsIn } from './lies.ts'
+import { type RecordedFrame, type Recording, record } from './recorded.ts'
+import { forgedRaftMessages, forgedSnapshotChunk, forgedSnapshot } from './replica-lies.ts'
+import { clientHello, nodeHello, FuzzTarget, type RawPeer } from './siege.ts'
+import { byteCorruption, corruptedFrame, edgeInteger } from './spoil.ts'
 
 // Goal: whatever a client or another node says, in frames that are garbled, true ones in the wrong
 // place, or well-made lies, no process ends, nothing is kept for ever, and every answer is one of
@@ -27,23 +27,23 @@ beforeAll(() => {
 })
 
 /** Says all of `frames`, by as many links as it takes. */
-function say(siege: Siege, frames: readonly Recorded[], link: () => Stranger): Stranger {
-  let stranger = link()
+function sendFrames(target: FuzzTarget, frames: readonly RecordedFrame[], link: () => RawPeer): RawPeer {
+  let peer = link()
   for (const { bytes, channel } of frames) {
-    if (!stranger.isLinked) {
+    if (!peer.isLinked) {
       // A mesh that dials back must have had its time.
-      siege.run(30)
-      stranger = link()
+      target.run(30)
+      peer = link()
     }
-    stranger.transport.send('node1', [bytes], channel)
-    siege.run(3)
+    peer.transport.send('node1', [bytes], channel)
+    target.run(3)
   }
-  siege.run(100)
-  return stranger
+  target.run(100)
+  return peer
 }
 
-function mustSpeakProtocol({ heard }: Stranger): void {
-  for (const { frame } of heard) {
+function expectValidFrames({ received }: RawPeer): void {
+  for (const { frame } of received) {
     const { kind, head, body } = decodeFrame(frame)
     // Refuses codes that are none.
     if (kind === FRAME.reply) decodeReply(head, body)
@@ -52,17 +52,17 @@ function mustSpeakProtocol({ heard }: Stranger): void {
 
 test('the client door: spoiled frames and impossible requests', async () => {
   const frame = fc.oneof(
-    spoiledFrame([...recording.client, ...recording.answers]),
-    requestLie(view.map.clusterId)
+    corruptedFrame([...recording.client, ...recording.replies]),
+    forgedRequest(view.map.clusterId)
   )
   await fuzz(
     scaled(8, 40),
     fc.property(fc.array(frame, { minLength: 1, maxLength: 60, size: 'max' }), (frames) => {
-      const siege = new Siege('siege')
-      const last = say(siege, frames, () => siege.stranger('client', asClient))
-      mustSpeakProtocol(last)
-      siege.mustServe()
-      expect(siege.crowd()).toEqual([0, 0, 0])
+      const target = new FuzzTarget('siege')
+      const last = sendFrames(target, frames, () => target.connectPeer('client', clientHello))
+      expectValidFrames(last)
+      target.expectServing()
+      expect(target.requestsInFlight()).toEqual([0, 0, 0])
     })
   )
 })
@@ -70,59 +70,59 @@ test('the client door: spoiled frames and impossible requests', async () => {
 test('the client door: what belongs to nodes is not for clients', async () => {
   await fuzz(
     scaled(8, 20),
-    fc.property(spoiledFrame(recording.peer), (frame) => {
-      const siege = new Siege('siege')
-      say(siege, [frame], () => siege.stranger('client', asClient))
-      siege.mustServe()
+    fc.property(corruptedFrame(recording.peer), (frame) => {
+      const target = new FuzzTarget('siege')
+      sendFrames(target, [frame], () => target.connectPeer('client', clientHello))
+      target.expectServing()
     })
   )
 })
 
 test('the peer door: spoiled frames', async () => {
-  const frame = spoiledFrame([...recording.peer, ...recording.client, ...recording.answers])
+  const frame = corruptedFrame([...recording.peer, ...recording.client, ...recording.replies])
   await fuzz(
     scaled(8, 40),
     fc.property(fc.array(frame, { minLength: 1, maxLength: 80, size: 'max' }), (frames) => {
-      const siege = new Siege('siege')
-      mustSpeakProtocol(say(siege, frames, () => siege.stranger('node', asNode)))
-      siege.run(4_000)
-      siege.mustStand()
+      const target = new FuzzTarget('siege')
+      expectValidFrames(sendFrames(target, frames, () => target.connectPeer('node', nodeHello)))
+      target.run(4_000)
+      target.expectRunning()
     })
   )
 })
 
-test.each<[of: string, frames: number, lie: () => fc.Arbitrary<Recorded>]>([
-  ['logs', 60, () => raftLie(view, 'node1', 'calm')],
-  ['terms', 8, () => raftLie(view, 'node1', 'bold')],
-  ['pages', 20, () => snapshotLie(view, 'node1')],
-  ['whole states', 4, () => stateLie(view, 'node1')],
-  ['maps', 8, () => mapLie([view])],
-  ['times and digests', 60, () => statusLie]
-])('the peer door: lies about %s', async (_of, maxLength, lie) => {
+test.each<[of: string, frames: number, lie: () => fc.Arbitrary<RecordedFrame>]>([
+  ['logs', 60, () => forgedRaftMessages(view, 'node1', 'calm')],
+  ['terms', 8, () => forgedRaftMessages(view, 'node1', 'bold')],
+  ['pages', 20, () => forgedSnapshotChunk(view, 'node1')],
+  ['whole states', 4, () => forgedSnapshot(view, 'node1')],
+  ['maps', 8, () => forgedMap([view])],
+  ['times and digests', 60, () => forgedStatus]
+])('the peer door: lies about %s', async (_of, maxLength, forgery) => {
   await fuzz(
     scaled(8, 40),
-    fc.property(fc.array(lie(), { minLength: 1, maxLength, size: 'max' }), (frames) => {
-      const siege = new Siege('siege')
-      say(siege, frames, () => siege.stranger('node', asNode))
-      siege.run(4_000)
-      siege.mustStand()
+    fc.property(fc.array(forgery(), { minLength: 1, maxLength, size: 'max' }), (frames) => {
+      const target = new FuzzTarget('siege')
+      sendFrames(target, frames, () => target.connectPeer('node', nodeHello))
+      target.run(4_000)
+      target.expectRunning()
     })
   )
 })
 
-const helloLie: fc.Arbitrary<Partial<Hello>> = fc.record(
+const forgedHello: fc.Arbitrary<Partial<Hello>> = fc.record(
   {
-    version: whole,
+    version: edgeInteger,
     client: fc.boolean(),
     clusterId: fc.constantFrom('', 'ab'.repeat(16), 'x', 'F'.repeat(32)),
     nodeId: fc.constantFrom('', 'node1', 'node2', 'x'.repeat(600), '..', '\0'),
     storeId: fc.constantFrom('', '00'.repeat(16), 'y'),
-    bootCount: whole,
-    bootNonce: whole,
-    durableSequence: whole,
-    epoch: whole,
+    bootCount: edgeInteger,
+    bootNonce: edgeInteger,
+    durableSequence: edgeInteger,
+    epoch: edgeInteger,
     bootstrap: fc.boolean(),
-    expect: whole,
+    expect: edgeInteger,
     addresses: fc.array(fc.constantFrom('', '/sim/node2', 'x'.repeat(513), '/p2p/'), {
       maxLength: 32
     }),
@@ -134,26 +134,26 @@ const helloLie: fc.Arbitrary<Partial<Hello>> = fc.record(
 
 test('both doors: hellos', async () => {
   const roles = fc.constantFrom<'client' | 'node'>('client', 'node')
-  const spoils = fc.array(ofBytes, { maxLength: 2 })
+  const corruptions = fc.array(byteCorruption, { maxLength: 2 })
   await fuzz(
     scaled(12, 60),
-    fc.property(roles, helloLie, spoils, (role, lie, changes) => {
-      const siege = new Siege('siege')
+    fc.property(roles, forgedHello, corruptions, (role, forgery, changes) => {
+      const target = new FuzzTarget('siege')
       const own = role === 'client' ? { client: true, nodeId: '' } : {}
-      siege.stranger(role, (name) =>
-        changes.reduce((bytes, change) => change(bytes), asNode(name, { ...own, ...lie }))
+      target.connectPeer(role, (name) =>
+        changes.reduce((bytes, change) => change(bytes), nodeHello(name, { ...own, ...forgery }))
       )
-      siege.run(3_000)
-      siege.mustServe()
+      target.run(3_000)
+      target.expectServing()
     })
   )
 })
 
 test('a node names itself as its link does', () => {
   const { clusterId } = view.map
-  const siege = new Siege('siege')
-  const hello = (name: string): Uint8Array => asNode(name, { nodeId: 'node2', clusterId })
-  siege.stranger('node', hello)
-  siege.mustServe()
+  const target = new FuzzTarget('siege')
+  const hello = (name: string): Uint8Array => nodeHello(name, { nodeId: 'node2', clusterId })
+  target.connectPeer('node', hello)
+  target.expectServing()
   expect(decodeHello(hello('x')).nodeId).toBe('node2')
 })

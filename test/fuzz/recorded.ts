@@ -12,47 +12,47 @@ import type { Channel } from '../../src/transport/transport.ts'
 import { SmallCluster } from './small-cluster.ts'
 
 /** One frame of true traffic. */
-export interface Recorded {
+export interface RecordedFrame {
   readonly bytes: Uint8Array
   readonly channel: Channel
 }
 
 /** By who says it: clients to nodes, nodes to other nodes, nodes to clients. */
 export interface Recording {
-  readonly client: readonly Recorded[]
-  readonly peer: readonly Recorded[]
-  readonly answers: readonly Recorded[]
+  readonly client: readonly RecordedFrame[]
+  readonly peer: readonly RecordedFrame[]
+  readonly replies: readonly RecordedFrame[]
 }
 
 /** About what the simulated clocks show. */
 const WALL_MS = 1_700_000_060_000
 /** Of one sort; more of the same teach nothing. */
-const ALIKE_MAX = 5
+const FRAMES_PER_CATEGORY_MAX = 5
 
 /** Frames by sort, of each a few of different lengths. */
-class Shelf {
-  readonly #bySort = new Map<string, Map<number, Recorded>>()
+class Corpus {
+  readonly #byCategory = new Map<string, Map<number, RecordedFrame>>()
 
   put(bytes: Uint8Array, channel: Channel): void {
-    const sort = sortOf(bytes)
-    const alike = this.#bySort.get(sort) ?? new Map<number, Recorded>()
-    this.#bySort.set(sort, alike)
-    if (alike.size < ALIKE_MAX && !alike.has(bytes.length)) {
-      alike.set(bytes.length, { bytes, channel })
+    const category = categoryOf(bytes)
+    const samples = this.#byCategory.get(category) ?? new Map<number, RecordedFrame>()
+    this.#byCategory.set(category, samples)
+    if (samples.size < FRAMES_PER_CATEGORY_MAX && !samples.has(bytes.length)) {
+      samples.set(bytes.length, { bytes, channel })
     }
   }
 
-  all(): readonly Recorded[] {
-    return [...this.#bySort.values()].flatMap((alike) => [...alike.values()])
+  all(): readonly RecordedFrame[] {
+    return [...this.#byCategory.values()].flatMap((samples) => [...samples.values()])
   }
 }
 
 /** Its kind, and what tells requests and messages of Raft apart. */
-function sortOf(bytes: Uint8Array): string {
+function categoryOf(bytes: Uint8Array): string {
   const { kind, head, body } = decodeFrame(bytes)
   if (kind === FRAME.request) {
-    const { kind: asked, consistency } = decodeRequest(head, body)
-    return `request ${asked} ${consistency} ${asked === 'mutate' ? operationTypeOf(body) : ''}`
+    const { kind: requestKind, consistency } = decodeRequest(head, body)
+    return `request ${requestKind} ${consistency} ${requestKind === 'mutate' ? operationTypeOf(body) : ''}`
   }
   if (kind !== FRAME.raft) return String(kind)
   const batch = decodeGroupMessages(asBytes(head[1], FRAME_HEAD_BYTES_MAX), body)
@@ -64,41 +64,41 @@ function sortOf(bytes: Uint8Array): string {
  * snapshot: frames of every kind, made by the encoders of today.
  */
 export function record(seed: string): Recording {
-  const shelves = { client: new Shelf(), peer: new Shelf(), answers: new Shelf() }
+  const corpora = { client: new Corpus(), peer: new Corpus(), replies: new Corpus() }
   const cluster = new SmallCluster(seed)
-  const { world, network } = cluster
+  const { sim, network } = cluster
   const endpoint = network.endpoint.bind(network)
-  network.endpoint = (life, peer, role, address) => {
-    const transport = endpoint(life, peer, role, address)
+  network.endpoint = (process, peer, role, address) => {
+    const transport = endpoint(process, peer, role, address)
     const send = transport.send.bind(transport)
     transport.send = (to, parts, channel = 'main') => {
-      const isAnswer = role === 'node' && to.startsWith('client')
-      const shelf = isAnswer ? shelves.answers : role === 'node' ? shelves.peer : shelves.client
-      shelf.put(concatBytes([...parts, new Uint8Array(0)]), channel)
+      const isReply = role === 'node' && to.startsWith('client')
+      const corpus = isReply ? corpora.replies : role === 'node' ? corpora.peer : corpora.client
+      corpus.put(concatBytes([...parts, new Uint8Array(0)]), channel)
       return send(to, parts, channel)
     }
     return transport
   }
   cluster.boot()
-  const client = new SimulatedClient(world, network, 'client1', [addressOf('node1')])
+  const client = new SimulatedClient(sim, network, 'client1', [addressOf('node1')])
   const [, , third] = cluster.nodes
-  work(cluster, client, 10)
+  runWorkload(cluster, client, 10)
   third?.kill(false)
-  work(cluster, client, 40)
+  runWorkload(cluster, client, 40)
   third?.boot()
   cluster.settle()
-  work(cluster, client, 10)
+  runWorkload(cluster, client, 10)
   // Comparing of states comes every ten seconds.
   cluster.run(11_000)
   return {
-    client: shelves.client.all(),
-    peer: shelves.peer.all(),
-    answers: shelves.answers.all()
+    client: corpora.client.all(),
+    peer: corpora.peer.all(),
+    replies: corpora.replies.all()
   }
 }
 
 /** `count` changes of every type, and reads of every consistency. */
-function work(cluster: SmallCluster, client: SimulatedClient, count: number): void {
+function runWorkload(cluster: SmallCluster, client: SimulatedClient, count: number): void {
   let left = 0
   const done = (): void => {
     left--
@@ -116,9 +116,9 @@ function work(cluster: SmallCluster, client: SimulatedClient, count: number): vo
       left++
       client.call({ kind: 'mutate', operation }, 20_000, done)
     }
-    const once = { key: utf8(`once ${i}`), digest: new Uint8Array(32), notAfter: WALL_MS }
+    const idempotency = { key: utf8(`once ${i}`), digest: new Uint8Array(32), notAfter: WALL_MS }
     left++
-    client.call({ kind: 'mutate', operation: { type: 'claim', idempotency: once } }, 20_000, done)
+    client.call({ kind: 'mutate', operation: { type: 'claim', idempotency } }, 20_000, done)
     for (const consistency of ['strong', 'session', 'eventual'] as const) {
       left++
       client.call({ kind: 'get', key, consistency }, 20_000, done)

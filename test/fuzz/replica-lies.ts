@@ -12,14 +12,14 @@ import {
 import type { Entry, Message, SnapshotMetadata } from '../../src/raft/types.ts'
 import { encodeBody } from '../../src/state/log-entry.ts'
 import { forgedState } from './forged-state.ts'
-import type { Recorded } from './recorded.ts'
-import { whole } from './spoil.ts'
+import type { RecordedFrame } from './recorded.ts'
+import { edgeInteger } from './spoil.ts'
 
 // What replicas of a group say to each other, by somebody who is none of them: every decoder takes
 // it, and no true replica would send it.
 
 /** How far from what a group of some twenty entries can be, and how often. */
-export type Boldness = 'calm' | 'bold'
+export type NumberRange = 'calm' | 'bold'
 
 interface Numbers {
   readonly index: fc.Arbitrary<number>
@@ -27,24 +27,24 @@ interface Numbers {
 }
 
 /** A later term makes the earlier ones deaf: it is rare where many lies shall be heard. */
-const NUMBERS: Readonly<Record<Boldness, Numbers>> = {
+const NUMBERS: Readonly<Record<NumberRange, Numbers>> = {
   calm: { index: fc.nat(24), term: fc.nat(7) },
-  bold: { index: fc.oneof(fc.nat(24), whole), term: fc.oneof(fc.nat(7), whole) }
+  bold: { index: fc.oneof(fc.nat(24), edgeInteger), term: fc.oneof(fc.nat(7), edgeInteger) }
 }
 const flag = fc.boolean()
 const NAMES = ['node1', 'node2', 'node3', 'stranger1', 'nobody', '']
 
-const ONE = { members: [{ replica: 1, node: 'node1', voter: true }] }
+const SINGLE_VOTER = { members: [{ replica: 1, node: 'node1', voter: true }] }
 
-interface Ends {
+interface Route {
   readonly group: number
   readonly from: number
   readonly to: number
 }
 
 /** From a replica to its twin on `node`; now and then from or to another one. */
-function endsIn(view: ClusterView, node: string): fc.Arbitrary<Ends> {
-  const true_ = fc
+function routesTo(view: ClusterView, node: string): fc.Arbitrary<Route> {
+  const existing = fc
     .tuple(fc.constantFrom(...view.map.placements), fc.nat())
     .map(([{ group, members }, i]) => {
       const to = members.find((member) => member.node === node)?.replica ?? 1
@@ -53,7 +53,7 @@ function endsIn(view: ClusterView, node: string): fc.Arbitrary<Ends> {
     })
   const replica = fc.integer({ min: 1, max: 17 })
   return fc.oneof(
-    { weight: 20, arbitrary: true_ },
+    { weight: 20, arbitrary: existing },
     { weight: 1, arbitrary: fc.record({ group: fc.nat(6), from: replica, to: replica }) }
   )
 }
@@ -81,8 +81,8 @@ const log: fc.Arbitrary<readonly Data[]> = fc.array(
   { maxLength: 4 }
 )
 
-function messageOf(ends: Ends, { index, term }: Numbers): fc.Arbitrary<Message> {
-  const envelope = { from: fc.constant(ends.from), to: fc.constant(ends.to), term }
+function messageOf(route: Route, { index, term }: Numbers): fc.Arbitrary<Message> {
+  const envelope = { from: fc.constant(route.from), to: fc.constant(route.to), term }
   const append = fc
     .record({ ...envelope, previousIndex: index, previousTerm: term, commit: index, log })
     .map(({ log: list, ...fields }) => {
@@ -92,7 +92,7 @@ function messageOf(ends: Ends, { index, term }: Numbers): fc.Arbitrary<Message> 
       return { type: 'append' as const, ...fields, term: own, entries }
     })
   const fields = { rejected: flag, index, hintIndex: index, hintTerm: term }
-  const asked = { lastIndex: index, lastTerm: term, transfer: flag }
+  const voteFields = { lastIndex: index, lastTerm: term, transfer: flag }
   return fc.oneof(
     { weight: 3, arbitrary: append },
     fc.record({ type: fc.constant('append-reply' as const), ...envelope, ...fields }),
@@ -100,7 +100,7 @@ function messageOf(ends: Ends, { index, term }: Numbers): fc.Arbitrary<Message> 
     fc.record({
       type: fc.constantFrom('vote' as const, 'pre-vote' as const),
       ...envelope,
-      ...asked
+      ...voteFields
     }),
     fc.record({
       type: fc.constantFrom('vote-reply' as const, 'pre-vote-reply' as const),
@@ -115,14 +115,14 @@ function messageOf(ends: Ends, { index, term }: Numbers): fc.Arbitrary<Message> 
 }
 
 /** Messages to `node` between replicas that are there, of terms and indexes that may not be. */
-export function raftLie(
+export function forgedRaftMessages(
   view: ClusterView,
   node: string,
-  boldness: Boldness
-): fc.Arbitrary<Recorded> {
-  const one = endsIn(view, node).chain((ends) =>
-    messageOf(ends, NUMBERS[boldness]).map(
-      (message): GroupMessage => ({ group: ends.group, message })
+  range: NumberRange
+): fc.Arbitrary<RecordedFrame> {
+  const one = routesTo(view, node).chain((route) =>
+    messageOf(route, NUMBERS[range]).map(
+      (message): GroupMessage => ({ group: route.group, message })
     )
   )
   return fc.array(one, { minLength: 1, maxLength: 4 }).map((batch) => {
@@ -133,7 +133,7 @@ export function raftLie(
 }
 
 const { index, term } = NUMBERS.bold
-const mark: fc.Arbitrary<SnapshotMetadata> = fc.record({ index, term, configuration })
+const snapshotMetadata: fc.Arbitrary<SnapshotMetadata> = fc.record({ index, term, configuration })
 const shortBytes = fc.uint8Array({ maxLength: 24 })
 const stateEntry = fc.tuple(
   fc.oneof(
@@ -146,41 +146,41 @@ const stateEntry = fc.tuple(
 )
 
 /** Pages of a state that nobody has. */
-export function snapshotLie(view: ClusterView, node: string): fc.Arbitrary<Recorded> {
+export function forgedSnapshotChunk(view: ClusterView, node: string): fc.Arbitrary<RecordedFrame> {
   return fc
     .record({
-      ends: endsIn(view, node),
+      ends: routesTo(view, node),
       term,
       transfer: fc.nat(1),
       sequence: fc.nat(2),
       last: flag,
-      metadata: mark,
+      metadata: snapshotMetadata,
       entries: fc.array(stateEntry, { maxLength: 6 })
     })
-    .map(({ ends, entries, metadata: at, ...rest }) => {
-      const chunk = { ...ends, ...rest, metadata: encodeSnapshotMetadata(at) }
+    .map(({ ends: route, entries, metadata: at, ...rest }) => {
+      const chunk = { ...route, ...rest, metadata: encodeSnapshotMetadata(at) }
       const bytes = concatBytes([...encodeSnapshotChunk(chunk, encodeStatePage(entries))])
       return { bytes, channel: 'bulk' }
     })
 }
 
 /** A whole state in one page, of a leader that is none. */
-export function stateLie(view: ClusterView, node: string): fc.Arbitrary<Recorded> {
+export function forgedSnapshot(view: ClusterView, node: string): fc.Arbitrary<RecordedFrame> {
   return fc
     .record({
-      ends: endsIn(view, node),
+      ends: routesTo(view, node),
       transfer: fc.nat(9),
       entries: forgedState
     })
-    .map(({ ends, entries, ...rest }) => {
-      const told = { index: 1_000, term: 1, configuration: ONE }
+    .map(({ ends: route, entries, ...rest }) => {
+      const metadata = { index: 1_000, term: 1, configuration: SINGLE_VOTER }
       const chunk = {
-        ...ends,
+        ...route,
         ...rest,
         term: 9,
         sequence: 0,
         last: true,
-        metadata: encodeSnapshotMetadata(told)
+        metadata: encodeSnapshotMetadata(metadata)
       }
       const bytes = concatBytes([...encodeSnapshotChunk(chunk, encodeStatePage(entries))])
       return { bytes, channel: 'bulk' }

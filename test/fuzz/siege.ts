@@ -7,25 +7,25 @@ import type { Channel, Transport } from '../../src/transport/transport.ts'
 import { SmallCluster } from './small-cluster.ts'
 
 /** One who is linked with a node and says to it whatever a test wants. */
-export interface Stranger {
+export interface RawPeer {
   readonly transport: Transport
   /** What the node answered. */
-  readonly heard: { readonly frame: Uint8Array; readonly channel: Channel }[]
+  readonly received: { readonly frame: Uint8Array; readonly channel: Channel }[]
   isLinked: boolean
 }
 
 /** A cluster that serves, a true client of it, and strangers at its door. */
-export class Siege {
+export class FuzzTarget {
   readonly cluster: SmallCluster
   readonly #client: SimulatedClient
-  #strangers = 0
+  #peerCount = 0
   #rounds = 0
 
   constructor(seed: string) {
     this.cluster = new SmallCluster(seed)
     this.cluster.boot()
-    const { world, network } = this.cluster
-    this.#client = new SimulatedClient(world, network, 'friend', [addressOf('node2')])
+    const { sim, network } = this.cluster
+    this.#client = new SimulatedClient(sim, network, 'friend', [addressOf('node2')])
   }
 
   run(ms: number): void {
@@ -33,45 +33,45 @@ export class Siege {
   }
 
   /** Links a new stranger with node1 by `hello`; it may not let him in. */
-  stranger(role: 'client' | 'node', hello: (name: string) => Uint8Array): Stranger {
-    const { world, network } = this.cluster
-    const name = `stranger${++this.#strangers}`
+  connectPeer(role: 'client' | 'node', hello: (name: string) => Uint8Array): RawPeer {
+    const { sim, network } = this.cluster
+    const name = `stranger${++this.#peerCount}`
     const address = role === 'node' ? addressOf(name) : ''
-    const transport = network.endpoint(world.spawn(name), name, role, address)
-    const stranger: Stranger = { transport, heard: [], isLinked: false }
+    const transport = network.endpoint(sim.spawn(name), name, role, address)
+    const peer: RawPeer = { transport, received: [], isLinked: false }
     transport.start({
       hello: () => hello(name),
       up: () => {
-        stranger.isLinked = true
+        peer.isLinked = true
       },
       frame: (_, frame, channel) => {
-        stranger.heard.push({ frame, channel })
+        peer.received.push({ frame, channel })
       },
       down: () => {
-        stranger.isLinked = false
+        peer.isLinked = false
       },
       dialFailed: () => {}
     })
     transport.dial(addressOf('node1'))
     this.run(20)
-    return stranger
+    return peer
   }
 
   /** No node ended itself. */
-  mustStand(): void {
+  expectRunning(): void {
     for (const { name, server } of this.cluster.nodes) {
       assert(server !== undefined, `${name} is gone`)
     }
   }
 
   /** Of each node, how many requests it works on. */
-  crowd(): number[] {
+  requestsInFlight(): number[] {
     return this.cluster.nodes.map(({ server }) => server?.requestHandler.inFlight ?? 0)
   }
 
   /** Every partition takes a change and shows it, and no node ended itself. */
-  mustServe(): void {
-    this.mustStand()
+  expectServing(): void {
+    this.expectRunning()
     const round = ++this.#rounds
     const keys = Array.from({ length: 8 }, (_, i) => utf8(`probe ${i}`))
     let left = keys.length
@@ -95,10 +95,10 @@ export class Siege {
 }
 
 /** How a program introduces itself that only asks. */
-export const asClient = (): Uint8Array => encodeHello(CLIENT_HELLO)
+export const clientHello = (): Uint8Array => encodeHello(CLIENT_HELLO)
 
 /** How a node introduces itself that belongs to no cluster yet. */
-export const asNode = (name: string, more: Partial<Hello> = {}): Uint8Array =>
+export const nodeHello = (name: string, more: Partial<Hello> = {}): Uint8Array =>
   encodeHello({
     ...CLIENT_HELLO,
     client: false,

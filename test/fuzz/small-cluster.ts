@@ -8,16 +8,16 @@ import { Simulator } from '../../src/simulation/simulator.ts'
  * the oracles of the swarm believe that those who speak to nodes mean well.
  */
 export class SmallCluster {
-  readonly world: Simulator
+  readonly sim: Simulator
   readonly network: SimulatedNetwork
   readonly nodes: readonly SimulatedNode[]
 
   constructor(seed: string) {
-    this.world = new Simulator(seed)
-    this.network = new SimulatedNetwork(this.world)
+    this.sim = new Simulator(seed)
+    this.network = new SimulatedNetwork(this.sim)
     this.nodes = ['node1', 'node2', 'node3'].map(
       (name, i) =>
-        new SimulatedNode(this.world, this.network, {
+        new SimulatedNode(this.sim, this.network, {
           name,
           seeds: i === 0 ? [] : [addressOf('node1')],
           formation: { bootstrap: i === 0, expect: 3, partitions: 4, replicas: 3 },
@@ -40,7 +40,7 @@ export class SmallCluster {
   }
 
   run(ms: number): void {
-    this.world.runUntil(this.world.now + ms)
+    this.sim.runUntil(this.sim.now + ms)
   }
 
   /** Until every node is up and knows a leader of each group. */
@@ -55,9 +55,9 @@ export class SmallCluster {
 
   /** Fails when it does not hold within `ms` of virtual time. */
   waitFor(ms: number, holds: () => boolean): void {
-    const until = this.world.now + ms
+    const until = this.sim.now + ms
     while (!holds()) {
-      assert(this.world.now < until, `waited ${ms} ms in vain`)
+      assert(this.sim.now < until, `waited ${ms} ms in vain`)
       this.run(10)
     }
   }

@@ -19,14 +19,14 @@ import { scaled } from '../scale.ts'
 import { MapTable } from '../unit/state/fixture.ts'
 import { forgedState } from './forged-state.ts'
 import { fuzz, isReplay } from './fuzz.ts'
-import { ofBytes } from './spoil.ts'
+import { byteCorruption } from './spoil.ts'
 
 // Goal: no page makes the reader of snapshots do anything but refuse it, it keeps no more than it
 // was sent, and a state that it takes can be opened and used.
 
 const pages = forgedState.map((entries) => encodeStatePage(entries))
-const spoiledPage = fc
-  .tuple(pages, fc.array(ofBytes, { maxLength: 3 }))
+const corruptedPage = fc
+  .tuple(pages, fc.array(byteCorruption, { maxLength: 3 }))
   .map(([page, changes]) => changes.reduce((bytes, change) => change(bytes), page))
 
 /** Malformed, or what `read` gave. */
@@ -42,7 +42,7 @@ function attempt<T>(read: () => T): T | undefined {
 test('pages: any bytes are entries or Malformed', async () => {
   await fuzz(
     scaled(300, 1_500),
-    fc.property(fc.oneof(spoiledPage, fc.uint8Array()), (bytes) => {
+    fc.property(fc.oneof(corruptedPage, fc.uint8Array()), (bytes) => {
       const entries = attempt(() => decodeStatePage(bytes))
       if (entries === undefined) return
       const kept = entries.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
@@ -63,7 +63,7 @@ test('pages: a count without entries costs nothing', () => {
 })
 
 const CONFIGURATION = { members: [{ replica: 1, node: 'node1', voter: true }] }
-const STANDS = { index: 1_000, term: 1, configuration: CONFIGURATION }
+const METADATA = { index: 1_000, term: 1, configuration: CONFIGURATION }
 /** Late enough for all idempotency keys to be forgotten. */
 const LATE_MS = 1_800_000_000_000
 const LATE = encodeBody(LATE_MS, [
@@ -71,7 +71,7 @@ const LATE = encodeBody(LATE_MS, [
     session: 'ab'.repeat(16),
     seq: 1,
     ackedUpTo: 0,
-    knownApplied: STANDS.index,
+    knownApplied: METADATA.index,
     operation: { type: 'put', key: utf8('a'), value: utf8('b') }
   })
 ])
@@ -98,12 +98,12 @@ function endAll(state: StateMachine): void {
       return { ...id, ...numbers, operation: { type: 'forget', transactions: [id] } } as const
     })
   ]
-  state.apply(STANDS.index + 1, 1, encodeBody(LATE_MS, commands.map(encodeCommand)))
+  state.apply(METADATA.index + 1, 1, encodeBody(LATE_MS, commands.map(encodeCommand)))
   expect(transactions.counts).toEqual({ parts: 0, records: 0 })
 }
 
 /** Sends `bytes` as the only page; the records that were taken, if the state was. */
-function received(bytes: Uint8Array): readonly StateEntry[] | undefined {
+function receivePage(bytes: Uint8Array): readonly StateEntry[] | undefined {
   let kept: readonly StateEntry[] = []
   let ended: 'complete' | 'damaged' | undefined
   const into: SnapshotWriter = {
@@ -120,10 +120,10 @@ function received(bytes: Uint8Array): readonly StateEntry[] | undefined {
     to: 2,
     term: 1,
     transfer: 1,
-    metadata: encodeSnapshotMetadata(STANDS)
+    metadata: encodeSnapshotMetadata(METADATA)
   }
   const chunk = { ...bound, sequence: 0, last: true }
-  const receiver = new SnapshotReceiver(chunk, STANDS, into, {
+  const receiver = new SnapshotReceiver(chunk, METADATA, into, {
     acknowledge: () => {},
     onComplete: () => {
       ended = 'complete'
@@ -140,29 +140,29 @@ function received(bytes: Uint8Array): readonly StateEntry[] | undefined {
 }
 
 test('receiver: what it takes can be opened, read and changed', async () => {
-  let taken = 0
+  let acceptedCount = 0
   await fuzz(
     800,
-    fc.property(fc.oneof({ weight: 3, arbitrary: pages }, spoiledPage), (bytes) => {
-      const records = received(bytes)
+    fc.property(fc.oneof({ weight: 3, arbitrary: pages }, corruptedPage), (bytes) => {
+      const records = receivePage(bytes)
       if (records === undefined) return
-      taken++
+      acceptedCount++
       const table = new MapTable()
       for (const [key, value] of records) table.set(key, value)
       const { meta } = table.saved()
       const state = new StateMachine({ group: 1, table }, table.saved())
-      expect(state.applied).toEqual({ index: STANDS.index, term: STANDS.term })
+      expect(state.applied).toEqual({ index: METADATA.index, term: METADATA.term })
       decodeConfiguration(state.configuration)
       for (const key of ['a', 'b', 'c', 'd']) state.read(utf8(key))
       endAll(state)
-      const answers = state.apply(STANDS.index + 2, 1, LATE)
+      const answers = state.apply(METADATA.index + 2, 1, LATE)
       expect(answers).toMatchObject([{ type: 'result', result: { type: 'written' } }])
       expect(Number.isSafeInteger(state.read(utf8('a'))?.revision)).toBe(true)
       state.prepareFlush()
-      expect(meta?.index).toBe(STANDS.index)
+      expect(meta?.index).toBe(METADATA.index)
     })
   )
-  if (!isReplay) expect(taken).toBeGreaterThan(50)
+  if (!isReplay) expect(acceptedCount).toBeGreaterThan(50)
 })
 
 test('a table: any records are whole or Malformed', async () => {

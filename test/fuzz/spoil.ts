@@ -2,10 +2,10 @@ import fc from 'fast-check'
 import { concatBytes, Malformed } from '../../src/protocol/bytes.ts'
 import { decodeFrame } from '../../src/protocol/frame.ts'
 import { packAfter } from '../../src/protocol/msgpack.ts'
-import type { Recorded } from './recorded.ts'
+import type { RecordedFrame } from './recorded.ts'
 
 /** Whole numbers at the edges of what codecs, indexes and terms can be, and small ones. */
-export const whole: fc.Arbitrary<number> = fc.oneof(
+export const edgeInteger: fc.Arbitrary<number> = fc.oneof(
   { weight: 3, arbitrary: fc.nat(24) },
   {
     weight: 2,
@@ -27,8 +27,8 @@ export const whole: fc.Arbitrary<number> = fc.oneof(
 )
 
 /** What msgpack can say where a decoder expects something else: extension types as well. */
-const foreign: fc.Arbitrary<unknown> = fc.oneof(
-  whole,
+const unexpectedValue: fc.Arbitrary<unknown> = fc.oneof(
+  edgeInteger,
   fc.constantFrom<unknown>(
     -1,
     -0,
@@ -66,7 +66,7 @@ const foreign: fc.Arbitrary<unknown> = fc.oneof(
   ),
   fc.string({ maxLength: 40 }),
   fc.uint8Array({ maxLength: 40 }),
-  fc.array(whole, { maxLength: 12 })
+  fc.array(edgeInteger, { maxLength: 12 })
 )
 
 function nested(depth: number): unknown {
@@ -77,19 +77,19 @@ function nested(depth: number): unknown {
 
 type Change = (bytes: Uint8Array) => Uint8Array
 
-const place = fc.nat(1_000_000)
+const position = fc.nat(1_000_000)
 const mask = fc.integer({ min: 1, max: 255 })
 
 /** Ways to spoil any bytes. Places are taken modulo the length. */
-export const ofBytes: fc.Arbitrary<Change> = fc.oneof(
-  labelled('flip', fc.tuple(place, mask), ([at, bits]) => (bytes) => {
+export const byteCorruption: fc.Arbitrary<Change> = fc.oneof(
+  labelled('flip', fc.tuple(position, mask), ([at, bits]) => (bytes) => {
     if (bytes.length === 0) return bytes
     const out = bytes.slice()
     const i = at % out.length
     out[i] = (out[i] as number) ^ bits
     return out
   }),
-  labelled('write', fc.tuple(place, fc.uint8Array({ minLength: 1, maxLength: 9 })), ([at, put]) => {
+  labelled('write', fc.tuple(position, fc.uint8Array({ minLength: 1, maxLength: 9 })), ([at, put]) => {
     return (bytes) => {
       const i = at % (bytes.length + 1)
       return concatBytes([bytes.slice(0, i), put, bytes.slice(i + put.length)])
@@ -97,7 +97,7 @@ export const ofBytes: fc.Arbitrary<Change> = fc.oneof(
   }),
   labelled(
     'insert',
-    fc.tuple(place, fc.uint8Array({ minLength: 1, maxLength: 9 })),
+    fc.tuple(position, fc.uint8Array({ minLength: 1, maxLength: 9 })),
     ([at, put]) => {
       return (bytes) => {
         const i = at % (bytes.length + 1)
@@ -105,12 +105,12 @@ export const ofBytes: fc.Arbitrary<Change> = fc.oneof(
       }
     }
   ),
-  labelled('cut', place, (at) => (bytes) => bytes.slice(0, at % (bytes.length + 1))),
-  labelled('drop', fc.tuple(place, fc.integer({ min: 1, max: 16 })), ([at, count]) => (bytes) => {
+  labelled('cut', position, (at) => (bytes) => bytes.slice(0, at % (bytes.length + 1))),
+  labelled('drop', fc.tuple(position, fc.integer({ min: 1, max: 16 })), ([at, count]) => (bytes) => {
     const i = at % (bytes.length + 1)
     return concatBytes([bytes.slice(0, i), bytes.slice(i + count)])
   }),
-  labelled('lengths lie', fc.tuple(place, fc.constantFrom(0xff, 0x7f, 0x80, 0)), ([at, value]) => {
+  labelled('lengths lie', fc.tuple(position, fc.constantFrom(0xff, 0x7f, 0x80, 0)), ([at, value]) => {
     return (bytes) => {
       const out = bytes.slice()
       const i = at % (out.length + 1)
@@ -118,7 +118,7 @@ export const ofBytes: fc.Arbitrary<Change> = fc.oneof(
       return out
     }
   }),
-  labelled('zeros', fc.tuple(place, place), ([at, count]) => (bytes) => {
+  labelled('zeros', fc.tuple(position, position), ([at, count]) => (bytes) => {
     const out = bytes.slice()
     const i = at % (out.length + 1)
     out.fill(0, i, i + (count % 64))
@@ -128,30 +128,30 @@ export const ofBytes: fc.Arbitrary<Change> = fc.oneof(
 )
 
 /** Ways to spoil a frame, knowing how it is built. */
-function ofFrames(corpus: readonly Recorded[]): fc.Arbitrary<Change> {
-  const other = fc.nat(corpus.length - 1).map((i) => (corpus[i] as Recorded).bytes)
+function frameCorruption(corpus: readonly RecordedFrame[]): fc.Arbitrary<Change> {
+  const other = fc.nat(corpus.length - 1).map((i) => (corpus[i] as RecordedFrame).bytes)
   return fc.oneof(
-    labelled('field', fc.tuple(place, place, foreign), ([at, within, value]) =>
-      ofHead((head) => {
+    labelled('field', fc.tuple(position, position, unexpectedValue), ([at, within, value]) =>
+      changeHead((head) => {
         const i = at % head.length
         const inner = head[i]
         const isDeep = Array.isArray(inner) && inner.length > 0 && within % 2 === 0
         return head.with(i, isDeep ? inner.with(within % inner.length, value) : value)
       })
     ),
-    labelled('field more', fc.tuple(place, foreign), ([at, value]) =>
-      ofHead((head) => head.toSpliced(at % (head.length + 1), 0, value))
+    labelled('field more', fc.tuple(position, unexpectedValue), ([at, value]) =>
+      changeHead((head) => head.toSpliced(at % (head.length + 1), 0, value))
     ),
-    labelled('field less', place, (at) => ofHead((head) => head.toSpliced(at % head.length, 1))),
+    labelled('field less', position, (at) => changeHead((head) => head.toSpliced(at % head.length, 1))),
     labelled('kind', fc.integer({ min: 0, max: 255 }), (kind) =>
-      ofHead((head) => head.with(0, kind))
+      changeHead((head) => head.with(0, kind))
     ),
     labelled('body of another', other, (from) => (bytes) => {
       const { head } = decodeFrame(bytes)
       return frameOf(head, decodeFrame(from).body)
     }),
     labelled('merged', other, (next) => (bytes) => concatBytes([bytes, next])),
-    labelled('body', ofBytes, (change) => (bytes) => {
+    labelled('body', byteCorruption, (change) => (bytes) => {
       const { head, body } = decodeFrame(bytes)
       return frameOf(head, change(body))
     })
@@ -170,7 +170,7 @@ function labelled<T>(
   })
 }
 
-function ofHead(change: (head: readonly unknown[]) => readonly unknown[]): Change {
+function changeHead(change: (head: readonly unknown[]) => readonly unknown[]): Change {
   return (bytes) => {
     const { head, body } = decodeFrame(bytes)
     return frameOf(change(head), body)
@@ -185,12 +185,12 @@ export function frameOf(head: readonly unknown[], body: Uint8Array): Uint8Array 
 }
 
 /** A true frame, spoiled once or a few times: it still looks like one to most of a decoder. */
-export function spoiledFrame(corpus: readonly Recorded[]): fc.Arbitrary<Recorded> {
+export function corruptedFrame(corpus: readonly RecordedFrame[]): fc.Arbitrary<RecordedFrame> {
   const change = fc.oneof(
-    { weight: 3, arbitrary: ofFrames(corpus) },
-    { weight: 1, arbitrary: ofBytes }
+    { weight: 3, arbitrary: frameCorruption(corpus) },
+    { weight: 1, arbitrary: byteCorruption }
   )
-  const channel = fc.constantFrom<Recorded['channel']>('main', 'bulk')
+  const channel = fc.constantFrom<RecordedFrame['channel']>('main', 'bulk')
   return fc
     .tuple(
       fc.nat(corpus.length - 1),
@@ -198,13 +198,13 @@ export function spoiledFrame(corpus: readonly Recorded[]): fc.Arbitrary<Recorded
       fc.option(channel, { freq: 5 })
     )
     .map(([i, changes, other]) => {
-      const { bytes, channel: own } = corpus[i] as Recorded
-      return { bytes: changes.reduce(tryTo, bytes), channel: other ?? own }
+      const { bytes, channel: own } = corpus[i] as RecordedFrame
+      return { bytes: changes.reduce(tryChange, bytes), channel: other ?? own }
     })
 }
 
 /** What is no frame any more cannot be spoiled as one. */
-function tryTo(bytes: Uint8Array, change: Change): Uint8Array {
+function tryChange(bytes: Uint8Array, change: Change): Uint8Array {
   try {
     return change(bytes)
   } catch (error) {

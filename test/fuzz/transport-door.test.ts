@@ -20,7 +20,7 @@ import { observedTcp } from '../../src/transport/libp2p-tcp.ts'
 import { encodeHello } from '../../src/transport/link-handshake.ts'
 import { RENEWAL_PROTOCOL } from '../../src/transport/link-renewal.ts'
 import { PROTOCOL } from '../../src/transport/links.ts'
-import { type Libp2pStage, libp2pStage, until } from '../contract/libp2p-stage.ts'
+import { type Libp2pFixture, libp2pFixture, until } from '../contract/libp2p-stage.ts'
 import { Recorder } from '../contract/transport-harness.ts'
 import { scaled } from '../scale.ts'
 
@@ -28,12 +28,12 @@ import { scaled } from '../scale.ts'
  * A raw libp2p peer, let in by its handshake, that says whatever it likes on our streams. However
  * it behaves, its connection ends and the node goes on serving a well-behaved peer.
  */
-let stage: Libp2pStage
+let fixture: Libp2pFixture
 let node: Recorder
-let friend: Recorder
-let stranger: Libp2p
+let healthyPeer: Recorder
+let rawPeer: Libp2p
 const unexpected: unknown[] = []
-const note = (error: unknown): void => void unexpected.push(error)
+const onUnexpected = (error: unknown): void => void unexpected.push(error)
 
 /** What it does to its own layers must not end this process either. */
 async function plainLibp2p(): Promise<Libp2pOptions> {
@@ -51,37 +51,37 @@ const INSTANCE = new Uint8Array(8)
 const HELLO_TIMEOUT_MS = 400
 
 beforeAll(() => {
-  process.on('uncaughtException', note)
-  process.on('unhandledRejection', note)
+  process.on('uncaughtException', onUnexpected)
+  process.on('unhandledRejection', onUnexpected)
 })
 afterAll(() => {
-  process.off('uncaughtException', note)
-  process.off('unhandledRejection', note)
+  process.off('uncaughtException', onUnexpected)
+  process.off('unhandledRejection', onUnexpected)
 })
 
 beforeEach(async () => {
-  stage = await libp2pStage()
+  fixture = await libp2pFixture()
   const bounds = { helloTimeoutMs: HELLO_TIMEOUT_MS }
-  node = new Recorder(await stage.openWith({ bounds }), 'node')
-  friend = new Recorder(await stage.open('node'), 'friend')
-  friend.transport.dial(node.address())
-  await until(() => friend.links.size === 1 && node.links.size === 1, 'the link of the friend')
-  stranger = await createLibp2p(await plainLibp2p())
+  node = new Recorder(await fixture.openWith({ bounds }), 'node')
+  healthyPeer = new Recorder(await fixture.open('node'), 'friend')
+  healthyPeer.transport.dial(node.address())
+  await until(() => healthyPeer.links.size === 1 && node.links.size === 1, 'the link of the friend')
+  rawPeer = await createLibp2p(await plainLibp2p())
 })
 
 afterEach(async () => {
-  const before = friend.frames.length
-  node.transport.send(friend.transport.self, [utf8('still serving')])
-  await until(() => friend.frames.length > before, 'a frame to the friend')
-  expect(node.downs.map(({ peer }) => peer)).not.toContain(friend.transport.self)
-  expect(node.breaches).toEqual([])
+  const before = healthyPeer.frames.length
+  node.transport.send(healthyPeer.transport.self, [utf8('still serving')])
+  await until(() => healthyPeer.frames.length > before, 'a frame to the friend')
+  expect(node.downs.map(({ peer }) => peer)).not.toContain(healthyPeer.transport.self)
+  expect(node.violations).toEqual([])
   expect(unexpected).toEqual([])
-  await stranger.stop()
-  await stage.close()
+  await rawPeer.stop()
+  await fixture.close()
 })
 
 async function open(...protocols: string[]): Promise<[Stream, Stream | undefined]> {
-  const connection = await stranger.dial(multiaddr(node.address()))
+  const connection = await rawPeer.dial(multiaddr(node.address()))
   const [first, second] = await Promise.all(protocols.map((it) => connection.newStream(it)))
   if (first === undefined) throw new Error('no stream')
   return [first, second]
@@ -94,15 +94,15 @@ function framed(bytes: Uint8Array, length = bytes.length): Uint8Array {
   return out
 }
 
-async function ends(): Promise<void> {
-  await until(() => stranger.getConnections().length === 0, 'the end of the connection')
+async function waitForDisconnect(): Promise<void> {
+  await until(() => rawPeer.getConnections().length === 0, 'the end of the connection')
 }
 
-async function linkedAs(protocol: 'client' | 'node'): Promise<Stream> {
+async function linkAs(protocol: 'client' | 'node'): Promise<Stream> {
   const names = protocol === 'client' ? [PROTOCOL.client] : [PROTOCOL.main, PROTOCOL.bulk]
   const [main] = await open(...names)
   main.send(framed(encodeHello(INSTANCE, 1, utf8('stranger'))))
-  await until(() => node.links.has(stranger.peerId.toString()), 'the link of the stranger')
+  await until(() => node.links.has(rawPeer.peerId.toString()), 'the link of the stranger')
   return main
 }
 
@@ -111,7 +111,7 @@ test('random bytes in place of a hello', async () => {
     fc.asyncProperty(fc.uint8Array({ minLength: 5, maxLength: 200 }), async (bytes) => {
       const [stream] = await open(PROTOCOL.client)
       stream.send(bytes)
-      await ends()
+      await waitForDisconnect()
     }),
     { numRuns: 15 }
   )
@@ -130,7 +130,7 @@ test('a hello that is refused for what it says', async () => {
   for (const bytes of bad) {
     const [stream] = await open(PROTOCOL.client)
     stream.send(bytes)
-    await ends()
+    await waitForDisconnect()
   }
   expect(node.ups.length).toBe(1)
 })
@@ -139,17 +139,17 @@ test('a hello that never ends, or never begins', async () => {
   for (const bytes of [new Uint8Array(0), framed(new Uint8Array(10), 100), Uint8Array.of(0, 0)]) {
     const [stream] = await open(PROTOCOL.client)
     if (bytes.length > 0) stream.send(bytes)
-    await ends()
+    await waitForDisconnect()
   }
   expect(node.ups.length).toBe(1)
 })
 
 test('a connection without a stream, and a node without its bulk stream', async () => {
-  await stranger.dial(multiaddr(node.address()))
-  await ends()
+  await rawPeer.dial(multiaddr(node.address()))
+  await waitForDisconnect()
   const [main] = await open(PROTOCOL.main)
   main.send(framed(encodeHello(INSTANCE, 1, utf8('half'))))
-  await ends()
+  await waitForDisconnect()
   expect(node.ups.length).toBe(1)
 })
 
@@ -157,16 +157,16 @@ test('two hellos, frames before ours, and a hello on the wrong stream', async ()
   const hello = framed(encodeHello(INSTANCE, 1, utf8('x')))
   const [twice] = await open(PROTOCOL.main)
   twice.send(Buffer.concat([hello, hello]))
-  await ends()
+  await waitForDisconnect()
   const [, bulk] = await open(PROTOCOL.main, PROTOCOL.bulk)
   bulk?.send(hello)
-  await ends()
+  await waitForDisconnect()
   expect(node.ups.length).toBe(1)
 })
 
 test('streams a link does not have', async () => {
-  await linkedAs('client')
-  const [connection] = stranger.getConnections()
+  await linkAs('client')
+  const [connection] = rawPeer.getConnections()
   for (const protocol of [PROTOCOL.main, PROTOCOL.bulk, PROTOCOL.client]) {
     const stream = await connection?.newStream(protocol, { maxOutboundStreams: 9 })
     await until(() => stream?.status !== 'open', `the end of one more ${protocol}`)
@@ -174,9 +174,9 @@ test('streams a link does not have', async () => {
 })
 
 test('hellos in the wrong order: an older one is refused, a newer one takes over', async () => {
-  await linkedAs('client')
+  await linkAs('client')
   const again = async (number: number): Promise<Stream> => {
-    const connection = await stranger.dial(multiaddr(node.address()), { force: true })
+    const connection = await rawPeer.dial(multiaddr(node.address()), { force: true })
     const stream = await connection.newStream(PROTOCOL.client)
     stream.send(framed(encodeHello(INSTANCE, number, utf8(`hello ${number}`))))
     return stream
@@ -187,7 +187,7 @@ test('hellos in the wrong order: an older one is refused, a newer one takes over
   await again(7)
   await until(() => node.ups.length === 3, 'the newer link')
   expect(node.downs.map(({ reason }) => reason)).toEqual(['replaced by a newer link'])
-  expect(node.helloOf(stranger.peerId.toString())).toBe('hello 7')
+  expect(node.helloOf(rawPeer.peerId.toString())).toBe('hello 7')
 })
 
 test('a peer we dialled opens streams of its own', async () => {
@@ -217,9 +217,9 @@ test('a peer we dialled opens streams of its own', async () => {
 
 test('a length beyond every frame ends the link', async () => {
   for (const length of [0xffff_ffff, 0x7fff_ffff, FRAME_BYTES_MAX + 1]) {
-    const stream = await linkedAs('client')
+    const stream = await linkAs('client')
     stream.send(framed(new Uint8Array(10), length))
-    await ends()
+    await waitForDisconnect()
     await until(() => node.links.size === 1, 'the down')
   }
   expect(node.downs.at(-1)?.reason).toMatch(/the frame has \d+ bytes/)
@@ -228,11 +228,11 @@ test('a length beyond every frame ends the link', async () => {
 
 test('a frame cut short by the end of the connection is never delivered', async () => {
   for (const leave of ['abort', 'close'] as const) {
-    const stream = await linkedAs('node')
+    const stream = await linkAs('node')
     stream.send(framed(new Uint8Array(1_000), 5_000))
     if (leave === 'abort') stream.abort(new Error('gone'))
     else await stream.close()
-    await ends()
+    await waitForDisconnect()
     await until(() => node.links.size === 1, 'the down')
   }
   expect(node.frames).toEqual([])
@@ -241,10 +241,10 @@ test('a frame cut short by the end of the connection is never delivered', async 
 test('random bytes after the hello: frames arrive, the rest ends the link', async () => {
   await fc.assert(
     fc.asyncProperty(fc.uint8Array({ minLength: 1, maxLength: 300 }), async (bytes) => {
-      const stream = await linkedAs('client')
+      const stream = await linkAs('client')
       stream.send(bytes)
       await stream.close()
-      await ends()
+      await waitForDisconnect()
       await until(() => node.links.size === 1, 'the down')
     }),
     { numRuns: 15 }
@@ -278,15 +278,15 @@ interface Layers {
   }
 }
 
-const layersOf = (): Layers => stranger.getConnections()[0] as unknown as Layers
+const layersOf = (): Layers => rawPeer.getConnections()[0] as unknown as Layers
 
 test('records that noise cannot read', async () => {
   const records = [Uint8Array.of(0, 20, ...new Uint8Array(20)), Uint8Array.of(0, 3, 1, 2, 3)]
   for (const protocol of ['node', 'client'] as const) {
     for (const record of records) {
-      await linkedAs(protocol)
+      await linkAs(protocol)
       layersOf().maConn.socket.write(record)
-      await ends()
+      await waitForDisconnect()
       await until(() => node.links.size === 1, 'the down')
     }
   }
@@ -298,12 +298,12 @@ test('a cipher that fails, as after its last nonce, ends the connection', async 
   }
   for (const direction of ['encrypt', 'decrypt'] as const) {
     for (const protocol of ['node', 'client'] as const) {
-      await linkedAs(protocol)
+      await linkAs(protocol)
       const { handshake } = layersOf().muxer.maConn
       // More than half a window, to which the other side answers from inside an event.
       handshake[direction] = fail
-      node.transport.send(stranger.peerId.toString(), [new Uint8Array(200_000)])
-      await ends()
+      node.transport.send(rawPeer.peerId.toString(), [new Uint8Array(200_000)])
+      await waitForDisconnect()
       await until(() => node.links.size === 1, 'the down')
     }
   }
@@ -320,7 +320,7 @@ test('frames that yamux cannot read, or did not expect', async () => {
   })
   await fc.assert(
     fc.asyncProperty(fc.array(frame, { minLength: 1, maxLength: 6 }), async (frames) => {
-      await linkedAs('client')
+      await linkAs('client')
       const { muxer } = layersOf()
       for (const { version, type, flags, stream, length, data } of frames) {
         const bytes = Buffer.alloc(12)
@@ -330,8 +330,8 @@ test('frames that yamux cannot read, or did not expect', async () => {
         muxer.maConn.send(Buffer.concat([bytes, data]))
       }
       // Some are valid: then it is our own farewell that ends the link.
-      await stage.settle()
-      for (const connection of stranger.getConnections()) connection.abort(new Error('enough'))
+      await fixture.settle()
+      for (const connection of rawPeer.getConnections()) connection.abort(new Error('enough'))
       await until(() => node.links.size === 1, 'the down')
     }),
     { numRuns: scaled(6, 25), seed: 14 }
@@ -339,7 +339,7 @@ test('frames that yamux cannot read, or did not expect', async () => {
 })
 
 test('a frame of yamux that is larger than every window is not gathered', async () => {
-  await linkedAs('client')
+  await linkAs('client')
   const { muxer } = layersOf()
   const header = Buffer.alloc(12)
   header.writeUInt32BE(1, 4)
@@ -358,9 +358,9 @@ test('a frame of yamux that is larger than every window is not gathered', async 
 })
 
 test('renewals of no link, or by somebody who does not end the old streams', async () => {
-  const stream = await linkedAs('client')
+  const stream = await linkAs('client')
   const renew = async (instance: Uint8Array, number: number): Promise<Stream> => {
-    const connection = await stranger.dial(multiaddr(node.address()), { force: true })
+    const connection = await rawPeer.dial(multiaddr(node.address()), { force: true })
     const next = await connection.newStream(RENEWAL_PROTOCOL.client)
     next.send(framed(encodeHello(instance, number, new Uint8Array(0))))
     return next
@@ -373,7 +373,7 @@ test('renewals of no link, or by somebody who does not end the old streams', asy
   for (let i = 0; i < 4; i++) next.send(held)
   stream.send(framed(utf8('by the old one')))
   await until(() => node.frames.length === 1, 'what the old connection still brings')
-  await stage.settle()
+  await fixture.settle()
   expect(node.frames.length).toBe(1)
   await stream.close()
   await until(() => node.frames.length === 4_001, 'what was kept back')

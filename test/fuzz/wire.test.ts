@@ -15,7 +15,7 @@ import { scaled } from '../scale.ts'
 const RUNS = { numRuns: scaled(1_000, 5_000) }
 
 /** Runs `decode` on hostile input: it may refuse it, and do nothing else. */
-function survives(decode: () => unknown): void {
+function expectOnlyMalformed(decode: () => unknown): void {
   try {
     decode()
   } catch (error) {
@@ -25,9 +25,9 @@ function survives(decode: () => unknown): void {
 
 const decodeAll = (frame: Uint8Array): void => {
   const { head, body } = decodeFrame(frame)
-  survives(() => decodeRequest(head, body))
-  survives(() => decodeReply(head, body))
-  survives(() => decodeCancel(head, body))
+  expectOnlyMalformed(() => decodeRequest(head, body))
+  expectOnlyMalformed(() => decodeReply(head, body))
+  expectOnlyMalformed(() => decodeCancel(head, body))
 }
 
 /** Bytes with many msgpack tokens and few large lengths, so that a walk gets far. */
@@ -42,7 +42,7 @@ const tokens = fc.array(
 
 test('any bytes unpack or are Malformed', () => {
   fc.assert(
-    fc.property(tokens, (bytes) => survives(() => unpack(Uint8Array.from(bytes), 1_024))),
+    fc.property(tokens, (bytes) => expectOnlyMalformed(() => unpack(Uint8Array.from(bytes), 1_024))),
     RUNS
   )
 })
@@ -85,13 +85,13 @@ test('any value of ours comes back', () => {
 
 test('any bytes are a frame or Malformed', () => {
   fc.assert(
-    fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => survives(() => decodeAll(bytes))),
+    fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => expectOnlyMalformed(() => decodeAll(bytes))),
     RUNS
   )
   fc.assert(
     fc.property(tokens, fc.uint8Array(), (head, body) => {
       const prefix = Uint8Array.of(0, 0, 0, head.length)
-      survives(() => decodeAll(concatBytes([prefix, Uint8Array.from(head), body])))
+      expectOnlyMalformed(() => decodeAll(concatBytes([prefix, Uint8Array.from(head), body])))
     }),
     RUNS
   )
@@ -111,7 +111,7 @@ test('any head of values is a message or Malformed', () => {
   fc.assert(
     fc.property(head, fc.uint8Array({ maxLength: 20 }), ([kind, fields], body) => {
       for (const decode of [decodeRequest, decodeReply, decodeCancel]) {
-        survives(() => decode([kind, ...fields], body))
+        expectOnlyMalformed(() => decode([kind, ...fields], body))
       }
     }),
     RUNS
@@ -156,7 +156,7 @@ test('a true message with bytes changed is a message or Malformed', () => {
     fc.property(fc.constantFrom(request, reply), changes, fc.nat(100), (frame, edits, cut) => {
       const bytes = frame.slice(0, frame.length - (cut < 80 ? 0 : cut % frame.length))
       for (const [at, value] of edits) if (bytes.length > 0) bytes[at % bytes.length] = value
-      survives(() => decodeAll(bytes))
+      expectOnlyMalformed(() => decodeAll(bytes))
     }),
     RUNS
   )
@@ -167,7 +167,7 @@ test('a large hostile head costs little memory and time', () => {
   head.set([0xdd, 0x00, 0x01, 0xff, 0xff])
   const frame = concatBytes([Uint8Array.of(0, 4, 0, 0), head])
   const before = process.memoryUsage().heapUsed
-  survives(() => decodeFrame(frame))
+  expectOnlyMalformed(() => decodeFrame(frame))
   expect(process.memoryUsage().heapUsed - before).toBeLessThan(64 * 1024 * 1024)
 })
 

@@ -3,7 +3,7 @@ export interface Rules {
   /** ABORT of what is not known leaves an ABORTED memo. */
   readonly tombstone: boolean
   /** Unless its basis is too old for that: then it is gone, for CREATE would be refused, too. */
-  readonly tombstoneFits: boolean
+  readonly tombstoneFence: boolean
   /** Groups remember decisions until the client acknowledges them. */
   readonly memo: boolean
   /** RESOLVE leaves a memo where nothing is prepared, too. */
@@ -15,9 +15,9 @@ export interface Rules {
   /** CREATE and PREPARE of what was acknowledged are refused. */
   readonly ackFence: boolean
   /** CREATE and PREPARE are refused by a group that may have forgotten their session. */
-  readonly basisFence: boolean
+  readonly knownAppliedFence: boolean
   /** All copies bear the same basis. */
-  readonly sameBasis: boolean
+  readonly sameKnownApplied: boolean
   /** A session stays while it has a part or a record. */
   readonly pinned: boolean
   /** "It is gone" lets an intent that is still there be removed. */
@@ -29,7 +29,7 @@ export interface Rules {
   /** And only one created in the coordinator's own term. */
   readonly termCas: boolean
   /** Nothing is told aborted before ABORT was applied. */
-  readonly tellAfterAbort: boolean
+  readonly replyAfterAbort: boolean
   /** FORGET of what is committed comes after every RESOLVE was applied. */
   readonly forgetLast: boolean
   /** RESOLVE is for the part of its own transaction. */
@@ -37,13 +37,13 @@ export interface Rules {
   /** A read that meets an intent whose record is absent reads again. */
   readonly rereadAbsent: boolean
   /** A group with a part or a record has room for its memo. */
-  readonly roomReserved: boolean
+  readonly memoSlotReserved: boolean
   /** ABORT that finds no room for its memo answers nothing. */
   readonly fullIsNoAnswer: boolean
   /** CREATE looks whether its idempotency key has an answer. */
-  readonly asksKey: boolean
+  readonly checksStoredOutcome: boolean
   /** And whether another transaction with this key is under way. */
-  readonly asksUnderWay: boolean
+  readonly checksInProgress: boolean
   /** The answer of the key is kept by COMMIT itself, not later. */
   readonly answerWithCommit: boolean
   /** CREATE that is refused because of its key leaves an ABORTED memo. */
@@ -51,49 +51,49 @@ export interface Rules {
   /** CREATE does not run after the time from which its key may be forgotten. */
   readonly lateRefused: boolean
   /** An answer without a write is kept only if the key has none, and nothing is under way. */
-  readonly otherwiseAsks: boolean
+  readonly otherwiseChecksKey: boolean
   /** And is told as what the key then has. */
-  readonly otherwiseKept: boolean
+  readonly otherwiseIsStored: boolean
 }
 
 export const RULES: Rules = {
   tombstone: true,
-  tombstoneFits: true,
+  tombstoneFence: true,
   memo: true,
   earlyMemo: true,
   refusalMemo: true,
   createRefusedIsAborted: true,
   ackFence: true,
-  basisFence: true,
-  sameBasis: true,
+  knownAppliedFence: true,
+  sameKnownApplied: true,
   pinned: true,
   goneAborts: true,
   resolveDecided: true,
   commitIsCas: true,
   termCas: true,
-  tellAfterAbort: true,
+  replyAfterAbort: true,
   forgetLast: true,
   namesDiffer: true,
   rereadAbsent: true,
-  roomReserved: true,
+  memoSlotReserved: true,
   fullIsNoAnswer: true,
-  asksKey: true,
-  asksUnderWay: true,
+  checksStoredOutcome: true,
+  checksInProgress: true,
   answerWithCommit: true,
   keyRefusedIsAborted: true,
   lateRefused: true,
-  otherwiseAsks: true,
-  otherwiseKept: true
+  otherwiseChecksKey: true,
+  otherwiseIsStored: true
 }
 
 /** What may happen besides one coordinator at work. */
-export interface Weather {
+export interface Scenario {
   /** Participants beside the anchor. */
   readonly others: number
   /** The request reaches two leaders of the anchor, in either order, early or late. */
   readonly secondLeader?: boolean
   /** The client tries again, under the next number, after it was told of an abort. */
-  readonly again?: boolean
+  readonly retriesAfterAbort?: boolean
   /** Sessions are evicted, once in each group. */
   readonly evictions?: boolean
   /** A part can be refused: a check does not hold. */
@@ -109,11 +109,11 @@ export interface Weather {
    * Clients neither give up nor acknowledge, and coordinators do not die but by doing nothing more:
    * that is searched in other weather, and leaves room for more of this.
    */
-  readonly patient?: boolean
+  readonly noGivingUp?: boolean
   /** The anchor has the record and no key of the transaction: its part is in nobody's way. */
   readonly idleAnchor?: boolean
   /** The idempotency key can be forgotten, once its time is over. */
-  readonly forgets?: boolean
+  readonly keyExpires?: boolean
   /** Somebody reads the other participant's key, then the anchor's. */
   readonly reader?: boolean
 }
@@ -121,12 +121,12 @@ export interface Weather {
 export type Outcome = 'C' | 'A'
 
 /** By name, whose transaction it is, or that nothing was written. */
-export type Kept = number
-export const OTHERWISE: Kept = 2
-export const NO_ANSWER: Kept = -1
+export type StoredOutcome = number
+export const OTHERWISE: StoredOutcome = 2
+export const NO_ANSWER: StoredOutcome = -1
 
 /** A group, as far as the transactions of one session go. */
-export interface Place {
+export interface Group {
   /** Whose part is prepared here; -1: nobody's. */
   readonly part: number
   /** By name. */
@@ -153,7 +153,7 @@ export interface Coordinator {
   /** By group; the anchor's is CREATE's. */
   readonly replies: readonly Reply[]
   /** By group: the basis its messages bear. */
-  readonly bases: readonly number[]
+  readonly knownEras: readonly number[]
 }
 
 export interface Reader {
@@ -161,20 +161,20 @@ export interface Reader {
   /** Begun after the client knew of the commit. */
   readonly late: boolean
   /** The old value, while the record of the intent it met is asked. */
-  readonly met: { readonly name: number; readonly applied: number } | undefined
-  readonly saw: readonly number[]
+  readonly intent: { readonly name: number; readonly applied: number } | undefined
+  readonly values: readonly number[]
 }
 
-export interface Entry {
+export interface TransactionRecord {
   readonly state: '-' | 'P' | Outcome
   /** Whose CREATE it was, which stands for the term; -1: nobody's. */
   readonly term: number
 }
 
 export interface State {
-  readonly places: readonly Place[]
+  readonly groups: readonly Group[]
   /** At the anchor, by name. */
-  readonly records: readonly Entry[]
+  readonly records: readonly TransactionRecord[]
   readonly coordinators: readonly Coordinator[]
   /** Messages under way, for good: sorted names. */
   readonly sent: readonly string[]
@@ -182,10 +182,10 @@ export interface State {
    * By name: the client waits, was told, gave up (U), or has not asked; or was told what its
    * idempotency key has: the other's commit (K), or that nothing was written (E).
    */
-  readonly told: readonly ('-' | 'w' | Outcome | 'U' | 'K' | 'E')[]
+  readonly results: readonly ('-' | 'w' | Outcome | 'U' | 'K' | 'E')[]
   readonly reader: Reader
   /** What the idempotency key is answered with. */
-  readonly kept: Kept
+  readonly storedOutcome: StoredOutcome
   /** Its time is over. */
   readonly late: boolean
 }
@@ -193,7 +193,7 @@ export interface State {
 export const FIRST = 0
 export const SECOND = 1
 export const NAMES: readonly number[] = [FIRST, SECOND]
-export const NO_RECORD: Entry = { state: '-', term: -1 }
+export const NO_RECORD: TransactionRecord = { state: '-', term: -1 }
 /** Coordinators 0 and 1 are two leaders of the anchor with one request, 2 has the second one. */
 export const nameOf = (c: number): number => (c === 2 ? SECOND : FIRST)
 
@@ -205,22 +205,22 @@ export function send(state: State, ...messages: readonly string[]): State {
   return fresh.length === 0 ? state : { ...state, sent: [...state.sent, ...fresh].sort() }
 }
 
-export function changed(state: State, at: number, change: Partial<Place>): State {
-  return { ...state, places: state.places.with(at, { ...(state.places[at] as Place), ...change }) }
+export function withGroup(state: State, at: number, change: Partial<Group>): State {
+  return { ...state, groups: state.groups.with(at, { ...(state.groups[at] as Group), ...change }) }
 }
 
-export function recorded(state: State, name: number, record: Entry): State {
+export function withRecord(state: State, name: number, record: TransactionRecord): State {
   return { ...state, records: state.records.with(name, record) }
 }
 
-export function phased(state: State, c: number, phase: Coordinator['phase']): State {
+export function withPhase(state: State, c: number, phase: Coordinator['phase']): State {
   const before = state.coordinators[c] as Coordinator
   // What it heard means nothing any more.
   const replies = phase === 'p' ? before.replies : before.replies.map(() => '-' as const)
   return { ...state, coordinators: state.coordinators.with(c, { ...before, phase, replies }) }
 }
 
-export function replied(state: State, c: number, at: number, reply: Reply): State {
+export function withReply(state: State, c: number, at: number, reply: Reply): State {
   const before = state.coordinators[c] as Coordinator
   if (before.phase !== 'p' || before.replies[at] !== '-') return state
   const coordinator = { ...before, replies: before.replies.with(at, reply) }
@@ -228,44 +228,44 @@ export function replied(state: State, c: number, at: number, reply: Reply): Stat
 }
 
 /** The client hears of this request, if it still waits. */
-export function told(state: State, name: number, outcome: Outcome | 'U' | 'K' | 'E'): State {
-  return state.told[name] === 'w' ? { ...state, told: state.told.with(name, outcome) } : state
+export function notifyClient(state: State, name: number, outcome: Outcome | 'U' | 'K' | 'E'): State {
+  return state.results[name] === 'w' ? { ...state, results: state.results.with(name, outcome) } : state
 }
 
 /** A coordinator that still works hears of the decision: so do the client and the others. */
-export function decided(state: State, c: number, outcome: Outcome): State {
+export function announceDecision(state: State, c: number, outcome: Outcome): State {
   const name = nameOf(c)
-  return send(told(phased(state, c, '.'), name, outcome), `resolve ${name} ${outcome}`)
+  return send(notifyClient(withPhase(state, c, '.'), name, outcome), `resolve ${name} ${outcome}`)
 }
 
 /** What the idempotency key has, as the one who asks for `name` is told. */
-export function keptAs(kept: Kept, name: number): Outcome | 'K' | 'E' {
-  if (kept === OTHERWISE) return 'E'
-  return kept === name ? 'C' : 'K'
+export function resultFor(storedOutcome: StoredOutcome, name: number): Outcome | 'K' | 'E' {
+  if (storedOutcome === OTHERWISE) return 'E'
+  return storedOutcome === name ? 'C' : 'K'
 }
 
 /** A coordinator that still works hears of an answer of its key: its name never runs. */
-export function knows(state: State, c: number, kept: Kept): State {
+export function returnStoredOutcome(state: State, c: number, storedOutcome: StoredOutcome): State {
   const name = nameOf(c)
-  return send(told(phased(state, c, '.'), name, keptAs(kept, name)), `resolve ${name} A`)
+  return send(notifyClient(withPhase(state, c, '.'), name, resultFor(storedOutcome, name)), `resolve ${name} A`)
 }
 
-export function seen(reader: Reader, value: number): Reader {
-  return { ...reader, step: reader.step + 1, met: undefined, saw: [...reader.saw, value] }
+export function withValueRead(reader: Reader, value: number): Reader {
+  return { ...reader, step: reader.step + 1, intent: undefined, values: [...reader.values, value] }
 }
 
 export function keyOf(state: State): string {
-  const { places, records, coordinators, sent, told: known, reader } = state
-  let key = `${sent.join()}|${known.join('')}|${state.kept}${state.late ? 'l' : ''}|`
-  for (const { part, memos, resolved, acked, era, applied } of places) {
+  const { groups, records, coordinators, sent, results: known, reader } = state
+  let key = `${sent.join()}|${known.join('')}|${state.storedOutcome}${state.late ? 'l' : ''}|`
+  for (const { part, memos, resolved, acked, era, applied } of groups) {
     key += `${part} ${memos.join('')}${resolved.map(Number).join('')}`
     key += `${acked.map(Number).join('')}${era}`
     key += `${applied.join('')},`
   }
   for (const { state, term } of records) key += `${state}${term}`
-  for (const { phase, replies, bases } of coordinators) {
-    key += `|${phase}${replies.join('')}${bases.join('')}`
+  for (const { phase, replies, knownEras } of coordinators) {
+    key += `|${phase}${replies.join('')}${knownEras.join('')}`
   }
-  const { step, late, met, saw } = reader
-  return `${key}|${step}${late}${met?.name}${met?.applied}${saw.join('')}`
+  const { step, late, intent, values } = reader
+  return `${key}|${step}${late}${intent?.name}${intent?.applied}${values.join('')}`
 }

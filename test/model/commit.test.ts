@@ -1,89 +1,89 @@
 import { expect, test } from 'vitest'
 import { IS_LONG, scaled } from '../scale.ts'
 import { commitModel } from './commit.ts'
-import { RULES, type Rules, type Weather } from './commit-state.ts'
-import { type Explored, explore } from './explore.ts'
+import { RULES, type Rules, type Scenario } from './commit-state.ts'
+import { type Exploration, explore } from './explore.ts'
 
 // Goal: the commit protocol is right as a whole, and it is known of each rule what goes wrong
 // without it. Method: all states it can reach, with each rule and without, under the weather that
 // shows what it is for.
 
-const run = (weather: Weather, without: Partial<Rules> = {}, stopAt?: string): Explored =>
-  explore(commitModel({ ...RULES, ...without }, weather), { stopAt })
+const run = (scenario: Scenario, without: Partial<Rules> = {}, stopAt?: string): Exploration =>
+  explore(commitModel({ ...RULES, ...without }, scenario), { stopAt })
 
-const ALONE: Weather = { others: 1 }
-const LEADERS: Weather = { others: 1, secondLeader: true }
-const EVICTIONS: Weather = { others: 1, evictions: true }
-const LATE: Weather = { others: 1, secondLeader: true, evictions: true }
-const REPEAT: Weather = { others: 1, repeat: true, patient: true }
-const REPEAT_IDLE: Weather = { ...REPEAT, idleAnchor: true }
-const REPEAT_LEADERS: Weather = { ...REPEAT_IDLE, secondLeader: true }
-const WORST: Weather = { ...LATE, refusals: IS_LONG, full: IS_LONG }
-const REPEAT_EVICTIONS: Weather = { ...REPEAT, evictions: true }
+const ALONE: Scenario = { others: 1 }
+const LEADERS: Scenario = { others: 1, secondLeader: true }
+const EVICTIONS: Scenario = { others: 1, evictions: true }
+const LATE: Scenario = { others: 1, secondLeader: true, evictions: true }
+const REPEAT: Scenario = { others: 1, repeat: true, noGivingUp: true }
+const REPEAT_IDLE: Scenario = { ...REPEAT, idleAnchor: true }
+const REPEAT_LEADERS: Scenario = { ...REPEAT_IDLE, secondLeader: true }
+const WORST: Scenario = { ...LATE, refusals: IS_LONG, full: IS_LONG }
+const REPEAT_EVICTIONS: Scenario = { ...REPEAT, evictions: true }
 /** Searched exhaustively only by `npm run test:long`. */
 const LARGE = [REPEAT_LEADERS, REPEAT_EVICTIONS]
 
-const WHOLE: readonly (readonly [string, Weather, readonly string[]])[] = [
+const SCENARIOS: readonly (readonly [string, Scenario, readonly string[]])[] = [
   ['one coordinator', ALONE, ['told committed', 'told aborted', 'a tombstone', 'forgotten']],
   ['two leaders', LEADERS, ['the second leader', 'committed, and nobody knows']],
   ['a reader beside them', { ...LEADERS, reader: true }, ['read after the answer', 'absent']],
   ['failed checks and full tables', { ...ALONE, refusals: true, full: true }, ['forgotten']],
   ['three groups', { others: 2 }, ['told committed', 'forgotten']],
-  ['the next try', { others: 1, again: true, evictions: IS_LONG }, ['the second committed']],
+  ['the next try', { others: 1, retriesAfterAbort: true, evictions: IS_LONG }, ['the second committed']],
   [
     'a repeat through another node',
     REPEAT_LEADERS,
     ['a repeat is told', 'the first is told what its repeat did', 'both are told otherwise']
   ],
   ['a repeat, its anchor without work', REPEAT_IDLE, ['a repeat is told']],
-  ['a repeat, and its key is forgotten', { ...REPEAT, forgets: true }, ['the key is forgotten']],
+  ['a repeat, and its key is forgotten', { ...REPEAT, keyExpires: true }, ['the key is forgotten']],
   ['a repeat, and sessions are', REPEAT_EVICTIONS, ['a repeat is told']],
   ['all at once', WORST, ['a late copy', 'committed, and nobody knows', 'the second leader']]
 ]
 
-for (const [name, weather, marks] of WHOLE) {
-  if (!IS_LONG && LARGE.includes(weather)) continue
+for (const [name, scenario, probes] of SCENARIOS) {
+  if (!IS_LONG && LARGE.includes(scenario)) continue
   test(`all or nothing, and never unknown for ever: ${name}`, () => {
-    const explored = run(weather)
+    const explored = run(scenario)
     expect([...explored.found]).toEqual([])
-    for (const mark of marks) expect(explored.marks.get(mark), mark).toBeGreaterThan(0)
+    for (const probe of probes) expect(explored.probes.get(probe), probe).toBeGreaterThan(0)
   })
 }
 
-const WITHOUT: readonly (readonly [Partial<Rules>, Weather, string])[] = [
+const DISABLED_RULES: readonly (readonly [Partial<Rules>, Scenario, string])[] = [
   [{ tombstone: false }, ALONE, 'an intent for ever'],
-  [{ tombstoneFits: false }, LATE, 'told aborted, and committed'],
+  [{ tombstoneFence: false }, LATE, 'told aborted, and committed'],
   [{ memo: false }, ALONE, 'applied twice'],
   [{ createRefusedIsAborted: false }, { ...LEADERS, refusals: true }, 'torn'],
   [{ ackFence: false }, ALONE, 'applied twice'],
-  [{ basisFence: false }, EVICTIONS, 'applied twice'],
-  [{ sameBasis: false }, LATE, 'applied twice'],
+  [{ knownAppliedFence: false }, EVICTIONS, 'applied twice'],
+  [{ sameKnownApplied: false }, LATE, 'applied twice'],
   [{ goneAborts: false }, ALONE, 'an intent for ever'],
   [{ resolveDecided: false }, LEADERS, 'torn'],
   [{ commitIsCas: false }, ALONE, 'torn'],
-  [{ tellAfterAbort: false }, LEADERS, 'told aborted, and committed'],
+  [{ replyAfterAbort: false }, LEADERS, 'told aborted, and committed'],
   [{ forgetLast: false }, ALONE, 'torn'],
-  [{ namesDiffer: false }, { others: 1, again: true }, 'torn'],
+  [{ namesDiffer: false }, { others: 1, retriesAfterAbort: true }, 'torn'],
   [{ rereadAbsent: false }, { others: 1, reader: true }, 'read old after the answer'],
-  [{ roomReserved: false }, { others: 1, full: true }, 'applied twice'],
+  [{ memoSlotReserved: false }, { others: 1, full: true }, 'applied twice'],
   [{ fullIsNoAnswer: false }, { others: 1, full: true }, 'torn'],
-  [{ asksKey: false }, REPEAT, 'done twice'],
-  [{ asksUnderWay: false }, REPEAT_IDLE, 'done twice'],
+  [{ checksStoredOutcome: false }, REPEAT, 'done twice'],
+  [{ checksInProgress: false }, REPEAT_IDLE, 'done twice'],
   [{ answerWithCommit: false }, REPEAT, 'done twice'],
   [{ keyRefusedIsAborted: false }, REPEAT_LEADERS, 'torn'],
-  [{ lateRefused: false }, { ...REPEAT, forgets: true }, 'done twice'],
-  [{ otherwiseAsks: false }, REPEAT, 'told otherwise, and committed'],
-  [{ otherwiseKept: false }, REPEAT, 'told otherwise, and committed']
+  [{ lateRefused: false }, { ...REPEAT, keyExpires: true }, 'done twice'],
+  [{ otherwiseChecksKey: false }, REPEAT, 'told otherwise, and committed'],
+  [{ otherwiseIsStored: false }, REPEAT, 'told otherwise, and committed']
 ]
 
-for (const [without, weather, what] of WITHOUT) {
-  test(`without ${Object.keys(without).join(' and ')}: ${what}`, () => {
-    expect([...run(weather, without, what).found.keys()]).toContain(what)
+for (const [without, scenario, violation] of DISABLED_RULES) {
+  test(`without ${Object.keys(without).join(' and ')}: ${violation}`, () => {
+    expect([...run(scenario, without, violation).found.keys()]).toContain(violation)
   })
 }
 
 // These make less work, or guard against what another rule guards against, too.
-const SPARE: Partial<Rules> = {
+const REDUNDANT_RULES: Partial<Rules> = {
   earlyMemo: false,
   refusalMemo: false,
   termCas: false,
@@ -91,11 +91,11 @@ const SPARE: Partial<Rules> = {
 }
 
 test('without all spare rules nothing goes wrong', () => {
-  expect([...run(scaled(EVICTIONS, LATE), SPARE).found]).toEqual([])
+  expect([...run(scaled(EVICTIONS, LATE), REDUNDANT_RULES).found]).toEqual([])
 })
 
 test('every rule is left out once', () => {
-  const left = [SPARE, ...WITHOUT.map(([without]) => without)].flatMap(Object.keys)
+  const left = [REDUNDANT_RULES, ...DISABLED_RULES.map(([without]) => without)].flatMap(Object.keys)
   expect(Object.keys(RULES).filter((rule) => !left.includes(rule))).toEqual([])
 })
 
@@ -106,7 +106,7 @@ test('what is wrong comes with a shortest way there', () => {
   ])
   // Who is told "aborted" by a tombstone that was left long after all of it was forgotten.
   const violation = 'told aborted, and committed'
-  expect(run(LATE, { tombstoneFits: false }, violation).found.get(violation)).toEqual([
+  expect(run(LATE, { tombstoneFence: false }, violation).found.get(violation)).toEqual([
     'begin 0',
     'time-out 0',
     'begin 1',

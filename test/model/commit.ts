@@ -1,6 +1,6 @@
-import { acknowledged, type Luck, Places } from './commit-places.ts'
+import { acknowledge, type Fault, GroupCommands } from './commit-places.ts'
 import {
-  changed,
+  withGroup,
   FIRST,
   firstOf,
   keyOf,
@@ -9,16 +9,16 @@ import {
   NO_RECORD,
   nameOf,
   type Outcome,
-  type Place,
-  phased,
+  type Group,
+  withPhase,
   type Rules,
-  recorded,
+  withRecord,
   SECOND,
   type State,
-  seen,
+  withValueRead,
   send,
-  told,
-  type Weather
+  notifyClient,
+  type Scenario
 } from './commit-state.ts'
 import type { Model } from './explore.ts'
 
@@ -34,21 +34,21 @@ import type { Model } from './explore.ts'
  * acknowledge, have its sessions evicted, and try again after an abort.
  */
 
-export function commitModel(rules: Rules, weather: Weather): Model<State> {
-  return new CommitModel(rules, weather)
+export function commitModel(rules: Rules, scenario: Scenario): Model<State> {
+  return new CommitModel(rules, scenario)
 }
 
 class CommitModel implements Model<State> {
   readonly initial: State
   readonly #rules: Rules
-  readonly #weather: Weather
-  readonly #places: Places
+  readonly #scenario: Scenario
+  readonly #commands: GroupCommands
 
-  constructor(rules: Rules, weather: Weather) {
+  constructor(rules: Rules, scenario: Scenario) {
     this.#rules = rules
-    this.#weather = weather
-    this.#places = new Places(rules, weather)
-    const places = Array.from({ length: 1 + weather.others }, () => ({
+    this.#scenario = scenario
+    this.#commands = new GroupCommands(rules, scenario)
+    const groups = Array.from({ length: 1 + scenario.others }, () => ({
       part: -1,
       memos: ['-', '-'] as const,
       resolved: [false, false],
@@ -58,17 +58,17 @@ class CommitModel implements Model<State> {
     }))
     const idle = {
       phase: 'i',
-      replies: places.map(() => '-' as const),
-      bases: places.map(() => 0)
+      replies: groups.map(() => '-' as const),
+      knownEras: groups.map(() => 0)
     } as const
     this.initial = {
-      places,
+      groups,
       records: [NO_RECORD, NO_RECORD],
       coordinators: [idle, idle, idle],
       sent: [],
-      told: ['w', '-'],
-      reader: { step: 0, late: false, met: undefined, saw: [] },
-      kept: NO_ANSWER,
+      results: ['w', '-'],
+      reader: { step: 0, late: false, intent: undefined, values: [] },
+      storedOutcome: NO_ANSWER,
       late: false
     }
   }
@@ -81,48 +81,48 @@ class CommitModel implements Model<State> {
     this.#coordinate(state, to)
     for (const message of state.sent) {
       this.#deliver(state, message, 'good', to)
-      if (this.#weather.refusals === true) this.#deliver(state, message, 'moved', to)
-      if (this.#weather.full === true) this.#deliver(state, message, 'full', to)
+      if (this.#scenario.refusals === true) this.#deliver(state, message, 'moved', to)
+      if (this.#scenario.full === true) this.#deliver(state, message, 'full', to)
     }
     for (const name of NAMES) {
-      if (state.places.some(({ part }) => part === name)) {
-        to(`recover ${name}`, this.#places.recover(state, name, 'good'))
-        if (this.#weather.full === true) {
-          to(`recover ${name}, full`, this.#places.recover(state, name, 'full'))
+      if (state.groups.some(({ part }) => part === name)) {
+        to(`recover ${name}`, this.#commands.recover(state, name, 'good'))
+        if (this.#scenario.full === true) {
+          to(`recover ${name}, full`, this.#commands.recover(state, name, 'full'))
         }
       }
       const forgotten = this.#forget(state, name)
       if (forgotten !== undefined) to(`forget ${name}`, forgotten)
     }
     this.#client(state, to)
-    if (this.#weather.repeat === true) this.#repeat(state, to)
-    if (this.#weather.evictions === true) this.#evict(state, to)
-    if (this.#weather.reader === true) this.#read(state, to)
+    if (this.#scenario.repeat === true) this.#repeat(state, to)
+    if (this.#scenario.evictions === true) this.#evict(state, to)
+    if (this.#scenario.reader === true) this.#read(state, to)
   }
 
   /**
    * Judged by what would be if everybody stopped here and whatever was left were recovered: then
    * nothing is prepared, and either all groups took the write or none did.
    */
-  broken(state: State): readonly string[] {
+  violations(state: State): readonly string[] {
     const found: string[] = []
-    const calm = this.#calmed(state)
-    if (calm.places.some(({ part }) => part >= 0)) found.push('an intent for ever')
+    const recovered = this.#recoverAll(state)
+    if (recovered.groups.some(({ part }) => part >= 0)) found.push('an intent for ever')
     else {
       for (const name of NAMES) {
-        const counts = calm.places.map(({ applied }) => applied[name] ?? 0)
+        const counts = recovered.groups.map(({ applied }) => applied[name] ?? 0)
         if (new Set(counts).size > 1) found.push('torn')
-        if (state.told[name] === 'C' && counts[0] === 0) found.push('told committed, and lost')
-        if (state.told[name] === 'A' && counts.some((count) => count > 0)) {
+        if (state.results[name] === 'C' && counts[0] === 0) found.push('told committed, and lost')
+        if (state.results[name] === 'A' && counts.some((count) => count > 0)) {
           found.push('told aborted, and committed')
         }
       }
     }
-    if (calm.places.some(({ applied }) => applied.some((count) => count > 1))) {
+    if (recovered.groups.some(({ applied }) => applied.some((count) => count > 1))) {
       found.push('applied twice')
     }
-    if (this.#weather.repeat === true) found.push(...brokenRepeats(calm))
-    const [other, anchor] = state.reader.saw
+    if (this.#scenario.repeat === true) found.push(...idempotencyViolations(recovered))
+    const [other, anchor] = state.reader.values
     if (other !== undefined && other > 1) found.push('read twice applied')
     if (other !== undefined && anchor !== undefined) {
       if (other > anchor) found.push('read new, then old')
@@ -132,43 +132,43 @@ class CommitModel implements Model<State> {
     return found
   }
 
-  marks(state: State): readonly string[] {
-    const { told: known, records, reader, places, coordinators } = state
-    const marks: string[] = []
-    if (known[FIRST] === 'C') marks.push('told committed')
-    if (known[FIRST] === 'A') marks.push('told aborted')
-    if (known[SECOND] === 'C') marks.push('the second committed')
-    const isDone = records[FIRST]?.state === '-' && (places[0]?.applied[FIRST] ?? 0) > 0
-    if (isDone) marks.push('forgotten')
-    if (isDone && known[FIRST] === 'U') marks.push('committed, and nobody knows')
-    if (records[FIRST]?.state === 'P' && records[FIRST].term === 1) marks.push('the second leader')
-    if (isDone && places[0]?.era === 1 && coordinators[1]?.phase === 'p') marks.push('a late copy')
-    if (places[0]?.memos[FIRST] === 'A' && !places[0].resolved[FIRST]) marks.push('a tombstone')
-    if (known[SECOND] === 'K') marks.push('a repeat is told')
-    if (known[FIRST] === 'K') marks.push('the first is told what its repeat did')
-    if (known[FIRST] === 'E' && known[SECOND] === 'E') marks.push('both are told otherwise')
-    if (state.late && (places[0]?.applied[FIRST] ?? 0) > 0) marks.push('the key is forgotten')
-    if (reader.late && reader.saw.length === 2) marks.push('read after the answer')
-    if (reader.met !== undefined && records[reader.met.name]?.state === '-') marks.push('absent')
-    return marks
+  probes(state: State): readonly string[] {
+    const { results: known, records, reader, groups, coordinators } = state
+    const probes: string[] = []
+    if (known[FIRST] === 'C') probes.push('told committed')
+    if (known[FIRST] === 'A') probes.push('told aborted')
+    if (known[SECOND] === 'C') probes.push('the second committed')
+    const isDone = records[FIRST]?.state === '-' && (groups[0]?.applied[FIRST] ?? 0) > 0
+    if (isDone) probes.push('forgotten')
+    if (isDone && known[FIRST] === 'U') probes.push('committed, and nobody knows')
+    if (records[FIRST]?.state === 'P' && records[FIRST].term === 1) probes.push('the second leader')
+    if (isDone && groups[0]?.era === 1 && coordinators[1]?.phase === 'p') probes.push('a late copy')
+    if (groups[0]?.memos[FIRST] === 'A' && !groups[0].resolved[FIRST]) probes.push('a tombstone')
+    if (known[SECOND] === 'K') probes.push('a repeat is told')
+    if (known[FIRST] === 'K') probes.push('the first is told what its repeat did')
+    if (known[FIRST] === 'E' && known[SECOND] === 'E') probes.push('both are told otherwise')
+    if (state.late && (groups[0]?.applied[FIRST] ?? 0) > 0) probes.push('the key is forgotten')
+    if (reader.late && reader.values.length === 2) probes.push('read after the answer')
+    if (reader.intent !== undefined && records[reader.intent.name]?.state === '-') probes.push('absent')
+    return probes
   }
 
-  #calmed(state: State): State {
-    let calm = state
+  #recoverAll(state: State): State {
+    let recovered = state
     for (let round = 0; round < 4; round++) {
       for (const name of NAMES) {
-        if (!calm.places.some(({ part }) => part === name)) continue
-        const knownApplied = calm.coordinators[firstOf(name)]?.bases[0] ?? 0
-        const { next, answer } = this.#places.query(calm, name, knownApplied, 'good')
-        calm = next
-        const outcome = this.#places.meaning(answer)
+        if (!recovered.groups.some(({ part }) => part === name)) continue
+        const knownApplied = recovered.coordinators[firstOf(name)]?.knownEras[0] ?? 0
+        const { next, answer } = this.#commands.query(recovered, name, knownApplied, 'good')
+        recovered = next
+        const outcome = this.#commands.outcomeOf(answer)
         if (outcome === undefined) continue
-        for (const at of calm.places.keys()) {
-          calm = this.#places.resolve(calm, at, [name, outcome], 'good')
+        for (const at of recovered.groups.keys()) {
+          recovered = this.#commands.resolve(recovered, at, [name, outcome], 'good')
         }
       }
     }
-    return calm
+    return recovered
   }
 
   #coordinate(state: State, to: (label: string, next: State) => void): void {
@@ -176,54 +176,54 @@ class CommitModel implements Model<State> {
       if (phase === 'i' && this.#mayBegin(state, c)) to(`begin ${c}`, this.#begin(state, c))
       if (phase === 'p') {
         if (replies.every((reply) => reply === 'o')) {
-          to(`decide ${c}`, send(phased(state, c, 'c'), `commit ${c}`))
+          to(`decide ${c}`, send(withPhase(state, c, 'c'), `commit ${c}`))
         }
         // A refusal, or a reply that does not come.
-        let aborting = send(phased(state, c, 'a'), `abort ${c}`)
-        if (!this.#rules.tellAfterAbort) aborting = told(aborting, nameOf(c), 'A')
+        let aborting = send(withPhase(state, c, 'a'), `abort ${c}`)
+        if (!this.#rules.replyAfterAbort) aborting = notifyClient(aborting, nameOf(c), 'A')
         to(`time-out ${c}`, aborting)
       }
-      if (phase === 'i' || phase === '.' || this.#weather.patient === true) continue
-      to(`die ${c}`, phased(state, c, '.'))
+      if (phase === 'i' || phase === '.' || this.#scenario.noGivingUp === true) continue
+      to(`die ${c}`, withPhase(state, c, '.'))
     }
   }
 
   #mayBegin(state: State, c: number): boolean {
     // Who ended without a write asks no more.
-    if (c === 0) return state.told[FIRST] !== 'E' && state.told[FIRST] !== 'K'
+    if (c === 0) return state.results[FIRST] !== 'E' && state.results[FIRST] !== 'K'
     // However late, and whatever has happened since: a deposed leader does not know.
-    if (c === 1) return this.#weather.secondLeader === true && state.coordinators[0]?.phase !== 'i'
-    return state.told[SECOND] === 'w'
+    if (c === 1) return this.#scenario.secondLeader === true && state.coordinators[0]?.phase !== 'i'
+    return state.results[SECOND] === 'w'
   }
 
   #begin(state: State, c: number): State {
-    const now = state.places.map(({ era }) => era)
-    const before = state.coordinators[firstOf(nameOf(c))]?.bases ?? now
-    const bases = c === 1 && this.#rules.sameBasis ? before : now
+    const now = state.groups.map(({ era }) => era)
+    const before = state.coordinators[firstOf(nameOf(c))]?.knownEras ?? now
+    const knownEras = c === 1 && this.#rules.sameKnownApplied ? before : now
     const messages = [`create ${c}`]
-    for (let at = 1; at < state.places.length; at++) messages.push(`prepare ${c} ${at}`)
-    const begun = phased(state, c, 'p')
-    const coordinator = { phase: 'p', replies: now.map(() => '-' as const), bases } as const
+    for (let at = 1; at < state.groups.length; at++) messages.push(`prepare ${c} ${at}`)
+    const begun = withPhase(state, c, 'p')
+    const coordinator = { phase: 'p', replies: now.map(() => '-' as const), knownEras } as const
     return send({ ...begun, coordinators: begun.coordinators.with(c, coordinator) }, ...messages)
   }
 
   #deliver(
     state: State,
     message: string,
-    luck: Luck,
+    fault: Fault,
     to: (label: string, next: State) => void
   ): void {
     const [kind, a = '', b = ''] = message.split(' ')
-    const label = luck === 'good' ? message : `${message}, ${luck}`
-    const places = this.#places
-    if (luck === 'moved' && kind !== 'create' && kind !== 'prepare') return
-    if (kind === 'create') to(label, places.create(state, Number(a), luck))
-    else if (kind === 'prepare') to(label, places.prepare(state, Number(a), Number(b), luck))
-    else if (kind === 'commit') to(label, places.commit(state, Number(a), luck))
-    else if (kind === 'abort') to(label, places.abort(state, Number(a), luck))
+    const label = fault === 'good' ? message : `${message}, ${fault}`
+    const commands = this.#commands
+    if (fault === 'moved' && kind !== 'create' && kind !== 'prepare') return
+    if (kind === 'create') to(label, commands.create(state, Number(a), fault))
+    else if (kind === 'prepare') to(label, commands.prepare(state, Number(a), Number(b), fault))
+    else if (kind === 'commit') to(label, commands.commit(state, Number(a), fault))
+    else if (kind === 'abort') to(label, commands.abort(state, Number(a), fault))
     else if (kind === 'resolve') {
-      for (let at = 1; at < state.places.length; at++) {
-        to(`${label} at ${at}`, places.resolve(state, at, [Number(a), b as Outcome], luck))
+      for (let at = 1; at < state.groups.length; at++) {
+        to(`${label} at ${at}`, commands.resolve(state, at, [Number(a), b as Outcome], fault))
       }
     }
   }
@@ -232,89 +232,89 @@ class CommitModel implements Model<State> {
     const record = state.records[name]?.state
     if (record !== 'C' && record !== 'A') return undefined
     // Whoever asks what is not known any more is told the same: it did not happen.
-    const all = record === 'A' || state.places.every(({ resolved }) => resolved[name])
+    const all = record === 'A' || state.groups.every(({ resolved }) => resolved[name])
     if (this.#rules.forgetLast && !all) return undefined
-    const forgotten = recorded(state, name, NO_RECORD)
-    const keeps = this.#weather.repeat === true && !this.#rules.answerWithCommit && record === 'C'
-    return keeps && !state.late ? { ...forgotten, kept: name } : forgotten
+    const forgotten = withRecord(state, name, NO_RECORD)
+    const shouldStore = this.#scenario.repeat === true && !this.#rules.answerWithCommit && record === 'C'
+    return shouldStore && !state.late ? { ...forgotten, storedOutcome: name } : forgotten
   }
 
   #client(state: State, to: (label: string, next: State) => void): void {
-    const { told: known } = state
-    if (this.#weather.patient === true) return
-    for (const name of NAMES) if (known[name] === 'w') to('give-up', told(state, name, 'U'))
-    if (known[FIRST] === 'A' && known[SECOND] === '-' && this.#weather.again === true) {
-      to('again', { ...state, told: known.with(SECOND, 'w') })
+    const { results: known } = state
+    if (this.#scenario.noGivingUp === true) return
+    for (const name of NAMES) if (known[name] === 'w') to('give-up', notifyClient(state, name, 'U'))
+    if (known[FIRST] === 'A' && known[SECOND] === '-' && this.#scenario.retriesAfterAbort === true) {
+      to('again', { ...state, results: known.with(SECOND, 'w') })
     }
-    for (const at of state.places.keys()) {
-      for (const names of this.#answered(state)) {
-        const next = acknowledged(state, at, names)
+    for (const at of state.groups.keys()) {
+      for (const names of this.#acknowledgeable(state)) {
+        const next = acknowledge(state, at, names)
         if (next !== state) to(`acknowledge ${at}`, next)
       }
     }
   }
 
   /** What can be acknowledged: all up to a number of one session; each session by itself. */
-  #answered({ told: known }: State): readonly (readonly number[])[] {
+  #acknowledgeable({ results: known }: State): readonly (readonly number[])[] {
     const isOpen = (name: number): boolean => known[name] === 'w' || known[name] === '-'
     const closed = NAMES.filter((name) => !isOpen(name))
-    if (this.#weather.repeat === true) return closed.map((name) => [name])
+    if (this.#scenario.repeat === true) return closed.map((name) => [name])
     const names = isOpen(FIRST) ? [] : closed
     return names.length === 0 ? [] : [names]
   }
 
   /** Whoever asks again, and whoever sees that a condition does not hold. */
   #repeat(state: State, to: (label: string, next: State) => void): void {
-    const { told: known, coordinators } = state
-    if (known[SECOND] === '-') to('repeat', { ...state, told: known.with(SECOND, 'w') })
+    const { results: known, coordinators } = state
+    if (known[SECOND] === '-') to('repeat', { ...state, results: known.with(SECOND, 'w') })
     for (const name of NAMES) {
       const isIdle = known[name] === 'w' && coordinators[firstOf(name)]?.phase === 'i'
       if (!isIdle && known[name] !== 'A') continue
-      const next = this.#places.otherwise(state, name)
+      const next = this.#commands.otherwise(state, name)
       if (next !== undefined) to(`otherwise ${name}`, next)
     }
-    if (this.#weather.forgets === true && !state.late) {
-      to('forget the key', { ...state, kept: NO_ANSWER, late: true })
+    if (this.#scenario.keyExpires === true && !state.late) {
+      to('forget the key', { ...state, storedOutcome: NO_ANSWER, late: true })
     }
   }
 
   #evict(state: State, to: (label: string, next: State) => void): void {
     if (state.coordinators[0]?.phase === 'i') return
-    for (const [at, { part, era }] of state.places.entries()) {
+    for (const [at, { part, era }] of state.groups.entries()) {
       const holds = part >= 0 || (at === 0 && state.records.some((record) => record.state !== '-'))
       if (era > 0 || (holds && this.#rules.pinned)) continue
-      to(`evict ${at}`, changed(state, at, { era: 1, acked: [false, false], memos: ['-', '-'] }))
+      to(`evict ${at}`, withGroup(state, at, { era: 1, acked: [false, false], memos: ['-', '-'] }))
     }
   }
 
   /** Reads the key of the first other group, then the anchor's, whose record stands beside it. */
   #read(state: State, to: (label: string, next: State) => void): void {
-    const { reader, places } = state
-    const begun = reader.step === 0 ? { ...reader, late: state.told[FIRST] === 'C' } : reader
-    if (reader.met !== undefined) {
-      const { name, applied } = reader.met
+    const { reader, groups } = state
+    const begun = reader.step === 0 ? { ...reader, late: state.results[FIRST] === 'C' } : reader
+    if (reader.intent !== undefined) {
+      const { name, applied } = reader.intent
       const record = state.records[name]?.state ?? '-'
-      const known = record === '-' ? places[0]?.memos[name] : record
+      const known = record === '-' ? groups[0]?.memos[name] : record
       if (known === '-' && this.#rules.rereadAbsent) {
-        to('reread', { ...state, reader: { ...reader, met: undefined } })
+        to('reread', { ...state, reader: { ...reader, intent: undefined } })
       } else {
-        to('ask', { ...state, reader: seen(reader, known === 'C' ? applied + 1 : applied) })
+        to('ask', { ...state, reader: withValueRead(reader, known === 'C' ? applied + 1 : applied) })
       }
     } else if (reader.step === 0) {
-      const { part, applied } = places[1] as Place
+      const { part, applied } = groups[1] as Group
       const value = applied[FIRST] ?? 0
-      if (part < 0) to('read 1', { ...state, reader: seen(begun, value) })
-      else to('meet', { ...state, reader: { ...begun, met: { name: part, applied: value } } })
+      if (part < 0) to('read 1', { ...state, reader: withValueRead(begun, value) })
+      else to('meet', { ...state, reader: { ...begun, intent: { name: part, applied: value } } })
     } else if (reader.step === 1) {
-      to('read 0', { ...state, reader: seen(reader, places[0]?.applied[FIRST] ?? 0) })
+      to('read 0', { ...state, reader: withValueRead(reader, groups[0]?.applied[FIRST] ?? 0) })
     }
   }
 }
 
 /** Two requests that are one happen once, and both hear the same. */
-function brokenRepeats({ places, told: known }: State): readonly string[] {
+function idempotencyViolations({ groups, results: known }: State): readonly string[] {
   const found: string[] = []
-  const [first = 0, second = 0] = places[0]?.applied ?? []
+  const [first = 0, second = 0] = groups[0]?.applied ?? []
   if (first + second > 1) found.push('done twice')
   if (known.includes('K') && first + second === 0) found.push('told of a commit, and lost')
   if (known.includes('E') && first + second > 0) found.push('told otherwise, and committed')

@@ -6,17 +6,17 @@ export interface Model<State> {
   /** Calls `to` for each step that can be taken next, with what it is. */
   steps(state: State, to: (label: string, next: State) => void): void
   /** What is wrong with `state`; empty: nothing. */
-  broken(state: State): readonly string[]
+  violations(state: State): readonly string[]
   /** What a search that proves anything must have come across. */
-  marks(state: State): readonly string[]
+  probes(state: State): readonly string[]
 }
 
-export interface Explored {
+export interface Exploration {
   readonly states: number
   /** What was found wrong, each with the shortest way there. */
   readonly found: ReadonlyMap<string, readonly string[]>
   /** How many states bore each mark. */
-  readonly marks: ReadonlyMap<string, number>
+  readonly probes: ReadonlyMap<string, number>
 }
 
 interface ExploreOptions {
@@ -25,7 +25,7 @@ interface ExploreOptions {
   readonly stopAt?: string | undefined
 }
 
-interface Way {
+interface Edge {
   readonly from: string | undefined
   readonly label: string
 }
@@ -37,40 +37,40 @@ interface Way {
 export function explore<State>(
   model: Model<State>,
   { statesMax = 2_000_000, stopAt }: ExploreOptions = {}
-): Explored {
-  const ways = new Map<string, Way>()
+): Exploration {
+  const edges = new Map<string, Edge>()
   const found = new Map<string, readonly string[]>()
-  const marks = new Map<string, number>()
+  const probes = new Map<string, number>()
   let layer: [string, State][] = []
-  const reach = (state: State, way: Way, into: [string, State][]): void => {
+  const reach = (state: State, edge: Edge, into: [string, State][]): void => {
     const key = model.key(state)
-    if (ways.has(key)) return
-    if (ways.size >= statesMax) throw new Error(`more than ${statesMax} states`)
-    ways.set(key, way)
+    if (edges.has(key)) return
+    if (edges.size >= statesMax) throw new Error(`more than ${statesMax} states`)
+    edges.set(key, edge)
     into.push([key, state])
-    for (const mark of model.marks(state)) marks.set(mark, (marks.get(mark) ?? 0) + 1)
-    for (const what of model.broken(state)) if (!found.has(what)) found.set(what, path(ways, key))
+    for (const probe of model.probes(state)) probes.set(probe, (probes.get(probe) ?? 0) + 1)
+    for (const violation of model.violations(state)) if (!found.has(violation)) found.set(violation, path(edges, key))
   }
   reach(model.initial, { from: undefined, label: '' }, layer)
   while (layer.length > 0) {
     const next: [string, State][] = []
     for (const [from, state] of layer) {
-      if (stopAt !== undefined && found.has(stopAt)) return { states: ways.size, found, marks }
+      if (stopAt !== undefined && found.has(stopAt)) return { states: edges.size, found, probes }
       model.steps(state, (label, after) => {
         if (after !== state) reach(after, { from, label }, next)
       })
     }
     layer = next
   }
-  return { states: ways.size, found, marks }
+  return { states: edges.size, found, probes }
 }
 
-function path(ways: ReadonlyMap<string, Way>, to: string): readonly string[] {
+function path(edges: ReadonlyMap<string, Edge>, to: string): readonly string[] {
   const labels: string[] = []
-  let way = ways.get(to)
-  while (way?.from !== undefined) {
-    labels.push(way.label)
-    way = ways.get(way.from)
+  let edge = edges.get(to)
+  while (edge?.from !== undefined) {
+    labels.push(edge.label)
+    edge = edges.get(edge.from)
   }
   return labels.reverse()
 }

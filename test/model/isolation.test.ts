@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { IS_LONG } from '../scale.ts'
-import { type Explored, explore } from './explore.ts'
+import { type Exploration, explore } from './explore.ts'
 import { IsolationModel } from './isolation.ts'
 import { type Key, type Plan, RULES, type Rules } from './isolation-state.ts'
 
@@ -10,37 +10,37 @@ import { type Key, type Plan, RULES, type Rules } from './isolation-state.ts'
 
 /** `xy>y-z` reads x and y, puts y and deletes z; `!` before it: a plain one; `~`: an expiry. */
 function plan(text: string): Plan {
-  const [, mark, reads = '', puts = '', deletes = ''] =
+  const [, prefix, reads = '', puts = '', deletes = ''] =
     /^([!~]?)(\w*)>?(\w*)-?(\w*)$/.exec(text) ?? []
-  const kind = mark === '!' ? 'plain' : mark === '~' ? 'expiry' : 'transaction'
+  const kind = prefix === '!' ? 'plain' : prefix === '~' ? 'expiry' : 'transaction'
   const keys = (names: string): readonly Key[] => [...names] as Key[]
   return { reads: keys(reads), puts: keys(puts), deletes: keys(deletes), kind }
 }
 
-interface Story {
+interface Scenario {
   readonly name: string
   readonly plans: string
   /** Keys that are not there at first. */
   readonly absent?: string
   /** Keys of one group. */
-  readonly together?: string
+  readonly colocated?: string
   /** Not all of them can commit. */
-  readonly most?: number
+  readonly commitsMax?: number
   /** Searched only by `npm run test:long`. */
   readonly isLarge?: boolean
 }
 
 function run(
-  { plans, absent = '', together = '' }: Story,
+  { plans, absent = '', colocated = '' }: Scenario,
   without: Partial<Rules> = {},
   stopAt?: string
-): Explored {
-  const world = {
+): Exploration {
+  const workload = {
     plans: plans.split(' ').map(plan),
     absent: [...absent] as Key[],
-    together: [...together] as Key[]
+    colocated: [...colocated] as Key[]
   }
-  return explore(new IsolationModel({ ...RULES, ...without }, world), { stopAt })
+  return explore(new IsolationModel({ ...RULES, ...without }, workload), { stopAt })
 }
 
 const SKEW = { name: 'write skew', plans: 'x>y y>x' }
@@ -52,10 +52,10 @@ const WRITE_UNDER_INTENT = { name: 'a plain write beside a snapshot', plans: '>x
 const WRITE_UNDER_LOCK = { name: 'a plain write of what was read', plans: 'x>y !>x !y' }
 const ONE_STEP = { name: 'one step beside several', plans: 'x>y >x !y' }
 const SWAPS = { name: 'one of two keys, always', plans: 'xy >x-y >y-x', absent: 'x' }
-const AGAIN = { name: 'a key made anew', plans: 'x>x !-x !>x' }
+const RECREATED = { name: 'a key made anew', plans: 'x>x !-x !>x' }
 const EXPIRY = { name: 'a key that expires', plans: 'x>y ~-x xy' }
 
-const WHOLE: readonly Story[] = [
+const SCENARIOS: readonly Scenario[] = [
   SKEW,
   UPDATES,
   PLAIN_READS,
@@ -65,27 +65,27 @@ const WHOLE: readonly Story[] = [
   WRITE_UNDER_LOCK,
   ONE_STEP,
   SWAPS,
-  AGAIN,
+  RECREATED,
   EXPIRY,
   { name: 'write skew beside a snapshot', plans: 'x>y y>x xy' },
   { name: 'writers of both keys beside a snapshot', plans: 'xy>xy x>xy yx', isLarge: true },
   { name: 'keys that come and go', plans: '!>x !-x >xy xy', absent: 'xy' },
-  { name: 'swaps in one group', plans: 'xy >x-y >y-x', absent: 'x', together: 'xy' },
+  { name: 'swaps in one group', plans: 'xy >x-y >y-x', absent: 'x', colocated: 'xy' },
   { name: 'swaps beside a plain write', plans: 'xy >x-y >y-x !>x', absent: 'x', isLarge: true },
-  { name: 'two keys of one group', plans: 'x>y yz>x xz', together: 'yz' },
+  { name: 'two keys of one group', plans: 'x>y yz>x xz', colocated: 'yz' },
   { name: 'a ring of three', plans: 'x>y y>z z>x' },
   { name: 'three keys in a snapshot', plans: 'xyz >xy >yz', isLarge: true },
   { name: 'three keys and a plain write', plans: 'xyz >xyz !>y' },
-  { name: 'write skew of three', plans: 'xyz>x xyz>y xyz>z', most: 3, isLarge: true }
+  { name: 'write skew of three', plans: 'xyz>x xyz>y xyz>z', commitsMax: 3, isLarge: true }
 ]
 
-for (const story of WHOLE) {
-  if (!IS_LONG && story.isLarge) continue
-  const { name, plans, most = plans.split(' ').length } = story
+for (const scenario of SCENARIOS) {
+  if (!IS_LONG && scenario.isLarge) continue
+  const { name, plans, commitsMax = plans.split(' ').length } = scenario
   test(`strictly serializable: ${name}`, () => {
-    const explored = run(story)
+    const explored = run(scenario)
     expect([...explored.found]).toEqual([])
-    expect(explored.marks.get(`${most} committed`), 'all committed').toBeGreaterThan(0)
+    expect(explored.probes.get(`${commitsMax} committed`), 'all committed').toBeGreaterThan(0)
   })
 }
 
@@ -95,37 +95,37 @@ test('a plain read needs no second look', () => {
 
 const UNORDERED = 'not serializable'
 const LATE = 'not in the order of real time'
-const WITHOUT: readonly (readonly [Story, Partial<Rules>, string])[] = [
+const DISABLED_RULES: readonly (readonly [Scenario, Partial<Rules>, string])[] = [
   [SKEW, { readLocks: false }, UNORDERED],
   [UPDATES, { checkRevisions: false }, UNORDERED],
-  [AGAIN, { revisionsNeverRepeat: false }, UNORDERED],
-  [PLAIN_READS, { askRecord: false }, LATE],
+  [RECREATED, { revisionsNeverRepeat: false }, UNORDERED],
+  [PLAIN_READS, { queryRecord: false }, LATE],
   [PLAIN_READS, { rereadAbsent: false }, LATE],
   [SNAPSHOT, { rereadAbsent: false }, UNORDERED],
   [SNAPSHOT, { secondCollect: false }, UNORDERED],
   [LONG_FORK, { secondCollect: false }, UNORDERED],
-  [SNAPSHOT, { collectAsks: false }, UNORDERED],
+  [SNAPSHOT, { collectQueriesRecord: false }, UNORDERED],
   [SWAPS, { absentSince: false }, UNORDERED],
   [SWAPS, { createdAtResolve: false }, UNORDERED],
-  [WRITE_UNDER_INTENT, { writesMeetIntents: false }, LATE],
-  [WRITE_UNDER_LOCK, { writesMeetLocks: false }, LATE],
+  [WRITE_UNDER_INTENT, { writesWaitForIntents: false }, LATE],
+  [WRITE_UNDER_LOCK, { writesWaitForLocks: false }, LATE],
   [ONE_STEP, { oneStepChecks: false }, LATE],
   [EXPIRY, { heldKeysStay: false }, UNORDERED]
 ]
 
-for (const [story, without, what] of WITHOUT) {
-  test(`without ${Object.keys(without).join(' and ')}, ${story.name}: ${what}`, () => {
-    expect([...run(story, without, what).found.keys()]).toContain(what)
+for (const [scenario, without, violation] of DISABLED_RULES) {
+  test(`without ${Object.keys(without).join(' and ')}, ${scenario.name}: ${violation}`, () => {
+    expect([...run(scenario, without, violation).found.keys()]).toContain(violation)
   })
 }
 
 test('every rule is left out once', () => {
-  const left = WITHOUT.flatMap(([, without]) => Object.keys(without))
+  const left = DISABLED_RULES.flatMap(([, without]) => Object.keys(without))
   expect(Object.keys(RULES).filter((rule) => !left.includes(rule))).toEqual([])
 })
 
 test('looks without records show a half of what is half resolved', () => {
-  expect(run(SNAPSHOT, { collectAsks: false }).found.get(UNORDERED)).toEqual([
+  expect(run(SNAPSHOT, { collectQueriesRecord: false }).found.get(UNORDERED)).toEqual([
     'prepare 0 x',
     'read 1 y',
     'prepare 0 y',

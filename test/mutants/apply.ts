@@ -6,7 +6,7 @@ import type { Mutant } from './mutant.ts'
  * The files that `mutant` changes and what they say then, by their paths from `root`. Throws where
  * an edit does not find its text exactly once: the code moved on, and the mutant must follow.
  */
-export function mutated(root: string, { id, edits }: Mutant): Map<string, string> {
+export function applyMutant(root: string, { id, edits }: Mutant): Map<string, string> {
   const files = new Map<string, string>()
   for (const { file, from, to } of edits) {
     const text = files.get(file) ?? readFileSync(join(root, file), 'utf8')

@@ -21,18 +21,18 @@ const { values } = parseArgs({
   }
 })
 
-const began = performance.now()
-let ran = 0
+const startedAt = performance.now()
+let seedCount = 0
 let simulatedMs = 0
-let broken: { seed: number; what: string } | undefined
+let failure: { seed: number; message: string } | undefined
 const from = Number(values.from)
-const isTimeUp = (): boolean => performance.now() - began > Number(values.seconds) * 1_000
+const isTimeUp = (): boolean => performance.now() - startedAt > Number(values.seconds) * 1_000
 for (let seed = from; seed < from + Number(values.seeds) && !isTimeUp(); seed++) {
   const report = values.locks ? runLockSeed(String(seed)) : runSeed(String(seed), CHAOS_MS)
-  ran++
+  seedCount++
   simulatedMs += report.simulatedMs
   if (report.failure === undefined) continue
-  broken = { seed, what: report.failure }
+  failure = { seed, message: report.failure }
   break
 }
-console.log(JSON.stringify({ ran, simulatedMs, broken }))
+console.log(JSON.stringify({ seedCount, simulatedMs, failure }))

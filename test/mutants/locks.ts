@@ -6,7 +6,7 @@ const COMMANDS = 'src/state/state-machine.ts'
 const MUTANTS: readonly Mutant[] = [
   {
     id: 'M22',
-    does: 'a place expires however often it was renewed since',
+    description: 'a place expires however often it was renewed since',
     edits: [
       {
         file: LOCKS,
@@ -17,7 +17,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M23',
-    does: 'counts the tokens of each lock, from the beginning after it came free',
+    description: 'counts the tokens of each lock, from the beginning after it came free',
     edits: [
       {
         file: LOCKS,
@@ -30,7 +30,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M24',
-    does: 'a copy of an acquire takes a second place in the queue',
+    description: 'a copy of an acquire takes a second place in the queue',
     edits: [
       {
         file: 'src/state/state-machine.ts',
@@ -41,7 +41,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M25',
-    does: 'a new leader has the queue of each lock the other way round',
+    description: 'a new leader has the queue of each lock the other way round',
     edits: [
       {
         file: 'src/replication/lock-waits.ts',
@@ -58,7 +58,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M25b',
-    does: 'whoever shares a lock overtakes those who wait',
+    description: 'whoever shares a lock overtakes those who wait',
     edits: [
       {
         file: LOCKS,
@@ -69,7 +69,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M130',
-    does: 'any token will do for a fence',
+    description: 'any token will do for a fence',
     edits: [
       {
         file: LOCKS,
@@ -80,7 +80,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M131',
-    does: 'a lock moves on while a prepared transaction relies on it',
+    description: 'a lock moves on while a prepared transaction relies on it',
     edits: [
       {
         file: COMMANDS,
@@ -103,7 +103,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M132',
-    does: 'places expire after a quarter of their ttl',
+    description: 'places expire after a quarter of their ttl',
     edits: [
       {
         file: 'src/replication/lock-waits.ts',
@@ -114,7 +114,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M133',
-    does: 'a guard that was lost opens its key to whoever shows it',
+    description: 'a guard that was lost opens its key to whoever shows it',
     edits: [
       {
         file: 'src/state/transactions.ts',
@@ -125,7 +125,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M134',
-    does: 'transactions pass by the guards of others',
+    description: 'transactions pass by the guards of others',
     edits: [
       {
         file: 'src/state/transactions.ts',
@@ -136,4 +136,4 @@ const MUTANTS: readonly Mutant[] = [
   }
 ]
 
-export const LOCK_MUTANTS = MUTANTS.map((mutant) => ({ ...mutant, ofLocks: true }))
+export const LOCK_MUTANTS = MUTANTS.map((mutant) => ({ ...mutant, usesLockWorkload: true }))

@@ -4,7 +4,7 @@ import type { Mutant } from './mutant.ts'
 export const MOVE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7',
-    does: 'a leader changes members before it has committed in its term',
+    description: 'a leader changes members before it has committed in its term',
     edits: [
       {
         file: 'src/raft/raft.ts',
@@ -20,7 +20,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M8',
-    does: 'a newcomer votes at once',
+    description: 'a newcomer votes at once',
     edits: [
       {
         file: 'src/placement/membership-change.ts',
@@ -31,7 +31,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M9',
-    does: 'a replica that left leaves no tombstone',
+    description: 'a replica that left leaves no tombstone',
     edits: [
       {
         file: 'src/server/data/open-replicas.ts',
@@ -42,7 +42,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M14',
-    does: 'a snapshot brings no sessions, locks and parts of transactions',
+    description: 'a snapshot brings no sessions, locks and parts of transactions',
     edits: [
       {
         file: 'src/replication/snapshot-receiver.ts',
@@ -54,7 +54,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M30',
-    does: 'a node whose disk was wiped is let in under its old id',
+    description: 'a node whose disk was wiped is let in under its old id',
     edits: [
       {
         file: 'src/server/cluster/membership.ts',
@@ -75,7 +75,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M34',
-    does: 'takes the pieces of a snapshot as they come, twice and in any order',
+    description: 'takes the pieces of a snapshot as they come, twice and in any order',
     edits: [
       {
         file: 'src/replication/snapshot-receiver.ts',

@@ -10,8 +10,8 @@ export interface Mutant {
   /** `M1` and so on; a letter behind it tells two of one kind apart. */
   readonly id: string
   /** What the mutated store does wrong. */
-  readonly does: string
+  readonly description: string
   readonly edits: readonly Edit[]
   /** It is hunted by runs of locks alone. */
-  readonly ofLocks?: boolean
+  readonly usesLockWorkload?: boolean
 }

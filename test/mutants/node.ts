@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const NODE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M31',
-    does: 'takes a map that is older than the one it goes by',
+    description: 'takes a map that is older than the one it goes by',
     edits: [
       {
         file: 'src/server/cluster/map-manager.ts',
@@ -14,7 +14,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M166',
-    does: 'lets the time of keys follow a clock that is set',
+    description: 'lets the time of keys follow a clock that is set',
     edits: [
       {
         file: 'src/server/cluster/cluster-clock.ts',

@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const RAFT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M1',
-    does: 'commits entries of earlier terms by counting them',
+    description: 'commits entries of earlier terms by counting them',
     edits: [
       {
         file: 'src/raft/leader.ts',
@@ -14,7 +14,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2',
-    does: 'answers a vote before it is durable',
+    description: 'answers a vote before it is durable',
     edits: [
       {
         file: 'src/raft/core.ts',
@@ -25,7 +25,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M3',
-    does: 'a new leader serves reads before it has committed in its term',
+    description: 'a new leader serves reads before it has committed in its term',
     edits: [
       {
         file: 'src/replication/read-index.ts',
@@ -36,7 +36,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M3b',
-    does: 'a leader serves reads without asking a majority',
+    description: 'a leader serves reads without asking a majority',
     edits: [
       {
         file: 'src/replication/read-index.ts',
@@ -47,7 +47,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M4',
-    does: 'counts read rounds from 1 again whenever none is open',
+    description: 'counts read rounds from 1 again whenever none is open',
     edits: [
       {
         file: 'src/replication/read-index.ts',
@@ -58,7 +58,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M13',
-    does: 'takes the sync of a truncated entry for that of its successor',
+    description: 'takes the sync of a truncated entry for that of its successor',
     edits: [
       {
         file: 'src/raft/log.ts',
@@ -69,7 +69,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M32',
-    does: 'leads on, and sends heartbeats, while its disk hangs',
+    description: 'leads on, and sends heartbeats, while its disk hangs',
     edits: [
       {
         file: 'src/replication/replica-host.ts',
@@ -80,7 +80,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M163',
-    does: 'whoever answers confirms a read, also who has no vote, or not any longer',
+    description: 'whoever answers confirms a read, also who has no vote, or not any longer',
     edits: [
       {
         file: 'src/replication/read-index.ts',

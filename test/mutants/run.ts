@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { MUTANTS } from './all.ts'
-import { mutated } from './apply.ts'
+import { applyMutant } from './apply.ts'
 import type { Mutant } from './mutant.ts'
 
 // `npm run mutants [-- --only M3,M10 --shard 1/3 --seeds 500 --from 1 --seconds 600]` applies each
@@ -13,8 +13,8 @@ import type { Mutant } from './mutant.ts'
 
 /** The output of hunt.ts. */
 interface SearchResult {
-  readonly ran: number
-  readonly broken?: { readonly seed: number; readonly what: string }
+  readonly seedCount: number
+  readonly failure?: { readonly seed: number; readonly message: string }
 }
 
 /** A search that exceeds its time by this much is killed; its mutant does not count as caught. */
@@ -47,15 +47,15 @@ function testMutant(mutant: Mutant): { isCaught: boolean; line: string } {
   const copy = copyWithMutant(process.cwd(), mutant)
   try {
     const result = search(copy, mutant, values.from, values.seeds)
-    if (result === undefined) return { isCaught: false, line: `HANGS: ${mutant.does}` }
-    if (result.broken === undefined) {
-      return { isCaught: false, line: `NOT CAUGHT by ${result.ran} seeds: ${mutant.does}` }
+    if (result === undefined) return { isCaught: false, line: `HANGS: ${mutant.description}` }
+    if (result.failure === undefined) {
+      return { isCaught: false, line: `NOT CAUGHT by ${result.seedCount} seeds: ${mutant.description}` }
     }
-    const { seed } = result.broken
-    const [violation = ''] = result.broken.what.split('\n')
+    const { seed } = result.failure
+    const [violation = ''] = result.failure.message.split('\n')
     if (UNKNOWN_NAME.test(violation)) return { isCaught: false, line: `OUTDATED: ${violation}` }
     const control = search(process.cwd(), mutant, String(seed), '1')
-    if (control === undefined || control.broken !== undefined) {
+    if (control === undefined || control.failure !== undefined) {
       return { isCaught: false, line: `seed ${seed} also fails without the mutant: ${violation}` }
     }
     return { isCaught: true, line: `caught by seed ${seed}: ${violation}` }
@@ -70,7 +70,7 @@ function copyWithMutant(root: string, mutant: Mutant): string {
     cpSync(join(root, part), join(copy, part), { recursive: true })
   }
   symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'))
-  for (const [file, text] of mutated(root, mutant)) writeFileSync(join(copy, file), text)
+  for (const [file, text] of applyMutant(root, mutant)) writeFileSync(join(copy, file), text)
   return copy
 }
 
@@ -82,7 +82,7 @@ function search(
   seeds: string
 ): SearchResult | undefined {
   const args = ['--from', from, '--seeds', seeds, '--seconds', values.seconds]
-  if (mutant.ofLocks) args.push('--locks')
+  if (mutant.usesLockWorkload) args.push('--locks')
   const child = spawnSync(process.execPath, ['--no-warnings', 'test/mutants/hunt.ts', ...args], {
     cwd: root,
     encoding: 'utf8',

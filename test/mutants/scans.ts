@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     id: 'M140',
-    does: 'reads pages without what a flush under way writes',
+    description: 'reads pages without what a flush under way writes',
     edits: [
       {
         file: 'src/storage/group-cache.ts',
@@ -14,7 +14,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M141',
-    does: 'takes the changes for a page when the store has answered',
+    description: 'takes the changes for a page when the store has answered',
     edits: [
       {
         file: 'src/storage/range-read.ts',
@@ -31,7 +31,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M142',
-    does: 'shows the new value of a transaction that was decided after the page was read',
+    description: 'shows the new value of a transaction that was decided after the page was read',
     edits: [
       {
         file: 'src/replication/scans.ts',
@@ -42,7 +42,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M143',
-    does: 'goes on behind the key at which a page had to end',
+    description: 'goes on behind the key at which a page had to end',
     edits: [
       {
         file: 'src/replication/scans.ts',
@@ -53,7 +53,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M144',
-    does: 'shows what has come from some groups before all have come as far',
+    description: 'shows what has come from some groups before all have come as far',
     edits: [
       {
         file: 'src/operations/scan.ts',
@@ -64,7 +64,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M145',
-    does: 'sweeps keys whose ttl is not over',
+    description: 'sweeps keys whose ttl is not over',
     edits: [
       {
         file: 'src/state/keys.ts',
@@ -80,7 +80,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M146',
-    does: 'sweeps what a transaction holds',
+    description: 'sweeps what a transaction holds',
     edits: [
       {
         file: 'src/state/state-machine.ts',
@@ -96,7 +96,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M147',
-    does: 'never looks again once nothing was over',
+    description: 'never looks again once nothing was over',
     edits: [
       {
         file: 'src/state/keys.ts',

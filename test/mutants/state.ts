@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const STATE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M27',
-    does: 'forgets a session by time alone, however few entries came since',
+    description: 'forgets a session by time alone, however few entries came since',
     edits: [
       {
         file: 'src/state/sessions.ts',
@@ -16,7 +16,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M35',
-    does: 'looks at the clock of the node when it applies',
+    description: 'looks at the clock of the node when it applies',
     edits: [
       {
         file: 'src/replication/replica.ts',
@@ -37,7 +37,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M36',
-    does: 'takes the index of the entry for the revision, though an entry holds many commands',
+    description: 'takes the index of the entry for the revision, though an entry holds many commands',
     edits: [
       {
         file: 'src/state/state-machine.ts',
@@ -48,7 +48,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M165',
-    does: 'forgets a session though a transaction of it is not over',
+    description: 'forgets a session though a transaction of it is not over',
     edits: [
       {
         file: 'src/state/sessions.ts',

@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M10',
-    does: 'ignores a failed sync of the log',
+    description: 'ignores a failed sync of the log',
     edits: [
       {
         file: 'src/storage/log.ts',
@@ -20,7 +20,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M11',
-    does: 'drops the log up to what is applied, not to what is durable',
+    description: 'drops the log up to what is applied, not to what is durable',
     edits: [
       {
         file: 'src/replication/log-truncation.ts',
@@ -31,7 +31,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M12',
-    does: 'writes the applied index in another batch than the state',
+    description: 'writes the applied index in another batch than the state',
     edits: [
       {
         file: 'src/storage/write-back-cache.ts',
@@ -71,7 +71,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M29',
-    does: 'cuts the log at a damaged record, whatever follows it',
+    description: 'cuts the log at a damaged record, whatever follows it',
     edits: [
       {
         file: 'src/storage/log-recovery.ts',
@@ -82,7 +82,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M33',
-    does: 'acknowledges what a full disk did not take',
+    description: 'acknowledges what a full disk did not take',
     edits: [
       {
         file: 'src/storage/log.ts',
@@ -98,7 +98,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M164',
-    does: 'ignores that the state could not be written',
+    description: 'ignores that the state could not be written',
     edits: [
       {
         file: 'src/replication/flusher.ts',

@@ -6,7 +6,7 @@ const COORDINATOR = 'src/two-phase-commit/coordinator.ts'
 export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   {
     id: 'M15',
-    does: 'a decision leaves no memo at a participant',
+    description: 'a decision leaves no memo at a participant',
     edits: [
       {
         file: STATE,
@@ -18,7 +18,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M15b',
-    does: 'the answer of a committed transaction is not kept at its anchor',
+    description: 'the answer of a committed transaction is not kept at its anchor',
     edits: [
       {
         file: STATE,
@@ -31,7 +31,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M16',
-    does: 'what a transaction only reads is not locked',
+    description: 'what a transaction only reads is not locked',
     edits: [
       {
         file: STATE,
@@ -42,7 +42,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M17',
-    does: 'a strong read passes by intents without asking',
+    description: 'a strong read passes by intents without asking',
     edits: [
       {
         file: 'src/replication/leader-reads.ts',
@@ -53,7 +53,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M18',
-    does: 'takes a transaction whose record is gone for aborted',
+    description: 'takes a transaction whose record is gone for aborted',
     edits: [
       {
         file: 'src/server/transaction-service.ts',
@@ -64,7 +64,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M19',
-    does: 'commits whatever the record says',
+    description: 'commits whatever the record says',
     edits: [
       {
         file: STATE,
@@ -85,7 +85,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M19b',
-    does: 'commits a record of any term',
+    description: 'commits a record of any term',
     edits: [
       {
         file: STATE,
@@ -106,7 +106,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M20',
-    does: 'a snapshot is what each of its keys was when it was read',
+    description: 'a snapshot is what each of its keys was when it was read',
     edits: [
       {
         file: 'src/operations/snapshot-read.ts',
@@ -117,7 +117,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M20b',
-    does: 'a key that was made and deleted between two reads did not move',
+    description: 'a key that was made and deleted between two reads did not move',
     edits: [
       {
         file: 'src/operations/snapshot-read.ts',
@@ -128,7 +128,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M21',
-    does: 'counts the revisions of each key, from the beginning after a delete',
+    description: 'counts the revisions of each key, from the beginning after a delete',
     edits: [
       {
         file: 'src/state/keys.ts',
@@ -144,7 +144,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M101',
-    does: 'forgets a record before its decision reached all participants',
+    description: 'forgets a record before its decision reached all participants',
     edits: [
       {
         file: COORDINATOR,
@@ -159,7 +159,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M102',
-    does: 'a decision is applied to whatever part its session has',
+    description: 'a decision is applied to whatever part its session has',
     edits: [
       {
         file: STATE,
@@ -177,7 +177,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M103',
-    does: 'an abort of what is not known leaves nothing behind',
+    description: 'an abort of what is not known leaves nothing behind',
     edits: [
       {
         file: STATE,
@@ -188,7 +188,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M104',
-    does: 'an abort ends a transaction that is committed',
+    description: 'an abort ends a transaction that is committed',
     edits: [
       {
         file: STATE,
@@ -199,7 +199,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M105',
-    does: 'a session read at a follower passes by intents',
+    description: 'a session read at a follower passes by intents',
     edits: [
       {
         file: 'src/replication/follower-reads.ts',
@@ -210,7 +210,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M106',
-    does: 'an eventual read at an intent claims to be as fresh as any',
+    description: 'an eventual read at an intent claims to be as fresh as any',
     edits: [
       {
         file: 'src/replication/follower-reads.ts',
@@ -221,7 +221,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M107',
-    does: 'the anchor commits without the vote of the last participant',
+    description: 'the anchor commits without the vote of the last participant',
     edits: [
       {
         file: COORDINATOR,
@@ -232,7 +232,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M108',
-    does: 'writes do not ask for read locks',
+    description: 'writes do not ask for read locks',
     edits: [
       {
         file: 'src/state/intents.ts',
@@ -243,7 +243,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M109',
-    does: 'who asks after a transaction is told what others asked for before',
+    description: 'who asks after a transaction is told what others asked for before',
     edits: [
       {
         file: 'src/two-phase-commit/resolver.ts',
@@ -254,7 +254,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M110',
-    does: 'a part is prepared on top of the intents of others',
+    description: 'a part is prepared on top of the intents of others',
     edits: [
       {
         file: STATE,
@@ -265,7 +265,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M111',
-    does: 'a read that finds the record pending takes the new value',
+    description: 'a read that finds the record pending takes the new value',
     edits: [
       {
         file: 'src/replication/intent-waits.ts',
@@ -276,7 +276,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M112',
-    does: 'a participant aborts its part by itself when nobody decides',
+    description: 'a participant aborts its part by itself when nobody decides',
     edits: [
       {
         file: 'src/two-phase-commit/resolver.ts',

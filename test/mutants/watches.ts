@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     id: 'M150',
-    does: 'a change has its revision for a position, also where a transaction is decided later',
+    description: 'a change has its revision for a position, also where a transaction is decided later',
     edits: [
       {
         file: 'src/state/keys.ts',
@@ -15,7 +15,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M151',
-    does: 'a history goes on over a snapshot, as if nothing had been left out',
+    description: 'a history goes on over a snapshot, as if nothing had been left out',
     edits: [
       {
         file: 'src/replication/watches.ts',
@@ -31,7 +31,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M152',
-    does: 'a node that remembers too little tells what it has',
+    description: 'a node that remembers too little tells what it has',
     edits: [
       {
         file: 'src/replication/watches.ts',
@@ -42,7 +42,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M153',
-    does: 'a watch that goes on in the middle of a transaction is told its beginning again',
+    description: 'a watch that goes on in the middle of a transaction is told its beginning again',
     edits: [
       {
         file: 'src/operations/watcher.ts',
@@ -53,7 +53,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M154',
-    does: 'a cursor says that all of an answer was told when its first change was',
+    description: 'a cursor says that all of an answer was told when its first change was',
     edits: [
       {
         file: 'src/operations/watcher.ts',

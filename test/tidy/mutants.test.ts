@@ -1,7 +1,7 @@
 import { parse } from '@babel/parser'
 import { expect, test } from 'vitest'
 import { MUTANTS } from '../mutants/all.ts'
-import { mutated } from '../mutants/apply.ts'
+import { applyMutant } from '../mutants/apply.ts'
 
 // A mutant whose text is missing from the source would test nothing, so `npm test` applies each one
 // in memory.
@@ -13,8 +13,8 @@ const REQUIRED = [
 
 const root = process.cwd()
 
-test.each(MUTANTS)('$id still applies: it $does', (mutant) => {
-  for (const [file, text] of mutated(root, mutant)) {
+test.each(MUTANTS)('$id still applies: $description', (mutant) => {
+  for (const [file, text] of applyMutant(root, mutant)) {
     expect(() => parse(text, { sourceType: 'module', plugins: ['typescript'] }), file).not.toThrow()
   }
 })
@@ -27,12 +27,12 @@ test('every required mutant exists, and ids are unique', () => {
 
 test('an outdated mutant is reported', () => {
   const edit = { file: 'package.json', from: '"name": "keymesh"', to: '"name": "other"' }
-  const mutant = { id: 'M0', does: 'nothing', edits: [edit] }
-  expect(mutated(root, mutant).get('package.json')).toContain('"other"')
+  const mutant = { id: 'M0', description: 'nothing', edits: [edit] }
+  expect(applyMutant(root, mutant).get('package.json')).toContain('"other"')
   const gone = { ...mutant, edits: [{ ...edit, from: 'text that is not in the file' }] }
-  expect(() => mutated(root, gone)).toThrow('0 times')
+  expect(() => applyMutant(root, gone)).toThrow('0 times')
   const often = { ...mutant, edits: [{ ...edit, from: 'node' }] }
-  expect(() => mutated(root, often)).toThrow('times, not once')
+  expect(() => applyMutant(root, often)).toThrow('times, not once')
   const same = { ...mutant, edits: [{ ...edit, to: edit.from }] }
-  expect(() => mutated(root, same)).toThrow('changes nothing')
+  expect(() => applyMutant(root, same)).toThrow('changes nothing')
 })

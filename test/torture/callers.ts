@@ -2,7 +2,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { HttpConnection, type HttpResponse } from '../../cluster/http-connection.ts'
 import type { Outcome } from '../simulation/checkers/linearizable.ts'
-import type { Near } from '../simulation/checkers/near-reads.ts'
+import type { ReadGuarantee } from '../simulation/checkers/near-reads.ts'
 import type { Answer, Call } from '../simulation/checkers/register.ts'
 import { errorOf } from './http-error.ts'
 import { ClientTransactor, HttpTransactor, type Transactor } from './transactors.ts'
@@ -11,7 +11,7 @@ export interface KeyRequest {
   readonly key: string
   readonly call: Call
   /** Applies to reads only. */
-  readonly consistency: 'strong' | Near['consistency']
+  readonly consistency: 'strong' | ReadGuarantee['consistency']
   /** Supported over HTTP only. */
   readonly idempotencyKey?: string
 }

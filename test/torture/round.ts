@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Random } from '../../src/platform/random.ts'
 import { byKey, checkLinearizable } from '../simulation/checkers/linearizable.ts'
-import { checkNearReads } from '../simulation/checkers/near-reads.ts'
+import { checkFollowerReads } from '../simulation/checkers/near-reads.ts'
 import type { Caller } from './callers.ts'
 import type { TortureCluster } from './cluster.ts'
 import type { Fault } from './faults/fault.ts'
@@ -109,12 +109,12 @@ export function checkHistory(history: History): string[] {
 }
 
 function checkRegisters({ registers }: History): string[] {
-  const strong = registers.filter(({ near }) => near === undefined)
+  const strong = registers.filter(({ guarantee }) => guarantee === undefined)
   const violations = [...byKey(strong).values()].flatMap((operations) => {
     const verdict = checkLinearizable(operations)
     return verdict.type === 'linearizable' ? [] : [`${verdict.type}: ${verdict.message}`]
   })
-  return [...violations, ...checkNearReads(registers)]
+  return [...violations, ...checkFollowerReads(registers)]
 }
 
 function countsOf({ registers, counters, elements, transactions }: History): RoundReport['counts'] {

@@ -42,7 +42,7 @@ class Search {
   readonly #missing: Map<string, number>
   /** By the kinds from each place on. */
   readonly #rest: readonly ReadonlyMap<string, Range>[]
-  readonly #hopeless = new Set<string>()
+  readonly #deadEnds = new Set<string>()
   #stepsLeft: number
 
   constructor(missing: ReadonlyMap<string, number>, moves: readonly Move[], stepsMax: number) {
@@ -53,26 +53,26 @@ class Search {
   }
 
   run(): boolean {
-    const isInReach = [...this.#missing].every(([name, by]) => this.#strain(name, by, 0) <= 1)
+    const isInReach = [...this.#missing].every(([name, by]) => this.#deviation(name, by, 0) <= 1)
     return isInReach && this.#isExplainedFrom(0)
   }
 
   /** Whether the kinds from `place` on explain what is missing. */
-  #isExplainedFrom(place: number): boolean {
-    const kind = this.#kinds[place]
+  #isExplainedFrom(index: number): boolean {
+    const kind = this.#kinds[index]
     if (kind === undefined) return [...this.#missing.values()].every((by) => by === 0)
-    const state = `${place} ${[...this.#missing.values()].join()}`
-    if (this.#hopeless.has(state)) return false
-    for (const count of this.#choices(kind, place + 1)) {
+    const state = `${index} ${[...this.#missing.values()].join()}`
+    if (this.#deadEnds.has(state)) return false
+    for (const count of this.#choices(kind, index + 1)) {
       if (this.#stepsLeft-- <= 0) {
         this.gaveUp = true
         return false
       }
       this.#take(kind, count)
-      if (this.#isExplainedFrom(place + 1)) return true
+      if (this.#isExplainedFrom(index + 1)) return true
       this.#take(kind, -count)
     }
-    if (!this.gaveUp) this.#hopeless.add(state)
+    if (!this.gaveUp) this.#deadEnds.add(state)
     return false
   }
 
@@ -83,20 +83,20 @@ class Search {
 
   /** How many of a kind may be made, so that what comes at `next` can do the rest. */
   #choices({ from, to, amount, count }: Kind, next: number): number[] {
-    const choices: { readonly count: number; readonly strain: number }[] = []
-    for (let made = 0; made <= count; made++) {
+    const choices: { readonly count: number; readonly deviation: number }[] = []
+    for (let used = 0; used <= count; used++) {
       const sides = [
-        this.#strain(from, this.#at(from) + made * amount, next),
-        this.#strain(to, this.#at(to) - made * amount, next)
+        this.#deviation(from, this.#at(from) + used * amount, next),
+        this.#deviation(to, this.#at(to) - used * amount, next)
       ]
-      const strain = Math.max(...sides)
-      if (strain <= 1) choices.push({ count: made, strain })
+      const deviation = Math.max(...sides)
+      if (deviation <= 1) choices.push({ count: used, deviation })
     }
-    return choices.sort((a, b) => a.strain - b.strain).map((choice) => choice.count)
+    return choices.sort((a, b) => a.deviation - b.deviation).map((choice) => choice.count)
   }
 
   /** How far `missing` is from the middle of what can still be done: at most 1, or in vain. */
-  #strain(account: string, missing: number, next: number): number {
+  #deviation(account: string, missing: number, next: number): number {
     const { gain, loss } = this.#rest[next]?.get(account) ?? NOTHING
     if (gain + loss === 0) return missing === 0 ? 0 : Number.POSITIVE_INFINITY
     return Math.abs(missing - (gain - loss) / 2) / ((gain + loss) / 2)

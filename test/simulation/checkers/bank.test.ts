@@ -47,8 +47,8 @@ test('explains what can be, and nothing else', () => {
   for (let seed = 0; seed < 3_000; seed++) {
     const random = seededRandom(`explain-${seed}`)
     const moves = drawMoves(random, 4, { count: random.below(9), amountMax: 3 })
-    const made = [...moves.filter(() => random.below(2) === 0), ...drawMoves(random, 4, ONE)]
-    const missing = new Map(['A0', 'A1', 'A2', 'A3'].map((name) => [name, changeOf(name, made)]))
+    const appliedMoves = [...moves.filter(() => random.below(2) === 0), ...drawMoves(random, 4, ONE)]
+    const missing = new Map(['A0', 'A1', 'A2', 'A3'].map((name) => [name, changeOf(name, appliedMoves)]))
     const isPossible = choices(moves).some((some) =>
       [...missing].every(([name, by]) => changeOf(name, some) === by)
     )
@@ -72,9 +72,9 @@ test('explains hundreds of unknown transfers', () => {
   for (const amountMax of [1, 5, 100]) {
     const random = seededRandom(`many-${amountMax}`)
     const moves = drawMoves(random, 8, { count: 600, amountMax })
-    const made = moves.filter(() => random.below(2) === 0)
+    const appliedMoves = moves.filter(() => random.below(2) === 0)
     const names = Array.from({ length: 8 }, (_, i) => `A${i}`)
-    const missing = new Map(names.map((name) => [name, changeOf(name, made)]))
+    const missing = new Map(names.map((name) => [name, changeOf(name, appliedMoves)]))
     expect(explain(missing, moves)).toBe('explained')
   }
 })
@@ -93,13 +93,13 @@ function drawMoves(
 
 /** All ways to make some of the moves. */
 function choices(moves: readonly Move[]): Move[][] {
-  let made: Move[][] = [[]]
-  for (const move of moves) made = [...made, ...made.map((some) => [...some, move])]
-  return made
+  let appliedMoves: Move[][] = [[]]
+  for (const move of moves) appliedMoves = [...appliedMoves, ...appliedMoves.map((some) => [...some, move])]
+  return appliedMoves
 }
 
-function changeOf(account: string, made: readonly Move[]): number {
-  return made.reduce(
+function changeOf(account: string, appliedMoves: readonly Move[]): number {
+  return appliedMoves.reduce(
     (sum, { from, to, amount }) =>
       sum + (to === account ? amount : 0) - (from === account ? amount : 0),
     0

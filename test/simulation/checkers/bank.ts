@@ -1,6 +1,6 @@
 import { explain, type Move } from './bank-explanation.ts'
 
-interface Told {
+interface BankOperation {
   readonly client: string
   readonly called: number
   /** Undefined only if the outcome is unknown, and of no meaning then. */
@@ -10,12 +10,12 @@ interface Told {
 }
 
 /** An amount moved from one account to another, or not at all. */
-export interface Transfer extends Told, Move {
+export interface Transfer extends BankOperation, Move {
   readonly type: 'transfer'
 }
 
 /** A read of all accounts in one transaction. */
-export interface BankRead extends Told {
+export interface BankRead extends BankOperation {
   readonly type: 'read'
   readonly balances: Balances
 }
@@ -60,52 +60,52 @@ export interface BankFault {
  */
 export function checkBank(history: readonly (Transfer | BankRead)[], bank: Bank): BankFault[] {
   const transfers = history.filter((one) => one.type === 'transfer')
-  for (const transfer of transfers) insistOnSense(transfer, bank)
+  for (const transfer of transfers) validateTransfer(transfer, bank)
   const accounts = [...bank.opening].map(([name, opening]) => new Account(name, opening, transfers))
   const reads = history
     .filter((one) => one.type === 'read')
     .filter(({ outcome }) => outcome === 'ok')
   return [
-    ...reads.flatMap((read) => judgeRead(read, bank, accounts)),
-    ...judgeClosing(transfers, bank)
+    ...reads.flatMap((read) => checkRead(read, bank, accounts)),
+    ...checkClosing(transfers, bank)
   ]
 }
 
-function insistOnSense(transfer: Transfer, { opening }: Bank): void {
+function validateTransfer(transfer: Transfer, { opening }: Bank): void {
   const { from, to, amount, outcome, called, returned } = transfer
-  const isSense = amount > 0 && from !== to && opening.has(from) && opening.has(to)
+  const isValid = amount > 0 && from !== to && opening.has(from) && opening.has(to)
   const hasTime = outcome !== 'ok' || Number(returned) >= called
-  if (!isSense || !hasTime) throw new Error(`no transfer: ${JSON.stringify(transfer)}`)
+  if (!isValid || !hasTime) throw new Error(`no transfer: ${JSON.stringify(transfer)}`)
 }
 
 /** What may be said of the balance of one account at any time. */
 class Account {
   readonly name: string
   readonly #opening: number
-  readonly #calledIn: Sums
-  readonly #calledOut: Sums
-  readonly #sureIn: Sums
-  readonly #sureOut: Sums
+  readonly #calledIn: PrefixSums
+  readonly #calledOut: PrefixSums
+  readonly #ackedIn: PrefixSums
+  readonly #ackedOut: PrefixSums
 
   constructor(name: string, opening: number, transfers: readonly Transfer[]) {
     const possible = transfers.filter(({ outcome }) => outcome !== 'failed')
-    const sure = transfers.filter(({ outcome }) => outcome === 'ok')
+    const acknowledged = transfers.filter(({ outcome }) => outcome === 'ok')
     this.name = name
     this.#opening = opening
-    this.#calledIn = new Sums(
+    this.#calledIn = new PrefixSums(
       possible.filter(({ to }) => to === name),
       ({ called }) => called
     )
-    this.#calledOut = new Sums(
+    this.#calledOut = new PrefixSums(
       possible.filter(({ from }) => from === name),
       ({ called }) => called
     )
-    this.#sureIn = new Sums(
-      sure.filter(({ to }) => to === name),
+    this.#ackedIn = new PrefixSums(
+      acknowledged.filter(({ to }) => to === name),
       ({ returned }) => Number(returned)
     )
-    this.#sureOut = new Sums(
-      sure.filter(({ from }) => from === name),
+    this.#ackedOut = new PrefixSums(
+      acknowledged.filter(({ from }) => from === name),
       ({ returned }) => Number(returned)
     )
   }
@@ -113,14 +113,14 @@ class Account {
   /** The least and the most that a read called and returned then can show. */
   bounds(called: number, returned: number): readonly [least: number, most: number] {
     return [
-      this.#opening + this.#sureIn.before(called) - this.#calledOut.until(returned),
-      this.#opening + this.#calledIn.until(returned) - this.#sureOut.before(called)
+      this.#opening + this.#ackedIn.before(called) - this.#calledOut.until(returned),
+      this.#opening + this.#calledIn.until(returned) - this.#ackedOut.before(called)
     ]
   }
 }
 
 /** Amounts by time. */
-class Sums {
+class PrefixSums {
   readonly #times: readonly number[]
   /** `#sums[i]` is that of the first i. */
   readonly #sums: readonly number[]
@@ -154,13 +154,13 @@ class Sums {
   }
 }
 
-function judgeRead(read: BankRead, bank: Bank, accounts: readonly Account[]): BankFault[] {
+function checkRead(read: BankRead, bank: Bank, accounts: readonly Account[]): BankFault[] {
   const { client, called, returned, balances } = read
   if (returned === undefined || returned < called) {
     throw new Error(`an answer without a time: ${JSON.stringify(read)}`)
   }
   const name = `the read of ${client} [${called}, ${returned}]`
-  const faults = judgeBalances(name, balances, bank)
+  const faults = checkBalances(name, balances, bank)
   for (const account of accounts) {
     const balance = balances.get(account.name)
     const [least, most] = account.bounds(called, returned)
@@ -171,7 +171,7 @@ function judgeRead(read: BankRead, bank: Bank, accounts: readonly Account[]): Ba
   return faults
 }
 
-function judgeBalances(name: string, balances: Balances, bank: Bank): BankFault[] {
+function checkBalances(name: string, balances: Balances, bank: Bank): BankFault[] {
   const faults: BankFault[] = []
   const shown = [...balances].map(([account, balance]) => `${account} ${balance}`).join(', ')
   for (const account of new Set([...bank.opening.keys(), ...balances.keys()])) {
@@ -190,9 +190,9 @@ function judgeBalances(name: string, balances: Balances, bank: Bank): BankFault[
   return faults
 }
 
-function judgeClosing(transfers: readonly Transfer[], bank: Bank): BankFault[] {
+function checkClosing(transfers: readonly Transfer[], bank: Bank): BankFault[] {
   const { opening, closing } = bank
-  const faults = judgeBalances('the closing balances', closing, bank)
+  const faults = checkBalances('the closing balances', closing, bank)
   if (faults.some(({ kind }) => kind !== 'overdrawn')) return faults
   const missing = new Map<string, number>()
   const add = (account: string, by: number): void => {

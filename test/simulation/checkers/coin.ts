@@ -20,7 +20,7 @@ export type CoinEvent =
       readonly outcome: 'ok' | 'failed' | 'unknown'
     }
 
-interface Known {
+interface Observation {
   readonly at: number
   readonly moves: number
 }
@@ -31,36 +31,36 @@ interface Known {
  * below what may be seen, or made, after it.
  */
 export function checkCoin(events: readonly CoinEvent[]): string | undefined {
-  return torn(events) ?? twice(events) ?? backwards(events) ?? miscounted(events)
+  return findDuplicateCoin(events) ?? findDuplicateMove(events) ?? findStaleEvent(events) ?? findWrongCount(events)
 }
 
 /** The coin lay in two places at once. */
-function torn(events: readonly CoinEvent[]): string | undefined {
+function findDuplicateCoin(events: readonly CoinEvent[]): string | undefined {
   const seen = events.find(({ type, moves }) => type === 'look' && (moves as number[]).length > 1)
-  return seen === undefined ? undefined : `${name(seen)} shows it in several places`
+  return seen === undefined ? undefined : `${describeEvent(seen)} shows it in several places`
 }
 
 /** Two moves took it from the same place in the chain. */
-function twice(events: readonly CoinEvent[]): string | undefined {
-  const made = new Map<number, CoinEvent>()
+function findDuplicateMove(events: readonly CoinEvent[]): string | undefined {
+  const movesByNumber = new Map<number, CoinEvent>()
   for (const event of events) {
     if (event.type !== 'move' || event.outcome !== 'ok') continue
-    const other = made.get(event.moves)
-    if (other !== undefined) return `${name(other)} and ${name(event)} are the same move`
-    made.set(event.moves, event)
+    const other = movesByNumber.get(event.moves)
+    if (other !== undefined) return `${describeEvent(other)} and ${describeEvent(event)} are the same move`
+    movesByNumber.set(event.moves, event)
   }
   return undefined
 }
 
 /** Something was older than what was known when it began. */
-function backwards(events: readonly CoinEvent[]): string | undefined {
-  const known: Known[] = []
+function findStaleEvent(events: readonly CoinEvent[]): string | undefined {
+  const known: Observation[] = []
   for (const event of events) {
     const at = event.returned
-    if (at !== undefined && isSure(event)) known.push({ at, moves: countOf(event) })
+    if (at !== undefined && isAcknowledged(event)) known.push({ at, moves: countOf(event) })
   }
   known.sort((a, b) => a.at - b.at)
-  const begun = events.filter(isSure).sort((a, b) => a.called - b.called)
+  const begun = events.filter(isAcknowledged).sort((a, b) => a.called - b.called)
   let next = 0
   let least = 0
   for (const event of begun) {
@@ -69,29 +69,29 @@ function backwards(events: readonly CoinEvent[]): string | undefined {
     }
     const moves = countOf(event)
     if (moves < least || (event.type === 'move' && moves === least)) {
-      return `${name(event)} comes after move ${least} was seen`
+      return `${describeEvent(event)} comes after move ${least} was seen`
     }
   }
   return undefined
 }
 
 /** The chain is longer than what was asked for, or shorter than what was done. */
-function miscounted(events: readonly CoinEvent[]): string | undefined {
+function findWrongCount(events: readonly CoinEvent[]): string | undefined {
   const last = events.at(-1)
   if (last?.type !== 'look') return 'nobody looked in the end'
   const of = (outcome: string): number =>
     events.filter((event) => event.type === 'move' && event.outcome === outcome).length
   const [ok, unknown, moves] = [of('ok'), of('unknown'), countOf(last)]
   if (moves >= ok && moves <= ok + unknown) return undefined
-  return `${name(last)} ends it, and ${ok} moves were made, ${unknown} maybe`
+  return `${describeEvent(last)} ends it, and ${ok} moves were made, ${unknown} maybe`
 }
 
-const isSure = (event: CoinEvent): boolean => event.type === 'look' || event.outcome === 'ok'
+const isAcknowledged = (event: CoinEvent): boolean => event.type === 'look' || event.outcome === 'ok'
 
 /** Where there is no coin it was never moved. */
 function countOf({ moves }: CoinEvent): number {
   return typeof moves === 'number' ? moves : Math.max(0, ...moves)
 }
 
-const name = ({ type, client, called, returned, moves }: CoinEvent): string =>
+const describeEvent = ({ type, client, called, returned, moves }: CoinEvent): string =>
   `${client} [${called}, ${returned ?? '…'}] ${type} ${moves}`

@@ -42,9 +42,9 @@ test('accuses no counter that counted right', () => {
     let value = 0
     for (let i = 0; i < 30; i++) {
       const by = random.below(4) + 1
-      const fate = random.below(10)
-      if (fate === 0) increments.push(failed(by))
-      else if (fate < 3) {
+      const status = random.below(10)
+      if (status === 0) increments.push(failed(by))
+      else if (status < 3) {
         if (random.below(2) === 0) value += by
         increments.push(unknown(by))
       } else {

@@ -13,7 +13,7 @@ export interface Increment {
  * looks at the whole life of a counter, however long. Returns what is wrong, or nothing.
  */
 export function checkCounter(increments: readonly Increment[], final: number): string[] {
-  const wrong: string[] = []
+  const violations: string[] = []
   const answered = new Map<number, Increment>()
   let least = 0
   let most = 0
@@ -25,28 +25,28 @@ export function checkCounter(increments: readonly Increment[], final: number): s
     if (outcome.type === 'unknown') continue
     least += by
     if (outcome.answer.type !== 'counted') {
-      wrong.push(`${client} was answered ${outcome.answer.type} to an increment`)
+      violations.push(`${client} was answered ${outcome.answer.type} to an increment`)
       continue
     }
     const { value } = outcome.answer
     const other = answered.get(value)
-    if (other !== undefined) wrong.push(`${client} and ${other.client} both counted to ${value}`)
+    if (other !== undefined) violations.push(`${client} and ${other.client} both counted to ${value}`)
     answered.set(value, increment)
-    if (value > final) wrong.push(`${client} counted to ${value}, and the counter ends at ${final}`)
-    if (value < by) wrong.push(`${client} added ${by} and counted to ${value}`)
+    if (value > final) violations.push(`${client} counted to ${value}, and the counter ends at ${final}`)
+    if (value < by) violations.push(`${client} added ${by} and counted to ${value}`)
   }
-  if (final < least) wrong.push(`${least} were acknowledged, ${final} are there: some were lost`)
-  if (final > most) wrong.push(`${most} were asked for, ${final} are there: some applied twice`)
-  return [...wrong, ...overlaps(answered)]
+  if (final < least) violations.push(`${least} were acknowledged, ${final} are there: some were lost`)
+  if (final > most) violations.push(`${most} were asked for, ${final} are there: some applied twice`)
+  return [...violations, ...overlaps(answered)]
 }
 
 /** An increment by n that ends at v owns v - n + 1 … v: two that share a number lost an update. */
 function overlaps(answered: ReadonlyMap<number, Increment>): string[] {
-  const wrong: string[] = []
+  const violations: string[] = []
   let last = 0
   for (const [value, { by, client }] of [...answered].sort(([a], [b]) => a - b)) {
-    if (value - by < last) wrong.push(`${client} counted ${by} up to ${value} over ${last}`)
+    if (value - by < last) violations.push(`${client} counted ${by} up to ${value} over ${last}`)
     last = value
   }
-  return wrong
+  return violations
 }

@@ -55,18 +55,18 @@ export function components(graph: DependencyGraph, kinds: number): number[][] {
 /** Shortest paths and cycles inside one component at a time. */
 export class CycleSearch {
   readonly #graph: DependencyGraph
-  readonly #inside: Uint8Array
-  readonly #met: Int32Array
+  readonly #inComponent: Uint8Array
+  readonly #reachedIn: Int32Array
   /** The edge by which a node was met. */
-  readonly #metBy: Int32Array
+  readonly #reachedBy: Int32Array
   #searches = 0
   #edgesLeft = 0
 
   constructor(graph: DependencyGraph) {
     this.#graph = graph
-    this.#inside = new Uint8Array(graph.nodes)
-    this.#met = new Int32Array(graph.nodes)
-    this.#metBy = new Int32Array(graph.nodes)
+    this.#inComponent = new Uint8Array(graph.nodes)
+    this.#reachedIn = new Int32Array(graph.nodes)
+    this.#reachedBy = new Int32Array(graph.nodes)
   }
 
   /**
@@ -74,10 +74,10 @@ export class CycleSearch {
    * there is one.
    */
   shortest(component: readonly number[], kinds: number, once: number): readonly number[] {
-    for (const node of component) this.#inside[node] = 1
+    for (const node of component) this.#inComponent[node] = 1
     const single = this.#shortestWith(component, kinds & ~once, once)
     const found = single ?? this.#shortestAny(component, kinds)
-    for (const node of component) this.#inside[node] = 0
+    for (const node of component) this.#inComponent[node] = 0
     if (found === undefined) throw new Error('a component without a cycle')
     return found
   }
@@ -137,10 +137,10 @@ export class CycleSearch {
       for (const node of level) {
         for (const edge of this.#edgesFrom(node, kinds | EDGE.on)) {
           const target = this.#graph.to[edge] as number
-          if (this.#inside[target] === 0 || this.#met[target] === this.#searches) continue
-          this.#met[target] = this.#searches
-          this.#metBy[target] = edge
-          if (target === to) return { edges: this.#back(from, to), length }
+          if (this.#inComponent[target] === 0 || this.#reachedIn[target] === this.#searches) continue
+          this.#reachedIn[target] = this.#searches
+          this.#reachedBy[target] = edge
+          if (target === to) return { edges: this.#tracePath(from, to), length }
           if (this.#isHub(target)) level.push(target)
           else below.push(target)
         }
@@ -150,11 +150,11 @@ export class CycleSearch {
     return undefined
   }
 
-  #back(from: number, to: number): number[] {
+  #tracePath(from: number, to: number): number[] {
     const edges: number[] = []
     let node = to
     do {
-      const edge = this.#metBy[node] as number
+      const edge = this.#reachedBy[node] as number
       edges.push(edge)
       node = this.#graph.from[edge] as number
     } while (node !== from)

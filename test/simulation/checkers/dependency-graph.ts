@@ -19,7 +19,7 @@ export const EDGE = {
 } as const
 
 /** What an edge is about. */
-export interface Why {
+export interface EdgeReason {
   readonly key: string
   /** The element that makes the edge: appended later (ww), read (wr), or not read yet (rw). */
   readonly element: string
@@ -37,7 +37,7 @@ export class DependencyGraph {
   readonly from: number[] = []
   readonly to: number[] = []
   readonly kinds: number[] = []
-  readonly whys: (Why | undefined)[] = []
+  readonly reasons: (EdgeReason | undefined)[] = []
   nodes: number
   /** The edges from a node are `byFrom[starts[node]]` to `byFrom[starts[node + 1] - 1]`. */
   starts = new Int32Array(0)
@@ -52,11 +52,11 @@ export class DependencyGraph {
     return this.nodes++
   }
 
-  add(from: number, to: number, kind: number, why?: Why): void {
+  add(from: number, to: number, kind: number, reason?: EdgeReason): void {
     this.from.push(from)
     this.to.push(to)
     this.kinds.push(kind)
-    this.whys.push(why)
+    this.reasons.push(reason)
   }
 
   /** After the last edge, before the first search. */
@@ -71,9 +71,9 @@ export class DependencyGraph {
     }
     // From ends to starts, as the places before them are filled.
     for (const [edge, node] of this.from.entries()) {
-      const place = (this.starts[node] as number) - 1
-      this.starts[node] = place
-      this.byFrom[place] = edge
+      const index = (this.starts[node] as number) - 1
+      this.starts[node] = index
+      this.byFrom[index] = edge
     }
   }
 }
@@ -95,18 +95,18 @@ export function dependencies(
 }
 
 /** Edges of what was read: of the order of the elements, and of where in it each read stands. */
-function linkSeen(graph: DependencyGraph, { key, places, bases }: List): void {
-  let previous = places[0]
-  for (const append of places) {
+function linkSeen(graph: DependencyGraph, { key, orderedAppends, externalReads }: List): void {
+  let previous = orderedAppends[0]
+  for (const append of orderedAppends) {
     if (append === undefined) continue
     if (previous !== undefined && previous.by !== append.by) {
-      const why = { key, element: append.element, before: previous.element }
-      graph.add(previous.by, append.by, EDGE.ww, why)
+      const reason = { key, element: append.element, before: previous.element }
+      graph.add(previous.by, append.by, EDGE.ww, reason)
     }
     previous = append
   }
-  const [last, next] = neighbours(places)
-  for (const { by, elements } of bases) {
+  const [last, next] = neighbours(orderedAppends)
+  for (const { by, elements } of externalReads) {
     const before = last[elements.length]
     const after = next[elements.length]
     if (before !== undefined) graph.add(before.by, by, EDGE.wr, { key, element: before.element })
@@ -117,11 +117,11 @@ function linkSeen(graph: DependencyGraph, { key, places, bases }: List): void {
 }
 
 /** By length of a beginning: the last append that counts inside it, and the next one after it. */
-function neighbours(places: List['places']): readonly [List['places'], List['places']] {
-  const last: List['places'] = [undefined]
-  for (const [i, append] of places.entries()) last.push(append ?? last[i])
-  const next: List['places'] = [undefined]
-  for (const [i, append] of places.toReversed().entries()) next.push(append ?? next[i])
+function neighbours(orderedAppends: List['orderedAppends']): readonly [List['orderedAppends'], List['orderedAppends']] {
+  const last: List['orderedAppends'] = [undefined]
+  for (const [i, append] of orderedAppends.entries()) last.push(append ?? last[i])
+  const next: List['orderedAppends'] = [undefined]
+  for (const [i, append] of orderedAppends.toReversed().entries()) next.push(append ?? next[i])
   return [last, next.reverse()]
 }
 
@@ -130,17 +130,17 @@ function neighbours(places: List['places']): readonly [List['places'], List['pla
  * itself is unknown.
  */
 function linkUnseen(graph: DependencyGraph, list: List, happened: readonly boolean[]): void {
-  const { key, appends, bases, places } = list
-  const last = places.findLast((append) => append !== undefined)
-  const unseen = new Map<number, { readonly lost: boolean; readonly why: Why }>()
+  const { key, appends, externalReads, orderedAppends } = list
+  const last = orderedAppends.findLast((append) => append !== undefined)
+  const unseen = new Map<number, { readonly lost: boolean; readonly reason: EdgeReason }>()
   for (const { by, seen, lost, element } of appends.values()) {
     if (seen || happened[by] !== true || by === last?.by || unseen.has(by)) continue
-    unseen.set(by, { lost, why: { key, element } })
+    unseen.set(by, { lost, reason: { key, element } })
   }
   if (unseen.size === 0) return
-  const lastAt = places.lastIndexOf(last)
+  const lastAt = orderedAppends.lastIndexOf(last)
   const readers = new Set(
-    bases.filter(({ elements }) => elements.length > lastAt).map(({ by }) => by)
+    externalReads.filter(({ elements }) => elements.length > lastAt).map(({ by }) => by)
   )
   // Hubs to those that only append, one for each kind. Of those that read all and append, one
   // stands against the others: two of them are a lost update already.
@@ -151,16 +151,16 @@ function linkUnseen(graph: DependencyGraph, list: List, happened: readonly boole
     graph.add(by, hubs.rw, EDGE.rw)
     graph.add(by, hubs.rwLost, EDGE.rwLost)
     if (both === undefined || known === undefined || by === both) continue
-    graph.add(by, both, known.lost ? EDGE.rwLost : EDGE.rw, known.why)
+    graph.add(by, both, known.lost ? EDGE.rwLost : EDGE.rw, known.reason)
   }
-  for (const [by, { lost, why }] of unseen) {
+  for (const [by, { lost, reason }] of unseen) {
     if (last !== undefined) {
-      const order = { ...why, before: last.element }
+      const order = { ...reason, before: last.element }
       graph.add(last.by, by, lost ? EDGE.wwLost : EDGE.ww, order)
     }
-    if (!readers.has(by)) graph.add(lost ? hubs.rwLost : hubs.rw, by, EDGE.on, why)
+    if (!readers.has(by)) graph.add(lost ? hubs.rwLost : hubs.rw, by, EDGE.on, reason)
     else if (both !== undefined && by !== both) {
-      graph.add(both, by, lost ? EDGE.rwLost : EDGE.rw, why)
+      graph.add(both, by, lost ? EDGE.rwLost : EDGE.rw, reason)
     }
   }
 }

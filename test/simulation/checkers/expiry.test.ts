@@ -1,29 +1,29 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
-import { checkExpiry, type Mortal, type MortalRead } from './expiry.ts'
+import { checkExpiry, type TtlKey, type TtlRead } from './expiry.ts'
 
 // Goal: the check of keys with a ttl finds each kind of breach, and allows whatever clocks, lags
 // and unknown reads may make of a correct store. Method: planted histories of one key, put by
 // session a from 0 to 10 for 100 ms; each line is `SESSION CALLED-RETURNED here|gone [session]`.
 
-const MORTAL: Mortal = { key: 'k', session: 'a', ttlMs: 100, called: 0, returned: 10 }
+const TTL_KEY: TtlKey = { key: 'k', session: 'a', ttlMs: 100, called: 0, returned: 10 }
 
-function wrongs(history: string, isTimeRight = true): string[] {
-  return checkExpiry([MORTAL], history.split('\n').map(parse), isTimeRight)
+function violations(history: string, hasAccurateClocks = true): string[] {
+  return checkExpiry([TTL_KEY], history.split('\n').map(parse), hasAccurateClocks)
 }
 
-function parse(line: string): MortalRead {
+function parse(line: string): TtlRead {
   const found = /^ *(\w+) (\d+)-(\d+) (here|gone)( session)?$/.exec(line)
   if (found === null) throw new Error(`cannot read ${line}`)
-  const [, session = '', called, returned, shown, near] = found
+  const [, session = '', called, returned, shown, guarantee] = found
   return {
     key: 'k',
     session,
-    consistency: near === undefined ? 'strong' : 'session',
+    consistency: guarantee === undefined ? 'strong' : 'session',
     called: Number(called),
     returned: Number(returned),
-    isThere: shown === 'here'
+    isPresent: shown === 'here'
   }
 }
 
@@ -40,7 +40,7 @@ test.each([
   ['is gone a moment too early', 'b 90-99 gone', /is gone at 99/],
   ['outlives its ttl', 'b 113-120 here', /put by 10 for 100 ms, is there at 113/]
 ])('finds a key that %s', (_, history, wrong) => {
-  expect(wrongs(history).join()).toMatch(wrong)
+  expect(violations(history).join()).toMatch(wrong)
 })
 
 test.each([
@@ -51,25 +51,25 @@ test.each([
   ['one that lags, to others than who saw it go', 'a 120-130 gone\n b 131-140 here session'],
   ['a session read of a replica that lags', 'b 300-310 here session']
 ])('allows %s', (_, history) => {
-  expect(wrongs(history)).toEqual([])
+  expect(violations(history)).toEqual([])
 })
 
 test('holds no ttl against clocks that were wrong', () => {
-  expect(wrongs('b 11-12 gone\n b 4000-4001 gone', false)).toEqual([])
-  expect(wrongs('b 9000-9001 here', false)).toEqual([])
-  expect(wrongs('b 11-12 gone\n b 20-21 here', false)).not.toEqual([])
+  expect(violations('b 11-12 gone\n b 4000-4001 gone', false)).toEqual([])
+  expect(violations('b 9000-9001 here', false)).toEqual([])
+  expect(violations('b 11-12 gone\n b 20-21 here', false)).not.toEqual([])
 })
 
 /** Of a store in which keys end at one moment each. */
-function correct(random: Random): { mortals: Mortal[]; reads: MortalRead[] } {
-  const mortals: Mortal[] = []
-  const reads: MortalRead[] = []
+function correct(random: Random): { ttlKeys: TtlKey[]; reads: TtlRead[] } {
+  const ttlKeys: TtlKey[] = []
+  const reads: TtlRead[] = []
   for (let i = 0; i < 1 + random.below(5); i++) {
     const [key, called, ttlMs] = [`k${i}`, random.below(500), 1 + random.below(500)]
     const put = called + random.below(100)
     const returned = put + random.below(100)
     const end = put + ttlMs
-    mortals.push({ key, session: `s${random.below(4)}`, ttlMs, called, returned })
+    ttlKeys.push({ key, session: `s${random.below(4)}`, ttlMs, called, returned })
     for (let left = random.below(40); left > 0; left--) {
       const moment = random.below(end + 500)
       reads.push({
@@ -78,17 +78,17 @@ function correct(random: Random): { mortals: Mortal[]; reads: MortalRead[] } {
         consistency: random.below(3) === 0 ? 'session' : 'strong',
         called: moment - random.below(100),
         returned: moment + random.below(100),
-        isThere: put <= moment && moment < end
+        isPresent: put <= moment && moment < end
       })
     }
   }
-  return { mortals, reads }
+  return { ttlKeys, reads }
 }
 
 test('accuses no store in which each key ends once', () => {
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
-    const { mortals, reads } = correct(seededRandom(`expiry-${seed}`))
-    const wrong = checkExpiry(mortals, reads, true)
+    const { ttlKeys, reads } = correct(seededRandom(`expiry-${seed}`))
+    const wrong = checkExpiry(ttlKeys, reads, true)
     expect(wrong, `seed ${seed}`).toEqual([])
   }
 })

@@ -1,5 +1,5 @@
 /** A key that was put once, with a ttl, for sure. Times in ms, all by one clock. */
-export interface Mortal {
+export interface TtlKey {
   readonly key: string
   readonly session: string
   readonly ttlMs: number
@@ -8,13 +8,13 @@ export interface Mortal {
 }
 
 /** A read of such a key that was answered. */
-export interface MortalRead {
+export interface TtlRead {
   readonly key: string
   readonly session: string
   readonly consistency: 'strong' | 'session'
   readonly called: number
   readonly returned: number
-  readonly isThere: boolean
+  readonly isPresent: boolean
 }
 
 /** Clocks show whole ms, and a group's time may come from one that was rounded the other way. */
@@ -26,45 +26,45 @@ const LAG_MS_MAX = 2
  * clocks went right all the time, and only then a ttl can be held against time.
  */
 export function checkExpiry(
-  mortals: readonly Mortal[],
-  reads: readonly MortalRead[],
-  isTimeRight: boolean
+  ttlKeys: readonly TtlKey[],
+  reads: readonly TtlRead[],
+  hasAccurateClocks: boolean
 ): string[] {
-  const byKey = new Map<string, MortalRead[]>()
+  const byKey = new Map<string, TtlRead[]>()
   for (const read of reads) {
     const known = byKey.get(read.key)
     if (known === undefined) byKey.set(read.key, [read])
     else known.push(read)
   }
-  return mortals.flatMap((mortal) => wrongsOf(mortal, byKey.get(mortal.key) ?? [], isTimeRight))
+  return ttlKeys.flatMap((ttlKey) => checkKey(ttlKey, byKey.get(ttlKey.key) ?? [], hasAccurateClocks))
 }
 
-function wrongsOf(mortal: Mortal, reads: readonly MortalRead[], isTimeRight: boolean): string[] {
+function checkKey(ttlKey: TtlKey, reads: readonly TtlRead[], hasAccurateClocks: boolean): string[] {
   const strong = reads.filter(({ consistency }) => consistency === 'strong')
-  const wrongs = returnsOf(mortal, strong, mortal.returned)
+  const violations = findReappearances(ttlKey, strong, ttlKey.returned)
   for (const session of new Set(reads.map((read) => read.session))) {
     const own = reads.filter((read) => read.session === session)
     // Of an end that a session saw by a clock ahead, strong reads take no notice (decision 0077).
-    const bound = isTimeRight ? own : own.filter(({ consistency }) => consistency === 'session')
-    wrongs.push(...returnsOf(mortal, own, knownSince(mortal, own, session), bound))
+    const bound = hasAccurateClocks ? own : own.filter(({ consistency }) => consistency === 'session')
+    violations.push(...findReappearances(ttlKey, own, knownSince(ttlKey, own, session), bound))
   }
-  if (!isTimeRight) return wrongs
-  const { key, called, returned, ttlMs } = mortal
+  if (!hasAccurateClocks) return violations
+  const { key, called, returned, ttlMs } = ttlKey
   for (const read of strong) {
-    if (!read.isThere && read.called > returned && read.returned < called + ttlMs) {
-      wrongs.push(`${key}, put at ${called} for ${ttlMs} ms, is gone at ${read.returned}`)
+    if (!read.isPresent && read.called > returned && read.returned < called + ttlMs) {
+      violations.push(`${key}, put at ${called} for ${ttlMs} ms, is gone at ${read.returned}`)
     }
-    if (read.isThere && read.called > returned + ttlMs + LAG_MS_MAX) {
-      wrongs.push(`${key}, put by ${returned} for ${ttlMs} ms, is there at ${read.called}`)
+    if (read.isPresent && read.called > returned + ttlMs + LAG_MS_MAX) {
+      violations.push(`${key}, put by ${returned} for ${ttlMs} ms, is there at ${read.called}`)
     }
   }
-  return wrongs
+  return violations
 }
 
 /** When a session first knew that the key was there; before that it may have missed it. */
-function knownSince(mortal: Mortal, own: readonly MortalRead[], session: string): number {
-  const seen = own.filter(({ isThere }) => isThere).map(({ returned }) => returned)
-  if (mortal.session === session) seen.push(mortal.returned)
+function knownSince(ttlKey: TtlKey, own: readonly TtlRead[], session: string): number {
+  const seen = own.filter(({ isPresent }) => isPresent).map(({ returned }) => returned)
+  if (ttlKey.session === session) seen.push(ttlKey.returned)
   return Math.min(...seen)
 }
 
@@ -72,16 +72,16 @@ function knownSince(mortal: Mortal, own: readonly MortalRead[], session: string)
  * `known`: from then on the key is missing only because it has expired. `bound`: those of `reads`
  * that may not show it again.
  */
-function returnsOf(
-  { key }: Mortal,
-  reads: readonly MortalRead[],
+function findReappearances(
+  { key }: TtlKey,
+  reads: readonly TtlRead[],
   known: number,
   bound = reads
 ): string[] {
-  const gone = reads.filter(({ isThere, called }) => !isThere && called > known)
+  const gone = reads.filter(({ isPresent, called }) => !isPresent && called > known)
   const since = Math.min(...gone.map(({ returned }) => returned))
   return bound
-    .filter(({ isThere, called }) => isThere && called > since)
+    .filter(({ isPresent, called }) => isPresent && called > since)
     .map(({ session, consistency, called }) => {
       return `${key}, gone at ${since}, is back at ${called}: ${session}, ${consistency}`
     })

@@ -9,7 +9,7 @@ export interface BankShape {
   readonly isGuarded: boolean
 }
 
-type Drawn = {
+type PlannedOperation = {
   readonly operation: Transfer | BankRead
   /** When it takes effect or looks; undefined: never. */
   readonly at: number | undefined
@@ -28,35 +28,35 @@ export function correctBank(
   const opening = new Map(names.map((name) => [name, random.below(20)]))
   const balances = new Map(opening)
   const drawn = draw(random, shape, names)
-  const outcomes = new Map<Drawn, Transfer | BankRead>()
+  const outcomes = new Map<PlannedOperation, Transfer | BankRead>()
   const inTime = drawn.filter(({ at }) => at !== undefined)
   for (const one of inTime.sort((a, b) => Number(a.at) - Number(b.at))) {
-    outcomes.set(one, take(balances, one.operation, shape.isGuarded))
+    outcomes.set(one, apply(balances, one.operation, shape.isGuarded))
   }
   const history = drawn.map((one) => outcomes.get(one) ?? one.operation)
   return { bank: { opening, closing: balances, isGuarded: shape.isGuarded }, history }
 }
 
-function draw(random: Random, shape: BankShape, names: readonly string[]): Drawn[] {
+function draw(random: Random, shape: BankShape, names: readonly string[]): PlannedOperation[] {
   const free = new Array<number>(shape.clients).fill(0)
-  return Array.from({ length: shape.operations }, (): Drawn => {
-    const who = random.below(shape.clients)
-    const called = (free[who] as number) + random.below(4)
+  return Array.from({ length: shape.operations }, (): PlannedOperation => {
+    const clientIndex = random.below(shape.clients)
+    const called = (free[clientIndex] as number) + random.below(4)
     const returned = called + random.below(12)
-    free[who] = returned
+    free[clientIndex] = returned
     const at = called + ((returned - called) * random.below(1000)) / 1000
-    const told = { client: `c${who}`, called, returned, outcome: 'ok' } as const
+    const common = { client: `c${clientIndex}`, called, returned, outcome: 'ok' } as const
     if (random.below(3) === 0) {
-      return { operation: { type: 'read', ...told, balances: new Map() }, at }
+      return { operation: { type: 'read', ...common, balances: new Map() }, at }
     }
     const from = random.below(names.length)
     const to = (from + 1 + random.below(names.length - 1)) % names.length
     const amount = 1 + random.below(shape.amountMax)
     const accounts = { from: names[from] as string, to: names[to] as string }
-    const transfer: Transfer = { type: 'transfer', ...told, ...accounts, amount }
-    const fate = random.below(6)
-    if (fate === 0) return { operation: { ...transfer, outcome: 'failed' }, at: undefined }
-    if (fate > 1) return { operation: transfer, at }
+    const transfer: Transfer = { type: 'transfer', ...common, ...accounts, amount }
+    const status = random.below(6)
+    if (status === 0) return { operation: { ...transfer, outcome: 'failed' }, at: undefined }
+    if (status > 1) return { operation: transfer, at }
     const isMade = random.below(2) === 0
     return {
       operation: { ...transfer, outcome: 'unknown', returned: undefined },
@@ -65,7 +65,7 @@ function draw(random: Random, shape: BankShape, names: readonly string[]): Drawn
   })
 }
 
-function take(
+function apply(
   balances: Map<string, number>,
   one: Transfer | BankRead,
   isGuarded: boolean

@@ -1,16 +1,16 @@
 import type { Random } from '../../../src/platform/random.ts'
 import { Store } from './generated.ts'
 import type { Outcome } from './linearizable.ts'
-import type { Near, Seen } from './near-reads.ts'
+import type { ReadGuarantee, SessionOperation } from './near-reads.ts'
 import type { Answer, Call } from './register.ts'
 
-interface Drawn {
+interface PlannedOperation {
   readonly client: string
   readonly called: number
   readonly returned: number
   readonly call: Call
-  readonly near: Near | undefined
-  readonly fate: 'ok' | 'failed' | 'unknown'
+  readonly guarantee: ReadGuarantee | undefined
+  readonly status: 'ok' | 'failed' | 'unknown'
   /** When it takes effect or looks; undefined: never. */
   readonly at: number | undefined
 }
@@ -24,23 +24,23 @@ const STALENESS_MS_MAX = 40
  * told); a session read looks at an instant no earlier than any its session has seen, an eventual
  * one at most as long before its call as it says.
  */
-export function correctNearReads(random: Random, clients: number, operations: number): Seen[] {
+export function correctFollowerReads(random: Random, clients: number, operations: number): SessionOperation[] {
   const store = new Store(random)
   const drawn = draw(random, store, { clients, operations })
   const effects = drawn
-    .filter(({ at, near }) => at !== undefined && near === undefined)
+    .filter(({ at, guarantee }) => at !== undefined && guarantee === undefined)
     .sort((a, b) => (a.at ?? 0) - (b.at ?? 0))
-  const answers = new Map<Drawn, Answer>()
+  const answers = new Map<PlannedOperation, Answer>()
   const shown: { readonly at: number; readonly answer: Answer }[] = []
   for (const effect of effects) {
-    answers.set(effect, store.take(effect.call))
-    shown.push({ at: effect.at ?? 0, answer: store.take({ type: 'get' }) })
+    answers.set(effect, store.apply(effect.call))
+    shown.push({ at: effect.at ?? 0, answer: store.apply({ type: 'get' }) })
   }
   const shownAt = (at: number): Answer =>
     shown.findLast((one) => one.at <= at)?.answer ?? { type: 'absent' }
   return drawn.map((one) => {
-    const answer = one.near === undefined ? answers.get(one) : shownAt(one.at ?? 0)
-    return seen(one, answer)
+    const answer = one.guarantee === undefined ? answers.get(one) : shownAt(one.at ?? 0)
+    return toOperation(one, answer)
   })
 }
 
@@ -48,33 +48,33 @@ function draw(
   random: Random,
   store: Store,
   { clients, operations }: { readonly clients: number; readonly operations: number }
-): Drawn[] {
+): PlannedOperation[] {
   const free = new Array<number>(clients).fill(0)
   /** What the session has seen is of this instant. */
-  const floors = new Array<number>(clients).fill(0)
-  const drawn: Drawn[] = []
+  const sessionTimes = new Array<number>(clients).fill(0)
+  const drawn: PlannedOperation[] = []
   for (let i = 0; i < operations; i++) {
-    const who = random.below(clients)
-    const called = (free[who] as number) + random.below(5)
+    const clientIndex = random.below(clients)
+    const called = (free[clientIndex] as number) + random.below(5)
     const returned = called + 1 + random.below(10)
-    free[who] = returned
+    free[clientIndex] = returned
     const call = store.choose()
-    const near = call.type === 'get' ? drawNear(random) : undefined
-    const fate = call.type === 'get' ? 'ok' : drawFate(random)
+    const guarantee = call.type === 'get' ? drawGuarantee(random) : undefined
+    const status = call.type === 'get' ? 'ok' : drawStatus(random)
     const from =
-      near === undefined
+      guarantee === undefined
         ? called
-        : near.consistency === 'session'
-          ? (floors[who] as number)
-          : called - near.stalenessMs
-    const at = fate === 'ok' ? instant(random, from, returned) : adrift(random, called, fate)
-    if (fate === 'ok' && at !== undefined) floors[who] = Math.max(floors[who] as number, at)
-    drawn.push({ client: `c${who}`, called, returned, call, near, fate, at })
+        : guarantee.consistency === 'session'
+          ? (sessionTimes[clientIndex] as number)
+          : called - guarantee.stalenessMs
+    const at = status === 'ok' ? instant(random, from, returned) : lateEffectTime(random, called, status)
+    if (status === 'ok' && at !== undefined) sessionTimes[clientIndex] = Math.max(sessionTimes[clientIndex] as number, at)
+    drawn.push({ client: `c${clientIndex}`, called, returned, call, guarantee, status, at })
   }
   return drawn
 }
 
-function drawNear(random: Random): Near | undefined {
+function drawGuarantee(random: Random): ReadGuarantee | undefined {
   const kind = random.below(3)
   if (kind === 0) return undefined
   return kind === 1
@@ -82,7 +82,7 @@ function drawNear(random: Random): Near | undefined {
     : { consistency: 'eventual', stalenessMs: random.below(STALENESS_MS_MAX) }
 }
 
-function drawFate(random: Random): Drawn['fate'] {
+function drawStatus(random: Random): PlannedOperation['status'] {
   const drawn = random.below(10)
   return drawn === 0 ? 'unknown' : drawn === 1 ? 'failed' : 'ok'
 }
@@ -90,14 +90,14 @@ function drawFate(random: Random): Drawn['fate'] {
 const instant = (random: Random, from: number, to: number): number =>
   from + ((to - from) * random.below(1_000_000)) / 1_000_000
 
-const adrift = (random: Random, called: number, fate: Drawn['fate']): number | undefined =>
-  fate === 'unknown' && random.below(2) === 0 ? instant(random, called, called + 50) : undefined
+const lateEffectTime = (random: Random, called: number, status: PlannedOperation['status']): number | undefined =>
+  status === 'unknown' && random.below(2) === 0 ? instant(random, called, called + 50) : undefined
 
-function seen({ client, called, returned, call, near, fate }: Drawn, answer?: Answer): Seen {
+function toOperation({ client, called, returned, call, guarantee, status }: PlannedOperation, answer?: Answer): SessionOperation {
   const outcome: Outcome =
-    fate === 'ok' && answer !== undefined
+    status === 'ok' && answer !== undefined
       ? { type: 'ok', answer }
-      : { type: fate === 'failed' ? 'failed' : 'unknown' }
+      : { type: status === 'failed' ? 'failed' : 'unknown' }
   const operation = {
     client,
     session: client,
@@ -107,5 +107,5 @@ function seen({ client, called, returned, call, near, fate }: Drawn, answer?: An
     call,
     outcome
   }
-  return near === undefined ? operation : { ...operation, near }
+  return guarantee === undefined ? operation : { ...operation, guarantee }
 }

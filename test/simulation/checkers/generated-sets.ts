@@ -51,7 +51,7 @@ export function correctSet(
   const reading = drawn.filter((one) => one.type === 'read')
   return {
     adds: adding.map(({ add }) => add),
-    reads: reading.map((read) => look(random, shape.kind, read, adding))
+    reads: reading.map((read) => readSet(random, shape.kind, read, adding))
   }
 }
 
@@ -60,22 +60,22 @@ function draw(
   { unknownPercent, failedPercent }: SetShape,
   add: Pick<Add, 'client' | 'element' | 'called'> & { readonly returned: number }
 ): Adding {
-  const fate = random.below(100)
+  const status = random.below(100)
   const { called, returned } = add
   // Never at one instant with another: which of two came first must be certain.
   const instant = (from: number, length: number): number =>
     from + (length * random.below(1_000_000)) / 1_000_000
-  if (fate < unknownPercent) {
+  if (status < unknownPercent) {
     const at = random.below(2) === 0 ? undefined : instant(called, 100)
     return { type: 'add', add: { ...add, returned: undefined, outcome: 'unknown' }, at }
   }
-  if (fate < unknownPercent + failedPercent) {
+  if (status < unknownPercent + failedPercent) {
     return { type: 'add', add: { ...add, outcome: 'failed' }, at: undefined }
   }
   return { type: 'add', add: { ...add, outcome: 'ok' }, at: instant(called, returned - called) }
 }
 
-function look(
+function readSet(
   random: Random,
   kind: SetKind,
   { client, called, returned }: Reading,
@@ -83,17 +83,17 @@ function look(
 ): SetRead {
   const instant = (): number => called + ((returned - called) * random.below(1_000_000)) / 1_000_000
   const one = instant()
-  const asked =
+  const queried =
     kind === 'keys' && random.below(2) === 0
       ? adding.filter(() => random.below(2) === 0)
       : undefined
-  const there = (asked ?? adding).filter(
+  const present = (queried ?? adding).filter(
     ({ at }) => at !== undefined && at <= (kind === 'list' ? one : instant())
   )
-  there.sort((a, b) => (a.at ?? 0) - (b.at ?? 0))
-  const elements = there.map(({ add }) => add.element)
+  present.sort((a, b) => (a.at ?? 0) - (b.at ?? 0))
+  const elements = present.map(({ add }) => add.element)
   const read = { client, called, returned, elements }
-  return asked === undefined
+  return queried === undefined
     ? read
-    : { ...read, asked: new Set(asked.map(({ add }) => add.element)) }
+    : { ...read, queried: new Set(queried.map(({ add }) => add.element)) }
 }

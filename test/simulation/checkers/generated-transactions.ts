@@ -21,7 +21,7 @@ interface Running {
   readonly called: number
   /** What it means to do; the reads have no elements yet. */
   readonly plan: readonly Step[]
-  readonly fate: 'ok' | 'failed' | 'unknown'
+  readonly status: 'ok' | 'failed' | 'unknown'
   /** Whether it reads and commits at one instant, or step by step. */
   readonly atOnce: boolean
   /** Whether it commits after its client gave up, if at all. */
@@ -47,13 +47,13 @@ export function generateTransactions(random: Random, shape: TransactionsShape): 
   const history: Transaction[] = []
   const running = new Array<Running | undefined>(shape.clients).fill(undefined)
   /** Unknown ones that have not committed yet, and may never. */
-  const adrift: Running[] = []
+  const delayed: Running[] = []
   let time = 0
   let started = 0
   while (started < shape.transactions || running.some((one) => one !== undefined)) {
     time += random.below(3)
-    if (adrift.length > 0 && random.below(4) === 0) {
-      const [late] = adrift.splice(random.below(adrift.length), 1)
+    if (delayed.length > 0 && random.below(4) === 0) {
+      const [late] = delayed.splice(random.below(delayed.length), 1)
       if (late !== undefined) lists.commit(late)
     }
     const at = random.below(shape.clients)
@@ -64,7 +64,7 @@ export function generateTransactions(random: Random, shape: TransactionsShape): 
     } else if (one.state === 'running') {
       advance(lists, one)
     } else {
-      if (one.fate === 'unknown' && one.state !== 'committed') adrift.push(one)
+      if (one.status === 'unknown' && one.state !== 'committed') delayed.push(one)
       history.push(finished(one, time))
       running[at] = undefined
     }
@@ -91,7 +91,7 @@ function begin(
     client,
     called,
     plan,
-    fate: isUnknown ? 'unknown' : isFailed ? 'failed' : 'ok',
+    status: isUnknown ? 'unknown' : isFailed ? 'failed' : 'ok',
     atOnce: random.below(2) === 0,
     isLate: isUnknown && random.below(2) === 0,
     done: [],
@@ -133,7 +133,7 @@ class Lists {
   /** After its last step. */
   end(one: Running): void {
     one.tries++
-    if (one.fate === 'failed' || one.isLate) one.state = 'refused'
+    if (one.status === 'failed' || one.isLate) one.state = 'refused'
     else if (this.commit(one)) one.state = 'committed'
     else if (one.tries < TRIES_MAX) {
       one.done = []
@@ -157,8 +157,8 @@ class Lists {
   }
 }
 
-function finished({ client, called, fate, state, done }: Running, now: number): Transaction {
-  const outcome = fate === 'ok' && state !== 'committed' ? 'failed' : fate
+function finished({ client, called, status, state, done }: Running, now: number): Transaction {
+  const outcome = status === 'ok' && state !== 'committed' ? 'failed' : status
   const returned = outcome === 'unknown' ? undefined : now
   return { client, called, returned, outcome, steps: done }
 }

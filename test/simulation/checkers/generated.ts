@@ -14,7 +14,7 @@ interface Running {
   readonly client: string
   readonly called: number
   readonly call: Call
-  fate: 'ok' | 'failed' | 'unknown'
+  status: 'ok' | 'failed' | 'unknown'
   answer: Answer | undefined
 }
 
@@ -29,14 +29,14 @@ export function correctHistory(random: Random, shape: Shape): Operation[] {
   /** What each client runs: undefined when idle. */
   const running: (Running | undefined)[] = new Array(shape.clients).fill(undefined)
   /** Unknown operations that have not taken effect yet, and may never. */
-  const adrift: Call[] = []
+  const delayed: Call[] = []
   let time = 0
   let started = 0
   while (started < shape.operations || running.some((r) => r !== undefined)) {
     time++
-    if (adrift.length > 0 && random.below(4) === 0) {
-      const [call] = adrift.splice(random.below(adrift.length), 1)
-      if (call !== undefined) store.take(call)
+    if (delayed.length > 0 && random.below(4) === 0) {
+      const [call] = delayed.splice(random.below(delayed.length), 1)
+      if (call !== undefined) store.apply(call)
     }
     const at = random.below(shape.clients)
     const operation = running[at]
@@ -44,10 +44,10 @@ export function correctHistory(random: Random, shape: Shape): Operation[] {
       if (started === shape.operations) continue
       started++
       running[at] = begin(random, shape, { client: `c${at}`, called: time, call: store.choose() })
-    } else if (operation.fate === 'ok' && operation.answer === undefined) {
-      operation.answer = store.take(operation.call)
+    } else if (operation.status === 'ok' && operation.answer === undefined) {
+      operation.answer = store.apply(operation.call)
     } else {
-      if (operation.fate === 'unknown') adrift.push(operation.call)
+      if (operation.status === 'unknown') delayed.push(operation.call)
       history.push(finished(operation, time))
       running[at] = undefined
     }
@@ -63,14 +63,14 @@ function begin(
   const drawn = random.below(100)
   const unknown = drawn < shape.unknownPercent
   const failed = !unknown && drawn < shape.unknownPercent + shape.failedPercent
-  return { ...start, fate: unknown ? 'unknown' : failed ? 'failed' : 'ok', answer: undefined }
+  return { ...start, status: unknown ? 'unknown' : failed ? 'failed' : 'ok', answer: undefined }
 }
 
-function finished({ client, called, call, fate, answer }: Running, returned: number): Operation {
+function finished({ client, called, call, status, answer }: Running, returned: number): Operation {
   const outcome: Outcome =
-    fate === 'ok' && answer !== undefined
+    status === 'ok' && answer !== undefined
       ? { type: 'ok', answer }
-      : { type: fate === 'failed' ? 'failed' : 'unknown' }
+      : { type: status === 'failed' ? 'failed' : 'unknown' }
   return { client, key: 'k', called, returned, call, outcome }
 }
 
@@ -98,7 +98,7 @@ export class Store {
   }
 
   /** Takes effect now. */
-  take(call: Call): Answer {
+  apply(call: Call): Answer {
     if (call.type !== 'get' && call.ifRevision !== undefined) {
       const revision = this.#value === undefined ? 0 : this.#revision
       if (call.ifRevision !== revision) return { type: 'conflict', revision }

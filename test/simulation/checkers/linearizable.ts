@@ -71,8 +71,8 @@ export function byKey(history: readonly Operation[]): Map<string, Operation[]> {
 }
 
 export function describeOperation({ client, called, returned, call, outcome }: Operation): string {
-  const told = outcome.type === 'ok' ? JSON.stringify(outcome.answer) : outcome.type
-  return `${client} [${called}, ${returned ?? '…'}] ${JSON.stringify(call)} -> ${told}`
+  const result = outcome.type === 'ok' ? JSON.stringify(outcome.answer) : outcome.type
+  return `${client} [${called}, ${returned ?? '…'}] ${JSON.stringify(call)} -> ${result}`
 }
 
 interface Pending {
@@ -140,18 +140,18 @@ class Search {
 
   /** All configurations in which `due` has taken effect; undefined when the budget ran out. */
   #throughReturn(due: Pending): Configuration[] | undefined {
-    const front = new Front()
-    const done = new Front()
-    const open = this.#alive.filter((configuration) => front.add(configuration))
+    const frontier = new Frontier()
+    const done = new Frontier()
+    const open = this.#alive.filter((configuration) => frontier.add(configuration))
     for (let at = open.shift(); at !== undefined; at = open.shift()) {
       if (at.early.includes(due.id)) {
         done.add({ ...at, early: at.early.filter((id) => id !== due.id) })
         continue
       }
-      if (!front.has(at)) continue
+      if (!frontier.has(at)) continue
       for (const pending of this.#pending) {
         const next = this.#effect(at, pending)
-        if (next !== undefined && front.add(next)) open.push(next)
+        if (next !== undefined && frontier.add(next)) open.push(next)
       }
       if (this.#steps > this.#stepsMax) return undefined
     }
@@ -171,7 +171,7 @@ class Search {
       if (this.#isTooLate(register, early)) return undefined
       return this.#settle({ ...at, register, early, hidden: false })
     }
-    if (this.#hasEarlierTwin(at, pending)) return undefined
+    if (this.#hasEarlierEquivalent(at, pending)) return undefined
     const register = stepUnseen(at.register, call)
     if (register === undefined || this.#isTooLate(register, at.early)) return undefined
     const unseen = insert(at.unseen, pending.id)
@@ -218,11 +218,11 @@ class Search {
     return canShow(change, register, answers, calls)
   }
 
-  #hasEarlierTwin(at: Configuration, pending: Pending): boolean {
+  #hasEarlierEquivalent(at: Configuration, pending: Pending): boolean {
     for (const other of this.#pending) {
       if (other === pending) return false
-      const twin = other.answer === undefined && other.kind === pending.kind
-      if (twin && !at.unseen.includes(other.id)) return true
+      const isEquivalent = other.answer === undefined && other.kind === pending.kind
+      if (isEquivalent && !at.unseen.includes(other.id)) return true
     }
     return false
   }
@@ -253,7 +253,7 @@ function edgesOf(operations: readonly Operation[]): Edge[] {
     const isUnseen = outcome.type === 'unknown'
     if (outcome.type === 'failed' || (isUnseen && operation.call.type === 'get')) continue
     const answer = outcome.type === 'ok' ? outcome.answer : undefined
-    const call = isUnseen ? nameless(operation.call, shown) : operation.call
+    const call = isUnseen ? anonymize(operation.call, shown) : operation.call
     const lowMax = answer === undefined ? Number.POSITIVE_INFINITY : lowMaxOf(answer)
     const pending = { id, operation, call, answer, lowMax, kind: JSON.stringify(call) }
     edges.push({ at: called, isReturn: false, pending, lowMaxLater: 0 })
@@ -288,7 +288,7 @@ function lowMaxOf(answer: Answer): number {
   }
 }
 
-const NAMELESS = 'a value that nobody was shown'
+const UNREAD_VALUE = 'a value that nobody was shown'
 const NUMBER = /^(0|-?[1-9]\d*)$/
 
 function shownValues(operations: readonly Operation[]): ReadonlySet<string> {
@@ -304,9 +304,9 @@ function shownValues(operations: readonly Operation[]): ReadonlySet<string> {
  * can tell which of them took effect, so that only their number matters. Without it dozens of them
  * (callers who do not wait) can be chosen from in more ways than can be tried.
  */
-function nameless(call: Call, shown: ReadonlySet<string>): Call {
+function anonymize(call: Call, shown: ReadonlySet<string>): Call {
   if (call.type !== 'put' || shown.has(call.value) || NUMBER.test(call.value)) return call
-  return { ...call, value: NAMELESS }
+  return { ...call, value: UNREAD_VALUE }
 }
 
 /**
@@ -314,7 +314,7 @@ function nameless(call: Call, shown: ReadonlySet<string>): Call {
  * differ only in that fewer unseen operations took effect, revisions may be lower, or nothing is
  * hidden.
  */
-class Front {
+class Frontier {
   readonly #groups = new Map<string, Configuration[]>()
 
   /** False, and nothing is added, when one of these can do all that `configuration` can. */

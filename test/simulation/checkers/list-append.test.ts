@@ -13,13 +13,13 @@ import { parseTransactions, type Transaction } from './transactions.ts'
 // Goal: the check of transactions names each anomaly by its class, and accuses no store that is
 // strictly serializable.
 
-const named = (history: readonly Transaction[]): string[] =>
+const anomalyNames = (history: readonly Transaction[]): string[] =>
   checkListAppend(history)
     .map(({ kind, shape }) => (shape === undefined ? kind : `${kind}, ${shape}`))
     .sort()
 
 test.each(BAD_TRANSACTIONS)('planted: $found: $name', ({ history, found }) => {
-  expect(named(parseTransactions(history))).toEqual(found)
+  expect(anomalyNames(parseTransactions(history))).toEqual(found)
 })
 
 test.each(GOOD_TRANSACTIONS)('innocent: $name', ({ history }) => {
@@ -62,7 +62,7 @@ test('accuses just the histories that no order explains', () => {
     })
     for (let i = random.below(12); i > 0; i--) history = mutate(random, history)
     const isGood = hasStrictOrder(history)
-    const found = named(history)
+    const found = anomalyNames(history)
     expect(found.length === 0, `seed ${seed}: ${found.join('; ')}`).toBe(isGood)
     for (const name of found) kinds.add(name)
     count[isGood ? 'good' : 'bad']++
@@ -86,7 +86,7 @@ test.each([
     const shape = { clients: 4, transactions: 20, keys: 4, stepsMax: 4, checked }
     const percents = { unknownPercent: 10, failedPercent: 10 }
     const history = generateTransactions(random, { ...shape, ...percents })
-    for (const name of named(history)) kinds.add(name)
+    for (const name of anomalyNames(history)) kinds.add(name)
   }
   expect(some.filter((name) => !kinds.has(name))).toEqual([])
   expect(never.filter((name) => kinds.has(name))).toEqual([])
@@ -113,7 +113,7 @@ test('finds the one fault among 100,000 transactions, by a graph that grows as t
     called: middle,
     returned: middle + 1
   }))
-  expect(named(history.toSpliced(history.length / 2, 0, ...skew))).toEqual(['G2-item, write skew'])
+  expect(anomalyNames(history.toSpliced(history.length / 2, 0, ...skew))).toEqual(['G2-item, write skew'])
 })
 
 test('the shortest cycle is told of, in whatever order they stand', () => {

@@ -1,6 +1,6 @@
 import type { Anomaly, AnomalyKind, Cyclic, Shape } from './anomaly.ts'
 import { CycleSearch, components } from './cycles.ts'
-import { type DependencyGraph, dependencies, EDGE, type Why } from './dependency-graph.ts'
+import { type DependencyGraph, dependencies, EDGE, type EdgeReason } from './dependency-graph.ts'
 import { Lists } from './lists.ts'
 import { describeTransaction, type Transaction } from './transactions.ts'
 
@@ -14,7 +14,7 @@ const MISSED = EDGE.rw | EDGE.rwLost
  * Edges to look at, from the plainest fault to the finest. A lost append is told of apart, so in
  * time it explains nothing more.
  */
-const RUNGS: readonly number[] = [
+const EDGE_SETS: readonly number[] = [
   ORDER,
   ORDER | EDGE.wr,
   ORDER | EDGE.wr | MISSED,
@@ -28,7 +28,7 @@ interface Link {
   readonly from: number
   readonly to: number
   readonly kind: number
-  readonly why: Why | undefined
+  readonly reason: EdgeReason | undefined
 }
 
 /**
@@ -48,14 +48,14 @@ export function checkListAppend(history: readonly Transaction[]): Anomaly[] {
 
 function cyclesOf(graph: DependencyGraph, history: readonly Transaction[]): Anomaly[] {
   const found: Anomaly[] = []
-  if (components(graph, RUNGS.reduce((all, rung) => all | rung) | EDGE.on).length === 0) return []
+  if (components(graph, EDGE_SETS.reduce((all, edgeSet) => all | edgeSet) | EDGE.on).length === 0) return []
   const search = new CycleSearch(graph)
   /** What is on a cycle, and needs no finer one. */
-  const told = new Set<number>()
-  for (const kinds of RUNGS) {
+  const reportedNodes = new Set<number>()
+  for (const kinds of EDGE_SETS) {
     for (const component of components(graph, kinds | EDGE.on)) {
-      if (component.some((node) => told.has(node))) continue
-      for (const node of component) told.add(node)
+      if (component.some((node) => reportedNodes.has(node))) continue
+      for (const node of component) reportedNodes.add(node)
       const edges = search.shortest(component, kinds, kinds & MISSED)
       found.push(describeCycle(linksOf(graph, edges), history))
       if (found.length === CYCLES_MAX) return found
@@ -73,7 +73,7 @@ function linksOf(graph: DependencyGraph, edges: readonly number[]): Link[] {
     const to = graph.to[edge] as number
     if (to >= graph.transactions) continue
     const [from, kind] = [graph.from[first] as number, graph.kinds[first] as number]
-    links.push({ from, to, kind, why: graph.whys[edge] })
+    links.push({ from, to, kind, reason: graph.reasons[edge] })
     first = undefined
   }
   return links
@@ -83,7 +83,7 @@ function describeCycle(links: readonly Link[], history: readonly Transaction[]):
   const shape = shapeOf(links)
   const kind = kindOf(links, shape)
   const name = (by: number): string => describeTransaction(history[by] as Transaction)
-  const lines = links.map((link) => `  ${name(link.from)} ${edgeWords(link, name(link.to))}`)
+  const lines = links.map((link) => `  ${name(link.from)} ${describeEdge(link, name(link.to))}`)
   return {
     kind,
     ...(shape === undefined ? {} : { shape }),
@@ -92,9 +92,9 @@ function describeCycle(links: readonly Link[], history: readonly Transaction[]):
   }
 }
 
-function edgeWords({ kind, why }: Link, other: string): string {
-  if (why === undefined) return `returned before ${other} was called`
-  const { key, element, before } = why
+function describeEdge({ kind, reason }: Link, other: string): string {
+  if (reason === undefined) return `returned before ${other} was called`
+  const { key, element, before } = reason
   if (kind === EDGE.wr) return `appended ${element} to ${key}, and ${other} saw it`
   if ((kind & MISSED) !== 0) return `read ${key} without ${element}, which ${other} appended`
   return `appended ${before} to ${key} before ${element}, which ${other} appended`
@@ -112,7 +112,7 @@ function kindOf(links: readonly Link[], shape: Shape | undefined): AnomalyKind {
 
 function shapeOf(links: readonly Link[]): Shape | undefined {
   const pattern = links.map(({ kind }) => letterOf(kind)).join('')
-  const keys = new Set(links.map(({ why }) => why?.key))
+  const keys = new Set(links.map(({ reason }) => reason?.key))
   if (/^[mw]*m[mw]*$/.test(pattern) && keys.size === 1) return 'lost update'
   if (pattern === 'mm') return 'write skew'
   if (/^(mrmr|rmrm)$/.test(pattern) && keys.size === 2) return 'long fork'

@@ -16,7 +16,7 @@ export interface Append {
 }
 
 /** What a transaction found at a key, without what it appended itself. */
-export interface Base {
+export interface ExternalRead {
   readonly by: number
   readonly elements: readonly string[]
 }
@@ -26,13 +26,13 @@ export interface List {
   readonly key: string
   readonly appends: Map<string, Append>
   /** Those that show a beginning of `order`. */
-  readonly bases: Base[]
+  readonly externalReads: ExternalRead[]
   /** Those that do not. */
-  readonly odd: Base[]
+  readonly incompatibleReads: ExternalRead[]
   /** The longest list that a read showed: the order in which the elements came. */
   order: readonly string[]
   /** The append of each element of `order`; undefined where none counts. */
-  readonly places: (Append | undefined)[]
+  readonly orderedAppends: (Append | undefined)[]
 }
 
 /**
@@ -54,7 +54,7 @@ export class Lists {
     for (const [by, { outcome }] of history.entries()) if (outcome === 'ok') this.#counted.push(by)
     // Grows: what counts can show that another one happened.
     for (const by of this.#counted) this.#noteReads(by)
-    for (const list of this.byKey.values()) this.#judge(list)
+    for (const list of this.byKey.values()) this.#checkList(list)
   }
 
   #noteAppends(by: number, transaction: Transaction): void {
@@ -76,26 +76,26 @@ export class Lists {
   }
 
   #noteReads(by: number): void {
-    const { bases, wrong } = basesOf(this.#history[by] as Transaction)
-    for (const what of wrong) this.#accuse('internal', [by], what)
-    for (const [key, elements] of bases) this.#noteBase(this.#list(key), { by, elements })
+    const { externalReads, violations } = externalReadsOf(this.#history[by] as Transaction)
+    for (const what of violations) this.#report('internal', [by], what)
+    for (const [key, elements] of externalReads) this.#noteExternalRead(this.#list(key), { by, elements })
   }
 
-  #noteBase(list: List, base: Base): void {
-    const { elements } = base
+  #noteExternalRead(list: List, externalRead: ExternalRead): void {
+    const { elements } = externalRead
     const shared = sharedLength(list.order, elements)
     if (shared < elements.length && shared < list.order.length) {
-      if (list.odd.length === 0) this.#accuseOrder(list, base, shared)
-      list.odd.push(base)
+      if (list.incompatibleReads.length === 0) this.#reportOrder(list, externalRead, shared)
+      list.incompatibleReads.push(externalRead)
       const shown = new Set<string>()
-      for (const element of elements) this.#noteElement(list, { element, base, shown })
+      for (const element of elements) this.#noteElement(list, { element, externalRead, shown })
       return
     }
-    list.bases.push(base)
+    list.externalReads.push(externalRead)
     if (elements.length === shared) return
     const shown = new Set(list.order)
     for (const element of elements.slice(shared)) {
-      list.places.push(this.#noteElement(list, { element, base, shown }))
+      list.orderedAppends.push(this.#noteElement(list, { element, externalRead, shown }))
     }
     list.order = elements
   }
@@ -103,24 +103,24 @@ export class Lists {
   /** Returns the append that put `element` into a list; undefined if it should not be there. */
   #noteElement(
     { key, appends }: List,
-    seen: { readonly element: string; readonly base: Base; readonly shown: Set<string> }
+    seen: { readonly element: string; readonly externalRead: ExternalRead; readonly shown: Set<string> }
   ): Append | undefined {
-    const { element, base, shown } = seen
-    const reading = `reads ${key} as ${describeList(base.elements)}`
+    const { element, externalRead, shown } = seen
+    const reading = `reads ${key} as ${describeList(externalRead.elements)}`
     if (shown.has(element)) {
-      this.#accuse('duplicate', [base.by], `${reading}, with ${element} twice`)
+      this.#report('duplicate', [externalRead.by], `${reading}, with ${element} twice`)
       return undefined
     }
     shown.add(element)
     const append = appends.get(element)
     if (append === undefined) {
-      this.#accuse('phantom', [base.by], `${reading}, and nobody appended ${element}`)
+      this.#report('phantom', [externalRead.by], `${reading}, and nobody appended ${element}`)
       return undefined
     }
     const writer = this.#history[append.by] as Transaction
     if (writer.outcome === 'failed') {
       const failed = `and ${describeTransaction(writer)}, which appended ${element}, failed`
-      this.#accuse('G1a', [base.by, append.by], `${reading}, ${failed}`)
+      this.#report('G1a', [externalRead.by, append.by], `${reading}, ${failed}`)
       return undefined
     }
     append.seen = true
@@ -131,9 +131,9 @@ export class Lists {
     return append
   }
 
-  #judge(list: List): void {
-    this.#judgeParts(list)
-    const reads = [...list.bases, ...list.odd].map(({ by }) => by)
+  #checkList(list: List): void {
+    this.#checkAtomicity(list)
+    const reads = [...list.externalReads, ...list.incompatibleReads].map(({ by }) => by)
     const calledAt = (by: number): number => (this.#history[by] as Transaction).called
     const last = reads.reduce<number | undefined>(
       (latest, by) => (latest !== undefined && calledAt(latest) >= calledAt(by) ? latest : by),
@@ -146,17 +146,17 @@ export class Lists {
       append.lost = true
       const reader = describeTransaction(this.#history[last] as Transaction)
       const what = `appended ${append.element} to ${list.key}, and it is missing from ${reader}`
-      this.#accuse('lost-append', [append.by, last], what)
+      this.#report('lost-append', [append.by, last], what)
     }
   }
 
   /** Whether what one transaction appends comes as one, in its order. */
-  #judgeParts(list: List): void {
+  #checkAtomicity(list: List): void {
     /** At each place, how much of what the transaction there appended stands up to it. */
     const parts: number[] = []
     const counts = new Map<number, number>()
     let previous: Append | undefined
-    for (const append of list.places) {
+    for (const append of list.orderedAppends) {
       const count = append === undefined ? 0 : (counts.get(append.by) ?? 0) + 1
       parts.push(count)
       if (append === undefined) continue
@@ -164,34 +164,34 @@ export class Lists {
       if (previous?.by === append.by && previous.nth > append.nth) {
         const what = `appended ${append.element} to ${list.key} before ${previous.element}, `
         const order = `and the list is ${describeList(list.order)}`
-        this.#accuse('incompatible-order', [append.by], what + order)
+        this.#report('incompatible-order', [append.by], what + order)
       }
       previous = append
     }
-    const accused = new Set<number>()
-    for (const { by, elements } of list.bases) {
+    const reportedEnds = new Set<number>()
+    for (const { by, elements } of list.externalReads) {
       const end = elements.length - 1
-      const append = list.places[end]
+      const append = list.orderedAppends[end]
       if (append === undefined || parts[end] === append.siblings.length) continue
-      if (accused.has(end)) continue
-      accused.add(end)
+      if (reportedEnds.has(end)) continue
+      reportedEnds.add(end)
       const writer = describeTransaction(this.#history[append.by] as Transaction)
       const all = describeList(append.siblings.map(({ element }) => element))
       const what = `reads ${list.key} as ${describeList(elements)}, a part of ${all} of ${writer}`
-      this.#accuse('G1b', [by, append.by], what)
+      this.#report('G1b', [by, append.by], what)
     }
   }
 
-  #accuseOrder(list: List, { by, elements }: Base, shared: number): void {
-    const other = list.bases.find((base) => base.elements.length > shared) as Base
+  #reportOrder(list: List, { by, elements }: ExternalRead, shared: number): void {
+    const other = list.externalReads.find((externalRead) => externalRead.elements.length > shared) as ExternalRead
     const reader = describeTransaction(this.#history[other.by] as Transaction)
     const lists = `${describeList(elements)}, and ${reader} as ${describeList(other.elements)}`
-    this.#accuse('incompatible-order', [by, other.by], `reads ${list.key} as ${lists}`)
+    this.#report('incompatible-order', [by, other.by], `reads ${list.key} as ${lists}`)
   }
 
   /** `what` is said of the first of `who`. */
-  #accuse(kind: AnomalyKind, who: readonly number[], what: string): void {
-    const transactions = who.map((by) => this.#history[by] as Transaction)
+  #report(kind: AnomalyKind, indexes: readonly number[], what: string): void {
+    const transactions = indexes.map((by) => this.#history[by] as Transaction)
     const first = describeTransaction(transactions[0] as Transaction)
     this.anomalies.push({ kind, transactions, message: `${kind}: ${first} ${what}` })
   }
@@ -199,20 +199,20 @@ export class Lists {
   #list(key: string): List {
     const known = this.byKey.get(key)
     if (known !== undefined) return known
-    const list = { key, appends: new Map(), bases: [], odd: [], order: [], places: [] }
+    const list = { key, appends: new Map(), externalReads: [], incompatibleReads: [], order: [], orderedAppends: [] }
     this.byKey.set(key, list)
     return list
   }
 }
 
 /** What a transaction found at each key, and where it is at odds with itself. */
-function basesOf({ steps }: Transaction): {
-  readonly bases: ReadonlyMap<string, readonly string[]>
-  readonly wrong: readonly string[]
+function externalReadsOf({ steps }: Transaction): {
+  readonly externalReads: ReadonlyMap<string, readonly string[]>
+  readonly violations: readonly string[]
 } {
-  const bases = new Map<string, readonly string[]>()
+  const externalReads = new Map<string, readonly string[]>()
   const own = new Map<string, string[]>()
-  const wrong: string[] = []
+  const violations: string[] = []
   for (const step of steps) {
     const { key } = step
     const mine = own.get(key) ?? []
@@ -221,22 +221,22 @@ function basesOf({ steps }: Transaction): {
       own.set(key, mine)
       continue
     }
-    const base = withoutEnd(step.elements, mine)
-    const known = bases.get(key)
+    const externalRead = withoutEnd(step.elements, mine)
+    const known = externalReads.get(key)
     const reading = `reads ${key} as ${describeList(step.elements)}`
-    if (base === undefined) wrong.push(`${reading} after it appended ${describeList(mine)}`)
-    else if (known === undefined) bases.set(key, base)
-    else if (sharedLength(known, base) < Math.max(known.length, base.length)) {
-      wrong.push(`${reading}, and found ${describeList(known)} before`)
+    if (externalRead === undefined) violations.push(`${reading} after it appended ${describeList(mine)}`)
+    else if (known === undefined) externalReads.set(key, externalRead)
+    else if (sharedLength(known, externalRead) < Math.max(known.length, externalRead.length)) {
+      violations.push(`${reading}, and found ${describeList(known)} before`)
     }
   }
   for (const [key, mine] of own) {
-    const early = mine.find((element) => bases.get(key)?.includes(element))
+    const early = mine.find((element) => externalReads.get(key)?.includes(element))
     if (early === undefined) continue
-    wrong.push(`finds ${early} in ${key} before it appends it`)
-    bases.delete(key)
+    violations.push(`finds ${early} in ${key} before it appends it`)
+    externalReads.delete(key)
   }
-  return { bases, wrong }
+  return { externalReads, violations }
 }
 
 /** `elements` without `end`; undefined if they do not end so. */

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
-import { type Append, checkGuarded, checkTenures, type Tenure } from './locks.ts'
+import { type Append, checkFencedList, checkGrants, type Grant } from './locks.ts'
 
 // Goal: the checks of locks find each kind of breach, and accuse no lock that is one. Planted
 // grants are `OWNER [shared] [ticket T] token N: called C, heard H, until U[, lost L][, released
@@ -11,11 +11,11 @@ const HEAD = /^(\w+)( shared)?(?: ticket (\d+))? token (\d+): (\d+)-(\d+)/
 const END = / until (\d+)(?: lost (\d+))?(?: released (\d+))?$/
 const FORM = new RegExp(HEAD.source + END.source)
 
-function tenure(line: string): Tenure {
+function grant(line: string): Grant {
   const found = FORM.exec(line.trim())
   if (found === null) throw new Error(`cannot read ${line}`)
   const [, owner = '', shared, ...numbers] = found
-  const [ticket, token, called, heard, until, lostAt, releasedAt] = numbers.map((text) =>
+  const [ticket, token, called, grantedAt, until, lostAt, releasedAt] = numbers.map((text) =>
     text === undefined ? undefined : Number(text)
   )
   return {
@@ -25,14 +25,14 @@ function tenure(line: string): Tenure {
     ticket,
     token: token as number,
     called: called as number,
-    heard: heard as number,
+    grantedAt: grantedAt as number,
     until: until as number,
     lostAt,
     releasedAt
   }
 }
 
-const wrongs = (text: string): string => checkTenures(text.split('\n').map(tenure)).join('; ')
+const violations = (text: string): string => checkGrants(text.split('\n').map(grant)).join('; ')
 
 test.each([
   ['two tokens of one acquire', 'a token 1: 0-1 until 5\na token 2: 0-9 until 12', /was granted 1/],
@@ -51,7 +51,7 @@ test.each([
   ],
   ['a lock that was lost too soon', 'a token 1: 0-1 until 10 lost 9', /lost at 9 what it held/]
 ])('finds %s', (_, text, wrong) => {
-  expect(wrongs(text)).toMatch(wrong)
+  expect(violations(text)).toMatch(wrong)
 })
 
 test.each([
@@ -61,7 +61,7 @@ test.each([
   ['what was given up', 'a token 1: 0-1 until 5 lost 9 released 5\nb token 2: 0-6 until 12'],
   ['a waiter whose place expired', 'a ticket 5 token 7: 0-10 until 20\nb token 9: 0-30 until 40']
 ])('allows %s', (_, text) => {
-  expect(wrongs(text)).toBe('')
+  expect(violations(text)).toBe('')
 })
 
 const append = (element: string, token: number, outcome: Append['outcome'] = 'ok'): Append => {
@@ -75,37 +75,37 @@ test.each([
   ['one that is there twice', 'a a', [append('a', 1)], /a is there twice/],
   ['a stale token', 'b a', [append('a', 1), append('b', 2)], /a, of token 1, stands behind token 2/]
 ])('finds in a guarded list %s', (_, list, appends, wrong) => {
-  expect(checkGuarded(list.split(' '), appends).join('; ')).toMatch(wrong)
+  expect(checkFencedList(list.split(' '), appends).join('; ')).toMatch(wrong)
 })
 
 test('a guarded list may have or lack what nobody knows of', () => {
   const appends = [append('a', 1), append('b', 1, 'unknown'), append('c', 3)]
-  expect(checkGuarded(['a', 'c'], appends)).toEqual([])
-  expect(checkGuarded(['a', 'b', 'c'], appends)).toEqual([])
+  expect(checkFencedList(['a', 'c'], appends)).toEqual([])
+  expect(checkFencedList(['a', 'b', 'c'], appends)).toEqual([])
 })
 
 /** Grants of a lock that is one by construction, with whatever its holders may not know. */
-function correct(random: Random): Tenure[] {
-  const tenures: Tenure[] = []
+function correct(random: Random): Grant[] {
+  const grants: Grant[] = []
   let [now, token] = [0, 0]
   for (let i = 0; i < 2 + random.below(12); i++) {
     const shared = random.below(3) === 0
     const count = shared ? 1 + random.below(3) : 1
     let end = now
     for (let j = 0; j < count; j++) {
-      const heard = now + random.below(50)
-      const until = heard + random.below(60)
+      const grantedAt = now + random.below(50)
+      const until = grantedAt + random.below(60)
       const isReleased = random.below(2) === 0
       end = Math.max(end, until)
       token += 1 + random.below(3)
-      tenures.push({
+      grants.push({
         lock: 'l',
         owner: `${i}.${j}`,
         shared,
         ticket: random.below(2) === 0 ? undefined : token * 2,
         token,
         called: now - random.below(30),
-        heard,
+        grantedAt,
         until,
         lostAt: random.below(4) === 0 ? until + random.below(9) : undefined,
         releasedAt: isReleased ? until : undefined
@@ -113,11 +113,11 @@ function correct(random: Random): Tenure[] {
     }
     now = end + random.below(20)
   }
-  return tenures
+  return grants
 }
 
 test('accuses no lock that has one holder at a time', () => {
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
-    expect(checkTenures(correct(seededRandom(`locks-${seed}`))), `seed ${seed}`).toEqual([])
+    expect(checkGrants(correct(seededRandom(`locks-${seed}`))), `seed ${seed}`).toEqual([])
   }
 })

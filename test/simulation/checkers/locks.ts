@@ -1,5 +1,5 @@
 /** A grant, as its holder knows of it. Times in ms, all by one clock. */
-export interface Tenure {
+export interface Grant {
   readonly lock: string
   readonly owner: string
   readonly shared: boolean
@@ -8,7 +8,7 @@ export interface Tenure {
   readonly token: number
   /** When the acquire was sent, and when its holder heard of the grant. */
   readonly called: number
-  readonly heard: number
+  readonly grantedAt: number
   /** Nobody else may hold it before: it was given up, or its lease ran out. */
   until: number
   /** When its holder was told that it is lost; undefined: never. */
@@ -26,48 +26,48 @@ export interface Append {
 }
 
 /** What is wrong with the grants of locks, in words. */
-export function checkTenures(tenures: readonly Tenure[]): string[] {
-  const byLock = new Map<string, Tenure[]>()
-  for (const tenure of tenures) {
-    const known = byLock.get(tenure.lock)
-    if (known === undefined) byLock.set(tenure.lock, [tenure])
-    else known.push(tenure)
+export function checkGrants(grants: readonly Grant[]): string[] {
+  const byLock = new Map<string, Grant[]>()
+  for (const grant of grants) {
+    const known = byLock.get(grant.lock)
+    if (known === undefined) byLock.set(grant.lock, [grant])
+    else known.push(grant)
   }
   return [...byLock.values()].flatMap((all) => [
-    ...doubledIn(all),
-    ...disorderIn(all),
-    ...overlapsIn(all),
-    ...lostIn(all)
+    ...findDuplicates(all),
+    ...findMisordered(all),
+    ...findOverlaps(all),
+    ...findEarlyLosses(all)
   ])
 }
 
-const told = ({ owner, token }: Tenure): string => `${owner} (token ${token})`
+const describeGrant = ({ owner, token }: Grant): string => `${owner} (token ${token})`
 
 /** One grant for each acquire, one token for each grant. */
-function doubledIn(tenures: readonly Tenure[]): string[] {
-  const byToken = new Map<number, Tenure>()
-  const byOwner = new Map<string, Tenure>()
-  return tenures.flatMap((tenure) => {
-    const sameToken = byToken.get(tenure.token)
-    const sameOwner = byOwner.get(tenure.owner)
-    byToken.set(tenure.token, tenure)
-    byOwner.set(tenure.owner, tenure)
-    if (sameToken !== undefined) return [`${told(sameToken)} and ${told(tenure)} have one token`]
-    if (sameOwner !== undefined) return [`${told(tenure)} was granted ${sameOwner.token} before`]
+function findDuplicates(grants: readonly Grant[]): string[] {
+  const byToken = new Map<number, Grant>()
+  const byOwner = new Map<string, Grant>()
+  return grants.flatMap((grant) => {
+    const sameToken = byToken.get(grant.token)
+    const sameOwner = byOwner.get(grant.owner)
+    byToken.set(grant.token, grant)
+    byOwner.set(grant.owner, grant)
+    if (sameToken !== undefined) return [`${describeGrant(sameToken)} and ${describeGrant(grant)} have one token`]
+    if (sameOwner !== undefined) return [`${describeGrant(grant)} was granted ${sameOwner.token} before`]
     return []
   })
 }
 
 /** Tokens follow the queue, and real time. */
-function disorderIn(tenures: readonly Tenure[]): string[] {
-  return tenures.flatMap((later) =>
-    tenures.flatMap((earlier) => {
+function findMisordered(grants: readonly Grant[]): string[] {
+  return grants.flatMap((later) =>
+    grants.flatMap((earlier) => {
       if (earlier.token < later.token || earlier === later) return []
       const isBehind =
         earlier.ticket !== undefined && later.ticket !== undefined && earlier.ticket < later.ticket
-      if (isBehind) return [`${told(later)} came behind ${told(earlier)}, and was granted before`]
-      if (earlier.heard < later.called) {
-        return [`${told(later)} asked after ${told(earlier)} was granted, and has the lower token`]
+      if (isBehind) return [`${describeGrant(later)} came behind ${describeGrant(earlier)}, and was granted before`]
+      if (earlier.grantedAt < later.called) {
+        return [`${describeGrant(later)} asked after ${describeGrant(earlier)} was granted, and has the lower token`]
       }
       return []
     })
@@ -75,42 +75,42 @@ function disorderIn(tenures: readonly Tenure[]): string[] {
 }
 
 /** By their own leases, no two hold a lock at once that do not share it. */
-function overlapsIn(tenures: readonly Tenure[]): string[] {
-  return tenures.flatMap((one, i) =>
-    tenures.slice(i + 1).flatMap((other) => {
+function findOverlaps(grants: readonly Grant[]): string[] {
+  return grants.flatMap((one, i) =>
+    grants.slice(i + 1).flatMap((other) => {
       if (one.shared && other.shared) return []
-      const from = Math.max(one.heard, other.heard)
+      const from = Math.max(one.grantedAt, other.grantedAt)
       const until = Math.min(one.until, other.until)
-      return from < until ? [`${told(one)} and ${told(other)} both hold it at ${from}`] : []
+      return from < until ? [`${describeGrant(one)} and ${describeGrant(other)} both hold it at ${from}`] : []
     })
   )
 }
 
-function lostIn(tenures: readonly Tenure[]): string[] {
-  return tenures.flatMap((tenure) => {
-    const { lostAt, until, releasedAt } = tenure
+function findEarlyLosses(grants: readonly Grant[]): string[] {
+  return grants.flatMap((grant) => {
+    const { lostAt, until, releasedAt } = grant
     if (lostAt === undefined || releasedAt !== undefined || lostAt >= until) return []
-    return [`${told(tenure)} lost at ${lostAt} what it held until ${until}`]
+    return [`${describeGrant(grant)} lost at ${lostAt} what it held until ${until}`]
   })
 }
 
 /** What is wrong with a guarded list that reads `elements` in the end. */
-export function checkGuarded(elements: readonly string[], appends: readonly Append[]): string[] {
-  const wrongs: string[] = []
-  const asked = new Map(appends.map((append) => [append.element, append]))
+export function checkFencedList(elements: readonly string[], appends: readonly Append[]): string[] {
+  const violations: string[] = []
+  const byElement = new Map(appends.map((append) => [append.element, append]))
   let last = 0
   for (const [i, element] of elements.entries()) {
-    const append = asked.get(element)
-    if (append === undefined) wrongs.push(`${element} is of nobody`)
-    else if (append.outcome === 'failed') wrongs.push(`${element} is there, and was refused`)
-    if (elements.indexOf(element) !== i) wrongs.push(`${element} is there twice`)
+    const append = byElement.get(element)
+    if (append === undefined) violations.push(`${element} is of nobody`)
+    else if (append.outcome === 'failed') violations.push(`${element} is there, and was refused`)
+    if (elements.indexOf(element) !== i) violations.push(`${element} is there twice`)
     const token = append?.token ?? last
-    if (token < last) wrongs.push(`${element}, of token ${token}, stands behind token ${last}`)
+    if (token < last) violations.push(`${element}, of token ${token}, stands behind token ${last}`)
     last = Math.max(last, token)
   }
-  const there = new Set(elements)
+  const present = new Set(elements)
   for (const { element, outcome } of appends) {
-    if (outcome === 'ok' && !there.has(element)) wrongs.push(`${element} was written and is lost`)
+    if (outcome === 'ok' && !present.has(element)) violations.push(`${element} was written and is lost`)
   }
-  return wrongs
+  return violations
 }

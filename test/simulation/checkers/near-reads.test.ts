@@ -1,24 +1,24 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
-import { correctNearReads } from './generated-near-reads.ts'
+import { correctFollowerReads } from './generated-near-reads.ts'
 import { checkLinearizable } from './linearizable.ts'
-import { checkNearReads, type Seen } from './near-reads.ts'
+import { checkFollowerReads, type SessionOperation } from './near-reads.ts'
 import { parseHistory } from './notation.ts'
 
 // Goal: the check of session and eventual reads names each read that breaks its promise, and no
 // other. Lines are those of notation.ts; `~ session` and `~ 5` (eventual, claimed to be at most 5
 // ms old) mark reads of any replica. One client is one session.
 
-function parse(text: string): Seen[] {
+function parse(text: string): SessionOperation[] {
   return text.split('\n').flatMap((line) => {
     const [plain = '', promise] = line.split('~').map((part) => part.trim())
-    return parseHistory(plain).map((operation): Seen => {
+    return parseHistory(plain).map((operation): SessionOperation => {
       const seen = { ...operation, session: operation.client }
       if (promise === undefined) return seen
       const consistency = promise === 'session' ? promise : 'eventual'
       const stalenessMs = promise === 'session' ? 0 : Number(promise)
-      return { ...seen, near: { consistency, stalenessMs } }
+      return { ...seen, guarantee: { consistency, stalenessMs } }
     })
   })
 }
@@ -94,27 +94,27 @@ const GOOD: readonly (readonly [string, string])[] = [
 ]
 
 test.each(BAD)('planted: %s', (_, history) => {
-  expect(checkNearReads(parse(history))).toHaveLength(1)
+  expect(checkFollowerReads(parse(history))).toHaveLength(1)
 })
 
 test.each(GOOD)('innocent: %s', (_, history) => {
-  expect(checkNearReads(parse(history))).toEqual([])
+  expect(checkFollowerReads(parse(history))).toEqual([])
 })
 
 test('claims that rest on wall clocks are passed over where clocks jump', () => {
   const history = parse('a 0-1 put x = @1\n b 20-21 get = absent ~ 18')
-  expect(checkNearReads(history, { stalenessMsMax: 18 })).toEqual([])
+  expect(checkFollowerReads(history, { stalenessMsMax: 18 })).toEqual([])
 })
 
 test('accuses no replicas that lag within what they promise', () => {
-  let near = 0
+  let guarantee = 0
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`near-${seed}`)
-    const history = correctNearReads(random, 1 + random.below(5), 10 + random.below(30))
-    expect(checkNearReads(history), `seed ${seed}`).toEqual([])
-    const strong = history.filter((one) => one.near === undefined)
+    const history = correctFollowerReads(random, 1 + random.below(5), 10 + random.below(30))
+    expect(checkFollowerReads(history), `seed ${seed}`).toEqual([])
+    const strong = history.filter((one) => one.guarantee === undefined)
     expect(checkLinearizable(strong).type, `seed ${seed}`).toBe('linearizable')
-    near += history.length - strong.length
+    guarantee += history.length - strong.length
   }
-  expect(near).toBeGreaterThan(scaled(1_000, 20_000))
+  expect(guarantee).toBeGreaterThan(scaled(1_000, 20_000))
 })

@@ -1,20 +1,20 @@
 import { byKey, describeOperation, type Operation } from './linearizable.ts'
 
 /** What a read asked of any replica promised. */
-export interface Near {
+export interface ReadGuarantee {
   readonly consistency: 'session' | 'eventual'
   /** With `eventual`: the answer was current so many ms before it was given, or later. */
   readonly stalenessMs: number
 }
 
-export interface Seen extends Operation {
+export interface SessionOperation extends Operation {
   /** Operations of one session were seen by one reader. */
   readonly session: string
   /** Absent: a strong read, or a change. */
-  readonly near?: Near
+  readonly guarantee?: ReadGuarantee
 }
 
-export interface NearOptions {
+export interface FollowerReadOptions {
   /** Claims of so much and more are not checked: they rest on wall clocks. */
   readonly stalenessMsMax: number
 }
@@ -26,34 +26,34 @@ export interface NearOptions {
  * what some change left behind; a session never goes back; an eventual read was current as late as
  * it claims. Returns what is wrong, or nothing.
  */
-export function checkNearReads(
-  history: readonly Seen[],
-  { stalenessMsMax }: NearOptions = { stalenessMsMax: Number.POSITIVE_INFINITY }
+export function checkFollowerReads(
+  history: readonly SessionOperation[],
+  { stalenessMsMax }: FollowerReadOptions = { stalenessMsMax: Number.POSITIVE_INFINITY }
 ): string[] {
-  const wrong: string[] = []
+  const violations: string[] = []
   for (const operations of byKey(history).values()) {
-    const key = new KeyHistory(operations as Seen[])
-    for (const read of operations as Seen[]) {
-      if (read.near === undefined || read.outcome.type !== 'ok') continue
-      const { consistency, stalenessMs } = read.near
-      const faults = [key.unwritten(read)]
-      if (consistency === 'session') faults.push(key.backwards(read))
-      else if (stalenessMs < stalenessMsMax) faults.push(key.older(read, stalenessMs))
+    const key = new KeyHistory(operations as SessionOperation[])
+    for (const read of operations as SessionOperation[]) {
+      if (read.guarantee === undefined || read.outcome.type !== 'ok') continue
+      const { consistency, stalenessMs } = read.guarantee
+      const faults = [key.checkWritten(read)]
+      if (consistency === 'session') faults.push(key.checkMonotonic(read))
+      else if (stalenessMs < stalenessMsMax) faults.push(key.checkStaleness(read, stalenessMs))
       for (const fault of faults) {
-        if (fault !== undefined) wrong.push(`${describeOperation(read)}, ${consistency}: ${fault}`)
+        if (fault !== undefined) violations.push(`${describeOperation(read)}, ${consistency}: ${fault}`)
       }
     }
   }
-  return wrong
+  return violations
 }
 
 /** All that was told of one key. */
 class KeyHistory {
-  readonly #operations: readonly Seen[]
+  readonly #operations: readonly SessionOperation[]
   /** What each revision left behind, by the operation that made it. */
-  readonly #changes = new Map<number, Seen>()
+  readonly #changes = new Map<number, SessionOperation>()
 
-  constructor(operations: readonly Seen[]) {
+  constructor(operations: readonly SessionOperation[]) {
     this.#operations = operations
     for (const operation of operations) {
       const { outcome } = operation
@@ -65,7 +65,7 @@ class KeyHistory {
     }
   }
 
-  unwritten(read: Seen): string | undefined {
+  checkWritten(read: SessionOperation): string | undefined {
     const shown = shownBy(read)
     if (shown === undefined) return undefined
     const change = this.#changes.get(shown.revision)
@@ -75,7 +75,7 @@ class KeyHistory {
         return `revision ${shown.revision} is another value`
       return change.called > returned(read) ? 'it was not written yet' : undefined
     }
-    const explains = ({ call, called, outcome }: Seen): boolean => {
+    const explains = ({ call, called, outcome }: SessionOperation): boolean => {
       if (outcome.type !== 'unknown' || called > returned(read)) return false
       if (call.type === 'put') return call.value === shown.value
       if (call.type === 'touch') return true
@@ -85,7 +85,7 @@ class KeyHistory {
   }
 
   /** A session read may show nothing older than what its session had seen when it was called. */
-  backwards(read: Seen): string | undefined {
+  checkMonotonic(read: SessionOperation): string | undefined {
     let revision = 0
     let learnt = Number.NEGATIVE_INFINITY
     /** A change after `revision` was seen, which left nothing behind. */
@@ -114,7 +114,7 @@ class KeyHistory {
   /**
    * Whoever was told something before the claimed moment proves that the key was as far by then.
    */
-  older(read: Seen, stalenessMs: number): string | undefined {
+  checkStaleness(read: SessionOperation, stalenessMs: number): string | undefined {
     const moment = read.called - stalenessMs
     let revision = 0
     for (const one of this.#operations) {
@@ -140,28 +140,28 @@ class KeyHistory {
 }
 
 /** What a read showed; undefined: no such key. */
-function shownBy({ outcome }: Seen): { value: string; revision: number } | undefined {
+function shownBy({ outcome }: SessionOperation): { value: string; revision: number } | undefined {
   return outcome.type === 'ok' && outcome.answer.type === 'value' ? outcome.answer : undefined
 }
 
 /** The place in the order of changes at or after which the answer was made. */
-function knownRevision({ outcome }: Seen): number | undefined {
+function knownRevision({ outcome }: SessionOperation): number | undefined {
   return outcome.type === 'ok' && 'revision' in outcome.answer ? outcome.answer.revision : undefined
 }
 
-function isDelete({ outcome }: Seen): boolean {
+function isDelete({ outcome }: SessionOperation): boolean {
   return outcome.type === 'ok' && outcome.answer.type === 'deleted'
 }
 
 /** An eventual read tells of some absence, maybe of one before all that was seen. */
-function isAbsence({ outcome, near }: Seen): boolean {
-  if (outcome.type !== 'ok' || near?.consistency === 'eventual') return false
+function isAbsence({ outcome, guarantee }: SessionOperation): boolean {
+  if (outcome.type !== 'ok' || guarantee?.consistency === 'eventual') return false
   const { answer } = outcome
   return answer.type === 'absent' || (answer.type === 'conflict' && answer.revision === 0)
 }
 
 /** Undefined: what was there before, which a touch leaves as it is. */
-function valueLeftBy({ call, outcome }: Seen): string | undefined {
+function valueLeftBy({ call, outcome }: SessionOperation): string | undefined {
   if (call.type === 'put') return call.value
   const answer = outcome.type === 'ok' ? outcome.answer : undefined
   return answer?.type === 'counted' ? String(answer.value) : undefined

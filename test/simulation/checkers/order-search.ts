@@ -15,11 +15,11 @@ export function hasStrictOrder(history: readonly Transaction[]): boolean {
 type Lists = ReadonlyMap<string, readonly string[]>
 
 function extend(lists: Lists, left: readonly Transaction[]): boolean {
-  const sure = left.filter(({ outcome }) => outcome === 'ok')
-  if (sure.length === 0) return true
-  const soonest = Math.min(...sure.map(({ returned }) => Number(returned)))
+  const acknowledged = left.filter(({ outcome }) => outcome === 'ok')
+  if (acknowledged.length === 0) return true
+  const soonest = Math.min(...acknowledged.map(({ returned }) => Number(returned)))
   return left.some((one) => {
-    const after = one.called <= soonest ? take(lists, one) : undefined
+    const after = one.called <= soonest ? apply(lists, one) : undefined
     return (
       after !== undefined &&
       extend(
@@ -31,7 +31,7 @@ function extend(lists: Lists, left: readonly Transaction[]): boolean {
 }
 
 /** The lists after the transaction; undefined if it cannot have read what it did. */
-function take(before: Lists, { steps }: Transaction): Lists | undefined {
+function apply(before: Lists, { steps }: Transaction): Lists | undefined {
   const lists = new Map(before)
   for (const step of steps) {
     const list = lists.get(step.key) ?? []

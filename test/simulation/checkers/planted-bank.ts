@@ -46,13 +46,13 @@ export function parseBank(text: string): {
 }
 
 function parseTransfer(parts: readonly (string | undefined)[]): Transfer {
-  const [, client = '', called, returned, from = '', to = '', amount, mark] = parts
+  const [, client = '', called, returned, from = '', to = '', amount, suffix] = parts
   return {
     type: 'transfer',
     client,
     called: Number(called),
     returned: returned === '' ? undefined : Number(returned),
-    outcome: mark === undefined ? 'ok' : mark === ' ?' ? 'unknown' : 'failed',
+    outcome: suffix === undefined ? 'ok' : suffix === ' ?' ? 'unknown' : 'failed',
     from,
     to,
     amount: Number(amount)

@@ -27,19 +27,19 @@ export function parseSet(text: string): { readonly adds: Add[]; readonly reads: 
     const add = ADD.exec(line)
     const read = READ.exec(line)
     if (add !== null) {
-      const [, client = '', called, returned, element = '', mark] = add
-      const outcome = mark === undefined ? 'ok' : mark === ' ?' ? 'unknown' : 'failed'
+      const [, client = '', called, returned, element = '', suffix] = add
+      const outcome = suffix === undefined ? 'ok' : suffix === ' ?' ? 'unknown' : 'failed'
       const end = returned === '' ? undefined : Number(returned)
       adds.push({ client, element, called: Number(called), returned: end, outcome })
     } else if (read !== null) {
       const [, client = '', called, returned, list = ''] = read
-      const [shown = '', asked] = ` ${list.trim()} `.split(' of ')
+      const [shown = '', queried] = ` ${list.trim()} `.split(' of ')
       reads.push({
         client,
         called: Number(called),
         returned: Number(returned),
         elements: words(shown),
-        ...(asked === undefined ? {} : { asked: new Set(words(asked)) })
+        ...(queried === undefined ? {} : { queried: new Set(words(queried)) })
       })
     } else if (line !== '') throw new Error(`not a line of a set: ${line}`)
   }

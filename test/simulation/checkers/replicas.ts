@@ -18,15 +18,15 @@ export function checkReplicas(
     if (group === undefined) groups.set(replica.group, [replica])
     else group.push(replica)
   }
-  const wrong: string[] = []
+  const violations: string[] = []
   for (const [group, members] of groups) {
     if (members.length !== replicasPerGroup) {
-      wrong.push(`group ${group} has ${members.length} replicas of ${replicasPerGroup}`)
+      violations.push(`group ${group} has ${members.length} replicas of ${replicasPerGroup}`)
     }
     const [first, ...others] = members
-    for (const other of others) if (first !== undefined) wrong.push(...differences(first, other))
+    for (const other of others) if (first !== undefined) violations.push(...differences(first, other))
   }
-  return wrong
+  return violations
 }
 
 function differences(one: ReplicaState, other: ReplicaState): string[] {

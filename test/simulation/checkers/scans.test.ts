@@ -1,17 +1,17 @@
 import { describe, expect, test } from 'vitest'
-import { checkPage, checkScan, type SeenPage, type SeenScan, type TruthAt } from './scans.ts'
+import { checkPage, checkScan, type SeenPage, type SeenScan, type ExpectedKey } from './scans.ts'
 
 // Goal: the checkers of scans accuse what is wrong, each kind of it, and nothing that is right.
 
-const still = (key: string, revision: number): TruthAt => {
-  return { key, revision, isMortal: false, intended: undefined }
+const plainKey = (key: string, revision: number): ExpectedKey => {
+  return { key, revision, hasTtl: false, intended: undefined }
 }
-const TRUTH: readonly TruthAt[] = [
-  still('a', 3),
-  still('b', 0),
-  { key: 'c', revision: 5, isMortal: true, intended: undefined },
-  { key: 'd', revision: 7, isMortal: false, intended: 9 },
-  still('e', 8)
+const EXPECTED_KEYS: readonly ExpectedKey[] = [
+  plainKey('a', 3),
+  plainKey('b', 0),
+  { key: 'c', revision: 5, hasTtl: true, intended: undefined },
+  { key: 'd', revision: 7, hasTtl: false, intended: 9 },
+  plainKey('e', 8)
 ]
 const WHOLE: SeenPage = {
   group: 1,
@@ -41,7 +41,7 @@ describe('a page', () => {
       { consistency: 'session', entries: WHOLE.entries.filter(([key]) => key !== 'c') }
     ]
   ])('%s is right', (_, more) => {
-    expect(checkPage({ ...WHOLE, ...more }, TRUTH)).toEqual([])
+    expect(checkPage({ ...WHOLE, ...more }, EXPECTED_KEYS)).toEqual([])
   })
 
   test.each<[string, Partial<SeenPage>]>([
@@ -61,7 +61,7 @@ describe('a page', () => {
     ['shows a key twice', { entries: [['a', 3], ...WHOLE.entries] }],
     ['claims more than it looked at', { entries: [['a', 3]], next: 'e' }]
   ])('that %s is wrong', (_, more) => {
-    expect(checkPage({ ...WHOLE, ...more }, TRUTH)).not.toEqual([])
+    expect(checkPage({ ...WHOLE, ...more }, EXPECTED_KEYS)).not.toEqual([])
   })
 })
 

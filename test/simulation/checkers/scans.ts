@@ -1,7 +1,7 @@
 import type { KeySpan } from '../../../src/protocol/scan.ts'
 
 /** A key and the revision it was shown with. Keys as text whose code units are bytes. */
-export type Shown = readonly [key: string, revision: number]
+export type PageEntry = readonly [key: string, revision: number]
 
 /** A page that was answered, with what was asked for. */
 export interface SeenPage {
@@ -10,7 +10,7 @@ export interface SeenPage {
   readonly from: string
   readonly to: string | undefined
   readonly reverse: boolean
-  readonly entries: readonly Shown[]
+  readonly entries: readonly PageEntry[]
   /** Where it said that the next one goes on. */
   readonly next: string | undefined
   readonly applied: number
@@ -18,11 +18,11 @@ export interface SeenPage {
 }
 
 /** What truly stood in a group at one index. Revision 0: absent. */
-export interface TruthAt {
+export interface ExpectedKey {
   readonly key: string
   readonly revision: number
   /** It has a ttl: where clocks count it may be missing. */
-  readonly isMortal: boolean
+  readonly hasTtl: boolean
   /** What a transaction that was not decided there leaves, if it commits; undefined: none is. */
   readonly intended: number | undefined
 }
@@ -40,7 +40,7 @@ export interface SeenScan {
 }
 
 /** What of the span a page looked at. */
-export function lookedAt({ from, to, reverse, next }: SeenPage): {
+export function coveredRange({ from, to, reverse, next }: SeenPage): {
   readonly from: string
   readonly to: string | undefined
 } {
@@ -55,53 +55,53 @@ const isIn = (key: string, span: { readonly from: string; readonly to: string | 
  * What is wrong with a page, in words, by what truly stood in its group at the index it stands on:
  * all of it and nothing else must be there, in order.
  */
-export function checkPage(page: SeenPage, truth: readonly TruthAt[]): string[] {
+export function checkPage(page: SeenPage, expectedKeys: readonly ExpectedKey[]): string[] {
   const { group, applied, entries, consistency, reverse } = page
-  const span = lookedAt(page)
+  const span = coveredRange(page)
   const where = `the ${consistency} page [${span.from}, ${span.to}) of group ${group} at ${applied}`
-  const wrong: string[] = []
+  const violations: string[] = []
   const shown = new Map(entries)
   // A page of one key is a read of it: it may know more than the state did.
   const isAlone = span.to === `${span.from}\0`
-  for (const { key, revision, isMortal, intended } of truth) {
+  for (const { key, revision, hasTtl, intended } of expectedKeys) {
     if (!isIn(key, span)) continue
     const seen = shown.get(key) ?? 0
     shown.delete(key)
     if (seen === revision || (isAlone && seen === intended)) continue
-    if (seen === 0 && isMortal && consistency !== 'strong') continue
-    wrong.push(`${where} shows ${key} at ${seen}, and it was at ${revision}`)
+    if (seen === 0 && hasTtl && consistency !== 'strong') continue
+    violations.push(`${where} shows ${key} at ${seen}, and it was at ${revision}`)
   }
-  for (const [key] of shown) wrong.push(`${where} shows ${key}, which is not there`)
-  wrong.push(
+  for (const [key] of shown) violations.push(`${where} shows ${key}, which is not there`)
+  violations.push(
     ...disorder(
       entries.map(([key]) => key),
       reverse
     ).map((what) => `${where}: ${what}`)
   )
-  return wrong
+  return violations
 }
 
 /** What is wrong with a scan that came to its end, by its pages. */
 export function checkScan({ groups, from, to, reverse, keys, pages }: SeenScan): string[] {
-  const wrong = disorder(keys, reverse)
+  const violations = disorder(keys, reverse)
   for (const group of groups) {
     // Each page goes on where the one before ended, from one end of the range to the other.
     let rest: { from: string; to: string | undefined } | undefined = { from, to }
     for (const page of pages.filter((one) => one.group === group)) {
       if (rest === undefined || page.from !== rest.from || page.to !== rest.to) {
-        wrong.push(`a page of group ${group} is of [${page.from}, ${page.to})`)
+        violations.push(`a page of group ${group} is of [${page.from}, ${page.to})`)
         break
       }
       if (page.next === undefined) rest = undefined
       else rest = reverse ? { from, to: page.next } : { from: page.next, to }
     }
-    if (rest !== undefined) wrong.push(`[${rest.from}, ${rest.to}) of group ${group} was not read`)
+    if (rest !== undefined) violations.push(`[${rest.from}, ${rest.to}) of group ${group} was not read`)
   }
   const paged = pages.flatMap(({ entries }) => entries.map(([key]) => key)).sort()
   if ([...keys].sort().join() !== paged.join()) {
-    wrong.push(`the scan shows ${keys.join(' ')}, its pages ${paged.join(' ')}`)
+    violations.push(`the scan shows ${keys.join(' ')}, its pages ${paged.join(' ')}`)
   }
-  return wrong
+  return violations
 }
 
 function disorder(keys: readonly string[], reverse: boolean): string[] {

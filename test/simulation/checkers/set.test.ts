@@ -3,7 +3,7 @@ import { seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
 import { correctSet } from './generated-sets.ts'
 import { BAD_SETS, GOOD_SETS, parseSet } from './planted-sets.ts'
-import { checkSet, type SetVerdict, wrongOf } from './set.ts'
+import { checkSet, type SetVerdict, violationsOf } from './set.ts'
 
 // Goal: the set check names each element lost, stale, doubled or of nobody, and no set that kept
 // all it was given. Method: planted histories, thousands from sets that are correct by
@@ -21,7 +21,7 @@ test.each(BAD_SETS)('finds: $name', ({ history, kind, fault }) => {
 
 test.each(GOOD_SETS)('allows: $name', ({ history, kind }) => {
   const { adds, reads } = parseSet(history)
-  expect(wrongOf(checkSet(adds, reads, kind))).toEqual([])
+  expect(violationsOf(checkSet(adds, reads, kind))).toEqual([])
 })
 
 test('each planted history once', () => {
@@ -35,7 +35,7 @@ test('says which elements nobody looked for since', () => {
 })
 
 test('accuses no set that kept all, and finds one read spoiled', () => {
-  let spoiled = 0
+  let corruptedCount = 0
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`set-${seed}`)
     const kind = seed % 2 === 0 ? 'keys' : 'list'
@@ -47,7 +47,7 @@ test('accuses no set that kept all, and finds one read spoiled', () => {
       failedPercent: random.below(20)
     } as const
     const { adds, reads } = correctSet(random, shape)
-    expect(wrongOf(checkSet(adds, reads, kind)), `seed ${seed}`).toEqual([])
+    expect(violationsOf(checkSet(adds, reads, kind)), `seed ${seed}`).toEqual([])
     const last = reads.at(-1)
     const gone = last?.elements[random.below(last.elements.length || 1)]
     if (last === undefined || gone === undefined) continue
@@ -59,7 +59,7 @@ test('accuses no set that kept all, and finds one read spoiled', () => {
     const without = { ...last, elements: last.elements.filter((element) => element !== gone) }
     const wrong = checkSet(adds, [...reads.slice(0, -1), without], kind)
     expect([...wrong.lost, ...wrong.stale].join(), `seed ${seed}`).toContain(gone)
-    spoiled++
+    corruptedCount++
   }
-  expect(spoiled).toBeGreaterThan(scaled(150, 3_000))
+  expect(corruptedCount).toBeGreaterThan(scaled(150, 3_000))
 })

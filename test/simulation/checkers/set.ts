@@ -17,7 +17,7 @@ export interface SetRead {
   /** In the order they were shown. */
   readonly elements: readonly string[]
   /** Which ones were looked for; undefined: all. */
-  readonly asked?: ReadonlySet<string>
+  readonly queried?: ReadonlySet<string>
 }
 
 /**
@@ -52,55 +52,55 @@ export function checkSet(
   reads: readonly SetRead[],
   kind: SetKind
 ): SetVerdict {
-  const tried = triedBy(adds)
+  const attempts = attemptsByElement(adds)
   const shown = reads.map(({ elements }) => new Set(elements))
   const verdict = { lost: [], stale: [], neverRead: [] } as Record<
     'lost' | 'stale' | 'neverRead',
     string[]
   >
-  for (const element of new Set([...tried.keys(), ...reads.flatMap((read) => read.elements)])) {
-    const judged = judge(element, tried.get(element) ?? [], reads, shown)
-    if (judged !== undefined) verdict[judged.kind].push(judged.what)
+  for (const element of new Set([...attempts.keys(), ...reads.flatMap((read) => read.elements)])) {
+    const finding = checkElement(element, attempts.get(element) ?? [], reads, shown)
+    if (finding !== undefined) verdict[finding.kind].push(finding.what)
   }
   return {
     ...verdict,
-    phantom: reads.flatMap((read) => phantoms(read, tried)),
+    phantom: reads.flatMap((read) => phantoms(read, attempts)),
     doubled: reads.flatMap(doubled),
-    disordered: kind === 'list' ? disorder(reads, tried) : []
+    disordered: kind === 'list' ? disorder(reads, attempts) : []
   }
 }
 
 /** All that is wrong, in words; what was never read is not. */
-export function wrongOf({ neverRead: _, ...verdict }: SetVerdict): string[] {
+export function violationsOf({ neverRead: _, ...verdict }: SetVerdict): string[] {
   return Object.entries(verdict).flatMap(([kind, found]: [string, readonly string[]]) =>
     found.map((what) => `${kind}: ${what}`)
   )
 }
 
-function triedBy(adds: readonly Add[]): Map<string, Add[]> {
-  const tried = new Map<string, Add[]>()
+function attemptsByElement(adds: readonly Add[]): Map<string, Add[]> {
+  const attempts = new Map<string, Add[]>()
   for (const add of adds) {
-    const others = tried.get(add.element)
-    if (others === undefined) tried.set(add.element, [add])
+    const others = attempts.get(add.element)
+    if (others === undefined) attempts.set(add.element, [add])
     else others.push(add)
   }
-  return tried
+  return attempts
 }
 
 /** What became of one element. */
-function judge(
+function checkElement(
   element: string,
   adds: readonly Add[],
   reads: readonly SetRead[],
   shown: readonly ReadonlySet<string>[]
 ): { readonly kind: 'lost' | 'stale' | 'neverRead'; readonly what: string } | undefined {
-  const sure = Math.min(...adds.filter(({ outcome }) => outcome === 'ok').map(returnedAt))
+  const ackedAt = Math.min(...adds.filter(({ outcome }) => outcome === 'ok').map(returnedAt))
   const seen = Math.min(
     ...reads.filter((_, i) => shown[i]?.has(element)).map(({ returned }) => returned)
   )
-  const known = Math.min(sure, seen)
+  const known = Math.min(ackedAt, seen)
   if (known === Number.POSITIVE_INFINITY) return undefined
-  const later = reads.filter(({ called, asked }) => called > known && asked?.has(element) !== false)
+  const later = reads.filter(({ called, queried }) => called > known && queried?.has(element) !== false)
   const missing = later.filter((read) => !shown[reads.indexOf(read)]?.has(element))
   const last = missing.reduce<SetRead | undefined>(
     (latest, read) => (latest !== undefined && latest.called >= read.called ? latest : read),
@@ -111,18 +111,18 @@ function judge(
     return isUnread ? { kind: 'neverRead', what: element } : undefined
   }
   const again = reads.some((read, i) => shown[i]?.has(element) && read.returned >= last.called)
-  const told = sure <= seen ? 'acknowledged' : 'seen'
+  const evidence = ackedAt <= seen ? 'acknowledged' : 'seen'
   return {
     kind: again ? 'stale' : 'lost',
-    what: `${element}, ${told} at ${known}, is missing from ${describe(last)}`
+    what: `${element}, ${evidence} at ${known}, is missing from ${describe(last)}`
   }
 }
 
-function phantoms(read: SetRead, tried: ReadonlyMap<string, readonly Add[]>): string[] {
+function phantoms(read: SetRead, attempts: ReadonlyMap<string, readonly Add[]>): string[] {
   const explains = ({ outcome, called }: Add): boolean =>
     outcome !== 'failed' && called <= read.returned
   return read.elements
-    .filter((element) => tried.get(element)?.some(explains) !== true)
+    .filter((element) => attempts.get(element)?.some(explains) !== true)
     .map((element) => `${describe(read)} shows ${element}`)
 }
 
@@ -135,25 +135,25 @@ function doubled(read: SetRead): string[] {
  * A list only grows at its end: of any two reads one shows the beginning of the other. And what was
  * added before another was even called stands before it.
  */
-function disorder(reads: readonly SetRead[], tried: ReadonlyMap<string, readonly Add[]>): string[] {
-  const wrong: string[] = []
+function disorder(reads: readonly SetRead[], attempts: ReadonlyMap<string, readonly Add[]>): string[] {
+  const violations: string[] = []
   const byLength = [...reads].sort((a, b) => a.elements.length - b.elements.length)
   for (const [i, read] of byLength.entries()) {
     const longer = byLength[i + 1]
     const at = read.elements.findIndex((element, place) => longer?.elements[place] !== element)
     if (longer !== undefined && at >= 0) {
-      wrong.push(`${describe(read)} and ${describe(longer)} differ at ${at}`)
+      violations.push(`${describe(read)} and ${describe(longer)} differ at ${at}`)
     }
   }
   const last = byLength.at(-1)
   let sooner = Number.POSITIVE_INFINITY
   for (const element of [...(last?.elements ?? [])].reverse()) {
-    const adds = tried.get(element) ?? []
+    const adds = attempts.get(element) ?? []
     const called = Math.min(...adds.map((add) => add.called))
-    if (called > sooner) wrong.push(`${element} stands before what was there when it was called`)
+    if (called > sooner) violations.push(`${element} stands before what was there when it was called`)
     sooner = Math.min(sooner, ...adds.filter(({ outcome }) => outcome === 'ok').map(returnedAt))
   }
-  return wrong
+  return violations
 }
 
 const returnedAt = ({ returned }: Add): number => returned ?? Number.POSITIVE_INFINITY

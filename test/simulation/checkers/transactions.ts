@@ -56,12 +56,12 @@ export function parseTransactions(text: string): Transaction[] {
 function parseLine(line: string): Transaction {
   const parts = LINE.exec(line)
   if (parts === null) throw new Error(`not a transaction: ${line}`)
-  const [, client = '', called, returned, steps = '', mark] = parts
+  const [, client = '', called, returned, steps = '', suffix] = parts
   return {
     client,
     called: Number(called),
     returned: returned === '' ? undefined : Number(returned),
-    outcome: mark === undefined ? 'ok' : mark === ' ?' ? 'unknown' : 'failed',
+    outcome: suffix === undefined ? 'ok' : suffix === ' ?' ? 'unknown' : 'failed',
     steps: parseSteps(steps)
   }
 }

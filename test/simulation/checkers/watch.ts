@@ -1,7 +1,7 @@
 /** A change as the state machines told it, or as a watcher was shown it. */
 export interface SeenChange {
   readonly position: number
-  readonly place: number
+  readonly ordinal: number
   readonly key: string
   readonly revision: number
   /** Undefined: gone. */
@@ -13,7 +13,7 @@ export interface SeenChange {
 export type Committed = ReadonlyMap<number, readonly SeenChange[]>
 
 /** What a watcher was shown of one group. */
-export interface Shown {
+export interface GroupDelivery {
   readonly group: number
   /** It began behind this position. */
   readonly from: number
@@ -21,19 +21,19 @@ export interface Shown {
   readonly changes: readonly SeenChange[]
   /** Its last cursor: all up to this position was told, and of the next so many. */
   readonly upTo: number
-  readonly partly: number
+  readonly partialCount: number
 }
 
 /** One watch, from its beginning to a cursor of it, resumed as often as it liked. */
 export interface WatchRun {
   readonly name: string
   readonly watches: (key: string) => boolean
-  readonly shown: readonly Shown[]
+  readonly shown: readonly GroupDelivery[]
 }
 
-const told = ({ position, place, key, revision, value, expired }: SeenChange): string => {
+const describeChange = ({ position, ordinal, key, revision, value, expired }: SeenChange): string => {
   const what = value === undefined ? (expired ? 'expired' : 'deleted') : `= ${value}`
-  return `${position}.${place} ${key} ${what} (${revision})`
+  return `${position}.${ordinal} ${key} ${what} (${revision})`
 }
 
 /**
@@ -42,49 +42,49 @@ const told = ({ position, place, key, revision, value, expired }: SeenChange): s
  */
 export function checkWatch({ name, watches, shown }: WatchRun, committed: Committed): string[] {
   return shown.flatMap((one) => {
-    const { group, from, changes, upTo, partly } = one
-    const wanted = (committed.get(group) ?? []).filter(({ position, place, key }) => {
-      const isTold = position <= upTo || (position === upTo + 1 && place < partly)
-      return watches(key) && position > from && isTold
+    const { group, from, changes, upTo, partialCount } = one
+    const expectedChanges = (committed.get(group) ?? []).filter(({ position, ordinal, key }) => {
+      const isCovered = position <= upTo || (position === upTo + 1 && ordinal < partialCount)
+      return watches(key) && position > from && isCovered
     })
     const where = `${name}, group ${group}`
-    return [...differences(where, wanted, changes), ...backwards(where, changes)]
+    return [...differences(where, expectedChanges, changes), ...checkRevisions(where, changes)]
   })
 }
 
 function differences(
   where: string,
-  wanted: readonly SeenChange[],
+  expectedChanges: readonly SeenChange[],
   shown: readonly SeenChange[]
 ): string[] {
-  for (let i = 0; i < Math.max(wanted.length, shown.length); i++) {
-    const is = shown[i]
-    const want = wanted[i]
-    if (is === undefined && want !== undefined) return [`${where}: missed ${told(want)}`]
-    if (is === undefined || (want !== undefined && told(is) === told(want))) continue
-    return [`${where}: ${faultOf(is, want, wanted, shown.slice(0, i))}`]
+  for (let i = 0; i < Math.max(expectedChanges.length, shown.length); i++) {
+    const actual = shown[i]
+    const expected = expectedChanges[i]
+    if (actual === undefined && expected !== undefined) return [`${where}: missed ${describeChange(expected)}`]
+    if (actual === undefined || (expected !== undefined && describeChange(actual) === describeChange(expected))) continue
+    return [`${where}: ${faultOf(actual, expected, expectedChanges, shown.slice(0, i))}`]
   }
   return []
 }
 
 function faultOf(
-  is: SeenChange,
-  want: SeenChange | undefined,
-  wanted: readonly SeenChange[],
+  actual: SeenChange,
+  expected: SeenChange | undefined,
+  expectedChanges: readonly SeenChange[],
   before: readonly SeenChange[]
 ): string {
-  const text = told(is)
-  if (before.some((one) => told(one) === text)) return `shown twice: ${text}`
-  if (!wanted.some((one) => told(one) === text)) return `shown what it was not to be: ${text}`
-  return `shown ${text} where ${want === undefined ? 'nothing' : told(want)} was next`
+  const text = describeChange(actual)
+  if (before.some((one) => describeChange(one) === text)) return `shown twice: ${text}`
+  if (!expectedChanges.some((one) => describeChange(one) === text)) return `shown what it was not to be: ${text}`
+  return `shown ${text} where ${expected === undefined ? 'nothing' : describeChange(expected)} was next`
 }
 
-function backwards(where: string, changes: readonly SeenChange[]): string[] {
+function checkRevisions(where: string, changes: readonly SeenChange[]): string[] {
   const last = new Map<string, number>()
   for (const change of changes) {
     const { key, revision } = change
     if (revision <= (last.get(key) ?? 0)) {
-      return [`${where}: the revision of ${key} does not rise: ${told(change)}`]
+      return [`${where}: the revision of ${key} does not rise: ${describeChange(change)}`]
     }
     last.set(key, revision)
   }

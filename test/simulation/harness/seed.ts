@@ -9,7 +9,7 @@ import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { checkLinearizable, type Operation } from '../checkers/linearizable.ts'
-import { checkNearReads, type Near, type Seen } from '../checkers/near-reads.ts'
+import { checkFollowerReads, type ReadGuarantee, type SessionOperation } from '../checkers/near-reads.ts'
 import type { Call } from '../checkers/register.ts'
 import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
 import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
@@ -86,7 +86,7 @@ export function runSeed(seed: string, chaosMs = CHAOS_MS): SeedReport {
 }
 
 interface ReadOptions {
-  readonly consistency?: Near['consistency']
+  readonly consistency?: ReadGuarantee['consistency']
 }
 
 class SeedScenario {
@@ -97,7 +97,7 @@ class SeedScenario {
   /** Runs the register workload and survives client restarts. */
   readonly #process: Process
   readonly #keys: readonly string[]
-  readonly #history: Seen[] = []
+  readonly #history: SessionOperation[] = []
   readonly #shape: Shape
   readonly #keepsAllNodes: boolean
   /** Clients that can reach one node only, in one run of four. */
@@ -292,12 +292,12 @@ class SeedScenario {
   check(): void {
     const [malformed] = this.#cluster.network.malformed
     if (malformed !== undefined) throw new Violation(`a node could not read a frame: ${malformed}`)
-    const strong = this.#history.filter(({ near }) => near === undefined)
+    const strong = this.#history.filter(({ guarantee }) => guarantee === undefined)
     const verdict = checkLinearizable(strong)
     if (verdict.type !== 'linearizable') throw new Violation(verdict.message)
     const hasClockJumps = this.#swarm.kinds.includes('clock-jump')
     const stalenessMsMax = hasClockJumps ? WALL_CLAIM_MS : Number.POSITIVE_INFINITY
-    const [violation] = checkNearReads(this.#history, { stalenessMsMax })
+    const [violation] = checkFollowerReads(this.#history, { stalenessMsMax })
     if (violation !== undefined) throw new Violation(violation)
     const last = this.#history.slice(-this.#keys.length)
     const unread = last.filter(({ outcome }) => outcome.type !== 'ok')
@@ -366,8 +366,8 @@ class SeedScenario {
       if (isLost) this.#unknown.set(key, (this.#unknown.get(key) ?? 0) + 1)
       const returned = result.type === 'unknown' ? undefined : this.#sim.now
       const seen = { client: name, session, key, called, returned, call, outcome: result }
-      const near = consistency === 'strong' ? {} : { near: { consistency, stalenessMs } }
-      this.#history.push({ ...seen, ...near })
+      const followerRead = consistency === 'strong' ? {} : { guarantee: { consistency, stalenessMs } }
+      this.#history.push({ ...seen, ...followerRead })
       this.#sim.trace(`${name} ${key} ${consistency} ${call.type} ${JSON.stringify(result)}`)
       done()
     }

@@ -6,7 +6,7 @@ import type { ReplicaView } from '../../../src/replication/replica-view.ts'
 import { loadSavedState, NO_ROWS } from '../../../src/state/meta.ts'
 import type { Table } from '../../../src/state/rows.ts'
 import { type StateLimits, StateMachine } from '../../../src/state/state-machine.ts'
-import { type TruthAt, textOf } from '../checkers/scans.ts'
+import { type ExpectedKey, textOf } from '../checkers/scans.ts'
 
 /** The initial snapshot of every group; see open-replicas.ts. */
 const FIRST = { index: 1, term: 1 } as const
@@ -14,7 +14,7 @@ const FIRST = { index: 1, term: 1 } as const
 /** The state of a key from `index` on. */
 interface Version {
   readonly index: number
-  readonly truth: TruthAt
+  readonly truth: ExpectedKey
 }
 
 interface Group {
@@ -68,7 +68,7 @@ export class KeyModel {
   }
 
   /** Some replica must have applied `index`. */
-  at(group: GroupId, index: number): readonly TruthAt[] {
+  at(group: GroupId, index: number): readonly ExpectedKey[] {
     const versions = this.#groups.get(group)?.versions ?? new Map<string, Version[]>()
     return [...versions.values()].flatMap((list) => {
       const version = list.findLast((one) => one.index <= index)
@@ -77,23 +77,23 @@ export class KeyModel {
   }
 }
 
-function truthOf(state: StateMachine, key: string): TruthAt {
+function truthOf(state: StateMachine, key: string): ExpectedKey {
   const bytes = utf8(key)
   const record = state.read(bytes)
   const intent = state.transactions.intentOn(bytes)
   return {
     key,
     revision: record?.revision ?? 0,
-    isMortal: record?.expiresAt !== undefined,
+    hasTtl: record?.expiresAt !== undefined,
     intended: intent === undefined ? undefined : (intent.next?.revision ?? 0)
   }
 }
 
-function note(list: Version[], index: number, truth: TruthAt): void {
+function note(list: Version[], index: number, truth: ExpectedKey): void {
   const last = list.at(-1)?.truth
   const isSame =
     last?.revision === truth.revision &&
-    last.isMortal === truth.isMortal &&
+    last.hasTtl === truth.hasTtl &&
     last.intended === truth.intended
   if (!isSame) list.push({ index, truth })
 }

@@ -6,7 +6,7 @@ import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { UNIQUE_OWNER_PREFIX } from '../../../src/simulation/invariants/locks.ts'
 import type { Process } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
-import { type Append, checkGuarded, checkTenures, type Tenure } from '../checkers/locks.ts'
+import { type Append, checkFencedList, checkGrants, type Grant } from '../checkers/locks.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from '../harness/callers.ts'
 import type { Workload, WorkloadDeps } from '../harness/workers.ts'
 
@@ -49,7 +49,7 @@ export class LockWorkload implements Workload {
   readonly #callers: readonly Caller[]
   readonly #random: Random
   readonly #process: Process
-  readonly #tenures: Tenure[] = []
+  readonly #tenures: Grant[] = []
   readonly #appends = new Map<string, Append[]>(NAMES.map((name) => [name, []]))
   readonly #lists = new Map<string, readonly string[]>()
   #working = true
@@ -83,11 +83,11 @@ export class LockWorkload implements Workload {
   }
 
   check(): void {
-    const violations = checkTenures(this.#tenures)
+    const violations = checkGrants(this.#tenures)
     for (const lock of NAMES) {
       const elements = this.#lists.get(lock)
       if (elements === undefined) violations.push(`the list protected by ${lock} cannot be read`)
-      else violations.push(...checkGuarded(elements, this.#appends.get(lock) ?? []))
+      else violations.push(...checkFencedList(elements, this.#appends.get(lock) ?? []))
     }
     const [violation] = violations
     if (violation !== undefined) throw new Violation(`locks: ${violation}`)
@@ -174,12 +174,12 @@ export class LockWorkload implements Workload {
     const { lock, owner, shared, ticket, called } = attempt
     const none = { lostAt: undefined, releasedAt: undefined }
     const until = attempt.sent + this.#leaseMs(attempt)
-    const tenure = { lock, owner, shared, ticket, token, called, heard: this.#now, until, ...none }
+    const tenure = { lock, owner, shared, ticket, token, called, grantedAt: this.#now, until, ...none }
     this.#tenures.push(tenure)
     this.#hold(attempt, tenure)
   }
 
-  #hold(attempt: Attempt, tenure: Tenure): void {
+  #hold(attempt: Attempt, tenure: Grant): void {
     const drawn = this.#working ? this.#random.below(10) : 5
     // Abandon the lock, as a crashed holder would.
     if (drawn < 1) this.#finish(attempt.caller)
@@ -190,12 +190,12 @@ export class LockWorkload implements Workload {
   }
 
   /** One pause in four is far longer than the lease. */
-  #pause({ ttlMs }: Attempt, _: Tenure, next: () => void): void {
+  #pause({ ttlMs }: Attempt, _: Grant, next: () => void): void {
     const isLong = this.#random.below(4) === 0
     this.#process.timers.after(isLong ? 3 * ttlMs : this.#random.below(ttlMs), next)
   }
 
-  #renewLater(attempt: Attempt, tenure: Tenure): void {
+  #renewLater(attempt: Attempt, tenure: Grant): void {
     this.#pause(attempt, tenure, () => {
       const sent = this.#now
       this.#renew(attempt, tenure.token, (verdict) => {
@@ -210,7 +210,7 @@ export class LockWorkload implements Workload {
     })
   }
 
-  #release(attempt: Attempt, tenure: Tenure): void {
+  #release(attempt: Attempt, tenure: Grant): void {
     const { token } = tenure
     const before = tenure.until
     tenure.releasedAt = this.#now
@@ -224,7 +224,7 @@ export class LockWorkload implements Workload {
   }
 
   /** Reads the list, pauses, and appends an element with a fenced write. */
-  #append(attempt: Attempt, tenure: Tenure): void {
+  #append(attempt: Attempt, tenure: Grant): void {
     const { caller, lock } = attempt
     const { token } = tenure
     this.#read(caller, lock, TIMEOUT_MS, (elements) => {

@@ -3,7 +3,7 @@ import type { DataOperation } from '../../../src/protocol/key-operation.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
-import { type Add, checkSet, type SetRead, wrongOf } from '../checkers/set.ts'
+import { type Add, checkSet, type SetRead, violationsOf } from '../checkers/set.ts'
 import type { Caller } from '../harness/callers.ts'
 import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 
@@ -72,7 +72,7 @@ export class SetWorkload implements Workload {
       ['keys', checkSet(this.#adds, this.#reads, 'keys')],
       ['a list', checkSet(this.#listAdds, this.#listReads, 'list')]
     ] as const) {
-      const [violation] = wrongOf(verdict)
+      const [violation] = violationsOf(verdict)
       if (violation !== undefined) throw new Violation(`the set of ${name}: ${violation}`)
       if (verdict.neverRead.length > 0) {
         throw new Violation(`the set of ${name} could not be read: ${verdict.neverRead[0]}`)
@@ -145,7 +145,7 @@ export class SetWorkload implements Workload {
           called,
           returned: this.#workers.now,
           elements: present,
-          asked: queried
+          queried
         }
         this.#reads.push(read)
         done()

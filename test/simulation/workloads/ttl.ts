@@ -2,7 +2,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
-import { checkExpiry, type Mortal, type MortalRead } from '../checkers/expiry.ts'
+import { checkExpiry, type TtlKey, type TtlRead } from '../checkers/expiry.ts'
 import type { Caller } from '../harness/callers.ts'
 import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 
@@ -20,8 +20,8 @@ const TTL_MS_MAX = 2_500
 export class TtlWorkload implements Workload {
   readonly #cluster: SimulatedCluster
   readonly #workers: Workers
-  readonly #keys: Mortal[] = []
-  readonly #reads: MortalRead[] = []
+  readonly #keys: TtlKey[] = []
+  readonly #reads: TtlRead[] = []
   #drawn = 0
 
   constructor(cluster: SimulatedCluster, deps: WorkloadDeps) {
@@ -79,14 +79,14 @@ export class TtlWorkload implements Workload {
     this.#get(this.#workers.randomCaller(), entry.key, consistency)
   }
 
-  #get(caller: Caller, key: string, consistency: MortalRead['consistency']): void {
+  #get(caller: Caller, key: string, consistency: TtlRead['consistency']): void {
     const { session } = caller
     const called = this.#cluster.sim.now
     this.#call(caller, { kind: 'get', key: utf8(key), consistency }, (outcome) => {
       if (!outcome.ok || outcome.kind !== 'get') return
       const { now: returned } = this.#cluster.sim
-      const isThere = outcome.record !== undefined
-      this.#reads.push({ key, session, consistency, called, returned, isThere })
+      const isPresent = outcome.record !== undefined
+      this.#reads.push({ key, session, consistency, called, returned, isPresent })
     })
   }
 

@@ -167,7 +167,7 @@ class CheckedWatch {
             from,
             changes: all.slice(0, lengths.get(group) ?? 0),
             upTo,
-            partly: count ?? 0
+            partialCount: count ?? 0
           }
         })
         const run: WatchRun = {
@@ -314,7 +314,7 @@ class CheckedWatch {
     const seen = stream.shown.get(group) ?? []
     stream.shown.set(group, seen)
     const text = value === undefined ? undefined : (utf8Text(value) ?? '')
-    seen.push({ position, place: ordinal, key, revision, value: text, expired })
+    seen.push({ position, ordinal, key, revision, value: text, expired })
     this.count++
   }
 

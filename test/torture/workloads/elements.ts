@@ -1,5 +1,5 @@
 import type { Random } from '../../../src/platform/random.ts'
-import { type Add, checkSet, type SetRead, wrongOf } from '../../simulation/checkers/set.ts'
+import { type Add, checkSet, type SetRead, violationsOf } from '../../simulation/checkers/set.ts'
 import { type Caller, type KeyResult, sendOnce, sendUntilOk } from '../callers.ts'
 
 /** Half of the reads choose among this many newest elements. */
@@ -43,7 +43,7 @@ export class Elements {
 
   /** Returns the anomalies. Call `finish` first. */
   check(): string[] {
-    return wrongOf(checkSet(this.#adds, this.#reads, 'keys'))
+    return violationsOf(checkSet(this.#adds, this.#reads, 'keys'))
   }
 
   async #add(caller: Caller): Promise<string> {
@@ -69,7 +69,7 @@ export class Elements {
     if (outcome.type !== 'ok') return code
     const elements = elementsIn(element, outcome.answer)
     const read = { client: caller.name, called, returned: performance.now(), elements }
-    this.#reads.push({ ...read, asked: new Set([element]) })
+    this.#reads.push({ ...read, queried: new Set([element]) })
     return code
   }
 }

@@ -1,6 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Random } from '../../../src/platform/random.ts'
-import type { Seen } from '../../simulation/checkers/near-reads.ts'
+import type { SessionOperation } from '../../simulation/checkers/near-reads.ts'
 import type { Call } from '../../simulation/checkers/register.ts'
 import { type Caller, type KeyRequest, sendOnce, sendUntilOk } from '../callers.ts'
 import { Counters } from './counters.ts'
@@ -18,7 +18,7 @@ const PAUSE_MS_MAX = 20
 const REFUSED_PAUSE_MS = 50
 
 export interface History {
-  readonly registers: readonly Seen[]
+  readonly registers: readonly SessionOperation[]
   /** Includes retired keys. */
   readonly keys: readonly string[]
   readonly counters: Counters
@@ -30,7 +30,7 @@ export interface History {
 export class Workload {
   readonly #name: string
   readonly #random: Random
-  readonly #history: Seen[] = []
+  readonly #history: SessionOperation[] = []
   readonly #counters: Counters
   readonly #elements: Elements
   readonly #transactions: TransactionWorkload
@@ -136,8 +136,8 @@ export class Workload {
     const returned = isUnknown ? undefined : performance.now()
     const { name: client, session } = caller
     const seen = { client, session, key, called, returned, call, outcome }
-    const near = consistency === 'strong' ? {} : { near: { consistency, stalenessMs } }
-    this.#history.push({ ...seen, ...near })
+    const followerRead = consistency === 'strong' ? {} : { guarantee: { consistency, stalenessMs } }
+    this.#history.push({ ...seen, ...followerRead })
     return code
   }
 

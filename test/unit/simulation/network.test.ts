@@ -273,7 +273,7 @@ class ChaosRun {
     else if (kind === 4) x.process.pause(this.#random.below(5_000))
     else if (kind === 5) network.clog(x.peer, y.peer, this.#random.below(2_000))
     else if (kind === 6) {
-      expect(x.recorder.breaches).toEqual([])
+      expect(x.recorder.violations).toEqual([])
       this.net.kill(x)
       this.net.run(this.#random.below(20))
       this.net.restart(x)
@@ -292,7 +292,7 @@ function runChaos(seed: string): NetworkFixture {
   }
   net.run(100)
   for (const { recorder, peer } of all) {
-    expect(recorder.breaches).toEqual([])
+    expect(recorder.violations).toEqual([])
     expect(recorder.links.size).toBe(2)
     const others = all.map((it) => it.peer).filter((it) => it !== peer)
     expect(recorder.texts().toSorted((x, y) => ((x ?? '') < (y ?? '') ? -1 : 1))).toEqual(others)

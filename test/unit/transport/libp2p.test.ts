@@ -6,10 +6,10 @@ import { ListenError } from '../../../src/transport/errors.ts'
 import { openLibp2p } from '../../../src/transport/libp2p.ts'
 import { generateIdentity, peerIdOf, prologueOf } from '../../../src/transport/libp2p-host.ts'
 import { patchCounts } from '../../../src/transport/libp2p-patches.ts'
-import { freePort, type Libp2pStage, libp2pStage, until } from '../../contract/libp2p-stage.ts'
+import { freePort, type Libp2pFixture, libp2pFixture, until } from '../../contract/libp2p-stage.ts'
 import { Recorder } from '../../contract/transport-harness.ts'
 
-let stage: Libp2pStage
+let stage: Libp2pFixture
 const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
 
 async function within1s(holds: () => boolean, what: string): Promise<void> {
@@ -19,7 +19,7 @@ async function within1s(holds: () => boolean, what: string): Promise<void> {
 }
 
 beforeEach(async () => {
-  stage = await libp2pStage()
+  stage = await libp2pFixture()
 })
 afterEach(() => stage.close())
 
@@ -234,7 +234,7 @@ test('repeated crossing dials and closes leave one link per pair', async () => {
     }
     await until(() => all.every(({ links }) => links.size === 0), 'the end of all links')
   }
-  expect(all.flatMap(({ breaches }) => breaches)).toEqual([])
+  expect(all.flatMap(({ violations }) => violations)).toEqual([])
 })
 
 test('under jsdom, the error names the environment as the cause', async () => {

@@ -10,15 +10,15 @@ import { patchCounts } from '../../../src/transport/libp2p-patches.ts'
 import { encodeHello } from '../../../src/transport/link-handshake.ts'
 import { PROTOCOL } from '../../../src/transport/links.ts'
 import type { Channel } from '../../../src/transport/transport.ts'
-import { type Libp2pStage, libp2pStage, until } from '../../contract/libp2p-stage.ts'
+import { type Libp2pFixture, libp2pFixture, until } from '../../contract/libp2p-stage.ts'
 import { tcpProxy } from '../../contract/tcp-proxy.ts'
 import { Recorder } from '../../contract/transport-harness.ts'
 
-let stage: Libp2pStage
+let stage: Libp2pFixture
 const bounds = { renewAfterRecords: 150, closeTimeoutMs: 50 }
 
 beforeEach(async () => {
-  stage = await libp2pStage()
+  stage = await libp2pFixture()
 })
 afterEach(() => stage.close())
 
@@ -68,7 +68,7 @@ test.each(['node', 'client'] as const)(
     expect([a.ups.length, a.downs.length, b.ups.length, b.downs.length]).toEqual([1, 0, 1, 0])
     // Both ends of each connection are in this process.
     expect(patchCounts.sockets - sockets).toBeGreaterThanOrEqual(4)
-    expect([...a.breaches, ...b.breaches]).toEqual([])
+    expect([...a.violations, ...b.violations]).toEqual([])
   }
 )
 
@@ -189,6 +189,6 @@ test('when connections break at any moment, a link loses frames only at its end'
   }
   await stage.settle()
   for (const counter of counters) expect(counter.check()).toBeGreaterThan(5)
-  expect([...dialler.breaches, ...listener.breaches]).toEqual([])
+  expect([...dialler.violations, ...listener.violations]).toEqual([])
   proxy.close()
 })
